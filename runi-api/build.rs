@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::path::PathBuf;
 
-/// Messages that must not be printed.
+/// Messages that carry secrets, and get a redacted `Debug` implementation.
 const WITH_SECRETS: [&str; 15] = [
     "runi.v1.BackupPart",
     "runi.v1.Certificate",
@@ -29,7 +29,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         .include_imports(true)
         .include_source_info(true)
         .open_file("runi/v1/cluster.proto")?;
-    // Only this form keeps the HTTP routes, which are options that `prost` does not know.
+    // Only the encoded descriptors keep the HTTP routes, which are custom options that `prost`
+    // drops.
     std::fs::write(
         PathBuf::from(std::env::var("OUT_DIR")?).join("descriptors.bin"),
         compiler.encode_file_descriptor_set(),

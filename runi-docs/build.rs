@@ -1,4 +1,4 @@
-//! Lists the files in `docs`, so that the program contains all of them.
+//! Lists the files in `docs`, so that they are embedded in the binary.
 
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
@@ -20,7 +20,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     )?)
 }
 
-/// Leaves out what editors and systems put beside the documents.
+/// Collects documentation files recursively, skipping editor and system files.
 fn list(directory: &Path, prefix: &str, files: &mut Vec<String>) -> io::Result<()> {
     for entry in fs::read_dir(directory)? {
         let entry = entry?;

@@ -60,7 +60,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The cluster has no leader, so no run starts."
-          description: "More than half of its servers have to be there."
+          description: "A majority of its servers must be reachable."
       - alert: RuniNodeMissing
         expr: max without (instance) (runi_agents{state="missing"}) > 0
         for: 10m

@@ -9,7 +9,7 @@ scrape_configs:
     authorization:
       credentials_file: runi-token
     tls_config:
-      ca_file: authority.pem
+      ca_file: ca.pem
     static_configs:
       # All servers.
       - targets: ["127.0.0.1:7411"]

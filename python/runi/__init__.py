@@ -8,7 +8,7 @@ Each function starts the program `runi`, which this package contains. `KeyboardI
 """
 
 from ._commands import check, rows, run, test
-from ._errors import CheckError, Diagnostic, Place, RunError, RuniError, TestError, UsageError
+from ._errors import CheckError, Diagnostic, Location, RunError, RuniError, TestError, UsageError
 from ._process import program
 from ._results import CheckResult, Run, RunResult, Test, TestResult
 from ._rows import Rows
@@ -17,7 +17,7 @@ __all__ = [
     "CheckError",
     "CheckResult",
     "Diagnostic",
-    "Place",
+    "Location",
     "Rows",
     "Run",
     "RunError",

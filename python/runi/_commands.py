@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from datetime import date
 
 from . import _rows
-from ._errors import Place, RunError, TestError, check_error, diagnostic
+from ._errors import Location, RunError, TestError, check_error, diagnostic
 from ._process import Workspace, options
 from ._results import CheckResult, Run, RunResult, Test, TestResult
 from ._rows import Rows
@@ -101,13 +101,13 @@ def test(
     document, ended = Workspace.of(directory, env, variables).json(["test"], names)
     tests = []
     for item in document:
-        path, _, line = item["place"].rpartition(":")
-        tests.append(Test(item["kind"], item["name"], Place(path, int(line)), item["outcome"]["status"] == "passed", item["outcome"]))
+        path, _, line = item["location"].rpartition(":")
+        tests.append(Test(item["kind"], item["name"], Location(path, int(line)), item["outcome"]["status"] == "passed", item["outcome"]))
     result = TestResult(tests)
     failed = [test for test in tests if not test.ok]
     if raises and failed:
-        error = TestError("\n".join(f"{test.place}: `{test.name}`: {test.outcome.get('message', 'the rows differ')}" for test in failed))
-        error.place, error.exit_code, error.result = failed[0].place, ended.exit_code, result
+        error = TestError("\n".join(f"{test.location}: `{test.name}`: {test.outcome.get('message', 'the rows differ')}" for test in failed))
+        error.location, error.exit_code, error.result = failed[0].location, ended.exit_code, result
         raise error
     return result
 

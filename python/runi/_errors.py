@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True)
-class Place:
+class Location:
     """A position in a file. The path is relative to the workspace. Lines and columns count from 1."""
 
     path: str
@@ -30,18 +30,18 @@ class Diagnostic:
     severity: str
     """`error`, `warning` or `note`."""
     message: str
-    place: Place
+    location: Location
     help: str | None
 
     def __str__(self) -> str:
-        return f"{self.place}: {self.severity}[{self.code}]: {self.message}" + (f"\n  help: {self.help}" if self.help else "")
+        return f"{self.location}: {self.severity}[{self.code}]: {self.message}" + (f"\n  help: {self.help}" if self.help else "")
 
 
 def diagnostic(item: Mapping[str, Any]) -> Diagnostic:
     """Reads an item of `runi check --format json`."""
-    start = item["place"].get("start") or {}
-    place = Place(item["place"]["path"], start.get("line"), start.get("column"))
-    return Diagnostic(item["code"], item["severity"], item["message"], place, item.get("help"))
+    start = item["span"].get("start") or {}
+    location = Location(item["span"]["path"], start.get("line"), start.get("column"))
+    return Diagnostic(item["code"], item["severity"], item["message"], location, item.get("help"))
 
 
 class RuniError(Exception):
@@ -49,10 +49,10 @@ class RuniError(Exception):
 
     code: str | None = None
     """A stable code such as `E0102`, if the problem has one."""
-    place: Place | None = None
+    location: Location | None = None
     """Where the problem is in the workspace, if this is known."""
     exit_code: int | None = None
-    """That of the program: 1 for the workspace or its data, 2 for the arguments, 4 for the machine, 5 for a refused output."""
+    """The exit code: 1 for the workspace or its data, 2 for the arguments, 4 for the machine, 5 for a write conflict."""
 
 
 class UsageError(RuniError):
@@ -60,7 +60,7 @@ class UsageError(RuniError):
 
 
 class CheckError(RuniError):
-    """The workspace has errors. `code` and `place` are those of the first one."""
+    """The workspace has errors. `code` and `location` are those of the first one."""
 
     diagnostics: Sequence[Diagnostic] = ()
 
@@ -72,7 +72,7 @@ class RunError(RuniError):
 
 
 class TestError(RuniError):
-    """A test has failed. `place` is that of the first one."""
+    """A test has failed. `location` is that of the first one."""
 
     result: TestResult
 
@@ -82,5 +82,5 @@ def check_error(diagnostics: Sequence[Diagnostic], exit_code: int) -> CheckError
     error = CheckError("\n".join(map(str, errors)) or "the workspace has errors")
     error.diagnostics, error.exit_code = diagnostics, exit_code
     if errors:
-        error.code, error.place = errors[0].code, errors[0].place
+        error.code, error.location = errors[0].code, errors[0].location
     return error

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from . import _html, _rows
-from ._errors import Diagnostic, Place, UsageError
+from ._errors import Diagnostic, Location, UsageError
 from ._process import Workspace
 from ._rows import Rows
 
@@ -24,8 +24,8 @@ class CheckResult:
         return all(found.severity != "error" for found in self.diagnostics)
 
     def _repr_html_(self) -> str:
-        rows = ((found.severity, found.code, found.place, found.message, found.help) for found in self.diagnostics)
-        return _html.table("The check has passed" if self.ok else "The check has failed", ("", "code", "place", "problem", "help"), rows)
+        rows = ((found.severity, found.code, found.location, found.message, found.help) for found in self.diagnostics)
+        return _html.table("The check has passed" if self.ok else "The check has failed", ("", "code", "location", "problem", "help"), rows)
 
 
 @dataclass(frozen=True)
@@ -100,7 +100,7 @@ class Test:
 
     kind: str
     name: str
-    place: Place
+    location: Location
     ok: bool
     outcome: Mapping[str, Any] = field(repr=False)
     """As in `runi test --format json`: the `status`, and the `differences` or a `message`."""
@@ -118,5 +118,5 @@ class TestResult:
         return all(test.ok for test in self.tests)
 
     def _repr_html_(self) -> str:
-        rows = ((test.outcome["status"], test.kind, test.name, test.place) for test in self.tests)
-        return _html.table("Tests", ("status", "kind", "name", "place"), rows)
+        rows = ((test.outcome["status"], test.kind, test.name, test.location) for test in self.tests)
+        return _html.table("Tests", ("status", "kind", "name", "location"), rows)

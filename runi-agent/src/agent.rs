@@ -26,7 +26,7 @@ pub struct AgentOptions {
     pub program: PathBuf,
     /// The agent's working directory.
     pub directory: PathBuf,
-    /// The directories with the data that scenarios can use.
+    /// The data directories that scenarios can use.
     pub data: Vec<DataDirectory>,
     pub labels: BTreeMap<String, String>,
     /// Only herds that tolerate all of these taints are scheduled here.
@@ -46,7 +46,7 @@ pub trait ServerConnector: Send + Sync {
     fn connect(&self, address: &str) -> Result<Channel, runi_api::ConnectError>;
 
     /// Stores the addresses for the next start.
-    fn remember(&self, addresses: &[String]);
+    fn store_addresses(&self, addresses: &[String]);
 
     /// Switches to a new certificate. Returns `false` on servers, which issue their own.
     fn renew(&self, certificate: &Certificate) -> bool;
@@ -58,7 +58,7 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 const RECONNECT: RetryPolicy =
     RetryPolicy::exponential(Duration::from_millis(100)).max_delay(Duration::from_secs(5));
 
-/// Whether a call can succeed if it is repeated, perhaps with another server.
+/// Whether a retry could succeed, possibly on another server.
 pub(crate) fn is_transient(status: &Status) -> bool {
     use Code::{
         AlreadyExists, FailedPrecondition, InvalidArgument, NotFound, PermissionDenied,
@@ -120,7 +120,7 @@ impl Agent {
         Ok(Arc::new(agent))
     }
 
-    /// Keeps the connections to known servers, and adds those to new ones.
+    /// Updates the channels to match `addresses`, reusing existing ones.
     fn connect(&self, addresses: &[String]) {
         let mut channels = lock(&self.channels);
         channels.retain(|(address, _)| addresses.contains(address));
@@ -129,7 +129,7 @@ impl Agent {
                 match self.connector.connect(address) {
                     Ok(channel) => channels.push_back((address.clone(), channel)),
                     Err(error) => {
-                        tracing::warn!(%error, "a server of the cluster cannot be reached")
+                        tracing::warn!(%error, "cannot connect to a cluster server")
                     }
                 }
             }
@@ -148,7 +148,7 @@ impl Agent {
         let response = call(&mut client).await;
         if response.as_ref().is_err_and(is_transient) {
             let mut channels = lock(&self.channels);
-            // Another call may have moved it already.
+            // A concurrent call may already have failed over.
             if channels.front().is_some_and(|(first, _)| *first == address) {
                 channels.rotate_left(1);
             }
@@ -156,7 +156,7 @@ impl Agent {
         response.map(Response::into_inner)
     }
 
-    /// Which limits the system does not enforce, and why.
+    /// The limits that the host cannot enforce, with reasons.
     #[must_use]
     pub fn unenforced(&self) -> &[String] {
         &self.limits.unenforced
@@ -187,7 +187,7 @@ impl Agent {
             match self.register().await {
                 Ok(()) => backoff = RECONNECT.backoff(),
                 Err(error) if error.code() == Code::PermissionDenied => return error,
-                Err(error) => tracing::debug!(%error, "the cluster cannot be reached"),
+                Err(error) => tracing::debug!(%error, "the cluster is unreachable"),
             }
             tokio::time::sleep(backoff.next_delay()).await;
         }
@@ -222,12 +222,11 @@ impl Agent {
             .call(async |client| client.register(request).await)
             .await?;
         let end = tokio::time::Instant::now() + RENEWAL_INTERVAL;
-        // The connection ends after a day, and the next one has a new certificate.
+        // Reconnect daily, to pick up the renewed certificate.
         while let Ok(order) = tokio::time::timeout_at(end, orders.message()).await {
             // The connection was healthy until now, so reset the backoff.
-            let order = order.inspect_err(
-                |error| tracing::debug!(%error, "the connection to the cluster has ended"),
-            );
+            let order = order
+                .inspect_err(|error| tracing::debug!(%error, "lost the connection to the cluster"));
             let Ok(Some(order)) = order else { break };
 
             match order.order {
@@ -252,7 +251,7 @@ impl Agent {
                     if !addresses.is_empty() =>
                 {
                     self.connect(&addresses);
-                    self.connector.remember(&addresses);
+                    self.connector.store_addresses(&addresses);
                 }
                 Some(order::Order::Servers(_)) | None => {}
             }
@@ -260,7 +259,7 @@ impl Agent {
         Ok(())
     }
 
-    /// Cancels all runs, and waits until they have ended. The cluster will run them again.
+    /// Cancels all runs and waits briefly for them to end. The cluster reschedules them.
     pub async fn stop(&self) {
         for cancel in lock(&self.active).values() {
             cancel.send_replace(true);

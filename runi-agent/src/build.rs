@@ -1,7 +1,7 @@
 //! Builds and tests a commit in a sandbox, because repositories are untrusted.
 //!
-//! Such a slice reads one directory. It has no data, no network and no secret, and only what it
-//! prints leaves it.
+//! A build slice reads one directory. It has no data, network or secrets, and only its output
+//! leaves the sandbox.
 
 use crate::agent::Agent;
 use crate::error::{CommitBuildError, LaunchError};
@@ -20,9 +20,9 @@ const LIMITS: Resources = Resources {
     memory: 2 << 30,
     io: 0,
 };
-/// How long a build may take with its tests.
+/// The timeout for a build, including its tests.
 const BUILD_TIMEOUT: Duration = Duration::from_secs(15 * 60);
-/// How many bytes of error output are kept.
+/// The maximum size of the captured error output, in bytes.
 const MAX_MESSAGES: usize = 16 << 10;
 
 impl Agent {
@@ -42,7 +42,7 @@ impl Agent {
         let groups = self
             .limits
             .create(&name, &LIMITS)
-            .map_err(LaunchError::io("limit the build"))?;
+            .map_err(LaunchError::io("apply the build's resource limits"))?;
 
         // Only Linux gives the slice its own root file system.
         let root = if cfg!(target_os = "linux") {
@@ -64,7 +64,7 @@ impl Agent {
             network: false,
             hosts: Vec::new(),
             temporary: LIMITS.memory / 2,
-            // This key only signs temporary files, which nobody else sees.
+            // This key only signs temporary files inside the sandbox.
             files: BTreeMap::from([(Path::new(STATE).join("runi").join("key"), vec![0; 32])]),
             arguments,
             steps: BTreeMap::new(),
@@ -77,8 +77,8 @@ impl Agent {
         let ended = async {
             tokio::join!(
                 child.wait(),
-                beginning(stdout, MAX_MESSAGE + 1),
-                beginning(stderr, MAX_MESSAGES)
+                read_limited(stdout, MAX_MESSAGE + 1),
+                read_limited(stderr, MAX_MESSAGES)
             )
         };
         let Ok((status, output, messages)) = tokio::time::timeout(BUILD_TIMEOUT, ended).await
@@ -112,7 +112,7 @@ impl Agent {
 }
 
 /// Reads up to `limit` bytes, then drains the pipe so that the writer never blocks.
-async fn beginning(pipe: Option<impl AsyncRead + Unpin>, limit: usize) -> Vec<u8> {
+async fn read_limited(pipe: Option<impl AsyncRead + Unpin>, limit: usize) -> Vec<u8> {
     let mut bytes = Vec::new();
     if let Some(mut pipe) = pipe {
         let _ = (&mut pipe).take(limit as u64).read_to_end(&mut bytes).await;

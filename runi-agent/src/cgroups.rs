@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 const MOUNT: &str = "/sys/fs/cgroup";
 /// The parent cgroup of all slices.
 const SLICES: &str = "runi";
-/// More than a run needs, even on a node with many cores.
+/// The thread limit per slice, generous even for a node with many cores.
 const MAX_THREADS: u64 = 4096;
 /// The CFS period, in microseconds.
 const PERIOD: u64 = 100_000;
@@ -34,7 +34,7 @@ const CPU: CgroupController = CgroupController {
     unified: "cpu.max",
     separate: "cpu.cfs_quota_us",
 };
-/// Only some herds limit this, and not every system lets an agent do it.
+/// The I/O controller is optional: only some herds use it, and not every host supports it.
 const IO: CgroupController = CgroupController {
     controller: "blkio",
     unified: "io.max",
@@ -53,7 +53,7 @@ pub(crate) struct CgroupHierarchy {
     parents: Vec<(&'static str, PathBuf, bool)>,
     /// The parent cgroup for disk I/O, or why I/O cannot be limited.
     io: io::Result<(PathBuf, bool)>,
-    /// Which limits are not enforced here, and why.
+    /// The limits that this host cannot enforce, with reasons.
     pub unenforced: Vec<String>,
 }
 
@@ -78,7 +78,7 @@ impl CgroupHierarchy {
         limits
     }
 
-    /// The groups of all slices on this node.
+    /// The cgroups of all slices on this node.
     pub(crate) fn groups(&self) -> Vec<PathBuf> {
         let parents = self
             .parents
@@ -93,7 +93,7 @@ impl CgroupHierarchy {
             .collect()
     }
 
-    /// Creates a slice's groups.
+    /// Creates a slice's cgroups.
     pub(crate) fn create(&self, slice: &str, resources: &Resources) -> io::Result<SliceCgroups> {
         let mut groups = SliceCgroups {
             paths: Vec::new(),
@@ -117,7 +117,7 @@ impl CgroupHierarchy {
                         },
                         resources.memory.to_string(),
                     )?;
-                    // Not every kernel counts swap.
+                    // Not every kernel has swap accounting.
                     let _ = if *is_unified {
                         write("memory.swap.max", "0".to_owned())
                     } else {
@@ -145,12 +145,12 @@ impl CgroupHierarchy {
         }
 
         if resources.io > 0 {
-            let refused = |reason: &io::Error| {
+            let unsupported = |reason: &io::Error| {
                 io::Error::other(format!(
-                    "this system does not limit how fast disks are used: {reason}"
+                    "disk I/O limits are not enforced on this system: {reason}"
                 ))
             };
-            let (parent, is_unified) = self.io.as_ref().map_err(refused)?;
+            let (parent, is_unified) = self.io.as_ref().map_err(unsupported)?;
             let path = parent.join(slice);
             std::fs::create_dir_all(&path)?;
             groups.add(path.clone());
@@ -160,7 +160,7 @@ impl CgroupHierarchy {
     }
 }
 
-/// `limit` is in bytes per second.
+/// Limits the bandwidth of every disk to `limit` bytes per second.
 fn limit_disks(group: &Path, is_unified: bool, limit: u64) -> io::Result<()> {
     for disk in std::fs::read_dir("/sys/block")?.flatten() {
         let name = disk.file_name();
@@ -189,7 +189,7 @@ fn limit_disks(group: &Path, is_unified: bool, limit: u64) -> io::Result<()> {
 }
 
 /// Raises the open file limit to the hard limit. Each connection needs a descriptor.
-pub fn allow_many_files() {
+pub fn raise_open_file_limit() {
     #[cfg(unix)]
     {
         use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -204,7 +204,8 @@ pub fn allow_many_files() {
     }
 }
 
-/// Creates the group for all slices, below the one of this process.
+/// Creates the parent cgroup for slices below this process's cgroup, and returns whether it uses
+/// v2.
 fn parent(limit: &CgroupController, own: &str) -> io::Result<(PathBuf, bool)> {
     let below = |group: &str| Path::new(group.trim_start_matches('/')).join(SLICES);
     for line in own.lines() {
@@ -252,13 +253,13 @@ fn parent(limit: &CgroupController, own: &str) -> io::Result<(PathBuf, bool)> {
     Ok((path, true))
 }
 
-/// A slice's groups. They are removed when this value is dropped.
+/// A slice's cgroups, which are removed on drop.
 #[derive(Debug)]
 pub(crate) struct SliceCgroups {
     pub paths: Vec<PathBuf>,
     /// The file that counts OOM kills.
     memory: Option<PathBuf>,
-    /// The group that limits threads.
+    /// The cgroup that limits threads.
     threads: Option<PathBuf>,
 }
 
@@ -290,7 +291,7 @@ impl SliceCgroups {
     }
 }
 
-/// Whether an event has happened. The file has a line with a name and a number for each kind.
+/// Whether an event counter is nonzero. Each line of the file has a name and a count.
 fn has_counted(counters: &Path, event: &str) -> bool {
     let text = std::fs::read_to_string(counters).unwrap_or_default();
     text.lines()
@@ -322,7 +323,12 @@ mod tests {
         };
         let created = limits.create("test-of-disks", &resources);
         match &limits.io {
-            Err(_) => assert!(created.unwrap_err().to_string().contains("does not limit")),
+            Err(_) => assert!(
+                created
+                    .unwrap_err()
+                    .to_string()
+                    .contains("are not enforced")
+            ),
             Ok((parent, is_unified)) => {
                 let file = if *is_unified { IO.unified } else { IO.separate };
                 let read = || std::fs::read_to_string(parent.join("test-of-disks").join(file));

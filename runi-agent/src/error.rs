@@ -19,11 +19,11 @@ pub enum MountError {
          `--data {herd}={path}`"
     )]
     NotAllowed { herd: String, path: PathBuf },
-    #[error("`{0}` leaves the data directory")]
+    #[error("`{0}` is outside the data directory")]
     PathEscapes(PathBuf),
-    #[error("`{0}` leads out of the data directory")]
+    #[error("`{0}` resolves to a path outside the data directory")]
     SymlinkEscapes(PathBuf),
-    #[error("`{0}` is for the state of Runi")]
+    #[error("`{0}` is reserved for Runi's state")]
     Reserved(PathBuf),
     #[error("cannot create `{path}`: {source}")]
     Create { path: PathBuf, source: io::Error },
@@ -36,12 +36,12 @@ pub enum LaunchError {
     Fetch(tonic::Status),
     #[error(transparent)]
     Artifact(#[from] ArtifactError),
-    #[error("another version of Runi has built the artifact; use `runi apply` again")]
+    #[error("the artifact was built by another Runi version; run `runi apply` again")]
     IncompatibleArtifact,
-    #[error("the artifact does not have the scenario")]
+    #[error("the scenario is not in the artifact")]
     MissingScenario,
     /// The workspace does not compile with the overridden variables.
-    #[error("with the values of `runi cluster config list`: {0}")]
+    #[error("with the overrides in `runi cluster config list`: {0}")]
     Overrides(Box<ContentsError>),
     #[error(transparent)]
     Mount(#[from] MountError),
@@ -54,7 +54,7 @@ pub enum LaunchError {
 }
 
 impl LaunchError {
-    /// Adds context to an I/O error. `action` continues the word "cannot".
+    /// Adds context to an I/O error, as in "cannot {action}".
     pub(crate) fn io(action: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
         |source| Self::Io {
             action: action.into(),
@@ -70,15 +70,15 @@ pub enum CommitBuildError {
     Launch(#[from] LaunchError),
     #[error("the server cannot isolate the build: {0}")]
     NotIsolated(String),
-    #[error("the build and its tests take longer than {} minutes", .0.as_secs() / 60)]
+    #[error("the build and its tests timed out after {} minutes", .0.as_secs() / 60)]
     Timeout(Duration),
-    /// `limit` is in bytes.
-    #[error("the build needs more memory than {} MiB", limit >> 20)]
+    /// The build exceeded its memory limit, given in bytes.
+    #[error("the build exceeded its memory limit of {} MiB", limit >> 20)]
     OutOfMemory { limit: u64 },
-    #[error("the artifact has more than {} MiB", MAX_MESSAGE >> 20)]
+    #[error("the artifact is larger than {} MiB", MAX_MESSAGE >> 20)]
     ArtifactTooLarge,
     /// The build failed without any output.
-    #[error("the build has ended with {0}")]
+    #[error("the build failed with {0}")]
     Exited(ExitStatus),
     /// The output of a build with compile errors or failing tests.
     #[error("{0}")]

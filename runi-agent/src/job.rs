@@ -1,5 +1,5 @@
-//! Erasures and replays: how the slice gets the request, and what it reports. In all other ways,
-//! they are runs.
+//! Erasures and replays, which differ from other runs only in how the slice receives its request
+//! and reports its result.
 
 use crate::mount_plan::{DataDirectory, MountPlan};
 use crate::outcome::AttemptOutcome;
@@ -12,21 +12,20 @@ use runi_model::slice_report::JobReport;
 use std::collections::HashMap;
 use std::path::Path;
 
-/// In the `.runi` of a data directory. It has an empty file for each id, so a directory into which
-/// others were moved has their ids, too.
+/// A subdirectory of a data directory's `.runi`, with one empty file per id. Merged data
+/// directories therefore keep all their ids.
 const IDS: &str = "directories";
 
 /// The secret reference under which a slice receives its job request. This keeps the request out of
 /// files and command lines.
 pub const JOB_REQUEST: &str = "job";
 
-/// The command of the slice, without the arguments that all runs have.
+/// The job-specific arguments of the slice's command.
 pub(crate) fn command(run: &Run) -> Vec<&str> {
     vec!["job", "--id", &run.id, "--herd", &run.herd]
 }
 
-/// The ids of the directories at which relative paths start, by herd. Nothing can run in a
-/// directory that cannot get one.
+/// The ids of the data directories, by herd. Directories in which no id can be stored are omitted.
 pub(crate) fn directory_ids(directories: &[DataDirectory]) -> HashMap<String, String> {
     let id = |root: &Path| {
         let ids = runi_state::create_directory(root, IDS).ok()?;
@@ -40,7 +39,7 @@ pub(crate) fn directory_ids(directories: &[DataDirectory]) -> HashMap<String, St
                 std::fs::write(ids.join(&id), "").ok().map(|()| id)
             })
     };
-    // The first directory of a herd counts.
+    // The first directory of a herd wins.
     let known = directories.iter().rev().filter_map(|one| {
         Some((
             one.herd.as_deref().unwrap_or("*").to_owned(),
@@ -50,7 +49,7 @@ pub(crate) fn directory_ids(directories: &[DataDirectory]) -> HashMap<String, St
     known.collect()
 }
 
-/// The arguments that tell a job what is out of its reach.
+/// The arguments that tell a job which data it cannot reach.
 pub(crate) fn out_of_reach(
     start: &Start,
     pipelines: &[Pipeline],
@@ -68,9 +67,9 @@ pub(crate) fn out_of_reach(
             .join(id);
         (pipelines.iter().any(|pipeline| pipeline.slug == *scenario) && !file.exists()).then(|| {
             format!(
-                "`{scenario}` has run on `{agent}` in a data directory that this agent does not \
-                 see; move all of it into one that the agents share, or, if it is deleted, say \
-                 so there with `touch '{}'`",
+                "`{scenario}` previously ran on `{agent}` in a data directory that this agent \
+                 cannot access; move its contents to a shared directory or, if it was deleted, \
+                 confirm this there with `touch '{}'`",
                 file.display()
             )
         })
@@ -81,19 +80,19 @@ pub(crate) fn out_of_reach(
         .iter()
         .filter_map(unseen)
         .chain(start.doubts.iter().cloned());
-    let untold = mount_plan
-        .untold
+    let unnotified = mount_plan
+        .unnotified
         .iter()
-        .map(|reader| format!("--untold={reader}"));
+        .map(|reader| format!("--unnotified-downstream={reader}"));
     problems
         .map(|problem| format!("--not-reached={problem}"))
-        .chain(untold)
+        .chain(unnotified)
         .collect()
 }
 
 impl AttemptOutcome {
-    /// Adds what a job has printed. A slice that was killed has printed nothing.
-    pub(crate) fn of_job(mut self, output: &str) -> Self {
+    /// Adds a job's report. A killed slice produces none.
+    pub(crate) fn with_job_report(mut self, output: &str) -> Self {
         let Ok(JobReport {
             stdout,
             stderr,
@@ -114,7 +113,7 @@ impl AttemptOutcome {
         };
         if output.encoded_len() > MAX_JOB {
             let stderr = format!(
-                "warning: the report has more than {} MiB, so the cluster cannot pass it on; \
+                "warning: the report is larger than {} MiB, so the cluster cannot return it; \
                  {outcome}",
                 MAX_JOB >> 20
             );

@@ -5,14 +5,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// How long a slice may take to notice that its agent is gone, and to end.
-const END: Duration = Duration::from_secs(600);
+/// How long an orphaned slice may take to exit.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(600);
 const INTERVAL: Duration = Duration::from_millis(500);
-/// How long a new group of another agent may be without a process.
-const START: Duration = Duration::from_secs(60);
+/// How long another agent's new cgroup may remain empty.
+const STARTUP_GRACE: Duration = Duration::from_secs(60);
 
-/// Must come before the first run. Each attempt has a file in `artifacts` from before it gets its
-/// groups until they are removed.
+/// Removes leftovers. Call this before the first run. An attempt's file in `artifacts` outlives its
+/// cgroups, and so identifies them.
 pub(crate) fn remove(artifacts: &Path, limits: &CgroupHierarchy) -> io::Result<()> {
     let mut attempts = Vec::new();
     for entry in std::fs::read_dir(artifacts)? {
@@ -38,14 +38,14 @@ pub(crate) fn remove(artifacts: &Path, limits: &CgroupHierarchy) -> io::Result<(
 
     std::thread::Builder::new().spawn(move || {
         let start = std::time::Instant::now();
-        while !own.is_empty() && start.elapsed() < END {
+        while !own.is_empty() && start.elapsed() < EXIT_TIMEOUT {
             std::thread::sleep(INTERVAL);
             own.retain(stays);
         }
 
         // These may belong to an agent that never returns. Their timestamps are unreliable, because
         // the clock can jump.
-        std::thread::sleep(START);
+        std::thread::sleep(STARTUP_GRACE);
         for group in others {
             let _ = std::fs::remove_dir(group);
         }

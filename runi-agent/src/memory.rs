@@ -2,8 +2,8 @@
 
 use std::io;
 
-/// Turns core dumps off, also for the processes that this one starts. On Linux, only root can read
-/// its memory from now on.
+/// Disables core dumps for this process and its children. On Linux, it also prevents non-root
+/// processes from reading this process's memory.
 ///
 /// # Errors
 /// When the system rejects this.
@@ -19,7 +19,7 @@ pub fn protect_memory() -> io::Result<()> {
             },
         )?;
     }
-    // Linux ignores the limit when core dumps are piped to a program.
+    // Linux ignores the limit when core dumps are piped to a handler.
     #[cfg(target_os = "linux")]
     rustix::process::set_dumpable_behavior(rustix::process::DumpableBehavior::NotDumpable)?;
     Ok(())

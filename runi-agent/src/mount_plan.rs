@@ -13,7 +13,7 @@ use std::path::{Component, Path, PathBuf};
 /// A host directory that scenarios may use, as given by `--data`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DataDirectory {
-    /// The herd whose scenarios can use it. `None` for all.
+    /// The herd to which it is dedicated. `None` shares it with all herds.
     pub herd: Option<String>,
     pub path: PathBuf,
 }
@@ -33,23 +33,24 @@ pub(crate) fn directories_of<'d>(herd: &str, directories: &'d [DataDirectory]) -
     .collect()
 }
 
-/// A scenario's files.
+/// The mounts of a slice.
 #[derive(Debug)]
 pub(crate) struct MountPlan {
-    /// Where relative paths start.
+    /// The directory against which relative paths resolve.
     pub root: PathBuf,
     pub mounts: Vec<Mount>,
-    /// For an erasure: the readers in other herds whose state is not on this agent.
-    pub untold: Vec<String>,
+    /// For an erasure: downstream scenarios in other herds that cannot be notified, because their
+    /// state is not on this agent.
+    pub unnotified: Vec<String>,
     /// The input paths, including missing ones.
     pub inputs: Vec<PathBuf>,
 }
 
 impl MountPlan {
-    /// Creates the directories to which the scenario writes.
+    /// Plans a scenario's mounts, and creates its output directories.
     ///
-    /// Says what the operator has to do if the agent has no directory for the scenario.
-    pub(crate) fn of(
+    /// Errors tell the operator how to provide a missing data directory.
+    pub(crate) fn for_scenario(
         pipeline: &Pipeline,
         run: &Run,
         outputs: &str,
@@ -62,12 +63,12 @@ impl MountPlan {
             return Err(MountError::NoDataDirectory(run.herd.clone()));
         };
 
-        // By the path in the slice.
+        // The mounts by target path.
         let mut found: BTreeMap<PathBuf, Mount> = BTreeMap::new();
         let mut inputs = Vec::new();
         let add = |path: &Path, writable: bool| -> Result<(), MountError> {
-            let target =
-                normal(&root.join(path)).ok_or_else(|| MountError::PathEscapes(path.to_owned()))?;
+            let target = normalize(&root.join(path))
+                .ok_or_else(|| MountError::PathEscapes(path.to_owned()))?;
             let Some(base) = allowed.iter().find(|base| target.starts_with(base)) else {
                 return Err(MountError::NotAllowed {
                     herd: run.herd.clone(),
@@ -87,7 +88,7 @@ impl MountPlan {
             } else {
                 inputs.push(target.clone());
                 if !target.exists() {
-                    // The run then names the missing file.
+                    // The run itself reports the missing file.
                     return Ok(());
                 }
             }
@@ -104,19 +105,19 @@ impl MountPlan {
 
         visit_local_paths(pipeline, outputs, add)?;
 
-        // Each scenario has its own state. Otherwise it could read what others have quarantined,
-        // and would complete their unfinished runs.
+        // Each scenario has its own state. Otherwise it could read the quarantines of others, and
+        // would recover their unfinished runs.
         let mut states = vec![state(
             root,
             &pipeline.cluster_state(&run.workspace),
             root,
             "",
         )?];
-        // Another directory has the state of other herds, or can get it during the run. An empty
-        // directory covers it.
+        // Another data directory holds the state of other herds, or may do so later. Mask it with
+        // an empty directory.
         for base in allowed
             .iter()
-            .filter(|base| *base != root && found.keys().any(|shown| base.starts_with(shown)))
+            .filter(|base| *base != root && found.keys().any(|mounted| base.starts_with(mounted)))
         {
             let hidden = base.join(runi_state::DIRECTORY);
             if std::fs::create_dir(&hidden).is_ok() || hidden.is_dir() {
@@ -129,13 +130,13 @@ impl MountPlan {
         Ok(Self {
             root: (*root).to_owned(),
             mounts: found.into_values().chain(states).collect(),
-            untold: Vec::new(),
+            unnotified: Vec::new(),
             inputs,
         })
     }
 
     /// The mounts for an erasure: the files and the state of every scenario in its herd.
-    pub(crate) fn of_herd(
+    pub(crate) fn for_herd(
         pipelines: &[Pipeline],
         run: &Run,
         outputs: &str,
@@ -144,10 +145,8 @@ impl MountPlan {
         let is_own = |pipeline: &Pipeline| pipeline.herd_in(&run.workspace) == run.herd;
         let (mut root, mut data, mut states) = (PathBuf::new(), BTreeSet::new(), BTreeSet::new());
         for pipeline in pipelines.iter().filter(|pipeline| is_own(pipeline)) {
-            let (mut mount_plan, own) = (
-                Self::of(pipeline, run, outputs, directories)?,
-                pipeline.cluster_state(&run.workspace),
-            );
+            let mut mount_plan = Self::for_scenario(pipeline, run, outputs, directories)?;
+            let own = pipeline.cluster_state(&run.workspace);
             mount_plan
                 .mounts
                 .retain(|mount| mount.target != mount_plan.root.join(runi_state::DIRECTORY));
@@ -156,14 +155,14 @@ impl MountPlan {
             root = mount_plan.root;
         }
 
-        // A scenario of another herd must not take a changed file for a new one. Nothing else of
-        // its state is shown.
+        // A downstream scenario in another herd must not mistake a rewritten file for a new one.
+        // Mount only that part of its state.
         let graph = ScenarioGraph::new(
             pipelines
                 .iter()
                 .map(|pipeline| (pipeline.inputs(), pipeline.outputs())),
         );
-        let mut untold = Vec::new();
+        let mut unnotified = Vec::new();
         for (at, reader) in pipelines
             .iter()
             .enumerate()
@@ -185,7 +184,7 @@ impl MountPlan {
                 );
                 states.insert(state(base, &rewrites, &root, &rewrites)?);
             } else if reads {
-                untold.push(reader.slug.clone());
+                unnotified.push(reader.slug.clone());
             }
         }
 
@@ -196,32 +195,32 @@ impl MountPlan {
             "",
         )?);
 
-        // One scenario reads what another one writes. A file cannot be replaced while it has a
-        // mount of its own.
+        // Drop mounts that a writable one already covers, because a file cannot be replaced while
+        // it is a mount point.
         let written: BTreeSet<PathBuf> = data
             .iter()
             .filter(|mount| mount.writable)
             .map(|mount| mount.target.clone())
             .collect();
-        let is_shown = |mount: &Mount| {
+        let is_covered = |mount: &Mount| {
             mount
                 .target
                 .ancestors()
                 .skip(usize::from(mount.writable))
                 .any(|path| written.contains(path))
         };
-        data.retain(|mount| mount.target.ends_with(runi_state::DIRECTORY) || !is_shown(mount));
+        data.retain(|mount| mount.target.ends_with(runi_state::DIRECTORY) || !is_covered(mount));
 
         Ok(Self {
             root,
             mounts: data.into_iter().chain(states).collect(),
-            untold,
+            unnotified,
             inputs: Vec::new(),
         })
     }
 }
 
-/// Creates the directory `path` in the `.runi` of `base`, and shows it as `target` in the `.runi`
+/// Creates the directory `path` in the `.runi` of `base`, and mounts it at `target` in the `.runi`
 /// of `root`.
 fn state(base: &Path, path: &str, root: &Path, target: &str) -> Result<Mount, MountError> {
     let path = Path::new(runi_state::DIRECTORY).join(path);
@@ -239,8 +238,7 @@ fn state(base: &Path, path: &str, root: &Path, target: &str) -> Result<Mount, Mo
     })
 }
 
-/// Creates the directory for the temporary files of steps. They have no names, so it always looks
-/// empty.
+/// Creates the spill directory for steps. Spill files are anonymous, so it always looks empty.
 pub(crate) fn spills(run: &Run, directories: &[DataDirectory]) -> Result<Mount, MountError> {
     let root = directories_of(&run.herd, directories).into_iter().next();
     let root = root.ok_or_else(|| MountError::NoDataDirectory(run.herd.clone()))?;
@@ -259,9 +257,9 @@ fn directory_of(run: &Run, purpose: &str, owner: &str) -> String {
     )
 }
 
-/// Creates a directory below `base`. Links must not lead elsewhere.
+/// Creates a directory below `base`, rejecting symbolic links that escape it.
 fn create(base: &Path, target: &Path) -> Result<(), MountError> {
-    let refused = |source| MountError::Create {
+    let create_error = |source| MountError::Create {
         path: target.to_owned(),
         source,
     };
@@ -271,17 +269,17 @@ fn create(base: &Path, target: &Path) -> Result<(), MountError> {
         .unwrap_or(base);
     if !existing
         .canonicalize()
-        .map_err(refused)?
-        .starts_with(base.canonicalize().map_err(refused)?)
+        .map_err(create_error)?
+        .starts_with(base.canonicalize().map_err(create_error)?)
     {
         return Err(MountError::SymlinkEscapes(existing.to_owned()));
     }
-    std::fs::create_dir_all(target).map_err(refused)
+    std::fs::create_dir_all(target).map_err(create_error)
 }
 
-/// The directories of a path before the first one that follows from a pattern or a variable, such
-/// as `data` for `data/${day}/*.csv`. The whole path if it has neither.
-fn known_part(path: &str) -> &Path {
+/// The directory prefix of a path before its first glob or variable, such as `data` for
+/// `data/${day}/*.csv`. The whole path if it has neither.
+fn static_prefix(path: &str) -> &Path {
     let literal = path.split_once("${").map_or(path, |(before, _)| before);
     let literal = if is_glob(literal) {
         literal_prefix(literal)
@@ -297,8 +295,8 @@ fn known_part(path: &str) -> &Path {
     })
 }
 
-/// Removes `.` and `..`. `None` if the path leaves the root of the system.
-fn normal(path: &Path) -> Option<PathBuf> {
+/// Resolves `.` and `..` lexically. `None` if the path escapes the root.
+fn normalize(path: &Path) -> Option<PathBuf> {
     let mut normal = PathBuf::new();
     for part in path.components() {
         match part {
@@ -328,7 +326,7 @@ fn visit_local_paths(
             .ancestors()
             .nth(2)
             .filter(|_| format == RecordFormat::Database);
-        add(directory.unwrap_or_else(|| known_part(path)), false)?;
+        add(directory.unwrap_or_else(|| static_prefix(path)), false)?;
     }
 
     let alerts = pipeline.alerts.iter().map(|alert| alert.target.as_str());
@@ -337,12 +335,12 @@ fn visit_local_paths(
         .iter()
         .map(|sink| sink.location.database_file().unwrap_or(&sink.location.path));
     for path in sinks.chain(alerts).filter(is_local) {
-        let known = known_part(path);
+        let prefix = static_prefix(path);
         add(
-            if known == Path::new(path) {
-                known.parent().unwrap_or(Path::new(""))
+            if prefix == Path::new(path) {
+                prefix.parent().unwrap_or(Path::new(""))
             } else {
-                known
+                prefix
             },
             true,
         )?;
@@ -362,10 +360,8 @@ mod tests {
     #[test]
     fn a_scenario_cannot_read_what_only_its_slice_has() {
         let directory = tempfile::tempdir().unwrap();
-        let (own, common) = (
-            directory.path().join("own"),
-            directory.path().join("common"),
-        );
+        let own = directory.path().join("own");
+        let common = directory.path().join("common");
         let data =
             [(Some(String::new()), &own), (None, &common)].map(|(herd, path)| DataDirectory {
                 herd,
@@ -375,16 +371,28 @@ mod tests {
             .for_each(|data| std::fs::create_dir(&data.path).unwrap());
 
         let read = |path: &str| {
-            let source = serde_json::json!({ "source": { "location": { "path": path, "format": { "type": "parquet" } }, "contract": null } });
+            let source = serde_json::json!({
+                "source": {
+                    "location": { "path": path, "format": { "type": "parquet" } },
+                    "contract": null,
+                },
+            });
             let node = serde_json::json!({
-                "id": 0, "name": "a", "schema": [], "kind": source, "contract": null, "sensitive": [], "origin": SourceOrigin::default(),
+                "id": 0,
+                "name": "a",
+                "schema": [],
+                "kind": source,
+                "contract": null,
+                "sensitive": [],
+                "origin": SourceOrigin::default(),
             });
             let nodes = vec![serde_json::from_value(node).unwrap()];
             let pipeline = Pipeline {
                 nodes,
                 ..Pipeline::new("a", SourceOrigin::default(), "dev")
             };
-            MountPlan::of(&pipeline, &Run::default(), "", &data).map(|mount_plan| mount_plan.mounts)
+            MountPlan::for_scenario(&pipeline, &Run::default(), "", &data)
+                .map(|mount_plan| mount_plan.mounts)
         };
 
         assert_eq!(read("data/missing.csv").unwrap().len(), 1);
@@ -405,8 +413,8 @@ mod tests {
     }
 
     #[test]
-    fn only_known_directories_are_shown() {
-        for (path, known) in [
+    fn only_the_static_prefix_is_mounted() {
+        for (path, prefix) in [
             ("data/a.csv", "data/a.csv"),
             ("data/*.csv", "data"),
             ("data/${day}/a.csv", "data"),
@@ -414,7 +422,7 @@ mod tests {
             ("*.csv", ""),
             ("out/2026/${day}/*.csv", "out/2026"),
         ] {
-            assert_eq!(known_part(path), Path::new(known), "{path}");
+            assert_eq!(static_prefix(path), Path::new(prefix), "{path}");
         }
     }
 }

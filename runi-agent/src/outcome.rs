@@ -21,13 +21,13 @@ const PROBLEMS: i32 = 1;
 /// The exit code after a graceful shutdown on a signal.
 const INTERRUPTED: i32 = 130;
 
-/// How a run has ended.
+/// The outcome of one attempt.
 #[derive(Default)]
 pub(crate) struct AttemptOutcome {
     pub state: State,
     pub reason: String,
     pub cause: EndCause,
-    /// What the run has reported, even if it is too large for the cluster.
+    /// The parsed run record, even if it is too large to send to the cluster.
     pub reported: Option<RunRecord>,
     pub duration: Duration,
     /// The resource usage of the main slice.
@@ -37,8 +37,8 @@ pub(crate) struct AttemptOutcome {
     pub examples: Vec<QuarantinedRow>,
     /// Set only for jobs.
     pub output: Option<JobOutput>,
-    /// Whether the run has failed because the slice of a step had ended.
-    pub has_lost_a_step: bool,
+    /// Whether the run failed because a step's slice exited.
+    pub has_lost_step: bool,
 }
 
 impl AttemptOutcome {
@@ -51,8 +51,9 @@ impl AttemptOutcome {
         }
     }
 
-    /// `output` is what the run has reported, and `memory` is its limit in bytes.
-    pub(crate) fn of(
+    /// Classifies an exited slice. `output` is its standard output, and `memory` its limit in
+    /// bytes.
+    pub(crate) fn from_exit(
         status: ExitStatus,
         output: &str,
         last_error: &str,
@@ -73,10 +74,7 @@ impl AttemptOutcome {
                 State::Failed,
                 (
                     EndCause::Memory,
-                    format!(
-                        "it needs more memory than the {} MiB that it may use",
-                        memory >> 20
-                    ),
+                    format!("out of memory: exceeded the limit of {} MiB", memory >> 20),
                 ),
             ),
             _ if was_cancelled => (
@@ -89,7 +87,7 @@ impl AttemptOutcome {
             ),
         };
 
-        let has_lost_a_step = state == State::Failed
+        let has_lost_step = state == State::Failed
             && record.is_some_and(|record| record["error"]["code"] == SLICE_LOST.id);
         let record = record
             .map(Value::to_string)
@@ -101,7 +99,7 @@ impl AttemptOutcome {
             reported,
             record,
             examples: examples(&output),
-            has_lost_a_step,
+            has_lost_step,
             ..Self::failed(reason)
         }
     }
@@ -116,15 +114,15 @@ impl AttemptOutcome {
             .is_some_and(|error| error.code == BROKERS_UNREACHABLE.id)
         {
             self.reason.push_str(
-                "; `network` in `[isolation]` of the herd must list each broker \
-                 with the address that it advertises",
+                "; the herd's `network` in `[isolation]` must list the advertised address of \
+                 each broker",
             );
         }
         self
     }
 }
 
-/// The examples of quarantined rows in what a run has reported.
+/// Extracts the sample of quarantined rows from a run's report.
 fn examples(output: &Value) -> Vec<QuarantinedRow> {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let example = |row: &Value| QuarantinedRow {
@@ -165,29 +163,27 @@ fn failure(
     if code == INTERRUPTED {
         return (
             EndCause::Signal,
-            "a signal on its node has asked it to stop (SIGTERM, SIGINT or SIGHUP)".to_owned(),
+            "interrupted by a signal on its node (SIGTERM, SIGINT or SIGHUP)".to_owned(),
         );
     }
     if code > SIGNALLED {
         return (
             EndCause::Signal,
-            format!("the signal {} has killed it", signal_name(code - SIGNALLED)),
+            format!("killed by signal {}", signal_name(code - SIGNALLED)),
         );
     }
 
-    // A run can continue without a thread that was rejected, and then find problems in its data.
+    // A run can survive a failed thread spawn and later fail on its data, which takes precedence.
     if let Some(limit) = groups.ran_out_of_threads().filter(|_| code != PROBLEMS) {
         return (
             EndCause::Threads,
-            format!(
-                "it needs more threads than the {limit} that it may use, or than its node has left"
-            ),
+            format!("out of threads: exceeded the limit of {limit}, or the node's own limit"),
         );
     }
     if code == i32::from(NOT_ISOLATED) {
         return (
             EndCause::Error,
-            format!("the agent cannot isolate it: {last_error}"),
+            format!("cannot create the sandbox: {last_error}"),
         );
     }
 
@@ -195,9 +191,12 @@ fn failure(
         .and_then(recorded_failure)
         .unwrap_or_else(|| last_error.to_owned())
     {
-        error if error.is_empty() => format!("it ended with the exit code {code}"),
+        error if error.is_empty() => format!("exited with code {code}"),
         error if error.contains("Network is unreachable") => {
-            format!("{error}; the herd has no network, which `network` in `[isolation]` changes")
+            format!(
+                "{error}; the herd has no network access, which `network` in `[isolation]` can \
+                 grant"
+            )
         }
         error => error,
     };
@@ -212,10 +211,10 @@ fn failure(
     )
 }
 
-/// The error of a run, such as a timeout, or the first check that does not hold.
+/// The run's error, such as a timeout, or else its first failed check.
 fn recorded_failure(record: &Value) -> Option<String> {
     if let Some(error) = record.pointer("/error/message").and_then(Value::as_str) {
-        // The options of `runi run` do not help here.
+        // Rewrite hints about `runi run` options, which do not apply on a cluster.
         let slug = record["slug"].as_str().unwrap_or_default();
         let trigger = format!("`runi runs trigger {slug} --accept-gaps`");
         let error = error
@@ -227,7 +226,7 @@ fn recorded_failure(record: &Value) -> Option<String> {
             .filter(|_| record["error"]["code"] == OUT_OF_MEMORY.id);
         return Some(lack.map_or_else(
             || error.clone(),
-            |(lack, _)| format!("{lack}; ask for more with `@resources(memory=…)`"),
+            |(lack, _)| format!("{lack}; request more with `@resources(memory=…)`"),
         ));
     }
 
@@ -243,7 +242,7 @@ fn recorded_failure(record: &Value) -> Option<String> {
     ))
 }
 
-/// For example, `SIGKILL`, or the number of a signal without a name.
+/// A signal's name, such as `SIGKILL`, or its number if it has none.
 fn signal_name(signal: i32) -> String {
     #[cfg(target_os = "linux")]
     if let Some(name) = signal_hook::low_level::signal_name(signal) {

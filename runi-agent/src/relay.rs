@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 /// Longer than any host name with a port.
 const MAX_HOST: u64 = 300;
 
-/// A socket file for one slice. It is closed and removed when this value is dropped.
+/// The proxy's Unix socket for one slice. It is closed and removed on drop.
 #[derive(Debug)]
 pub(crate) struct EgressRelay {
     pub path: PathBuf,
@@ -27,7 +27,7 @@ impl EgressRelay {
                 let hosts = Arc::clone(&hosts);
                 tokio::spawn(async move {
                     if let Err(error) = connect(stream, &hosts).await {
-                        tracing::debug!(%error, "a connection of a slice has ended");
+                        tracing::debug!(%error, "a proxied connection was closed");
                     }
                 });
             }
@@ -54,7 +54,7 @@ async fn connect(stream: UnixStream, hosts: &[String]) -> io::Result<()> {
     if !hosts.iter().any(|allowed| allowed == host) {
         return Err(io::Error::new(
             io::ErrorKind::PermissionDenied,
-            format!("the herd does not list `{host}`"),
+            format!("`{host}` is not in the herd's network allowlist"),
         ));
     }
     let mut outside = TcpStream::connect(host).await?;

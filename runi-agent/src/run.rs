@@ -30,20 +30,23 @@ use tokio::sync::watch;
 
 /// The grace period between SIGTERM and SIGKILL.
 const GRACE: Duration = Duration::from_secs(10);
-/// How long the log is collected before it is sent.
+/// The log flush interval.
 const LOG_INTERVAL: Duration = Duration::from_millis(200);
-/// The maximum size of a part of the log, in bytes.
+/// The maximum size of a log chunk, in bytes.
 const LOG_PART: usize = 64 << 10;
 /// The size of the log buffer, in bytes.
 const MAX_PENDING: usize = 4 << 20;
-/// The maximum size of what a run reports, in bytes.
+/// The maximum size of a run's report, in bytes.
 const MAX_OUTPUT: u64 = 32 << 20;
+const FETCH_RETRY: RetryPolicy = RetryPolicy::constant(Duration::from_millis(200));
+const LOG_RETRY: RetryPolicy = RetryPolicy::constant(Duration::from_secs(1));
 const REPORT_RETRY: RetryPolicy =
     RetryPolicy::exponential(Duration::from_millis(200)).max_delay(Duration::from_secs(10));
-/// How far this node's clock may be behind that of the leader.
+/// The tolerated lag of this node's clock behind the leader's.
 const MAX_SKEW: Duration = Duration::from_secs(300);
 
-/// Names the files of an attempt. An earlier one may still be there.
+/// The base name of an attempt's files. It includes the attempt number, because an earlier attempt
+/// may still be running.
 pub(crate) fn name(run: &Run) -> String {
     format!("{}-{}", run.id, run.attempt)
 }
@@ -79,7 +82,7 @@ pub(crate) async fn run(agent: &Agent, start: Start, cancelled: watch::Receiver<
         .unwrap_or_else(|error| failed(&error)),
         Err(error) => failed(error),
     };
-    if end.has_lost_a_step
+    if end.has_lost_step
         && let Some(failure) = steps.lost().await
     {
         (end.cause, end.reason) = failure;
@@ -127,9 +130,9 @@ pub(crate) async fn run(agent: &Agent, start: Start, cancelled: watch::Receiver<
         .call(async |client| client.report_end(report.clone()).await)
         .await
     {
-        // Another agent has the run now, or the response to the last report was lost.
+        // The run was reassigned, or an earlier report succeeded and its response was lost.
         if !is_transient(&error) {
-            tracing::debug!(%error, run = run.id, "the cluster does not wait for this run any more");
+            tracing::debug!(%error, run = run.id, "the cluster no longer expects a result for this run");
             return;
         }
         tokio::time::sleep(backoff.next_delay()).await;
@@ -146,11 +149,11 @@ async fn execute(
     steps: &mut StepSlices,
     cancelled: watch::Receiver<bool>,
 ) -> Result<AttemptOutcome, LaunchError> {
-    end_of_interval(run, cancelled.clone()).await;
+    wait_for_interval_end(run, cancelled.clone()).await;
     let begin = Instant::now();
     let mount_plan = plan_mounts(agent, run, pipelines, &start.outputs)?;
 
-    // Other systems have no limits, so the run computes all steps itself.
+    // Other platforms cannot enforce limits, so all steps run in the main slice.
     if cfg!(target_os = "linux") {
         steps.start(agent, run).await?;
     }
@@ -158,7 +161,7 @@ async fn execute(
     let groups = agent
         .limits
         .create(&name(run), &limits)
-        .map_err(LaunchError::io("limit the run"))?;
+        .map_err(LaunchError::io("apply the run's resource limits"))?;
 
     #[cfg(unix)]
     let relay = if start.hosts.is_empty() {
@@ -207,7 +210,7 @@ async fn execute(
     let ((cpu, duration, status), output, last_error) =
         tokio::join!(measured, output, send_log(agent, run, stderr));
 
-    // Without its input, the run ends.
+    // The slice exits when its stdin closes, so keep it open until here.
     drop(stdin);
     let status = status.map_err(LaunchError::io("wait for the run"))?;
 
@@ -216,7 +219,7 @@ async fn execute(
     let end = AttemptOutcome {
         usage,
         duration,
-        ..AttemptOutcome::of(
+        ..AttemptOutcome::from_exit(
             status,
             &output,
             &last_error,
@@ -231,7 +234,7 @@ async fn execute(
         end.without_network()
     };
     Ok(if run.job().is_some() {
-        end.of_job(&output)
+        end.with_job_report(&output)
     } else {
         end
     })
@@ -248,7 +251,7 @@ async fn read_report(
     let mut output = String::new();
     match (stdout, supervisor) {
         (Some(stdout), Some(supervisor)) => {
-            output = supervisor.attend(agent, run, stdout, cancelled).await
+            output = supervisor.supervise(agent, run, stdout, cancelled).await
         }
         (Some(stdout), None) => _ = stdout.take(MAX_OUTPUT).read_to_string(&mut output).await,
         (None, _) => {}
@@ -264,17 +267,17 @@ fn plan_mounts(
 ) -> Result<MountPlan, LaunchError> {
     let mount_plan = match pipelines.first() {
         Some(_) if run.job().is_for_herd() => {
-            MountPlan::of_herd(pipelines, run, outputs, &agent.options.data)?
+            MountPlan::for_herd(pipelines, run, outputs, &agent.options.data)?
         }
-        Some(pipeline) => MountPlan::of(pipeline, run, outputs, &agent.options.data)?,
+        Some(pipeline) => MountPlan::for_scenario(pipeline, run, outputs, &agent.options.data)?,
         None => return Err(LaunchError::MissingScenario),
     };
     Ok(mount_plan)
 }
 
-/// A run rejects an interval that has not ended by its own clock. At midnight, the leader may be a
-/// moment ahead.
-async fn end_of_interval(run: &Run, mut cancelled: watch::Receiver<bool>) {
+/// Waits until the run's interval has ended by the local clock, which may lag the leader's. The run
+/// would otherwise reject it.
+async fn wait_for_interval_end(run: &Run, mut cancelled: watch::Receiver<bool>) {
     let end = run
         .interval
         .parse::<Interval>()
@@ -290,7 +293,7 @@ async fn end_of_interval(run: &Run, mut cancelled: watch::Receiver<bool>) {
     }
 }
 
-/// Starts a slice. It ends when its input is closed.
+/// Starts a slice, which exits when its stdin is closed.
 pub(crate) async fn spawn(
     agent: &Agent,
     slice: Slice,
@@ -298,7 +301,7 @@ pub(crate) async fn spawn(
 ) -> Result<(Child, ChildStdin), LaunchError> {
     let input = slice
         .to_input()
-        .map_err(LaunchError::io("describe the slice"))?;
+        .map_err(LaunchError::io("serialize the slice configuration"))?;
 
     let mut command = Command::new(&agent.options.program);
     command
@@ -323,25 +326,26 @@ pub(crate) async fn spawn(
     )))?;
 
     let mut stdin = child.stdin.take().ok_or(LaunchError::MissingStdin)?;
-    // If the process has ended already, its exit code says more.
+    // If the process has already exited, its exit code is more informative.
     let _ = stdin.write_all(&input).await;
     Ok((child, stdin))
 }
 
-/// Fetches the artifact of a run, and finds the scenario in it, or all scenarios for an erasure.
-/// The slice verifies its signatures.
+/// Downloads a run's artifact and returns its scenario, or all scenarios for an erasure. The slice
+/// verifies the signatures.
 async fn fetch(agent: &Agent, run: &Run, archive: &Path) -> Result<Vec<Pipeline>, LaunchError> {
     let request = GetArtifactRequest {
         digest: run.artifact.clone(),
     };
+    let mut backoff = FETCH_RETRY.backoff();
     let fetched = loop {
         match agent
             .call(async |client| client.get_artifact(request.clone()).await)
             .await
         {
             Ok(fetched) => break fetched,
-            // The cluster may have no leader for a moment.
-            Err(error) if is_transient(&error) => tokio::time::sleep(LOG_INTERVAL).await,
+            // An election may be in progress.
+            Err(error) if is_transient(&error) => tokio::time::sleep(backoff.next_delay()).await,
             Err(error) => return Err(LaunchError::Fetch(error)),
         }
     };
@@ -358,14 +362,13 @@ async fn fetch(agent: &Agent, run: &Run, archive: &Path) -> Result<Vec<Pipeline>
             .collect();
         let mut pipelines = Vec::new();
 
-        // An erasure searches the locations that the artifact declares, even while an override
-        // names others.
+        // An erasure also searches the declared locations while an override redirects them.
         if variables.is_empty() || run.job().is_for_herd() {
             let plan = artifact.plan(&run.environment)?;
             pipelines = plan.ok_or(LaunchError::IncompatibleArtifact)?;
         }
 
-        // With other values, the scenario may use other files.
+        // With overridden variables, the scenario may use different files.
         if !variables.is_empty() {
             let compiled = CompiledArtifact::of(&artifact, &run.environment, variables, &engine);
             pipelines.extend(
@@ -392,9 +395,9 @@ fn relay(
         .map_err(LaunchError::io(format!("create `{}`", path.display())))
 }
 
-/// The file of one of the sockets of a run.
+/// The path of one of a run's sockets.
 pub(crate) fn socket_path(agent: &Agent, run: &Run, purpose: &str) -> PathBuf {
-    // The system allows only short paths for sockets. The end of the id is random.
+    // Socket paths are length-limited, so use only the random tail of the id.
     let id = run.id.rsplit('-').next().unwrap_or_default();
     agent
         .options
@@ -402,18 +405,16 @@ pub(crate) fn socket_path(agent: &Agent, run: &Run, purpose: &str) -> PathBuf {
         .join(format!("{id}-{}.{purpose}", run.attempt))
 }
 
-/// The memory that the engine may use in a slice, in bytes. The rest is for what it does not count,
-/// such as the buffers of files.
+/// The engine's memory budget in a slice, in bytes. The rest covers untracked memory, such as file
+/// buffers.
 fn engine_memory(limits: &Resources) -> u64 {
     (limits.memory / 2).max(16 << 20)
 }
 
 /// Mounts one of the agent's files read-only.
-fn shown(path: &Path, target: &str) -> Mount {
-    let (base, name) = (
-        path.parent().unwrap_or(path),
-        path.file_name().unwrap_or_default(),
-    );
+fn read_only_mount(path: &Path, target: &str) -> Mount {
+    let base = path.parent().unwrap_or(path);
+    let name = path.file_name().unwrap_or_default();
     Mount {
         target: target.into(),
         base: base.to_owned(),
@@ -439,7 +440,7 @@ fn slice(
     socket: Option<PathBuf>,
 ) -> Slice {
     let mut mounts = mount_plan.mounts;
-    mounts.push(shown(archive, ARCHIVE));
+    mounts.push(read_only_mount(archive, ARCHIVE));
     let mut files = BTreeMap::from([
         (PathBuf::from(POLICY), start.policy.into_bytes()),
         (
@@ -450,7 +451,7 @@ fn slice(
     ]);
 
     if let Some(socket) = socket {
-        mounts.push(shown(&socket, SOCKET));
+        mounts.push(read_only_mount(&socket, SOCKET));
         let line = |host: &String| {
             format!(
                 "{} {}\n",
@@ -510,23 +511,27 @@ fn command_line(run: &Run, limits: &Resources) -> Vec<String> {
         "--format",
         "json",
     ];
-    let command = if run.job().is_some() {
+    let mut command = if run.job().is_some() {
         job::command(run)
     } else {
         scenario
     };
 
-    let during = ["--start", &run.interval, "--end", &run.interval]
-        .into_iter()
-        .filter(|_| !run.interval.is_empty());
+    if !run.interval.is_empty() {
+        command.extend(["--start", &run.interval, "--end", &run.interval]);
+    }
+    if run.rerun {
+        command.push("--rerun");
+    }
+    if run.following.is_some() {
+        command.push("--follow");
+    }
+    if run.accept_gaps {
+        command.push("--accept-gaps");
+    }
+
     let arguments = command
         .into_iter()
-        .chain(during)
-        .chain(run.again.then_some("--rerun"));
-    let arguments = arguments
-        .chain(run.following.is_some().then_some("--follow"))
-        .chain(run.accept_gaps.then_some("--accept-gaps"));
-    let arguments = arguments
         .chain([
             "--artifact",
             &artifact,
@@ -547,25 +552,29 @@ fn command_line(run: &Run, limits: &Resources) -> Vec<String> {
     arguments.chain(variables).collect()
 }
 
-/// Waits for the end, and returns the CPU time in milliseconds. A cancelled run is asked to stop,
-/// and later killed.
+/// Waits for the slice to exit, and returns its CPU time in milliseconds. A cancelled run gets
+/// SIGTERM, then SIGKILL.
 async fn wait(child: &mut Child, mut cancelled: watch::Receiver<bool>) -> Option<u64> {
     tokio::select! {
-        cpu = usage::ended(child) => return cpu,
+        cpu = usage::wait_for_exit(child) => return cpu,
         Ok(_) = cancelled.wait_for(|is_cancelled| *is_cancelled) => {}
     }
-    stop(child, false);
-    if let Ok(cpu) = tokio::time::timeout(GRACE, usage::ended(child)).await {
+    terminate(child);
+    if let Ok(cpu) = tokio::time::timeout(GRACE, usage::wait_for_exit(child)).await {
         return cpu;
     }
-    stop(child, true);
-    usage::ended(child).await
+    kill(child);
+    usage::wait_for_exit(child).await
 }
 
 #[cfg(unix)]
-fn stop(child: &mut Child, now: bool) {
-    use rustix::process::Signal;
-    signal(child, if now { Signal::KILL } else { Signal::TERM });
+fn terminate(child: &mut Child) {
+    signal(child, rustix::process::Signal::TERM);
+}
+
+#[cfg(unix)]
+fn kill(child: &mut Child) {
+    signal(child, rustix::process::Signal::KILL);
 }
 
 /// Sends a signal to both processes of a slice.
@@ -580,7 +589,12 @@ pub(crate) fn signal(child: &Child, signal: rustix::process::Signal) {
 }
 
 #[cfg(not(unix))]
-fn stop(child: &mut Child, _: bool) {
+fn terminate(child: &mut Child) {
+    kill(child);
+}
+
+#[cfg(not(unix))]
+fn kill(child: &mut Child) {
     let _ = child.start_kill();
 }
 
@@ -591,8 +605,8 @@ struct LogBuffer {
     has_ended: bool,
 }
 
-/// Sends the log to the cluster, and returns the last error in it. While the cluster does not
-/// respond, the run continues.
+/// Streams the log to the cluster, and returns its last error line. The run continues while the
+/// cluster is unreachable.
 async fn send_log(agent: &Agent, run: &Run, stderr: Option<ChildStderr>) -> String {
     let Some(mut stderr) = stderr else {
         return String::new();
@@ -654,6 +668,8 @@ async fn send_log(agent: &Agent, run: &Run, stderr: Option<ChildStderr>) -> Stri
                     text,
                 };
                 offset += length;
+
+                let mut backoff = LOG_RETRY.backoff();
                 while let Err(error) = agent
                     .call(async |client| client.append_log(request.clone()).await)
                     .await
@@ -661,7 +677,7 @@ async fn send_log(agent: &Agent, run: &Run, stderr: Option<ChildStderr>) -> Stri
                     if !is_transient(&error) {
                         break;
                     }
-                    tokio::time::sleep(Duration::from_secs(1)).await;
+                    tokio::time::sleep(backoff.next_delay()).await;
                 }
             }
 
@@ -677,7 +693,7 @@ async fn send_log(agent: &Agent, run: &Run, stderr: Option<ChildStderr>) -> Stri
 fn mount_step_sockets(slice: &mut Slice, steps: &StepSlices) {
     for (number, (step, socket, limits)) in steps.sockets().enumerate() {
         let path = format!("/run/step-{number}.sock");
-        slice.mounts.push(shown(socket, &path));
+        slice.mounts.push(read_only_mount(socket, &path));
 
         let socket = StepSocket {
             path: path.into(),

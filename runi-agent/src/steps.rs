@@ -1,7 +1,7 @@
 //! The slices of steps with `@resources`.
 //!
-//! Such a slice has no data, no network and no secret. Its standard output is a socket on which it
-//! accepts connections, and only the slice of its run sees the file of this socket.
+//! A step's slice has no data, network or secrets. Its stdout is a listening socket that only the
+//! run's main slice can reach.
 
 use crate::agent::Agent;
 use crate::cgroups::SliceCgroups;
@@ -20,24 +20,24 @@ use std::time::Duration;
 use tokio::io::AsyncReadExt;
 use tokio::process::{Child, ChildStdin};
 
-/// The maximum length of what a slice prints, in bytes. It only prints why it has to end.
+/// The maximum size of a slice's captured error output, in bytes.
 const MAX_ERROR: u64 = 16 << 10;
-/// How long the outer process of a slice may take to notice that the inner one has ended.
+/// How long a slice's parent process may take to notice that its child has exited.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A slice on this node.
+/// The running slice of one step.
 struct StepSlice {
     name: String,
     limits: Resources,
     socket: PathBuf,
     child: Child,
-    /// The slice ends when this is closed.
+    /// The slice exits when this is closed.
     input: ChildStdin,
     groups: SliceCgroups,
 }
 
 impl StepSlice {
-    /// `label` tells the slices of a run apart.
+    /// `label` distinguishes the slices of a run.
     async fn start(
         agent: &Agent,
         run: &Run,
@@ -48,7 +48,9 @@ impl StepSlice {
         let groups = agent
             .limits
             .create(&format!("{}-{label}", name(run)), &limits);
-        let groups = groups.map_err(LaunchError::io(format!("limit the step `{step}`")))?;
+        let groups = groups.map_err(LaunchError::io(format!(
+            "apply the resource limits of step `{step}`"
+        )))?;
 
         let slice = Slice {
             root: SPILLS.into(),
@@ -82,7 +84,7 @@ impl StepSlice {
         })
     }
 
-    /// Why it has ended. `None` if it is still there.
+    /// Why the slice exited. `None` if it is still running.
     async fn failure(&mut self) -> Option<(EndCause, String)> {
         let status = self.child.try_wait().ok()??;
         let mut printed = String::new();
@@ -97,7 +99,7 @@ impl StepSlice {
             .lines()
             .rfind(|line| line.starts_with("error"))
             .unwrap_or(printed.trim());
-        let end = AttemptOutcome::of(
+        let end = AttemptOutcome::from_exit(
             status,
             "",
             last_error,
@@ -120,11 +122,11 @@ impl StepSlice {
             ..
         } = self;
         drop(input);
-        // A paused process would not notice it.
+        // A stopped process would not notice the closed stdin.
         #[cfg(unix)]
         crate::run::signal(&child, rustix::process::Signal::CONT);
         async move {
-            let used = usage::measure(&name, &groups.paths, usage::ended(&mut child).await);
+            let used = usage::measure(&name, &groups.paths, usage::wait_for_exit(&mut child).await);
             let _ = child.wait().await;
             drop(groups);
             let _ = std::fs::remove_file(socket);
@@ -133,14 +135,14 @@ impl StepSlice {
     }
 }
 
-/// The slices of the steps of a run.
+/// The step slices of a run.
 #[derive(Default)]
 pub(crate) struct StepSlices {
     slices: Vec<StepSlice>,
 }
 
 impl StepSlices {
-    /// Call [`Self::stop`] even after an error.
+    /// Starts a slice for each step with its own limits. Call [`Self::stop`] even after an error.
     pub(crate) async fn start(&mut self, agent: &Agent, run: &Run) -> Result<(), LaunchError> {
         for (number, step) in run.steps.iter().enumerate() {
             self.slices.push(
@@ -164,7 +166,7 @@ impl StepSlices {
             .map(|step| (&step.name, &step.socket, &step.limits))
     }
 
-    /// What is left of the limits of a run for its own slice.
+    /// The run's limits that remain for its main slice.
     pub(crate) fn rest(&self, run: &Run) -> Resources {
         self.slices
             .iter()
@@ -175,13 +177,13 @@ impl StepSlices {
             })
     }
 
-    /// Why the slice of a step has ended early. `None` if all are still there.
+    /// Why a step's slice exited early. `None` if all are still running.
     pub(crate) async fn lost(&mut self) -> Option<(EndCause, String)> {
         let start = tokio::time::Instant::now();
         while start.elapsed() < EXIT_TIMEOUT {
             for step in &mut self.slices {
                 if let Some((cause, why)) = step.failure().await {
-                    return Some((cause, format!("its step `{}` has failed: {why}", step.name)));
+                    return Some((cause, format!("step `{}` failed: {why}", step.name)));
                 }
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -200,7 +202,7 @@ impl StepSlices {
     }
 }
 
-/// The run can connect at once, also before the slice accepts connections.
+/// Binds the socket up front, so that the run can connect before the slice calls `accept`.
 #[cfg(unix)]
 fn listen(path: &Path) -> std::io::Result<Stdio> {
     let _ = std::fs::remove_file(path);

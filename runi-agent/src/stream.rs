@@ -21,9 +21,9 @@ const TERM: Duration = Duration::from_secs(3600);
 /// Progress reports slow down even when they succeed, because every server stores each one.
 const REPORT_SCHEDULE: RetryPolicy =
     RetryPolicy::exponential(Duration::from_millis(100)).max_delay(Duration::from_secs(5));
-/// How often the inputs are compared with those that the slice sees.
+/// How often inputs are checked for replacement.
 const CHECK: Duration = Duration::from_millis(500);
-/// The maximum size of a line of the slice, in bytes.
+/// The maximum size of a report line, in bytes.
 const MAX_LINE: u64 = 32 << 20;
 
 /// Debug builds let tests override the term, in seconds.
@@ -34,8 +34,8 @@ fn term() -> Duration {
 }
 
 pub(crate) struct StreamSupervisor {
-    /// A slice continues seeing a file or a directory that was replaced, and never sees one that
-    /// was missing at its start.
+    /// The inputs and their identities at the start. A slice keeps seeing a replaced file or
+    /// directory, and never sees one that was missing.
     inputs: Vec<(PathBuf, Option<(u64, u64)>)>,
     domain: String,
     report: watch::Sender<Option<ReportProgressRequest>>,
@@ -44,7 +44,7 @@ pub(crate) struct StreamSupervisor {
 }
 
 impl StreamSupervisor {
-    /// It must be created before the slice starts.
+    /// Creates the supervisor. Call this before the slice starts.
     pub(crate) async fn new(paths: &[PathBuf], domain: String) -> Self {
         let mut inputs = Vec::new();
         for path in paths {
@@ -58,8 +58,8 @@ impl StreamSupervisor {
         }
     }
 
-    /// Looks after the slice until it ends, and returns its last line.
-    pub(crate) async fn attend(
+    /// Supervises the slice until it exits, and returns its last report line.
+    pub(crate) async fn supervise(
         &self,
         agent: &Agent,
         run: &Run,
@@ -84,7 +84,8 @@ impl StreamSupervisor {
     }
 
     async fn read(&self, run: &Run, stdout: ChildStdout) -> String {
-        let (mut stdout, mut last) = (BufReader::new(stdout), String::new());
+        let mut stdout = BufReader::new(stdout);
+        let mut last = String::new();
         loop {
             let mut line = Vec::new();
             if !matches!(
@@ -97,7 +98,7 @@ impl StreamSupervisor {
                 return last;
             }
 
-            // A kill can cut a line.
+            // A kill can truncate a line.
             let Ok(StreamReport {
                 runs,
                 stream,
@@ -129,7 +130,7 @@ impl StreamSupervisor {
         }
     }
 
-    /// While the cluster does not respond, the stream continues.
+    /// Forwards progress reports. The stream continues while the cluster is unreachable.
     async fn send(&self, agent: &Agent) {
         let mut backoff = REPORT_SCHEDULE.backoff();
         let mut reports = self.report.subscribe();
@@ -153,7 +154,8 @@ impl StreamSupervisor {
         let (begin, term) = (Instant::now(), term());
         loop {
             tokio::time::sleep(CHECK).await;
-            // Otherwise a stream with a very long first batch would never get further.
+            // Wait for the first report, or a stream with a very long first batch would never
+            // progress.
             let Some(report) = self.report.borrow().clone() else {
                 continue;
             };

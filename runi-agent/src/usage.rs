@@ -4,16 +4,16 @@ use runi_api::v1::SliceUsage;
 use std::path::PathBuf;
 use tokio::process::Child;
 
-/// Waits until a process has ended, and returns its CPU time in milliseconds. The system forgets
-/// this when someone takes the exit code.
-pub(crate) async fn ended(child: &mut Child) -> Option<u64> {
+/// Waits for a process to exit, and returns its CPU time in milliseconds. Call this before reaping
+/// it, which discards the accounting.
+pub(crate) async fn wait_for_exit(child: &mut Child) -> Option<u64> {
     #[cfg(target_os = "linux")]
     {
         use rustix::process::{Pid, PidfdFlags, pidfd_open};
         let id = child.id()?;
         let process =
             Pid::from_raw(id.cast_signed()).and_then(|id| pidfd_open(id, PidfdFlags::empty()).ok());
-        // Nothing is read. A pipe is the safe way to wait for any descriptor.
+        // Nothing is read. The pipe type is only a safe way to poll an arbitrary descriptor.
         if let Some(process) = process.and_then(|process| {
             tokio::net::unix::pipe::Receiver::from_owned_fd_unchecked(process).ok()
         }) && process.readable().await.is_ok()
@@ -25,8 +25,8 @@ pub(crate) async fn ended(child: &mut Child) -> Option<u64> {
     None
 }
 
-/// `process_cpu` is what [`ended`] has returned. The groups know more, because they also count
-/// processes that were killed.
+/// Reads a slice's usage from its cgroups, which also account for killed processes. `process_cpu`,
+/// from [`wait_for_exit`], is the fallback.
 pub(crate) fn measure(step: &str, groups: &[PathBuf], process_cpu: Option<u64>) -> SliceUsage {
     // The number in a file, or in the line that begins with a name.
     let number = |file: &str, name: &str| {

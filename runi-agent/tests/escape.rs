@@ -1,5 +1,5 @@
-//! Tries to get out of a slice, or to use what a slice does not have. Each attempt is a process of
-//! its own.
+//! Attempts to escape from a slice, or to use resources that it lacks. Each attempt runs in its own
+//! process.
 
 #![allow(clippy::unwrap_used)]
 
@@ -35,7 +35,7 @@ mod linux {
         ("start a program", "Unsupported"),
     ];
 
-    /// Inside of the slice.
+    /// Runs inside the slice.
     fn attempt(name: &str, host: &str) -> String {
         let io = |result: std::io::Result<()>| {
             result.map_or_else(
@@ -96,7 +96,7 @@ mod linux {
         })
     }
 
-    /// What the attempt has printed, and the error if it could not enter the slice.
+    /// The attempt's output, and the error if it could not enter the slice.
     fn run(slice: &Value) -> (String, String) {
         let mut command = Command::new(std::env::current_exe().unwrap());
         command
@@ -106,7 +106,7 @@ mod linux {
             .stderr(Stdio::piped());
         let mut child = command.spawn().unwrap();
         let text = slice.to_string();
-        // The slice ends with its input.
+        // The slice exits when its stdin closes.
         let mut input = child.stdin.take().unwrap();
         input
             .write_all(&u32::try_from(text.len()).unwrap().to_be_bytes())

@@ -15,17 +15,17 @@ use tonic::{Request, Status};
 pub const SERVER_NAME: &str = "server.runi";
 
 /// The TLS handshake timeout. A host can accept connections while its server process is stalled.
-const HANDSHAKE: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub type LoginsClient = crate::v1::logins_client::LoginsClient<Channel>;
 
-/// How to reach a cluster, and as whom.
+/// The address and credentials for connecting to a cluster.
 #[derive(Clone)]
 pub struct Credentials {
-    /// For example, `127.0.0.1:7411`.
+    /// The server's `host:port`, such as `127.0.0.1:7411`.
     pub address: String,
     /// The cluster's CA certificate, as PEM.
-    pub authority: String,
+    pub ca_certificate: String,
     pub token: String,
 }
 
@@ -37,7 +37,7 @@ impl fmt::Debug for Credentials {
     }
 }
 
-/// Adds the token to each call.
+/// An interceptor that adds the bearer token to each call.
 #[derive(Clone)]
 pub struct Bearer(MetadataValue<Ascii>);
 
@@ -69,7 +69,7 @@ pub type Client = ClusterClient<InterceptedService<Channel, Bearer>>;
 /// When the address, the certificate or the token cannot be used.
 pub fn connect(credentials: &Credentials) -> Result<Client, ConnectError> {
     let channel =
-        secure_channel(&credentials.address, &credentials.authority).map_err(|source| {
+        secure_channel(&credentials.address, &credentials.ca_certificate).map_err(|source| {
             ConnectError::Endpoint {
                 address: credentials.address.clone(),
                 source,
@@ -89,11 +89,11 @@ pub fn connect(credentials: &Credentials) -> Result<Client, ConnectError> {
 ///
 /// # Errors
 /// When the address or the CA certificate is invalid.
-pub fn secure_channel(address: &str, authority: &str) -> Result<Channel, Error> {
+pub fn secure_channel(address: &str, ca_certificate: &str) -> Result<Channel, Error> {
     let tls = ClientTlsConfig::new()
-        .ca_certificate(Certificate::from_pem(authority))
+        .ca_certificate(Certificate::from_pem(ca_certificate))
         .domain_name(SERVER_NAME)
-        .timeout(HANDSHAKE);
+        .timeout(HANDSHAKE_TIMEOUT);
     let endpoint = Endpoint::from_shared(format!("https://{address}"))?.tls_config(tls)?;
     Ok(endpoint
         .connect_timeout(Duration::from_secs(5))

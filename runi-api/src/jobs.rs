@@ -3,11 +3,11 @@
 use crate::v1::replay::Action;
 use crate::v1::{Job, StartJobRequest};
 
-/// The maximum size of the request of a job, and of its output, in bytes.
+/// The maximum size of a job's request or output, in bytes.
 pub const MAX_JOB: usize = 3 << 20;
 
 impl StartJobRequest {
-    /// [`Job::NoJob`] unless it asks for exactly one.
+    /// The requested job, or [`Job::NoJob`] unless exactly one of `erasure` and `replay` is set.
     #[must_use]
     pub fn job(&self) -> Job {
         match (&self.erasure, &self.replay) {
@@ -31,19 +31,19 @@ impl Job {
         self != Self::NoJob
     }
 
-    /// Whether it changes nothing.
+    /// Whether the job is a dry run.
     #[must_use]
     pub fn is_preview(self) -> bool {
         matches!(self, Self::ErasurePreview | Self::ReplayPreview)
     }
 
-    /// Whether it is about all scenarios of a herd.
+    /// Whether the job covers all scenarios of a herd.
     #[must_use]
     pub fn is_for_herd(self) -> bool {
         matches!(self, Self::Erasure | Self::ErasurePreview)
     }
 
-    /// What follows the scenario in lists of runs.
+    /// The suffix after the scenario name in run listings.
     #[must_use]
     pub fn label(self) -> &'static str {
         match self {

@@ -16,7 +16,7 @@ pub struct Location {
     /// The addresses of the servers.
     pub addresses: Vec<String>,
     /// The cluster's CA certificate, as PEM.
-    pub authority: String,
+    pub ca_certificate: String,
 }
 
 /// The decoded contents of a join token.
@@ -25,11 +25,11 @@ pub struct JoinToken {
     /// The addresses of the servers.
     pub addresses: Vec<String>,
     /// The cluster's CA certificate, as PEM.
-    pub authority: String,
+    pub ca_certificate: String,
     pub secret: String,
 }
 
-/// The secret is not shown.
+/// Redacts the secret.
 impl fmt::Debug for JoinToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("JoinToken")
@@ -39,7 +39,7 @@ impl fmt::Debug for JoinToken {
 }
 
 impl JoinToken {
-    /// The text for `--join`.
+    /// Encodes the token for `--join`.
     #[must_use]
     pub fn to_text(&self) -> String {
         write(JOIN, self)
@@ -47,25 +47,25 @@ impl JoinToken {
 }
 
 impl Location {
-    /// What tokens for this cluster name as their audience. No other cluster accepts them.
+    /// The `aud` claim of tokens for this cluster. No other cluster accepts it.
     #[must_use]
     pub fn audience(&self) -> String {
-        audience(&self.authority)
+        audience(&self.ca_certificate)
     }
 
-    /// The text for `runi login`.
+    /// Encodes the login string for `runi login`.
     #[must_use]
     pub fn to_text(&self) -> String {
         write(LOGIN, self)
     }
 }
 
-/// See [`Location::audience`].
+/// Derives a cluster's token audience from its CA certificate. See [`Location::audience`].
 #[must_use]
-pub fn audience(authority: &str) -> String {
+pub fn audience(ca_certificate: &str) -> String {
     format!(
         "runi-{}",
-        &blake3::hash(authority.as_bytes()).to_hex()[..32]
+        &blake3::hash(ca_certificate.as_bytes()).to_hex()[..32]
     )
 }
 
@@ -104,10 +104,10 @@ impl FromStr for Location {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ParseTokenError {
     #[error(
-        "use the whole text that `runi cluster join-token` prints, or an existing file with it"
+        "expected the complete output of `runi cluster join-token`, or a file that contains it"
     )]
     JoinToken,
-    #[error("use the whole text that `runi cluster auth trust` prints")]
+    #[error("expected the complete output of `runi cluster auth trust`")]
     Login,
 }
 
@@ -116,10 +116,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_join_token_is_read_as_it_was_written() {
+    fn a_join_token_round_trips() {
         let join_token = JoinToken {
             addresses: vec!["10.0.0.1:7411".to_owned()],
-            authority: "-----BEGIN…".to_owned(),
+            ca_certificate: "-----BEGIN…".to_owned(),
             secret: "s3cret".to_owned(),
         };
         assert_eq!(join_token.to_text().parse(), Ok(join_token.clone()));

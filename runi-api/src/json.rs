@@ -10,7 +10,7 @@ use std::sync::LazyLock;
 pub static POOL: LazyLock<DescriptorPool> =
     LazyLock::new(|| DescriptorPool::decode(DESCRIPTORS).unwrap_or_default());
 
-/// Fields with default values are omitted.
+/// Converts a message to JSON. Fields with default values are omitted.
 pub fn value<M: Message + Name>(message: &M) -> Value {
     let dynamic = POOL
         .get_message_by_name(&M::full_name())
@@ -25,7 +25,7 @@ pub fn list<M: Message + Name>(messages: &[M]) -> Value {
     messages.iter().map(value).collect()
 }
 
-/// `None` if a value does not exist in JSON.
+/// Converts a dynamic message to JSON. Returns `None` if a value has no JSON representation.
 #[must_use]
 pub fn from_dynamic(message: &DynamicMessage) -> Option<Value> {
     let options = SerializeOptions::new().stringify_64_bit_integers(false);

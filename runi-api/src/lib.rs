@@ -29,16 +29,18 @@ mod jobs;
 mod join_token;
 pub mod json;
 mod overrides;
+mod status;
 
 pub use client::{
     Client, ConnectError, Credentials, LoginsClient, SERVER_NAME, connect, secure_channel,
 };
 pub use jobs::MAX_JOB;
 pub use join_token::{JoinToken, Location, ParseTokenError, audience};
+pub use status::{is_leader_unavailable, leader_unavailable};
 
 use std::fmt;
 
-/// The messages and services, which are generated.
+/// The generated messages and services.
 #[allow(missing_docs, unreachable_pub, clippy::all, clippy::pedantic)]
 pub mod v1 {
     tonic::include_proto!("runi.v1");
@@ -55,7 +57,7 @@ pub const MAX_MESSAGE: usize = 64 << 20;
 pub const WARNING: &str = "runi-warning-bin";
 
 /// Implements a redacted `Debug` for messages that carry secrets.
-macro_rules! without_content {
+macro_rules! redacted_debug {
     ($($message:ident)*) => {
         $(impl fmt::Debug for v1::$message {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -65,5 +67,7 @@ macro_rules! without_content {
     };
 }
 
-without_content!(BackupPart Certificate JoinRequest JoinResponse CreateJoinTokenResponse LogInRequest ServerKeys NewAccount NewToken SetSecretRequest Start);
-without_content!(Erasure JobOutput Replay StartJobRequest);
+redacted_debug!(
+    BackupPart Certificate JoinRequest JoinResponse CreateJoinTokenResponse LogInRequest ServerKeys
+    NewAccount NewToken SetSecretRequest Start Erasure JobOutput Replay StartJobRequest
+);

@@ -4,7 +4,7 @@ use crate::v1::Override;
 use std::fmt;
 
 impl Override {
-    /// The name of its variable, or `SCENARIO.LIMIT`.
+    /// The variable name, or `SCENARIO.LIMIT` for a resource limit.
     #[must_use]
     pub fn key(&self) -> String {
         if self.scenario.is_empty() {
@@ -14,7 +14,7 @@ impl Override {
         }
     }
 
-    /// The name and the value of its variable. `None` if it is about a limit.
+    /// The variable's name and value, or `None` for a resource limit.
     #[must_use]
     pub fn variable(&self) -> Option<(String, String)> {
         self.scenario

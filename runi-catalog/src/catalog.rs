@@ -14,13 +14,13 @@ use runi_model::types::DataType;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Datasets refer to each other by their positions in `datasets`.
+/// The datasets of one environment. Lineage refers to datasets by their index in `datasets`.
 #[derive(Debug, Default)]
 pub struct Catalog {
     pub workspace: String,
     pub environment: String,
     pub datasets: Vec<Dataset>,
-    /// The scenarios that have gained or lost a dataset through an override.
+    /// The scenarios that gained or lost a dataset through an override.
     pub moved: BTreeSet<String>,
     by_id: BTreeMap<String, usize>,
 }
@@ -30,19 +30,19 @@ pub struct Catalog {
 pub struct Dataset {
     pub id: String,
     pub herd: String,
-    /// A path, or the address of a file or a table.
-    pub place: String,
-    /// For example, `parquet`.
+    /// A path, a URL or a table address.
+    pub location: String,
+    /// The storage format, such as `parquet`.
     pub format: &'static str,
     pub contract: Option<Arc<ContractBinding>>,
     pub columns: Vec<DatasetColumn>,
-    /// `None` for an input.
+    /// The sink that writes it. `None` for an external input.
     pub writer: Option<DatasetWriter>,
-    /// The scenarios of its herd that read it.
+    /// The scenarios in the same herd that read it.
     pub readers: BTreeSet<String>,
-    /// Those of [`Self::scenarios`] that use this location only because of an override.
+    /// The [`Self::scenarios`] that use this location only because of an override.
     pub moved: BTreeSet<String>,
-    /// Whether the workspace does not declare it, so that it ends with an override.
+    /// Whether the dataset exists only while an override is active.
     pub is_temporary: bool,
     pub upstream: BTreeSet<usize>,
     pub downstream: BTreeSet<usize>,
@@ -56,18 +56,18 @@ pub struct DatasetWriter {
     pub schedule: Option<Schedule>,
 }
 
-/// The position of a dataset, and that of one of its columns.
-pub(crate) type ColumnAt = (usize, usize);
+/// The index of a dataset, and the index of one of its columns.
+pub(crate) type ColumnRef = (usize, usize);
 
 #[derive(Debug)]
 pub struct DatasetColumn {
     pub name: String,
     pub ty: DataType,
     pub mask: Option<Mask>,
-    /// Whether `upstream` has exactly the columns from which its values come.
+    /// Whether `upstream` is exact, approximate or unknown.
     pub certainty: LineageCertainty,
-    pub upstream: BTreeSet<ColumnAt>,
-    pub downstream: BTreeSet<ColumnAt>,
+    pub upstream: BTreeSet<ColumnRef>,
+    pub downstream: BTreeSet<ColumnRef>,
 }
 
 impl DatasetColumn {
@@ -90,7 +90,7 @@ impl Dataset {
         self.contract.as_ref().map(|binding| &binding.contract)
     }
 
-    /// Empty if its contract names none.
+    /// The owner declared in the contract, or an empty string.
     #[must_use]
     pub fn owner(&self) -> &str {
         self.contract()
@@ -98,7 +98,7 @@ impl Dataset {
             .map_or("", |owner| &owner.name)
     }
 
-    /// The scenario that writes it, or those that read an input.
+    /// The scenario that writes the dataset or, for an input, the scenarios that read it.
     pub fn scenarios(&self) -> impl Iterator<Item = &String> {
         let readers = self.readers.iter().filter(|_| self.writer.is_none());
         self.writer
@@ -108,20 +108,19 @@ impl Dataset {
     }
 }
 
-/// 16 hexadecimal digits. They are part of the names of pages.
-fn dataset_id(workspace: &str, environment: &str, herd: &str, place: &str) -> String {
+/// A stable id of 16 hex digits, used in page names.
+fn dataset_id(workspace: &str, environment: &str, herd: &str, location: &str) -> String {
     let hash = blake3::hash(
-        [&slug(workspace), &slug(environment), herd, place]
+        [&slug(workspace), &slug(environment), herd, location]
             .join("\0")
             .as_bytes(),
     );
     hash.to_hex().chars().take(16).collect()
 }
 
-/// Where a sink writes. With `outputs`, an environment writes somewhere else than the scenario
-/// says.
+/// The effective location of a sink. An environment's `outputs` setting redirects it.
 #[must_use]
-pub fn place(sink: &SinkNode, environment: &str, outputs: Option<&str>) -> String {
+pub fn sink_location(sink: &SinkNode, environment: &str, outputs: Option<&str>) -> String {
     let path = &sink.location.path;
     match (
         outputs,
@@ -137,10 +136,10 @@ pub fn place(sink: &SinkNode, environment: &str, outputs: Option<&str>) -> Strin
     }
 }
 
-/// The names of the sources from which a sink gets its rows.
+/// The names of the sources that feed a sink.
 fn sources_of<'p>(pipeline: &'p Pipeline, sink: &SinkNode) -> Vec<&'p str> {
     let mut reached = BTreeSet::from([sink.input]);
-    // The inputs of a node come before it.
+    // Nodes are in topological order.
     for node in pipeline.nodes.iter().rev() {
         match &node.kind {
             NodeKind::Rows(rows) if reached.contains(&node.id) => drop(reached.insert(rows.input)),
@@ -160,7 +159,8 @@ fn sources_of<'p>(pipeline: &'p Pipeline, sink: &SinkNode) -> Vec<&'p str> {
 }
 
 impl Catalog {
-    /// `outputs` is that of the environment.
+    /// Builds the catalog of an environment. `outputs` is the environment's output location, if it
+    /// has one.
     #[must_use]
     pub fn new(
         workspace: &str,
@@ -181,12 +181,12 @@ impl Catalog {
         };
         let written: Vec<usize> = sinks()
             .map(|(pipeline, sink)| {
-                catalog.add_output(pipeline, sink, &place(sink, environment, outputs))
+                catalog.add_output(pipeline, sink, &sink_location(sink, environment, outputs))
             })
             .collect();
 
-        // Each sink is a node, and then each source. So the rules that order scenarios also decide
-        // which source reads which sink.
+        // Build a graph with a node per sink and per source, so that the rules that order scenarios
+        // also match sources to sinks.
         let paths = |sink: &SinkNode| {
             [
                 Some(sink.location.path.clone()),
@@ -241,7 +241,7 @@ impl Catalog {
         catalog
     }
 
-    /// Notes which scenarios use other locations than in the catalog that the workspace declares.
+    /// Marks the scenarios and datasets whose locations differ from the `declared` catalog.
     pub fn note_moves(&mut self, declared: &Self) {
         let sink = |dataset: &Dataset| dataset.writer.as_ref().map(|writer| writer.sink.clone());
         for dataset in &mut self.datasets {
@@ -275,29 +275,29 @@ impl Catalog {
         }
     }
 
-    /// The position of a dataset, and the dataset.
+    /// Finds a dataset and its index by id.
     #[must_use]
     pub fn find(&self, id: &str) -> Option<(usize, &Dataset)> {
         let at = *self.by_id.get(id)?;
         Some((at, self.datasets.get(at)?))
     }
 
-    /// A column and its dataset.
+    /// Resolves a column reference to the column and its dataset.
     #[must_use]
-    pub fn column(&self, (dataset, column): ColumnAt) -> Option<(&Dataset, &DatasetColumn)> {
+    pub fn column(&self, (dataset, column): ColumnRef) -> Option<(&Dataset, &DatasetColumn)> {
         let dataset = self.datasets.get(dataset)?;
         Some((dataset, dataset.columns.get(column)?))
     }
 
-    /// The position of the dataset of the scenario's herd at a location. Adds it if it is new.
-    fn add(&mut self, pipeline: &Pipeline, place: &str, location: &DataLocation) -> usize {
+    /// The index of the dataset at a location in the scenario's herd, adding it if necessary.
+    fn add(&mut self, pipeline: &Pipeline, address: &str, location: &DataLocation) -> usize {
         let herd = pipeline.herd_in(&self.workspace);
-        let id = dataset_id(&self.workspace, &self.environment, &herd, place);
+        let id = dataset_id(&self.workspace, &self.environment, &herd, address);
         *self.by_id.entry(id.clone()).or_insert_with(|| {
             self.datasets.push(Dataset {
                 id,
                 herd,
-                place: place.to_owned(),
+                location: address.to_owned(),
                 format: location.format.name(),
                 ..Dataset::default()
             });
@@ -305,8 +305,8 @@ impl Catalog {
         })
     }
 
-    fn add_output(&mut self, pipeline: &Pipeline, sink: &SinkNode, place: &str) -> usize {
-        let at = self.add(pipeline, place, &sink.location);
+    fn add_output(&mut self, pipeline: &Pipeline, sink: &SinkNode, location: &str) -> usize {
+        let at = self.add(pipeline, location, &sink.location);
         if let Some(dataset) = self.datasets.get_mut(at) {
             let is_quarantine = sink.route == RowRoute::Invalid;
             dataset.writer = Some(DatasetWriter {
@@ -325,7 +325,8 @@ impl Catalog {
         at
     }
 
-    /// Several sources may read an input. It has the first contract, and the columns of all.
+    /// Adds an external input. If several sources read it, it gets the first contract and the union
+    /// of their columns.
     fn add_input(
         &mut self,
         pipeline: &Pipeline,
@@ -359,7 +360,7 @@ impl Catalog {
         at
     }
 
-    /// Adds the lineage of a sink. `read` has the datasets of each source.
+    /// Adds the lineage of a sink. `read` maps each source to its datasets.
     fn connect(
         &mut self,
         pipeline: &Pipeline,
@@ -367,7 +368,7 @@ impl Catalog {
         at: usize,
         read: &BTreeMap<&str, Vec<usize>>,
     ) {
-        // A source can read what the sink held before the run.
+        // A source can read the sink's previous contents, which must not become a self-loop.
         let datasets = |source: &str| {
             read.get(source)
                 .into_iter()
@@ -396,7 +397,7 @@ impl Catalog {
             let origins = lineage.from.iter().flat_map(|(from, _)| {
                 datasets(&from.view).map(move |dataset| (dataset, &from.column))
             });
-            let origins: BTreeSet<ColumnAt> = origins
+            let origins: BTreeSet<ColumnRef> = origins
                 .filter_map(|(dataset, name)| self.column_named(dataset, name))
                 .collect();
 
@@ -411,7 +412,7 @@ impl Catalog {
         }
     }
 
-    fn column_named(&self, dataset: usize, name: &str) -> Option<ColumnAt> {
+    fn column_named(&self, dataset: usize, name: &str) -> Option<ColumnRef> {
         Some((
             dataset,
             self.datasets
@@ -422,7 +423,7 @@ impl Catalog {
         ))
     }
 
-    fn column_mut(&mut self, (dataset, column): ColumnAt) -> Option<&mut DatasetColumn> {
+    fn column_mut(&mut self, (dataset, column): ColumnRef) -> Option<&mut DatasetColumn> {
         self.datasets.get_mut(dataset)?.columns.get_mut(column)
     }
 }

@@ -6,22 +6,22 @@ use runi_api::v1::run::State;
 use runi_model::text::{age, number, plural};
 use std::time::{Duration, SystemTime};
 
-/// What is known about a scenario's runs.
+/// The latest results of a dataset's runs.
 #[derive(Debug, Clone, Default)]
 pub struct RunOutcomes {
-    /// The last run that has ended, unless it was cancelled.
+    /// The last finished run that was not cancelled.
     pub last: Option<RunSummary>,
-    /// Whether the viewer may not see runs. It learns only the health.
+    /// Whether run details are hidden from the viewer, who then sees only the health.
     pub is_hidden: bool,
-    /// When a run has last succeeded.
+    /// When a run last succeeded.
     pub published: Option<SystemTime>,
-    /// By how much it is late for its schedule.
+    /// How far the scenario is behind its schedule.
     pub late: Option<Duration>,
 }
 
 impl RunOutcomes {
     /// The last run, if the viewer may see it.
-    pub(crate) fn shown_run(&self) -> Option<&RunSummary> {
+    pub(crate) fn visible_run(&self) -> Option<&RunSummary> {
         self.last.as_ref().filter(|_| !self.is_hidden)
     }
 }
@@ -34,7 +34,7 @@ pub enum Health {
     Warning,
     Empty,
     Good,
-    /// No scenario of the workspace writes it, so no run says whether it is good.
+    /// An external input, which has no runs to judge it by.
     Input,
 }
 
@@ -48,7 +48,7 @@ impl Health {
         Self::Input,
     ];
 
-    /// Its name in addresses and styles, and for people.
+    /// The identifier for URLs and CSS classes, and the display label.
     #[must_use]
     pub fn names(self) -> (&'static str, &'static str) {
         match self {
@@ -61,8 +61,8 @@ impl Health {
         }
     }
 
-    /// The health of a dataset, and the reason for it. The reason is empty if the name says
-    /// everything.
+    /// Rates a dataset, and explains the rating. The reason is empty if it is self-evident or
+    /// hidden.
     #[must_use]
     pub fn of(dataset: &Dataset, outcome: &RunOutcomes, now: SystemTime) -> (Self, String) {
         let (health, reason) = Self::with_reason(dataset, outcome, now);
@@ -113,7 +113,7 @@ impl Health {
         let Some(run) = last else {
             return (Self::Good, String::new());
         };
-        // Other checks let the run fail.
+        // Only freshness checks can fail in a successful run.
         if let Some(check) = run.checks.iter().find(|check| !check.holds) {
             return (
                 Self::Stale,

@@ -4,22 +4,22 @@ use runi_api::v1::{BrokenRule, CheckResult, Run, RunSummary};
 use runi_model::record::{RunRecord, StageKind};
 use std::cmp::Reverse;
 
-/// The maximum number of checks, of broken rules, and of characters in a text.
+/// The maximum number of checks and of violated rules, and the maximum string length.
 const MAX_ITEMS: usize = 20;
 const MAX_TEXT: usize = 300;
 /// The maximum number of sinks.
 const MAX_SINKS: usize = 200;
 
-fn short(text: &str) -> String {
+fn truncate(text: &str) -> String {
     text.char_indices()
         .nth(MAX_TEXT)
         .and_then(|(end, _)| text.get(..end))
         .map_or_else(|| text.to_owned(), |start| format!("{start}…"))
 }
 
-/// A web address can have a password before its host, and a signature in its query.
+/// Strips user info and query strings, which can hold credentials, from the HTTP URLs in a message.
 pub(crate) fn without_credentials(text: &str) -> String {
-    let shown = |word: &str| {
+    let redact = |word: &str| {
         let Some((scheme, rest)) = word
             .split_once("://")
             .filter(|(scheme, _)| scheme.ends_with("http") || scheme.ends_with("https"))
@@ -40,19 +40,19 @@ pub(crate) fn without_credentials(text: &str) -> String {
             .map_or(0, |at| at + 1);
         format!("{scheme}://{}{end}", rest.get(host..).unwrap_or_default())
     };
-    text.split_inclusive(is_separator).map(shown).collect()
+    text.split_inclusive(is_separator).map(redact).collect()
 }
 
 fn is_separator(c: char) -> bool {
     c == '`' || c.is_whitespace()
 }
 
-/// The numbers come from an agent, so their sum may be too large.
+/// A saturating sum, because the numbers come from an untrusted agent.
 pub(crate) fn sum(numbers: impl Iterator<Item = u64>) -> u64 {
     numbers.fold(0, u64::saturating_add)
 }
 
-/// The rules that rows have broken, the most frequent first.
+/// The violated rules, most frequent first.
 pub(crate) fn broken_rules(record: &RunRecord) -> Vec<BrokenRule> {
     let mut broken = Vec::new();
     for stage in &record.stages {
@@ -62,8 +62,8 @@ pub(crate) fn broken_rules(record: &RunRecord) -> Vec<BrokenRule> {
                 .iter()
                 .filter(|rule| rule.rows > 0)
                 .map(|rule| BrokenRule {
-                    stage: short(&stage.name),
-                    title: short(&rule.title),
+                    stage: truncate(&stage.name),
+                    title: truncate(&rule.title),
                     policy: rule.on_fail.as_str().to_owned(),
                     rows: rule.rows,
                 }),
@@ -73,20 +73,20 @@ pub(crate) fn broken_rules(record: &RunRecord) -> Vec<BrokenRule> {
     broken
 }
 
-/// Those that do not hold are first.
+/// The check results, failures first.
 pub(crate) fn checks(record: &RunRecord) -> Vec<CheckResult> {
     let checks = record.verdicts.iter().map(|verdict| CheckResult {
-        kind: short(&verdict.kind),
-        title: short(&verdict.title),
+        kind: truncate(&verdict.kind),
+        title: truncate(&verdict.title),
         holds: verdict.holds,
-        observed: short(&verdict.observed),
+        observed: truncate(&verdict.observed),
     });
     let mut checks: Vec<CheckResult> = checks.collect();
     checks.sort_by_key(|check| check.holds);
     checks
 }
 
-/// A run without a record has no counts.
+/// Summarizes a run. Row counts are zero if it has no record.
 #[must_use]
 pub fn summarize(run: &Run) -> RunSummary {
     let mut summary = RunSummary {
@@ -97,7 +97,8 @@ pub fn summarize(run: &Run) -> RunSummary {
         scenario: run.scenario.clone(),
         state: run.state,
         job: run.job,
-        reason: short(&without_credentials(&run.reason)),
+        upstream_failed: run.upstream_failed,
+        reason: truncate(&without_credentials(&run.reason)),
         time: run.ended.or(run.started).or(run.created),
         ..RunSummary::default()
     };
@@ -108,14 +109,17 @@ pub fn summarize(run: &Run) -> RunSummary {
     for file in &record.outputs {
         let has_room = summary.rows_written.len() < MAX_SINKS;
         if has_room || summary.rows_written.contains_key(&file.name) {
-            let rows = summary.rows_written.entry(short(&file.name)).or_default();
+            let rows = summary
+                .rows_written
+                .entry(truncate(&file.name))
+                .or_default();
             *rows = rows.saturating_add(file.rows);
         }
     }
 
     RunSummary {
         duration_ms: record.duration_ms,
-        interval: short(record.interval.as_deref().unwrap_or_default()),
+        interval: truncate(record.interval.as_deref().unwrap_or_default()),
         rows_read: sum(record
             .stages
             .iter()

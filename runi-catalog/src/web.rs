@@ -14,7 +14,7 @@ use runi_api::v1::Page;
 pub(crate) const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; \
      img-src data:; form-action 'self'; base-uri 'none'";
 
-/// The names under which a node reaches itself.
+/// The loopback host names.
 pub const LOCAL_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "[::1]"];
 
 /// Why a request may have been caused by another site. The messages are shown on error pages.
@@ -66,19 +66,19 @@ pub fn check_site<B>(
         {
             Ok(())
         }
-        // Browsers name the origin of each form.
+        // Browsers send `Origin` with every form submission.
         None if matches!(*request.method(), Method::GET | Method::HEAD) => Ok(()),
         _ => Err(OriginError::CrossOrigin),
     }
 }
 
-/// The response with a page.
+/// Builds an HTML response with the security headers.
 #[must_use]
 pub fn html(status: StatusCode, page: String) -> Response<String> {
     respond(status, "text/html; charset=utf-8", page)
 }
 
-/// The same for a page that a cluster has rendered.
+/// Builds the response for a page that a cluster rendered.
 #[must_use]
 pub fn page(page: Page) -> Response<String> {
     let status = u16::try_from(page.status)
@@ -87,7 +87,7 @@ pub fn page(page: Page) -> Response<String> {
     html(status.unwrap_or(StatusCode::BAD_GATEWAY), page.html)
 }
 
-/// The response with the style or the script. `None` for other names.
+/// Builds the response for the stylesheet or the script. `None` for other names.
 #[must_use]
 pub fn asset(name: &str) -> Option<Response<String>> {
     ASSETS
@@ -104,7 +104,7 @@ fn respond(status: StatusCode, kind: &'static str, text: String) -> Response<Str
         (CONTENT_SECURITY_POLICY, POLICY),
         (X_FRAME_OPTIONS, "DENY"),
         (X_CONTENT_TYPE_OPTIONS, "nosniff"),
-        // With `no-referrer`, browsers would not name the origin of a form.
+        // With `no-referrer`, browsers would not send the origin of a form.
         (REFERRER_POLICY, "same-origin"),
         (CACHE_CONTROL, "no-store"),
     ];
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn other_hosts_and_origins_are_refused() {
+    fn other_hosts_and_origins_are_rejected() {
         for (method, host, origin, is_allowed) in [
             ("GET", "LocalHost:8", None, true),
             ("GET", "[::1]:8", Some("http://[::1]:8"), true),

@@ -1,5 +1,4 @@
-//! The artifact of the workspace, artifacts that people name, and the keys and the policy to verify
-//! them with.
+//! Builds and opens artifacts, and loads the keys and the policy that verify them.
 
 use crate::cli::{DiagnosticFormat, GlobalArgs};
 use crate::comparison::{now, today};
@@ -10,19 +9,14 @@ use crate::shell::{Shell, StatusTone};
 use crate::workspace;
 use runi_diff::git::{GitError, GitRepository};
 use runi_lang::workspace::manifest::{ParsedManifest, SignaturePurpose, SigstoreSettings};
-use runi_lang::workspace::{
-    CheckReport, FileTree, WorkingCopy, Workspace, WorkspaceManifest, manifest,
-};
+use runi_lang::workspace::{CheckReport, FileTree, WorkingCopy, WorkspaceManifest, manifest};
 use runi_model::diagnostics::artifacts::NOT_VERIFIED;
-use runi_model::ir::Pipeline;
-use runi_model::name::slug;
-use runi_model::scalar::SemanticVersion;
 use runi_sbom::{
-    Artifact, ArtifactContents, ArtifactError, ArtifactLocation, ArtifactReference, BuildInputs,
-    BuildOrigin, ContentsError, SourceCommit, TrustPolicy, Verification, VerificationCheck,
-    VersionSelector, verify,
+    Artifact, ArtifactContents, ArtifactLocation, ArtifactReference, BuildInputs, BuildOrigin,
+    ContentsError, LastVersionError, SourceCommit, TrustPolicy, Verification, check_rollback,
+    verify,
 };
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -37,14 +31,25 @@ impl From<ContentsError> for CommandError {
     }
 }
 
-/// The artifact of the workspace, built if anything has changed. If the workspace has errors,
+impl From<LastVersionError> for CommandError {
+    fn from(error: LastVersionError) -> Self {
+        match error {
+            LastVersionError::State(error) => error.into(),
+            LastVersionError::Io { .. } => Self::environment(error.to_string()),
+            LastVersionError::Damaged(_) => Self::problems(error.to_string())
+                .hint("write this version, such as `1.2.0`, to the file"),
+        }
+    }
+}
+
+/// Returns the workspace's artifact, rebuilding it if it is stale. If the workspace has errors,
 /// prints them and fails.
 pub(crate) fn current(global: &GlobalArgs, shell: &Shell) -> Result<Artifact, CommandError> {
     let start = Instant::now();
     let root = workspace::root(global)?;
     let tree: Arc<dyn FileTree> = Arc::new(WorkingCopy::new(&root));
 
-    // Finding the repository takes only one core. Another one creates the engine meanwhile.
+    // Repository discovery is single-threaded, so initialize the SQL engine in parallel.
     drop(std::thread::Builder::new().spawn(workspace::engine));
     let origin = origin(&root)?;
     let layout = runi_state::create_directory(&root, "artifact")?;
@@ -55,7 +60,7 @@ pub(crate) fn current(global: &GlobalArgs, shell: &Shell) -> Result<Artifact, Co
         origin: &origin,
         today: today(),
     };
-    if let Some(artifact) = inputs.fresh(&layout) {
+    if let Some(artifact) = inputs.cached_artifact(&layout) {
         shell.status(StatusTone::Note, "Fresh", &name(&artifact));
         return Ok(artifact);
     }
@@ -67,7 +72,7 @@ pub(crate) fn current(global: &GlobalArgs, shell: &Shell) -> Result<Artifact, Co
             errors,
             sources,
         }) => {
-            let exit = workspace::exit_of_errors(&errors);
+            let exit = workspace::exit_for_errors(&errors);
             let report = CheckReport {
                 diagnostics: errors,
                 sources,
@@ -96,7 +101,7 @@ pub(crate) fn current(global: &GlobalArgs, shell: &Shell) -> Result<Artifact, Co
 
     contents.write(&layout)?;
     let artifact = Artifact::open(&ArtifactReference::newest(&layout))?;
-    inputs.remember(contents.inputs, &artifact)?;
+    inputs.record_build(contents.inputs, &artifact)?;
 
     let files = plural(contents.files as u64, "file");
     shell.status(
@@ -107,7 +112,7 @@ pub(crate) fn current(global: &GlobalArgs, shell: &Shell) -> Result<Artifact, Co
     Ok(artifact)
 }
 
-/// Such as `orders 1.2.0 (sha256:3f2a91c0ffee)`.
+/// The display name of an artifact, such as `orders 1.2.0 (sha256:3f2a91c0ffee)`.
 pub(crate) fn name(artifact: &Artifact) -> String {
     let version = artifact
         .version()
@@ -119,13 +124,17 @@ pub(crate) fn name(artifact: &Artifact) -> String {
     )
 }
 
-/// What scripts want to know about an artifact in a place.
+/// Describes an artifact and its location for `--format json`.
 pub(crate) fn describe(artifact: &Artifact, location: &ArtifactLocation) -> serde_json::Value {
-    let location = location.to_string();
-    serde_json::json!({ "name": artifact.name(), "version": artifact.version(), "digest": artifact.digest(), "place": location })
+    serde_json::json!({
+        "name": artifact.name(),
+        "version": artifact.version(),
+        "digest": artifact.digest(),
+        "location": location.to_string(),
+    })
 }
 
-/// The commit of the workspace, and the time that counts as the time of the build.
+/// The workspace's commit, and the timestamp to record as the build time.
 fn origin(root: &Path) -> Result<BuildOrigin, CommandError> {
     let commit = match GitRepository::discover(root) {
         Ok(repository) => repository
@@ -144,7 +153,7 @@ fn origin(root: &Path) -> Result<BuildOrigin, CommandError> {
     Ok(BuildOrigin { commit, created })
 }
 
-/// `SOURCE_DATE_EPOCH`, or else the time of the commit.
+/// The build time in Unix seconds: `SOURCE_DATE_EPOCH`, or else the commit time.
 fn created(commit: i64) -> Result<i64, CommandError> {
     let Ok(text) = std::env::var("SOURCE_DATE_EPOCH") else {
         return Ok(commit);
@@ -155,10 +164,9 @@ fn created(commit: i64) -> Result<i64, CommandError> {
     })
 }
 
-/// Whether an artifact has exactly the bytes that its commit gives. `false` if `HEAD` does not
-/// contain this commit, because a repository also has the commits of branches that nobody has
-/// reviewed.
-pub(crate) fn comes_from_its_commit(
+/// Whether rebuilding the artifact's commit reproduces it byte for byte. `false` unless the commit
+/// is an ancestor of `HEAD`, because a repository also contains unreviewed branches.
+pub(crate) fn is_reproducible(
     artifact: &Artifact,
     global: &GlobalArgs,
 ) -> Result<bool, CommandError> {
@@ -197,8 +205,8 @@ pub(crate) fn comes_from_its_commit(
     Ok(Artifact::open(&ArtifactReference::newest(temporary.path()))?.digest() == artifact.digest())
 }
 
-/// The keys and the policy of the caller: those of a file, or else those of the workspace in the
-/// selected directory. Never those of the artifact.
+/// Loads the caller's trusted keys and policy from the `policy` file, or else from the current
+/// workspace. They never come from the artifact.
 pub(crate) fn trust(
     policy: Option<&Path>,
     global: &GlobalArgs,
@@ -224,8 +232,8 @@ pub(crate) fn trust(
     })
 }
 
-/// The settings in the file of a policy, or else in `Runi.toml`. The paths in `[sigstore]` are
-/// absolute.
+/// Loads the settings from the `policy` file, or else from `Runi.toml`. Paths in `[sigstore]` are
+/// resolved against that file.
 pub(crate) fn settings(
     policy: Option<&Path>,
     global: &GlobalArgs,
@@ -243,37 +251,32 @@ fn read_settings(
             Some(root) => root.join(manifest::FILE),
             None => {
                 return Err(CommandError::usage(
-                    "there is no `Runi.toml` here that says what is trusted",
+                    "there is no `Runi.toml` here to define the trusted keys",
                 )
                 .hint(
-                    "run this in the workspace; where there is none, `--policy FILE` names \
-                         a file with `[keys]` and `[policy]`",
+                    "run this in a workspace, or pass `--policy FILE` with `[keys]` and `[policy]`",
                 ));
             }
         },
     };
-    let mut reading = read_manifest(&path)?;
+    let mut parsed = read_manifest(&path)?;
     let SigstoreSettings {
         trusted_root,
         signing_config,
-    } = &mut reading.manifest.sigstore;
+    } = &mut parsed.manifest.sigstore;
     for relative in [trusted_root, signing_config].into_iter().flatten() {
         *relative = path
             .with_file_name(&*relative)
             .to_string_lossy()
             .into_owned();
     }
-    Ok(reading)
+    Ok(parsed)
 }
 
-/// A mistake in the policy must not weaken it.
+/// Parses a policy file. Any error is fatal, so that a typo cannot weaken the policy.
 fn read_manifest(path: &Path) -> Result<ParsedManifest, CommandError> {
-    let reading = manifest::read(manifest::FILE, &files::read(path)?);
-    match reading
-        .diagnostics
-        .iter()
-        .find(|problem| problem.is_error())
-    {
+    let parsed = manifest::read(manifest::FILE, &files::read(path)?);
+    match parsed.diagnostics.iter().find(|problem| problem.is_error()) {
         Some(problem) => {
             let help = problem
                 .help
@@ -284,11 +287,11 @@ fn read_manifest(path: &Path) -> Result<ParsedManifest, CommandError> {
                     .explained(&problem.code),
             )
         }
-        None => Ok(reading),
+        None => Ok(parsed),
     }
 }
 
-/// Opens an artifact, if it fulfils the policy of the caller. Otherwise prints the failed checks.
+/// Opens an artifact if it satisfies the caller's policy. Otherwise prints the failed checks.
 pub(crate) fn open_verified(
     reference: &ArtifactReference,
     policy: Option<&Path>,
@@ -297,53 +300,33 @@ pub(crate) fn open_verified(
 ) -> Result<Artifact, CommandError> {
     let reference = in_directory(reference, global);
     let artifact = Artifact::open(&reference)?;
-    let verification = verify_here(&reference, &artifact, policy, global)?;
+    let verification = verify_with_policy(&reference, &artifact, policy, global)?;
     if verification.passed() {
         Ok(artifact)
     } else {
-        Err(CommandError::reported(refuse(&verification, shell)))
+        Err(CommandError::reported(print_rejection(
+            &verification,
+            shell,
+        )))
     }
 }
 
-/// Compares an artifact with the policy, and with the version that ran in this directory. A
-/// registry could hide newer ones.
-pub(crate) fn verify_here(
+/// Verifies an artifact against the policy, and checks that it is not older than the version that
+/// last ran in this directory.
+pub(crate) fn verify_with_policy(
     reference: &ArtifactReference,
     artifact: &Artifact,
     policy: Option<&Path>,
     global: &GlobalArgs,
 ) -> Result<Verification, CommandError> {
     let mut verification = verify(artifact, &trust(policy, global)?);
-
-    if reference.selector == VersionSelector::Newest
-        && let Some(last) = last_run(artifact, global.directory())?
-    {
-        let passed = artifact.parsed_version() >= Some(last);
-        let (version, name) = match artifact.parsed_version() {
-            Some(version) => (version.to_string(), format!("{reference}:{version}")),
-            None => (
-                "without a version".to_owned(),
-                format!("{reference}@{}", artifact.digest()),
-            ),
-        };
-        let way_back = if passed {
-            String::new()
-        } else {
-            format!("; to go back, name the version: `{name}`")
-        };
-
-        verification.checks.push(VerificationCheck {
-            name: "version",
-            passed,
-            detail: format!("it is {version}, and {last} ran here before{way_back}"),
-        });
-    }
-
+    let rollback = check_rollback(reference, artifact, global.directory())?;
+    verification.checks.extend(rollback);
     Ok(verification)
 }
 
-/// The artifact with this name, or else that of the workspace.
-pub(crate) fn given_or_current(
+/// Opens the referenced artifact, or else builds the workspace's.
+pub(crate) fn open_or_build(
     reference: Option<&ArtifactReference>,
     global: &GlobalArgs,
     shell: &Shell,
@@ -354,7 +337,7 @@ pub(crate) fn given_or_current(
     }
 }
 
-/// A relative reference starts at the selected directory.
+/// Resolves a relative reference against the working directory.
 pub(crate) fn in_directory(
     reference: &ArtifactReference,
     global: &GlobalArgs,
@@ -363,7 +346,7 @@ pub(crate) fn in_directory(
 }
 
 /// Prints the failed checks as an error.
-pub(crate) fn refuse(verification: &Verification, shell: &Shell) -> Exit {
+pub(crate) fn print_rejection(verification: &Verification, shell: &Shell) -> Exit {
     let is_unsigned = verification.failed().any(|check| check.name == "signature");
     let error = CommandError::problems(format!(
         "`{}` is not verified:{}",
@@ -377,84 +360,6 @@ pub(crate) fn refuse(verification: &Verification, shell: &Shell) -> Exit {
     };
     shell.error(&error.explained(NOT_VERIFIED.id));
     Exit::Problems
-}
-
-/// Writes the files of an artifact to a directory.
-pub(crate) fn unpack(artifact: &Artifact, directory: &Path) -> Result<(), CommandError> {
-    for (path, bytes) in artifact.files()? {
-        let path: PathBuf = directory.join(path);
-        if let Some(parent) = path.parent() {
-            std::fs::create_dir_all(parent).map_err(ArtifactError::io("create", parent))?;
-        }
-        std::fs::write(&path, bytes).map_err(ArtifactError::io("write", &path))?;
-    }
-    Ok(())
-}
-
-/// Replaces pipelines by those that were compiled when the artifact was built, so that exactly what
-/// was tested runs. With other values of variables, there are none.
-pub(crate) fn use_plan(
-    artifact: &Artifact,
-    workspace: &Workspace,
-    pipelines: &mut [Pipeline],
-) -> Result<(), CommandError> {
-    let plan = artifact
-        .plan(&workspace.environment().name)?
-        .unwrap_or_default();
-
-    for pipeline in pipelines {
-        if let Some(built) = plan.iter().find(|built| built.slug == pipeline.slug) {
-            pipeline.clone_from(built);
-        }
-
-        // A plan has only the digests of its plugins. If the artifact has other files, the plugin
-        // cannot start.
-        for plugin in pipeline.plugins_mut() {
-            if let Some(installed) = workspace
-                .environment()
-                .plugins
-                .iter()
-                .find(|installed| installed.plugin == *plugin)
-            {
-                *plugin = Arc::clone(&installed.plugin);
-            }
-        }
-    }
-
-    Ok(())
-}
-
-/// The file below `.runi` with the version that ran last.
-fn last_run_file(artifact: &Artifact) -> String {
-    format!("newest/{}", slug(artifact.name()))
-}
-
-/// The version of this workspace that ran last in a directory.
-fn last_run(artifact: &Artifact, root: &Path) -> Result<Option<SemanticVersion>, CommandError> {
-    let path = runi_state::readable_path(root, &last_run_file(artifact))?;
-    if !path.exists() {
-        return Ok(None);
-    }
-    runi_state::check_file(&path)?;
-    files::read(&path)?.trim().parse().map(Some).map_err(|_| {
-        CommandError::problems(format!(
-            "`{}` is damaged: it should contain the newest version that ran here",
-            path.display()
-        ))
-        .hint("write this version, such as `1.2.0`, to the file")
-    })
-}
-
-/// Remembers the version that runs, also an older one: whoever goes back by name wants to stay
-/// there.
-pub(crate) fn remember_run(artifact: &Artifact, root: &Path) -> Result<(), CommandError> {
-    match artifact.parsed_version() {
-        Some(version) if last_run(artifact, root)? != Some(version) => files::write(
-            &runi_state::writable_path(root, &last_run_file(artifact))?,
-            &version.to_string(),
-        ),
-        _ => Ok(()),
-    }
 }
 
 /// Lists each failed check on a new, indented line.

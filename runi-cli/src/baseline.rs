@@ -1,13 +1,13 @@
-//! The earlier artifact with which a new one is compared. Whoever can write to a registry must not
-//! choose it, or any change could look harmless.
+//! Selects the baseline artifact that a new one is compared with. Write access to a registry must
+//! not be enough to choose it, or any change could be made to look harmless.
 
 use crate::artifact::name;
 use crate::error::CommandError;
 use runi_model::diagnostics::artifacts::NOT_VERIFIED;
 use runi_sbom::{Artifact, ArtifactReference, TrustPolicy, VersionSelector, verify};
 
-/// The artifact `against`. Without a version, it is the newest one before `artifact`, and `None` if
-/// there is none.
+/// Opens and verifies the baseline `against`. Without a version, selects the newest one before
+/// `artifact`, and returns `None` if there is none.
 pub(crate) fn open(
     against: &ArtifactReference,
     artifact: &Artifact,
@@ -34,9 +34,9 @@ pub(crate) fn open(
     };
     let before = Artifact::open(&reference)?;
 
-    // Nobody can put other bytes behind a digest, so whoever names one needs no signature.
+    // A digest pins the contents, so it needs no signature.
     if !matches!(reference.selector, VersionSelector::Digest(_)) {
-        // The policy may have demanded other statements at that time.
+        // The policy may have required different attestations at the time.
         let trust = TrustPolicy {
             workspace: Some(artifact.name().to_owned()),
             ..trust.clone().any_statement()
@@ -80,8 +80,8 @@ pub(crate) fn open(
     Ok(Some(before))
 }
 
-/// As [`open`], for the value of `--against`, which must exist.
-pub(crate) fn named(
+/// Like [`open`], but fails if there is no baseline. For an explicit `--against`.
+pub(crate) fn require(
     against: &ArtifactReference,
     artifact: &Artifact,
     trust: &TrustPolicy,

@@ -1,4 +1,4 @@
-//! The cluster that commands talk to.
+//! The client that commands use to call a cluster, with failover and retries.
 
 use crate::cli::GlobalArgs;
 use crate::error::CommandError;
@@ -7,10 +7,12 @@ use crate::shell::Shell;
 use crate::workspace;
 use runi_api::v1::run::State;
 use runi_api::v1::{GetRunRequest, GetStatusRequest, ListScenariosRequest, Run, Scenario};
-use runi_api::{Client, Credentials, Location, WARNING, connect};
+use runi_api::{Client, Credentials, Location, WARNING, connect, is_leader_unavailable};
+use runi_http::RetryPolicy;
 use runi_model::diagnostics;
 use std::cell::RefCell;
 use std::collections::VecDeque;
+use std::error::Error as _;
 use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 use tonic::{Code, Request, Response, Status};
@@ -18,16 +20,17 @@ use tonic::{Code, Request, Response, Status};
 /// A connection to the cluster.
 pub(crate) struct ClusterSession {
     runtime: Runtime,
-    /// By address. The first one has answered last.
+    /// One client per server address, starting with the one that responded last.
     clients: RefCell<VecDeque<(String, Client)>>,
     login: RefCell<SavedCredentials>,
 }
 
-/// How long a server may take for its first answer. A node can accept connections although its
-/// programs do not run. A server waits 3 s before it says that the cluster has no leader.
+/// The timeout for a server's first response, since a frozen node can still accept connections. It
+/// exceeds the 3 s that a server waits before reporting that there is no leader.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
-/// How long a call is repeated while the cluster elects a leader.
+/// How long a call is retried during a leader election.
 const TIMEOUT: Duration = Duration::from_secs(10);
+const ELECTION_RETRY: RetryPolicy = RetryPolicy::constant(Duration::from_millis(100));
 
 impl ClusterSession {
     pub(crate) fn connect() -> Result<Self, CommandError> {
@@ -57,7 +60,7 @@ impl ClusterSession {
             runtime,
             login: RefCell::new(login),
         };
-        cluster.learn_addresses()?;
+        cluster.discover_servers()?;
         Ok(cluster)
     }
 
@@ -65,7 +68,7 @@ impl ClusterSession {
         self.login.borrow().clone()
     }
 
-    /// Gets a new token, and returns whether this is possible.
+    /// Refreshes the token. Returns `false` if the credentials are not renewable.
     pub(crate) fn renew(&self) -> Result<bool, CommandError> {
         let mut login = self.login();
         let is_renewed = login.renew()?;
@@ -76,8 +79,8 @@ impl ClusterSession {
         Ok(is_renewed)
     }
 
-    /// Remembers the other servers, for the time when this one does not answer.
-    fn learn_addresses(&self) -> Result<(), CommandError> {
+    /// Discovers and saves the addresses of the other servers, for failover.
+    fn discover_servers(&self) -> Result<(), CommandError> {
         let status = self.call_within(RESPONSE_TIMEOUT, async |client| {
             client.get_status(GetStatusRequest {}).await
         })?;
@@ -93,7 +96,7 @@ impl ClusterSession {
             return Ok(());
         }
 
-        // The address that works is kept, because this node may not reach the others.
+        // Keep the working address, since the advertised ones may be unreachable from here.
         let own = self.client()?.0;
         let others = addresses.into_iter().filter(|address| *address != own);
         let login = self
@@ -110,8 +113,8 @@ impl ClusterSession {
         Ok(())
     }
 
-    /// Makes a call, and repeats it while the server does not answer or the cluster has no leader.
-    /// The cluster may get the call twice, so a second one must change nothing.
+    /// Makes a call, retrying while the server is unreachable or the cluster has no leader. The
+    /// call may be delivered twice, so it must be idempotent.
     pub(crate) fn call<T>(
         &self,
         call: impl AsyncFnMut(&mut Client) -> Result<Response<T>, Status>,
@@ -119,14 +122,14 @@ impl ClusterSession {
         self.call_within(Duration::MAX, call)
     }
 
-    /// The same, and prints the warnings that come with the answer.
+    /// Like [`Self::call`], and prints the warnings in the response metadata.
     pub(crate) fn call_and_warn<T>(
         &self,
         shell: &Shell,
         mut call: impl AsyncFnMut(&mut Client) -> Result<Response<T>, Status>,
     ) -> Result<T, CommandError> {
-        let answer = self.call(async |client| call(client).await.map(Response::new))?;
-        for warning in answer
+        let response = self.call(async |client| call(client).await.map(Response::new))?;
+        for warning in response
             .metadata()
             .get_all_bin(WARNING)
             .iter()
@@ -134,41 +137,44 @@ impl ClusterSession {
         {
             shell.warn(&String::from_utf8_lossy(&warning));
         }
-        Ok(answer.into_inner())
+        Ok(response.into_inner())
     }
 
-    /// The same, but `None` if the cluster does not have what the call is about.
+    /// Like [`Self::call_and_warn`], but maps `NotFound` to `None`.
     pub(crate) fn find<T>(
         &self,
         shell: &Shell,
         mut call: impl AsyncFnMut(&mut Client) -> Result<Response<T>, Status>,
     ) -> Result<Option<T>, CommandError> {
         self.call_and_warn(shell, async |client| match call(client).await {
-            Ok(answer) => Ok(answer.map(Some)),
+            Ok(response) => Ok(response.map(Some)),
             Err(status) if status.code() == Code::NotFound => Ok(Response::new(None)),
             Err(status) => Err(status),
         })
     }
 
-    /// The same, but each server has to answer within a time.
+    /// Like [`Self::call`], with a timeout for each attempt.
     fn call_within<T>(
         &self,
         limit: Duration,
         mut call: impl AsyncFnMut(&mut Client) -> Result<Response<T>, Status>,
     ) -> Result<T, CommandError> {
-        let (mut start, mut unreachable, mut no_leader, mut is_renewed) =
-            (Instant::now(), 0, None, false);
+        let mut start = Instant::now();
+        let mut unreachable = 0;
+        let mut no_leader = None;
+        let mut is_renewed = false;
+        let mut backoff = ELECTION_RETRY.backoff();
 
         loop {
             let (address, mut client) = self.client()?;
             let called = Instant::now();
-            let answer = self
+            let response = self
                 .runtime
                 .block_on(async { tokio::time::timeout(limit, call(&mut client)).await });
-            let status = match answer
+            let status = match response
                 .unwrap_or_else(|_| Err(Status::unavailable("the request timed out")))
             {
-                Ok(answer) => return Ok(answer.into_inner()),
+                Ok(response) => return Ok(response.into_inner()),
                 Err(status) => status,
             };
 
@@ -179,33 +185,33 @@ impl ClusterSession {
                 }
             }
 
-            // A server that did not run for a while knows nothing of the new leader yet.
+            // A server that was paused does not know the new leader yet, so restart the deadline.
             if called.elapsed() > TIMEOUT {
                 start = Instant::now();
             }
 
-            // The other reason is that the connection cannot be opened.
-            let has_answered = status.message().contains("leader");
-            unreachable = if has_answered { 0 } else { unreachable + 1 };
+            // Any other transient error is a connection failure.
+            let has_responded = is_leader_unavailable(&status);
+            unreachable = if has_responded { 0 } else { unreachable + 1 };
             let is_transient = matches!(status.code(), Code::Unavailable | Code::Unknown)
                 && start.elapsed() < TIMEOUT;
-            if has_answered {
+            if has_responded {
                 no_leader = Some((status.clone(), address.clone()));
             }
 
-            // A connection may have been closed while this command did something else. The second
-            // call opens it again.
+            // An idle connection may have been closed. A second attempt reconnects.
             if !is_transient || unreachable > self.clients.borrow().len() {
-                // What a server has said explains more than that another one does not answer.
+                // A "no leader" response is more informative than another server's connection
+                // error.
                 let (status, address) = no_leader
-                    .filter(|_| !has_answered && status.code() == Code::Unavailable)
+                    .filter(|_| !has_responded && status.code() == Code::Unavailable)
                     .unwrap_or((status, address));
-                return Err(refused(&status, &address));
+                return Err(status_error(&status, &address));
             }
 
             self.clients.borrow_mut().rotate_left(1);
-            if has_answered {
-                std::thread::sleep(Duration::from_millis(100));
+            if has_responded {
+                std::thread::sleep(backoff.next_delay());
             }
         }
     }
@@ -218,7 +224,7 @@ impl ClusterSession {
         })
     }
 
-    /// Reads a stream, and passes each part to `read`.
+    /// Makes a server-streaming call, and passes each message to `read`.
     pub(crate) fn read<T>(
         &self,
         call: impl AsyncFnOnce(&mut Client) -> Result<Response<tonic::Streaming<T>>, Status>,
@@ -232,11 +238,11 @@ impl ClusterSession {
             }
             Ok(())
         });
-        result.map_err(|status: Status| refused(&status, &address))
+        result.map_err(|status: Status| status_error(&status, &address))
     }
 
-    /// Waits until all runs have ended or their streams have caught up, and returns them. `changed`
-    /// is called when one has to wait, and when it has ended.
+    /// Waits until every run has finished or its stream has caught up, and returns the final
+    /// states. `changed` is called when a run has a new reason to wait, and when it is done.
     pub(crate) fn wait(
         &self,
         runs: &[Run],
@@ -244,24 +250,27 @@ impl ClusterSession {
     ) -> Result<Vec<Run>, CommandError> {
         let mut done = Vec::new();
         for run in runs {
-            let mut told = String::new();
+            let mut last_reason = String::new();
             loop {
                 let id = run.id.clone();
                 let now = self
                     .call(async |client| client.get_run(GetRunRequest { id: id.clone() }).await)?;
 
-                // A run often waits for another one of the same command. Nobody needs to read this.
-                if now.state() == State::Waiting && now.reason != told && now.after.is_empty() {
-                    told.clone_from(&now.reason);
+                // Waiting for an upstream run is routine, and not reported.
+                if now.state() == State::Waiting
+                    && now.reason != last_reason
+                    && now.after.is_empty()
+                {
+                    last_reason.clone_from(&now.reason);
                     changed(&now);
                 }
 
-                let follows = now.state() == State::Running
+                let is_caught_up = now.state() == State::Running
                     && now
                         .following
                         .as_ref()
                         .is_some_and(|following| following.caught_up);
-                if follows || !matches!(now.state(), State::Waiting | State::Running) {
+                if is_caught_up || !matches!(now.state(), State::Waiting | State::Running) {
                     changed(&now);
                     done.push(now);
                     break;
@@ -273,10 +282,10 @@ impl ClusterSession {
         Ok(done)
     }
 
-    /// The run with this id, or else the last run of the scenario with this name. In a workspace,
-    /// only its own scenarios count.
+    /// Finds a run by ID, or the latest run of a scenario by name. Inside a workspace, only its
+    /// scenarios are searched.
     pub(crate) fn find_run(&self, name: &str, global: &GlobalArgs) -> Result<Run, CommandError> {
-        if name.len() == 36 {
+        if uuid::Uuid::try_parse(name).is_ok() {
             return self.call(async |client| {
                 client
                     .get_run(GetRunRequest {
@@ -330,17 +339,17 @@ fn clients(
 ) -> Result<VecDeque<(String, Client)>, CommandError> {
     let Location {
         addresses,
-        authority,
+        ca_certificate,
     } = login.location();
     let client = |address: String| {
         let credentials = Credentials {
             address: address.clone(),
-            authority: authority.clone(),
+            ca_certificate: ca_certificate.clone(),
             token: login.token().to_owned(),
         };
         Ok((address, connect(&credentials)?))
     };
-    // A client starts a task of its own.
+    // A client spawns a task, so it must be created inside the runtime.
     let clients = runtime.block_on(async {
         addresses
             .into_iter()
@@ -350,7 +359,7 @@ fn clients(
     clients.map_err(|error| CommandError::environment(error.to_string()))
 }
 
-pub(crate) fn refused(status: &Status, address: &str) -> CommandError {
+pub(crate) fn status_error(status: &Status, address: &str) -> CommandError {
     let message = status.message().to_owned();
     if let Some((code, message)) = message
         .split_once(": ")
@@ -368,11 +377,15 @@ pub(crate) fn refused(status: &Status, address: &str) -> CommandError {
                  script, `runi cluster auth add` for an account, and `runi up` on the bootstrap \
                  node",
         ),
-        _ if message.contains("leader") => {
+        // Only transport errors have a source, so these come from the server.
+        Code::Internal | Code::ResourceExhausted if status.source().is_none() => {
+            CommandError::environment(message)
+        }
+        _ if is_leader_unavailable(status) => {
             CommandError::environment(message).hint("restart the other servers")
         }
         _ => {
-            let message = format!("the cluster at `{address}` does not answer: {message}");
+            let message = format!("the cluster at `{address}` is unreachable: {message}");
             CommandError::environment(message).hint(
                 "restart it with `runi up` and the same options, \
                  especially `--state` and `--data`",
@@ -381,9 +394,9 @@ pub(crate) fn refused(status: &Status, address: &str) -> CommandError {
     }
 }
 
-/// A request that starts runs only once, even if it is repeated. They join the trace that
-/// `TRACEPARENT` names.
-pub(crate) fn once<T: Clone>(message: T) -> impl Fn() -> Request<T> {
+/// Returns a factory for requests that share one idempotency key, so that a retry starts no second
+/// run. Also propagates `TRACEPARENT`.
+pub(crate) fn idempotent<T: Clone>(message: T) -> impl Fn() -> Request<T> {
     let key = uuid::Uuid::new_v4().to_string();
     move || {
         let mut request = Request::new(message.clone());

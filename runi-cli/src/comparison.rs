@@ -91,8 +91,8 @@ pub(crate) fn compare(
     })
 }
 
-/// The slugs of the scenarios that write other rows than in the base of a comparison, or that are
-/// new. If the base does not have the selected environment, the default one counts.
+/// The slugs of the scenarios that are new, or whose output may differ from the base's. Falls back
+/// to the default environment if the base lacks the selected one.
 pub(crate) fn changed_scenarios(
     request: &DiffRequest,
     global: &GlobalArgs,
@@ -176,7 +176,7 @@ pub(crate) fn today() -> Date {
     Date::from_unix(now())
 }
 
-/// The time in seconds since 1970.
+/// The current time in Unix seconds.
 pub(crate) fn now() -> i64 {
     let since_epoch = std::time::SystemTime::now()
         .duration_since(std::time::UNIX_EPOCH)

@@ -1,9 +1,10 @@
-//! Errors of commands: message, hints and exit code. Errors of the libraries are converted here.
+//! Command errors, with their hints and exit codes, and conversions from library errors.
 
 use runi_diff::RequestError;
 use runi_diff::git::GitError;
 use runi_engine::EngineError;
 use runi_engine::run::UnknownSinkError;
+use runi_interop::discovery::DiscoveryError;
 use runi_interop::generate::GenerateError;
 use runi_interop::{ExportError, ImportError};
 use runi_io::{ErrorCategory, StorageError};
@@ -28,23 +29,23 @@ pub(crate) enum Exit {
     Usage = 2,
     /// Differences, such as unformatted files or a broken log.
     Differences = 3,
-    /// A problem of the machine, such as a file that cannot be written.
+    /// A problem with the host or an external system, such as a file that cannot be written.
     Environment = 4,
-    /// An output was not written, because somebody else changed it at the same time.
-    Refused = 5,
+    /// An output was not committed because of a concurrent write.
+    Conflict = 5,
     /// Stopped by a signal.
     Interrupted = 130,
 }
 
 impl Exit {
-    /// An unknown code counts as a problem of the machine.
-    pub(crate) fn of(code: u32) -> Self {
+    /// Converts a process exit code. Unknown codes map to [`Self::Environment`].
+    pub(crate) fn from_code(code: u32) -> Self {
         let known = [
             Self::Ok,
             Self::Problems,
             Self::Usage,
             Self::Differences,
-            Self::Refused,
+            Self::Conflict,
             Self::Interrupted,
         ];
         known
@@ -63,12 +64,12 @@ impl From<Exit> for ExitCode {
 #[derive(Debug)]
 pub(crate) struct CommandError {
     pub exit: Exit,
-    /// Such as `E0801`.
+    /// The diagnostic code, such as `E0801`.
     pub code: Option<String>,
     pub message: String,
     /// What to do next.
     pub hints: Vec<String>,
-    /// The reasons are printed already, so only the exit code is left.
+    /// Whether the details were already printed, so that only the exit code matters.
     pub is_reported: bool,
 }
 
@@ -83,7 +84,7 @@ impl CommandError {
         }
     }
 
-    /// Ends a command that has printed why it cannot go on.
+    /// An error whose details were already printed.
     pub(crate) fn reported(exit: Exit) -> Self {
         Self {
             is_reported: true,
@@ -131,7 +132,7 @@ impl CommandError {
         self
     }
 
-    /// Asks whether a similar name was meant. Without one, the hint is `otherwise`.
+    /// Adds a "did you mean" hint for `near`, or else the hint `otherwise`.
     pub(crate) fn suggest(self, near: Option<&str>, otherwise: impl Into<String>) -> Self {
         self.hint(near.map_or_else(
             || otherwise.into(),
@@ -166,7 +167,7 @@ impl From<ErrorCategory> for Exit {
         match category {
             ErrorCategory::Data => Self::Problems,
             ErrorCategory::Environment => Self::Environment,
-            ErrorCategory::Rival => Self::Refused,
+            ErrorCategory::Conflict => Self::Conflict,
             ErrorCategory::Interrupted => Self::Interrupted,
         }
     }
@@ -219,6 +220,25 @@ impl From<ImportError> for CommandError {
             ImportError::MissingFeature(error) => error.into(),
             ImportError::Sample(error) => error.into(),
             other => Self::problems(other.to_string()).explained(other.code()),
+        }
+    }
+}
+
+impl From<DiscoveryError> for CommandError {
+    fn from(error: DiscoveryError) -> Self {
+        let message = error.to_string();
+        match error {
+            DiscoveryError::Unsupported(_) => Self::usage(message).hint(
+                "export the definitions or a data sample, and pass that file to \
+                     `runi contract gen`",
+            ),
+            DiscoveryError::NoTables(_) => Self::usage(message),
+            DiscoveryError::InvalidTopic(_) => {
+                Self::usage(message).hint("use letters, digits, `.`, `_` and `-`")
+            }
+            DiscoveryError::NoSchema => Self::problems(message),
+            DiscoveryError::Storage(error) => error.into(),
+            DiscoveryError::Import(error) => error.into(),
         }
     }
 }

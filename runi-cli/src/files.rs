@@ -45,8 +45,8 @@ pub(crate) fn change(
     write(&root.join(path), new)
 }
 
-/// Changes `Runi.toml` with `change`, which returns `None` if the text is not valid TOML, and calls
-/// `before` first. Several commands may do this at the same time.
+/// Rewrites `Runi.toml` under the settings lock. `change` returns `None` for invalid TOML. `before`
+/// runs just before the file is written.
 pub(crate) fn change_manifest(
     root: &Path,
     change: impl FnOnce(&str) -> Option<String>,
@@ -64,7 +64,7 @@ pub(crate) fn change_manifest(
     })
 }
 
-/// Calls `change` while no other command changes the settings of the workspace.
+/// Calls `change` while holding the workspace's settings lock.
 pub(crate) fn while_locked<T>(
     root: &Path,
     change: impl FnOnce() -> Result<T, CommandError>,
@@ -76,7 +76,7 @@ pub(crate) fn while_locked<T>(
         .write(true)
         .open(&path)
         .map_err(CommandError::io("write", &path))?;
-    // Some network file systems have no locks. There, only one command should run.
+    // Best effort: some network file systems do not support locks.
     let _ = lock.lock();
     change()
 }

@@ -51,7 +51,7 @@ pub(crate) fn print_notice(pipeline: &Pipeline, notice: BackfillNotice, shell: &
 
     match notice {
         BackfillNotice::UnreadableMarkers { unit, error } => shell.warn(&format!(
-            "cannot tell which {}s of `{slug}` other machines have processed: {error}",
+            "cannot tell which {}s of `{slug}` other hosts have processed: {error}",
             unit.as_str()
         )),
         BackfillNotice::Skipped { unit, count } => {
@@ -84,7 +84,7 @@ pub(crate) fn print_notice(pipeline: &Pipeline, notice: BackfillNotice, shell: &
 }
 
 /// After `--rerun`, lists the downstream scenarios that are now stale.
-pub(crate) fn offer_readers(
+pub(crate) fn suggest_downstream(
     workspace: &Workspace,
     selected: &[Pipeline],
     args: &IntervalArgs,
@@ -111,11 +111,9 @@ pub(crate) fn offer_readers(
         return;
     }
 
-    // The selected intervals are done, so without `--rerun`, only their readers run.
-    let (by_interval, others) = (
-        selected.iter().any(|pipeline| pipeline.interval.is_some()),
-        readers.join(" "),
-    );
+    // The selected intervals are complete, so without `--rerun` only downstream scenarios run.
+    let by_interval = selected.iter().any(|pipeline| pipeline.interval.is_some());
+    let others = readers.join(" ");
     let mut command = format!(
         "runi run {}",
         if by_interval {

@@ -1,6 +1,5 @@
-//! The output of `-v`: events of the libraries, and a line for each span when it ends, such as
-//! `source`, `stage`, `sink` or `run`. Without `-v`, only the events that tell why a run waits are
-//! printed.
+//! Logging for `-v`: library events, and a line for each finished span, such as `source`, `stage`,
+//! `sink` or `run`. Without `-v`, only events that explain why a run is waiting are printed.
 
 use crate::shell;
 use std::fmt::{Debug, Write};

@@ -1,12 +1,13 @@
-//! The credentials for a cluster, and how to get them from an identity provider.
+//! Stores cluster credentials, and obtains them from an identity provider.
 
-use crate::cluster::refused;
+use crate::cluster::status_error;
 use crate::error::CommandError;
 use crate::files;
-use crate::provider::{ProviderTokens, ask_again, of_job};
+use crate::provider::{github_job_token, refresh_tokens};
 use crate::shell::Shell;
 use runi_api::v1::{ListProvidersRequest, LogInRequest, NewAccount, Provider};
 use runi_api::{Location, LoginsClient, secure_channel};
+use runi_http::oidc::ProviderTokens;
 use runi_sbom::SigningKey;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
@@ -14,20 +15,19 @@ use std::path::{Path, PathBuf};
 use tokio::runtime::Runtime;
 use tonic::{Code, Response, Status};
 
-/// The variable with the path of a file with credentials.
+/// The environment variable with the path of a credentials file.
 pub(crate) const VARIABLE: &str = "RUNI_CLUSTER";
 
-/// What `runi up` writes for the user, so that other commands find the cluster.
+/// The user's credentials file, written by `runi up` or `runi login`.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct SavedCredentials {
-    /// Of the servers. Any of them answers.
+    /// The server addresses. Any of them can handle a request.
     addresses: Vec<String>,
-    authority: String,
+    ca_certificate: String,
     token: String,
     /// A private key whose signatures the cluster accepts.
     signing_key: String,
-    /// Who confirms the owner of the account again when the token has expired. `None` if an
-    /// administrator has created it.
+    /// How to refresh an expired token. `None` if an administrator created the account.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     renewal: Option<TokenRenewal>,
 }
@@ -46,29 +46,29 @@ impl SavedCredentials {
     ) -> Result<Self, CommandError> {
         let runi_api::Credentials {
             address,
-            authority,
+            ca_certificate,
             token,
         } = credentials;
         Ok(Self {
             addresses: vec![address],
-            authority,
+            ca_certificate,
             token,
             signing_key: key.to_plain_pem()?.to_string(),
             renewal: None,
         })
     }
 
-    /// Logs in at a cluster with what a provider has confirmed. Without `provider`, the token
-    /// cannot be renewed.
-    pub(crate) fn with(
+    /// Logs in to a cluster with tokens from an identity provider. Without `provider`, the cluster
+    /// token cannot be refreshed.
+    pub(crate) fn log_in(
         location: Location,
         provider: Option<&Provider>,
-        confirmation: ProviderTokens,
+        tokens: ProviderTokens,
     ) -> Result<(Self, NewAccount), CommandError> {
         let key = SigningKey::generate();
         let Location {
             addresses,
-            authority,
+            ca_certificate,
         } = location;
         let renewal = provider.map(|provider| TokenRenewal {
             issuer: provider.issuer.clone(),
@@ -76,26 +76,26 @@ impl SavedCredentials {
         });
         let mut login = Self {
             addresses,
-            authority,
+            ca_certificate,
             token: String::new(),
             signing_key: key.to_plain_pem()?.to_string(),
             renewal,
         };
-        let account = login.accept(confirmation)?;
+        let account = login.exchange(tokens)?;
         Ok((login, account))
     }
 
-    /// Gets a new token for what a provider has confirmed.
-    fn accept(&mut self, confirmation: ProviderTokens) -> Result<NewAccount, CommandError> {
+    /// Exchanges an ID token for a new cluster token.
+    fn exchange(&mut self, tokens: ProviderTokens) -> Result<NewAccount, CommandError> {
         let ProviderTokens {
             id_token,
             refresh_token,
-        } = confirmation;
+        } = tokens;
         let request = LogInRequest {
             id_token,
             signing_key: self.signing_key()?.public().to_base64(),
         };
-        let account = public(&self.location(), async |mut client| {
+        let account = call_unauthenticated(&self.location(), async |mut client| {
             client.log_in(request.clone()).await
         })?;
         self.token.clone_from(&account.token);
@@ -105,20 +105,20 @@ impl SavedCredentials {
         Ok(account)
     }
 
-    /// Gets a new token without asking the user, and stores it. Returns whether this is possible.
+    /// Refreshes and saves the token without user interaction. Returns `false` if that is not
+    /// possible.
     pub(crate) fn renew(&mut self) -> Result<bool, CommandError> {
         if self.renewal.is_none() {
             return Ok(false);
         }
 
-        // A provider accepts each refresh token only once, and other commands may renew the same
-        // login.
+        // Refresh tokens are single-use, and other processes may be refreshing the same login.
         let path = Self::path()?.with_extension("lock");
         let lock = std::fs::File::create(&path).map_err(CommandError::io("write", &path))?;
         lock.lock().map_err(CommandError::io("lock", &path))?;
-        if let Some(renewed) = Self::read()?
-            .filter(|known| known.token != self.token && known.authority == self.authority)
-        {
+        if let Some(renewed) = Self::read()?.filter(|known| {
+            known.token != self.token && known.ca_certificate == self.ca_certificate
+        }) {
             *self = renewed;
             return Ok(true);
         }
@@ -137,40 +137,38 @@ impl SavedCredentials {
             return Ok(false);
         };
 
-        let confirmation = match refresh_token {
+        let tokens = match refresh_token {
             Some(token) => {
-                let confirmation = ask_again(&provider, &token)
+                let tokens = refresh_tokens(&provider, &token)
                     .map_err(|error| error.hint("`runi login` logs you in again"))?;
-                // The old one may not be valid any more, even if the cluster does not answer now.
+                // Save it now: the old refresh token may be spent even if the cluster call fails.
                 if let Some(renewal) = &mut self.renewal {
-                    renewal
-                        .refresh_token
-                        .clone_from(&confirmation.refresh_token);
+                    renewal.refresh_token.clone_from(&tokens.refresh_token);
                 }
                 self.write()?;
-                Some(confirmation)
+                Some(tokens)
             }
-            None => of_job(&provider, &self.location())?,
+            None => github_job_token(&provider, &self.location())?,
         };
-        let Some(confirmation) = confirmation else {
+        let Some(tokens) = tokens else {
             return Ok(false);
         };
 
-        self.accept(confirmation)?;
+        self.exchange(tokens)?;
         self.write()?;
         Ok(true)
     }
 
-    /// The token, unless an identity provider renews it.
+    /// The token, unless it is refreshed through an identity provider.
     #[cfg(feature = "cluster")]
-    pub(crate) fn lasting_token(&self) -> Option<&str> {
+    pub(crate) fn static_token(&self) -> Option<&str> {
         self.renewal.is_none().then_some(&self.token)
     }
 
     pub(crate) fn location(&self) -> Location {
         Location {
             addresses: self.addresses.clone(),
-            authority: self.authority.clone(),
+            ca_certificate: self.ca_certificate.clone(),
         }
     }
 
@@ -189,7 +187,7 @@ impl SavedCredentials {
         };
         Location {
             addresses,
-            authority: self.authority.clone(),
+            ca_certificate: self.ca_certificate.clone(),
         }
     }
 
@@ -202,11 +200,13 @@ impl SavedCredentials {
         Self { addresses, ..self }
     }
 
-    /// Stores it as the credentials of the user. Those for another cluster are kept in a file of
-    /// their own.
+    /// Saves these as the user's credentials. Existing credentials for another cluster are backed
+    /// up first.
     pub(crate) fn replace(&self, shell: &Shell) -> Result<(), CommandError> {
-        if let Some(other) = Self::read()?.filter(|known| known.authority != self.authority) {
-            let kept = other.keep()?;
+        if let Some(other) =
+            Self::read()?.filter(|known| known.ca_certificate != self.ca_certificate)
+        {
+            let kept = other.back_up()?;
             shell.warn(&format!(
                 "the credentials for another cluster are now in `{}`; `{VARIABLE}` selects them",
                 kept.display()
@@ -215,9 +215,8 @@ impl SavedCredentials {
         self.write()
     }
 
-    /// Moves the credentials to a file of their own, because those of another cluster take their
-    /// place.
-    fn keep(&self) -> Result<PathBuf, CommandError> {
+    /// Copies the credentials to a backup file, and returns its path.
+    fn back_up(&self) -> Result<PathBuf, CommandError> {
         let address = self.addresses.first().map_or("other", String::as_str);
         let since = std::time::SystemTime::now()
             .duration_since(std::time::UNIX_EPOCH)
@@ -239,7 +238,7 @@ impl SavedCredentials {
     }
 
     /// The credentials of another account for the same cluster.
-    pub(crate) fn of_account(self, token: String, key: &SigningKey) -> Result<Self, CommandError> {
+    pub(crate) fn for_account(self, token: String, key: &SigningKey) -> Result<Self, CommandError> {
         let addresses = self.public_location().addresses;
         Ok(Self {
             token,
@@ -250,7 +249,7 @@ impl SavedCredentials {
         })
     }
 
-    /// The file with the credentials for the cluster of this node.
+    /// The path of the active credentials file.
     pub(crate) fn path() -> Result<PathBuf, CommandError> {
         match std::env::var_os(VARIABLE) {
             Some(path) => Ok(path.into()),
@@ -277,10 +276,10 @@ impl SavedCredentials {
             .map_err(damaged)
     }
 
-    /// Stores it in a file that only the user can read.
+    /// Saves the credentials to a file that only the user can read.
     pub(crate) fn write(&self) -> Result<(), CommandError> {
         let path = Self::path()?;
-        // A kill must not lose the token.
+        // Replace the file atomically, so that a crash cannot lose the token.
         let temporary = path.with_extension("new");
         let _ = std::fs::remove_file(&temporary);
         self.write_to(&temporary)?;
@@ -297,13 +296,13 @@ impl SavedCredentials {
     }
 
     #[cfg(feature = "cluster")]
-    pub(crate) fn authority(&self) -> &str {
-        &self.authority
+    pub(crate) fn ca_certificate(&self) -> &str {
+        &self.ca_certificate
     }
 
-    /// The same credentials, with the address of a server that has started.
+    /// Makes `address` the first server to try.
     #[cfg(feature = "cluster")]
-    pub(crate) fn at(mut self, address: String) -> Self {
+    pub(crate) fn with_first_address(mut self, address: String) -> Self {
         self.addresses.retain(|known| *known != address);
         self.addresses.insert(0, address);
         self
@@ -314,16 +313,16 @@ impl SavedCredentials {
     }
 }
 
-/// The providers with which people and programs can log in.
+/// Lists the identity providers that the cluster trusts.
 pub(crate) fn providers(location: &Location) -> Result<Vec<Provider>, CommandError> {
-    Ok(public(location, async |mut client| {
+    Ok(call_unauthenticated(location, async |mut client| {
         client.list_providers(ListProvidersRequest {}).await
     })?
     .providers)
 }
 
-/// Makes a call that needs no credentials, to the first server that answers.
-fn public<T>(
+/// Makes an unauthenticated call to the first server that responds.
+fn call_unauthenticated<T>(
     location: &Location,
     call: impl AsyncFn(LoginsClient) -> Result<Response<T>, Status>,
 ) -> Result<T, CommandError> {
@@ -332,15 +331,15 @@ fn public<T>(
 
     let mut last = CommandError::environment("the cluster has no address");
     for address in &location.addresses {
-        let answer = runtime.block_on(async {
-            let channel = secure_channel(address, &location.authority)
+        let response = runtime.block_on(async {
+            let channel = secure_channel(address, &location.ca_certificate)
                 .map_err(|error| Status::invalid_argument(error.to_string()))?;
             call(LoginsClient::new(channel)).await
         });
-        match answer {
-            Ok(answer) => return Ok(answer.into_inner()),
+        match response {
+            Ok(response) => return Ok(response.into_inner()),
             Err(status) => {
-                last = refused(&status, address);
+                last = status_error(&status, address);
                 if !matches!(status.code(), Code::Unavailable | Code::Unknown) {
                     break;
                 }

@@ -10,16 +10,17 @@ mod database_tables;
 mod emitted_crate;
 mod error;
 mod files;
+mod host;
 mod intervals;
 mod keys;
 mod logging;
 mod login;
-mod machine;
 #[cfg_attr(not(feature = "cluster"), path = "node/disabled.rs")]
 mod node;
 mod packages;
 mod progress;
 mod provider;
+mod recovery;
 mod render;
 mod shell;
 mod slice;
@@ -43,7 +44,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const STACK_SIZE: usize = 64 << 20;
 
 fn main() -> ExitCode {
-    // A slice has to be entered before anything else, because this needs a process with one thread.
+    // Enter the slice first, because isolation requires a single-threaded process.
     let is_slice = std::env::args_os()
         .nth(1)
         .is_some_and(|name| name == "slice");
@@ -52,13 +53,13 @@ fn main() -> ExitCode {
         Err(exit) => return exit,
     };
 
-    machine::explain_panics();
-    machine::handle_signals();
+    host::explain_panics();
+    host::handle_signals();
     if let Err(error) = rayon::ThreadPoolBuilder::new()
         .stack_size(STACK_SIZE)
         .build_global()
     {
-        return machine::refused(error);
+        return host::resource_error(error);
     }
     match std::thread::Builder::new()
         .name("main".to_owned())
@@ -67,7 +68,7 @@ fn main() -> ExitCode {
     {
         // If the thread has panicked, it has printed its message.
         Ok(thread) => thread.join().unwrap_or(ExitCode::from(101)),
-        Err(error) => machine::refused(error),
+        Err(error) => host::resource_error(error),
     }
 }
 
@@ -80,7 +81,7 @@ fn run_command(slice: Option<SliceRequest>) -> ExitCode {
     };
     let mut cli = match cli::Cli::read(arguments) {
         Ok(cli) => cli,
-        // Help texts are errors of clap, too.
+        // Clap also reports `--help` and `--version` as errors.
         Err(error) => {
             let _ = error.print();
             return if error.use_stderr() {
@@ -93,7 +94,7 @@ fn run_command(slice: Option<SliceRequest>) -> ExitCode {
     cli.global.slice = slice.map(Arc::new);
 
     let shell = shell::Shell::new(&cli.global);
-    let code = match machine::check_clock().and_then(|()| cli.command.exec(&cli.global, &shell)) {
+    let code = match host::check_clock().and_then(|()| cli.command.exec(&cli.global, &shell)) {
         Ok(exit) => exit.into(),
         Err(error) => shell.error(&error),
     };

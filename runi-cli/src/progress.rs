@@ -25,7 +25,9 @@ impl ProgressThread {
         if !shell.shows_progress() {
             return Self { stop, thread: None };
         }
-        let (progress, stopped, name) = (Arc::clone(progress), Arc::clone(&stop), name.to_owned());
+        let progress = Arc::clone(progress);
+        let stopped = Arc::clone(&stop);
+        let name = name.to_owned();
         let thread = std::thread::Builder::new()
             .name("progress".to_owned())
             .spawn(move || draw(&name, &progress, &stopped))

@@ -18,7 +18,7 @@ pub(crate) struct Shell {
     /// The first error when writing to stdout. It is `BrokenPipe` if the reader has stopped
     /// reading.
     stdout_error: RefCell<Option<std::io::Error>>,
-    /// What would have gone to stdout and to stderr, if a command on another machine prints it.
+    /// The captured stdout and stderr, if a remote client will print them.
     recorded: Option<RefCell<(String, String)>>,
 }
 
@@ -43,7 +43,7 @@ impl Shell {
         shell
     }
 
-    /// A shell that keeps all texts for [`Self::recorded`].
+    /// A shell that captures its output for [`Self::recorded`].
     pub(crate) fn recording(quiet: bool) -> Self {
         Self {
             color: ColorChoice::Always,
@@ -54,7 +54,7 @@ impl Shell {
         }
     }
 
-    /// The texts for stdout and for stderr, with colors.
+    /// Takes the captured stdout and stderr, including color codes.
     pub(crate) fn recorded(&self) -> (String, String) {
         self.recorded
             .as_ref()
@@ -97,7 +97,7 @@ impl Shell {
         self.write_stdout(out, &[&printable(text), end]);
     }
 
-    /// As [`Self::print`], for a file that must not be changed.
+    /// Like [`Self::print`], but writes `text` verbatim.
     pub(crate) fn print_file(&self, text: &str) {
         self.write_stdout(std::io::stdout().lock(), &[text]);
     }
@@ -114,7 +114,7 @@ impl Shell {
         }
     }
 
-    /// Stdout for a result that is not text. A terminal would take its bytes for commands.
+    /// Returns stdout for binary output. Fails on a terminal, which would interpret control codes.
     pub(crate) fn binary_stdout(&self) -> Result<impl Write, CommandError> {
         if std::io::stdout().is_terminal() {
             return Err(CommandError::usage("this format is not text")
@@ -164,23 +164,22 @@ impl Shell {
         }
     }
 
-    /// Says what a command does or has done, unless `--quiet` is set. `word` is a verb, and `text`
-    /// continues it.
+    /// Prints a status line, unless `--quiet` is set. `word` is a verb, and `text` continues it.
     pub(crate) fn status(&self, tone: StatusTone, word: &str, text: &str) {
         self.message(&status_line(tone, word, text));
     }
 
-    /// Says in a sentence that something may be wrong, although the command goes on.
+    /// Prints a warning, unless `--quiet` is set.
     pub(crate) fn warn(&self, text: &str) {
         self.message(&format!("\x1b[1;33mwarning\x1b[0m: {text}"));
     }
 
-    /// Says in a sentence what explains a result, such as why a list is empty.
+    /// Prints a note that explains a result, such as why a list is empty.
     pub(crate) fn note(&self, text: &str) {
         self.message(&format!("\x1b[1;36mnote\x1b[0m: {text}"));
     }
 
-    /// Says what to do next.
+    /// Prints a suggestion for what to do next.
     pub(crate) fn help(&self, text: &str) {
         self.message(&format!("\x1b[1;36mhelp\x1b[0m: {text}"));
     }
@@ -216,11 +215,11 @@ pub(crate) fn write_stderr(colors: bool, text: &str) {
     let _ = writeln!(err, "{}", printable(text).trim_end_matches('\n'));
 }
 
-/// Escapes control characters except line breaks, tabs and colors. A text from a workspace could
-/// otherwise delete earlier lines, or send commands to the terminal. The escapes are also valid in
+/// Escapes control characters other than line breaks, tabs and colors. Strings from a workspace
+/// could otherwise erase earlier lines or inject terminal commands. The escapes are also valid in
 /// JSON.
 fn printable(text: &str) -> Cow<'_, str> {
-    // These characters change the order of the text around them.
+    // Bidirectional overrides are unsafe too, because they reorder the surrounding text.
     let is_unsafe = |c: char| {
         (c.is_control() && !matches!(c, '\n' | '\t'))
             || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
@@ -240,7 +239,7 @@ fn printable(text: &str) -> Cow<'_, str> {
     Cow::Owned(out)
 }
 
-/// Whether a text begins with a terminal sequence for colors, bold or normal text.
+/// Whether `text` starts with an allowed ANSI color or style sequence.
 fn starts_with_color(text: &str) -> bool {
     let Some(codes) = text.strip_prefix("\x1b[") else {
         return false;

@@ -1,5 +1,5 @@
-//! Tells the receivers that the environment names about the runs of `runi run`, and says what they
-//! have missed.
+//! Exports the telemetry of `runi run` to the receivers configured in environment variables, and
+//! reports dropped messages.
 
 use crate::render::text::plural;
 use crate::shell::Shell;
@@ -22,15 +22,15 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 use uuid::Uuid;
 
-/// The directory in the state of the workspace with the totals of each scenario.
+/// The directory in `.runi` with the metric totals of each scenario.
 const TOTALS: &str = "metrics";
-/// The greatest size of such a file, in bytes.
+/// The maximum size of a totals file, in bytes.
 const MAX_TOTALS: usize = 1 << 20;
-/// How often a member says that messages were dropped.
+/// How often a server reports dropped messages.
 #[cfg(feature = "cluster")]
-const REPORT: Duration = Duration::from_secs(60);
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Reads the environment variables, and names the wrong ones.
+/// Reads the settings from environment variables, and warns about invalid ones.
 pub(crate) fn settings(shell: &Shell) -> TelemetrySettings {
     let settings = TelemetrySettings::from_environment();
     settings
@@ -54,7 +54,7 @@ fn report(delivery: &DeliveryStats, shell: &Shell) {
     ));
 }
 
-/// Waits a short time for the receivers.
+/// Flushes pending messages with a short timeout, and reports any that were dropped.
 pub(crate) fn close(telemetry: &Telemetry, shell: &Shell) {
     telemetry.close();
     telemetry
@@ -64,12 +64,12 @@ pub(crate) fn close(telemetry: &Telemetry, shell: &Shell) {
         .for_each(|delivery| report(delivery, shell));
 }
 
-/// Says from time to time that more messages were dropped. Never ends.
+/// Periodically reports newly dropped messages. Never returns.
 #[cfg(feature = "cluster")]
 pub(crate) async fn report_drops(telemetry: &Telemetry, shell: &Shell) {
     let mut known = telemetry.deliveries();
     loop {
-        tokio::time::sleep(REPORT).await;
+        tokio::time::sleep(REPORT_INTERVAL).await;
         let now = telemetry.deliveries();
         now.iter()
             .zip(&known)
@@ -79,30 +79,30 @@ pub(crate) async fn report_drops(telemetry: &Telemetry, shell: &Shell) {
     }
 }
 
-/// The telemetry of one command. It ends when this is dropped.
+/// Exports the telemetry of one command, and flushes it when dropped.
 pub(crate) struct TelemetryExporter<'a> {
     telemetry: Telemetry,
     shell: &'a Shell,
-    /// Those for all intervals.
+    /// The selected pipelines, before they are expanded to intervals.
     pipelines: &'a [Pipeline],
     workspace: String,
-    places: DatasetNamer,
+    datasets: DatasetNamer,
     parent: Option<TraceParent>,
     metrics_file: Option<PathBuf>,
     wants_metrics: bool,
-    /// The names of all scenarios of the workspace. Others have no series.
+    /// The workspace's current scenarios. Only these get metric series.
     declared: BTreeSet<String>,
     /// Whether the totals were stored. `None` until they change.
     stored: Option<io::Result<()>>,
     open: Option<OpenRun<'a>>,
 }
 
-/// A run whose end is not told yet. Only the next event says whether another attempt follows.
+/// A run whose end has not been exported yet, because a retry may still follow.
 struct OpenRun<'a> {
     run: RunTelemetry,
     pipeline: &'a Pipeline,
-    /// When its latest attempt has started, and the CPU time of this process then. `None` while it
-    /// waits for another one.
+    /// The start time of the current attempt, and the process's CPU time in milliseconds at that
+    /// point. `None` between attempts.
     attempt: Option<(SystemTime, Option<u64>)>,
 }
 
@@ -114,7 +114,7 @@ impl<'a> TelemetryExporter<'a> {
         shell: &'a Shell,
     ) -> Self {
         let settings = settings(shell);
-        let own = workspace::own_place(workspace).map(|own| EnvironmentOutputs {
+        let own = workspace::own_location(workspace).map(|own| EnvironmentOutputs {
             path: own.path,
             environment: own.environment,
         });
@@ -123,7 +123,7 @@ impl<'a> TelemetryExporter<'a> {
             shell,
             pipelines,
             workspace: workspace.manifest().name.clone(),
-            places: DatasetNamer {
+            datasets: DatasetNamer {
                 root: std::path::absolute(root).unwrap_or_else(|_| root.to_owned()),
                 own,
             },
@@ -154,8 +154,8 @@ impl<'a> TelemetryExporter<'a> {
         self.end_attempt(Some(record));
     }
 
-    /// The run that has just finished will start again, so it has not failed.
-    pub(crate) fn waits(&mut self) {
+    /// Records that the attempt that just finished will be retried, so the run has not failed.
+    pub(crate) fn retrying(&mut self) {
         let Some(open) = self.open.take() else { return };
         self.count(&open.run, |totals| {
             open.run
@@ -164,25 +164,23 @@ impl<'a> TelemetryExporter<'a> {
                 .into_iter()
                 .for_each(|last| totals.add_attempt(last, &open.run.work))
         });
-        self.telemetry.repeated(&open.run, SystemTime::now());
+        self.telemetry.run_retried(&open.run, SystemTime::now());
         self.open = Some(OpenRun {
             attempt: None,
             ..open
         });
     }
 
-    /// Tells the end of the last run. One that still waits for another attempt was interrupted.
+    /// Exports the end of the open run. A run that is waiting for a retry counts as cancelled.
     pub(crate) fn end(&mut self) {
         let Some(OpenRun { run, attempt, .. }) = self.open.take() else {
             return;
         };
         let last = attempt.and(run.attempts.last());
-        let (cause, now) = (
-            last.map_or(EndCause::Cancelled, |last| last.cause),
-            SystemTime::now(),
-        );
-        // The receivers answer while the totals are stored.
-        self.telemetry.ended(&run, cause, now);
+        let cause = last.map_or(EndCause::Cancelled, |last| last.cause);
+        let now = SystemTime::now();
+        // Send first, so that the export overlaps with storing the totals.
+        self.telemetry.run_ended(&run, cause, now);
         self.count(&run, |totals| {
             last.into_iter()
                 .for_each(|last| totals.add_attempt(last, &run.work));
@@ -190,17 +188,17 @@ impl<'a> TelemetryExporter<'a> {
         });
     }
 
-    /// Reports a finished batch of a stream. The command goes on, so the file with the metrics is
-    /// written now.
+    /// Exports a finished micro-batch. Streams run indefinitely, so this also writes the metrics
+    /// file.
     pub(crate) fn batch(&mut self, record: &RunRecord) {
         self.begin(&record.slug, record.run_id.parse().unwrap_or_default());
         self.end_attempt(Some(record));
         self.end();
-        // The end of the command tries again, and reports the error.
+        // `drop` retries this, and reports the error.
         let _ = self.write_metrics();
     }
 
-    /// Tells of a run that fails before it starts, because a file or a secret is missing.
+    /// Exports a run that failed before it started, because a file or a secret is missing.
     pub(crate) fn not_started(&mut self, pipeline: &Pipeline) {
         self.begin(&pipeline.slug, Uuid::now_v7());
         self.end_attempt(None);
@@ -227,10 +225,8 @@ impl<'a> TelemetryExporter<'a> {
             environment: pipeline.environment.clone(),
             name: name.to_owned(),
         };
-        let (created, work) = (
-            SystemTime::now(),
-            WorkSummary::of(pipeline, &self.places, None),
-        );
+        let created = SystemTime::now();
+        let work = WorkSummary::of(pipeline, &self.datasets, None);
         let run = RunTelemetry {
             id,
             scenario,
@@ -241,7 +237,7 @@ impl<'a> TelemetryExporter<'a> {
             work,
         };
 
-        self.telemetry.started(&run, created);
+        self.telemetry.run_started(&run, created);
         self.open = Some(OpenRun {
             run,
             pipeline,
@@ -259,11 +255,9 @@ impl<'a> TelemetryExporter<'a> {
             return;
         };
 
-        let (cause, now) = (
-            record.map_or(EndCause::Error, EndCause::of),
-            SystemTime::now(),
-        );
-        // With `--jobs`, a run has begun before it was its turn.
+        let cause = record.map_or(EndCause::Error, EndCause::of);
+        let now = SystemTime::now();
+        // With `--jobs`, a run may have started before its `Started` event.
         let duration = Duration::from_millis(record.map_or(0, |record| record.duration_ms));
         let started = now.checked_sub(duration).unwrap_or(now).min(*started);
         run.created = run.created.min(started);
@@ -284,16 +278,17 @@ impl<'a> TelemetryExporter<'a> {
             cause,
             slices: slice.into_iter().collect(),
         });
-        run.work = WorkSummary::of(pipeline, &self.places, record);
+        run.work = WorkSummary::of(pipeline, &self.datasets, record);
     }
 
-    /// Changes the totals of a scenario. They are stored before they are pushed, so no later
-    /// command pushes lower counters.
+    /// Updates a scenario's totals. They are stored before they are pushed, so that counters never
+    /// decrease between commands.
     fn count(&mut self, run: &RunTelemetry, add: impl FnOnce(&mut ScenarioTotals)) {
         if !self.wants_metrics {
             return;
         }
-        let (root, file) = (&self.places.root, totals_file(&run.scenario));
+        let root = &self.datasets.root;
+        let file = totals_file(&run.scenario);
         let _lock = lock_totals(root);
         let mut totals = read_totals(root, &file)
             .filter(|(known, _)| *known == run.scenario)
@@ -311,7 +306,7 @@ impl<'a> TelemetryExporter<'a> {
 
     /// Writes the totals of all scenarios for Prometheus.
     fn write_metrics(&self) -> io::Result<()> {
-        let (root, Some(path)) = (&self.places.root, &self.metrics_file) else {
+        let (root, Some(path)) = (&self.datasets.root, &self.metrics_file) else {
             return Ok(());
         };
         let _lock = lock_totals(root);
@@ -348,16 +343,17 @@ impl Drop for TelemetryExporter<'_> {
     }
 }
 
-/// Lets other commands wait until the file is closed. Where a file system has no locks, they can
-/// overwrite each other's counts.
+/// Locks the totals until the returned file is closed. On a file system without locks, concurrent
+/// commands can lose updates.
 fn lock_totals(root: &Path) -> Option<File> {
     let file =
         File::create(runi_state::writable_path(root, &format!("{TOTALS}/lock")).ok()?).ok()?;
     file.lock().ok().map(|()| file)
 }
 
-/// Does not wait for the disk, which would take longer than all other telemetry. ext4 also waits
-/// when a file is renamed over another one. Readers have the lock, so they never see a part.
+/// Overwrites a file in place without `fsync`, which would take longer than all other telemetry.
+/// Renaming is no alternative, since ext4 then syncs too. Readers hold the lock, so they never see
+/// a partial write.
 fn overwrite(path: &Path, mut json: Vec<u8>) -> io::Result<()> {
     let mut file = File::options()
         .create(true)
@@ -368,7 +364,7 @@ fn overwrite(path: &Path, mut json: Vec<u8>) -> io::Result<()> {
     if before > MAX_TOTALS {
         file.set_len(0)?;
     } else if before > json.len() {
-        // Spaces cover the old end in the same call, so a kill cannot leave it behind the new text.
+        // Pad with spaces in the same write, so that a crash cannot leave the old tail behind.
         json.resize(before, b' ');
     }
     file.write_all(&json)
@@ -386,7 +382,7 @@ fn totals_file(scenario: &ScenarioLabels) -> String {
     )
 }
 
-/// After a damaged file, counters begin anew. Prometheus expects this of them.
+/// Reads a totals file. If it is corrupt, the counters reset, which Prometheus tolerates.
 fn read_totals(root: &Path, file: &str) -> Option<(ScenarioLabels, ScenarioTotals)> {
     serde_json::from_slice(
         &runi_state::read_file(
@@ -403,7 +399,7 @@ fn own_cpu() -> Option<u64> {
     runi_telemetry::process_cpu(std::process::id())
 }
 
-/// In bytes, since this process has started. Only Linux tells it.
+/// The peak resident memory of this process, in bytes. Only available on Linux.
 fn own_peak_memory() -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     status.lines().find_map(|line| {

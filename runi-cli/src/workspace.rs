@@ -1,7 +1,7 @@
 //! Opens and checks the workspace, selects scenarios, and prints diagnostics. Most commands begin
 //! with this.
 
-use crate::cli::{DiagnosticFormat, GlobalArgs};
+use crate::cli::{DataFormat, DiagnosticFormat, GlobalArgs};
 use crate::comparison;
 use crate::error::{CommandError, Exit};
 use crate::render::diagnostic;
@@ -9,10 +9,11 @@ use crate::render::text::plural;
 use crate::shell::{Shell, StatusTone};
 use runi_connectors::{ConnectorSettings, DatabaseLogin, all_connectors};
 use runi_engine::run::RunOptions;
-use runi_io::connector::{Connectors, OwnLocation};
+use runi_io::connector::{Connectors, OutputRedirect};
 use runi_io::secret::{SecretOrigin, SecretOrigins};
 use runi_lang::workspace::{
-    CheckReport, Environment, OpenError, RunnableScenarios, SecretSource, WorkingCopy, Workspace,
+    CheckReport, Environment, MissingRequirements, OpenError, RunnableScenarios, SecretSource,
+    WorkingCopy, Workspace,
 };
 use runi_model::diagnostic::{Diagnostic, Severity, render};
 use runi_model::diagnostics::sinks::PARTIAL_ROWS;
@@ -24,7 +25,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The directory of the workspace's `Runi.toml`. An artifact runs in the selected directory, which
+/// The workspace root, which contains `Runi.toml`. An artifact runs in the working directory, which
 /// need not have one, and later commands find its runs there.
 pub(crate) fn root(global: &GlobalArgs) -> Result<PathBuf, CommandError> {
     let start = existing_directory(global)?;
@@ -79,33 +80,38 @@ pub(crate) fn check(global: &GlobalArgs) -> Result<(Workspace, CheckReport), Com
 pub(crate) fn select_pipelines(
     global: &GlobalArgs,
     selectors: &[String],
-    json: bool,
+    error_format: DataFormat,
     shell: &Shell,
 ) -> Result<(Workspace, Vec<Pipeline>), CommandError> {
-    let (workspace, selected) = select(global, selectors, true, json, shell)?;
+    let (workspace, selected) = select(
+        global,
+        selectors,
+        MissingRequirements::Allow,
+        error_format,
+        shell,
+    )?;
     if selected.is_ready() {
         Ok((workspace, selected.pipelines))
     } else {
-        Err(CommandError::reported(exit_of_errors(&selected.errors)))
+        Err(CommandError::reported(exit_for_errors(&selected.errors)))
     }
 }
 
-/// The selected scenarios. If there are errors, prints them. With `json`, they are an object on
-/// stdout, so that a program always gets one document. `keep_going` is as in
-/// [`Workspace::runnable`].
+/// Selects the scenarios to run, and prints any errors. As JSON, they go to stdout as one object,
+/// so that scripts always get a single document.
 pub(crate) fn select(
     global: &GlobalArgs,
     selectors: &[String],
-    keep_going: bool,
-    json: bool,
+    missing: MissingRequirements,
+    error_format: DataFormat,
     shell: &Shell,
 ) -> Result<(Workspace, RunnableScenarios), CommandError> {
     let (workspace, mut report) = check(global)?;
-    let selected = workspace.runnable(&*engine(), &report, selectors, keep_going)?;
+    let selected = workspace.runnable(&*engine(), &report, selectors, missing)?;
 
     if !selected.is_ready() {
         report.diagnostics.clone_from(&selected.errors);
-        if json {
+        if error_format == DataFormat::Json {
             shell.print_json(&serde_json::json!({ "diagnostics": diagnostics_json(&report) }))?;
         } else {
             print_diagnostics(&report, DiagnosticFormat::Human, "", shell);
@@ -156,7 +162,7 @@ pub(crate) fn select(
     Ok((workspace, selected))
 }
 
-/// Where these secrets come from in the workspace's environment.
+/// Resolves secret references to their origins in the selected environment.
 pub(crate) fn secrets<'a>(
     global: &GlobalArgs,
     workspace: &Workspace,
@@ -186,24 +192,38 @@ fn secret(global: &GlobalArgs, environment: &Environment, reference: &str) -> Op
     })
 }
 
-/// The default options of a run in `root`, with the workspace's connectors.
-pub(crate) fn run_options(global: &GlobalArgs, workspace: &Workspace, root: &Path) -> RunOptions {
-    RunOptions::new(root, connectors(global, workspace, root))
+/// The default options of a run in `root`, with the workspace's name and connectors, and the
+/// secrets that `pipelines` use.
+pub(crate) fn run_options(
+    global: &GlobalArgs,
+    workspace: &Workspace,
+    root: &Path,
+    pipelines: &[Pipeline],
+) -> RunOptions {
+    let connectors = connectors(global, workspace, root);
+    RunOptions {
+        secrets: secrets(
+            global,
+            workspace,
+            pipelines.iter().flat_map(Pipeline::secrets),
+        ),
+        ..RunOptions::new(root, &workspace.manifest().name, connectors)
+    }
 }
 
-/// The connectors for the places that the workspace's environment names.
+/// The connectors for the selected environment.
 pub(crate) fn connectors(global: &GlobalArgs, workspace: &Workspace, root: &Path) -> Connectors {
     let connectors = all_connectors(&connector_settings(global, workspace, root));
-    match own_place(workspace) {
-        Some(place) => connectors.with_outputs(place),
+    match own_location(workspace) {
+        Some(location) => connectors.with_outputs(location),
         None => connectors,
     }
 }
 
-/// Where the workspace's environment writes, if it has a place of its own.
-pub(crate) fn own_place(workspace: &Workspace) -> Option<OwnLocation> {
+/// The environment's own output location, if it sets `outputs`.
+pub(crate) fn own_location(workspace: &Workspace) -> Option<OutputRedirect> {
     let environment = workspace.environment();
-    environment.outputs.clone().map(|path| OwnLocation {
+    environment.outputs.clone().map(|path| OutputRedirect {
         path,
         environment: environment.name.clone(),
     })
@@ -243,8 +263,8 @@ pub(crate) fn connector_settings(
     }
 }
 
-/// How a data file, or the directory of a table, is read. `key` is the reference of the secret that
-/// encrypts the file.
+/// Detects the location and format of a data file or table directory. `key` references the secret
+/// that encrypts the file.
 pub(crate) fn data_location(
     global: &GlobalArgs,
     data: &str,
@@ -325,7 +345,7 @@ pub(crate) fn print_diagnostics(
     }
 }
 
-/// Such as `1 error, 2 warnings`.
+/// Summarizes the diagnostics, such as `1 error, 2 warnings`.
 pub(crate) fn count_problems(report: &CheckReport) -> String {
     let count = |severity, unit| plural(report.count(severity) as u64, unit);
     let notes = if report.count(Severity::Note) > 0 {
@@ -341,16 +361,18 @@ pub(crate) fn count_problems(report: &CheckReport) -> String {
 }
 
 pub(crate) fn exit_code(report: &CheckReport, deny_warnings: bool) -> Exit {
-    match () {
-        () if report.has_errors() => exit_of_errors(&report.diagnostics),
-        () if deny_warnings && report.count(Severity::Warning) > 0 => Exit::Problems,
-        () => Exit::Ok,
+    if report.has_errors() {
+        exit_for_errors(&report.diagnostics)
+    } else if deny_warnings && report.count(Severity::Warning) > 0 {
+        Exit::Problems
+    } else {
+        Exit::Ok
     }
 }
 
-/// If a file cannot be read, the machine has to be corrected first, and the other errors may only
-/// follow from this.
-pub(crate) fn exit_of_errors(errors: &[Diagnostic]) -> Exit {
+/// The exit code for compile errors. An unreadable file takes precedence, because it may have
+/// caused the other errors.
+pub(crate) fn exit_for_errors(errors: &[Diagnostic]) -> Exit {
     if errors.iter().any(is_unreadable) {
         Exit::Environment
     } else {
@@ -362,10 +384,10 @@ fn is_unreadable(error: &Diagnostic) -> bool {
     error.code == UNREADABLE_FILE.id
 }
 
-/// For commands that need all files whose names end with `extension`.
+/// Checks that all files whose names end with `extension` could be read.
 ///
 /// # Errors
-/// When one of them cannot be read.
+/// When one of them is unreadable.
 pub(crate) fn require_readable(report: &CheckReport, extension: &str) -> Result<(), CommandError> {
     match report
         .diagnostics

@@ -1,12 +1,12 @@
-//! Gives each scenario of a stopped server a history, as if it had run for months. Running a
-//! million times would take days.
+//! Generates a synthetic run history for each scenario of a stopped server. A million real runs
+//! would take days.
 //!
 //! ```text
 //! history STATE RUNS
 //! ```
 //!
-//! Each run that waits succeeds, or fails if it is a hundredth one. `RUNS` is how many runs each
-//! scenario has afterwards.
+//! Every hundredth waiting run fails, and the rest succeed. `RUNS` is the resulting number of runs
+//! per scenario.
 #![allow(clippy::print_stdout)] // This is a program.
 
 use prost::Message;

@@ -1,5 +1,4 @@
-//! Calls a cluster of Runi or etcd as often as it answers, and prints how often that is, and how
-//! long the calls take, as JSON.
+//! A load generator for Runi and etcd clusters. It prints throughput and latency as JSON.
 //!
 //! ```text
 //! load KIND ADDRESSES CLIENTS SECONDS [CREDENTIALS]
@@ -9,12 +8,12 @@
 //! load etcd-read 127.0.0.1:2379,127.0.0.1:2389 16 5
 //! ```
 //!
-//! A put stores 256 bytes, and a read sees all earlier puts. Each client has a connection of its
-//! own, and makes one call at a time. If a call fails, the client repeats it at the next address.
-//! Its time is that until it succeeds, so `max_ms` is the longest time without a leader.
+//! A put stores 256 bytes, and reads are linearizable. Each client has its own connection and makes
+//! one call at a time. A failed call is retried at the next address. Latency includes retries, so
+//! `max_ms` is the longest time without a leader.
 //!
-//! `agents` joins a cluster with simulated agents, prints `ready`, waits until they have got this
-//! number of runs, and prints how many there were per second.
+//! `agents` joins a cluster with simulated agents, prints `ready`, waits until they have received
+//! `RUNS` runs, and prints the runs per second.
 #![allow(clippy::print_stdout)] // This is a program.
 
 use futures::{StreamExt, TryStreamExt, stream};
@@ -39,16 +38,16 @@ use tonic::{Request, Status};
 use tonic_prost::ProstCodec;
 
 const VALUE: [u8; 256] = [b'x'; 256];
-/// How many names each client writes.
+/// The number of distinct keys per client.
 const NAMES: usize = 1000;
-/// How long a client waits for an answer before it tries the next address.
-const ATTEMPT: Duration = Duration::from_millis(500);
+/// How long a client waits for a response before it tries the next address.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
 /// After this time without a success, a client gives up.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// How many calls have failed.
-static REPEATED: AtomicUsize = AtomicUsize::new(0);
+/// The number of retried calls.
+static RETRIES: AtomicUsize = AtomicUsize::new(0);
 
-/// `PutRequest` of etcd. Without a value, it is a `RangeRequest` for one key.
+/// etcd's `PutRequest`. Without a value, it is a `RangeRequest` for one key.
 #[derive(Clone, PartialEq, prost::Message)]
 struct KeyValue {
     #[prost(bytes = "vec", tag = "1")]
@@ -63,8 +62,8 @@ enum Client {
 }
 
 impl Client {
-    /// `credentials` is the content of a file of `runi cluster auth add`. etcd needs only the
-    /// certificate in it, and without credentials no encryption.
+    /// `credentials` is a file from `runi cluster auth add`. etcd uses only its CA certificate, and
+    /// plain HTTP without it.
     fn new(
         kind: &str,
         address: &str,
@@ -76,17 +75,17 @@ impl Client {
                 .unwrap_or_default()
                 .to_owned()
         };
-        let (authority, token) = (text("authority"), text("token"));
+        let (ca_certificate, token) = (text("ca_certificate"), text("token"));
         Ok(match kind.starts_with("runi") {
             true => Self::Runi(connect(&Credentials {
                 address: address.to_owned(),
-                authority,
+                ca_certificate,
                 token,
             })?),
-            false if authority.is_empty() => Self::Etcd(Grpc::new(
+            false if ca_certificate.is_empty() => Self::Etcd(Grpc::new(
                 Endpoint::from_shared(format!("http://{address}"))?.connect_lazy(),
             )),
-            false => Self::Etcd(Grpc::new(secure_channel(address, &authority)?)),
+            false => Self::Etcd(Grpc::new(secure_channel(address, &ca_certificate)?)),
         })
     }
 
@@ -134,25 +133,25 @@ impl Client {
     }
 }
 
-/// Makes a call until it succeeds.
-async fn succeed(clients: &mut [Client], is_put: bool, name: &str) -> Result<(), Status> {
+/// Retries a call until it succeeds.
+async fn call_with_retries(clients: &mut [Client], is_put: bool, name: &str) -> Result<(), Status> {
     let start = Instant::now();
     loop {
         let Some(client) = clients.first_mut() else {
             return Ok(());
         };
-        let answer = timeout(ATTEMPT, client.call(is_put, name.to_owned())).await;
-        match answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer in time"))) {
+        let response = timeout(ATTEMPT_TIMEOUT, client.call(is_put, name.to_owned())).await;
+        match response.unwrap_or_else(|_| Err(Status::deadline_exceeded("the request timed out"))) {
             Err(error) if start.elapsed() > TIMEOUT => return Err(error),
             Err(_) => clients.rotate_left(1),
             Ok(()) => return Ok(()),
         }
-        REPEATED.fetch_add(1, Relaxed);
+        RETRIES.fetch_add(1, Relaxed);
         sleep(Duration::from_millis(10)).await;
     }
 }
 
-/// Returns the time of each call.
+/// Runs one client, and returns the latency of each call.
 async fn drive(
     mut clients: Vec<Client>,
     is_put: bool,
@@ -161,12 +160,12 @@ async fn drive(
     all: Arc<Barrier>,
 ) -> Result<Vec<Duration>, Status> {
     // The first call opens the connection, and does not count.
-    succeed(&mut clients, is_put, &format!("{number}-0")).await?;
+    call_with_retries(&mut clients, is_put, &format!("{number}-0")).await?;
     all.wait().await;
     let (begin, mut times) = (Instant::now(), Vec::new());
     while begin.elapsed() < time {
         let start = Instant::now();
-        succeed(
+        call_with_retries(
             &mut clients,
             is_put,
             &format!("{number}-{}", times.len() % NAMES),
@@ -178,7 +177,7 @@ async fn drive(
 }
 
 /// Joins a cluster as an agent with 64 cores, which accepts runs and does nothing.
-async fn attend(
+async fn simulate_agent(
     join_token: Arc<JoinToken>,
     name: String,
     started: mpsc::UnboundedSender<Instant>,
@@ -187,7 +186,7 @@ async fn attend(
         .addresses
         .first()
         .ok_or("the token has no address")?;
-    let mut nodes = NodesClient::new(secure_channel(address, &join_token.authority)?);
+    let mut nodes = NodesClient::new(secure_channel(address, &join_token.ca_certificate)?);
     let joined = nodes
         .join(JoinRequest {
             secret: join_token.secret.clone(),
@@ -199,7 +198,7 @@ async fn attend(
         .into_inner();
 
     let tls = ClientTlsConfig::new()
-        .ca_certificate(Certificate::from_pem(&join_token.authority))
+        .ca_certificate(Certificate::from_pem(&join_token.ca_certificate))
         .domain_name(SERVER_NAME);
     let endpoint = Endpoint::from_shared(format!("https://{address}"))?
         .tls_config(tls.identity(Identity::from_pem(joined.certificate, joined.key)))?;
@@ -230,8 +229,8 @@ async fn attend(
     Ok(())
 }
 
-/// Returns how many runs per second `count` agents get.
-async fn place(
+/// Measures the placement throughput with `count` agents, in runs per second.
+async fn measure_placement(
     token: &str,
     count: usize,
     runs: usize,
@@ -239,7 +238,7 @@ async fn place(
     let join_token: Arc<JoinToken> = Arc::new(token.parse()?);
     let (started, mut starts) = mpsc::unbounded_channel();
     let agents = stream::iter(0..count).map(|number| {
-        attend(
+        simulate_agent(
             Arc::clone(&join_token),
             format!("a{number}"),
             started.clone(),
@@ -261,7 +260,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     if let [kind, token, agents, runs] = arguments.as_slice()
         && kind == "agents"
     {
-        let per_second = place(token, agents.parse()?, runs.parse()?)
+        let per_second = measure_placement(token, agents.parse()?, runs.parse()?)
             .await
             .map_err(|error| error.to_string())?;
         println!("{}", json!({ "per_second": per_second }));
@@ -311,7 +310,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
             .map_or(0.0, |time| time.as_secs_f64() * 1000.0)
     };
     let per_second = times.len() as f64 / seconds as f64;
-    let repeated = REPEATED.load(Relaxed);
+    let repeated = RETRIES.load(Relaxed);
     println!(
         "{}",
         json!({ "per_second": per_second, "p50_ms": at(50), "p99_ms": at(99), "max_ms": at(100), "repeated": repeated })

@@ -51,8 +51,8 @@ mod util;
 
 pub use membership::backup::restore;
 pub use membership::error::NodeError;
-pub use membership::leave::{has_left, is_leaving, leave, occupy};
-pub use membership::local_node::{join, join_as_agent, remember_servers, store_certificate};
+pub use membership::leave::{has_left, is_leaving, leave, lock_state_directory};
+pub use membership::local_node::{join, join_as_agent, store_certificate, store_server_addresses};
 pub use scheduling::autoscaler::AutoscalerConfig;
 pub use server::{ClusterServer, CommitBuilder, ServerOptions};
 pub use store::BarnError;

@@ -31,4 +31,6 @@ mod registration;
 pub mod sql;
 
 pub use common::connections::DatabaseLogin;
-pub use registration::{ConnectorSettings, SecretResolver, all_connectors, file_connectors};
+pub use registration::{
+    ConnectorSettings, SecretResolver, all_connectors, file_connectors, file_connectors_with,
+};

@@ -1,8 +1,7 @@
-//! The connectors of plugins.
+//! Connectors implemented by plugins.
 //!
-//! A source asks for one page after the other. A sink stages its rows, and passes them on in
-//! batches when the run publishes. If this is interrupted, the next run passes all of them on
-//! again, with the same names of batches.
+//! A source fetches one page at a time. A sink stages its rows and delivers them in batches at
+//! commit. After an interruption, the next run delivers all of them again, with the same batch IDs.
 
 use crate::common::staged;
 use arrow::ipc::reader::FileReader;
@@ -27,10 +26,10 @@ use std::sync::{Arc, Mutex, Weak};
 /// The maximum number of rows in one call of a sink.
 const BATCH_ROWS: usize = 8192;
 
-/// The connectors of the plugins of a workspace.
+/// Dispatches `plugin://` locations to the plugins of a workspace.
 pub struct PluginConnector {
     plugins: Vec<Arc<Plugin>>,
-    origin: Box<FindSecret>,
+    origin: Arc<FindSecret>,
     root: PathBuf,
     /// The sources that are open. A run may open one twice, and must get the same rows.
     open: Mutex<Vec<(DataLocation, Weak<PluginPages>)>>,
@@ -62,7 +61,7 @@ impl PluginConnection<'_> {
             .collect()
     }
 
-    /// A plugin may quote a request in its error.
+    /// Redacts secrets, because a plugin may quote a request in its error.
     fn without_secrets(&self, error: PluginError) -> PluginError {
         self.options
             .iter()
@@ -72,7 +71,7 @@ impl PluginConnection<'_> {
 }
 
 impl PluginConnector {
-    /// `origin` tells where a secret comes from, by its reference. `root` is the workspace.
+    /// Creates the connector. `origin` resolves secret references, and `root` is the workspace.
     #[must_use]
     pub fn new(
         plugins: Vec<Arc<Plugin>>,
@@ -81,14 +80,14 @@ impl PluginConnector {
     ) -> Self {
         Self {
             plugins,
-            origin: Box::new(origin),
+            origin: Arc::new(origin),
             root,
             open: Mutex::default(),
         }
     }
 
-    /// The code and the hosts are always those of the workspace. So a plugin that was corrected
-    /// completes the publish at which it has failed.
+    /// Always uses the workspace's current code and hosts, so that a fixed plugin can complete a
+    /// commit that it failed earlier.
     fn connect<'a>(
         &self,
         location: &'a DataLocation,
@@ -131,7 +130,8 @@ impl PluginConnector {
     }
 
     fn fetch(&self, spec: &SourceSpec<'_>) -> Result<PluginPages, StorageError> {
-        let (connection, path) = (self.connect(spec.location)?, &spec.location.path);
+        let connection = self.connect(spec.location)?;
+        let path = &spec.location.path;
         check_reads(spec, connection.used)?;
         if path.contains('*') {
             return Err(spec.bad_input(
@@ -140,10 +140,8 @@ impl PluginConnector {
             ));
         }
 
-        let (name, mut pages) = (
-            format!("{}.read", connection.used.name),
-            PluginPages::new()?,
-        );
+        let name = format!("{}.read", connection.used.name);
+        let mut pages = PluginPages::new()?;
         let failed = |error| StorageError::Plugin {
             reading: Some((spec.name.to_owned(), path.clone())),
             error: Box::new(connection.without_secrets(error)),
@@ -183,24 +181,26 @@ impl PluginConnector {
 
     fn deliver(&self, plan: PluginCommitPlan) -> Result<CommitOutcome, StorageError> {
         let unreadable = || StorageError::io("read", &plan.file);
-        // A journal stays while any of its outputs fails, and each run carries it out again.
+        // A journal is replayed by every run until all of its outputs succeed, so skip rows that
+        // were already delivered.
         let receipt = runi_state::path_without_links(&self.root, &plan.file)
             .map_err(unreadable())?
             .with_extension("delivered");
         if receipt.exists() {
-            return Ok(CommitOutcome::Published);
+            return Ok(CommitOutcome::Committed);
         }
 
         let Some(file) =
             staged::unchanged(&self.root, &plan.file, &plan.digest).map_err(unreadable())?
         else {
-            return Ok(CommitOutcome::refused(
+            return Ok(CommitOutcome::conflict(
                 "was not written: its staged rows are gone, or were changed",
             ));
         };
 
         let connection = self.connect(&plan.location)?;
-        let (name, mut number) = (format!("{}.write", connection.used.name), 0);
+        let name = format!("{}.write", connection.used.name);
+        let mut number = 0;
         let damaged = || StorageError::context(format!("cannot read `{}`", plan.file));
         for rows in FileReader::try_new_buffered(file, None).map_err(damaged())? {
             let rows = rows.map_err(damaged())?;
@@ -223,7 +223,7 @@ impl PluginConnector {
         if let Err(error) = File::create_new(&receipt) {
             tracing::warn!(%error, "cannot note that rows were delivered");
         }
-        Ok(CommitOutcome::Published)
+        Ok(CommitOutcome::Committed)
     }
 }
 
@@ -237,6 +237,15 @@ impl From<PluginConnector> for Connector {
 }
 
 impl Source for PluginConnector {
+    fn for_run(&self, _: &[&DataLocation]) -> Option<Arc<dyn Source>> {
+        Some(Arc::new(Self {
+            plugins: self.plugins.clone(),
+            origin: Arc::clone(&self.origin),
+            root: self.root.clone(),
+            open: Mutex::default(),
+        }))
+    }
+
     fn read(
         &self,
         spec: &SourceSpec<'_>,
@@ -252,8 +261,8 @@ impl Source for PluginConnector {
             Some(pages) => pages,
             None => {
                 let fetched = Arc::new(self.fetch(spec)?);
-                // If another run was faster, both use its rows, so that each finds the same ones
-                // again.
+                // If another source of this run fetched first, share its pages, so that every pass
+                // sees the same rows.
                 let mut open = lock(&self.open);
                 open.retain(|(_, pages)| pages.strong_count() > 0);
                 let other = open
@@ -282,8 +291,8 @@ impl TransactionalSink for PluginConnector {
         &self,
         spec: &SinkSpec<'_>,
     ) -> Result<Box<dyn SinkWriter<PluginCommitPlan>>, StorageError> {
-        // After the decision of the run, a missing secret or program would block the output until
-        // somebody corrects it.
+        // Fail early: after the commit decision, a missing secret or binary would block the output
+        // until it is fixed.
         let connection = self.connect(spec.location)?;
         connection.host.prepare()?;
 
@@ -302,14 +311,14 @@ impl TransactionalSink for PluginConnector {
             batch: spec.run_id.to_owned(),
         };
 
-        let (sink, again) = (spec.name.to_owned(), spec.again);
+        let (sink, rerun) = (spec.name.to_owned(), spec.rerun);
         Ok(staged::sink(
             writer,
             directory,
             spec.location.path.clone(),
             move |written, batch| {
                 plan.digest.clone_from(&written.digest);
-                plan.batch = batch.delivery(&sink, again, &plan.batch, &plan.digest);
+                plan.batch = batch.idempotency_key(&sink, rerun, &plan.batch, &plan.digest);
                 Ok(plan.clone())
             },
         ))
@@ -323,13 +332,13 @@ impl TransactionalSink for PluginConnector {
     }
 }
 
-/// All that a publish needs.
+/// A prepared delivery to a plugin's connector.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct PluginCommitPlan {
     location: DataLocation,
     /// The staged rows, relative to the workspace.
     file: String,
     digest: String,
-    /// What the names of the batches begin with.
+    /// The prefix of the batch IDs.
     batch: String,
 }

@@ -4,7 +4,7 @@ use crate::DatabaseLogin;
 use crate::delta::connector::DeltaConnector;
 use crate::kafka::{KafkaConnector, KafkaLogin};
 use crate::local::LocalConnector;
-use crate::object::{ObjectStoreConnector, StoreSettings, configure_stores};
+use crate::object::{ObjectStoreConnector, ObjectStores, StoreSettings};
 use crate::plugin::PluginConnector;
 use crate::postgres::PostgresConnector;
 use crate::sql::SqlConnector;
@@ -15,29 +15,38 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// The connectors that need no connection settings: files and Delta tables, on the local disk and
-/// in object stores.
+/// The connectors for files and Delta tables, on the local disk and in object stores. Only the
+/// environment variables of the process configure the stores.
 #[must_use]
 pub fn file_connectors() -> Connectors {
+    file_connectors_with(&ObjectStores::default())
+}
+
+/// Like [`file_connectors`], for the object stores of an environment.
+#[must_use]
+pub fn file_connectors_with(stores: &ObjectStores) -> Connectors {
+    let local = LocalConnector {
+        stores: stores.clone(),
+    };
+    let objects = ObjectStoreConnector {
+        stores: stores.clone(),
+    };
+    let delta = DeltaConnector {
+        stores: stores.clone(),
+    };
+
     Connectors::default()
-        .with(LocalConnector.into())
-        .with(ObjectStoreConnector.into())
-        .with(DeltaConnector.into())
+        .with(local.into())
+        .with(objects.into())
+        .with(delta.into())
 }
 
 /// Every built-in connector. Nothing connects until a location is used.
-///
-/// The object store settings apply to the whole process.
 #[must_use]
 pub fn all_connectors(settings: &ConnectorSettings) -> Connectors {
-    configure_stores(StoreSettings {
-        values: settings.stores.clone(),
-        secrets: settings.origins(settings.stores.values()),
-        root: settings.root.clone(),
-    });
     let secrets = Arc::clone(&settings.secrets);
 
-    file_connectors()
+    file_connectors_with(&settings.object_stores())
         .with(settings.plugin_connectors().into())
         .with(settings.postgres().into())
         .with(settings.kafka().into())
@@ -64,9 +73,31 @@ pub struct ConnectorSettings {
 }
 
 impl ConnectorSettings {
-    /// The PostgreSQL connector.
+    /// Settings without connections, plugins or secrets.
     #[must_use]
-    pub fn postgres(&self) -> PostgresConnector {
+    pub fn new(root: PathBuf) -> Self {
+        Self {
+            root,
+            connections: BTreeMap::new(),
+            schema_registries: BTreeMap::new(),
+            stores: BTreeMap::new(),
+            plugins: Vec::new(),
+            secrets: Arc::new(|_: &str| None),
+        }
+    }
+
+    /// The object stores of the environment.
+    #[must_use]
+    pub fn object_stores(&self) -> ObjectStores {
+        ObjectStores::new(StoreSettings {
+            values: self.stores.clone(),
+            secrets: self.origins(self.stores.values()),
+            root: self.root.clone(),
+        })
+    }
+
+    /// The PostgreSQL connector.
+    fn postgres(&self) -> PostgresConnector {
         PostgresConnector::new(
             self.connections.clone(),
             self.passwords(),
@@ -75,8 +106,7 @@ impl ConnectorSettings {
     }
 
     /// The connector for MySQL, SQLite, DuckDB and Snowflake.
-    #[must_use]
-    pub fn databases(&self) -> SqlConnector {
+    fn databases(&self) -> SqlConnector {
         SqlConnector::new(
             self.connections.clone(),
             self.passwords(),

@@ -1,8 +1,8 @@
-//! Finds sinks that append to a table and no longer recognize the batch that they added last.
+//! Finds append sinks whose next run is no longer idempotent.
 //!
-//! The table remembers that batch by the names of the workspace, the environment, the scenario and
-//! the sink, and by the data that the scenario has read. If one of them changes, the next run adds
-//! rows that the table may already have.
+//! A table identifies its last committed batch by the workspace, environment, scenario and sink
+//! names, and by the scenario's inputs. If any of these changes, the next run may append duplicate
+//! rows.
 
 use super::change::{ChangedItem, ItemChange};
 use super::impact::data_path::DataPath;
@@ -20,11 +20,14 @@ pub(super) struct VersionPlans<'p> {
     pub(super) plans: &'p [Pipeline],
 }
 
-/// A sink that appends, and its scenario.
+/// An append sink and its scenario.
 type AppendSink<'p> = (&'p Pipeline, &'p SinkNode);
 
-/// The changes for the sinks of a new plan.
-pub(super) fn forgotten([old, new]: [VersionPlans<'_>; 2], plan: &Pipeline) -> Vec<ItemChange> {
+/// Reports the append sinks of `plan` whose batch identity changed.
+pub(super) fn identity_changes(
+    [old, new]: [VersionPlans<'_>; 2],
+    plan: &Pipeline,
+) -> Vec<ItemChange> {
     let item = ChangedItem::scenario(&plan.scenario);
     let sinks = plan
         .sinks
@@ -32,8 +35,9 @@ pub(super) fn forgotten([old, new]: [VersionPlans<'_>; 2], plan: &Pipeline) -> V
         .filter(|sink| sink.mode == WriteMode::Append);
     let change = |sink: &SinkNode| {
         let earlier = earlier_sink([old.plans, new.plans], (plan, sink))?;
-        let reasons = reasons([old, new], earlier, (plan, sink));
-        let (name, path) = (base_name(&sink.name), &sink.location.path);
+        let reasons = identity_differences([old, new], earlier, (plan, sink));
+        let name = base_name(&sink.name);
+        let path = &sink.location.path;
         let message = format!(
             "the next run can add rows to `{path}` that the sink `{name}` has already added: {}",
             reasons.join("; ")
@@ -43,8 +47,8 @@ pub(super) fn forgotten([old, new]: [VersionPlans<'_>; 2], plan: &Pipeline) -> V
     sinks.filter_map(change).collect()
 }
 
-/// The sink of the old version that has appended to the same table: the one of the same name, or
-/// else one that no longer exists.
+/// The old sink that appended to the same table: the one with the same name, or else one that was
+/// removed.
 fn earlier_sink<'p>(
     [old, new]: [&'p [Pipeline]; 2],
     wanted: AppendSink<'_>,
@@ -70,8 +74,8 @@ fn earlier_sink<'p>(
         .copied()
 }
 
-/// The parts of the identity that differ, as phrases.
-fn reasons(
+/// Describes each part of the batch identity that changed.
+fn identity_differences(
     [old, new]: [VersionPlans<'_>; 2],
     (old_plan, old_sink): AppendSink<'_>,
     (plan, sink): AppendSink<'_>,
@@ -91,7 +95,8 @@ fn reasons(
         .map(|(what, before, after)| format!("the {what} is now `{after}`, was `{before}`"))
         .collect();
 
-    let (before, after) = (inputs(old.plans, old_plan), inputs(new.plans, plan));
+    let before = upstream_paths(old.plans, old_plan);
+    let after = upstream_paths(new.plans, plan);
     let missing = |from: &BTreeSet<String>, other: &BTreeSet<String>| {
         from.difference(other).cloned().collect::<Vec<_>>()
     };
@@ -113,8 +118,8 @@ fn reasons(
     reasons
 }
 
-/// The paths that a scenario reads, and those that the scenarios read which write them.
-fn inputs(plans: &[Pipeline], plan: &Pipeline) -> BTreeSet<String> {
+/// The input paths of a scenario and, transitively, of its upstream scenarios.
+fn upstream_paths(plans: &[Pipeline], plan: &Pipeline) -> BTreeSet<String> {
     let mut paths: BTreeSet<String> = BTreeSet::new();
     let mut next = vec![plan];
     while let Some(plan) = next.pop() {

@@ -22,7 +22,7 @@ pub enum ItemKind {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 pub struct ChangedItem {
     pub kind: ItemKind,
-    /// For a reusable step with its version, such as `Tax@2`.
+    /// The item's name. A reusable step includes its version, such as `Tax@2`.
     pub name: String,
 }
 
@@ -73,13 +73,13 @@ pub struct ItemChange {
     /// One sentence without a full stop that contains both values: "`price` is now `int32`, was
     /// `int64`".
     pub message: String,
-    /// Starts as the rule's verdict; some cases override it.
+    /// The verdict for consumers. Defaults to the rule's verdict.
     pub consumer: CompatibilityVerdict,
     pub producer: CompatibilityVerdict,
     pub before: Option<FileSpan>,
     pub after: Option<FileSpan>,
-    /// How to check the change against current data.
-    pub question: Option<ProbeQuery>,
+    /// The query that checks the change against current data.
+    pub probe_query: Option<ProbeQuery>,
     /// The changed columns, whose consumers are affected. Empty when the change concerns all
     /// columns or none.
     pub columns: Vec<String>,
@@ -103,7 +103,7 @@ impl ItemChange {
             producer: rule.producer,
             before: None,
             after: None,
-            question: None,
+            probe_query: None,
             columns: Vec::new(),
         }
     }

@@ -36,6 +36,7 @@ use runi_model::ir::Pipeline;
 use runi_model::scalar::Date;
 use std::collections::BTreeSet;
 
+/// Options for [`compare()`].
 pub struct CompareOptions<'a> {
     /// The date for `@accept`, `@deprecated` and `@renamed_from`.
     pub today: Date,
@@ -85,28 +86,31 @@ pub fn compare(
         errors: effect_errors,
         error_texts,
     } = effects_of_settings(pair, make_engine)?;
-    // Effects of environments are followed as if the feature itself had changed.
+    // Environment changes propagate downstream as if the feature itself had changed.
     seeds.paths.extend(
         effects
             .iter()
             .flat_map(|effect| effect.files.iter().flatten())
             .map(|(path, _)| path.to_string()),
     );
-    let (mut plans, elsewhere) = match seeds.is_empty() {
-        true => (ComparedPlans::default(), EnvironmentEffects::default()),
-        false => (
+    let (mut plans, file_effects) = if seeds.is_empty() {
+        (ComparedPlans::default(), EnvironmentEffects::default())
+    } else {
+        (
             plan_both(pair, &seeds, [&before, &after], make_engine)?,
             effects_of_files(pair, &seeds, make_engine)?,
-        ),
+        )
     };
-    settle_new_fields(&mut drafts, &plans.after);
+    allow_conforming_new_fields(&mut drafts, &plans.after);
+
     diff.problems.extend(plans.problems.iter().cloned());
     add_errors(&mut plans, effect_errors, &after);
-    add_errors(&mut plans, elsewhere.errors, &after);
+    add_errors(&mut plans, file_effects.errors, &after);
     diff.errors.clone_from(&plans.errors);
     diff.sources_after
-        .extend(error_texts.into_iter().chain(elsewhere.error_texts));
+        .extend(error_texts.into_iter().chain(file_effects.error_texts));
     diff.sources_after.append(&mut plans.error_texts);
+
     if !seeds.paths.is_empty() {
         drafts.extend(draft::features(&before, &after, &plans, &*make_engine()));
     }
@@ -116,7 +120,7 @@ pub fn compare(
         [
             effects,
             std::mem::take(&mut plans.context_changes),
-            elsewhere.changes,
+            file_effects.changes,
             goldens::changes(pair)?,
         ],
     );
@@ -272,9 +276,9 @@ fn seeds(drafts: &[DraftItemDiff], before: &ParsedFiles, after: &ParsedFiles) ->
     seeds
 }
 
-/// A new field is compatible if scenarios write all data that is read under the contract, and this
-/// data fits.
-fn settle_new_fields(drafts: &mut [DraftItemDiff], plans: &[Pipeline]) {
+/// Marks a new field as compatible if all data read under the contract is written by scenarios, and
+/// conforms to the field.
+fn allow_conforming_new_fields(drafts: &mut [DraftItemDiff], plans: &[Pipeline]) {
     for draft in drafts
         .iter_mut()
         .filter(|draft| draft.item.kind == ItemKind::Contract)
@@ -283,7 +287,7 @@ fn settle_new_fields(drafts: &mut [DraftItemDiff], plans: &[Pipeline]) {
             change.rule.id == F001.id && change.producer == CompatibilityVerdict::Review
         });
         for change in new_fields
-            .filter(|change| context::has_fitting_data(plans, &change.item.name, &change.part))
+            .filter(|change| context::has_conforming_data(plans, &change.item.name, &change.part))
         {
             change.producer = CompatibilityVerdict::Compatible;
         }
@@ -295,7 +299,7 @@ fn settle_new_fields(drafts: &mut [DraftItemDiff], plans: &[Pipeline]) {
 fn is_reported(drafts: &[DraftItemDiff], found: &ScenarioChange) -> bool {
     let ScenarioChange { change, uses, .. } = found;
     let is_same = |other: &ItemChange| other.rule.id == change.rule.id && other.part == change.part;
-    // Nothing of a new part can have changed.
+    // A newly added part cannot also have changed.
     let is_new = |other: &ItemChange| {
         [R001.id, W003.id, W011.id].contains(&other.rule.id) && other.part == change.part
     };
@@ -380,11 +384,12 @@ fn add_impact(
             pipelines,
             &*engine,
         );
-        result
-            .packages
-            .iter()
-            .for_each(|package| index.add_package(package));
-        findings.for_each(|finding| finding.impact = index.change_hits(&finding.change));
+        for package in &result.packages {
+            index.add_package(package);
+        }
+        for finding in findings {
+            finding.impact = index.change_hits(&finding.change);
+        }
 
         // Skip problems that were already reported for the old version or for this workspace's
         // plans.

@@ -1,8 +1,8 @@
 //! Finds scenarios that run differently because of a change elsewhere, such as another step with
 //! the same name or a new file that matches the path of a source.
 //!
-//! The texts of such a scenario do not show the change, so the compiled pipelines of both versions
-//! are compared.
+//! The source text of such a scenario is unchanged, so the compiled pipelines of both versions are
+//! compared.
 
 use super::change::{ChangedItem, ItemChange};
 use super::feature::{PipelineDifference, differences};
@@ -17,8 +17,8 @@ use runi_model::ir::{Pipeline, SinkColumn, SinkNode, SourceNode};
 use runi_model::sql::SqlEngine;
 use std::collections::BTreeSet;
 
-/// The changes of scenarios that both versions have. Also contains what the texts of a scenario
-/// show, which the caller leaves out.
+/// Compares the plans of the scenarios that exist in both versions. The result includes changes
+/// that are also visible in the source text; the caller deduplicates them.
 pub(super) fn changes(
     workspaces: [&Workspace; 2],
     plans: [&[Pipeline]; 2],
@@ -74,7 +74,7 @@ pub(super) fn runs_differently(
     )
 }
 
-/// Sources that now read files which other scenarios did not write before.
+/// Reports sources whose path now matches additional outputs of other scenarios.
 pub(super) fn new_inputs(
     old: &Pipeline,
     new: &Pipeline,
@@ -117,7 +117,7 @@ pub(super) fn new_inputs(
 
 /// Whether scenarios write all data that is read under this contract, either with values that fit
 /// the new field, or without it where the contract allows that.
-pub(super) fn has_fitting_data(plans: &[Pipeline], contract: &str, new_field: &str) -> bool {
+pub(super) fn has_conforming_data(plans: &[Pipeline], contract: &str, new_field: &str) -> bool {
     let fits = |source: &SourceNode, contract: &Contract| {
         // Nested fields are always optional.
         let may_lack = match contract.field(new_field) {
@@ -132,7 +132,7 @@ pub(super) fn has_fitting_data(plans: &[Pipeline], contract: &str, new_field: &s
             |sink: &SinkNode| match sink.columns.iter().find(|column| column.name == new_field) {
                 Some(column) => contract
                     .field(new_field)
-                    .is_some_and(|field| has_fitting_values(sink, column, field)),
+                    .is_some_and(|field| has_conforming_values(sink, column, field)),
                 None => may_lack,
             };
         sinks.peek().is_some() && sinks.all(has_values)
@@ -148,7 +148,7 @@ pub(super) fn has_fitting_data(plans: &[Pipeline], contract: &str, new_field: &s
 }
 
 /// Whether every value of a column fits a field: it has the same type, and no rule can reject it.
-fn has_fitting_values(sink: &SinkNode, column: &SinkColumn, field: &Field) -> bool {
+fn has_conforming_values(sink: &SinkNode, column: &SinkColumn, field: &Field) -> bool {
     let declared = sink
         .contract
         .as_ref()

@@ -78,7 +78,7 @@ pub(super) fn new_mismatches(
     new.iter().filter(is_new).map(change).collect()
 }
 
-/// Whether a problem of the new version is already reported as a change.
+/// Whether a diagnostic of the new version is already reported as a change.
 pub(super) fn is_reported(problem: &Diagnostic, changes: &[ScenarioChange]) -> bool {
     let range = problem.span.text_range();
     let is_here = |span: &FileSpan| span.path == problem.span.path && Some(span.range) == range;
@@ -89,7 +89,9 @@ pub(super) fn is_reported(problem: &Diagnostic, changes: &[ScenarioChange]) -> b
 }
 
 fn mismatches(workspace: &Workspace) -> Vec<ContractMismatch> {
-    let problems = workspace.found().filter(|problem| is_mismatch(problem));
+    let problems = workspace
+        .file_diagnostics()
+        .filter(|problem| is_mismatch(problem));
     let mut found: Vec<ContractMismatch> = problems
         .filter_map(|problem| mismatch(workspace, problem))
         .collect();

@@ -6,8 +6,9 @@ use runi_lang::workspace::manifest::{KeyOwner, KeylessIdentity, TrustedKey};
 use runi_model::scalar::SemanticVersion;
 use std::ops::Range;
 
-/// Replaces the `@version` of a contract. `None` if the file does not contain the contract, or the
-/// contract has no `@version`.
+/// Replaces the `@version` of a contract in the text of a contract file.
+///
+/// Returns `None` if the file does not declare the contract, or the contract has no `@version`.
 #[must_use]
 pub fn with_version(text: &str, contract: &str, version: SemanticVersion) -> Option<String> {
     let FileItems::Contracts(file) = read_model("", FileKind::Contract, text).items else {
@@ -40,8 +41,8 @@ pub fn with_workspace_version(text: &str, version: SemanticVersion) -> Option<St
     Some(manifest.to_string())
 }
 
-/// Replaces the key `name` under `[keys]` in `Runi.toml`, or adds it. `None` if the text is not
-/// valid.
+/// Adds or replaces the key `name` under `[keys]` in `Runi.toml`. Returns `None` if `text` is not a
+/// valid manifest.
 #[must_use]
 pub fn with_key(text: &str, name: &str, key: &TrustedKey) -> Option<String> {
     let mut manifest: toml_edit::DocumentMut = text.parse().ok()?;
@@ -99,8 +100,8 @@ pub fn with_key(text: &str, name: &str, key: &TrustedKey) -> Option<String> {
     Some(manifest.to_string())
 }
 
-/// Adds a package to `[packages]` in `Runi.toml`, with these settings. `None` if the text is not
-/// valid.
+/// Adds a package with the given settings to `[packages]` in `Runi.toml`. Returns `None` if `text`
+/// is not a valid manifest.
 #[must_use]
 pub fn with_package(text: &str, name: &str, settings: &[(&str, &str)]) -> Option<String> {
     let mut manifest: toml_edit::DocumentMut = text.parse().ok()?;
@@ -115,7 +116,8 @@ pub fn with_package(text: &str, name: &str, settings: &[(&str, &str)]) -> Option
     Some(manifest.to_string())
 }
 
-/// Adds an empty table `[plugins.NAME]` to `Runi.toml`. `None` if the text is not valid.
+/// Adds an empty `[plugins.NAME]` table to `Runi.toml`. Returns `None` if `text` is not a valid
+/// manifest.
 #[must_use]
 pub fn with_plugin(text: &str, name: &str) -> Option<String> {
     let mut manifest: toml_edit::DocumentMut = text.parse().ok()?;
@@ -142,10 +144,8 @@ pub fn with_contract(text: &str, contract: &str, source: &str) -> Option<String>
     let new = source.get(contract_range(source, contract)?)?.trim();
     match contract_range(text, contract) {
         Some(range) => {
-            let (before, after) = (
-                text.get(..range.start)?,
-                text.get(range.end..)?.trim_start_matches('\n'),
-            );
+            let before = text.get(..range.start)?;
+            let after = text.get(range.end..)?.trim_start_matches('\n');
             Some(if after.trim().is_empty() {
                 format!("{before}{new}\n")
             } else {

@@ -35,15 +35,15 @@ use runi_model::sql::SqlEngine;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The scenario, the id of the rule, the part and the message. Equal effects in several
-/// environments are one change.
+/// The scenario, rule ID, part and message. Identical effects in several environments are merged
+/// into one change.
 type EffectKey = (String, &'static str, String, String);
 
-/// What environments and herds cause.
+/// The changes and errors caused by environments and herds.
 #[derive(Debug, Default)]
 pub(super) struct EnvironmentEffects {
     pub(super) changes: Vec<ScenarioChange>,
-    /// The errors that only the new version has, and the texts of their files.
+    /// The errors introduced by the new version. `error_texts` holds the contents of their files.
     pub(super) errors: Vec<Diagnostic>,
     pub(super) error_texts: BTreeMap<String, Arc<str>>,
 }
@@ -57,8 +57,8 @@ struct EnvironmentPair<'p> {
     has_changed: bool,
 }
 
-/// The environments that both versions have. One that only got another name counts, too.
-fn compared(pair: &SidePair) -> Vec<EnvironmentPair<'_>> {
+/// The environments that exist in both versions, including renamed ones.
+fn environment_pairs(pair: &SidePair) -> Vec<EnvironmentPair<'_>> {
     // Without `Runi.toml` there are no environments to compare.
     if !(pair.base.has_manifest() && pair.head.has_manifest()) {
         return Vec::new();
@@ -72,7 +72,7 @@ fn compared(pair: &SidePair) -> Vec<EnvironmentPair<'_>> {
         .any(|path| FileRole::of(path) == Some(FileRole::Herd));
     let has_other_levels = old_manifest.lints != new_manifest.lints
         || old_manifest.denies_inference != new_manifest.denies_inference;
-    // Tables remember the name of the workspace.
+    // The workspace name is part of the batch identity stored in tables.
     let [old_plugins, new_plugins] = [&pair.base, &pair.head]
         .map(|side| plugin::load(side.tree.as_ref(), &side.manifest, None).0);
     let affects_all = has_changed_herd
@@ -122,7 +122,7 @@ pub(super) fn effects_of_settings(
 ) -> Result<EnvironmentEffects, RequestError> {
     let mut found = EffectCollector::new(pair, make_engine);
 
-    for environment in compared(pair)
+    for environment in environment_pairs(pair)
         .into_iter()
         .filter(|environment| environment.has_changed)
     {
@@ -147,10 +147,11 @@ pub(super) fn effects_of_settings(
     Ok(found.into_effects())
 }
 
-/// The effects of changed files in environments whose settings did not change. Those that do the
-/// same as the selected one are left out.
+/// The effects of changed files in environments whose settings did not change. Skips environments
+/// that are equivalent to the selected one.
 ///
 /// # Errors
+///
 /// If a side cannot be opened.
 pub(super) fn effects_of_files(
     pair: &SidePair,
@@ -165,7 +166,7 @@ pub(super) fn effects_of_files(
         ..environment.clone()
     };
 
-    let others = compared(pair)
+    let others = environment_pairs(pair)
         .into_iter()
         .filter(|environment| !environment.has_changed);
     for environment in others.filter(|environment| settings(environment.new) != settings(&selected))
@@ -233,7 +234,7 @@ impl<'a> EffectCollector<'a> {
         for plan in &new_plans {
             let mut changes: Vec<(ItemChange, Option<String>)> = Vec::new();
             changes.extend(
-                batches::forgotten(versions, plan)
+                batches::identity_changes(versions, plan)
                     .into_iter()
                     .map(|change| (change, None)),
             );
@@ -331,7 +332,7 @@ fn plan_changes(
 ) -> Vec<(ItemChange, Option<String>)> {
     let item = ChangedItem::scenario(&new.scenario);
     let change = |rule, part: &str, message: String| ItemChange::new(rule, &item, part, message);
-    let (old, of_plugins) = with_new_plugins(old, new);
+    let (old, plugin_changes) = with_new_plugins(old, new);
     let (old, mut changes) = (&old, Vec::new());
 
     for (node, earlier) in new.nodes.iter().zip(earlier_nodes(old, new)) {
@@ -349,7 +350,7 @@ fn plan_changes(
         };
         let (before, after) = (&old_location.path, &source.location.path);
         let how = if before == after {
-            "with other options".to_owned()
+            "with different options".to_owned()
         } else {
             format!("from `{after}` instead of `{before}`")
         };
@@ -367,7 +368,7 @@ fn plan_changes(
             changes.push(change(rule, name, format!("the sink `{name}` now {what}")));
         }
         let [before, now] = [&old_sink.mode, &sink.mode].map(describe_mode);
-        // Another key is a change of the contract.
+        // A changed key is reported as a contract change.
         if before != now {
             changes.push(change(
                 &R007,
@@ -375,7 +376,7 @@ fn plan_changes(
                 format!("the sink `{name}` now {now}, and no longer {before}"),
             ));
         }
-        // Changes within a contract are reported there.
+        // Mask changes within a contract are reported by the contract comparison.
         if old_sink.contract == sink.contract {
             changes.extend(weaker_masks(&item, old_sink, sink));
         }
@@ -398,7 +399,7 @@ fn plan_changes(
     }
     changes.extend(alert_changes(&item, old, new));
 
-    // Everything that has no rule of its own.
+    // Collect the differences that no specific rule covers.
     let is_known = |difference: &PipelineDifference| {
         let explains = |change: &ItemChange| {
             change.rule.id == M005.id && difference.what == "`raw_quarantine`"
@@ -413,7 +414,7 @@ fn plan_changes(
         .collect();
 
     changes.extend(
-        of_plugins
+        plugin_changes
             .into_iter()
             .map(|message| change(&P004, "plugins", message)),
     );
@@ -433,7 +434,8 @@ fn describe_mode(mode: &WriteMode) -> &'static str {
     }
 }
 
-/// `outputs` moves all sinks, although their paths in the plan stay the same.
+/// Reports a change of the `outputs` setting, which moves all sinks without changing their paths in
+/// the plan.
 fn moved_outputs([old, new]: [&Environment; 2], plan: &Pipeline) -> Option<ItemChange> {
     let target = |environment: &Environment| {
         environment.outputs.as_ref().map_or_else(
@@ -451,7 +453,7 @@ fn moved_outputs([old, new]: [&Environment; 2], plan: &Pipeline) -> Option<ItemC
         .then(|| ItemChange::new(&R003, &item, "", message))
 }
 
-/// The destinations that get more or fewer alerts.
+/// Reports alert destinations that were added or removed.
 fn alert_changes(item: &ChangedItem, old: &Pipeline, new: &Pipeline) -> Vec<ItemChange> {
     let alerts = |plan: &Pipeline| -> BTreeSet<(AlertEvent, String)> {
         plan.alerts
@@ -492,9 +494,9 @@ fn location_change(
         ));
     }
     if old.format.name() != new.format.name() {
-        return Some((&R004, "has another format".to_owned()));
+        return Some((&R004, "has a different format".to_owned()));
     }
-    (old != new).then(|| (&R008, "has other options".to_owned()))
+    (old != new).then(|| (&R008, "has different options".to_owned()))
 }
 
 /// The columns whose mask became weaker or was removed.

@@ -9,7 +9,7 @@ use runi_model::probe::{DataProbe, ProbeQuery, ProbeResult, ProbeTarget};
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// Data with rows of a contract.
+/// A dataset that is read or written under a contract.
 struct ContractData<'p> {
     /// The name of the source or sink.
     name: &'p str,
@@ -18,11 +18,11 @@ struct ContractData<'p> {
     is_external: bool,
 }
 
-/// Answers the questions of all findings with the data that the pipelines read and write. Data that
-/// cannot be read is listed in [`WorkspaceDiff::unchecked`] and is not an error.
+/// Runs the probe queries of all findings against the data that the pipelines read and write.
+/// Unreadable data is listed in [`WorkspaceDiff::unchecked`] and is not an error.
 ///
-/// If `denies_inference` is set, no rows are counted by a sensitive column, because the counts
-/// would tell its values.
+/// If `denies_inference` is set, queries on sensitive columns are skipped, because the counts would
+/// leak their values.
 pub fn add_evidence(
     diff: &mut WorkspaceDiff,
     data: &dyn DataProbe,
@@ -43,7 +43,7 @@ pub fn add_evidence(
             .iter_mut()
             .filter(|finding| denies_inference && sensitive.contains(&finding.change.part))
         {
-            if finding.change.question.take().is_some() {
+            if finding.change.probe_query.take().is_some() {
                 unchecked.insert(format!(
                     "`{}.{}`: it is sensitive, and the workspace denies inference",
                     after.name, finding.change.part
@@ -51,12 +51,12 @@ pub fn add_evidence(
             }
         }
 
-        let questions: Vec<ProbeQuery> = item
+        let queries: Vec<ProbeQuery> = item
             .findings
             .iter()
-            .filter_map(|finding| finding.change.question.clone())
+            .filter_map(|finding| finding.change.probe_query.clone())
             .collect();
-        if questions.is_empty() {
+        if queries.is_empty() {
             continue;
         }
 
@@ -82,8 +82,8 @@ pub fn add_evidence(
                 sensitive: &sensitive,
                 root,
             };
-            let answers = match data.ask(&probe, &questions) {
-                Ok(answers) => answers,
+            let results = match data.run_queries(&probe, &queries) {
+                Ok(results) => results,
                 Err(error) => {
                     unchecked.insert(format!("`{}`: {error}", after.name));
                     continue;
@@ -91,26 +91,26 @@ pub fn add_evidence(
             };
 
             let uncastable = if is_external {
-                uncastable_fields(data, &probe, &questions)
+                uncastable_fields(data, &probe, &queries)
             } else {
                 Vec::new()
             };
             let findings = item
                 .findings
                 .iter_mut()
-                .filter(|finding| finding.change.question.is_some());
-            for (finding, answer) in findings.zip(answers) {
-                let Some(answer) = answer else { continue };
-                let stops = stop_reason(finding, &answer, &uncastable);
+                .filter(|finding| finding.change.probe_query.is_some());
+            for (finding, result) in findings.zip(results) {
+                let Some(result) = result else { continue };
+                let stops = stop_reason(finding, &result, &uncastable);
                 finding.evidence.push(DataEvidence {
                     environment: environment.to_owned(),
                     location: location.path.clone(),
-                    rows: answer.rows,
-                    violating: answer.violating,
-                    already_invalid: answer.already_invalid,
+                    rows: result.rows,
+                    violating: result.violating,
+                    already_invalid: result.already_invalid,
                     stops,
-                    method: answer.method,
-                    samples: answer.samples,
+                    method: result.method,
+                    samples: result.samples,
                 });
             }
         }
@@ -119,20 +119,20 @@ pub fn add_evidence(
     diff.unchecked.extend(unchecked);
 }
 
-/// Why a run that reads the data stops. `None` if it continues.
+/// Why a run on this data would fail. `None` if it would succeed.
 fn stop_reason(
     finding: &DiffFinding,
-    answer: &ProbeResult,
+    result: &ProbeResult,
     uncastable: &[(String, String)],
 ) -> Option<String> {
     let is_about_type = matches!(
-        finding.change.question,
+        finding.change.probe_query,
         Some(ProbeQuery::NotConvertible { .. })
     );
     let uncastable = uncastable
         .iter()
         .find(|(field, _)| is_about_type && *field == finding.change.part);
-    match (answer.failing, uncastable) {
+    match (result.failing, uncastable) {
         (0, None) => None,
         (0, Some((_, difference))) => Some(format!(
             "the run stops regardless of the values (E0804): {difference}"
@@ -147,11 +147,11 @@ fn stop_reason(
 fn uncastable_fields(
     data: &dyn DataProbe,
     probe: &ProbeTarget<'_>,
-    questions: &[ProbeQuery],
+    queries: &[ProbeQuery],
 ) -> Vec<(String, String)> {
-    if !questions
+    if !queries
         .iter()
-        .any(|question| matches!(question, ProbeQuery::NotConvertible { .. }))
+        .any(|probe_query| matches!(probe_query, ProbeQuery::NotConvertible { .. }))
     {
         return Vec::new();
     }

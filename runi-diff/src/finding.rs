@@ -7,13 +7,14 @@ use runi_model::scalar::Date;
 use runi_model::sql::Influence;
 use serde::Serialize;
 
+/// The outcome of judging a change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase", tag = "outcome")]
 pub enum FindingDecision {
     Denied,
     Warned,
     Allowed,
-    /// Denied or warned, but approved with `@accept`.
+    /// The change would be denied or warned about, but is approved with `@accept`.
     Accepted {
         by: String,
         because: String,
@@ -52,11 +53,11 @@ pub struct ImpactHit {
     pub contract: Option<String>,
     /// The sink column that contains the values.
     pub output: Option<String>,
-    /// How the value was derived. `None` if the column only selects rows.
+    /// How the value was derived. `None` if the column is only used to filter rows.
     pub influence: Option<Influence>,
-    /// Number of scenarios in between; 0 if the scenario reads the changed item itself.
+    /// The number of intermediate scenarios; 0 if the scenario reads the changed item directly.
     pub distance: u32,
-    /// Set if the scenario belongs to another workspace.
+    /// The name of the scenario's workspace, if it is not the compared one.
     pub package: Option<String>,
 }
 
@@ -72,7 +73,7 @@ pub struct DataEvidence {
     pub violating: u64,
     /// Rows that violate the new rule but that the old contract rejects too.
     pub already_invalid: u64,
-    /// Why a run that reads these rows stops, as a phrase. `None` if it continues.
+    /// Why a run on these rows would fail, as a phrase. `None` if it would succeed.
     pub stops: Option<String>,
     /// `statistics` if file footers were enough, else `scan`.
     pub method: ProbeMethod,
@@ -80,6 +81,7 @@ pub struct DataEvidence {
     pub samples: Vec<ViolationSample>,
 }
 
+/// A change with its decision, its downstream impact and any evidence from current data.
 #[derive(Debug, Clone, PartialEq)]
 pub struct DiffFinding {
     pub change: ItemChange,
@@ -88,7 +90,7 @@ pub struct DiffFinding {
     pub level: RuleLevel,
     /// The version bump that the change requires.
     pub bump: VersionBump,
-    /// What to do next, as one sentence. Empty if nothing has to be done.
+    /// A one-sentence suggestion. Empty if no action is needed.
     pub help: String,
     pub impact: Vec<ImpactHit>,
     /// One entry for each data location that was checked.

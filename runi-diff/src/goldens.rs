@@ -1,5 +1,5 @@
-//! Compares the files of goldens. They are data, so they do not belong to the files that are
-//! compared otherwise.
+//! Compares golden files. They are data files, so the comparison of source files does not cover
+//! them.
 
 use super::change::{ChangedItem, FileSpan, ItemChange};
 use super::feature::named_arguments;
@@ -16,13 +16,14 @@ use runi_model::compatibility::rules::{V019, V020};
 use std::io::ErrorKind;
 use std::sync::Arc;
 
-/// The goldens of the new version whose files differ from those of the old one.
+/// Reports the goldens whose files changed.
 ///
 /// # Errors
+///
 /// If the new version cannot be listed.
 pub(super) fn changes(pair: &SidePair) -> Result<Vec<ScenarioChange>, RequestError> {
-    // A partial clone may lack features that did not change. Those that changed are reported
-    // elsewhere if they cannot be read.
+    // A partial clone may lack unchanged features. Unreadable changed features are reported
+    // elsewhere.
     let text = |path: Arc<str>| -> Option<FileText> {
         let text = String::from_utf8(pair.head.tree.read(&path).ok()?).ok()?;
         text.contains("@golden").then(|| (path, text.into()))
@@ -103,7 +104,7 @@ fn golden_change(
 /// Compares the rows of one file. `None` if they are the same, or if one of the versions cannot be
 /// read.
 fn file_change(pair: &SidePair, path: &str) -> Option<(&'static CompatibilityRule, String)> {
-    // The ends of lines depend on git's settings.
+    // Line endings depend on the git configuration.
     let rows = |bytes: Vec<u8>| {
         bytes
             .into_iter()
@@ -129,6 +130,6 @@ fn file_change(pair: &SidePair, path: &str) -> Option<(&'static CompatibilityRul
             &V019,
             format!("the file of the golden `{path}` is now empty"),
         )),
-        (false, false) => Some((&V020, format!("the golden `{path}` has other rows"))),
+        (false, false) => Some((&V020, format!("the golden `{path}` has different rows"))),
     }
 }

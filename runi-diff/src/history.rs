@@ -29,7 +29,7 @@ pub struct ContractVersion {
     pub commit: GitCommit,
     pub status: ItemStatus,
     pub path: String,
-    /// `None` if the commit removed the contract or its file has errors.
+    /// The contract. `None` if the commit removed it or its file has errors.
     pub parsed: Option<ParsedContract>,
     /// The error in the contract's file.
     pub problem: Option<String>,
@@ -179,7 +179,7 @@ pub fn versions(
         }
     }
 
-    // The history of each file is sorted, but those of several files have to be merged.
+    // Merge the per-file histories by commit time.
     versions.sort_by_key(|version| Reverse(version.commit.seconds));
     Ok(versions)
 }
@@ -341,10 +341,8 @@ impl ContractHistory<'_> {
             for parent in &entry.commit.parents {
                 let parent = self.repository.commit(*parent)?;
                 let old_tree = self.repository.tree(&parent)?;
-                let (old, new) = (
-                    GitSide::Commit(parent),
-                    GitSide::Commit(entry.commit.clone()),
-                );
+                let old = GitSide::Commit(parent);
+                let new = GitSide::Commit(entry.commit.clone());
                 for file in self
                     .repository
                     .changed_files(&old, &new, [&scope, &scope])?
@@ -365,10 +363,12 @@ impl ContractHistory<'_> {
     }
 }
 
-/// The version of a contract with this number as it was released: as it is in the first version tag
-/// that contains it. `path` is the file that probably has it. `None` if it is in no such tag.
+/// Finds a released version of a contract, as of the earliest version tag that contains it.
+///
+/// `path` is the file to search first. Returns `None` if no tag contains this version.
 ///
 /// # Errors
+///
 /// If tags or their commits cannot be read.
 pub fn released(
     repository: &GitRepository,

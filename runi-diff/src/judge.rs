@@ -1,11 +1,11 @@
-//! From changes to decisions: `@compatibility`, levels, `@accept`, expired deprecations and
-//! versions.
+//! Turns changes into decisions, based on `@compatibility`, rule levels, `@accept`, expired
+//! deprecations and versions.
 //!
 //! A change is denied when its rule has the level `deny` and it breaks a side (consumers or
 //! producers) that the *old* contract protects. Loosening `@compatibility` or the levels in
-//! `Runi.toml` therefore has no effect on the change that does it. An `@accept` in the new contract
-//! allows a breaking change until its date, if an owner of the file signed it. The caller passes
-//! today's date; this module never reads the clock.
+//! `Runi.toml` therefore only takes effect for later changes. An `@accept` in the new contract
+//! allows a breaking change until its expiry date, if an owner of the file approved it. The caller
+//! passes today's date; this module never reads the clock.
 
 mod accept;
 mod expiry;
@@ -23,8 +23,9 @@ use runi_model::diagnostic::{Diagnostic, DiagnosticSpan};
 use runi_model::scalar::{Date, SemanticVersion};
 use std::collections::BTreeSet;
 
+/// Decides whether changes are allowed, warned about or denied.
 pub struct CompatibilityJudge<'a> {
-    /// From the old version's `Runi.toml`, so that a change cannot loosen the rules that apply to
+    /// The settings of the old `Runi.toml`, so that a change cannot loosen the rules that apply to
     /// it.
     pub settings: &'a CompatibilitySettings,
     pub today: Date,
@@ -49,9 +50,9 @@ pub struct ItemChanges<'a> {
     pub item: &'a ChangedItem,
     /// The old and the new contract, if the item is a contract.
     pub contracts: [Option<&'a Contract>; 2],
-    /// Whether each of them has its own `@compatibility`.
+    /// Whether the old and the new contract have an explicit `@compatibility` tag.
     pub has_compatibility: [bool; 2],
-    /// The `@accept` tags of a scenario or step. Those of a contract are part of the contract.
+    /// The `@accept` tags of a scenario or step. A contract stores its own.
     pub accepted: &'a [(AcceptedChange, DiagnosticSpan)],
     /// The file in the new version, or in the old one if the item was removed.
     pub path: &'a str,
@@ -72,11 +73,12 @@ impl ItemChanges<'_> {
 /// A version of a contract that is older than the base.
 #[derive(Debug, Clone, Copy)]
 pub struct EarlierVersion<'a> {
-    /// Its tag.
+    /// The name of the git tag.
     pub name: &'a str,
     pub contract: LocatedContract<'a>,
 }
 
+/// The result of judging the changes of one item.
 #[derive(Debug, Default)]
 pub struct CompatibilityJudgement {
     /// Sorted by decision, denied ones first.
@@ -87,7 +89,7 @@ pub struct CompatibilityJudgement {
     pub problems: Vec<Diagnostic>,
 }
 
-/// What the changes of one item share.
+/// State shared by all changes of one item.
 #[derive(Clone, Copy)]
 struct ItemContext<'a> {
     /// The mode of `@compatibility`.
@@ -238,8 +240,7 @@ impl CompatibilityJudge<'_> {
         let is_compatible = change.consumer.max(change.producer)
             == CompatibilityVerdict::Compatible
             && context.mode != CompatibilityMode::None;
-        // Rules about the privacy of outputs do not wait for a review: the values would already
-        // have left.
+        // Deny privacy leaks outright, because a review would come too late.
         let is_leak = rule.id.starts_with('M')
             && level == RuleLevel::Deny
             && worst == CompatibilityVerdict::Review;
@@ -293,7 +294,7 @@ impl CompatibilityJudge<'_> {
 /// nothing.
 #[must_use]
 pub fn required_bump(change: &ItemChange) -> VersionBump {
-    // Other keys or another policy change nothing for the users of a workspace.
+    // Changes to signing keys or the trust policy do not affect the workspace's consumers.
     if change.item.kind == ItemKind::Workspace && change.part == crate::settings::TRUST {
         return VersionBump::Patch;
     }
@@ -319,9 +320,10 @@ fn too_low_version(
 ) -> Option<ItemChange> {
     let (old, new) = (before?.version?, after?.version?);
     let required = next_version(old, bump);
-    let message = match old == new {
-        true => format!("the version is still {new}, but a {bump} change needs {required}"),
-        false => format!("the version is {new}, but a {bump} change since {old} needs {required}"),
+    let message = if old == new {
+        format!("the version is still {new}, but a {bump} change needs {required}")
+    } else {
+        format!("the version is {new}, but a {bump} change since {old} needs {required}")
     };
     (old <= new && new < required).then(|| ItemChange::new(&X006, item, "", message))
 }

@@ -2,7 +2,7 @@
 //!
 //! A [`DiffRequest`] names two versions, which are read from git without a checkout. [`compare()`]
 //! finds their semantic differences, classifies each by a rule in [`runi_model::compatibility`],
-//! and follows it to the affected scenarios. [`render`] formats the resulting [`WorkspaceDiff`].
+//! and traces it to the affected scenarios. [`render`] formats the resulting [`WorkspaceDiff`].
 //!
 //! # Example
 //!
@@ -40,8 +40,8 @@
 //! context          scenarios that run differently because of a change elsewhere
 //! drift            sinks that no longer match an unchanged contract
 //! outputs          sinks whose columns no longer suit their consumers
-//! batches          sinks that append and no longer recognize the rows that they added last
-//! goldens          the files of goldens
+//! batches          append sinks whose next run is no longer idempotent
+//! goldens          changed golden files
 //! environments     effects of `Runi.toml` and herds on features that did not change
 //! policy           which `Runi.toml` applies, and which of its rules the new version loosens
 //! judge            changes + `@compatibility`, `@accept`, `Runi.toml` → decisions

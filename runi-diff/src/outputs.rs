@@ -31,7 +31,7 @@ struct OutputConsumer<'p> {
     location: &'p DataLocation,
 }
 
-/// Where the consumers of this workspace's outputs are.
+/// The workspaces to search for consumers of this workspace's outputs.
 #[derive(Clone, Copy)]
 pub(super) struct ConsumerIndexes<'p> {
     /// This workspace's directory in the repository.
@@ -69,7 +69,7 @@ fn outputs<'p>(
     })
 }
 
-/// Whether an output has other columns than before.
+/// Whether the schema of any output changed.
 pub(super) fn have_other_columns(plans: [&[Pipeline]; 2]) -> bool {
     let columns = |sink: &SinkNode| {
         sink.columns
@@ -168,8 +168,8 @@ fn consumers<'p>(
     consumers
 }
 
-/// Finds other positions of the columns in a file whose readers know only positions. A contract
-/// sets the order by itself.
+/// Reports reordered columns in a headerless CSV file, whose readers rely on positions. Sinks with
+/// a contract are exempt, because it fixes the order.
 fn moved_columns(OutputPair { plan, old, new }: &OutputPair<'_>) -> Option<ItemChange> {
     let is_positional = |sink: &SinkNode| {
         matches!(
@@ -187,7 +187,9 @@ fn moved_columns(OutputPair { plan, old, new }: &OutputPair<'_>) -> Option<ItemC
         .zip(&new.columns)
         .find(|(before, after)| before.name != after.name)?;
 
-    let (sink, before, after) = (base_name(&new.name), &moved.0.name, &moved.1.name);
+    let sink = base_name(&new.name);
+    let before = &moved.0.name;
+    let after = &moved.1.name;
     let at = new
         .columns
         .iter()
@@ -205,7 +207,7 @@ fn moved_columns(OutputPair { plan, old, new }: &OutputPair<'_>) -> Option<ItemC
     ))
 }
 
-/// Finds new columns, and another order, that the contract of a consumer does not allow.
+/// Reports added or reordered columns that a consumer's contract rejects.
 fn rejected_columns(
     OutputPair { plan, old, new }: &OutputPair<'_>,
     consumers: &[OutputConsumer<'_>],
@@ -272,7 +274,8 @@ fn lost_column(
     consumers: &[OutputConsumer<'_>],
     engine: &dyn SqlEngine,
 ) -> Option<ItemChange> {
-    let (sink_name, column) = (base_name(&sink.name), &old.name);
+    let sink_name = base_name(&sink.name);
+    let column = &old.name;
     let new = sink.columns.iter().find(|other| other.name == *column);
 
     let mut affected: Vec<(CompatibilityVerdict, &OutputConsumer<'_>, &Field)> = Vec::new();

@@ -15,7 +15,7 @@ use super::side::{DiffSide, ParsedFiles};
 use crate::git::GitRepository;
 use runi_lang::workspace::{CheckReport, FileTree, OpenError, Workspace, manifest};
 use runi_model::diagnostic::Diagnostic;
-use runi_model::diagnostics::history::not_followed;
+use runi_model::diagnostics::history::not_analyzed;
 use runi_model::diagnostics::workspace::MISSING_PATH;
 use runi_model::ir::Pipeline;
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,7 +36,7 @@ pub(super) struct ComparedPlans {
     /// Sinks and steps of the new version that no longer match an unchanged contract, or the
     /// contracts of their consumers.
     pub(super) changes: Vec<ScenarioChange>,
-    /// Scenarios that run differently, including those whose text shows it.
+    /// Scenarios whose compiled plans differ, whether or not their source text changed.
     pub(super) context_changes: Vec<ScenarioChange>,
     /// The errors that only the new version has, and the texts of their files.
     pub(super) errors: Vec<Diagnostic>,
@@ -86,7 +86,7 @@ pub(super) fn plan_both(
                 .iter()
                 .any(|plan| plan.origin.path == problem.span.path)
         });
-        // Its new errors are reported themselves.
+        // New errors are reported separately.
         problems.retain(|problem| {
             !plans
                 .errors
@@ -97,10 +97,8 @@ pub(super) fn plan_both(
     }
 
     if let (Some(old), Some(new)) = (&old, &new) {
-        let (workspaces, pipelines) = (
-            [&old.workspace, &new.workspace],
-            [&plans.before[..], &plans.after[..]],
-        );
+        let workspaces = [&old.workspace, &new.workspace];
+        let pipelines = [&plans.before[..], &plans.after[..]];
         let engine = make_engine();
         let packages = if have_other_columns(pipelines) {
             readers(pair, seeds, after, pipelines[1], make_engine)
@@ -113,7 +111,7 @@ pub(super) fn plan_both(
         };
 
         let mut changes = changed_columns(workspaces, pipelines, readers, &*engine);
-        changes.extend(forgotten_batches(pair, workspaces, pipelines));
+        changes.extend(batch_identity_changes(pair, workspaces, pipelines));
         plans.context_changes = context::changes(workspaces, pipelines, &*engine);
         plans.changes.extend(changes);
     }
@@ -171,9 +169,9 @@ fn readers(
     search.run(plans).packages
 }
 
-/// Sinks that add their last rows again. A new name of the workspace is left to the comparison of
-/// environments, because it affects scenarios that did not change.
-fn forgotten_batches(
+/// Reports append sinks whose batch identity changed. A renamed workspace also affects unchanged
+/// scenarios, so the environment comparison handles that case.
+fn batch_identity_changes(
     pair: &SidePair,
     workspaces: [&Workspace; 2],
     [old, new]: [&[Pipeline]; 2],
@@ -191,7 +189,7 @@ fn forgotten_batches(
     ];
 
     let changes = new.iter().flat_map(|plan| {
-        batches::forgotten(versions, plan)
+        batches::identity_changes(versions, plan)
             .into_iter()
             .map(move |change| (plan, change))
     });
@@ -203,8 +201,8 @@ fn forgotten_batches(
     changes.map(located).collect()
 }
 
-/// The old plan of a scenario. Two files with a scenario of the same name are an error, so the one
-/// in the same file comes first.
+/// The old plan of a scenario. If several files declare the scenario, prefers the plan from the
+/// same file.
 pub(super) fn earlier_plan<'p>(old_plans: &'p [Pipeline], new: &Pipeline) -> Option<&'p Pipeline> {
     let with_name = || old_plans.iter().filter(|old| old.slug == new.slug);
     with_name()
@@ -269,7 +267,8 @@ impl<'a> CompiledSide<'a> {
         })
     }
 
-    /// `None` if there are no files to compile, or only a contract without a workspace.
+    /// Compiles the selected files. Returns `None` if there are none, or only a contract without a
+    /// workspace.
     fn of_files(
         files: Option<SelectedFiles>,
         side: &DiffSide,
@@ -281,9 +280,8 @@ impl<'a> CompiledSide<'a> {
             .transpose()
     }
 
-    /// The errors that the old version does not have, at most one per file. Those in `reported` or
-    /// in a file of `broken` are left out, and so is missing data, which is a property of the
-    /// machine.
+    /// The errors introduced since the old version, at most one per file. Skips errors in
+    /// `reported`, files in `broken`, and missing data, which depends on the host.
     pub(super) fn new_errors(
         &self,
         old: Option<&Self>,
@@ -359,7 +357,7 @@ impl<'a> CompiledSide<'a> {
             let is_complete = !problem.code.starts_with("E00") && is_planned(path);
             // One problem per file is enough.
             if !is_complete && !broken.contains(path) && seen.insert(path) {
-                problems.push(not_followed(
+                problems.push(not_analyzed(
                     path,
                     options.version,
                     &format!("{} ({})", problem.message, problem.code),

@@ -1,5 +1,5 @@
-//! Which `[compatibility]` settings judge a comparison, and how the new version of `Runi.toml`
-//! changes them. Also finds environments that it removes.
+//! Selects the `[compatibility]` settings for a comparison, and reports changes to them and removed
+//! environments.
 
 use super::change::{ChangedItem, FileSpan, ItemChange, ItemKind};
 use super::contract::compare_modes;
@@ -15,7 +15,7 @@ use runi_model::diagnostic::{DiagnosticSpan, TextRange, TextSize};
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
-/// The beginning of the headers of `[compatibility]`.
+/// The common prefix of the `[compatibility]` table headers.
 const SETTINGS: &str = "[compatibility";
 
 impl SidePair {
@@ -47,10 +47,8 @@ pub(super) fn compare(pair: &SidePair) -> Vec<ItemChange> {
         return Vec::new();
     }
 
-    let (old, new) = (
-        &pair.base.manifest.compatibility,
-        &pair.head.manifest.compatibility,
-    );
+    let old = &pair.base.manifest.compatibility;
+    let new = &pair.head.manifest.compatibility;
     let item = pair.workspace_item();
     let mut changes: Vec<ItemChange> = default_mode(old, new, &item).into_iter().collect();
     changes.extend(levels(old, new, &item));
@@ -190,7 +188,7 @@ pub(super) fn code_owners(pair: &SidePair) -> Result<CodeOwners, GitError> {
     }
 }
 
-/// The owners of a file that may have moved: those of its old path, or else of its new one.
+/// The owners of a file that may have moved. The old path takes precedence.
 pub(super) fn owners_of(owners: &CodeOwners, paths: [Option<&str>; 2]) -> Vec<String> {
     let mut owners = paths
         .into_iter()

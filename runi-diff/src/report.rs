@@ -15,12 +15,13 @@ use std::sync::Arc;
 /// Describes one of the two sides.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
 pub struct SideInfo {
-    /// `merge-base with main`, `v1.2.0`, `working copy`, `index`, or a path.
+    /// The display name: `merge-base with main`, `v1.2.0`, `working copy`, `index`, or a path.
     pub name: String,
     /// The full commit id, if the side is a commit.
     pub commit: Option<String>,
 }
 
+/// How an item differs between the two versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ItemStatus {
@@ -38,7 +39,7 @@ pub struct ItemDiff {
     pub status: ItemStatus,
     pub path_before: Option<String>,
     pub path_after: Option<String>,
-    /// Set for contracts with `@version`.
+    /// The old `@version`, if the item is a contract that has one.
     pub version_before: Option<SemanticVersion>,
     pub version_after: Option<SemanticVersion>,
     pub contract_before: Option<Arc<Contract>>,
@@ -72,8 +73,8 @@ pub struct LiveDrift {
 impl LiveDrift {
     pub const RULE: &'static CompatibilityRule = &P001;
 
-    /// Allowed if the contract's `@drift` policy allows it, otherwise according to the rule's
-    /// level.
+    /// The decision for this drift: allowed if the contract's `@drift` policy permits it, and
+    /// otherwise set by the rule's level.
     #[must_use]
     pub fn decision(&self) -> FindingDecision {
         match self.level {
@@ -84,7 +85,7 @@ impl LiveDrift {
         }
     }
 
-    /// One sentence without a full stop.
+    /// Describes the drift in one sentence without a full stop.
     #[must_use]
     pub fn message(&self) -> String {
         let differences = self.differences.join("; ");
@@ -102,7 +103,7 @@ pub struct WorkspaceDiff {
     pub head: SideInfo,
     /// Sorted by kind, then by name.
     pub items: Vec<ItemDiff>,
-    /// Filled by [`add_live_drift`](crate::add_live_drift).
+    /// Schema drift of sources, populated by [`add_live_drift`](crate::add_live_drift).
     pub drift: Vec<LiveDrift>,
     /// Data that could not be checked, one sentence each: a source without data, an unreadable
     /// file.
@@ -156,7 +157,7 @@ impl WorkspaceDiff {
         problems.map(|problem| problem.span.path.as_str()).collect()
     }
 
-    /// Whether anything changed in meaning. Moved and reformatted files do not count.
+    /// Whether there is any semantic change. Moved and reformatted files do not count.
     #[must_use]
     pub fn differs(&self) -> bool {
         self.findings().next().is_some() || !self.drift.is_empty()

@@ -22,7 +22,7 @@ pub enum DiffRequest {
     Branch,
     /// `BASE` (and the working copy), `BASE..HEAD` or `BASE...HEAD`.
     Range(String),
-    /// As `Branch`, but with the merge base of this revision and `HEAD`.
+    /// Like [`Self::Branch`], but uses the merge base of this revision and `HEAD`.
     Since(String),
     /// `HEAD` and the index.
     Staged,
@@ -30,6 +30,7 @@ pub enum DiffRequest {
     Paths(PathBuf, PathBuf),
 }
 
+/// An error from opening or reading the sides of a comparison.
 #[derive(Debug, thiserror::Error)]
 pub enum RequestError {
     #[error(transparent)]
@@ -58,13 +59,12 @@ impl From<OpenError> for RequestError {
 pub struct SidePair {
     pub base: DiffSide,
     pub head: DiffSide,
-    /// For the old and the new side, the sorted paths of its files that the other one lacks, or has
-    /// with other bytes. A side can also have a file that does not belong to its workspace, for
-    /// example an ignored one.
+    /// For each side, the sorted paths of its workspace files that are missing or different on the
+    /// other side. A file that exists but is ignored counts as missing.
     pub(super) changed: [Vec<String>; 2],
     /// `CODEOWNERS`, for two sides without a repository.
     pub owners: CodeOwners,
-    /// `None` if two paths are compared.
+    /// The repository of both sides. `None` if two paths are compared.
     pub repository: Option<GitRepository>,
     pub base_commit: Option<GitCommit>,
     /// Diagnostics for entries of the new side that are not read, such as links.
@@ -100,10 +100,8 @@ impl SidePair {
         changed: [Vec<String>; 2],
         skipped: Vec<Diagnostic>,
     ) -> Self {
-        let (owners, repository_files) = (
-            CodeOwners::default(),
-            [RepositoryFiles::None, RepositoryFiles::None],
-        );
+        let owners = CodeOwners::default();
+        let repository_files = [RepositoryFiles::None, RepositoryFiles::None];
         Self {
             base,
             head,
@@ -117,10 +115,11 @@ impl SidePair {
         }
     }
 
-    /// Compares only this environment.
+    /// Restricts the comparison to one environment.
     ///
     /// # Errors
-    /// If the new version does not have it.
+    ///
+    /// If the new version does not define the environment.
     pub fn select_environment(&mut self, name: &str) -> Result<(), RequestError> {
         let environments = &self.head.manifest.environments;
         if self.head.has_manifest() && !environments.contains_key(name) {
@@ -280,7 +279,7 @@ fn branch_base(repository: &GitRepository) -> Result<Option<UnreadSide>, GitErro
     )))
 }
 
-/// `base` is `None` before the first commit.
+/// Opens both sides of a git comparison. `base` is `None` before the first commit.
 fn open_pair(
     repository: GitRepository,
     base: Option<UnreadSide>,

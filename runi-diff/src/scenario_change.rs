@@ -1,5 +1,4 @@
-//! Changes of scenarios that their own files may not show: a contract, a reusable step or
-//! `Runi.toml` caused them.
+//! Scenario changes caused by another file: a contract, a reusable step or `Runi.toml`.
 
 use super::change::{FileSpan, ItemChange};
 use super::text::is_part_of;

@@ -71,12 +71,12 @@ pub(super) struct SelectionSeeds {
     pub(super) names: BTreeSet<String>,
     /// Changed contracts, whose files are compiled even if no feature uses them.
     pub(super) contracts: BTreeSet<String>,
-    /// Those with changed labels or new fields. Features that write or read the same data under
-    /// another contract matter, too.
+    /// Contracts with changed privacy labels or new fields. Features that read or write the same
+    /// data under another contract are selected too.
     pub(super) with_writers: BTreeSet<String>,
     /// Changed feature files.
     pub(super) paths: BTreeSet<String>,
-    /// Feature files that are compiled, but whose outputs are not followed.
+    /// Feature files that are compiled without their downstream features.
     pub(super) unfollowed_paths: BTreeSet<String>,
 }
 
@@ -118,7 +118,7 @@ impl<'a> CandidateFeatures<'a> {
     fn new(side: &'a DiffSide) -> io::Result<Self> {
         let mut features = read_texts(side, side.paths(FileRole::Feature)?)?;
         let environment = side.environment();
-        // One file may contain a variable, and another one its value.
+        // Substitute variables, so that a path matches whether or not it uses one.
         for (_, text) in features.iter_mut().filter(|(_, text)| text.contains("${")) {
             *text = with_variables(text, &environment).into();
         }
@@ -130,8 +130,8 @@ impl<'a> CandidateFeatures<'a> {
             .par_iter_mut()
             .filter(|(_, text)| needs_paths(text))
             .for_each(|(path, text)| {
-                // The environment can replace a path, and the same path can be written in several
-                // ways. So the real paths are added as comments.
+                // Environments can override paths, and a path has several spellings. Append the
+                // resolved paths as comments so that the text search finds them.
                 let FeatureLinks {
                     reads, provides, ..
                 } = FeatureLinks::read(path, text, &environment);
@@ -232,7 +232,7 @@ pub(super) fn with_variables(text: &str, environment: &Environment) -> String {
             .split_once('}')
             .and_then(|(name, rest)| Some((&environment.vars.get(name.trim())?.text, rest)));
         match variable {
-            // A small file could otherwise describe gigabytes.
+            // Limit the expansion, which could otherwise grow to gigabytes.
             Some((value, rest)) if out.len() + value.len() <= MAX_BYTES => {
                 out.extend([value.as_str(), rest])
             }
@@ -294,8 +294,8 @@ pub(super) fn select_files(
         .collect()
 }
 
-/// Selects the features that may conflict with a changed one: those that read or write what it
-/// reads, and those with a scenario of the same name. What they affect themselves is not followed.
+/// Selects the features that may conflict with a changed one, because they use its inputs or
+/// declare a scenario of the same name. Their downstream features are not selected.
 fn add_neighbours(candidates: &mut [CandidateFeatures<'_>], seeds: &SelectionSeeds) {
     let is_changed = |(path, links): &(&Arc<str>, &FeatureLinks)| {
         seeds.paths.contains(path.as_ref())

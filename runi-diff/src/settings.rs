@@ -1,5 +1,5 @@
-//! Compares the settings that no plan contains. They decide where runs connect, who may do what,
-//! and which artifacts are trusted.
+//! Compares the settings that are not part of any plan: connections, access control and artifact
+//! trust.
 
 use super::change::{FileSpan, ItemChange};
 use super::policy::settings_span;
@@ -15,25 +15,27 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The [`ItemChange::part`] for changes of the keys and the policy of a workspace.
 pub(super) const TRUST: &str = "trust";
 
-/// A change for the workspace, and for each environment, plugin and herd, if its settings differ.
+/// Reports changed settings of the workspace and of each environment, plugin and herd.
 pub(super) fn compare(pair: &SidePair) -> Vec<ItemChange> {
     let item = pair.workspace_item();
-    let change =
-        |part: String, of: String, keys: Vec<String>, [before, after]: [Option<FileSpan>; 2]| {
-            let message = format!("the settings of {of} changed: {}", listed(&keys));
-            (!keys.is_empty()).then(|| ItemChange {
-                before,
-                after,
-                ..ItemChange::new(&P004, &item, part, message)
-            })
-        };
+    let change = |part: String,
+                  subject: String,
+                  keys: Vec<String>,
+                  [before, after]: [Option<FileSpan>; 2]| {
+        let message = format!("the settings of {subject} changed: {}", listed(&keys));
+        (!keys.is_empty()).then(|| ItemChange {
+            before,
+            after,
+            ..ItemChange::new(&P004, &item, part, message)
+        })
+    };
     let in_manifest =
         |part: &str| [&pair.base, &pair.head].map(|side| settings_span(side, &format!("[{part}")));
 
     let mut changes = Vec::from_iter(change(
         TRUST.to_owned(),
         "the workspace".to_owned(),
-        of_trust(&pair.base.manifest, &pair.head.manifest),
+        trust_changes(&pair.base.manifest, &pair.head.manifest),
         in_manifest("workspace"),
     ));
 
@@ -49,7 +51,7 @@ pub(super) fn compare(pair: &SidePair) -> Vec<ItemChange> {
             .manifest
             .environments
             .get(name)
-            .map(|old| of_environment(old, new))
+            .map(|old| environment_changes(old, new))
             .unwrap_or_default();
         changes.extend(change(
             format!("env.{name}"),
@@ -70,9 +72,9 @@ pub(super) fn compare(pair: &SidePair) -> Vec<ItemChange> {
                 &new.plugin,
             ))
         }) {
-            // With less of these, its calls can fail. New hosts are reported for the scenarios that
-            // use the plugin.
-            let keys = named([
+            // Removing hosts or lowering limits can make plugin calls fail. New hosts are reported
+            // for the scenarios that use the plugin.
+            let keys = changed_keys([
                 (
                     "hosts",
                     old.hosts.iter().any(|host| !new.hosts.contains(host)),
@@ -91,19 +93,17 @@ pub(super) fn compare(pair: &SidePair) -> Vec<ItemChange> {
         }
     }
 
-    let (earlier, later) = (
-        changed_herds(&pair.base, &pair.changed[0]),
-        changed_herds(&pair.head, &pair.changed[1]),
-    );
+    let earlier = changed_herds(&pair.base, &pair.changed[0]);
+    let later = changed_herds(&pair.head, &pair.changed[1]);
     for name in earlier.keys().chain(later.keys()).collect::<BTreeSet<_>>() {
-        // A herd that is new or removed is compared with one that has only a name.
+        // An added or removed herd is compared with the default settings.
         let [(old, before), (new, after)] =
             [&earlier, &later].map(|herds| herds.get(name).cloned().unzip());
         let plain = || herd::read("", &format!("name = {name:?}")).herd;
         let keys = old
             .or_else(plain)
             .zip(new.or_else(plain))
-            .map(|(old, new)| of_herd(&old, &new))
+            .map(|(old, new)| herd_changes(&old, &new))
             .unwrap_or_default();
         changes.extend(change(
             format!("herds.{name}"),
@@ -116,21 +116,21 @@ pub(super) fn compare(pair: &SidePair) -> Vec<ItemChange> {
     changes
 }
 
-fn named<const N: usize>(keys: [(&str, bool); N]) -> Vec<String> {
+fn changed_keys<const N: usize>(keys: [(&str, bool); N]) -> Vec<String> {
     keys.into_iter()
         .filter(|(_, has_changed)| *has_changed)
         .map(|(key, _)| key.to_owned())
         .collect()
 }
 
-fn of_trust(old: &WorkspaceManifest, new: &WorkspaceManifest) -> Vec<String> {
+fn trust_changes(old: &WorkspaceManifest, new: &WorkspaceManifest) -> Vec<String> {
     let keys = old
         .keys
         .keys()
         .chain(new.keys.keys())
         .filter(|name| old.keys.get(*name) != new.keys.get(*name));
     let keys: BTreeSet<String> = keys.map(|name| format!("keys.{name}")).collect();
-    let others = named([
+    let others = changed_keys([
         ("policy", old.policy != new.policy),
         (
             "privacy.inference",
@@ -141,9 +141,9 @@ fn of_trust(old: &WorkspaceManifest, new: &WorkspaceManifest) -> Vec<String> {
     keys.into_iter().chain(others).collect()
 }
 
-/// A new connection or secret changes nothing until a scenario uses it. The key of masks has a rule
-/// of its own.
-fn of_environment(old: &Environment, new: &Environment) -> Vec<String> {
+/// The changed settings of an environment. New connections and secrets have no effect until a
+/// scenario uses them, and the mask key has its own rule.
+fn environment_changes(old: &Environment, new: &Environment) -> Vec<String> {
     let stores = old
         .stores
         .keys()
@@ -171,10 +171,10 @@ fn changed<'m, T: PartialEq>(
         .map(|(name, _)| name)
 }
 
-/// Masks and the quarantine are a part of plans.
-fn of_herd(old: &Herd, new: &Herd) -> Vec<String> {
+/// The changed settings of a herd. Masks and quarantine settings are compared as part of the plans.
+fn herd_changes(old: &Herd, new: &Herd) -> Vec<String> {
     let secrets = |herd: &Herd| herd.secrets.iter().cloned().collect::<BTreeSet<_>>();
-    named([
+    changed_keys([
         ("approvals", old.approvals != new.approvals),
         ("budget", old.budget != new.budget),
         ("isolation", old.isolation != new.isolation),
@@ -184,7 +184,7 @@ fn of_herd(old: &Herd, new: &Herd) -> Vec<String> {
     ])
 }
 
-/// By name, because a file may have moved.
+/// The herds in changed files, keyed by name because files may move.
 fn changed_herds(side: &DiffSide, changed: &[String]) -> BTreeMap<String, (Herd, FileSpan)> {
     let read = |path: &String| {
         let reading = herd::read(path, &String::from_utf8(side.tree.read(path).ok()?).ok()?);

@@ -69,7 +69,7 @@ impl DiffSide {
         }
     }
 
-    /// `bytes` is the content of `Runi.toml`.
+    /// Creates a side from the contents of its `Runi.toml`.
     pub(super) fn with_manifest(tree: Arc<dyn FileTree>, info: SideInfo, bytes: &[u8]) -> Self {
         let text: Arc<str> = String::from_utf8_lossy(bytes).into();
         let reading = manifest::read(manifest::FILE, &text);
@@ -81,10 +81,11 @@ impl DiffSide {
         }
     }
 
-    /// All files of the workspace, sorted by path. They are listed once, because the metadata of
-    /// thousands of files takes time.
+    /// All files of the workspace, sorted by path. The result is cached, because listing thousands
+    /// of files is slow.
     ///
     /// # Errors
+    ///
     /// If the tree cannot be listed.
     pub(super) fn files(&self) -> io::Result<Arc<[FileEntry]>> {
         if let Some(files) = self.files.get() {
@@ -129,7 +130,7 @@ impl DiffSide {
             .unwrap_or_default()
     }
 
-    /// This side in another environment, if it has it.
+    /// This side with another environment selected, if that environment exists.
     pub(super) fn in_environment(&self, name: &str) -> Self {
         let environment = if self.manifest.environments.contains_key(name) {
             name
@@ -251,7 +252,7 @@ impl ParsedFiles {
         self.problems.extend(errors);
     }
 
-    /// An error in one contract does not affect the others in the same file.
+    /// Adds the contracts of a file. An error in one contract does not exclude the others.
     fn add_contracts(
         &mut self,
         file: ContractFile,
@@ -347,7 +348,8 @@ struct ParsedFile {
 }
 
 impl ParsedFile {
-    /// `None` if the side does not have the file, or the file is not a contract or feature.
+    /// Parses a file. Returns `None` if it does not exist on this side, or is not a contract or
+    /// feature.
     fn read(side: &DiffSide, path: &str, role: FileRole) -> Result<Option<Self>, GitError> {
         let Some(kind) = role.grammar() else {
             return Ok(None);

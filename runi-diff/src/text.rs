@@ -2,10 +2,10 @@
 
 use std::fmt::Display;
 
-/// The longest quoted text in a message, in characters.
+/// The maximum length of a quoted string in a message, in characters.
 const LONGEST: usize = 80;
 
-/// The most names that a message lists.
+/// The maximum number of names that a message lists.
 const MAX_NAMES: usize = 8;
 
 /// The value in backticks, or `unset`.
@@ -13,7 +13,7 @@ pub(crate) fn code_or_unset(value: Option<impl Display>) -> String {
     value.map_or_else(|| "unset".to_owned(), |value| format!("`{value}`"))
 }
 
-/// Cuts a long line, and ends it with `…`.
+/// Truncates a long line with `…`.
 pub(crate) fn shortened(line: String) -> String {
     if line.chars().count() <= LONGEST {
         return line;

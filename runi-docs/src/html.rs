@@ -23,7 +23,8 @@ pub(crate) fn top(page: &DocPage) -> String {
     "../".repeat(page.path.matches('/').count())
 }
 
-/// A link that leaves `docs` points to the repository. `None` if this build does not know it.
+/// Rewrites a link. One that leaves `docs` points to the repository, or is `None` if this build has
+/// no repository URL.
 fn target(page: &DocPage, link: &str) -> Option<String> {
     match link.strip_prefix(&format!("../{}", top(page))) {
         _ if link.contains("://") => Some(link.to_owned()),
@@ -33,8 +34,9 @@ fn target(page: &DocPage, link: &str) -> Option<String> {
 }
 
 pub(crate) fn content(page: &DocPage) -> Markup {
-    let (mut events, mut sections, mut changed) =
-        (parser(&page.markdown), page.sections.iter(), Vec::new());
+    let mut events = parser(&page.markdown);
+    let mut sections = page.sections.iter();
+    let mut changed = Vec::new();
     while let Some(event) = events.next() {
         match event {
             Event::Start(Tag::Heading {
@@ -106,7 +108,7 @@ pub(crate) fn content(page: &DocPage) -> Markup {
     PreEscaped(text.replace("<th></th>", "<td></td>"))
 }
 
-/// `info` has the language, and perhaps `file=PATH`.
+/// Renders a code block. `info` holds the language and an optional `file=PATH`.
 fn code_block(info: &str, code: &str) -> Markup {
     let file = info.split(' ').find_map(|word| {
         word.strip_prefix("file=")
@@ -127,7 +129,13 @@ fn code_block(info: &str, code: &str) -> Markup {
 
 /// Splits code into spans. The name of each capture group is a CSS class.
 fn highlighted<'c>(language: &str, code: &'c str) -> Vec<(Option<&'static str>, &'c str)> {
-    const RUNI: &str = r#"(?<text>"""[^"]*"""|"[^"\n]*")|(?<comment>(?:^| )# .*)|(?<tag>@\w+)|(?<word>^ *(?:(?:Feature|Scenario|Contract|Step|Examples):|(?:Given|When|Then|And|become)\b))"#;
+    const RUNI: &str = concat!(
+        r#"(?<text>"""[^"]*"""|"[^"\n]*")"#,
+        "|(?<comment>(?:^| )# .*)",
+        r"|(?<tag>@\w+)",
+        "|(?<word>^ *(?:(?:Feature|Scenario|Contract|Step|Examples):",
+        r"|(?:Given|When|Then|And|become)\b))"
+    );
     const LANGUAGES: [(&[&str], &str); 4] = [
         (&["dsl", "contract"], RUNI),
         (

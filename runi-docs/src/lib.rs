@@ -18,7 +18,7 @@ pub use page::{DocSection, read};
 pub use search::search;
 pub use site::{START, site};
 
-/// The files in `docs`, by their paths there.
+/// The files in `docs`, by relative path.
 const FILES: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/files.rs"));
 
 #[cfg(test)]

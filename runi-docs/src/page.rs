@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 pub(crate) struct DocPage {
-    /// Such as `errors/E0102.md`.
+    /// The path relative to `docs`, such as `errors/E0102.md`.
     pub(crate) path: &'static str,
     pub(crate) markdown: String,
     pub(crate) sections: Vec<DocSection>,
@@ -16,14 +16,14 @@ pub(crate) struct DocPage {
 /// A heading, with the text up to the next one.
 #[derive(Debug, Serialize)]
 pub struct DocSection {
-    /// Such as `streams.md#sources`, or only the page for its first section.
+    /// The link target, such as `streams.md#sources`. A page's first section has no anchor.
     pub address: String,
     /// The title of its page.
     pub page: String,
     pub heading: String,
     /// Plain text on one line.
     pub text: String,
-    /// 1 for the title of a page.
+    /// The heading level. 1 is the page title.
     #[serde(skip)]
     pub(crate) level: usize,
     #[serde(skip)]
@@ -89,13 +89,11 @@ impl DocPage {
             }
         }
 
-        let (title, mut taken) = (
-            sections
-                .first()
-                .map(|first| first.heading.clone())
-                .unwrap_or_default(),
-            BTreeMap::new(),
-        );
+        let title = sections
+            .first()
+            .map(|first| first.heading.clone())
+            .unwrap_or_default();
+        let mut taken = BTreeMap::new();
         for section in &mut sections {
             section.anchor = anchor(&section.heading, &mut taken);
             section.address = if section.level == 1 {
@@ -125,7 +123,7 @@ impl DocPage {
     }
 }
 
-/// The anchor that GitHub gives a heading. `taken` counts the earlier ones of the page.
+/// The GitHub-style anchor for a heading. `taken` counts earlier anchors on the page.
 fn anchor(heading: &str, taken: &mut BTreeMap<String, usize>) -> String {
     let anchor = heading
         .to_lowercase()

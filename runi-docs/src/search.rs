@@ -1,5 +1,5 @@
-//! Finds sections. `site.js` does the same in a browser, and `tests/oracles/dashboard` compares
-//! both.
+//! Full-text search over sections. `site.js` implements the same ranking, and
+//! `tests/oracles/dashboard` compares the two.
 
 use crate::page::{DocSection, PAGES};
 use std::cmp::Reverse;
@@ -20,7 +20,7 @@ pub fn search(words: &str) -> Vec<&'static DocSection> {
     found.into_iter().map(|(_, section)| section).collect()
 }
 
-/// Lets `masks` and `masking` find `mask`.
+/// Strips common suffixes, so that `masks` and `masking` match `mask`.
 fn stem(word: &str) -> &str {
     ["ing", "ed", "es", "s", "e"]
         .iter()

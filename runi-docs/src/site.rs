@@ -8,17 +8,17 @@ use maud::{DOCTYPE, html};
 use pulldown_cmark::{Event, Tag, TagEnd};
 use serde_json::{Value, json};
 
-/// The first page of the site.
+/// The site's index page.
 pub const START: &str = "index.html";
 
 /// A heading of `docs/README.md`, with the first link of each item below it.
 struct NavChapter {
     title: String,
-    /// The file and the text.
+    /// The target file and label of each link.
     links: Vec<(String, String)>,
 }
 
-/// The path and contents of each file. The output is deterministic.
+/// Renders the site, and returns the path and contents of each file. The output is deterministic.
 #[must_use]
 pub fn site() -> Vec<(String, Vec<u8>)> {
     let chapters = chapters();
@@ -64,7 +64,8 @@ fn chapters() -> Vec<NavChapter> {
         .iter()
         .find(|page| page.path == "README.md")
         .map_or("", |page| &page.markdown);
-    let (mut events, mut chapters) = (parser(markdown).peekable(), Vec::<NavChapter>::new());
+    let mut events = parser(markdown).peekable();
+    let mut chapters = Vec::<NavChapter>::new();
     let text = |events: &mut dyn Iterator<Item = Event<'_>>| -> String {
         let inside = events
             .take_while(|event| !matches!(event, Event::End(TagEnd::Link | TagEnd::Heading(_))));
@@ -101,8 +102,9 @@ fn chapters() -> Vec<NavChapter> {
 }
 
 fn render(page: &DocPage, chapters: &[NavChapter]) -> String {
-    let (top, own) = (top(page), file_of(page.path));
-    // A page in a directory belongs to the list of this directory.
+    let top = top(page);
+    let own = file_of(page.path);
+    // A page in a subdirectory is listed under that directory's index.
     let listed = page.path.split_once('/').map_or_else(
         || own.clone(),
         |(directory, _)| format!("{directory}/{START}"),

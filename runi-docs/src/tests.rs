@@ -1,10 +1,10 @@
-//! The site is complete, and searches find what people look for.
+//! Tests that the site is complete, and that searches find the expected pages.
 
 use crate::{START, read, search, site};
 use regex::Regex;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The file and the anchor to which each link of a page leads.
+/// The target file and anchor of each link on a page.
 fn links(file: &str, html: &str, pattern: &Regex) -> Vec<(String, String)> {
     let resolve = |link: &str| {
         let (path, anchor) = link.split_once('#').unwrap_or((link, ""));

@@ -1,4 +1,4 @@
-//! Collects what a script or a crate lacks of one scenario.
+//! Collects the parts of a scenario that a script or crate omits or cannot express.
 
 use crate::{EmitGap, EmitResult};
 use runi_model::contract::{Contract, DriftPolicy};
@@ -9,7 +9,7 @@ use runi_model::ir::{Pipeline, SourceOrigin};
 pub(crate) struct GapCollector<'a> {
     /// `script` or `crate`.
     target: &'static str,
-    /// The code and the location for a rejection of the part that is being written.
+    /// The diagnostic code and origin to report if the current construct is rejected.
     context: (&'static DiagnosticCode, &'a SourceOrigin),
     found: Vec<EmitGap>,
 }
@@ -23,11 +23,11 @@ impl<'a> GapCollector<'a> {
         }
     }
 
-    pub(crate) fn at(&mut self, origin: &'a SourceOrigin) {
+    pub(crate) fn set_origin(&mut self, origin: &'a SourceOrigin) {
         self.context = (&INEXPRESSIBLE, origin);
     }
 
-    pub(crate) fn at_mask(&mut self, origin: &'a SourceOrigin) {
+    pub(crate) fn set_mask_origin(&mut self, origin: &'a SourceOrigin) {
         self.context = (&MASK, origin);
     }
 
@@ -39,31 +39,32 @@ impl<'a> GapCollector<'a> {
         });
     }
 
-    pub(crate) fn left_out(&mut self, what: &str) {
+    pub(crate) fn report_omission(&mut self, what: &str) {
         self.warn(&LEFT_OUT, format!("the {} leaves out {what}", self.target));
     }
 
-    pub(crate) fn left_out_if(&mut self, cases: &[(bool, &str)]) {
-        cases
-            .iter()
-            .filter(|(applies, _)| *applies)
-            .for_each(|(_, what)| self.left_out(what));
+    pub(crate) fn report_omissions(&mut self, cases: &[(bool, &str)]) {
+        for (applies, what) in cases {
+            if *applies {
+                self.report_omission(what);
+            }
+        }
     }
 
-    /// Lists the tags of a source's contract that only a run checks.
-    pub(crate) fn of_source(&mut self, contract: &Contract) {
+    /// Reports the tags of a source's contract that only Runi's engine enforces.
+    pub(crate) fn report_source_omissions(&mut self, contract: &Contract) {
         if contract.freshness.is_some() {
-            self.left_out(&format!("`@freshness` of `{}`", contract.name));
+            self.report_omission(&format!("`@freshness` of `{}`", contract.name));
         }
         if contract.drift != DriftPolicy::default() {
-            self.left_out(&format!("`@drift` of `{}`", contract.name));
+            self.report_omission(&format!("`@drift` of `{}`", contract.name));
         }
     }
 
-    /// Lists the tags that are about a whole run, and `more`.
-    pub(crate) fn of_run(&mut self, pipeline: &'a Pipeline, more: &[(bool, &str)]) {
-        self.at(&pipeline.origin);
-        self.left_out_if(&[
+    /// Reports the run-level tags, and the cases in `more` that apply.
+    pub(crate) fn report_run_omissions(&mut self, pipeline: &'a Pipeline, more: &[(bool, &str)]) {
+        self.set_origin(&pipeline.origin);
+        self.report_omissions(&[
             (pipeline.schedule.is_some(), "`@schedule`"),
             (pipeline.retry.is_some(), "`@retry`"),
             (pipeline.timeout.is_some(), "`@timeout`"),
@@ -72,14 +73,14 @@ impl<'a> GapCollector<'a> {
                 "`@resources`",
             ),
         ]);
-        self.left_out_if(more);
+        self.report_omissions(more);
         for alert in &pipeline.alerts {
-            self.at(&alert.origin);
-            self.left_out("`@alert`");
+            self.set_origin(&alert.origin);
+            self.report_omission("`@alert`");
         }
     }
 
-    /// What was left out, or the rejection if the scenario could not be written.
+    /// Returns the omissions, or the rejection if the scenario could not be emitted.
     pub(crate) fn finish(
         self,
         pipeline: &Pipeline,

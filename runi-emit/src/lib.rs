@@ -2,7 +2,7 @@
 //!
 //! [`sql()`] writes one transactional script for DuckDB or PostgreSQL, and [`rust()`] writes a
 //! crate. A construct that the target cannot express exactly is never approximated: it is reported
-//! as a [`EmitGap`], and its scenario is left out, along with those downstream of it.
+//! as an [`EmitGap`], and its scenario is left out, along with those downstream of it.
 //! `docs/emit.md` lists what is supported.
 //!
 //! # Example
@@ -60,12 +60,10 @@ type EmitResult<T> = Result<T, Unsupported>;
 
 /// Rejects the first case that applies.
 fn reject(cases: &[(bool, &str)]) -> EmitResult<()> {
-    cases
-        .iter()
-        .find(|(applies, _)| *applies)
-        .map_or(Ok(()), |(_, what)| {
-            Err(Unsupported::new((*what).to_owned()))
-        })
+    match cases.iter().find(|(applies, _)| *applies) {
+        Some((_, what)) => Err(Unsupported::new((*what).to_owned())),
+        None => Ok(()),
+    }
 }
 
 /// Rejects a source that neither SQL nor Rust can express.
@@ -73,11 +71,11 @@ fn check_source(pipeline: &Pipeline, source: &SourceNode) -> EmitResult<()> {
     reject(&[
         (
             pipeline.stream.is_some(),
-            "a stream, because it does not remember earlier runs",
+            "a stream, because it keeps no checkpoint",
         ),
         (
             source.reads_only_new(),
-            "`since=`, because it does not remember earlier runs",
+            "`since=`, because it keeps no checkpoint",
         ),
         (
             source
@@ -89,7 +87,8 @@ fn check_source(pipeline: &Pipeline, source: &SourceNode) -> EmitResult<()> {
     ])
 }
 
-/// A limit of `@range` or `@length` as SQL. `literal` writes those that are not exact numbers.
+/// Converts a bound of `@range` or `@length` to SQL. `literal` writes bounds that are not exact
+/// numbers.
 fn range_limit(
     limit: &str,
     ty: &DataType,
@@ -108,16 +107,18 @@ fn range_limit(
         .ok_or_else(|| Unsupported::new(format!("the limit `{limit}`")))
 }
 
-/// Something that the script lacks. If the code is that of an error, the script lacks the whole
-/// scenario.
+/// A construct that the generated script or crate omits. A gap with an error code means that the
+/// whole scenario was rejected.
 #[derive(Debug, Clone)]
 pub struct EmitGap {
     pub code: &'static DiagnosticCode,
+    /// Where the construct is declared in the workspace.
     pub origin: SourceOrigin,
     pub message: String,
 }
 
 impl EmitGap {
+    /// Whether the whole scenario was left out, rather than one of its settings.
     #[must_use]
     pub fn is_rejection(&self) -> bool {
         self.code.severity == Severity::Error
@@ -142,18 +143,19 @@ impl fmt::Display for EmitGap {
     }
 }
 
+/// The result of [`sql()`].
 #[derive(Debug, Clone)]
 pub struct SqlScript {
     pub text: String,
-    /// The head of the text lists them, too.
+    /// The gaps, which are also listed in the script's header comment.
     pub gaps: Vec<EmitGap>,
 }
 
-/// The script for pipelines in any order. Those with an interval must be the result of
-/// [`Pipeline::during`].
+/// Compiles pipelines, given in any order, to a SQL script. A pipeline with an interval must be the
+/// result of [`Pipeline::during`].
 #[must_use]
 pub fn sql(pipelines: &[Pipeline], dialect: &dyn ScriptDialect) -> SqlScript {
-    let (scenarios, gaps) = in_order(pipelines, |pipeline| {
+    let (scenarios, gaps) = emit_in_dependency_order(pipelines, |pipeline| {
         lower::lower(pipeline, pipelines, dialect)
     });
     SqlScript {
@@ -162,8 +164,8 @@ pub fn sql(pipelines: &[Pipeline], dialect: &dyn ScriptDialect) -> SqlScript {
     }
 }
 
-/// Emits each pipeline after those whose outputs it reads, unless one of them was rejected.
-fn in_order<T>(
+/// Emits pipelines in dependency order, and skips those downstream of a rejected one.
+fn emit_in_dependency_order<T>(
     pipelines: &[Pipeline],
     mut emit: impl FnMut(&Pipeline) -> Result<(T, Vec<EmitGap>), EmitGap>,
 ) -> (Vec<T>, Vec<EmitGap>) {
@@ -267,7 +269,7 @@ fn nullable_schema<'a>(columns: impl Iterator<Item = (&'a str, &'a DataType)>) -
     }
 }
 
-/// The name, and then the same with a number, for when it is taken.
+/// Candidates for a unique name: `name`, `name_2`, `name_3`, …
 fn numbered(name: &str) -> impl Iterator<Item = String> {
     std::iter::once(name.to_owned()).chain((2..).map(move |number| format!("{name}_{number}")))
 }

@@ -1,23 +1,23 @@
-//! Quotes names, texts and comments. They come from a workspace, whose author may try to inject SQL
-//! or commands of the client.
+//! Quotes identifiers, strings and comments. They come from an untrusted workspace, and could
+//! otherwise inject SQL or client commands.
 //!
-//! No result contains a line break, so none can begin a line with a command such as `\!` or
+//! No result contains a line break, so none can start a line with a command such as `\!` or
 //! `.shell`.
 
-/// PostgreSQL cuts longer names without an error.
+/// PostgreSQL silently truncates longer identifiers.
 const NAME_BYTES: usize = 63;
 
 pub(crate) fn is_unprintable(character: char) -> bool {
     character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-/// For comments and messages.
+/// Replaces unprintable characters with spaces, for comments and messages.
 pub(crate) fn one_line(text: &str) -> String {
     text.replace(is_unprintable, " ")
 }
 
-/// A name that is too long or has control characters ends with a hash, so that different names stay
-/// different.
+/// Quotes an identifier. One that is too long or has control characters gets a hash suffix, so that
+/// distinct names stay distinct.
 pub(crate) fn name(name: &str) -> String {
     let mut shown = one_line(name);
     if shown != name || shown.len() > NAME_BYTES || shown.is_empty() {

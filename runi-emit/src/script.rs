@@ -1,7 +1,7 @@
 //! Writes the statements of all scenarios as one transaction.
 
-use crate::dialect::{HELPERS, ScriptDialect};
-use crate::lower::{DELETED, LoweredScenario, OutputTable, ScriptStatement, TABLES};
+use crate::dialect::{HELPER_SCHEMA, ScriptDialect};
+use crate::lower::{DATA_SCHEMA, DELETED, LoweredScenario, OutputTable, ScriptStatement};
 use crate::quote::{indented, name, names, one_line};
 use crate::{EmitGap, quote};
 use runi_model::ir::{VALID_FROM, VALID_TO, WriteMode};
@@ -21,7 +21,7 @@ pub(crate) fn write(
         dialect.command()
     ));
     head.push(format!(
-        "-- The outputs are tables in the schema {TABLES}. If a statement fails, \
+        "-- The outputs are tables in the schema {DATA_SCHEMA}. If a statement fails, \
          none of them changes."
     ));
 
@@ -43,20 +43,21 @@ pub(crate) fn write(
         .collect::<Vec<_>>()
         .join("\n\n");
 
-    let schemas =
-        format!("create schema if not exists {TABLES};\ncreate schema if not exists {HELPERS};");
+    let schemas = format!(
+        "create schema if not exists {DATA_SCHEMA};\ncreate schema if not exists {HELPER_SCHEMA};"
+    );
     let mut parts = vec![head.join("\n"), dialect.begin().to_owned(), schemas];
     parts.extend(used_helpers(dialect, &body));
     parts.extend([body, "commit;\n".to_owned()]);
     parts.join("\n\n")
 }
 
-/// A helper only calls those before it.
+/// The helpers that `body` calls, directly or indirectly. A helper only calls earlier ones.
 fn used_helpers(dialect: &dyn ScriptDialect, body: &str) -> Vec<String> {
     let mut used: Vec<String> = Vec::new();
     for helper in dialect.helpers().trim().rsplit("\n\n") {
         let call = helper
-            .find(&format!("{HELPERS}."))
+            .find(&format!("{HELPER_SCHEMA}."))
             .and_then(|start| helper.get(start..)?.split_inclusive('(').next());
         if call
             .is_some_and(|call| body.contains(call) || used.iter().any(|user| user.contains(call)))
@@ -78,7 +79,7 @@ fn statements(scenario: &LoweredScenario, dialect: &dyn ScriptDialect) -> String
     let mut text = format!("-- {}\n-- {}\n\n", "=".repeat(100), one_line(title));
     text += &format!("drop schema if exists {schema} cascade;\ncreate schema {schema};\n");
     if *is_sensitive {
-        text += "\n-- The views and tables of this scenario have values without their masks, so they are temporary.";
+        text += "\n-- The views and tables of this scenario contain unmasked values, so they are temporary.";
     }
 
     let temporary = if *is_sensitive { "temporary " } else { "" };
@@ -159,14 +160,18 @@ fn publish(output: &OutputTable) -> String {
             format!("drop table if exists {table};\n{create}\n{insert}{filter};")
         }
         WriteMode::Replace { order, .. } => {
-            // Null is older than each value.
+            // Null counts as older than any value.
             let older = |order: String| {
                 format!(" and (kept.{order} is null or kept.{order} <= added.{order})")
             };
             let older = order.as_deref().map(name).map(older).unwrap_or_default();
             format!(
-                "{create}\ndelete from {table} as kept\nwhere exists (select 1 from {rows} as added where {same_key}{older});\n\
-                 {insert}\nwhere not {deleted} and not exists (select 1 from {table} as kept where {same_key});"
+                "{create}\n\
+                 delete from {table} as kept\n\
+                 where exists (select 1 from {rows} as added where {same_key}{older});\n\
+                 {insert}\n\
+                 where not {deleted} and not exists (select 1 from {table} as kept where \
+                 {same_key});"
             )
         }
         WriteMode::History { by, .. } => format!("{create}\n{}", history(output, by)),
@@ -185,13 +190,11 @@ fn history(output: &OutputTable, by: &[String]) -> String {
             .filter(|column| ![VALID_FROM, VALID_TO].contains(column))
     };
 
-    let (all, key) = (
-        names(values()),
-        names(
-            by.iter()
-                .map(String::as_str)
-                .filter(|column| *column != VALID_FROM),
-        ),
+    let all = names(values());
+    let key = names(
+        by.iter()
+            .map(String::as_str)
+            .filter(|column| *column != VALID_FROM),
     );
     let (deleted, from, to) = (name(DELETED), name(VALID_FROM), name(VALID_TO));
     let changed: String = values()

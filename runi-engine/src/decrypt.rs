@@ -1,4 +1,4 @@
-//! Reads an output again, and decrypts the fields with `@mask(encrypt)`.
+//! Reads an output back and decrypts its `@mask(encrypt)` fields.
 
 use crate::error::EngineError;
 use crate::mask::{EncryptionKey, decrypt};
@@ -14,7 +14,7 @@ use runi_io::source::{
 use runi_model::contract::{Contract, Mask};
 use std::sync::Arc;
 
-/// The rows of an output in plain text.
+/// A reader that yields the rows of an output as plaintext.
 pub struct Decryption<'a> {
     /// The view name, for messages.
     name: &'a str,
@@ -25,10 +25,11 @@ pub struct Decryption<'a> {
 }
 
 impl<'a> Decryption<'a> {
-    /// Opens the files of `spec`, which a sink with `contract` has written.
+    /// Opens the files of `spec`, which were written by a sink with `contract`.
     ///
     /// # Errors
-    /// When there is no file, or its columns are not those of the contract.
+    ///
+    /// If there is no file, or its columns do not match the contract.
     pub fn open(
         connectors: &Connectors,
         spec: &SourceSpec<'a>,
@@ -55,11 +56,12 @@ impl<'a> Decryption<'a> {
         &self.source.drift
     }
 
-    /// The next rows as JSON lines. `None` at the end.
+    /// Returns the next batch of rows as JSON Lines, or `None` at the end.
     ///
     /// # Errors
-    /// [`EngineError::Unreadable`] for a value that cannot be decrypted, and
-    /// [`StorageError::BadInput`] for a record that no sink with this contract writes.
+    ///
+    /// [`EngineError::Unreadable`] if a value cannot be decrypted, and [`StorageError::BadInput`]
+    /// if a record was not written under this contract.
     pub fn next_lines(&mut self) -> Result<Option<String>, EngineError> {
         loop {
             let Some(piece) = &mut self.piece else {
@@ -90,7 +92,8 @@ impl<'a> Decryption<'a> {
             return Err(bad(&record.file, record.number, &record.error));
         }
         if let Some(cells) = decoded.failures.first() {
-            let (file, record) = place(rows, cells.rows.set_indices().next().unwrap_or(0));
+            let (file, record) =
+                record_position(rows, cells.rows.set_indices().next().unwrap_or(0));
             let field = self
                 .contract
                 .fields
@@ -105,7 +108,7 @@ impl<'a> Decryption<'a> {
 
         let columns = self.contract.fields.iter().zip(rows.batch.columns()).map(
             |(field, column)| match field.sensitivity.mask {
-                Some(Mask::Encrypt) => self.decrypted(&field.name, column, rows),
+                Some(Mask::Encrypt) => self.decrypt_column(&field.name, column, rows),
                 _ => Ok(Arc::clone(column)),
             },
         );
@@ -123,13 +126,13 @@ impl<'a> Decryption<'a> {
         String::from_utf8(lines).map_err(EngineError::context("cannot write rows as JSON"))
     }
 
-    fn decrypted(
+    fn decrypt_column(
         &self,
         field: &str,
         column: &ArrayRef,
         rows: &RowBatch,
     ) -> Result<ArrayRef, EngineError> {
-        let texts = column
+        let strings = column
             .as_string_view()
             .iter()
             .enumerate()
@@ -138,7 +141,7 @@ impl<'a> Decryption<'a> {
                     .map(|value| decrypt(self.keys, &self.contract.name, field, value))
                     .transpose();
                 text.map_err(|why| {
-                    let (file, record) = place(rows, row);
+                    let (file, record) = record_position(rows, row);
                     EngineError::Unreadable {
                         file,
                         record,
@@ -148,12 +151,12 @@ impl<'a> Decryption<'a> {
                 })
             });
 
-        Ok(Arc::new(texts.collect::<Result<StringViewArray, _>>()?))
+        Ok(Arc::new(strings.collect::<Result<StringViewArray, _>>()?))
     }
 }
 
-/// The file of a row, and the number of its record.
-fn place(rows: &RowBatch, row: usize) -> (String, u64) {
+/// The source file and record number of a row.
+fn record_position(rows: &RowBatch, row: usize) -> (String, u64) {
     let origin = rows.origin.as_ref();
     origin.map_or_else(Default::default, |origin| {
         (

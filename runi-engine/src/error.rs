@@ -1,7 +1,7 @@
 //! The errors of a run, with stable codes.
 
 use crate::mask::DecryptError;
-use runi_io::{ErrorCategory, StorageError};
+use runi_io::{BoxedError, ErrorCategory, StorageError};
 use runi_model::text::quoted;
 use runi_plugin::PluginError;
 use runi_sql::QueryError;
@@ -26,7 +26,7 @@ pub enum EngineError {
     RuleFailed { stage: String, message: String },
 
     #[error(
-        "the slice of step `{stage}` has ended before the run, so nothing was published; \
+        "the slice of step `{stage}` exited before the run finished, so nothing was published; \
          `runi runs why` names the cause"
     )]
     SliceLost {
@@ -34,7 +34,7 @@ pub enum EngineError {
         source: std::io::Error,
     },
 
-    /// A bug in the engine, never a problem of the data.
+    /// Row accounting failed. This is always an engine bug, never a data problem.
     #[error(
         "stage `{stage}`: the row counts do not add up: {message}; nothing was published; this \
          is a bug in Runi, please report it"
@@ -65,7 +65,7 @@ pub enum EngineError {
     RecordsGone {
         slug: String,
         source_name: String,
-        /// A main clause.
+        /// Describes the missing records, as a complete clause.
         what: String,
     },
 
@@ -95,7 +95,7 @@ pub enum EngineError {
     #[error("interrupted; nothing was published")]
     Interrupted,
 
-    /// An error of DataFusion, Arrow, Parquet or Delta that has no variant of its own, or a bug.
+    /// A DataFusion, Arrow, Parquet or Delta error without a more specific variant, or a bug.
     #[error("{context}: {message}")]
     Other {
         /// The operation that failed, such as "cannot read a spool file".
@@ -134,7 +134,6 @@ impl EngineError {
             Self::Sql(error) => error.category(),
             Self::TimedOut { .. } | Self::SliceLost { .. } => ErrorCategory::Environment,
             Self::Interrupted => ErrorCategory::Interrupted,
-            Self::Other { message, .. } => ErrorCategory::of_message(message),
             _ => ErrorCategory::Data,
         }
     }
@@ -149,7 +148,7 @@ impl EngineError {
     }
 
     /// Like [`StorageError::context`].
-    pub fn context<E: fmt::Display>(context: impl Into<String>) -> impl FnOnce(E) -> Self {
+    pub fn context<E: Into<BoxedError>>(context: impl Into<String>) -> impl FnOnce(E) -> Self {
         let convert = StorageError::context(context);
         move |error| convert(error).into()
     }
@@ -177,6 +176,9 @@ impl From<QueryError> for EngineError {
     fn from(error: QueryError) -> Self {
         match error {
             QueryError::Plugin(error) => (*error).into(),
+            QueryError::System { context, message } => {
+                Self::Storage(StorageError::System { context, message })
+            }
             QueryError::Other { context, message } => Self::Other { context, message },
             error => Self::Sql(error),
         }

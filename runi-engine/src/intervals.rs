@@ -1,9 +1,9 @@
-//! Which hours, days or months of a scenario are done.
+//! Completion markers, which record the finished intervals (hours, days or months) of a scenario.
 //!
-//! A run that has published an interval leaves a marker beside each of its outputs. So every
-//! machine finds the same intervals missing, and those of a deleted table are missing again. Before
-//! a done interval runs again, another marker takes the first one back. If a run is killed before
-//! its markers, the interval runs again, which adds no row twice.
+//! After committing an interval, a run writes a marker next to each of its outputs. Every node
+//! therefore sees the same missing intervals, and deleting a table makes its intervals missing
+//! again. Before a completed interval is rerun, a second marker retracts the first. If a run is
+//! killed before it writes its markers, the interval runs again, which is idempotent.
 
 use crate::error::EngineError;
 use crate::run::{RunOptions, scenario_digest, writer_id};
@@ -13,23 +13,24 @@ use runi_model::interval::Interval;
 use runi_model::ir::{DataLocation, Pipeline, RowRoute, SinkNode};
 use std::collections::BTreeMap;
 
-/// Stands in place of the code in a marker that takes another one back. It sorts after each code.
-const UNDONE: &str = "undone";
+/// Replaces the code digest in a retraction marker. It sorts after every digest.
+const RETRACTED: &str = "undone";
 
 /// The markers of a scenario with `@interval`.
 #[derive(Debug)]
 pub struct IntervalMarkers<'a> {
     options: &'a RunOptions,
-    /// Each with the name of its markers.
-    places: Vec<(DataLocation, String)>,
+    /// The marker location and writer ID of each output.
+    locations: Vec<(DataLocation, String)>,
     code: String,
 }
 
 impl<'a> IntervalMarkers<'a> {
-    /// `pipeline` is the one for all intervals, not that of [`Pipeline::during`].
+    /// Locates the markers of `pipeline`, which must not be bound to an interval with
+    /// [`Pipeline::during`].
     #[must_use]
-    pub fn of(pipeline: &Pipeline, options: &'a RunOptions) -> Self {
-        // People may empty a quarantine.
+    pub fn new(pipeline: &Pipeline, options: &'a RunOptions) -> Self {
+        // Users may truncate a quarantine, so it only counts if there is no other sink.
         let has_rows = pipeline
             .sinks
             .iter()
@@ -40,17 +41,17 @@ impl<'a> IntervalMarkers<'a> {
             .filter(|sink| sink.route != RowRoute::Invalid || !has_rows);
 
         let writer_id = writer_id(&options.project, pipeline);
-        let place = |sink: &SinkNode| {
+        let locate = |sink: &SinkNode| {
             let location = options.connectors.written(&sink.location);
-            let place = place(sink, location.clone());
+            let parent = marker_location(sink, location.clone());
             // Several sinks can write to one directory.
             let rest = location
                 .path
-                .strip_prefix(&place.path)
+                .strip_prefix(&parent.path)
                 .unwrap_or(&location.path);
-            (place, format!("{writer_id}\0{rest}"))
+            (parent, format!("{writer_id}\0{rest}"))
         };
-        let places = sinks.map(place).collect();
+        let locations = sinks.map(locate).collect();
 
         let code = scenario_digest(pipeline)
             .trim_start_matches("blake3:")
@@ -59,21 +60,22 @@ impl<'a> IntervalMarkers<'a> {
             .collect();
         Self {
             options,
-            places,
+            locations,
             code,
         }
     }
 
-    /// The start of the digest of the scenario and its contracts, as they are now.
+    /// A prefix of the current digest of the scenario and its contracts.
     #[must_use]
     pub fn code(&self) -> &str {
         &self.code
     }
 
-    /// The intervals that all outputs have, each with its last run.
+    /// Returns the intervals that are complete in every output, each with its latest run.
     ///
     /// # Errors
-    /// When the location of an output cannot be read.
+    ///
+    /// If an output location cannot be read.
     pub fn read(&self) -> Result<BTreeMap<Interval, IntervalCompletion>, EngineError> {
         let mut common: Option<BTreeMap<Interval, IntervalCompletion>> = None;
         for target in self.targets() {
@@ -92,35 +94,38 @@ impl<'a> IntervalMarkers<'a> {
             found.sort();
             // Of several markers, the map keeps the last one.
             let mut found: BTreeMap<Interval, IntervalCompletion> = found.into_iter().collect();
-            found.retain(|interval, done| {
-                let other = common.as_mut().map(|common| common.remove(interval));
-                let is_done = done.code != UNDONE && !matches!(other, Some(None));
-                other
-                    .flatten()
-                    .into_iter()
-                    .for_each(|other| *done = other.max(done.clone()));
-                is_done
-            });
+            found.retain(|_, done| done.code != RETRACTED);
+
+            if let Some(mut earlier) = common {
+                found.retain(|interval, done| {
+                    let Some(other) = earlier.remove(interval) else {
+                        return false;
+                    };
+                    *done = other.max(done.clone());
+                    true
+                });
+            }
 
             common = Some(found);
         }
         Ok(common.unwrap_or_default())
     }
 
-    /// Makes an interval count as missing until its next run has published it. Otherwise, nobody
-    /// would notice if that run were killed halfway.
+    /// Marks an interval as missing until its next run commits, so that a rerun that is killed
+    /// halfway does not go unnoticed.
     ///
     /// # Errors
-    /// When the location of an output cannot be written.
-    pub fn take_back(
+    ///
+    /// If an output location cannot be written.
+    pub fn retract(
         &self,
         interval: Interval,
         done: &IntervalCompletion,
     ) -> Result<(), EngineError> {
-        Ok(self.write(&format!("{interval}_{}_{UNDONE}", done.run_id))?)
+        Ok(self.write(&format!("{interval}_{}_{RETRACTED}", done.run_id))?)
     }
 
-    /// Records that a run has published an interval.
+    /// Records that a run has committed an interval.
     ///
     /// # Errors
     /// When the location of an output cannot be written.
@@ -128,7 +133,7 @@ impl<'a> IntervalMarkers<'a> {
         self.write(&format!("{interval}_{run_id}_{}", self.code))
             .map_err(|error| EngineError::Storage(StorageError::NotLogged {
                 done: "the outputs of the run are published",
-                what: "the note of its interval",
+                what: "the completion marker of its interval",
                 next: "the interval counts as missing, and adds no row twice when it runs again",
                 error: Box::new(error),
             }))
@@ -144,16 +149,18 @@ impl<'a> IntervalMarkers<'a> {
     }
 
     fn targets(&self) -> impl Iterator<Item = StateTarget<'_>> {
-        self.places.iter().map(|(location, writer_id)| StateTarget {
-            root: &self.options.root,
-            location,
-            writer_id,
-        })
+        self.locations
+            .iter()
+            .map(|(location, writer_id)| StateTarget {
+                root: &self.options.root,
+                location,
+                writer_id,
+            })
     }
 }
 
-/// The table or the directory that has the rows of all intervals.
-fn place(sink: &SinkNode, location: DataLocation) -> DataLocation {
+/// The table or directory that contains the rows of all intervals.
+fn marker_location(sink: &SinkNode, location: DataLocation) -> DataLocation {
     let fixed = location.path.split("${").next().unwrap_or_default();
     let is_directory = location.format.is_versioned() || !sink.partition.is_empty();
     if location.format.is_database() || is_directory && fixed == location.path {

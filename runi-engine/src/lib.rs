@@ -38,7 +38,7 @@
 //! workspace.check(|| DataFusionEngine::shared().clone())?;
 //! let pipelines = workspace.pipelines(&**DataFusionEngine::shared(), &[])?;
 //!
-//! let options = RunOptions::new(root, runi_connectors::file_connectors());
+//! let options = RunOptions::new(root, "demo", runi_connectors::file_connectors());
 //! assert_eq!(run(&pipelines[0], &options).record.rows_written(), 2);
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```

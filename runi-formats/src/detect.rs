@@ -1,4 +1,4 @@
-//! Recognizes files that have another format than their source expects, by their first bytes.
+//! Detects from its magic bytes that a file is not in the format that its source expects.
 
 use runi_io::source::{DataFile, SourceSpec};
 use runi_model::ir::{Compression, DatabaseSystem, StorageFormat};
@@ -7,8 +7,8 @@ use std::io::Read;
 /// The number of bytes that are compared. All of [`KNOWN`] are shorter.
 const START: u64 = 64;
 
-/// The first bytes of a format, what the file is, and the next step. Longer starts come before
-/// those that they contain.
+/// The magic bytes of a format, a description, and the suggested fix. Longer signatures come before
+/// their prefixes.
 const KNOWN: [(&[u8], &str, &str); 16] = [
     (
         b"PARE",
@@ -35,8 +35,16 @@ const KNOWN: [(&[u8], &str, &str); 16] = [
         "is a ZIP archive or an Excel workbook",
         "unpack it with `unzip`, or read it with `type=spreadsheet`",
     ),
-    (b"BZh", "is packed with bzip2", "unpack it with `bunzip2`"),
-    (b"\xFD7zXZ\0", "is packed with xz", "unpack it with `unxz`"),
+    (
+        b"BZh",
+        "is compressed with bzip2",
+        "unpack it with `bunzip2`",
+    ),
+    (
+        b"\xFD7zXZ\0",
+        "is compressed with xz",
+        "unpack it with `unxz`",
+    ),
     (
         b"7z\xBC\xAF\x27\x1C",
         "is a 7z archive",
@@ -63,8 +71,8 @@ const KNOWN: [(&[u8], &str, &str); 16] = [
 
 const UTF_16: &str = "is UTF-16";
 
-/// Compressions that text sources support: the first bytes, the name, the extension, and the
-/// program that unpacks them.
+/// The codecs that text sources support: magic bytes, name, extension, and the command that
+/// decompresses them.
 const COMPRESSIONS: [(&[u8], &str, &str, &str); 2] = [
     (b"\x1F\x8B", "gzip", "gz", "gunzip"),
     (b"\x28\xB5\x2F\xFD", "zstd", "zst", "unzstd"),
@@ -93,7 +101,7 @@ pub(crate) fn explain(
         } else {
             format!("unpack it with `{program}`")
         };
-        return Some(format!("is packed with {name}; {next}"));
+        return Some(format!("is compressed with {name}; {next}"));
     }
     if let Some((_, is, next)) = KNOWN.iter().find(|(known, ..)| start.starts_with(known)) {
         return (!next.contains(&format!("`type={}`", format.name())))

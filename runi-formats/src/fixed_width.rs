@@ -1,4 +1,4 @@
-//! Reads text whose cells have fixed positions.
+//! Reads fixed-width text.
 
 use crate::path_columns;
 use crate::text::{
@@ -45,10 +45,8 @@ pub(crate) fn open(
         })
         .collect();
 
-    let (schema, matched) = (
-        contract_schema(contract),
-        ColumnMatch::by_name(contract, &names),
-    );
+    let schema = contract_schema(contract);
+    let matched = ColumnMatch::by_name(contract, &names);
     let columns = Arc::new(FixedWidthColumns {
         format: format.clone(),
         names,
@@ -62,7 +60,7 @@ pub(crate) fn open(
         let in_path = path_columns::values(spec, &file, |name| {
             columns.names.iter().any(|column| column == name)
         });
-        // The source states the order of the columns, and not the file.
+        // The column order comes from the source's options, not from the file.
         let is_drift = |drift: &&SchemaDrift| {
             !matches!(drift, SchemaDrift::Reordered { .. })
                 && path_columns::remains(drift, &in_path)
@@ -131,12 +129,9 @@ impl FixedWidthColumns {
             let padded = line
                 .get(offset(column.start)..offset(column.end))
                 .unwrap_or_default();
-            let (text, indent) = (
-                padded.trim_ascii(),
-                padded.len() - padded.trim_ascii_start().len(),
-            );
-            // Editors remove the spaces at the end of a line. But a value that is aligned to the
-            // right has lost characters.
+            let text = padded.trim_ascii();
+            let indent = padded.len() - padded.trim_ascii_start().len();
+            // Editors trim trailing spaces, but a short right-aligned value means a truncated line.
             if length < column.end as usize && indent > 0 && !text.is_empty() {
                 return Err(RecordRejection::Malformed(format!(
                     "has {length} characters, and ends in the middle of a cell"

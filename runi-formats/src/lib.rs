@@ -1,5 +1,5 @@
 //! File formats: CSV, JSON, Parquet, Arrow IPC, fixed-width text, spreadsheets, PostgreSQL's binary
-//! `COPY` format, and the formats of plugins.
+//! `COPY` format, and plugin-defined formats.
 //!
 //! [`open_files`] decodes files into batches with the types of a contract, wherever a connector
 //! found them. [`FormatWriter`] encodes batches; the same rows give the same bytes however they are

@@ -14,8 +14,8 @@ use std::collections::HashMap;
 /// The value of each column, as text.
 pub(crate) type PathValues = HashMap<String, Option<String>>;
 
-/// The fields of the contract that are in the path of a file, or are its name or time. `has` tells
-/// which ones the file itself has, because these take precedence.
+/// The contract fields that come from a file's path, name or modification time. `has` tests whether
+/// the file itself has a column, which takes precedence.
 pub(crate) fn values(
     spec: &SourceSpec<'_>,
     file: &DataFile,
@@ -31,16 +31,16 @@ pub(crate) fn values(
         .collect()
 }
 
-/// Whether drift remains although the path has these values.
+/// Whether the drift still applies once the path's values are taken into account.
 pub(crate) fn remains(drift: &SchemaDrift, values: &PathValues) -> bool {
     !matches!(drift, SchemaDrift::Missing { field, .. } if values.contains_key(field))
 }
 
-/// The columns of the file and those of its path. These have their types and their places from
-/// `wanted`, so they cause no drift.
+/// Adds the path columns to a file's schema. They take their types and positions from `wanted`, so
+/// they cause no drift.
 pub(crate) fn with_values(file: &Schema, values: &PathValues, wanted: &Schema) -> Schema {
     let mut all: Vec<FieldRef> = file.fields().to_vec();
-    for (place, field) in wanted
+    for (position, field) in wanted
         .fields()
         .iter()
         .enumerate()
@@ -50,7 +50,7 @@ pub(crate) fn with_values(file: &Schema, values: &PathValues, wanted: &Schema) -
             wanted
                 .fields()
                 .find(column.name())
-                .is_some_and(|(other, _)| other > place)
+                .is_some_and(|(other, _)| other > position)
         };
         all.insert(
             all.iter().position(is_later).unwrap_or(all.len()),

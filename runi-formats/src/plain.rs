@@ -1,4 +1,4 @@
-//! Converts single texts to values and back, in the same way as a source does.
+//! Converts strings to values and back, exactly as a source does.
 //!
 //! Tests use this to compare the results of a run with expected values. The conversions never round
 //! or truncate.
@@ -9,7 +9,7 @@ use arrow::buffer::{BooleanBuffer, Buffer};
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, Decimal128Type};
 use runi_io::cell::{CellKind, CellSpan, MAX_BYTES};
-use runi_io::json::JsonScanner;
+use runi_io::json::{JsonScanError, JsonScanner};
 use runi_io::types::{from_arrow, to_arrow};
 use runi_io::{StorageError, canonical};
 
@@ -20,20 +20,14 @@ pub enum JsonRecordError {
     TooLarge,
     #[error("has `{key}` twice")]
     DuplicateKey { key: String },
-    #[error("{0}")]
-    Syntax(String),
+    #[error(transparent)]
+    Syntax(#[from] JsonScanError),
     /// `index` counts from 0.
     #[error("object {}: {error}", .index + 1)]
     InObject {
         index: usize,
         error: Box<JsonRecordError>,
     },
-}
-
-impl JsonRecordError {
-    fn syntax(error: impl std::fmt::Display) -> Self {
-        Self::Syntax(error.to_string())
-    }
 }
 
 /// Longer floats are written with an exponent, because they consist mostly of zeros.
@@ -46,12 +40,12 @@ fn engine_type(ty: &DataType) -> Option<DataType> {
         .filter(|ty| !matches!(ty, DataType::Interval(_)))
 }
 
-/// Converts texts to values of `ty`, like the cells of a CSV file. Also returns the rows that could
-/// not be converted. They are null in the array. The result is `None` if text cannot be converted
-/// to this type.
+/// Converts strings to values of `ty`, like CSV cells. The bitmap marks the rows that could not be
+/// converted, which are null in the array. Returns `None` if strings cannot be converted to this
+/// type.
 ///
 /// # Errors
-/// When the texts are larger than 256 MiB in total.
+/// When the strings are larger than 256 MiB in total.
 pub fn values<'a>(
     ty: &DataType,
     texts: impl IntoIterator<Item = Option<&'a str>>,
@@ -91,9 +85,9 @@ pub fn values<'a>(
     Ok(Some((built.array, built.failures)))
 }
 
-/// Converts values to texts that [`values`] converts back to the same values. Decimals have all
-/// digits of their scale, timestamps with a zone are in UTC, and bytes are hexadecimal. Lists,
-/// structs and maps are JSON.
+/// Converts values to strings that round-trip through [`values`]. Decimals have all digits of their
+/// scale, timestamps with a zone are in UTC, and bytes are hexadecimal. Lists, structs and maps are
+/// JSON.
 ///
 /// # Errors
 /// When values of the type cannot be written as text.
@@ -163,9 +157,7 @@ pub fn json_records_with(text: &str, json: &[&str]) -> Result<Vec<JsonRecord>, J
     };
 
     if text.trim_start().starts_with('[') {
-        let whole = JsonScanner::new(text.as_bytes(), 0, text.len())
-            .whole()
-            .map_err(JsonRecordError::syntax)?;
+        let whole = JsonScanner::new(text.as_bytes(), 0, text.len()).whole()?;
         let start = whole.start() as usize;
         let mut objects = Vec::new();
         let mut inner = JsonScanner::new(
@@ -173,14 +165,10 @@ pub fn json_records_with(text: &str, json: &[&str]) -> Result<Vec<JsonRecord>, J
             start,
             start + whole.bytes(text.as_bytes()).len(),
         );
-        inner
-            .array(
-                |item| {
-                    objects.push(String::from_utf8_lossy(item.bytes(text.as_bytes())).into_owned())
-                },
-                0,
-            )
-            .map_err(JsonRecordError::syntax)?;
+        inner.array(
+            |item| objects.push(String::from_utf8_lossy(item.bytes(text.as_bytes())).into_owned()),
+            0,
+        )?;
         return objects
             .iter()
             .enumerate()
@@ -215,9 +203,7 @@ fn json_record(text: &str, json: &[&str]) -> Result<JsonRecord, JsonRecordError>
         entries.push((key, text));
     };
 
-    JsonScanner::new(bytes, 0, bytes.len())
-        .record(&mut put)
-        .map_err(JsonRecordError::syntax)?;
+    JsonScanner::new(bytes, 0, bytes.len()).record(&mut put)?;
     match duplicate {
         Some(key) => Err(JsonRecordError::DuplicateKey { key }),
         None => Ok(entries),

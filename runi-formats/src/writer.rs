@@ -11,7 +11,7 @@ use arrow::array::RecordBatch;
 use arrow::datatypes::{FieldRef, SchemaRef};
 use runi_io::StorageError;
 use runi_io::secret::FileKey;
-use runi_io::sink::{CommittedOutput, SinkSpec};
+use runi_io::sink::{OutputSummary, SinkSpec};
 use runi_model::ir::{Compression, DataLocation, StorageFormat};
 use std::fmt;
 use std::fs::File;
@@ -30,8 +30,8 @@ pub struct FormatWriter {
 }
 
 impl FormatWriter {
-    /// `file` must be empty. `path` is where the output will be published, for messages and for the
-    /// run log.
+    /// Creates a writer for an empty `file`. `path` is where the output will be published, for
+    /// messages and the run log.
     ///
     /// # Errors
     /// [`StorageError::Other`] when the format does not support the columns, and
@@ -70,6 +70,8 @@ impl FormatWriter {
         })
     }
 
+    /// Encodes a batch.
+    ///
     /// # Errors
     /// As [`FormatWriter::new`]. Also when the columns of the batch differ from those of the sink.
     pub fn write(&mut self, batch: &RecordBatch) -> Result<(), StorageError> {
@@ -87,12 +89,12 @@ impl FormatWriter {
     ///
     /// # Errors
     /// As [`FormatWriter::new`].
-    pub fn finish(self) -> Result<CommittedOutput, StorageError> {
+    pub fn finish(self) -> Result<OutputSummary, StorageError> {
         let EncodedFile { bytes, digest } = self
             .encoder
             .finish()
             .map_err(|error| error.at(&self.sink, &self.path))?;
-        Ok(CommittedOutput {
+        Ok(OutputSummary {
             path: self.path,
             bytes,
             digest,
@@ -111,10 +113,10 @@ impl fmt::Debug for FormatWriter {
     }
 }
 
-/// How rows become the bytes of a file.
+/// The format, metadata and encryption key of an output file.
 #[derive(Debug, Clone)]
 pub struct FileEncoding {
-    /// Its path only decides the compression.
+    /// The format. The path is only used to infer the compression.
     pub location: DataLocation,
     metadata: Vec<(String, String)>,
     pub key: Option<FileKey>,
@@ -129,7 +131,7 @@ impl FileEncoding {
         }
     }
 
-    /// Without metadata and encryption.
+    /// An encoding without metadata or encryption.
     pub fn plain(format: StorageFormat) -> Self {
         Self {
             location: DataLocation::new("", format),
@@ -138,7 +140,7 @@ impl FileEncoding {
         }
     }
 
-    /// The columns with the types that the format has for them.
+    /// Maps a schema to the types that the format stores.
     pub fn fields(&self, schema: &SchemaRef) -> Vec<FieldRef> {
         match self.location.format {
             StorageFormat::FixedWidth(_) | StorageFormat::Spreadsheet(_) => {

@@ -2,8 +2,9 @@
 //!
 //! - [`ClientBuilder`] creates blocking and async clients that agree on trusted CAs, proxies and
 //!   redirects. Other protocols get the same CAs from [`root_certificates`].
-//! - [`RetryPolicy`] is an exponential backoff schedule for any operation.
+//! - [`RetryPolicy`] is a constant or exponential backoff schedule for any operation.
 //! - [`post_webhook`] combines the two to deliver an alert.
+//! - [`oidc`] discovers identity providers, and logs users and CI jobs in with them.
 //!
 //! ```
 //! use runi_http::{AttemptError, RetryPolicy};

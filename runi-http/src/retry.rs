@@ -1,4 +1,4 @@
-//! Retries with exponential backoff.
+//! Retries with a constant or an exponentially growing delay.
 
 use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 use chrono::{DateTime, Utc};
@@ -21,6 +21,11 @@ impl RetryPolicy {
                 .without_max_delay()
                 .without_max_times(),
         )
+    }
+
+    /// Retries forever, with the same delay before each retry.
+    pub const fn constant(delay: Duration) -> Self {
+        Self::exponential(delay).max_delay(delay)
     }
 
     /// Stops the delay from growing beyond `max_delay`.
@@ -200,6 +205,15 @@ mod tests {
         assert_eq!(
             exhaust(AttemptError::transient),
             (4, vec![700, 1400, 2800, 3000])
+        );
+    }
+
+    #[test]
+    fn a_constant_delay_does_not_grow() {
+        let policy = RetryPolicy::constant(Duration::from_millis(200)).max_attempts(4);
+        assert_eq!(
+            policy.backoff().collect::<Vec<_>>(),
+            [Duration::from_millis(200); 3]
         );
     }
 

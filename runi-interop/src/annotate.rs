@@ -67,7 +67,7 @@ pub fn annotate(text: &str, contract: &Contract, notes: &[ImportNote]) -> String
     }
 }
 
-/// A comment ends with its line, so all white space becomes single spaces.
+/// Collapses white space, so that a message fits in a single-line comment.
 fn line(message: &str) -> String {
     message.split_whitespace().collect::<Vec<_>>().join(" ")
 }

@@ -4,12 +4,13 @@ use runi_lang::syntax::{SyntaxKind, SyntaxNode};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// A line of a contract: its code without layout, and the comments above and behind it.
+/// A line of a contract: its code with normalized white space, and its leading and trailing
+/// comments.
 #[derive(Debug, Default)]
 struct CommentedLine {
     code: String,
     above: Vec<String>,
-    behind: String,
+    trailing: String,
 }
 
 /// The text from the first to the last line of a contract, without comments above and below it.
@@ -67,7 +68,7 @@ fn lines(text: &str, item: &SyntaxNode) -> Option<Vec<CommentedLine>> {
             (false, _) => lines.push(CommentedLine {
                 code,
                 above: std::mem::take(&mut above),
-                behind: comment,
+                trailing: comment,
             }),
         }
         start = end + 1;
@@ -76,8 +77,9 @@ fn lines(text: &str, item: &SyntaxNode) -> Option<Vec<CommentedLine>> {
     Some(lines)
 }
 
-/// Replaces a contract in `text` by `new`, and keeps the comments: each stays at its line, or at
-/// the same tag with other arguments. Only the comment behind a removed line is dropped.
+/// Replaces a contract in `text` with `new`, preserving comments. Each comment stays with its line,
+/// or with the same tag if only the arguments changed. Only the trailing comment of a removed line
+/// is dropped.
 pub(crate) fn replace(text: &str, item: &SyntaxNode, new: &str) -> Option<String> {
     let mut old = lines(text, item)?;
     let word = |code: &str| code.split([' ', '(']).next().unwrap_or_default().to_owned();
@@ -87,7 +89,7 @@ pub(crate) fn replace(text: &str, item: &SyntaxNode, new: &str) -> Option<String
         .map(|line| line.split_whitespace().collect::<Vec<_>>().join(" "))
         .collect();
 
-    // The new line of each old one.
+    // Map each old line to its new line.
     let same = |line: &CommentedLine| codes.iter().position(|code| *code == line.code);
     let similar = |line: &CommentedLine| {
         codes
@@ -100,9 +102,9 @@ pub(crate) fn replace(text: &str, item: &SyntaxNode, new: &str) -> Option<String
         .collect();
 
     let mut above: BTreeMap<usize, Vec<String>> = BTreeMap::new();
-    let mut behind: BTreeMap<usize, String> = BTreeMap::new();
+    let mut trailing: BTreeMap<usize, String> = BTreeMap::new();
     for (at, line) in old.iter_mut().enumerate() {
-        // Above a removed line, a comment moves to the next line that is left.
+        // A comment above a removed line moves to the next remaining line.
         let next = targets
             .iter()
             .skip(at)
@@ -115,13 +117,13 @@ pub(crate) fn replace(text: &str, item: &SyntaxNode, new: &str) -> Option<String
             .get(at)
             .copied()
             .flatten()
-            .filter(|_| !line.behind.is_empty())
+            .filter(|_| !line.trailing.is_empty())
         {
-            Some(target) if behind.contains_key(&target) => above
+            Some(target) if trailing.contains_key(&target) => above
                 .entry(target)
                 .or_default()
-                .push(std::mem::take(&mut line.behind)),
-            Some(target) => drop(behind.insert(target, std::mem::take(&mut line.behind))),
+                .push(std::mem::take(&mut line.trailing)),
+            Some(target) => drop(trailing.insert(target, std::mem::take(&mut line.trailing))),
             None => {}
         }
     }
@@ -137,7 +139,7 @@ pub(crate) fn replace(text: &str, item: &SyntaxNode, new: &str) -> Option<String
         );
         if at < new.len() {
             out.push(
-                behind
+                trailing
                     .remove(&at)
                     .map_or_else(|| line.to_owned(), |comment| format!("{line}  {comment}")),
             );

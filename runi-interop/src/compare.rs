@@ -25,17 +25,17 @@ pub(crate) fn losses(
     for (i, field) in original.fields.iter().enumerate() {
         let at = format!("{}.{}", original.name, field.name);
         // A format may write a field under another name, but keeps the order.
-        let there = if same {
+        let actual = if same {
             reimported.fields.get(i)
         } else {
             reimported.field(&field.name)
         };
-        match there {
-            Some(there) => compare(
+        match actual {
+            Some(actual) => compare(
                 format,
                 &at,
                 &self::field(field),
-                &self::field(there),
+                &self::field(actual),
                 &mut losses,
             ),
             None => losses.push(ConversionLoss::new(
@@ -50,14 +50,14 @@ pub(crate) fn losses(
 
 /// The parts of a field, including its name, which a format may change.
 fn field(field: &Field) -> ContractParts {
-    named(&field.name, parts::of_field(field))
+    named(&field.name, parts::field_parts(field))
 }
 
 /// The parts of a contract, including its name. Defaults are left out, since every contract has
 /// them.
 fn contract(contract: &Contract) -> ContractParts {
-    let defaults = parts::of_contract(&Contract::new(""));
-    let mut parts = parts::of_contract(contract);
+    let defaults = parts::contract_parts(&Contract::new(""));
+    let mut parts = parts::contract_parts(contract);
     parts.retain(|part, value| defaults.get(part) != Some(value));
     named(&contract.name, parts)
 }
@@ -142,28 +142,28 @@ fn compare(
     for (key, value) in original {
         let what = tag(key);
         let message = match reimported.get(key) {
-            Some(there) if there == value => continue,
-            Some(Value::Array(there)) if value.is_array() => {
+            Some(actual) if actual == value => continue,
+            Some(Value::Array(actual)) if value.is_array() => {
                 items(
                     format,
                     at,
                     &what,
                     value.as_array().map_or(&[], Vec::as_slice),
-                    there,
+                    actual,
                     losses,
                 );
                 continue;
             }
-            Some(there) if key == "name" => format!(
+            Some(actual) if key == "name" => format!(
                 "the name becomes `{}` in {format}",
-                there.as_str().unwrap_or_default()
+                actual.as_str().unwrap_or_default()
             ),
-            Some(there) if key == "type" => format!(
+            Some(actual) if key == "type" => format!(
                 "{format} has no type `{}`; it is read back as `{}`",
-                shown(value),
-                shown(there)
+                type_name(value),
+                type_name(actual)
             ),
-            Some(there) => format!("{format} changes {what} from `{value}` to `{there}`"),
+            Some(actual) => format!("{format} changes {what} from `{value}` to `{actual}`"),
             None => format!("{format} cannot express {what}"),
         };
         losses.push(ConversionLoss::new(at, message));
@@ -177,7 +177,7 @@ fn compare(
     }
 }
 
-fn shown(value: &Value) -> &str {
+fn type_name(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 

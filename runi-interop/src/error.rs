@@ -15,7 +15,7 @@ pub enum ImportError {
         /// The name of the format in messages: `Avro`, `Protobuf`, `SQL`.
         format: &'static str,
         message: String,
-        /// From 1, if known.
+        /// The 1-based line number, if known.
         line: Option<u32>,
     },
     /// The input is valid, but contains nothing that can become a contract.
@@ -30,10 +30,11 @@ pub enum ImportError {
         format: &'static str,
         message: String,
     },
-    /// Errors at certain places in the source. Never empty.
+    /// Errors with spans in the source. Never empty.
     #[error("{}", diagnostics.first().map_or("the source cannot be read", |first| first.message.as_str()))]
     Source {
-        /// In the order of the source. Their path is the input's name.
+        /// The errors, in source order. Their path is
+        /// [`ImportInput::name`](crate::import::ImportInput::name).
         diagnostics: Vec<Diagnostic>,
     },
     /// A sample could not be read.
@@ -45,6 +46,7 @@ pub enum ImportError {
 }
 
 impl ImportError {
+    /// Creates an [`ImportError::Unreadable`].
     pub fn unreadable(format: &'static str, message: impl Into<String>, line: Option<u32>) -> Self {
         Self::Unreadable {
             format,
@@ -53,6 +55,7 @@ impl ImportError {
         }
     }
 
+    /// Creates an [`ImportError::Nothing`].
     pub fn nothing(format: &'static str, message: impl Into<String>) -> Self {
         Self::Nothing {
             format,
@@ -60,6 +63,7 @@ impl ImportError {
         }
     }
 
+    /// Creates an [`ImportError::TooLarge`].
     pub fn too_large(format: &'static str, message: impl Into<String>) -> Self {
         Self::TooLarge {
             format,

@@ -1,10 +1,16 @@
 //! Writes imported contracts into new or existing contract files.
 //!
-//! A source defines columns, types, and whatever its tags contain. People add the rest to the
-//! contract, such as owners, purposes and retention. That is kept when the contract is generated
-//! again. If both define a part, the source takes precedence. A part that only the old contract has
-//! may also come from an earlier version of the source, which no longer has it. So earlier versions
-//! of both are compared.
+//! A source defines columns, types, and whatever its tags contain. Users add the rest by hand, such
+//! as owners, purposes and retention, and these edits are preserved when the contract is
+//! regenerated. If both define a part, the source takes precedence. A part that exists only in the
+//! old contract may also have been removed from the source, so the histories of both are compared
+//! to tell the two cases apart.
+
+mod plan;
+
+pub use plan::{
+    FileState, GeneratedFileOutcome, GenerationPlan, GenerationPlanError, GenerationTarget,
+};
 
 use crate::{ConversionLoss, ImportedContracts, comments};
 use runi_lang::lower;
@@ -30,16 +36,17 @@ pub struct GeneratedContract {
     pub comments_lost: bool,
 }
 
-/// A contract and its source at an earlier time.
+/// An earlier version of a contract, and the version of its source at that time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PreviousGeneration {
+    /// The contract as it was written in the workspace.
     pub written: Contract,
     /// The contract that the source defined.
     pub source: Contract,
 }
 
-/// Whether a part came from the source: when the contract got it, the source had it too. `earlier`
-/// begins with the newest version.
+/// Whether a part came from the source: the source had it when it first appeared in the contract.
+/// `earlier` is ordered newest first.
 fn is_from_source(earlier: &[PreviousGeneration], has_part: impl Fn(&Contract) -> bool) -> bool {
     earlier
         .iter()
@@ -48,12 +55,13 @@ fn is_from_source(earlier: &[PreviousGeneration], has_part: impl Fn(&Contract) -
         .is_some_and(|earlier| has_part(&earlier.source))
 }
 
+/// Why [`generate`] failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum GenerateError {
     /// The contract cannot be written to a file.
     #[error(transparent)]
     Unwritable(#[from] UnwritablePart),
-    /// The existing file has errors, so the parts that people added cannot be kept.
+    /// The existing file has errors, so its manual edits cannot be preserved.
     #[error("the existing file has errors: {0}")]
     Broken(String),
 }
@@ -166,7 +174,7 @@ pub fn generate(
 /// Drops references to contracts that are neither imported nor `known`, since the compiler would
 /// reject them. Each one is reported as a loss.
 pub fn drop_unknown_references(sources: &mut [(String, ImportedContracts)], known: &[String]) {
-    let made: Vec<String> = sources
+    let imported_names: Vec<String> = sources
         .iter()
         .flat_map(|(_, imported)| &imported.contracts)
         .map(|contract| contract.name.clone())
@@ -174,11 +182,12 @@ pub fn drop_unknown_references(sources: &mut [(String, ImportedContracts)], know
 
     for (_, imported) in sources {
         for contract in &mut imported.contracts {
-            let (kept, gone): (Vec<ForeignKey>, Vec<ForeignKey>) =
+            let (kept, dropped): (Vec<ForeignKey>, Vec<ForeignKey>) =
                 std::mem::take(&mut contract.references)
                     .into_iter()
                     .partition(|reference| {
-                        made.contains(&reference.contract) || known.contains(&reference.contract)
+                        imported_names.contains(&reference.contract)
+                            || known.contains(&reference.contract)
                     });
             contract.references = kept;
             for ForeignKey {
@@ -186,7 +195,7 @@ pub fn drop_unknown_references(sources: &mut [(String, ImportedContracts)], know
                 contract: to,
                 target,
                 ..
-            } in gone
+            } in dropped
             {
                 let message = format!(
                     "`@references({column}, {to}.{target})` is dropped: the workspace has no \
@@ -299,8 +308,8 @@ fn patch(old: &str, item: &SyntaxNode, before: &Contract, after: &Contract) -> O
     Some(fmt::format(&text, FileKind::Contract))
 }
 
-/// Adds the parts to an imported contract that only the old one has, unless they came from an
-/// earlier version of the source. Also returns the names of these parts.
+/// Merges the manual edits of `old` into a newly imported contract: the parts that only `old` has,
+/// unless they came from an earlier version of the source. Also returns the names of these parts.
 #[must_use]
 pub fn merge(
     new: &Contract,
@@ -315,15 +324,26 @@ pub fn merge(
     /// Keeps the old value if the new one is not set.
     macro_rules! fill {
         ($($part:ident: $word:literal),* $(,)?) => {$(
-            if out.$part == plain.$part && old.$part != plain.$part && !is_from_source(earlier, |contract| contract.$part == old.$part) {
+            if out.$part == plain.$part
+                && old.$part != plain.$part
+                && !is_from_source(earlier, |contract| contract.$part == old.$part)
+            {
                 out.$part.clone_from(&old.$part);
                 keep($word);
             }
         )*};
     }
     fill!(
-        doc: "the docstring", version: "@version", owner: "@owner", classification: "@classification", compliance: "@compliance",
-        compatibility: "@compatibility", freshness: "@freshness", retention: "@retention", deprecated: "@deprecated", on_fail: "@on_fail",
+        doc: "the docstring",
+        version: "@version",
+        owner: "@owner",
+        classification: "@classification",
+        compliance: "@compliance",
+        compatibility: "@compatibility",
+        freshness: "@freshness",
+        retention: "@retention",
+        deprecated: "@deprecated",
+        on_fail: "@on_fail",
         drift: "@drift",
     );
 
@@ -389,12 +409,12 @@ pub fn merge(
     }
 
     // A different order alone must not change the file.
-    same_order(&mut out.keys, &old.keys);
-    same_order(&mut out.rules, &old.rules);
-    same_order(&mut out.references, &old.references);
-    same_order(&mut out.renamed, &old.renamed);
-    same_order(&mut out.reserved, &old.reserved);
-    same_order(&mut out.accepted, &old.accepted);
+    sort_like(&mut out.keys, &old.keys);
+    sort_like(&mut out.rules, &old.rules);
+    sort_like(&mut out.references, &old.references);
+    sort_like(&mut out.renamed, &old.renamed);
+    sort_like(&mut out.reserved, &old.reserved);
+    sort_like(&mut out.accepted, &old.accepted);
 
     (out, kept)
 }
@@ -436,7 +456,7 @@ fn merge_keys(
 }
 
 /// Sorts a list in the order of `old`. New items come last.
-fn same_order<T: PartialEq>(list: &mut [T], old: &[T]) {
+fn sort_like<T: PartialEq>(list: &mut [T], old: &[T]) {
     list.sort_by_key(|item| {
         old.iter()
             .position(|known| known == item)
@@ -480,7 +500,10 @@ fn merge_field(
 
     macro_rules! fill {
         ($($($part:ident).+: $word:literal),* $(,)?) => {$(
-            if field.$($part).+.is_none() && old.$($part).+.is_some() && !is_from_source(&|field| field.$($part).+ == old.$($part).+) {
+            if field.$($part).+.is_none()
+                && old.$($part).+.is_some()
+                && !is_from_source(&|field| field.$($part).+ == old.$($part).+)
+            {
                 field.$($part).+.clone_from(&old.$($part).+);
                 words.push($word);
             }
@@ -494,12 +517,21 @@ fn merge_field(
     // These tags depend on the type.
     if field.ty == old.ty {
         fill!(
-            rules.range: "@range", rules.length: "@length", rules.matches: "@matches", rules.format: "@format",
-            rules.enumeration: "@enum_policy", default: "@default", sensitivity.mask: "@mask",
+            rules.range: "@range",
+            rules.length: "@length",
+            rules.matches: "@matches",
+            rules.format: "@format",
+            rules.enumeration: "@enum_policy",
+            default: "@default",
+            sensitivity.mask: "@mask",
         );
     }
     fill!(
-        rules.unique: "@unique", rules.conversion: "@type", unit: "@unit", deprecated: "@deprecated", sensitivity.pii: "@pii",
+        rules.unique: "@unique",
+        rules.conversion: "@type",
+        unit: "@unit",
+        deprecated: "@deprecated",
+        sensitivity.pii: "@pii",
         sensitivity.classification: "@classification",
     );
 

@@ -30,6 +30,7 @@
 //! | Module | Contents |
 //! |---|---|
 //! | [`import`] | from ODCS, JSON Schema, Avro, Protobuf, SQL DDL, Go, Rust and data samples |
+//! | [`discovery`] | from the tables and topics that a connector discovers |
 //! | [`export`] | to ODCS, JSON Schema, Avro, Protobuf, SQL DDL, Arrow and Markdown |
 //! | [`generate`] | regenerates contracts from source code, and keeps manual edits |
 //! | [`dbt`] | converts a dbt project to a workspace |
@@ -39,6 +40,7 @@ mod check;
 mod comments;
 mod compare;
 pub mod dbt;
+pub mod discovery;
 mod document;
 mod error;
 pub mod export;

@@ -12,7 +12,7 @@ pub struct ConversionLoss {
     /// What is lost, why, and what replaces it: "a union of 3 types is read as `string`: contracts
     /// have no unions".
     pub message: String,
-    /// The line in the source, from 1, if it is known.
+    /// The 1-based line number in the source, if known.
     pub line: Option<u32>,
 }
 
@@ -27,15 +27,16 @@ impl ConversionLoss {
     }
 }
 
+/// The result of [`import`](crate::import::import).
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ImportedContracts {
-    /// In the order of the source.
+    /// The contracts, in source order.
     pub contracts: Vec<Contract>,
     /// What the contracts cannot express.
     pub losses: Vec<ConversionLoss>,
-    /// How certain the guesses are, for samples.
+    /// For samples, notes on the confidence of each inference.
     pub notes: Vec<ImportNote>,
-    /// The words that mean null in a sample, such as `NA`.
+    /// The strings that represent null in a sample, such as `NA`.
     pub nulls: Vec<String>,
     /// The other arguments that a source needs for a sample, such as `delimiter=";"`.
     pub arguments: Vec<String>,

@@ -30,9 +30,9 @@ pub(crate) fn capitalized(word: &str) -> String {
         .collect()
 }
 
-/// The names of the contracts for all tables of a database. If tables of several schemas have the
-/// same name, their contracts begin with the schema: `SalesOrders`. The one in `public` does not,
-/// and neither does `sales.orders` because of a copy such as `dev_sales.orders`.
+/// Assigns a contract name to each table of a database. Tables with the same name in several
+/// schemas are prefixed with their schema: `SalesOrders`. The table in `public` is not prefixed,
+/// and neither is `sales.orders` if it only conflicts with a copy such as `dev_sales.orders`.
 #[must_use]
 pub fn table_contracts(tables: &[TableName]) -> BTreeMap<TableName, String> {
     let whole = |name: &str| contract_name(&name.replace(['.', '/'], "_"));
@@ -61,7 +61,7 @@ pub fn table_contracts(tables: &[TableName]) -> BTreeMap<TableName, String> {
         }
     }
 
-    // If `sales_orders` and `sales.orders` want the same name, the first one gets it.
+    // If `sales_orders` and `sales.orders` map to the same name, the first one gets it.
     wanted.sort();
     let mut names = UniqueNames::default();
     wanted

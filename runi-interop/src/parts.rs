@@ -3,9 +3,8 @@
 //!
 //! The parts have the same names as in the JSON of the model: `required`, `range`, `pii`, `unit`,
 //! `keys`, `references` … An export first writes what the format can express, and reads that back.
-//! It then adds each part that did not come back as it was. So nothing is lost, and nothing is
-//! written twice. Formats without room for such parts report them as losses instead (see
-//! [`crate::compare`]).
+//! It then adds each part that did not round-trip, so nothing is lost or written twice. Formats
+//! without extension attributes report them as losses instead (see [`crate::compare`]).
 
 use crate::text;
 use runi_model::contract::{Contract, Field};
@@ -34,15 +33,16 @@ const GROUPS: [(&str, &[&str]); 2] = [
 /// The parts of a contract, in the order in which they are written.
 #[rustfmt::skip]
 const CONTRACT_PARTS: &[&str] = &[
-    "doc", "version", "owner", "classification", "compliance", "compatibility", "keys", "rules", "references", "freshness", "on_fail",
-    "drift", "renamed", "reserved", "accepted", "retention", "deprecated",
+    "doc", "version", "owner", "classification", "compliance", "compatibility", "keys", "rules",
+    "references", "freshness", "on_fail", "drift", "renamed", "reserved", "accepted", "retention",
+    "deprecated",
 ];
 
 /// Lists the parts that are missing in the contract, although the format implies them.
 pub(crate) const WITHOUT: &str = "without";
 
 /// All parts of a contract, except for its name and fields.
-pub(crate) fn of_contract(contract: &Contract) -> ContractParts {
+pub(crate) fn contract_parts(contract: &Contract) -> ContractParts {
     let mut all = object(serde_json::to_value(Contract {
         fields: Vec::new(),
         ..contract.clone()
@@ -54,7 +54,7 @@ pub(crate) fn of_contract(contract: &Contract) -> ContractParts {
 }
 
 /// All parts of a field, except for its name.
-pub(crate) fn of_field(field: &Field) -> ContractParts {
+pub(crate) fn field_parts(field: &Field) -> ContractParts {
     let mut parts = object(serde_json::to_value(field));
     parts.shift_remove("name");
     parts.insert("type".to_owned(), Value::String(text::data_type(&field.ty)));
@@ -65,29 +65,27 @@ pub(crate) fn of_field(field: &Field) -> ContractParts {
     parts
 }
 
-/// The parts that must be added to `back`, which was read back from a format, to get `field`. They
-/// can include its name.
-pub(crate) fn missing_field_parts(back: Option<&Field>, field: &Field) -> ContractParts {
-    let native = back.map(of_field).unwrap_or_default();
+/// The parts of `field` that did not round-trip to `reimported`, possibly including its name.
+pub(crate) fn missing_field_parts(reimported: Option<&Field>, field: &Field) -> ContractParts {
+    let native = reimported.map(field_parts).unwrap_or_default();
     named(
-        back.map(|back| &*back.name),
+        reimported.map(|reimported| &*reimported.name),
         &field.name,
-        missing(&native, &of_field(field)),
+        missing(&native, &field_parts(field)),
     )
 }
 
-/// The parts that must be added to `back`, which was read back from a format, to get `contract`.
-/// They can include its name.
-pub(crate) fn missing_contract_parts(back: &Contract, contract: &Contract) -> ContractParts {
+/// The parts of `contract` that did not round-trip to `reimported`, possibly including its name.
+pub(crate) fn missing_contract_parts(reimported: &Contract, contract: &Contract) -> ContractParts {
     named(
-        Some(&back.name),
+        Some(&reimported.name),
         &contract.name,
-        missing(&of_contract(back), &of_contract(contract)),
+        missing(&contract_parts(reimported), &contract_parts(contract)),
     )
 }
 
-fn named(back: Option<&str>, name: &str, mut parts: ContractParts) -> ContractParts {
-    if back.is_some_and(|back| back != name) {
+fn named(reimported: Option<&str>, name: &str, mut parts: ContractParts) -> ContractParts {
+    if reimported.is_some_and(|reimported| reimported != name) {
         parts.insert("name".to_owned(), Value::from(name));
     }
     parts
@@ -116,14 +114,31 @@ pub(crate) fn single(part: &str, value: &Value) -> ContractParts {
     ContractParts::from_iter([(part.to_owned(), value.clone())])
 }
 
+/// A part that cannot be set on a contract or a field.
+#[derive(Debug, thiserror::Error)]
+#[error("`{part}`: {reason}")]
+pub(crate) struct InvalidPart {
+    pub(crate) part: String,
+    pub(crate) reason: String,
+}
+
+impl InvalidPart {
+    fn new(part: &str, reason: impl Into<String>) -> Self {
+        Self {
+            part: part.to_owned(),
+            reason: reason.into(),
+        }
+    }
+}
+
 /// Sets parts of a contract, except for its name and fields.
 ///
 /// # Errors
-/// The name of the invalid part, and the reason.
+/// A part is unknown or has an invalid value.
 pub(crate) fn set_contract(
     contract: &mut Contract,
     parts: &ContractParts,
-) -> Result<(), (String, String)> {
+) -> Result<(), InvalidPart> {
     let mut all = object(serde_json::to_value(&*contract));
     for (part, value) in parts {
         if part == WITHOUT {
@@ -133,21 +148,21 @@ pub(crate) fn set_contract(
         } else if CONTRACT_PARTS.contains(&part.as_str()) {
             all.insert(part.clone(), value.clone());
             serde_json::from_value::<Contract>(Value::Object(all.clone()))
-                .map_err(|error| (part.clone(), error.to_string()))?;
+                .map_err(|error| InvalidPart::new(part, error.to_string()))?;
         } else {
-            return Err((part.clone(), "contracts have no such property".to_owned()));
+            return Err(InvalidPart::new(part, "contracts have no such property"));
         }
     }
     *contract = serde_json::from_value(Value::Object(all))
-        .map_err(|error| (WITHOUT.to_owned(), error.to_string()))?;
+        .map_err(|error| InvalidPart::new(WITHOUT, error.to_string()))?;
     Ok(())
 }
 
 /// Sets parts of a field, except for its name.
 ///
 /// # Errors
-/// The name of the invalid part, and the reason.
-pub(crate) fn set_field(field: &mut Field, parts: &ContractParts) -> Result<(), (String, String)> {
+/// A part is unknown or has an invalid value.
+pub(crate) fn set_field(field: &mut Field, parts: &ContractParts) -> Result<(), InvalidPart> {
     for (part, value) in parts {
         let mut all = object(serde_json::to_value(&*field));
         let group = |part: &str| {
@@ -161,9 +176,10 @@ pub(crate) fn set_field(field: &mut Field, parts: &ContractParts) -> Result<(), 
             ("type", _) => {
                 let written = value
                     .as_str()
-                    .ok_or_else(|| (part.clone(), "a type must be a string".to_owned()))?;
-                field.ty = runi_lang::lower::parse_type(written)
-                    .ok_or_else(|| (part.clone(), format!("`{written}` is not a valid type")))?;
+                    .ok_or_else(|| InvalidPart::new(part, "a type must be a string"))?;
+                field.ty = runi_lang::lower::parse_type(written).ok_or_else(|| {
+                    InvalidPart::new(part, format!("`{written}` is not a valid type"))
+                })?;
                 continue;
             }
             (WITHOUT, _) => {
@@ -186,11 +202,11 @@ pub(crate) fn set_field(field: &mut Field, parts: &ContractParts) -> Result<(), 
                     group.insert(part.clone(), value.clone());
                 }
             }
-            _ => return Err((part.clone(), "fields have no such property".to_owned())),
+            _ => return Err(InvalidPart::new(part, "fields have no such property")),
         }
 
         *field = serde_json::from_value(Value::Object(all))
-            .map_err(|error| (part.clone(), error.to_string()))?;
+            .map_err(|error| InvalidPart::new(part, error.to_string()))?;
     }
     Ok(())
 }
@@ -309,7 +325,7 @@ Contract: Full
                 &single("rang", &Value::Null)
             )
             .unwrap_err()
-            .0,
+            .part,
             "rang"
         );
     }

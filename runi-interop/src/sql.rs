@@ -130,17 +130,19 @@ impl DdlDialect {
         })
     }
 
-    /// The dialect that the first lines of a dump name. `generic` for any other text.
-    pub(crate) fn of_dump(text: &str) -> Self {
+    /// Detects the dialect from the header comments of a dump. Defaults to `generic`.
+    pub(crate) fn detect_from_dump(text: &str) -> Self {
         let head: Vec<String> = text.lines().take(5).map(str::to_ascii_lowercase).collect();
         let names = |name: &str| {
             head.iter()
                 .any(|line| line.starts_with("--") && line.contains(name))
         };
-        match () {
-            () if names("postgresql database") => Self::Postgres,
-            () if names("mysql dump") || names("mariadb dump") => Self::MySql,
-            () => Self::Generic,
+        if names("postgresql database") {
+            Self::Postgres
+        } else if names("mysql dump") || names("mariadb dump") {
+            Self::MySql
+        } else {
+            Self::Generic
         }
     }
 

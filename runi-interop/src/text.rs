@@ -59,7 +59,7 @@ pub(crate) fn comment(text: &str) -> String {
     }))
 }
 
-/// Converts a text to the name of a column, which must fit on one line.
+/// Converts a string to a column name, which must fit on one line.
 pub(crate) fn field_name(text: &str) -> String {
     if text.contains(['\n', '\r', '\0']) {
         one_line(text)

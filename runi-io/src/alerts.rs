@@ -21,8 +21,8 @@ enum AlertError {
 
 /// Sends the failure alerts of a pipeline that could not start, with the reasons.
 ///
-/// The run log does not contain these alerts, because there was no run. The result shows which of
-/// them failed.
+/// These alerts are not in the run log, because there was no run. The returned records show which
+/// deliveries failed.
 #[must_use]
 pub fn send_not_started(pipeline: &Pipeline, reasons: &[String], root: &Path) -> Vec<AlertRecord> {
     let at = crate::run_log::rfc3339(chrono::Utc::now());
@@ -65,16 +65,16 @@ pub fn send_all(alerts: &[AlertNode], record: &RunRecord, root: &Path) -> Vec<Al
             })
             .collect()
     };
-    // The error of the run, if it is drift (`true`) or another error (`false`).
-    let ended_by = |drift: bool| -> Vec<String> {
-        let error = record
-            .error
-            .iter()
-            .filter(|error| (error.code == DRIFTED.id) == drift);
-        error
-            .map(|error| format!("{}: {}", error.code, error.message))
-            .collect()
-    };
+    // Drift has its own alert event, so keep such an error apart from others.
+    let (mut drift_error, mut other_error) = (Vec::new(), Vec::new());
+    if let Some(error) = &record.error {
+        let message = format!("{}: {}", error.code, error.message);
+        if error.code == DRIFTED.id {
+            drift_error.push(message);
+        } else {
+            other_error.push(message);
+        }
+    }
 
     let reasons: [(AlertEvent, Vec<String>); 5] = [
         (
@@ -91,14 +91,14 @@ pub fn send_all(alerts: &[AlertNode], record: &RunRecord, root: &Path) -> Vec<Al
                     .iter()
                     .map(|drift| drift.message.clone())
                     .collect(),
-                ended_by(true),
+                drift_error.clone(),
             ]
             .concat(),
         ),
         (
             AlertEvent::Failure,
             if record.error.is_some() {
-                [ended_by(true), ended_by(false)].concat()
+                [drift_error.clone(), other_error].concat()
             } else {
                 [missed("quality"), missed("assert")].concat()
             },
@@ -114,8 +114,8 @@ pub fn send_all(alerts: &[AlertNode], record: &RunRecord, root: &Path) -> Vec<Al
         for (on, messages) in &reasons {
             // `any` reports each reason once, so skip `failure` if another alert already contains
             // its reason.
-            let is_reported = *on == AlertEvent::Failure
-                && (record.error.is_none() || !ended_by(true).is_empty());
+            let is_reported =
+                *on == AlertEvent::Failure && (record.error.is_none() || !drift_error.is_empty());
             if messages.is_empty()
                 || !(alert.on == *on || (alert.on == AlertEvent::Any && !is_reported))
             {
@@ -137,10 +137,10 @@ pub fn send_all(alerts: &[AlertNode], record: &RunRecord, root: &Path) -> Vec<Al
     sent
 }
 
-/// A failure does not fail the run, but is part of the returned record.
+/// Delivers one alert. A delivery failure is recorded in the result and does not fail the run.
 fn send(alert: &AlertNode, payload: &AlertPayload<'_>, root: &Path) -> AlertRecord {
-    let address = alert.is_webhook();
-    let result = if address {
+    let is_webhook = alert.is_webhook();
+    let result = if is_webhook {
         post(&alert.target, payload)
     } else {
         append(root, &alert.target, payload)
@@ -153,7 +153,7 @@ fn send(alert: &AlertNode, payload: &AlertPayload<'_>, root: &Path) -> AlertReco
     };
     AlertRecord {
         on: payload.on.to_owned(),
-        target: if address {
+        target: if is_webhook {
             origin()
         } else {
             alert.target.clone()

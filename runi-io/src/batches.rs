@@ -1,8 +1,8 @@
-//! The size of batches.
+//! Measures and limits the size of Arrow batches.
 //!
-//! A batch has a limited number of rows. But a single text can have megabytes, and many rows can
-//! share one copy of it. A function, the quarantine or an output would then write a copy for each
-//! row. So the size of the values of a batch is limited, too.
+//! A row limit alone does not bound memory: one string can be megabytes long, and many rows can
+//! share one copy of it. A function, the quarantine or a sink would then materialize it once per
+//! row, so the total size of the values is limited as well.
 
 use arrow::array::{
     Array, ArrayData, ArrayRef, AsArray, OffsetSizeTrait, RecordBatch, RecordBatchOptions,
@@ -22,7 +22,7 @@ use std::sync::Arc;
 /// larger.
 const MAX_BYTES: usize = 16 << 20;
 
-/// A batch with this number of rows, even if it has no columns.
+/// Creates a batch with an explicit row count, so that it may have no columns.
 pub fn batch_of(
     schema: SchemaRef,
     columns: Vec<ArrayRef>,
@@ -35,13 +35,13 @@ pub fn batch_of(
     )
 }
 
-/// Divides a batch, without copying, so that no part has more than `max_rows` rows or very long
-/// values.
+/// Slices a batch, without copying, into parts of at most `max_rows` rows and 16 MiB of values. A
+/// single larger row becomes a part of its own.
 pub fn divide(batch: &RecordBatch, max_rows: usize) -> Vec<RecordBatch> {
     let rows = batch.num_rows();
-    // Without weights, only the number of rows counts. This is true for nearly all batches.
+    // Nearly all batches are small enough to need no weights, so only the row count applies.
     let mut weights = Vec::new();
-    if batch.columns().iter().map(at_most).sum::<usize>() > MAX_BYTES {
+    if batch.columns().iter().map(max_weight).sum::<usize>() > MAX_BYTES {
         weights.resize(rows, 0);
         batch
             .columns()
@@ -66,12 +66,12 @@ pub fn divide(batch: &RecordBatch, max_rows: usize) -> Vec<RecordBatch> {
     parts
 }
 
-/// The average size of the rows of a batch, or more.
+/// An upper bound on the average row size, in bytes.
 pub fn row_bytes(batch: &RecordBatch) -> usize {
-    batch.columns().iter().map(at_most).sum::<usize>() / batch.num_rows().max(1)
+    batch.columns().iter().map(max_weight).sum::<usize>() / batch.num_rows().max(1)
 }
 
-/// The size of a value without its text or its items.
+/// The size of a value in bytes, excluding its string data or list items.
 fn fixed_size(ty: &DataType) -> usize {
     match ty {
         DataType::Boolean => 1,
@@ -79,9 +79,9 @@ fn fixed_size(ty: &DataType) -> usize {
     }
 }
 
-/// The sum of the weights of a column, or more. Much faster than [`weigh`] for columns without
-/// lists.
-pub fn at_most(column: &ArrayRef) -> usize {
+/// An upper bound on the total weight of a column, in bytes. Much faster than [`weigh`] for columns
+/// without lists.
+pub fn max_weight(column: &ArrayRef) -> usize {
     // The length of a value is in the lower half of its view.
     let viewed = |views: &[u128]| {
         views
@@ -244,7 +244,7 @@ fn items(
     let mut inner = vec![0; end - first];
     weigh(&values.slice(first, end - first), &mut inner);
     let mut sum = 0;
-    // The size of all items up to each one.
+    // Prefix sums of the item sizes.
     let sums: Vec<usize> = inner
         .into_iter()
         .map(|size| {
@@ -275,7 +275,7 @@ fn runs<R: RunEndIndexType>(column: &ArrayRef, weights: &mut [usize]) {
     }
 }
 
-/// All buffers of a batch. Some of them may be the same.
+/// The Arrow buffers of a batch, possibly with duplicates.
 pub fn buffers(batch: &RecordBatch) -> Vec<Buffer> {
     fn add(data: &ArrayData, all: &mut Vec<Buffer>) {
         all.extend(
@@ -294,10 +294,10 @@ pub fn buffers(batch: &RecordBatch) -> Vec<Buffer> {
     all
 }
 
-/// The memory of several batches. Buffers that they share count once.
+/// Tracks the memory used by several batches, counting shared buffers once.
 #[derive(Debug, Default)]
 pub struct MemoryFootprint {
-    /// How often each buffer is used, by its address.
+    /// The reference count of each buffer, by address.
     uses: FxHashMap<usize, usize>,
     bytes: usize,
 }
@@ -336,7 +336,7 @@ impl MemoryFootprint {
     }
 }
 
-/// Removes the rows that are null, because the data under a null is undefined.
+/// Clears the bits of rows that are null in `array`, because the data under a null is undefined.
 pub fn without_nulls(rows: BooleanBuffer, array: &dyn Array) -> BooleanBuffer {
     match array.logical_nulls() {
         Some(nulls) => &rows & nulls.inner(),
@@ -347,19 +347,19 @@ pub fn without_nulls(rows: BooleanBuffer, array: &dyn Array) -> BooleanBuffer {
 /// The total size of the values in bytes. Views can share buffers, so the size of the buffers would
 /// be misleading.
 pub fn total_size(values: &ArrayRef) -> u64 {
-    if let Some(texts) = values.as_string_view_opt()
-        && texts.null_count() == 0
+    if let Some(strings) = values.as_string_view_opt()
+        && strings.null_count() == 0
     {
         // The first four bytes of a view are the length.
-        return texts
+        return strings
             .views()
             .iter()
             .map(|view| u64::from(*view as u32))
             .sum();
     }
-    if let Some(texts) = values.as_string_opt::<i32>()
-        && texts.null_count() == 0
-        && let [first, .., last] = texts.value_offsets()
+    if let Some(strings) = values.as_string_opt::<i32>()
+        && strings.null_count() == 0
+        && let [first, .., last] = strings.value_offsets()
     {
         return u64::from(last.abs_diff(*first));
     }
@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn batches_with_long_texts_have_few_rows() {
+    fn batches_with_long_strings_have_few_rows() {
         let long = "x".repeat(5 << 20);
         let shared = DictionaryArray::new(
             Int32Array::from(vec![0; 10]),
@@ -434,12 +434,13 @@ mod tests {
 
     #[test]
     fn shared_buffers_count_once() {
-        let texts: ArrayRef = Arc::new(StringViewArray::from(vec![
+        let strings: ArrayRef = Arc::new(StringViewArray::from(vec![
             "a text that is not stored inline";
             100
         ]));
-        let one = RecordBatch::try_from_iter([("a", Arc::clone(&texts))]).unwrap();
-        let two = RecordBatch::try_from_iter([("a", Arc::clone(&texts)), ("b", texts)]).unwrap();
+        let one = RecordBatch::try_from_iter([("a", Arc::clone(&strings))]).unwrap();
+        let two =
+            RecordBatch::try_from_iter([("a", Arc::clone(&strings)), ("b", strings)]).unwrap();
         let mut footprint = MemoryFootprint::default();
         footprint.add(&buffers(&one));
         let bytes = footprint.bytes();
@@ -460,16 +461,16 @@ mod tests {
             weights
         };
 
-        let texts = [
+        let strings = [
             Some("a"),
             None,
             Some("a text that is longer than a view"),
             Some(""),
         ];
-        let plain = weights(Arc::new(StringArray::from(texts.to_vec())));
+        let plain = weights(Arc::new(StringArray::from(strings.to_vec())));
         assert_eq!(
             plain,
-            weights(Arc::new(StringViewArray::from(texts.to_vec())))
+            weights(Arc::new(StringViewArray::from(strings.to_vec())))
         );
         assert_eq!(plain, [17, 16, 16 + 33, 16]);
 
@@ -492,7 +493,7 @@ mod tests {
         );
         assert_eq!(weights(Arc::new(pairs.slice(1, 2))), [16, 24]);
 
-        let runs: RunArray<Int32Type> = texts.into_iter().flat_map(|text| [text; 2]).collect();
+        let runs: RunArray<Int32Type> = strings.into_iter().flat_map(|text| [text; 2]).collect();
         assert_eq!(
             weights(Arc::new(runs.slice(1, 4))),
             [16 + 17, 32, 32, 16 + 49]

@@ -1,9 +1,10 @@
-//! The Gregorian calendar, several times faster than general libraries for dates. The algorithms
-//! are those of Howard Hinnant.
+//! Conversions between Gregorian dates and day numbers, several times faster than general-purpose
+//! date libraries. Implements [Howard Hinnant's
+//! algorithms](https://howardhinnant.github.io/date_algorithms.html).
 
 use arrow::datatypes::TimeUnit;
 
-/// How many of these units a second has.
+/// The number of `unit`s in one second.
 #[inline]
 pub fn per_second(unit: TimeUnit) -> i64 {
     match unit {
@@ -40,7 +41,7 @@ pub fn days(year: i32, month: u32, day: u32) -> Option<i32> {
     Some(era * 146_097 + of_era * 365 + of_era / 4 - of_era / 100 + of_year - 719_468)
 }
 
-/// The year, the month and the day of a number of days since 1970-01-01.
+/// Converts days since 1970-01-01 to `(year, month, day)`.
 #[inline]
 pub fn date(days: i64) -> (i64, u32, u32) {
     let days = days.saturating_add(719_468);

@@ -1,7 +1,8 @@
-//! A cell of a text record: the position and the kind of its bytes.
+//! Cells of text records, as spans into the input buffer.
 
 use std::borrow::Cow;
 
+/// How the bytes of a cell are encoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum CellKind {
@@ -20,7 +21,7 @@ pub enum CellKind {
     Escaped = 7,
     /// A JSON array or object, including its brackets.
     Nested = 8,
-    /// A value in the binary format of PostgreSQL.
+    /// A value in PostgreSQL's binary format.
     Binary = 9,
 }
 
@@ -40,14 +41,16 @@ impl CellKind {
         }
     }
 
-    /// CSV has no types: a cell of any type is text.
+    /// Whether this is a CSV cell, which is untyped and can be parsed as any type.
     pub fn is_csv(self) -> bool {
         matches!(self, Self::Bare | Self::Quoted | Self::Doubled)
     }
 }
 
-/// Only eight bytes, because a batch has about a hundred thousand cells. The length (28 bits) and
-/// the kind (4 bits) share a word.
+/// The byte range and kind of a cell.
+///
+/// Packed into eight bytes, because a batch has about a hundred thousand cells: the length (28
+/// bits) and the kind (4 bits) share a word.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CellSpan {
     start: u32,
@@ -103,7 +106,7 @@ impl CellSpan {
         }
     }
 
-    /// The value as a text. `None` is null.
+    /// The unescaped value as a string, or `None` for null.
     pub fn text(self, data: &[u8], quote: u8) -> Option<String> {
         (self.kind() != CellKind::Null)
             .then(|| String::from_utf8_lossy(&self.value(data, quote)).into_owned())

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-/// The form of all digests in records and journals: `blake3:` and 64 hexadecimal digits.
+/// Formats a hash as it appears in records and journals: `blake3:` and 64 hexadecimal digits.
 pub fn digest(hash: blake3::Hash) -> String {
     format!("blake3:{}", hash.to_hex())
 }
 
-/// The digest of files that are given with their names and their own digests.
+/// Combines `(name, digest)` pairs into one digest, regardless of their order.
 pub fn digest_of<'a>(files: impl Iterator<Item = (&'a str, &'a str)>) -> String {
     let lines: BTreeSet<String> = files
         .map(|(name, digest)| format!("{digest} {name}\n"))

@@ -1,5 +1,6 @@
 //! Storage errors, with stable codes.
 
+use crate::cause::system_cause;
 use runi_model::error::MissingFeature;
 use runi_model::ir::{DataLocation, DatabaseSystem, POSTGRES, scheme};
 use runi_model::text::quoted;
@@ -8,7 +9,7 @@ use runi_state::StateError;
 use std::fmt;
 use std::path::PathBuf;
 
-/// Who has to act. It determines the exit code.
+/// Classifies an error by who has to act, which determines the exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ErrorCategory {
     /// The data or the workspace is wrong: exit code 1.
@@ -16,24 +17,14 @@ pub enum ErrorCategory {
     /// Something outside of the workspace is wrong, such as a missing file, a full disk or another
     /// run: exit code 4.
     Environment,
-    /// Somebody else has changed an output while the run published it: exit code 5.
-    Rival,
+    /// Another writer changed an output while the run was committing it: exit code 5.
+    Conflict,
     /// A signal stopped the run: exit code 130.
     Interrupted,
 }
 
-impl ErrorCategory {
-    /// Classifies the message of a library, which may embed an operating system error, as in
-    /// "too many open files (os error 24)".
-    #[must_use]
-    pub fn of_message(message: &str) -> Self {
-        if message.contains("(os error ") {
-            Self::Environment
-        } else {
-            Self::Data
-        }
-    }
-}
+/// The error of a library, or a plain message.
+pub type BoxedError = Box<dyn std::error::Error>;
 
 /// A failure to read, write or commit data.
 #[derive(Debug, thiserror::Error)]
@@ -67,8 +58,14 @@ pub enum StorageError {
     )]
     NoConnection { connection: String },
 
-    /// `reading` has the name of a source, and its file or address.
-    #[error("{}{error}", reading.as_ref().map(|(source, file)| format!("source `{source}`: cannot read `{file}`: ")).unwrap_or_default())]
+    /// A plugin call failed. `reading` holds the source name and its file or URL.
+    #[error(
+        "{}{error}",
+        reading
+            .as_ref()
+            .map(|(source, file)| format!("source `{source}`: cannot read `{file}`: "))
+            .unwrap_or_default()
+    )]
     Plugin {
         reading: Option<(String, String)>,
         error: Box<PluginError>,
@@ -83,8 +80,7 @@ pub enum StorageError {
         message: String,
     },
 
-    /// As [`StorageError::BadInput`], for a workbook or a JSON document. Their problems have codes
-    /// of their own.
+    /// Like [`StorageError::BadInput`], for a workbook or a JSON document, with a specific code.
     #[error("source `{source_name}`: `{file}` {message}")]
     BadShape {
         code: &'static str,
@@ -128,7 +124,7 @@ pub enum StorageError {
          link; wait until it ends, or write to another path", path.display())]
     Busy { path: PathBuf },
 
-    /// The publish of an earlier run cannot be completed.
+    /// The commit of an earlier run cannot be completed.
     #[error(
         "an earlier run has not published {} yet: {}: {}; solve this problem and run again, or \
          delete `{}` to keep the outputs as they are now",
@@ -136,9 +132,9 @@ pub enum StorageError {
     )]
     Unfinished(UnfinishedCommit),
 
-    /// A publish journal that is not trusted would write to a location that no sink of this
+    /// A commit journal that is not trusted would write to a location that no sink of this
     /// workspace may write to.
-    #[error("the publish journal `{}` would {step}, but {reason}, so nothing was done; delete it \
+    #[error("the commit journal `{}` would {step}, but {reason}, so nothing was done; delete it \
          and run again", path.display())]
     Untrusted {
         path: PathBuf,
@@ -148,19 +144,19 @@ pub enum StorageError {
         reason: String,
     },
 
-    /// A run has ended, but the run log could not be written.
+    /// A run finished, but the run log could not be written.
     #[error("{done}, but {what} cannot be written: {error}; {next}")]
     NotLogged {
-        /// What has been done in spite of the error, as a main clause.
+        /// What succeeded despite the error, as a main clause.
         done: &'static str,
         /// Such as "the run log".
         what: &'static str,
-        /// What the log lacks, or when it gets it.
+        /// What the log is missing, or when it will be updated.
         next: &'static str,
         error: Box<StorageError>,
     },
 
-    /// The run has decided to publish, but an error came after that.
+    /// An error occurred after the commit decision. Recovery commits the remaining outputs.
     #[error(
         "the outputs {} are not published yet: {error}; solve this problem and run again: the \
          next run publishes them first",
@@ -171,21 +167,33 @@ pub enum StorageError {
         error: Box<StorageError>,
     },
 
-    /// Somebody else has changed the targets of outputs.
+    /// Some outputs were not committed, because another writer changed their targets.
     #[error(
-        "{reasons}; all other outputs are published; run `runi run {again}` to write all of them \
+        "{reasons}; all other outputs are published; run `runi run {rerun_args}` to write all of them \
          again"
     )]
-    Refused {
+    Conflict {
         reasons: String,
         /// The arguments that repeat the run.
-        again: String,
+        rerun_args: String,
     },
 
     #[error("interrupted; nothing was published")]
     Interrupted,
 
-    /// An error of DataFusion, Arrow, Parquet or Delta that has no variant of its own, or a bug.
+    /// The target of a sink does not accept its rows, or cannot be used in its current state.
+    #[error("cannot write to sink `{sink}`: {message}")]
+    SinkRejected { sink: String, message: String },
+
+    /// Like [`StorageError::Io`], where a library failed or there is no path.
+    #[error("{context}: {message}")]
+    System {
+        /// The operation that failed, such as "cannot start a thread".
+        context: String,
+        message: String,
+    },
+
+    /// A DataFusion, Arrow, Parquet or Delta error without a dedicated variant, or a bug.
     #[error("{context}: {message}")]
     Other {
         /// The operation that failed, such as "cannot read a spool file".
@@ -203,7 +211,7 @@ pub enum StorageError {
     },
 }
 
-/// `None` instead of the error for a file or an object that does not exist.
+/// Maps a "not found" error to `Ok(None)`.
 pub fn if_found<T>(result: std::io::Result<T>) -> std::io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
@@ -224,7 +232,7 @@ fn missing(pattern: &str) -> String {
     }
 }
 
-/// The cause of an [`StorageError::Io`] when a database snapshot cannot see the rows of a table.
+/// The cause of a [`StorageError::Io`] when a database snapshot cannot see the rows of a table.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "the table was truncated, rewritten or replaced after the run took its snapshot; run again"
@@ -254,7 +262,7 @@ impl StorageError {
         match self {
             Self::NoConnector { .. } | Self::NoConnection { .. } => "E0111",
             Self::Plugin { error, .. } => error.code(),
-            Self::Io { .. } => "E0801",
+            Self::Io { .. } | Self::System { .. } => "E0801",
             Self::External { code, .. } => code,
             Self::NoInput { .. } => "E0802",
             Self::BadInput { .. } => "E0803",
@@ -269,8 +277,9 @@ impl StorageError {
             Self::Changed { .. } => "E0813",
             Self::Untrusted { .. } => "E0814",
             Self::Incomplete { .. } => "E0815",
-            Self::Refused { .. } => "E0816",
+            Self::Conflict { .. } => "E0816",
             Self::NotLogged { .. } => "E0817",
+            Self::SinkRejected { .. } => "E0822",
         }
     }
 
@@ -278,6 +287,7 @@ impl StorageError {
     pub fn category(&self) -> ErrorCategory {
         match self {
             Self::Io { .. }
+            | Self::System { .. }
             | Self::NoConnector { .. }
             | Self::NoConnection { .. }
             | Self::NoInput { .. }
@@ -290,16 +300,13 @@ impl StorageError {
             | Self::Unfinished(_) => ErrorCategory::Environment,
             Self::External { category, .. } => *category,
             Self::Plugin { error, .. } if error.is_environmental() => ErrorCategory::Environment,
-            Self::Refused { .. } => ErrorCategory::Rival,
+            Self::Conflict { .. } => ErrorCategory::Conflict,
             Self::Interrupted => ErrorCategory::Interrupted,
-            Self::Other { message, .. } | Self::BadInput { message, .. } => {
-                ErrorCategory::of_message(message)
-            }
             _ => ErrorCategory::Data,
         }
     }
 
-    /// An [`StorageError::External`] that the environment causes, such as an unreachable server.
+    /// A [`StorageError::External`] caused by the environment, such as an unreachable server.
     #[must_use]
     pub fn environment(code: &'static str, message: String) -> Self {
         Self::External {
@@ -330,12 +337,18 @@ impl StorageError {
         }
     }
 
-    /// For `map_err`: adds the failed operation to the error of a library.
-    pub fn context<E: std::fmt::Display>(context: impl Into<String>) -> impl FnOnce(E) -> Self {
+    /// For `map_err`: adds the failed operation to the error of a library. The result is
+    /// [`StorageError::System`] if that error has a [`system_cause`], so do not convert it to text
+    /// first.
+    pub fn context<E: Into<BoxedError>>(context: impl Into<String>) -> impl FnOnce(E) -> Self {
         let context = context.into();
-        move |error| Self::Other {
-            context,
-            message: error.to_string(),
+        move |error| {
+            let error: BoxedError = error.into();
+            let message = error.to_string();
+            match system_cause(&*error) {
+                Some(_) => Self::System { context, message },
+                None => Self::Other { context, message },
+            }
         }
     }
 
@@ -349,8 +362,8 @@ impl StorageError {
 
     /// The location of a sink, such as a table, does not accept its rows.
     pub fn sink(name: &str, message: impl Into<String>) -> Self {
-        Self::Other {
-            context: format!("cannot write to sink `{name}`"),
+        Self::SinkRejected {
+            sink: name.to_owned(),
             message: message.into(),
         }
     }
@@ -382,19 +395,19 @@ impl From<PluginError> for StorageError {
     }
 }
 
-/// What to do about a problem that may go away.
-pub const LATER: &str = "run again later, or let `@retry(times=3, backoff=1m)` do so";
+/// The help text for transient errors.
+pub const RETRY_HINT: &str = "run again later, or let `@retry(times=3, backoff=1m)` do so";
 
-/// A publish that cannot be completed.
+/// A commit that cannot be completed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnfinishedCommit {
-    /// The publish journal.
+    /// The commit journal.
     pub journal: PathBuf,
     /// All outputs of the run.
     pub outputs: Vec<String>,
-    /// Those that are not published yet.
+    /// The outputs that are not committed yet.
     pub missing: Vec<String>,
-    /// The code of the error that prevents the publish.
+    /// The code of the error that prevents the commit.
     pub code: &'static str,
     pub message: String,
 }

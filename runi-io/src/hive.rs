@@ -1,17 +1,16 @@
-//! Directories such as `day=2026-01-05`, which have a column and its value in their name. Hive and
-//! Spark write them, too.
+//! Hive-style partition directories, such as `day=2026-01-05`.
 
 use std::fmt::Write;
 
-/// What all tools write for null.
+/// The partition value that stands for null.
 pub const NULL: &str = "__HIVE_DEFAULT_PARTITION__";
 
-/// The name of a directory. It has no `/`, whatever the value is.
+/// The escaped directory name for a partition value. It never contains `/`.
 pub fn directory(column: &str, value: Option<&str>) -> String {
     format!("{}={}", escape(column), escape(value.unwrap_or(NULL)))
 }
 
-/// The columns in the directories of a file, from the outside in, each with its value.
+/// The partition columns and values in the path of a file, outermost first.
 pub fn values(path: &str) -> impl Iterator<Item = (String, Option<String>)> {
     let directories = path
         .rsplit_once('/')
@@ -22,8 +21,7 @@ pub fn values(path: &str) -> impl Iterator<Item = (String, Option<String>)> {
     named.map(|(column, value)| (unescape(column), (value != NULL).then(|| unescape(value))))
 }
 
-/// Hive's rule: all characters that a file system or a URL could understand otherwise become `%`
-/// and their code.
+/// Percent-encodes every character that is special in a file system or a URL, as Hive does.
 fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for byte in text.bytes() {

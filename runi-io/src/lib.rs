@@ -1,5 +1,5 @@
 //! The storage interface of Runi: the traits that connectors implement, and the two-phase commit
-//! that publishes all outputs of a run.
+//! that commits all outputs of a run.
 //!
 //! This crate depends on neither DataFusion nor any connector.
 //!
@@ -48,6 +48,7 @@ pub mod alerts;
 pub mod batches;
 pub mod calendar;
 pub mod canonical;
+mod cause;
 pub mod cell;
 pub mod commit;
 pub mod connector;
@@ -69,4 +70,7 @@ pub mod source;
 pub mod temp;
 pub mod types;
 
-pub use error::{ErrorCategory, LATER, StaleSnapshot, StorageError, UnfinishedCommit, if_found};
+pub use cause::{ServiceFailure, system_cause};
+pub use error::{
+    BoxedError, ErrorCategory, RETRY_HINT, StaleSnapshot, StorageError, UnfinishedCommit, if_found,
+};

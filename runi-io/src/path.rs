@@ -42,7 +42,7 @@ pub fn output_file(root: &Path, path: &str) -> Result<PathBuf, StorageError> {
     }
 }
 
-/// Resolves the path of a table or of partitions, and creates its directory.
+/// Resolves the path of a table or a partitioned dataset, and creates its directory.
 pub fn table_directory(root: &Path, path: &str) -> Result<PathBuf, StorageError> {
     let target = resolve(root, path)?;
     if let Some(link) = linked_log(&target) {
@@ -52,7 +52,7 @@ pub fn table_directory(root: &Path, path: &str) -> Result<PathBuf, StorageError>
             "the log of a Delta table must not be a symbolic link",
         ));
     }
-    // Do not look first whether it exists, because another run may create it at the same time.
+    // Checking for existence first would race with another run that creates it.
     match std::fs::create_dir(&target) {
         Ok(()) => Ok(target),
         Err(_) if target.is_dir() => Ok(target),
@@ -65,7 +65,7 @@ pub fn table_directory(root: &Path, path: &str) -> Result<PathBuf, StorageError>
     }
 }
 
-/// The directory for the log or the positions of a table, if it is a symbolic link.
+/// The table's log or checkpoint directory, if it is a symbolic link.
 pub(crate) fn linked_log(table: &Path) -> Option<PathBuf> {
     ["_delta_log", SINK_STATE_DIRECTORY]
         .into_iter()
@@ -73,7 +73,7 @@ pub(crate) fn linked_log(table: &Path) -> Option<PathBuf> {
         .find(|path| path.is_symlink())
 }
 
-/// Creates an empty file in `directory`, which is two levels below the place of an output.
+/// Creates an empty file in `directory`, which is two levels below the location of an output.
 ///
 /// # Errors
 /// As [`output_file`].
@@ -217,7 +217,7 @@ pub fn sync_parent(path: &Path) -> io::Result<()> {
     path.parent().map_or(Ok(()), sync_directory)
 }
 
-/// Syncs the names of the files in a directory.
+/// Syncs the entries of a directory to disk.
 pub fn sync_directory(path: &Path) -> io::Result<()> {
     // Windows cannot sync directories, and does not need it.
     if cfg!(unix) {
@@ -227,10 +227,10 @@ pub fn sync_directory(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Distinguishes a file from those that had the same path before, without reading it.
+/// Identifies a version of a file from its metadata, without reading it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileId {
-    /// 0 if the system has no such number.
+    /// 0 on platforms without inodes.
     inode: u64,
     bytes: u64,
     /// In nanoseconds since 1970.
@@ -238,7 +238,7 @@ pub struct FileId {
 }
 
 impl FileId {
-    /// `None` if there is no file.
+    /// The identity of the file at `path`, or `None` if it does not exist.
     pub fn of(path: &Path) -> Result<Option<Self>, StorageError> {
         let Some(found) =
             if_found(std::fs::metadata(path)).map_err(StorageError::io("read", path))?
@@ -262,8 +262,8 @@ impl FileId {
         }))
     }
 
-    /// Takes over the number of a file if it is a copy of this one, with the same size and time.
-    pub fn follow(&mut self, found: Option<Self>) {
+    /// Adopts the inode of `found` if it is a copy of this file, with the same size and time.
+    pub fn adopt_copy(&mut self, found: Option<Self>) {
         if let Some(found) =
             found.filter(|found| (found.bytes, found.modified) == (self.bytes, self.modified))
         {
@@ -279,7 +279,7 @@ pub fn relocate(path: &mut PathBuf, from: &Path, to: &Path) {
     }
 }
 
-/// Writes paths to JSON without a loss, also if they are not UTF-8.
+/// Serializes paths losslessly, even if they are not UTF-8. For use with `#[serde(with)]`.
 pub mod exact {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
     use std::path::{Path, PathBuf};
@@ -314,7 +314,7 @@ pub mod exact {
     }
 }
 
-/// The address of a table, if it is not on the local disk.
+/// The URL of a table, unless it is on the local disk.
 pub fn remote_address(table: &Path) -> Option<&str> {
     table.to_str().filter(|text| scheme(text).is_some())
 }

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 /// Replaces a sensitive value.
 pub const HIDDEN: &str = "***";
 
-/// The labels of all sources of a pipeline.
+/// The sensitivity labels of all sources of a pipeline.
 #[derive(Debug, Clone, Default)]
 pub struct SourcePrivacy {
     sources: FxHashMap<String, SensitivityLabels>,
@@ -39,7 +39,7 @@ impl SourcePrivacy {
         out
     }
 
-    /// `source` is the name of its view.
+    /// Registers the labels of a source. `source` is its view name.
     pub fn add(&mut self, source: &str, contract: Option<&Contract>, sensitive: &[String]) {
         let mut sensitive: FxHashSet<String> = sensitive.iter().cloned().collect();
         let renamed = contract
@@ -86,14 +86,14 @@ impl SourcePrivacy {
         })
     }
 
-    /// A path, or a text with paths, without sensitive values such as that in
-    /// `name=Ann/part-0.parquet`.
+    /// Redacts sensitive partition values, as in `name=Ann/part-0.parquet`, from a path or from a
+    /// message that contains paths.
     #[must_use]
     pub fn shown_path<'f>(&self, source: &str, text: &'f str) -> Cow<'f, str> {
         without_values(text, &|name| self.hides(source, name))
     }
 
-    /// Like [`Self::shown_path`], if it is not known which source the text is about.
+    /// Like [`Self::shown_path`], for a message that may refer to any source.
     #[must_use]
     pub fn shown_text<'f>(&self, text: &'f str) -> Cow<'f, str> {
         let is_known = |name: &str| {
@@ -127,8 +127,7 @@ impl SourcePrivacy {
     }
 }
 
-/// Replaces the values in the names of directories, such as `name=Ann`, where `hides` is true for
-/// the name.
+/// Redacts the values of partition directories, such as `name=Ann`, whose column `hides` selects.
 fn without_values<'t>(text: &'t str, hides: &dyn Fn(&str) -> bool) -> Cow<'t, str> {
     // What follows the last `/` is not the name of a directory.
     let Some((directories, file)) = text

@@ -1,8 +1,8 @@
-//! Remembers that an input has only lost rows.
+//! Tracks inputs that an erasure has rewritten.
 //!
-//! A scenario that adds rows compares the digests of its inputs with those of earlier runs. After
-//! an erasure, it would take a file for a new one, and add all of its rows again. So `.runi` keeps
-//! the digest that each such input had before.
+//! An appending scenario compares the digests of its inputs with those of earlier runs. It would
+//! mistake a rewritten file for a new one and append its rows again, so `.runi` stores the previous
+//! digest of each rewritten input.
 
 use crate::error::StorageError;
 use runi_model::ir::{NodeId, Pipeline};
@@ -17,19 +17,21 @@ use std::path::Path;
 const FILE: &str = "digests.json";
 const LOCK: &str = "lock";
 
-/// The digests of files by those of their paths, which can name a person.
+/// File digests, keyed by the digest of the path, because a path can identify a data subject.
 pub type FileDigests = BTreeMap<String, String>;
 
+/// The digest history of rewritten inputs.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct InputRewrites {
-    /// For a digest, the one that the input had before.
+    /// Maps the digest of a rewritten input to its previous digest.
     pub earlier: BTreeMap<String, String>,
-    /// What sources would have read before a change that has not ended.
+    /// The files that downstream sources would have read before a rewrite that is still in
+    /// progress.
     pub pending: Vec<(DownstreamSource, FileDigests)>,
 }
 
 impl InputRewrites {
-    /// Waits while an output is changed.
+    /// Loads the rewrites of a workspace. Blocks while an output is being rewritten.
     pub fn load(root: &Path) -> Result<Self, StorageError> {
         if !runi_state::readable_path(root, &format!("{REWRITES}/{LOCK}"))?.exists() {
             return Ok(Self::default());
@@ -38,13 +40,13 @@ impl InputRewrites {
         Self::read(root, "")
     }
 
-    /// A digest, and those that the input had before, from the newest to the oldest.
+    /// A digest followed by the input's earlier digests, newest first.
     pub fn history<'a>(&'a self, digest: &'a String) -> impl Iterator<Item = &'a String> {
         std::iter::successors(Some(digest), |digest| self.earlier.get(*digest))
             .take(self.earlier.len() + 1)
     }
 
-    /// Whether an input with this digest has lost rows.
+    /// Whether an input with this digest has since been rewritten.
     pub(crate) fn has_changed(&self, digest: &str) -> bool {
         self.earlier.values().any(|earlier| earlier == digest)
     }
@@ -66,7 +68,8 @@ impl InputRewrites {
     }
 }
 
-/// `state` is a directory in `.runi`, or empty.
+/// Locks the rewrites until the returned file is dropped. `state` is a subdirectory of `.runi`, or
+/// empty.
 pub fn lock(root: &Path, state: &str) -> Result<File, StorageError> {
     let path = runi_state::writable_path(root, &format!("{state}/{REWRITES}/{LOCK}"))?;
     let file = OpenOptions::new().create(true).append(true).open(&path);

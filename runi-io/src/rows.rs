@@ -1,6 +1,6 @@
-//! Batches of rows with their positions in the source.
+//! Batches with row provenance: the source record that each row came from.
 //!
-//! Only the quarantine needs the positions, so they cost one `Arc` per batch until a row is
+//! Only the quarantine needs provenance, so it costs one `Arc` per batch until a row is
 //! quarantined.
 
 use crate::batches::buffers;
@@ -13,7 +13,7 @@ use std::borrow::Cow;
 use std::fmt;
 use std::sync::Arc;
 
-/// The column that tells which rows of a sink only remove others. It is not an output.
+/// The marker column for rows that a sink should delete. It is not written to the output.
 pub const DELETED: &str = "$deleted";
 
 /// One cell of a record, before any conversion.
@@ -34,14 +34,14 @@ pub type UnpackRecord = Arc<dyn Fn(&[u8]) -> Vec<RawCell> + Send + Sync>;
 pub trait RawRecords: Send + Sync + fmt::Debug {
     /// The cells of record `row` (from 0) of the chunk, in the order of the source.
     fn cells(&self, row: usize) -> Vec<RawCell>;
-    /// The bytes that a temporary file keeps of a record. A source that has the text of its records
-    /// saves the time to split them.
+    /// Serializes a record for a spill file. Text formats return the record as it is, to avoid
+    /// splitting it.
     fn pack(&self, row: usize) -> Cow<'_, [u8]> {
         serde_json::to_vec(&self.cells(row))
             .unwrap_or_default()
             .into()
     }
-    /// The reverse of [`pack`](Self::pack). It must not keep the records in the memory.
+    /// Returns the inverse of [`pack`](Self::pack). The function must not keep the records alive.
     fn unpack(&self) -> UnpackRecord {
         Arc::new(|packed| serde_json::from_slice(packed).unwrap_or_default())
     }
@@ -59,11 +59,11 @@ pub trait RawRecords: Send + Sync + fmt::Debug {
     fn names_are_data(&self) -> bool {
         false
     }
-    /// Whether the source writes texts in quotes, because its other values have other types.
-    fn quotes_texts(&self) -> bool {
+    /// Whether the format quotes strings to distinguish them from other types, as JSON does.
+    fn quotes_strings(&self) -> bool {
         false
     }
-    /// The memory that is in use until the records are dropped.
+    /// The buffers that these records keep alive, for memory accounting.
     fn buffers(&self) -> Vec<Buffer> {
         Vec::new()
     }
@@ -110,10 +110,11 @@ impl RowOrigins {
     }
 }
 
+/// A record batch with the provenance of its rows.
 #[derive(Debug, Clone)]
 pub struct RowBatch {
     pub batch: RecordBatch,
-    /// `None` after a set-level step.
+    /// The provenance of the rows. `None` after a set-level step.
     pub origin: Option<RowOrigins>,
 }
 
@@ -140,7 +141,7 @@ impl RowBatch {
         self.len() == 0
     }
 
-    /// The memory of the rows and of their original records.
+    /// The buffers of the rows and of their original records.
     pub fn buffers(&self) -> Vec<Buffer> {
         let mut all = buffers(&self.batch);
         all.extend(
@@ -182,6 +183,8 @@ impl RowBatch {
         Ok(Self { batch, origin })
     }
 
+    /// Selects rows by index.
+    ///
     /// # Errors
     /// When an index is out of bounds.
     pub fn take(&self, indices: &UInt32Array) -> Result<Self, ArrowError> {
@@ -209,17 +212,17 @@ pub struct MalformedRecord {
     pub file: Arc<str>,
     /// The number of the record in its file, from 1.
     pub number: u64,
-    /// The line where the record starts, from 1. The rows of tables have none.
+    /// The line where the record starts, from 1. `None` for table rows.
     pub line: Option<u64>,
     /// At most the first 64 KiB. Bytes that are not UTF-8 are replaced.
     pub raw: String,
-    /// A phrase that continues "the record …", such as "has 3 cells, expected 5". What follows a
-    /// colon tells something about its text.
+    /// A phrase that continues "the record …", such as "has 3 cells, expected 5". Anything after a
+    /// colon may reveal the record's content.
     pub error: String,
 }
 
 impl MalformedRecord {
-    /// The error without parts of the text, and without their position.
+    /// The error without the details that quote or locate the record's content.
     #[must_use]
     pub fn error_without_data(&self) -> &str {
         self.error

@@ -2,8 +2,8 @@
 //!
 //! `.runi/runs/log.jsonl` has one line per run, and another one if alerts were sent. Each line
 //! contains its own hash and the hash of the previous line, so [`RunLog::verify`] detects changed,
-//! removed and reordered lines. Somebody who can write the file can also rewrite the whole chain.
-//! To detect that, keep a copy of the newest hash elsewhere.
+//! removed and reordered lines. Anyone with write access can still rewrite the whole chain. To
+//! detect that, keep a copy of the newest hash elsewhere.
 
 use crate::digests::digest;
 use crate::error::{StorageError, if_found};
@@ -30,7 +30,7 @@ pub struct RunLog {
 
 /// Relative to `.runi`.
 const LOG: &str = "runs/log.jsonl";
-/// What other scenarios have written, for a scenario that does not share their log.
+/// The outputs of other scenarios, for a scenario that does not share their log.
 const WRITERS: &str = "runs/writers.json";
 
 /// The alerts of a run. They have their own line because they are sent after the run is logged.
@@ -40,6 +40,7 @@ struct AlertLine {
     alerts: Vec<AlertRecord>,
 }
 
+/// The result of [`RunLog::read`].
 #[derive(Debug, Default)]
 pub struct LogContents {
     /// All readable records, oldest first.
@@ -72,7 +73,7 @@ impl<'a> RunLogLine<'a> {
 /// A line that breaks the chain.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChainProblem {
-    /// From 1.
+    /// The line number, from 1.
     pub line: usize,
     /// A phrase that continues "line 3 …".
     pub message: String,
@@ -142,7 +143,7 @@ impl RunLog {
 
         let written = file.write_all(line.as_bytes());
         if written.is_err() {
-            // A part of the line may be there, for example because the disk is full.
+            // Remove a partial line, which a full disk can leave behind.
             let _ = file.set_len(whole);
         }
         written.and_then(|()| file.sync_data()).map_err(io("write"))
@@ -243,11 +244,13 @@ impl RunLog {
     }
 }
 
-/// The end of a file with at least its last complete line, and the offset of these bytes.
+/// Reads the tail of a file, including at least its last complete line. Also returns its offset.
 fn last_line(file: &mut File) -> std::io::Result<(u64, Vec<u8>)> {
-    let (size, mut wanted) = (file.metadata()?.len(), 1 << 16);
+    let size = file.metadata()?.len();
+    let mut wanted = 1 << 16;
     loop {
-        let (start, mut text) = (size.saturating_sub(wanted), Vec::new());
+        let start = size.saturating_sub(wanted);
+        let mut text = Vec::new();
         file.seek(SeekFrom::Start(start))?;
         file.read_to_end(&mut text)?;
         if start == 0 || memchr::memchr_iter(b'\n', &text).nth(1).is_some() {
@@ -257,8 +260,8 @@ fn last_line(file: &mut File) -> std::io::Result<(u64, Vec<u8>)> {
     }
 }
 
-/// What runs have written. Ten thousand days that run one after the other read each line of the log
-/// only once.
+/// The latest output at each path. The log is read incrementally, so a backfill of thousands of
+/// intervals parses each line only once.
 #[derive(Debug, Default)]
 pub struct LastOutputs(Mutex<KnownOutputs>);
 
@@ -266,21 +269,21 @@ pub struct LastOutputs(Mutex<KnownOutputs>);
 pub struct KnownOutputs {
     /// The number of bytes of the log that were read.
     read: u64,
-    /// The digest of the last output, and the batch of its run.
+    /// For each path, the digest of the latest output and the batch of its run.
     pub by_path: HashMap<String, (String, BatchRecord)>,
 }
 
 impl LastOutputs {
-    /// For a run of a cluster, whose log has no other scenarios. Each text is a list of
-    /// [`WrittenOutput`] as JSON, and later ones count.
+    /// Loads upstream outputs for a cluster run, whose log contains no other scenarios. Each string
+    /// is a JSON list of [`WrittenOutput`], and later ones take precedence.
     ///
-    /// The same bytes must keep their identity, or their rows would be added again. So the scenario
-    /// remembers what the cluster forgets, and ignores the writer of bytes that it has read without
-    /// one.
+    /// The same bytes must keep their identity, or their rows would be appended again. The scenario
+    /// therefore retains entries that the cluster drops, and ignores the writer of bytes that it
+    /// has already read without one.
     ///
     /// # Errors
     /// When the state at `root` cannot be read or written.
-    pub fn of_others(root: &Path, lists: &[String]) -> Result<Self, StorageError> {
+    pub fn from_upstream(root: &Path, lists: &[String]) -> Result<Self, StorageError> {
         let path = state::writable_path(root, WRITERS)?;
         let stored = if_found(std::fs::read(&path))
             .map_err(StorageError::io("read", &path))?
@@ -293,10 +296,8 @@ impl LastOutputs {
                 .records()?
                 .into_iter()
                 .rfind(|record| record.batch.is_some());
-            let (inputs, rewrites) = (
-                last.map(|last| last.inputs).unwrap_or_default(),
-                InputRewrites::load(root)?,
-            );
+            let inputs = last.map(|last| last.inputs).unwrap_or_default();
+            let rewrites = InputRewrites::load(root)?;
             let was_read = |digest: &String| {
                 inputs
                     .iter()
@@ -379,6 +380,7 @@ fn last_hash(text: &[u8]) -> Option<String> {
     Some(RunLogLine::parse(line)?.hash.to_owned())
 }
 
+/// Formats a time in RFC 3339, with milliseconds.
 pub fn rfc3339(at: DateTime<Utc>) -> String {
     at.to_rfc3339_opts(SecondsFormat::Millis, true)
 }
@@ -411,7 +413,7 @@ mod tests {
             contracts: BTreeMap::new(),
             lineage: Vec::new(),
             inputs: Vec::new(),
-            positions: BTreeMap::new(),
+            checkpoints: BTreeMap::new(),
             stream: None,
             batch: None,
             outputs: Vec::new(),

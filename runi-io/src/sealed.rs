@@ -1,8 +1,8 @@
-//! Temporary files that only this process can read.
+//! Encrypted spill files that only this process can read.
 //!
-//! Rows that do not fit into memory may be sensitive. So each file is encrypted with a random key,
-//! which exists only in memory. After a kill, or on a stolen disk, the file is noise. It also has
-//! no name, so the system frees its space when the process ends.
+//! Spilled rows may be sensitive, so each file is encrypted with a random key that exists only in
+//! memory. After a crash, or on a stolen disk, the file is unreadable. It is also unlinked, so the
+//! operating system frees its space when the process exits.
 
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use ring::rand::{SecureRandom, SystemRandom};
@@ -14,8 +14,8 @@ use std::path::Path;
 use std::sync::Mutex;
 use zeroize::Zeroizing;
 
-/// A file of blocks under AES-256-GCM. Blocks are added at the end, and can be read in any order,
-/// also while others are added.
+/// An append-only file of blocks encrypted with AES-256-GCM. Blocks can be read in any order,
+/// concurrently with appends.
 pub struct SealedFile {
     key: LessSafeKey,
     stored: Mutex<SealedBlocks>,
@@ -50,7 +50,8 @@ impl SealedFile {
     /// Adds a block, and returns its index.
     pub fn append(&self, mut block: Vec<u8>) -> io::Result<usize> {
         let mut stored = lock(&self.stored);
-        let (index, start) = (stored.ends.len(), stored.ends.last().copied().unwrap_or(0));
+        let index = stored.ends.len();
+        let start = stored.ends.last().copied().unwrap_or(0);
         self.key
             .seal_in_place_append_tag(nonce(index), Aad::empty(), &mut block)
             .map_err(io::Error::other)?;
@@ -61,7 +62,7 @@ impl SealedFile {
         Ok(index)
     }
 
-    /// Reads a block. `None` if there are fewer.
+    /// Reads and decrypts a block. Returns `None` if `index` is out of range.
     pub fn read(&self, index: usize) -> io::Result<Option<Vec<u8>>> {
         let mut block = {
             let mut stored = lock(&self.stored);
@@ -90,7 +91,7 @@ impl SealedFile {
     }
 }
 
-/// Each block of a file has another nonce, and each file another key.
+/// Nonces are unique within a file, and each file has its own key.
 fn nonce(index: usize) -> Nonce {
     let mut nonce = [0; 12];
     nonce[..8].copy_from_slice(&(index as u64).to_le_bytes());

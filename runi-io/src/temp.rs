@@ -1,13 +1,11 @@
-//! Temporary files, and the removal of those that killed runs have left.
+//! Temporary files, and cleanup after killed runs.
 //!
-//! A temporary file is in the directory `.runi-tmp` beside the place where it is used, so that it
-//! can be renamed to its target. Its name has no extension, so that no pattern such as `out/*.csv`
-//! finds it.
+//! A temporary file lives in a `.runi-tmp` directory next to its target, so that it can be renamed
+//! into place. Its name has no extension, so that patterns such as `out/*.csv` do not match it.
 //!
-//! Each process lists its temporary files in `.runi/tmp`. It locks its lists, so a list without a
-//! lock belongs to a killed process. The files in this list can be removed. Locks are more reliable
-//! than process IDs, which the system reuses. The lists also make it unnecessary to search the
-//! whole workspace.
+//! Each process lists its temporary files in `.runi/tmp` and locks its lists. An unlocked list
+//! therefore belongs to a killed process, and its files can be removed. Locks are more reliable
+//! than process IDs, which are reused, and the lists avoid a search of the whole workspace.
 
 use crate::commit::lock::{is_lock_file, remove_dead};
 use crate::error::{StorageError, if_found};
@@ -18,17 +16,17 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use uuid::Uuid;
 
-/// The name of the directories for temporary files. Sources skip them, because the name starts with
-/// a dot. It is not `.runi`, because this directory of a workspace can be on another disk.
+/// The name of directories for temporary files. Sources skip them, because the name starts with a
+/// dot. `.runi` is not used, because it can be on another file system than the target.
 pub const DIRECTORY: &str = ".runi-tmp";
 
-/// How often an operation is tried again after another process has removed its directory or locked
-/// its file.
-pub const TRIES: usize = 32;
+/// The number of attempts when another process removes the directory or locks the file
+/// concurrently.
+pub const MAX_ATTEMPTS: usize = 32;
 
-/// Returns the directory for the temporary files of `place`, and creates it if necessary.
-pub(crate) fn directory(place: &Path) -> io::Result<PathBuf> {
-    let path = place.join(DIRECTORY);
+/// Returns the directory for the temporary files of `target_dir`, and creates it if necessary.
+pub(crate) fn directory(target_dir: &Path) -> io::Result<PathBuf> {
+    let path = target_dir.join(DIRECTORY);
     create_shared(&path).map(|()| path)
 }
 
@@ -36,8 +34,8 @@ pub(crate) fn directory(place: &Path) -> io::Result<PathBuf> {
 pub(crate) fn create_shared(path: &Path) -> io::Result<()> {
     match std::fs::create_dir(path) {
         Ok(()) => {
-            // Whoever may write to the place must be able to write here too, and to remove what a
-            // killed run has left.
+            // Anyone who may write to the parent must be able to write here, and to clean up after
+            // a killed run.
             if let Some(Ok(found)) = path.parent().map(std::fs::metadata) {
                 let _ = std::fs::set_permissions(path, found.permissions());
             }
@@ -59,21 +57,21 @@ pub(crate) fn create_shared(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Creates something in the directory for the temporary files of `place`. Tries again if another
-/// process has just removed the directory, because it was empty.
-pub fn create_in<T>(place: &Path, create: impl Fn(&Path) -> io::Result<T>) -> io::Result<T> {
-    let mut tries = 0;
+/// Calls `create` with the temporary directory of `target_dir`. Retries if another process has just
+/// removed the directory because it was empty.
+pub fn create_in<T>(target_dir: &Path, create: impl Fn(&Path) -> io::Result<T>) -> io::Result<T> {
+    let mut attempts = 0;
     loop {
-        tries += 1;
-        match create(&directory(place)?) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound && tries < TRIES => {}
+        attempts += 1;
+        match create(&directory(target_dir)?) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound && attempts < MAX_ATTEMPTS => {}
             result => return result,
         }
     }
 }
 
-/// Whether `path` can be a temporary file. A link with the name of the directory could lead to any
-/// other place.
+/// Whether `path` can be a temporary file. The directory must not be a symbolic link, which could
+/// point anywhere.
 pub(crate) fn is_temporary(path: &Path) -> bool {
     let Some(directory) = path.parent() else {
         return false;
@@ -95,7 +93,7 @@ pub(crate) fn create_locked(
     lock: impl Fn(&File) -> Result<(), TryLockError>,
 ) -> Result<(PathBuf, File), StorageError> {
     // An attempt only fails if a sweep locks the new file first.
-    for _ in 0..TRIES {
+    for _ in 0..MAX_ATTEMPTS {
         let path = directory.join(Uuid::now_v7().simple().to_string());
         let file = OpenOptions::new()
             .create_new(true)
@@ -125,7 +123,7 @@ pub(crate) fn create_locked(
 /// writing.
 pub(crate) fn open_to_lock(path: &Path) -> io::Result<File> {
     match OpenOptions::new().read(true).write(true).open(path) {
-        // It may belong to another user, who only lets us read it.
+        // The file may belong to another user and be read-only for us.
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => File::open(path),
         opened => opened,
     }
@@ -197,12 +195,12 @@ impl TempDirectory {
             .canonicalize()
             .map_err(StorageError::io("read", root))?;
         let mut list = TempList::create(&root)?;
-        let place = state::create_directory(&root, "tmp")?;
-        let path = place
+        let target_dir = state::create_directory(&root, "tmp")?;
+        let path = target_dir
             .join(DIRECTORY)
             .join(Uuid::now_v7().simple().to_string());
         list.add(&path)?;
-        create_in(&place, |_| std::fs::create_dir(&path))
+        create_in(&target_dir, |_| std::fs::create_dir(&path))
             .map_err(StorageError::io("create", &path))?;
         Ok(Self { path, list })
     }
@@ -211,8 +209,8 @@ impl TempDirectory {
         &self.path
     }
 
-    /// Whether a publish journal needs the content from now on. If so, it stays until a sweep finds
-    /// no journal.
+    /// Sets whether a commit journal refers to the content. If so, the directory is kept until a
+    /// sweep finds no journal.
     pub fn keep(&mut self, is_needed: bool) {
         self.list.is_needed = is_needed;
     }
@@ -249,8 +247,8 @@ pub(crate) fn sweep(root: &Path) -> Result<usize, StorageError> {
     sweep_below(root, "").map(|(removed, _)| removed)
 }
 
-/// The same for the runs whose state is the directory `below` in `.runi`. Also returns how many
-/// lists stay.
+/// Removes the temporary files of killed runs whose state is in the subdirectory `below` of
+/// `.runi`. Returns the number of removed files and the number of remaining lists.
 pub fn sweep_below(root: &Path, below: &str) -> Result<(usize, usize), StorageError> {
     let directory = state::readable_path(root, &format!("{below}/tmp"))?;
     let Some(entries) =
@@ -262,7 +260,7 @@ pub fn sweep_below(root: &Path, below: &str) -> Result<(usize, usize), StorageEr
     let (mut removed, mut left) = (0, 0);
     for entry in entries {
         let path = entry.map_err(StorageError::io("read", &directory))?.path();
-        // Skip the directory for large data, because its content is in lists too.
+        // Skip the spill directory, whose content is listed too.
         if !std::fs::symlink_metadata(&path).is_ok_and(|found| found.is_file()) {
             continue;
         }
@@ -279,9 +277,9 @@ pub fn sweep_below(root: &Path, below: &str) -> Result<(usize, usize), StorageEr
             Err(TryLockError::WouldBlock) => continue,
             Err(TryLockError::Error(error)) => return Err(StorageError::io("lock", path)(error)),
         }
-        // The run may have decided to publish these files shortly before it was killed. Check this
+        // The run may have decided to commit these files shortly before it was killed. Check this
         // only after the lock is free.
-        if crate::commit::is_publishing(root, below)? {
+        if crate::commit::is_committing(root, below)? {
             continue;
         }
 
@@ -308,10 +306,10 @@ fn remove_listed(root: &Path, below: &str, names: &[u8]) -> Result<usize, Storag
     // a temporary file.
     let paths = names
         .split(|byte| *byte == b'\0')
-        .filter_map(name_of)
+        .filter_map(decode_path)
         .map(Path::new)
         .map(|name| match name.strip_prefix(runi_state::DIRECTORY) {
-            // The run has seen its state as `.runi`.
+            // The run saw its state directory as `.runi`.
             Ok(rest) => root.join(runi_state::DIRECTORY).join(below).join(rest),
             Err(_) => root.join(name),
         });
@@ -330,14 +328,14 @@ fn remove_listed(root: &Path, below: &str, names: &[u8]) -> Result<usize, Storag
 
 /// Reads a path from a list or a lock file.
 #[cfg(unix)]
-pub(crate) fn name_of(bytes: &[u8]) -> Option<&OsStr> {
+pub(crate) fn decode_path(bytes: &[u8]) -> Option<&OsStr> {
     Some(std::os::unix::ffi::OsStrExt::from_bytes(bytes))
 }
 
 /// Reads a path from a list or a lock file. Ignores paths that are not UTF-8, because they cannot
 /// be restored safely on this system.
 #[cfg(not(unix))]
-pub(crate) fn name_of(bytes: &[u8]) -> Option<&OsStr> {
+pub(crate) fn decode_path(bytes: &[u8]) -> Option<&OsStr> {
     std::str::from_utf8(bytes).ok().map(OsStr::new)
 }
 
@@ -369,7 +367,11 @@ mod tests {
             };
             let error = create_locked(dir.path(), reject).unwrap_err();
             assert!(
-                matches!(&error, StorageError::Io { action: "lock", source, .. } if source.raw_os_error() == Some(number)),
+                matches!(
+                    &error,
+                    StorageError::Io { action: "lock", source, .. }
+                        if source.raw_os_error() == Some(number)
+                ),
                 "{error}"
             );
             assert_eq!((asked.get(), names(dir.path())), (1, 0));

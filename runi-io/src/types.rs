@@ -1,4 +1,4 @@
-//! Converts between the types of Runi and those of Arrow.
+//! Converts between Runi and Arrow types.
 //!
 //! All batches in the engine have the layout of [`to_arrow`]. Text is `Utf8View`: filters and joins
 //! copy 16-byte views instead of the text, and DataFusion's planner and Parquet reader prefer it.
@@ -178,7 +178,7 @@ pub fn type_name(ty: &ArrowType) -> String {
     from_arrow(ty).map_or_else(|| ty.to_string(), |ty| ty.to_string())
 }
 
-/// The layout that values of this type have in all batches. Some functions return another one, and
+/// The Arrow layout that the engine uses for this type. Some functions return a different one, and
 /// need a cast.
 pub fn canonical_layout(ty: &ArrowType) -> ArrowType {
     from_arrow(ty).map_or_else(|| ty.clone(), |ty| to_arrow(&ty))

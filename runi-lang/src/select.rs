@@ -1,27 +1,27 @@
-//! Selects scenarios by name, tag and dependencies, and sorts them in the order in which they run.
+//! Selects scenarios by name, tag and dependencies, and sorts them topologically.
 //!
 //! ```text
 //! trades            the scenario with this slug or exact name; globs such as `trades-*` are allowed
 //! tag:nightly       every scenario with the tag `@nightly` (also written `@nightly`)
 //! layer:silver      every scenario in the layer
 //! domain:finance    every scenario in the domain
-//! +trades           the scenario and all scenarios from which it reads, directly or indirectly
-//! trades+           the scenario and all scenarios that read from it, directly or indirectly
+//! +trades           the scenario and everything upstream of it
+//! trades+           the scenario and everything downstream of it
 //! +trades+          both
 //! ```
 
 use crate::check::ScenarioFacts;
 use runi_model::diagnostics::nearest;
 use runi_model::glob::{is_glob, matcher};
-use runi_model::graph::ScenarioGraph;
+use runi_model::graph::{Direction, ScenarioGraph};
 use std::collections::BTreeSet;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ScenarioSelector {
     pub target: SelectorTarget,
-    /// Whether scenarios from which the matches read are selected too.
+    /// Whether the upstream scenarios of the matches are selected too.
     pub upstream: bool,
-    /// Whether scenarios that read from the matches are selected too.
+    /// Whether the downstream scenarios of the matches are selected too.
     pub downstream: bool,
 }
 
@@ -49,6 +49,8 @@ pub enum SelectError {
 }
 
 impl ScenarioSelector {
+    /// Parses one selector.
+    ///
     /// # Errors
     /// [`SelectError::Empty`] if the name is missing.
     pub fn parse(text: &str) -> Result<Self, SelectError> {
@@ -104,7 +106,7 @@ impl ScenarioSelector {
     }
 }
 
-/// The selected scenarios as indexes into `scenarios`, each after those from which it reads.
+/// The selected scenarios as indexes into `scenarios`, upstream first.
 ///
 /// Without selectors, all scenarios are selected.
 ///
@@ -149,10 +151,10 @@ pub fn select(
         }
 
         if selector.upstream {
-            selected.extend(graph.reachable(&found, true));
+            selected.extend(graph.reachable(&found, Direction::Upstream));
         }
         if selector.downstream {
-            selected.extend(graph.reachable(&found, false));
+            selected.extend(graph.reachable(&found, Direction::Downstream));
         }
         selected.extend(found);
     }

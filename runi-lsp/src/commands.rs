@@ -1,4 +1,4 @@
-//! Previews and tests: their code lenses, their threads, and how their results reach the user.
+//! Previews and tests: code lenses, background jobs and result reporting.
 
 use crate::project::EditorProject;
 use crate::server::{BUG, LanguageServer, RequestFailure, ServerEvent, parse};
@@ -17,16 +17,16 @@ use tempfile::TempDir;
 pub(crate) const PREVIEW: &str = "runi.preview";
 pub(crate) const TEST: &str = "runi.test";
 
-/// Each run may use all cores and much memory.
+/// The limit on concurrent jobs, each of which may use all cores and a lot of memory.
 const MAX_RUNNING: usize = 4;
 
 #[derive(Default)]
 pub(crate) struct RunningJobs {
     /// The title of each result that the editor waits for.
     titles: BTreeMap<RequestId, String>,
-    /// The number of threads, also of those whose requests were cancelled.
+    /// The number of job threads, including those of cancelled requests.
     threads: usize,
-    /// The directory for results that the editor shows as files, and their number.
+    /// The directory for result files, and the number of files written.
     results: Option<(TempDir, usize)>,
 }
 
@@ -39,7 +39,7 @@ struct PreviewArgument {
 #[derive(Deserialize)]
 struct TestArgument {
     uri: Url,
-    /// The first and the last one, from 0.
+    /// The first and last line, 0-based.
     lines: (u32, u32),
 }
 
@@ -89,7 +89,7 @@ impl LanguageServer {
         Some(lenses(project, &path, &params.text_document.uri))
     }
 
-    /// The answer comes from [`Self::finish_command`].
+    /// Starts a preview or test in the background. [`Self::finish_command`] sends the response.
     pub(crate) fn start_command(
         &mut self,
         id: &RequestId,
@@ -151,7 +151,9 @@ impl LanguageServer {
             )));
         }
 
-        let (run, events, own_id) = (Arc::clone(&self.host.run), self.events.clone(), id.clone());
+        let run = Arc::clone(&self.host.run);
+        let events = self.events.clone();
+        let own_id = id.clone();
         let work = move || {
             let outcome =
                 catch_unwind(AssertUnwindSafe(|| run(&job))).unwrap_or_else(|_| EditorJobOutcome {
@@ -172,8 +174,7 @@ impl LanguageServer {
         Ok(())
     }
 
-    /// All other requests are answered before the next message is read, so only a command can be
-    /// cancelled.
+    /// Cancels a command. All other requests complete before the next message is read.
     pub(crate) fn cancel(&mut self, id: RequestId) {
         if self.running.titles.remove(&id).is_some() {
             self.respond(
@@ -208,7 +209,7 @@ impl LanguageServer {
                 .filter(|_| self.client_has("/capabilities/window/showDocument/support"))
                 .map(Url::from_file_path)
             {
-                Some(Ok(uri)) => self.ask(
+                Some(Ok(uri)) => self.send_request(
                     "window/showDocument",
                     json!({ "uri": uri, "takeFocus": true }),
                 ),
@@ -216,7 +217,7 @@ impl LanguageServer {
                     let copy = file
                         .map(|file| format!(" (also in {})", file.display()))
                         .unwrap_or_default();
-                    self.show(
+                    self.show_message(
                         if ok {
                             MessageType::INFO
                         } else {
@@ -233,8 +234,7 @@ impl LanguageServer {
 }
 
 impl RunningJobs {
-    /// Writes a result to a file that only the user can read, and that is removed when the server
-    /// ends.
+    /// Writes a result to a private file, which is deleted when the server exits.
     fn store(&mut self, text: &str) -> Option<PathBuf> {
         if self.results.is_none() {
             let mut builder = tempfile::Builder::new();

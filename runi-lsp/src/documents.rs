@@ -1,4 +1,4 @@
-//! Follows the files that the editor opens, changes and closes, and has them checked.
+//! Tracks the documents that the editor opens, changes and closes, and schedules their checks.
 
 use crate::lines::Utf16LineIndex;
 use crate::project::EditorProject;
@@ -16,8 +16,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// A whole check begins when the user has not typed for this time.
-const PAUSE: Duration = Duration::from_millis(200);
+/// The debounce delay between the last keystroke and a full check.
+const DEBOUNCE: Duration = Duration::from_millis(200);
 
 /// The workspace of a file on disk, and the path of the file in it.
 fn workspace_of(uri: &Url) -> Option<(PathBuf, String)> {
@@ -31,9 +31,9 @@ fn workspace_of(uri: &Url) -> Option<(PathBuf, String)> {
     (path == MANIFEST || FileRole::of(&path).is_some()).then_some((root, path))
 }
 
-/// A name for a file without a workspace, whose extension says what it is. `None` if it is not a
-/// Runi file.
-fn lone_name(uri: &Url, language: &str) -> Option<&'static str> {
+/// A synthetic name with the right extension for a file outside any workspace. `None` if it is not
+/// a Runi file.
+fn standalone_name(uri: &Url, language: &str) -> Option<&'static str> {
     match (FileRole::of(uri.path()), language) {
         (Some(FileRole::Feature), _) | (None, "runi-feature") => Some("file.dsl"),
         (Some(FileRole::Contract), _) | (None, "runi-contract") => Some("file.contract"),
@@ -68,7 +68,7 @@ impl LanguageServer {
         }
     }
 
-    /// The first whole check runs at once, because no request has a right answer before it.
+    /// Opens a project and runs its first full check synchronously, because requests depend on it.
     fn open_project(&mut self, key: &Url, root: Option<PathBuf>) {
         if self.projects.contains_key(key) {
             return;
@@ -77,7 +77,7 @@ impl LanguageServer {
         else {
             return;
         };
-        let check = analysis.whole_check();
+        let check = analysis.full_check();
         self.projects
             .insert(key.clone(), EditorProject::new(root, analysis));
         if let Some(check) = check {
@@ -100,9 +100,13 @@ impl LanguageServer {
         let in_workspace = workspace_of(&uri).and_then(|(root, path)| {
             Some((Url::from_directory_path(&root).ok()?, Some(root), path))
         });
-        let Some((key, root, path)) = in_workspace
-            .or_else(|| Some((uri.clone(), None, lone_name(&uri, language)?.to_owned())))
-        else {
+        let Some((key, root, path)) = in_workspace.or_else(|| {
+            Some((
+                uri.clone(),
+                None,
+                standalone_name(&uri, language)?.to_owned(),
+            ))
+        }) else {
             return;
         };
         self.open_project(&key, root);
@@ -150,7 +154,7 @@ impl LanguageServer {
         project
             .open
             .insert(path.clone(), (text_document.uri, text_document.version));
-        project.check_after(PAUSE);
+        project.check_after(DEBOUNCE);
     }
 
     pub(crate) fn did_close(&mut self, uri: &Url) {
@@ -174,7 +178,7 @@ impl LanguageServer {
     }
 
     pub(crate) fn did_change_files(&mut self) {
-        self.disk_changed(PAUSE);
+        self.disk_changed(DEBOUNCE);
         // A new `Runi.toml` may have made a workspace around an open file.
         let has_moved = |uri: &Url, project: &EditorProject| {
             workspace_of(uri).is_some_and(|(root, _)| project.root != Some(root))
@@ -205,17 +209,17 @@ impl LanguageServer {
         }
     }
 
-    /// Checks what was typed.
+    /// Checks the edited buffers and publishes their diagnostics.
     pub(crate) fn check_buffers(&mut self) {
-        let of_project = |project: &mut EditorProject| {
+        let for_project = |project: &mut EditorProject| {
             let paths = project.analysis.check_buffers();
-            project.news(paths)
+            project.changed_diagnostics(paths)
         };
-        let news = self.projects.values_mut().flat_map(of_project).collect();
-        self.publish(news);
+        let updates = self.projects.values_mut().flat_map(for_project).collect();
+        self.publish(updates);
     }
 
-    /// Starts the whole checks that are due. Returns when the next one is.
+    /// Starts the full checks that are due, and returns the next deadline.
     pub(crate) fn start_checks(&mut self) -> Option<Instant> {
         for (key, project) in self
             .projects
@@ -225,7 +229,7 @@ impl LanguageServer {
             let Some(check) = project
                 .due
                 .take_if(|due| *due <= Instant::now())
-                .and_then(|_| project.analysis.whole_check())
+                .and_then(|_| project.analysis.full_check())
             else {
                 continue;
             };
@@ -244,7 +248,7 @@ impl LanguageServer {
             .min()
     }
 
-    /// `finished` is `None` after a panic.
+    /// Publishes the result of a full check. `finished` is `None` after a panic.
     pub(crate) fn finish_check(&mut self, key: &Url, finished: Option<FullCheckResult>) {
         let Some(project) = self.projects.get_mut(key) else {
             return;
@@ -255,31 +259,32 @@ impl LanguageServer {
             project
                 .analysis
                 .finish(finished)
-                .map_err(|error| explained(&error))
+                .map_err(|error| describe_error(&error))
         });
 
         match result {
             Ok(paths) => {
                 project.failure = None;
-                let news = project.news(paths);
-                self.publish(news);
+                let updates = project.changed_diagnostics(paths);
+                self.publish(updates);
             }
             Err(reason) if project.failure.as_ref() == Some(&reason) => {}
             Err(reason) => {
                 let message = format!("Runi cannot check the workspace {}: {reason}", key.path());
                 project.failure = Some(reason);
-                self.show(MessageType::ERROR, message);
+                self.show_message(MessageType::ERROR, message);
             }
         }
     }
 
-    fn publish(&mut self, news: Vec<PublishDiagnosticsParams>) {
-        news.into_iter()
+    fn publish(&mut self, updates: Vec<PublishDiagnosticsParams>) {
+        updates
+            .into_iter()
             .for_each(|params| self.notify("textDocument/publishDiagnostics", params));
     }
 }
 
-fn explained(error: &dyn std::error::Error) -> String {
+fn describe_error(error: &dyn std::error::Error) -> String {
     error
         .source()
         .map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"))

@@ -1,4 +1,4 @@
-//! Proposes changes of text: code actions, rename and formatting.
+//! Requests that return edits: code actions, rename and formatting.
 
 use crate::commands;
 use crate::project::EditorProject;
@@ -23,15 +23,15 @@ pub(crate) enum RenameRequestError {
 
 fn workspace_edit(project: &EditorProject, edits: &[FileEdit]) -> WorkspaceEdit {
     let mut changes: HashMap<Url, Vec<TextEdit>> = HashMap::new();
-    for of_file in edits.chunk_by(|a, b| a.path == b.path) {
-        let Some((uri, lines)) = of_file
+    for in_file in edits.chunk_by(|a, b| a.path == b.path) {
+        let Some((uri, lines)) = in_file
             .first()
             .and_then(|edit| Some((project.uri(&edit.path)?, project.lines(&edit.path))))
         else {
             continue;
         };
         changes.entry(uri).or_default().extend(
-            of_file
+            in_file
                 .iter()
                 .map(|edit| lines.edit(edit.range, &edit.text)),
         );
@@ -80,7 +80,7 @@ impl LanguageServer {
         let renamed = project.analysis.rename(&path, offset, &params.new_name)?;
         let edit = workspace_edit(project, &renamed.edits);
         if let Some(note) = renamed.note {
-            self.show(MessageType::INFO, note);
+            self.show_message(MessageType::INFO, note);
         }
         Ok(edit)
     }

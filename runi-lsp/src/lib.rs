@@ -50,12 +50,12 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// What the server needs from the program around it.
+/// The services that the embedding binary provides to the server.
 #[derive(Clone)]
 pub struct LspHost {
     pub settings: AnalysisSettings,
     pub functions: fn() -> SqlFunctionExamples,
-    /// The time in seconds since 1970.
+    /// Returns the current Unix time in seconds.
     pub now: fn() -> i64,
     /// Runs a preview or tests, on a thread of its own.
     pub run: Arc<dyn Fn(&EditorJob) -> EditorJobOutcome + Send + Sync>,
@@ -63,10 +63,11 @@ pub struct LspHost {
     pub stack_size: usize,
 }
 
+/// A preview or test run that the user requested.
 #[derive(Debug)]
 pub struct EditorJob {
     pub root: PathBuf,
-    /// The workspace with its unsaved texts.
+    /// The workspace, including unsaved buffers.
     pub files: Arc<dyn FileTree>,
     pub task: EditorTask,
 }

@@ -12,8 +12,8 @@ use std::sync::Arc;
 pub(crate) struct Utf16LineIndex {
     text: Arc<str>,
     starts: Vec<usize>,
-    /// The offset of each character outside ASCII, and how many more bytes than code units the text
-    /// has up to its end. With these, a position does not cost more in a long line.
+    /// The offset of each non-ASCII character, and the cumulative excess of bytes over code units
+    /// up to its end. This keeps lookups fast in long lines.
     wide: Vec<(usize, usize)>,
 }
 
@@ -37,8 +37,8 @@ impl Utf16LineIndex {
         Self { text, starts, wide }
     }
 
-    /// For a file that is not open. An editor leaves out its byte order mark.
-    pub(crate) fn of_disk(text: Arc<str>) -> Self {
+    /// Indexes a file that is not open, skipping the byte order mark as editors do.
+    pub(crate) fn from_disk(text: Arc<str>) -> Self {
         let mut lines = Self::new(text);
         lines.starts[0] = if lines.text.starts_with('\u{feff}') {
             '\u{feff}'.len_utf8()
@@ -48,7 +48,7 @@ impl Utf16LineIndex {
         lines
     }
 
-    /// A position after the end of its line means this end.
+    /// Converts a position to a byte offset, clamping it to the end of its line.
     pub(crate) fn offset(&self, position: Position) -> TextSize {
         let Some(&start) = self.starts.get(position.line as usize) else {
             return TextSize::of(&*self.text);
@@ -95,7 +95,7 @@ impl Utf16LineIndex {
         Range::new(self.position(range.start()), self.position(range.end()))
     }
 
-    /// The new text gets the line ends of the file.
+    /// Builds an edit, converting `text` to the file's line endings.
     pub(crate) fn edit(&self, range: TextRange, text: &str) -> TextEdit {
         TextEdit::new(self.range(range), self.with_line_ends(text))
     }
@@ -108,8 +108,8 @@ impl Utf16LineIndex {
         }
     }
 
-    /// At most one edit, which replaces the lines that differ. The cursor stays where it is in all
-    /// others.
+    /// At most one edit, which replaces only the lines that differ, so a cursor elsewhere does not
+    /// move.
     pub(crate) fn edits_to(&self, text: &str) -> Vec<TextEdit> {
         let text = self.with_line_ends(text);
         if *self.text == *text {

@@ -1,4 +1,4 @@
-//! One workspace, or one file without a workspace, and the diagnostics that the editor has of it.
+//! A workspace or a standalone file, and the diagnostics published for it.
 
 use crate::lines::Utf16LineIndex;
 use lsp_types::{
@@ -15,12 +15,12 @@ pub(crate) struct EditorProject {
     /// `None` for a file without a workspace.
     pub(crate) root: Option<PathBuf>,
     pub(crate) analysis: WorkspaceAnalysis,
-    /// The open files by path: the address as the editor writes it, and the version.
+    /// The open files by path, with the editor's URI and version.
     pub(crate) open: BTreeMap<String, (Url, i32)>,
-    /// When the next whole check may begin.
+    /// When the next full check may begin.
     pub(crate) due: Option<Instant>,
     pub(crate) is_checking: bool,
-    /// Why the last whole check failed. The user is told only once.
+    /// Why the last full check failed. Each failure is shown only once.
     pub(crate) failure: Option<String>,
     published: BTreeMap<String, PublishDiagnosticsParams>,
 }
@@ -38,7 +38,7 @@ impl EditorProject {
         }
     }
 
-    /// Plans a whole check. A later change puts it off.
+    /// Schedules a full check. A later change postpones it.
     pub(crate) fn check_after(&mut self, pause: Duration) {
         self.due = self.root.is_some().then(|| Instant::now() + pause);
     }
@@ -55,22 +55,22 @@ impl EditorProject {
         if self.open.contains_key(path) {
             Utf16LineIndex::new(text)
         } else {
-            Utf16LineIndex::of_disk(text)
+            Utf16LineIndex::from_disk(text)
         }
     }
 
-    /// Each file is read once if its locations follow each other.
+    /// Converts byte ranges to locations. Consecutive ranges in one file share a line index.
     pub(crate) fn locations(&self, ranges: &[(String, TextRange)]) -> Vec<Location> {
         let mut locations = Vec::new();
-        for of_file in ranges.chunk_by(|a, b| a.0 == b.0) {
-            let Some((uri, lines)) = of_file
+        for in_file in ranges.chunk_by(|a, b| a.0 == b.0) {
+            let Some((uri, lines)) = in_file
                 .first()
                 .and_then(|(path, _)| Some((self.uri(path)?, self.lines(path))))
             else {
                 continue;
             };
             locations.extend(
-                of_file
+                in_file
                     .iter()
                     .map(|(_, range)| Location::new(uri.clone(), lines.range(*range))),
             );
@@ -78,12 +78,12 @@ impl EditorProject {
         locations
     }
 
-    /// The diagnostics of those files whose problems or versions the editor does not have yet.
-    pub(crate) fn news(
+    /// The diagnostics to publish, for files whose problems or versions have changed.
+    pub(crate) fn changed_diagnostics(
         &mut self,
         paths: impl IntoIterator<Item = String>,
     ) -> Vec<PublishDiagnosticsParams> {
-        let mut news = Vec::new();
+        let mut updates = Vec::new();
         for path in paths {
             let Some(uri) = self.uri(&path) else { continue };
             let lines = self.lines(&path);
@@ -101,14 +101,14 @@ impl EditorProject {
 
             if self.published.get(&path) != Some(&params) {
                 self.published.insert(path, params.clone());
-                news.push(params);
+                updates.push(params);
             }
         }
 
-        news
+        updates
     }
 
-    /// `lines` are those of its file.
+    /// Converts a diagnostic to its LSP form. `lines` indexes its file.
     pub(crate) fn diagnostic(
         &self,
         found: &Diagnostic,

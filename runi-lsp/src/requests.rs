@@ -1,4 +1,4 @@
-//! Answers questions: hover, completion, definitions, references and symbols.
+//! Read-only requests: hover, completion, definitions, references and symbols.
 
 use crate::lines::Utf16LineIndex;
 use crate::project::EditorProject;
@@ -114,7 +114,8 @@ impl LanguageServer {
     pub(crate) fn document_symbols(&self, params: &DocumentSymbolParams) -> Option<Vec<Value>> {
         let uri = &params.text_document.uri;
         let (project, path) = self.file(uri)?;
-        let (items, lines) = (project.analysis.outline(&path), project.lines(&path));
+        let items = project.analysis.outline(&path);
+        let lines = project.lines(&path);
         if self.client_has(
             "/capabilities/textDocument/documentSymbol/hierarchicalDocumentSymbolSupport",
         ) {
@@ -174,8 +175,8 @@ fn kinds(kind: OutlineKind) -> (SymbolKind, CompletionItemKind) {
     }
 }
 
-/// Keeps code spans, and escapes the rest. With an image in its documentation, a workspace could
-/// make the editor connect to a server.
+/// Escapes Markdown outside code spans. Otherwise an image in a workspace's docs could make the
+/// editor contact a remote server.
 fn markdown(text: &str) -> String {
     let parts: Vec<&str> = text.split('`').collect();
     let is_code = |at: usize, part: &str| {

@@ -1,4 +1,4 @@
-//! The loop of the server, and the beginning and the end of a session.
+//! The main loop and the session lifecycle.
 
 use crate::commands::{self, RunningJobs};
 use crate::edits::RenameRequestError;
@@ -21,10 +21,10 @@ pub(crate) const BUG: &str =
 
 pub(crate) enum ServerEvent {
     Message(Message),
-    /// The answer to an invalid message.
+    /// The error response to an invalid message.
     Rejection(Value),
     EndOfInput,
-    /// The result of a project's whole check. `None` after a panic.
+    /// The result of a project's full check. `None` after a panic.
     Checked(Url, Option<Box<FullCheckResult>>),
     Ran(RequestId, EditorJobOutcome),
 }
@@ -55,9 +55,9 @@ enum LifecyclePhase {
 pub(crate) struct LanguageServer {
     pub(crate) host: LspHost,
     pub(crate) events: Sender<ServerEvent>,
-    /// The threads of whole checks.
+    /// The thread pool for full checks.
     pub(crate) pool: rayon::ThreadPool,
-    /// By the address of their directories, or of their only files.
+    /// Projects by the URI of their root directory, or of the standalone file.
     pub(crate) projects: BTreeMap<Url, EditorProject>,
     /// The project and the path of each open file.
     pub(crate) documents: BTreeMap<Url, (Url, String)>,
@@ -66,11 +66,11 @@ pub(crate) struct LanguageServer {
     client: Value,
     phase: LifecyclePhase,
     outbox: Vec<Message>,
-    asked: i32,
+    last_request_id: i32,
 }
 
-/// Serves an editor until it says `exit` or closes the input. Returns whether it has said
-/// `shutdown` before.
+/// Serves an editor until it sends `exit` or closes the input. Returns whether it sent `shutdown`
+/// first.
 ///
 /// # Errors
 /// When a thread cannot be started, or the output cannot be written.
@@ -79,10 +79,10 @@ pub fn serve(
     output: impl Write + Send,
     host: LspHost,
 ) -> io::Result<bool> {
-    thread_pool(&host)?.install(|| answer_messages(input, output, host))
+    thread_pool(&host)?.install(|| main_loop(input, output, host))
 }
 
-/// Messages and whole checks each have their own threads. In a shared pool, a key would wait for a
+/// Messages and full checks use separate pools. In a shared one, a keystroke would wait for a
 /// check, a preview or a test.
 fn thread_pool(host: &LspHost) -> io::Result<rayon::ThreadPool> {
     rayon::ThreadPoolBuilder::new()
@@ -91,7 +91,7 @@ fn thread_pool(host: &LspHost) -> io::Result<rayon::ThreadPool> {
         .map_err(io::Error::other)
 }
 
-fn answer_messages(
+fn main_loop(
     input: impl Read + Send + 'static,
     mut output: impl Write,
     host: LspHost,
@@ -117,15 +117,15 @@ fn answer_messages(
         client: Value::Null,
         phase: LifecyclePhase::Starting,
         outbox: Vec::new(),
-        asked: 0,
+        last_request_id: 0,
     };
 
     loop {
         let event = match receiver.try_recv() {
             Ok(event) => Some(event),
-            // Keys that have arrived together are checked together.
+            // Keystrokes that arrive together are checked together.
             Err(_) => {
-                server.guarded(LanguageServer::check_buffers);
+                server.catch_panics(LanguageServer::check_buffers);
                 server.write(&mut output)?;
                 server.wait(&receiver)
             }
@@ -146,7 +146,8 @@ fn answer_messages(
                 transport::write_rejection(&mut output, &rejection)?
             }
             Some(ServerEvent::Checked(project, finished)) => {
-                server.guarded(|server| server.finish_check(&project, finished.map(|one| *one)));
+                server
+                    .catch_panics(|server| server.finish_check(&project, finished.map(|one| *one)));
             }
             Some(ServerEvent::Ran(id, outcome)) => server.finish_command(id, outcome),
             Some(ServerEvent::Message(Message::Response(_))) | None => {}
@@ -168,7 +169,7 @@ pub(crate) fn parse<P: DeserializeOwned>(params: Value) -> Result<P, RequestFail
 }
 
 impl LanguageServer {
-    /// Starts the whole checks that are due, and waits for an event or for the next such check.
+    /// Starts the full checks that are due, and waits for an event or the next deadline.
     fn wait(&mut self, receiver: &Receiver<ServerEvent>) -> Option<ServerEvent> {
         let Some(due) = self.start_checks() else {
             return receiver.recv().ok();
@@ -185,8 +186,8 @@ impl LanguageServer {
             .try_for_each(|message| message.write(output))
     }
 
-    /// `None` after a panic.
-    pub(crate) fn guarded<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> Option<T> {
+    /// Runs `work`, catching and logging panics. Returns `None` after a panic.
+    pub(crate) fn catch_panics<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> Option<T> {
         let result = catch_unwind(AssertUnwindSafe(|| work(self))).ok();
         if result.is_none() {
             self.notify(
@@ -207,16 +208,16 @@ impl LanguageServer {
         );
     }
 
-    pub(crate) fn show(&mut self, typ: MessageType, message: String) {
+    pub(crate) fn show_message(&mut self, typ: MessageType, message: String) {
         self.notify("window/showMessage", ShowMessageParams { typ, message });
     }
 
-    /// Sends a request whose answer does not matter.
-    pub(crate) fn ask(&mut self, method: &str, params: Value) {
-        self.asked = self.asked.wrapping_add(1);
+    /// Sends a request to the client, ignoring the response.
+    pub(crate) fn send_request(&mut self, method: &str, params: Value) {
+        self.last_request_id = self.last_request_id.wrapping_add(1);
         self.outbox.push(
             Request {
-                id: self.asked.into(),
+                id: self.last_request_id.into(),
                 method: method.to_owned(),
                 params,
             }
@@ -245,8 +246,8 @@ impl LanguageServer {
     }
 
     fn request(&mut self, Request { id, method, params }: Request) {
-        self.guarded(Self::check_buffers);
-        let result = self.guarded(|server| match (server.phase, method.as_str()) {
+        self.catch_panics(Self::check_buffers);
+        let result = self.catch_panics(|server| match (server.phase, method.as_str()) {
             (LifecyclePhase::Starting, "initialize") => {
                 (server.client, server.phase) = (params, LifecyclePhase::Serving);
                 Ok(Some(capabilities()))
@@ -270,11 +271,11 @@ impl LanguageServer {
             (LifecyclePhase::Serving, "workspace/executeCommand") => {
                 server.start_command(&id, parse(params)?).map(|()| None)
             }
-            (LifecyclePhase::Serving, method) => server.answer(method, params).map(Some),
+            (LifecyclePhase::Serving, method) => server.dispatch(method, params).map(Some),
         });
 
         let result = result.unwrap_or_else(|| {
-            // The panic may have left half of a change, which a whole check replaces.
+            // The panic may have left a partial update, which a full check replaces.
             self.disk_changed(Duration::ZERO);
             Err(RequestFailure(ErrorCode::InternalError, BUG.to_owned()))
         });
@@ -283,7 +284,7 @@ impl LanguageServer {
         }
     }
 
-    fn answer(&mut self, method: &str, params: Value) -> Result<Value, RequestFailure> {
+    fn dispatch(&mut self, method: &str, params: Value) -> Result<Value, RequestFailure> {
         Ok(match method {
             "textDocument/hover" => json!(self.hover(&parse(params)?)),
             "textDocument/completion" => json!(self.completion(&parse(params)?)),
@@ -307,12 +308,12 @@ impl LanguageServer {
     }
 
     fn status(&self) -> Value {
-        let of_project = |(uri, project): (&Url, &EditorProject)| {
+        let for_project = |(uri, project): (&Url, &EditorProject)| {
             let work = project.analysis.last_work();
             let last_edit = json!({ "parsed": work.parsed, "checked": work.checked, "diskCalls": work.disk_calls });
             json!({ "uri": uri, "busy": project.is_checking || project.due.is_some(), "lastEdit": last_edit })
         };
-        self.projects.iter().map(of_project).collect()
+        self.projects.iter().map(for_project).collect()
     }
 
     fn notification(&mut self, Notification { method, params }: Notification) {
@@ -320,7 +321,7 @@ impl LanguageServer {
             return;
         }
 
-        let result = self.guarded(|server| {
+        let result = self.catch_panics(|server| {
             match method.as_str() {
                 "initialized" => server.initialized(),
                 "textDocument/didOpen" => server.did_open(parse(params)?),
@@ -353,8 +354,12 @@ impl LanguageServer {
         if self.client_has("/capabilities/workspace/didChangeWatchedFiles/dynamicRegistration") {
             let watchers = ["**/*.{dsl,contract,herd}", "**/Runi.{toml,lock}"]
                 .map(|pattern| json!({ "globPattern": pattern }));
-            let registration = json!({ "id": "files", "method": "workspace/didChangeWatchedFiles", "registerOptions": { "watchers": watchers } });
-            self.ask(
+            let registration = json!({
+                "id": "files",
+                "method": "workspace/didChangeWatchedFiles",
+                "registerOptions": { "watchers": watchers },
+            });
+            self.send_request(
                 "client/registerCapability",
                 json!({ "registrations": [registration] }),
             );
@@ -383,7 +388,11 @@ fn capabilities() -> Value {
         "serverInfo": { "name": "runi", "version": env!("CARGO_PKG_VERSION") },
         "capabilities": {
             "positionEncoding": "utf-16",
-            "textDocumentSync": { "openClose": true, "change": lsp_types::TextDocumentSyncKind::INCREMENTAL, "save": true },
+            "textDocumentSync": {
+                "openClose": true,
+                "change": lsp_types::TextDocumentSyncKind::INCREMENTAL,
+                "save": true,
+            },
             "hoverProvider": true,
             "completionProvider": { "triggerCharacters": ["@", "(", "=", ".", "$"] },
             "definitionProvider": true,

@@ -1,5 +1,5 @@
-//! Reads the messages of an editor. The reader of `lsp-server` ends at the first invalid one, and
-//! allocates any length that a header names.
+//! Reads JSON-RPC messages. The `lsp-server` reader is not used: it stops at the first invalid
+//! message, and allocates any length that a header declares.
 //!
 //! See the [JSON-RPC 2.0 specification](https://www.jsonrpc.org/specification).
 
@@ -11,7 +11,8 @@ const MAX_MESSAGE: u64 = 64 << 20;
 const MAX_LINE: u64 = 1 << 20;
 const LENGTH: &str = "content-length:";
 
-/// The next message, or the answer to an invalid one. `None` at the end of the input.
+/// Reads the next message, or returns the error response for an invalid one. `None` at the end of
+/// the input.
 pub(crate) fn read(input: &mut impl BufRead) -> Option<Result<Message, Value>> {
     let length = read_header(input)?;
     if length > MAX_MESSAGE {
@@ -67,7 +68,7 @@ fn rejection(id: Option<&Value>, code: ErrorCode, message: &str) -> Value {
     json!({ "jsonrpc": "2.0", "id": id, "error": { "code": code as i32, "message": message } })
 }
 
-/// Writes the answer to an invalid message. It may have no id, so it is not a [`Message`].
+/// Writes the error response to an invalid message. It may have no id, so it is not a [`Message`].
 pub(crate) fn write_rejection(output: &mut impl Write, rejection: &Value) -> io::Result<()> {
     let text = rejection.to_string();
     write!(output, "Content-Length: {}\r\n\r\n{text}", text.len())?;

@@ -5,8 +5,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// The version of a document, written as the number `N`. Reading any other version is an error.
 ///
-/// A document keeps its version while every reader of that version still understands it: fields may
-/// be added with a default. Raise `N` when a field is removed, renamed or gets another meaning.
+/// The version stays the same as long as older readers understand the document, so fields with
+/// defaults may be added. Increment `N` when a field is removed or renamed, or changes its meaning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct DocumentVersion<const N: u32>;
 
@@ -21,7 +21,7 @@ impl<'de, const N: u32> Deserialize<'de> for DocumentVersion<N> {
         match u32::deserialize(deserializer)? {
             found if found == N => Ok(Self),
             found => Err(D::Error::custom(format!(
-                "the document has version {found}, but this program reads version {N}"
+                "the document has version {found}, but this build reads version {N}"
             ))),
         }
     }

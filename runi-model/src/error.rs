@@ -42,8 +42,7 @@ impl MissingFeature {
     }
 }
 
-/// The text of an error and of its causes. Many libraries leave the causes out of their texts, and
-/// some do not.
+/// Formats an error with its chain of causes, skipping those that the message already includes.
 #[must_use]
 pub fn with_causes(error: &dyn Error) -> String {
     let mut text = error.to_string();

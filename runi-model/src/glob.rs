@@ -13,14 +13,14 @@ pub fn is_glob(text: &str) -> bool {
 /// The maximum length of a path in bytes, as on most systems. Longer patterns would only take time.
 pub const MAX_PATH: usize = 4096;
 
-/// `None` if the pattern is not valid, or too long or too deeply nested.
+/// Compiles a path pattern. Returns `None` if it is invalid, too long or too deeply nested.
 #[must_use]
 pub fn matcher(pattern: &str) -> Option<GlobSet> {
     compile(pattern, GlobBuilder::new(pattern).literal_separator(true))
 }
 
-/// As [`matcher`], for patterns with another syntax. A matcher for a single glob would panic when
-/// it is too deeply nested.
+/// Like [`matcher`], with custom syntax options. Returns a set, because a single-glob matcher
+/// panics on deeply nested patterns.
 #[must_use]
 pub fn compile(pattern: &str, syntax: &GlobBuilder<'_>) -> Option<GlobSet> {
     let glob = syntax.build().ok().filter(|_| pattern.len() <= MAX_PATH)?;

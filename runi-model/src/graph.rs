@@ -8,6 +8,15 @@ use petgraph::visit::{Dfs, Reversed, Walker};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
+/// The direction in which to traverse a [`ScenarioGraph`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Direction {
+    /// From readers to writers.
+    Upstream,
+    /// From writers to readers.
+    Downstream,
+}
+
 /// Nodes are scenarios. An edge leads from the writer of a path to each of its readers.
 #[derive(Debug, Clone, Default)]
 pub struct ScenarioGraph {
@@ -20,8 +29,8 @@ pub struct ScenarioGraph {
 }
 
 impl ScenarioGraph {
-    /// Each scenario is given as the paths that it reads, with their formats, and those that it
-    /// writes. It can read files, directories and globs. Nodes are numbered by position.
+    /// Builds the graph from each scenario's inputs (path and format) and output paths. An input
+    /// can be a file, a directory or a glob. Nodes are numbered in iteration order.
     #[must_use]
     pub fn new<'a, I, O>(scenarios: impl IntoIterator<Item = (I, O)>) -> Self
     where
@@ -51,7 +60,7 @@ impl ScenarioGraph {
         )
     }
 
-    /// Each node is given as the nodes from which it reads.
+    /// Builds the graph from the direct upstream nodes of each node.
     #[must_use]
     pub fn from_upstream(mut upstream: Vec<Vec<usize>>) -> Self {
         let mut edges = DiGraph::default();
@@ -96,11 +105,14 @@ impl ScenarioGraph {
             .unwrap_or_default()
     }
 
-    /// All nodes that are reachable from `start`: its writers if `up` is set, else its readers.
+    /// All nodes that are transitively upstream or downstream of `start`.
     /// Contains `start` only if it is in a cycle.
     #[must_use]
-    pub fn reachable(&self, start: &[usize], up: bool) -> BTreeSet<usize> {
-        let neighbors = if up { Self::upstream } else { Self::downstream };
+    pub fn reachable(&self, start: &[usize], direction: Direction) -> BTreeSet<usize> {
+        let neighbors = match direction {
+            Direction::Upstream => Self::upstream,
+            Direction::Downstream => Self::downstream,
+        };
         let mut search = Dfs::empty(&self.edges);
         search.stack = start
             .iter()
@@ -109,7 +121,7 @@ impl ScenarioGraph {
             .map(|node| NodeIndex::new(*node))
             .collect();
 
-        if up {
+        if direction == Direction::Upstream {
             search
                 .iter(Reversed(&self.edges))
                 .map(NodeIndex::index)
@@ -119,10 +131,10 @@ impl ScenarioGraph {
         }
     }
 
-    /// Sorts `nodes` so that each follows those from which it reads. Ties are sorted by index.
+    /// Sorts `nodes` topologically, upstream first. Ties are broken by index.
     ///
     /// # Errors
-    /// The nodes of a cycle.
+    /// Returns the nodes of a cycle, if there is one.
     pub fn order(&self, nodes: &BTreeSet<usize>) -> Result<Vec<usize>, Vec<usize>> {
         let (order, rest) = self.topological_sort(nodes);
         if rest.is_empty() {
@@ -191,7 +203,7 @@ impl ScenarioGraph {
     }
 }
 
-/// The nodes that write what is read.
+/// The nodes that write any of the given inputs.
 fn writers_of<'a>(
     read: impl IntoIterator<Item = (&'a str, RecordFormat)>,
     writers: &BTreeMap<&str, Vec<usize>>,

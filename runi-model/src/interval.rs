@@ -1,4 +1,4 @@
-//! Hours, days and months that a scenario processes one by one, in UTC.
+//! Data intervals: the hours, days or months that a scenario processes one at a time, in UTC.
 
 use crate::scalar::Date;
 use crate::sql::{SqlBinding, SqlBindings};
@@ -11,7 +11,7 @@ use std::str::FromStr;
 const HOUR: i64 = 3_600;
 const DAY: i64 = 86_400;
 
-/// `@interval(day)`.
+/// The granularity in `@interval(day)`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum IntervalUnit {
@@ -32,7 +32,7 @@ impl IntervalUnit {
         }
     }
 
-    /// The interval that contains a time, in seconds since 1970.
+    /// The interval that contains a Unix timestamp in seconds.
     #[must_use]
     pub fn containing(self, time: i64) -> Interval {
         let number = match self {
@@ -72,20 +72,21 @@ impl Interval {
         }
     }
 
-    /// Whether both have a part of the time in common.
+    /// Whether the intervals overlap.
     #[must_use]
     pub fn overlaps(self, other: Self) -> bool {
         self.start() < other.next().start() && other.start() < self.next().start()
     }
 
-    /// The first second, since 1970.
+    /// The inclusive start, as a Unix timestamp in seconds.
     #[must_use]
     pub fn start(self) -> i64 {
         match self.unit {
             IntervalUnit::Hour => self.number * HOUR,
             IntervalUnit::Day => self.number * DAY,
             IntervalUnit::Month => {
-                let (year, month) = (self.number.div_euclid(12), self.number.rem_euclid(12) + 1);
+                let year = self.number.div_euclid(12);
+                let month = self.number.rem_euclid(12) + 1;
                 Date {
                     year: u16::try_from(year).unwrap_or_default(),
                     month: u8::try_from(month).unwrap_or(1),
@@ -163,16 +164,19 @@ impl Serialize for Interval {
     }
 }
 
+/// A string that cannot be parsed as an [`Interval`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("expected a month, a day or an hour, such as `2026-01`, `2026-01-05` or `2026-01-05T13`")]
+pub struct InvalidInterval;
+
 impl FromStr for Interval {
-    type Err = &'static str;
+    type Err = InvalidInterval;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        const EXPECTED: &str = "expected a month, a day or an hour, such as `2026-01`, \
-             `2026-01-05` or `2026-01-05T13`";
         let date = |text: &str| {
             text.parse::<Date>()
                 .map(Date::to_unix)
-                .map_err(|_| EXPECTED)
+                .map_err(|_| InvalidInterval)
         };
         match (text.len(), text.split_once('T')) {
             (7, None) => Ok(IntervalUnit::Month.containing(date(&format!("{text}-01"))?)),
@@ -182,7 +186,7 @@ impl FromStr for Interval {
                     .parse::<i64>()
                     .ok()
                     .filter(|hour| (0..24).contains(hour))
-                    .ok_or(EXPECTED)?;
+                    .ok_or(InvalidInterval)?;
                 Ok(IntervalUnit::Hour.containing(date(day)? + hour * HOUR))
             }
         }
@@ -240,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_are_read_back() {
+    fn intervals_round_trip_through_strings() {
         for text in ["2026-01", "2026-01-05", "2026-01-05T13"] {
             assert_eq!(text.parse::<Interval>().unwrap().to_string(), text);
         }

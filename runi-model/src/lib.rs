@@ -64,8 +64,8 @@ pub mod types;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Locks a mutex, even if a thread has panicked while it had the lock. The work fails in this case,
-/// but other threads must still end.
+/// Locks a mutex, ignoring poisoning: after a panic the operation fails, but other threads must
+/// still be able to finish.
 pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -8,9 +8,9 @@ thread_local! {
 
 /// The position of the item that `matches`, which must be the only one.
 ///
-/// Most callers look up all columns of one list in another that has nearly the same order. So the
-/// search begins where the last one of the thread ended. Otherwise, the time would grow with the
-/// square of the number of columns.
+/// Most callers look up all columns of one list in another with nearly the same order, so the
+/// search resumes at the thread's previous hit. This avoids quadratic time in the number of
+/// columns.
 pub fn position<T>(items: &[T], matches: impl Fn(&T) -> bool) -> Option<usize> {
     let start = LAST.get().min(items.len());
     let (before, after) = items.split_at(start);

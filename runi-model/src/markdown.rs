@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn markup_in_texts_is_escaped() {
+    fn markup_in_prose_is_escaped() {
         assert_eq!(
             text("ask @org/team <img src=x> a|b #1"),
             "ask &#64;org/team &lt;img src=x&gt; a\\|b &#35;1"

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 /// The manifest in the root of each workspace.
 pub const MANIFEST: &str = "Runi.toml";
 
-/// The file that fixes the packages of a workspace.
+/// The lockfile, which pins a workspace's packages.
 pub const LOCK: &str = "Runi.lock";
 
 /// Converts a name to lower case, with words joined by `-`.

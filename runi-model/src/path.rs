@@ -1,4 +1,4 @@
-//! Paths as values. Nothing here looks at a disk.
+//! Lexical path operations, which never access the file system.
 
 use std::path::{Component, Path, PathBuf};
 

@@ -5,14 +5,14 @@
 use regex::{Error, Regex, RegexBuilder};
 use regex_syntax::hir::{Class, Hir, HirKind};
 
-/// The maximum size of a pattern: the number of ranges of characters, with all repetitions written
-/// out. `\w{500}` has as many.
+/// The maximum pattern size, in character ranges after expanding repetitions. This is about the
+/// size of `\w{500}`.
 const MAX_SIZE: usize = 400_000;
 
-/// More than the memory of every pattern of this size, in bytes.
+/// An upper bound for the memory of a compiled pattern of that size, in bytes.
 const MAX_BYTES: usize = 1 << 28;
 
-/// Checks a pattern without compiling it, because this takes long for a large one.
+/// Validates a pattern without compiling it, which is slow for large patterns.
 ///
 /// # Errors
 /// When the pattern is invalid or too large.

@@ -1,4 +1,4 @@
-//! Questions about how existing data fits a contract, and their answers.
+//! The interface for checking existing data against a changed contract.
 
 use crate::contract::Contract;
 use crate::ir::DataLocation;
@@ -6,8 +6,7 @@ use crate::types::DataType;
 use serde::Serialize;
 use std::path::Path;
 
-/// A question about the effect of a change on current data. It counts the rows that violate the
-/// change.
+/// A query that counts the existing rows that violate a contract change.
 ///
 /// Columns have the names of the *old* contract, because these are the names in the data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -72,7 +71,7 @@ pub struct ProbeTarget<'a> {
     pub root: &'a Path,
 }
 
-/// The answer to one question.
+/// The result of one [`ProbeQuery`].
 #[derive(Debug, Clone, PartialEq)]
 pub struct ProbeResult {
     /// The number of rows.
@@ -109,19 +108,19 @@ pub struct ProbeError {
     pub message: String,
 }
 
-/// Answers questions about existing data. The engine implements it for comparisons.
+/// Runs queries against existing data. The engine implements it for `runi diff`.
 ///
 /// Errors are shown with the results and do not stop a comparison.
 pub trait DataProbe {
-    /// Answers all questions about one source, in their order. An answer is `None` when the
-    /// contract does not have the rule.
+    /// Runs all queries against one source, and returns the results in order. A result is `None`
+    /// when the contract does not have the rule.
     ///
     /// # Errors
     /// When a file is missing or unreadable, or a rule does not compile.
-    fn ask(
+    fn run_queries(
         &self,
         probe: &ProbeTarget<'_>,
-        questions: &[ProbeQuery],
+        queries: &[ProbeQuery],
     ) -> Result<Vec<Option<ProbeResult>>, ProbeError>;
 
     /// Compares the columns of a source with its contract, without reading rows.

@@ -1,5 +1,7 @@
 //! The record of a run.
 
+mod totals;
+
 use crate::contract::OnFail;
 use crate::document::DocumentVersion;
 use crate::ir::SinkLineage;
@@ -9,11 +11,11 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum RunStatus {
-    /// Every output was published, or had its rows already.
+    /// Every output was committed or was already up to date.
     Succeeded,
-    /// Only the quarantine was published, or an output was rejected.
+    /// Only the quarantine was committed, or an output had a write conflict.
     Failed,
-    /// The run was stopped by a signal. Nothing was published.
+    /// The run was stopped by a signal. Nothing was committed.
     Interrupted,
 }
 
@@ -31,15 +33,14 @@ impl std::fmt::Display for RunStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "reason")]
 pub enum NotWritten {
-    /// An earlier run has added these rows: it had the same inputs and the same scenario.
+    /// An earlier run with the same inputs and scenario has already added these rows.
     Unchanged,
-    /// The target was changed by somebody else while the run published, or does not accept the rows
-    /// any more.
-    Refused {
+    /// Another writer changed the target during the commit, or it no longer accepts the rows.
+    Conflict {
         /// A phrase that continues the sentence after the path.
         message: String,
     },
-    /// Somebody deleted the rows before they were published.
+    /// The staged rows were deleted before they were committed.
     Deleted,
 }
 
@@ -50,9 +51,9 @@ impl NotWritten {
     pub fn message(&self) -> Option<&str> {
         match self {
             Self::Unchanged => None,
-            Self::Refused { message } => Some(message),
+            Self::Conflict { message } => Some(message),
             Self::Deleted => {
-                Some("was not written: its rows are gone, because somebody deleted or moved them")
+                Some("was not written: its rows are gone, because they were deleted or moved")
             }
         }
     }
@@ -68,14 +69,14 @@ pub struct UnwrittenRecord {
     pub reason: NotWritten,
 }
 
-/// What a run has processed. Two runs with the same batch have the same rows, but perhaps in
-/// another order.
+/// Identifies what a run processed. Two runs with the same batch produce the same rows, possibly in
+/// a different order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BatchRecord {
-    /// The digest of everything that the run has read. If another run has written an input, this is
-    /// what that run has read.
+    /// The digest of the run's inputs. An input written by another run is represented by that run's
+    /// inputs.
     pub inputs: String,
-    /// The digest of the compiled scenario, and of those that have written its inputs.
+    /// The digest of the compiled scenario and of the upstream scenarios that wrote its inputs.
     pub scenario: String,
 }
 
@@ -85,10 +86,10 @@ pub type WrittenOutput = (String, String, BatchRecord);
 /// The result of running one scenario.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RunRecord {
-    /// Records of the first releases have none.
+    /// The format version. It is absent in the oldest records.
     #[serde(default)]
     pub version: DocumentVersion<1>,
-    /// A UUID of version 7, which sorts by time.
+    /// A UUIDv7, which sorts by time.
     pub run_id: String,
     /// The version of the engine.
     pub engine: String,
@@ -121,34 +122,33 @@ pub struct RunRecord {
     pub contracts: BTreeMap<String, String>,
     pub lineage: Vec<SinkLineage>,
     pub inputs: Vec<FileRecord>,
-    /// For each source with `since=COLUMN`, the greatest value that any run has read, as
-    /// `source.column`. Empty if no row had a value.
+    /// The checkpoint of each source with `since=COLUMN`, keyed by `source.column`: the greatest
+    /// value that any run has read. Empty if no row had a value.
     #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
-    pub positions: BTreeMap<String, String>,
-    /// Where a stream stands after this batch. `None` for other runs, and if the batch has failed.
+    pub checkpoints: BTreeMap<String, String>,
+    /// The stream's state after this batch. `None` for batch runs and failed batches.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub stream: Option<StreamRecord>,
-    /// `None` if a source cannot tell what it has read, or if the run has failed.
+    /// What the run processed. `None` if a source cannot identify its input, or if the run failed.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub batch: Option<BatchRecord>,
-    /// The published outputs.
+    /// The committed outputs.
     pub outputs: Vec<FileRecord>,
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub unwritten: Vec<UnwrittenRecord>,
-    /// The digest of the artifact that ran, such as `sha256:3f2a…`. `None` if the files of a
-    /// workspace ran.
+    /// The digest of the artifact that ran, such as `sha256:3f2a…`. `None` for a run from a working
+    /// copy.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub artifact: Option<String>,
-    /// The run in another environment that has computed the outputs. This one has only published
-    /// them.
+    /// For a promotion, the run in another environment that computed the outputs.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub promoted: Option<String>,
     /// The quarantined records that the run has read instead of a source, in this order. Empty
     /// unless it is a replay.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub replayed: Vec<ReplayedRecord>,
-    /// Set when the run ended while it published. This is the time when a later command completed
-    /// the publish and wrote this record, in RFC 3339, UTC.
+    /// When recovery completed this run's interrupted commit and wrote this record, in RFC 3339,
+    /// UTC. `None` if the run finished by itself.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub completed_at: Option<String>,
 }
@@ -156,24 +156,22 @@ pub struct RunRecord {
 /// The state of a stream after a batch.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StreamRecord {
-    /// The number of batches that it has committed since it began.
+    /// The total number of committed batches.
     pub batches: u64,
-    /// The number of records that it has read since it began.
+    /// The total number of records read.
     pub read: u64,
     /// How many of these were late.
     pub late: u64,
-    /// The rows that wait for their windows, or for a join.
+    /// The number of rows buffered for windows or joins.
     pub held: u64,
-    /// The records of logs, and the files of directories, that it has not read yet. For a table
-    /// that it follows, the bytes of the WAL.
+    /// The unread log records and directory files. For a CDC stream, the unread WAL bytes.
     pub lag: u64,
-    /// The bytes of WAL that the server kept for it when the batch began. `None` unless it follows
-    /// a table.
+    /// The WAL bytes that the server retained when the batch began. Only set for CDC streams.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub retained_bytes: Option<u64>,
-    /// In milliseconds since 1970. `None` before the first events, and without a window.
+    /// The watermark in Unix milliseconds. `None` before the first event, and without a window.
     pub watermark_ms: Option<i64>,
-    /// The sinks that can get a row twice after a failure.
+    /// The sinks with at-least-once delivery, which can receive duplicates after a failure.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub at_least_once: Vec<String>,
 }
@@ -208,7 +206,7 @@ pub struct NotRun {
     pub reason: NotRunReason,
 }
 
-/// `after` is the slug of the scenario that failed.
+/// Why a scenario did not start. `after` is the slug of the scenario that failed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "reason")]
 pub enum NotRunReason {
@@ -237,6 +235,7 @@ pub enum StageKind {
     Sink,
 }
 
+/// The row counts of one stage of a run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StageRecord {
     pub name: String,
@@ -253,7 +252,7 @@ pub struct StageRecord {
     /// Rows consumed by a set-level step.
     #[serde(skip_serializing_if = "is_zero", default)]
     pub consumed: u64,
-    /// Rows that a stream keeps for a later batch.
+    /// Rows that a stream buffers for a later batch.
     #[serde(skip_serializing_if = "is_zero", default)]
     pub held: u64,
     /// How often each rule was broken, including warnings.
@@ -298,7 +297,7 @@ pub struct VerdictRecord {
     pub observed: String,
 }
 
-/// What the receiver of an alert gets. It must not contain values of rows.
+/// The JSON payload of an alert. It must not contain row values.
 #[derive(Debug, Clone, Serialize)]
 pub struct AlertPayload<'a> {
     pub run_id: &'a str,
@@ -358,7 +357,7 @@ impl RunRecord {
         self.stages.iter().map(|stage| stage.quarantined).sum()
     }
 
-    /// Rows of all published outputs, the quarantine among them.
+    /// Rows of all committed outputs, the quarantine among them.
     #[must_use]
     pub fn rows_written(&self) -> u64 {
         self.outputs.iter().map(|output| output.rows).sum()

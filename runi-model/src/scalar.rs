@@ -27,27 +27,34 @@ impl From<SemanticVersion> for String {
 }
 
 impl TryFrom<String> for SemanticVersion {
-    type Error = &'static str;
+    type Error = InvalidVersion;
+
     fn try_from(text: String) -> Result<Self, Self::Error> {
         text.parse()
     }
 }
 
+/// A string that cannot be parsed as a [`SemanticVersion`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("a version is three numbers, such as `1.2.0`")]
+pub struct InvalidVersion;
+
 impl FromStr for SemanticVersion {
-    type Err = &'static str;
+    type Err = InvalidVersion;
+
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        const EXPECTED: &str = "a version is three numbers, such as `1.2.0`";
         let number = |part: &str| match part.bytes().all(|b| b.is_ascii_digit()) {
-            true => part.parse().map_err(|_| EXPECTED),
-            false => Err(EXPECTED),
+            true => part.parse().map_err(|_| InvalidVersion),
+            false => Err(InvalidVersion),
         };
+
         match text.split('.').collect::<Vec<_>>().as_slice() {
             [major, minor, patch] => Ok(Self {
                 major: number(major)?,
                 minor: number(minor)?,
                 patch: number(patch)?,
             }),
-            _ => Err(EXPECTED),
+            _ => Err(InvalidVersion),
         }
     }
 }
@@ -110,17 +117,28 @@ impl From<Date> for String {
 }
 
 impl TryFrom<String> for Date {
-    type Error = &'static str;
+    type Error = InvalidDate;
+
     fn try_from(text: String) -> Result<Self, Self::Error> {
         text.parse()
     }
 }
 
-impl FromStr for Date {
-    type Err = &'static str;
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        const EXPECTED: &str = "a date is `YYYY-MM-DD`";
+/// Why a string cannot be parsed as a [`Date`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidDate {
+    #[error("a date is `YYYY-MM-DD`")]
+    Malformed,
+    #[error("the month does not exist")]
+    Month,
+    #[error("the month does not have this day")]
+    Day,
+}
 
+impl FromStr for Date {
+    type Err = InvalidDate;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
         let bytes = text.as_bytes();
         let is_well_formed = bytes.len() == 10
             && bytes.iter().enumerate().all(|(i, b)| {
@@ -131,20 +149,20 @@ impl FromStr for Date {
                 }
             });
         if !is_well_formed {
-            return Err(EXPECTED);
+            return Err(InvalidDate::Malformed);
         }
 
         let number = |range: std::ops::Range<usize>| {
             text.get(range)
                 .and_then(|t| t.parse::<u16>().ok())
-                .ok_or(EXPECTED)
+                .ok_or(InvalidDate::Malformed)
         };
         let (year, month, day) = (number(0..4)?, number(5..7)?, number(8..10)?);
         if !(1..=12).contains(&month) {
-            return Err("the month does not exist");
+            return Err(InvalidDate::Month);
         }
         if NaiveDate::from_ymd_opt(year.into(), month.into(), day.into()).is_none() {
-            return Err("the month does not have this day");
+            return Err(InvalidDate::Day);
         }
 
         Ok(Self {
@@ -179,11 +197,19 @@ impl fmt::Display for Duration {
     }
 }
 
+/// Why a string cannot be parsed as a [`Duration`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidDuration {
+    #[error("a duration is a whole number and a unit: `500ms`, `90s`, `15m`, `2h` or `30d`")]
+    Malformed,
+    #[error("the duration is too long")]
+    TooLong,
+}
+
 impl FromStr for Duration {
-    type Err = &'static str;
+    type Err = InvalidDuration;
+
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        const EXPECTED: &str =
-            "a duration is a whole number and a unit: `500ms`, `90s`, `15m`, `2h` or `30d`";
         let digits = text.bytes().take_while(u8::is_ascii_digit).count();
         let (number, unit) = text.split_at(digits);
         let factor = match unit {
@@ -192,13 +218,14 @@ impl FromStr for Duration {
             "m" => 60_000,
             "h" => 3_600_000,
             "d" => 86_400_000,
-            _ => return Err(EXPECTED),
+            _ => return Err(InvalidDuration::Malformed),
         };
-        let number: u64 = number.parse().map_err(|_| EXPECTED)?;
+
+        let number: u64 = number.parse().map_err(|_| InvalidDuration::Malformed)?;
         number
             .checked_mul(factor)
             .map(|ms| Self { ms })
-            .ok_or("the duration is too long")
+            .ok_or(InvalidDuration::TooLong)
     }
 }
 
@@ -222,25 +249,29 @@ impl fmt::Display for Percent {
     }
 }
 
+/// A string that cannot be parsed as a [`Percent`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("a percentage is between `0%` and `100%`, with at most four decimal places")]
+pub struct InvalidPercent;
+
 impl FromStr for Percent {
-    type Err = &'static str;
+    type Err = InvalidPercent;
+
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        const EXPECTED: &str =
-            "a percentage is between `0%` and `100%`, with at most four decimal places";
-        let number = text.strip_suffix('%').ok_or(EXPECTED)?;
+        let number = text.strip_suffix('%').ok_or(InvalidPercent)?;
         let (whole, rest) = number.split_once('.').unwrap_or((number, ""));
         let digits = |t: &str| t.bytes().all(|b| b.is_ascii_digit());
         if whole.is_empty() || !digits(whole) || !digits(rest) || rest.len() > 4 {
-            return Err(EXPECTED);
+            return Err(InvalidPercent);
         }
-        let whole: u32 = whole.parse().map_err(|_| EXPECTED)?;
-        let rest: u32 = format!("{rest:0<4}").parse().map_err(|_| EXPECTED)?;
+        let whole: u32 = whole.parse().map_err(|_| InvalidPercent)?;
+        let rest: u32 = format!("{rest:0<4}").parse().map_err(|_| InvalidPercent)?;
         let ppm = whole
             .checked_mul(10_000)
             .and_then(|w| w.checked_add(rest))
-            .ok_or(EXPECTED)?;
+            .ok_or(InvalidPercent)?;
         if ppm > 1_000_000 {
-            Err(EXPECTED)
+            Err(InvalidPercent)
         } else {
             Ok(Self { ppm })
         }

@@ -1,4 +1,4 @@
-//! When a cluster runs a scenario by itself. All times are in seconds since 1970.
+//! Schedules that trigger scenarios in a cluster. All times are Unix timestamps in seconds.
 //!
 //! See the [crontab
 //! format](https://pubs.opengroup.org/onlinepubs/9699919799/utilities/crontab.html).
@@ -26,10 +26,10 @@ pub enum CronPatternError {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Schedule {
     pub trigger: ScheduleTrigger,
-    /// A time that was missed longer ago than this does not run any more.
+    /// The catch-up window: missed times older than this are skipped.
     pub catch_up: Duration,
     pub overlap: OverlapPolicy,
-    /// How long after its time a run has to have succeeded.
+    /// The deadline for a successful run, relative to its scheduled time.
     pub late: Duration,
 }
 
@@ -78,17 +78,17 @@ impl fmt::Display for Schedule {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ScheduleTrigger {
-    /// The clock of a time zone shows a time that fits the pattern.
+    /// The local time in `zone` matches the cron pattern.
     Cron { pattern: String, zone: String },
-    /// Another scenario has published what this one reads.
+    /// An upstream scenario has published new data.
     Inputs,
 }
 
 impl ScheduleTrigger {
-    /// The default zone. That of the machine would make the same text mean different times.
+    /// The default time zone. Using the node's local zone would make a schedule ambiguous.
     pub const ZONE: &str = "UTC";
 
-    /// `None` without a pattern, or if this version of Runi cannot read it.
+    /// The trigger's cron times. `None` without a pattern, or if this Runi version cannot parse it.
     #[must_use]
     pub fn times(&self) -> Option<CronTimes> {
         match self {
@@ -98,11 +98,11 @@ impl ScheduleTrigger {
     }
 }
 
-/// What happens to a time that is due while the run of an earlier one has not ended.
+/// What to do when a run is due while the previous one is still active.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum OverlapPolicy {
-    /// It runs afterwards, together with all others that are due by then.
+    /// Runs afterwards, together with all other times that are due by then.
     Wait,
     Skip,
     /// The earlier run is cancelled.
@@ -124,8 +124,8 @@ impl OverlapPolicy {
 
 /// The times of a cron pattern in a zone.
 ///
-/// When summer time skips or repeats an hour, a pattern with fixed minutes and hours has each of
-/// its times once: at the end of the gap, or in the first pass. Other patterns follow the clock.
+/// When daylight saving time skips or repeats an hour, a pattern with fixed minutes and hours still
+/// fires once: at the end of the gap, or in the first pass. Other patterns follow the wall clock.
 #[derive(Debug, Clone)]
 pub struct CronTimes {
     cron: croner::Cron,
@@ -133,8 +133,10 @@ pub struct CronTimes {
 }
 
 impl CronTimes {
+    /// Parses a five-field cron pattern, or an alias such as `@daily`.
+    ///
     /// # Errors
-    /// What is wrong with the pattern, as a phrase.
+    /// When the number of fields is wrong, a field is invalid, or the alias is unknown.
     pub fn new(pattern: &str, zone: Tz) -> Result<Self, CronPatternError> {
         let fields = pattern.split_whitespace().count();
         if fields != 5 && !(fields == 1 && pattern.trim_start().starts_with('@')) {
@@ -172,7 +174,7 @@ impl CronTimes {
         })
     }
 
-    /// The first time after this one.
+    /// The first occurrence strictly after `time`.
     #[must_use]
     pub fn after(&self, time: i64) -> Option<i64> {
         Some(
@@ -183,7 +185,7 @@ impl CronTimes {
         )
     }
 
-    /// The last time that is not after this one.
+    /// The last occurrence at or before `time`.
     #[must_use]
     pub fn until(&self, time: i64) -> Option<i64> {
         Some(

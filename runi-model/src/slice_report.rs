@@ -23,12 +23,12 @@ pub struct JobReport {
 /// one.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct StreamReport {
-    /// The sum of its batches, if there was one. This field and the next have the form that other
-    /// runs print.
+    /// The aggregate of all batches so far, if any. This field and the next have the same form as
+    /// in a batch run's output.
     pub runs: Vec<RunRecord>,
     pub quarantined: Vec<Value>,
-    /// `None` until it follows its sources.
+    /// The stream's state. `None` until it starts consuming its sources.
     pub stream: Option<StreamRecord>,
-    /// Whether it has had no lag at some time.
+    /// Whether the lag has been zero at least once.
     pub caught_up: bool,
 }

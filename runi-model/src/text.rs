@@ -1,6 +1,6 @@
-//! Amounts as people read them.
+//! Human-readable formatting of counts, sizes and durations.
 
-/// `1 error`, `2 errors`, `1,024 files`.
+/// Formats a count with its noun: `1 error`, `2 errors`, `1,024 files`.
 #[must_use]
 pub fn plural(count: u64, unit: &str) -> String {
     format!(
@@ -19,7 +19,7 @@ pub fn quoted(names: impl IntoIterator<Item = impl std::fmt::Display>) -> String
         .join(", ")
 }
 
-/// `1,234,567`.
+/// Formats a number with thousands separators: `1,234,567`.
 #[must_use]
 pub fn number(number: u64) -> String {
     let digits = number.to_string();
@@ -33,7 +33,7 @@ pub fn number(number: u64) -> String {
     out
 }
 
-/// `512 B`, `1.2 MB`.
+/// Formats a size in decimal units: `512 B`, `1.2 MB`.
 #[must_use]
 pub fn bytes(bytes: u64) -> String {
     match bytes {
@@ -44,7 +44,7 @@ pub fn bytes(bytes: u64) -> String {
     }
 }
 
-/// `850 ms`, `12.3 s`, `4m 05s`.
+/// Formats milliseconds: `850 ms`, `12.3 s`, `4m 05s`.
 #[must_use]
 pub fn duration(ms: u64) -> String {
     match ms {
@@ -54,7 +54,7 @@ pub fn duration(ms: u64) -> String {
     }
 }
 
-/// `45s`, `12m`, `5h`, `3d`.
+/// Formats seconds in a single, coarse unit: `45s`, `12m`, `5h`, `3d`.
 #[must_use]
 pub fn age(seconds: u64) -> String {
     match seconds {

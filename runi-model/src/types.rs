@@ -8,8 +8,9 @@ use std::fmt;
 /// The names of the types, without parameters.
 #[rustfmt::skip]
 pub const NAMES: &[&str] = &[
-    "boolean", "int8", "int16", "int32", "int64", "uint8", "uint16", "uint32", "uint64", "float32", "float64", "decimal", "string",
-    "binary", "date", "time", "timestamp", "enum", "list", "struct", "map", "json",
+    "boolean", "int8", "int16", "int32", "int64", "uint8", "uint16", "uint32", "uint64", "float32",
+    "float64", "decimal", "string", "binary", "date", "time", "timestamp", "enum", "list", "struct",
+    "map", "json",
 ];
 
 /// The resolution of a timestamp.
@@ -84,13 +85,13 @@ impl DataType {
         self.is_integer() || matches!(self, Self::Float32 | Self::Float64 | Self::Decimal { .. })
     }
 
-    /// Whether it is an `enum(…)`, or has one inside.
+    /// Whether the type is or contains an `enum(…)`.
     #[must_use]
     pub fn has_enum(&self) -> bool {
         self.has(|ty| matches!(ty, Self::Enum(_)))
     }
 
-    /// Whether it is `json`, or has it inside.
+    /// Whether the type is or contains `json`.
     #[must_use]
     pub fn has_json(&self) -> bool {
         self.has(|ty| matches!(ty, Self::Json))
@@ -182,7 +183,7 @@ impl DataType {
     }
 }
 
-/// The name of a time zone, which is `UTC` for all names of that one.
+/// Normalizes the aliases of UTC to `UTC`, and returns other zone names unchanged.
 #[must_use]
 pub fn canonical_zone(zone: &str) -> &str {
     match zone {

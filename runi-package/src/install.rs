@@ -38,17 +38,14 @@ impl FetchedPackage {
             .map(|(name, path)| format!("`path = \"{path}\"` under `[plugins.{name}]`"))
     }
 
-    /// The files in the directory of the package that belong to it, before or after it is
-    /// installed.
+    /// The files in the package's directory that belong to its old or new version.
     fn replaced(
         &self,
         root: &Path,
         locked: Option<&LockedPackage>,
     ) -> Result<BTreeMap<String, Vec<u8>>, PackageError> {
-        let (mut files, tree) = (
-            sources(root, &self.locked.name)?,
-            WorkingCopy::new(directory(root, &self.locked.name)?),
-        );
+        let mut files = sources(root, &self.locked.name)?;
+        let tree = WorkingCopy::new(directory(root, &self.locked.name)?);
         let of_plugins = locked
             .into_iter()
             .chain([&self.locked])
@@ -147,7 +144,8 @@ fn marker(root: &Path, package: &str) -> Result<PathBuf, PackageError> {
     )?)
 }
 
-/// The directory of a package. A link there could lead out of the workspace.
+/// The directory of a package. Symbolic links are rejected, because they could escape the
+/// workspace.
 fn directory(root: &Path, package: &str) -> Result<PathBuf, PackageError> {
     let relative = format!("{PACKAGES}/{package}");
     runi_state::path_without_links(root, &relative).map_err(PackageError::io("use", &relative))
@@ -199,7 +197,7 @@ fn check_successor(
             "it was the workspace `{}`, and is now `{}`",
             old.workspace, new.workspace
         )
-    } else if source.is_fixed() && old.content != new.content {
+    } else if source.is_pinned() && old.content != new.content {
         "it has other contents now, although its version is fixed".to_owned()
     } else if version(new) < version(old) {
         format!(

@@ -118,7 +118,8 @@ pub(crate) fn call(
     file: &str,
     call: PluginRequest<'_>,
 ) -> Result<Vec<u8>, PluginFailure> {
-    let (code, started) = (compiled(plugin, file)?, Instant::now());
+    let code = compiled(plugin, file)?;
+    let started = Instant::now();
     loop {
         match attempt(plugin, &code, call, started)? {
             Some(output) => return Ok(output),
@@ -134,7 +135,8 @@ fn attempt(
     call: PluginRequest<'_>,
     started: Instant,
 ) -> Result<Option<Vec<u8>>, PluginFailure> {
-    let (runtime, fuel) = (runtime()?, call.fuel(plugin));
+    let runtime = runtime()?;
+    let fuel = call.fuel(plugin);
     let state = CallBudget {
         plugin: Arc::clone(plugin),
         requests_left: if call.is_connector { MAX_REQUESTS } else { 0 },
@@ -185,7 +187,7 @@ fn attempt(
                     message,
                 },
                 None => PluginFailure::Failed {
-                    how: "it has broken the rules of components".to_owned(),
+                    how: "it violated the component model".to_owned(),
                     message: error.root_cause().to_string(),
                 },
             }),

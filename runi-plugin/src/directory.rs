@@ -35,7 +35,7 @@ impl PluginDirectory {
         self.directory.path()
     }
 
-    /// Any file may be the program, so each is executable.
+    /// Writes a file. All are executable, because any of them may be the entry point.
     pub(crate) fn write(&self, path: &str, bytes: &[u8]) -> io::Result<()> {
         let path = self.path().join(path);
         std::fs::create_dir_all(path.parent().unwrap_or(&path))?;

@@ -213,7 +213,7 @@ impl fmt::Display for PluginError {
                     "timeout = \"{}s\"",
                     limits.timeout.ms.div_ceil(100)
                 ));
-                write!(f, "has not answered within {}; {more}", limits.timeout)
+                write!(f, "did not respond within {}; {more}", limits.timeout)
             }
             PluginFailure::WrongResult { what } => write!(
                 f,

@@ -25,8 +25,8 @@
 //! assert_eq!(error.problem, PluginFailure::NotAllowed);
 //! ```
 //!
-//! `wit/plugin.wit` is the interface of components, and `docs/plugins.md` describes that of
-//! programs.
+//! `wit/plugin.wit` is the interface of components, and `docs/plugins.md` describes the protocol of
+//! subprocesses.
 
 #[cfg_attr(not(feature = "wasm"), path = "component_disabled.rs")]
 mod component;
@@ -52,7 +52,7 @@ pub const WIT: &str = include_str!("../wit/plugin.wit");
 /// One request to a plugin.
 #[derive(Clone, Copy)]
 pub struct PluginRequest<'a> {
-    /// Such as `initials` or `xml.read`.
+    /// The function to call, such as `initials` or `xml.read`.
     pub name: &'a str,
     pub options: &'a [(String, String)],
     pub input: &'a [u8],
@@ -79,7 +79,7 @@ pub struct PluginHost {
 }
 
 impl PluginHost {
-    /// Nothing starts before the first call.
+    /// Creates a host. The plugin is not started until the first call.
     #[must_use]
     pub fn new(plugin: Arc<Plugin>) -> Self {
         Self {
@@ -102,6 +102,8 @@ impl PluginHost {
         prepared.map_err(|problem| PluginError::new(&self.plugin, "", problem))
     }
 
+    /// Calls the plugin and returns its response.
+    ///
     /// # Errors
     /// When the plugin cannot start, rejects the input, fails, or exceeds a limit.
     pub fn call(&self, call: PluginRequest<'_>) -> Result<Vec<u8>, PluginError> {

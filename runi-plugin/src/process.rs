@@ -201,7 +201,7 @@ impl PluginProcess {
         loop {
             match self.responses.recv_timeout(TICK) {
                 Ok(Some(response)) => return response,
-                Ok(None) | Err(RecvTimeoutError::Disconnected) => return Err(self.ended()),
+                Ok(None) | Err(RecvTimeoutError::Disconnected) => return Err(self.exit_failure()),
                 Err(RecvTimeoutError::Timeout) => {}
             }
             let usage = ProcessTreeUsage::of(self.child.id());
@@ -219,7 +219,7 @@ impl PluginProcess {
     }
 
     /// Describes a process that closed a pipe, by its exit status and its last line of stderr.
-    fn ended(&mut self) -> PluginFailure {
+    fn exit_failure(&mut self) -> PluginFailure {
         let (started, (log, reader)) = (Instant::now(), &self.log);
         while !reader.is_finished() && started.elapsed() < Duration::from_millis(500) {
             std::thread::sleep(TICK);
@@ -269,9 +269,8 @@ fn read_response(output: &mut impl BufRead, memory: u64, is_first: bool) -> Proc
         .ok()
         .filter(|head| !is_first || head.protocol == Some(PROTOCOL))
     else {
-        let how =
-            "its standard output has something else than a message; let it print to standard error"
-                .to_owned();
+        let how = "its standard output is not a protocol message; print to standard error instead"
+            .to_owned();
         return Some(Err(PluginFailure::Failed {
             how,
             message: String::from_utf8_lossy(&line).into_owned(),

@@ -18,7 +18,8 @@ pub(crate) struct ProcessTreeUsage {
 
 impl ProcessTreeUsage {
     pub(crate) fn of(process: u32) -> Self {
-        let (mut usage, mut open) = (Self::default(), vec![process]);
+        let mut usage = Self::default();
+        let mut open = vec![process];
         for _ in 0..MAX_PROCESSES {
             let Some(process) = open.pop() else { break };
             let read = |file: &str| {

@@ -12,31 +12,32 @@ use runi_model::types::DataType;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The category of data that a session hides without knowing more about it.
+/// The `@pii` category for columns that are masked without a known category.
 pub(crate) const HIDDEN: &str = "hidden";
 
+/// The tables that a session can query.
 #[derive(Debug)]
 pub struct ReplCatalog {
-    /// The scenarios, and then a pipeline that reads each output.
+    /// The scenario pipelines, followed by one reader pipeline per output.
     pub(crate) pipelines: Vec<Pipeline>,
     pub(crate) tables: BTreeMap<String, CatalogTable>,
     /// The sources and steps of each scenario, in order.
     pub(crate) scenarios: BTreeMap<String, Vec<String>>,
-    /// Whether columns are hidden although their own contract has no label.
+    /// Whether some columns are masked because of labels outside their own contract.
     pub(crate) has_borrowed_labels: bool,
-    /// Lines can call their functions and steps.
+    /// The plugins whose functions and steps are available in the session.
     pub(crate) plugins: Vec<InstalledPlugin>,
     pub(crate) options: RunOptions,
 }
 
 #[derive(Debug)]
 pub(crate) struct CatalogTable {
-    /// The position in [`ReplCatalog::pipelines`].
+    /// The index in [`ReplCatalog::pipelines`].
     pub pipeline: usize,
     pub node: PipelineNode,
     /// `source`, `step` or `output`.
     pub kind: &'static str,
-    /// For an output, the position of its sink in the scenario.
+    /// For an output, the index of its sink in the scenario.
     pub sink: Option<usize>,
 }
 
@@ -46,9 +47,10 @@ pub(crate) fn view(node: &PipelineNode) -> &str {
     node.name.split('#').next().unwrap_or_default()
 }
 
-/// The positions of the nodes that decide the rows of a node, including itself.
+/// The indexes of a node and all its upstream nodes.
 pub(crate) fn ancestors(pipeline: &Pipeline, id: NodeId) -> BTreeSet<usize> {
-    let (mut found, mut open) = (BTreeSet::new(), vec![id]);
+    let mut found = BTreeSet::new();
+    let mut open = vec![id];
     while let Some(id) = open.pop() {
         let Some(node) = pipeline
             .nodes
@@ -63,7 +65,7 @@ pub(crate) fn ancestors(pipeline: &Pipeline, id: NodeId) -> BTreeSet<usize> {
             NodeKind::Query(query) => open.extend(query.views.iter().map(|(_, id)| *id)),
         }
 
-        // A row is only valid if the source that it refers to has its key.
+        // A referenced source is upstream too, because it determines which rows are valid.
         for reference in source_contract(node)
             .into_iter()
             .chain(node.contract.as_deref())
@@ -95,7 +97,7 @@ pub(crate) fn source_contract(node: &PipelineNode) -> Option<&ContractBinding> {
 }
 
 impl ReplCatalog {
-    /// The tables of a workspace.
+    /// Builds a catalog of a workspace's sources, steps and outputs.
     #[must_use]
     pub fn of_workspace(
         pipelines: Vec<Pipeline>,
@@ -137,15 +139,15 @@ impl ReplCatalog {
         catalog
     }
 
-    /// The sources of inferred scenarios. A column counts as sensitive if it, or a key inside it,
-    /// has one of the `hidden` names.
+    /// Builds a catalog of the sources of inferred scenarios. A column is sensitive if its name, or
+    /// the name of a nested field, is in `hidden`.
     #[must_use]
     pub fn of_data(
         mut pipelines: Vec<Pipeline>,
         hidden: &BTreeSet<String>,
         options: RunOptions,
     ) -> Self {
-        let hidden: BTreeSet<String> = hidden.iter().map(|name| letters(name)).collect();
+        let hidden: BTreeSet<String> = hidden.iter().map(|name| normalized_name(name)).collect();
         let mut has_borrowed_labels = false;
         for node in pipelines
             .iter_mut()
@@ -213,8 +215,8 @@ impl ReplCatalog {
         catalog
     }
 
-    /// Adds tables, each with its name and its scenario. If different ones have the same name, it
-    /// gets their scenarios as a prefix. Returns the scenario and the final name of each.
+    /// Adds tables, each with its name and scenario. Ambiguous names are prefixed with their
+    /// scenario. Returns the scenario and final name of each table.
     fn add(&mut self, found: Vec<(String, String, CatalogTable)>) -> Vec<(String, String)> {
         let mut first: BTreeMap<&str, &PipelineNode> = BTreeMap::new();
         let mut ambiguous = BTreeSet::new();
@@ -250,8 +252,8 @@ impl ReplCatalog {
     }
 }
 
-/// What `E-Mail` and `email` have in common.
-fn letters(name: &str) -> String {
+/// Normalizes a column name, so that `E-Mail` equals `email`.
+fn normalized_name(name: &str) -> String {
     name.to_lowercase()
         .chars()
         .filter(|c| c.is_alphanumeric())
@@ -259,7 +261,7 @@ fn letters(name: &str) -> String {
 }
 
 fn is_hidden(name: &str, ty: &DataType, hidden: &BTreeSet<String>) -> bool {
-    hidden.contains(&letters(name))
+    hidden.contains(&normalized_name(name))
         || match ty {
             DataType::Struct(fields) => fields.iter().any(|(name, ty)| is_hidden(name, ty, hidden)),
             DataType::List(item) | DataType::Map(_, item) => is_hidden(name, item, hidden),

@@ -1,8 +1,7 @@
-//! The steps of a session. The compiler checks them, and their nodes are connected with those of
-//! the workspace.
+//! Compiles the steps of a session and connects their nodes to the workspace's pipelines.
 //!
-//! For the compiler, each table of the catalog is a source whose contract has the same columns and
-//! hides the same ones. So the cost of a line does not depend on the size of the workspace.
+//! The compiler sees each catalog table as a source with a stub contract that has the same columns
+//! and privacy labels. The cost of a line is therefore independent of the size of the workspace.
 
 use crate::catalog::{CatalogColumns, CatalogTable, HIDDEN, ReplCatalog, ancestors};
 use crate::error::ReplError;
@@ -31,7 +30,7 @@ pub(crate) struct ChainStep {
 }
 
 impl ChainStep {
-    /// As a scenario has it.
+    /// The step in scenario syntax.
     pub(crate) fn text(&self) -> String {
         format!(
             "  @step(name={})\n    @do   {}\n",
@@ -47,7 +46,7 @@ pub(crate) struct StepChain {
     pub steps: Vec<ChainStep>,
 }
 
-/// All nodes that the rows of one of them need.
+/// A node, and a pipeline with everything upstream of it.
 #[derive(Debug)]
 pub(crate) struct ChainPlan {
     pub pipeline: Pipeline,
@@ -78,7 +77,7 @@ impl StepChain {
         columns
     }
 
-    /// `wanted` if no table or step has this name, and otherwise with a number.
+    /// An unused step name: `wanted`, with a numeric suffix if it is taken.
     fn free_name(&self, wanted: Option<&str>) -> String {
         let is_free = |name: &String| {
             name != "input"
@@ -99,8 +98,8 @@ impl StepChain {
             .unwrap_or_default()
     }
 
-    /// Makes a step of a `select`, unless it changes nothing and gets no name. Returns a `select`
-    /// that reads it.
+    /// Materializes a `select` as a step, unless it is an unnamed no-op. Returns a `select` that
+    /// reads the step.
     pub(crate) fn close(
         &mut self,
         select: &SelectBuilder,
@@ -110,7 +109,8 @@ impl StepChain {
             return Ok(select.clone());
         }
         let node = self.push(select, name)?.node;
-        let (columns, from) = (CatalogColumns::of(&node), node.name);
+        let columns = CatalogColumns::of(&node);
+        let from = node.name;
         let order = match &select.order {
             SelectOrder::By(_, keys) if keys.iter().any(|key| columns.get(key).is_none()) => {
                 SelectOrder::Lost
@@ -146,21 +146,21 @@ impl StepChain {
         Ok(plan)
     }
 
-    /// How the rows of a `select` are computed.
+    /// Plans a `select`.
     pub(crate) fn plan(&self, select: &SelectBuilder) -> Result<ChainPlan, ReplError> {
         match self.catalog.tables.get(&select.from) {
             _ if select.is_changed => self.clone().push(select, None),
             Some(entry) => {
-                let mut graft = PipelineMerger::default();
-                let id = graft.table(&self.catalog, entry);
-                graft.plan(id, &self.catalog)
+                let mut merger = PipelineMerger::default();
+                let id = merger.table(&self.catalog, entry);
+                merger.plan(id, &self.catalog)
             }
             None => Ok(self.compile(&select.from)?.0),
         }
     }
 
-    /// The tables and the steps that lead to a table or a step, including itself.
-    pub(crate) fn leading_to(
+    /// The tables and steps upstream of `name`, including `name` itself.
+    pub(crate) fn upstream_of(
         &self,
         name: &str,
     ) -> (Vec<(&String, &CatalogTable)>, Vec<&ChainStep>) {
@@ -181,14 +181,15 @@ impl StepChain {
         )
     }
 
-    /// The plan of a step, and what it really reads.
+    /// Compiles a step. Returns its plan and the views that it actually reads.
     fn compile(&self, name: &str) -> Result<(ChainPlan, Vec<String>), ReplError> {
-        let (tables, steps) = self.leading_to(name);
+        let (tables, steps) = self.upstream_of(name);
 
         let mut feature = "Feature: Session\n\nScenario: Session\n".to_owned();
         let mut contracts = Vec::new();
         for (at, (name, entry)) in tables.iter().enumerate() {
-            // With this argument, the compiler also hides where a sensitive column has a value.
+            // With this argument, the compiler also treats the nullness of sensitive columns as
+            // sensitive.
             let nulls = if self.has_computed_secrets(entry) {
                 ", nulls=\"0\""
             } else {
@@ -198,10 +199,10 @@ impl StepChain {
                 feature,
                 "  @source(type=csv, path=\"{at}.csv\", contract=Table{at}{nulls}) as {name}"
             );
-            contracts.push(stand_in(&format!("Table{at}"), &self.columns(name)));
+            contracts.push(stub_contract(&format!("Table{at}"), &self.columns(name)));
         }
         if tables.is_empty() {
-            // A scenario needs a source, also for `select 1 + 1`.
+            // A scenario needs a source, even for `select 1 + 1`.
             feature
                 .push_str("  @source(type=csv, path=\"none.csv\", contract=None) as no_table_\n");
             contracts.push(Contract {
@@ -233,8 +234,8 @@ impl StepChain {
 
         let mut workspace = Workspace::with_tree(Arc::new(MemoryTree::new(files)), None)?;
         workspace.check(engine)?;
-        if let Some(error) = workspace.found().find(|found| found.is_error()) {
-            return Err(ReplError::of_compiler(
+        if let Some(error) = workspace.file_diagnostics().find(|found| found.is_error()) {
+            return Err(ReplError::from_diagnostic(
                 error,
                 if error.span.path == FEATURE {
                     &feature
@@ -259,17 +260,17 @@ impl StepChain {
             .ok_or_else(only_sql)?;
         let last = compiled.nodes.last().ok_or_else(only_sql)?;
 
-        let (mut graft, mut ids) = (PipelineMerger::default(), BTreeMap::new());
+        let (mut merger, mut ids) = (PipelineMerger::default(), BTreeMap::new());
         for node in ancestors(&compiled, last.id)
             .into_iter()
             .filter_map(|at| compiled.nodes.get(at))
         {
             let id = match self.catalog.tables.get(&node.name) {
-                Some(entry) => graft.table(&self.catalog, entry),
+                Some(entry) => merger.table(&self.catalog, entry),
                 None if matches!(node.kind, NodeKind::Source(_)) => {
                     return Err(ReplError::new("this table has no rows").at(&node.name));
                 }
-                None => graft.add(node, &ids),
+                None => merger.add(node, &ids),
             };
             ids.insert(node.id, id);
         }
@@ -282,7 +283,7 @@ impl StepChain {
             .iter()
             .map(|(_, id)| compiled.node_name(*id).to_owned())
             .collect();
-        let mut plan = graft.plan(
+        let mut plan = merger.plan(
             ids.get(&last.id).copied().ok_or_else(only_sql)?,
             &self.catalog,
         )?;
@@ -308,12 +309,12 @@ impl StepChain {
     }
 }
 
-/// A step can have types that a contract cannot have. A session reads them as text.
+/// Whether a contract can declare this type. A session casts other types to strings.
 fn is_declarable(ty: &DataType) -> bool {
     !matches!(ty, DataType::Interval | DataType::Null)
 }
 
-fn stand_in(name: &str, columns: &CatalogColumns) -> Contract {
+fn stub_contract(name: &str, columns: &CatalogColumns) -> Contract {
     let mut contract = Contract::new(name);
     for column in &columns.all {
         let mut field = Field::new(&column.name, column.ty.clone());
@@ -326,7 +327,7 @@ fn stand_in(name: &str, columns: &CatalogColumns) -> Contract {
     contract
 }
 
-/// Collects nodes of several pipelines in one.
+/// Merges nodes from several pipelines into one.
 #[derive(Debug, Default)]
 struct PipelineMerger {
     nodes: Vec<PipelineNode>,
@@ -334,19 +335,19 @@ struct PipelineMerger {
     ids: BTreeMap<usize, BTreeMap<NodeId, NodeId>>,
 }
 
-/// How the rows of a node of a pipeline are computed, without its other nodes.
+/// The plan of one node, with all unrelated nodes removed.
 pub(crate) fn pruned(
     pipeline: &Pipeline,
     id: NodeId,
     catalog: &ReplCatalog,
 ) -> Result<ChainPlan, ReplError> {
-    let mut graft = PipelineMerger::default();
-    let id = graft.with_ancestors(0, pipeline, id);
-    graft.plan(id, catalog)
+    let mut merger = PipelineMerger::default();
+    let id = merger.with_ancestors(0, pipeline, id);
+    merger.plan(id, catalog)
 }
 
 impl PipelineMerger {
-    /// `ids` has the new ids of its inputs.
+    /// Adds a node. `ids` maps its inputs to their new IDs.
     fn add(&mut self, node: &PipelineNode, ids: &BTreeMap<NodeId, NodeId>) -> NodeId {
         let id = NodeId(u32::try_from(self.nodes.len()).unwrap_or(u32::MAX));
         let mut node = PipelineNode { id, ..node.clone() };

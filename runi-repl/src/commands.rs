@@ -1,4 +1,4 @@
-//! The lines that start with `:`.
+//! Shell commands, which start with `:`.
 
 use crate::catalog::{CatalogColumns, view};
 use crate::error::ReplError;
@@ -24,13 +24,18 @@ pub(crate) const COMMANDS: &[(&str, &str, &str)] = &[
     ("quit", "", "leave"),
 ];
 
-/// More rows belong into a file.
+/// The largest row count that a command accepts.
 const MAX_ROWS: usize = 100_000;
 
 fn help() -> String {
-    let mut text = "A line is SQL, operations or paths:\n  select symbol from trades\n  trades | sort -price | take 3\n  \
-                    events | .items[] | select(.n > 1)\n  large = trades | filter price > 9\n\
-                    Without a table, a line goes on with\nthe last result. In SQL, that is `_`.\n\nOperations:\n"
+    let mut text = "A line is SQL, operations or paths:\n  \
+         select symbol from trades\n  \
+         trades | sort -price | take 3\n  \
+         events | .items[] | select(.n > 1)\n  \
+         large = trades | filter price > 9\n\
+         Without a table, a line starts from\n\
+         the last result. In SQL, that is `_`.\n\n\
+         Operations:\n"
         .to_owned();
     for (_, example) in OPERATIONS {
         let _ = writeln!(text, "  {example}");
@@ -71,7 +76,7 @@ fn count(argument: &str) -> Result<usize, ReplError> {
 }
 
 impl ReplSession {
-    /// `line` is without its colon.
+    /// Runs a command. `line` excludes the leading colon.
     pub(crate) fn command(
         &mut self,
         line: &str,
@@ -93,7 +98,7 @@ impl ReplSession {
                         .chain
                         .columns(&table(&self.chain, &self.names, name)?.from),
                 };
-                let shown = |name: &String| {
+                let visibility = |name: &String| {
                     if columns.sensitive.contains(name) {
                         "***"
                     } else {
@@ -105,7 +110,7 @@ impl ReplSession {
                     [
                         column.name.clone(),
                         column.ty.to_string(),
-                        shown(&column.name),
+                        visibility(&column.name),
                     ]
                 });
                 Ok(list(["column", "type", "shows"], rows))
@@ -126,7 +131,7 @@ impl ReplSession {
                 let mut chain = self.chain.clone();
                 let last = chain.close(&self.current()?.0, None)?.from;
                 let text: String = chain
-                    .leading_to(&last)
+                    .upstream_of(&last)
                     .1
                     .iter()
                     .map(|step| step.text())
@@ -177,7 +182,7 @@ impl ReplSession {
         )
     }
 
-    /// `position` counts from 1.
+    /// Shows the row at the 1-based `position` in full.
     fn record(&self, position: usize, stop: StopCondition<'_>) -> Result<ReplReply, ReplError> {
         let (select, _) = self.current()?;
         let (mut rows, _) = self.first(&self.chain.plan(select)?, select, position, stop)?;
@@ -191,7 +196,7 @@ impl ReplSession {
         Ok(ReplOutput::Record(rows).into())
     }
 
-    /// Shows the next source or step of a scenario with its counts, so it reads all rows.
+    /// Shows the next source or step of a scenario. Reads all rows in order to report row counts.
     fn step(&mut self, argument: &str, stop: StopCondition<'_>) -> Result<ReplReply, ReplError> {
         let catalog = std::sync::Arc::clone(&self.chain.catalog);
         let slugs = || catalog.scenarios.keys().map(String::as_str);
@@ -239,7 +244,8 @@ impl ReplSession {
             .iter()
             .find(|stage| stage.name == view(&entry.node))
         {
-            let (read, passed) = (plural(stage.rows_in, "row"), number(stage.passed));
+            let read = plural(stage.rows_in, "row");
+            let passed = number(stage.passed);
             let (filtered, invalid) = (number(stage.filtered_rows()), number(stage.quarantined));
             let _ = write!(
                 note,

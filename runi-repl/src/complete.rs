@@ -1,4 +1,4 @@
-//! What can follow at the cursor: commands, tables, operations, columns and the keys of structs.
+//! Tab completion for commands, tables, operations, columns and struct fields.
 
 use crate::catalog::CatalogColumns;
 use crate::commands::COMMANDS;
@@ -10,6 +10,7 @@ use crate::tokens::{Token, find, is_word, lex};
 use runi_model::sql::readable_name;
 use runi_model::types::DataType;
 
+/// A tab completion suggestion.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CompletionCandidate {
     pub text: String,
@@ -45,7 +46,8 @@ fn of_columns(columns: &CatalogColumns) -> Vec<CompletionCandidate> {
 }
 
 impl ReplSession {
-    /// The words that can replace the text from the returned offset to `cursor`. It reads no rows.
+    /// Returns a byte offset and the candidates that can replace the text from there to `cursor`.
+    /// Never reads rows.
     #[must_use]
     pub fn complete(&self, line: &str, cursor: usize) -> (usize, Vec<CompletionCandidate>) {
         let typed = line.get(..cursor).unwrap_or(line);
@@ -72,7 +74,7 @@ impl ReplSession {
                 .unwrap_or_default(),
         };
 
-        // A name from a file must not send commands to the terminal.
+        // Names come from files, so reject any that contain terminal escape sequences.
         found.retain(|found| {
             found
                 .text
@@ -99,7 +101,8 @@ impl ReplSession {
             .collect()
     }
 
-    /// `tokens` are those before the word, and `all` those of the whole line.
+    /// The candidates for an expression. `tokens` precede the current word, and `all` covers the
+    /// whole line.
     fn after(&self, tokens: &[Token<'_>], all: &[Token<'_>]) -> Option<Vec<CompletionCandidate>> {
         let pipe = find(tokens, "|").last();
         let (earlier, part) = pipe.map_or((&[][..], tokens), |at| {

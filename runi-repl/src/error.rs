@@ -1,4 +1,4 @@
-//! Why a line has no result.
+//! The error type of the shell.
 
 use runi_engine::EngineError;
 use runi_io::ErrorCategory;
@@ -6,14 +6,14 @@ use runi_lang::workspace::OpenError;
 use runi_model::diagnostic::Diagnostic;
 use runi_model::diagnostics::nearest;
 
-/// It never contains the value of a cell.
+/// An error from evaluating a line. It never contains cell values.
 #[derive(Debug, Clone)]
 pub struct ReplError {
-    /// The code of the compiler or of the engine.
+    /// The compiler or engine error code.
     pub code: Option<String>,
     pub message: String,
     pub help: Option<String>,
-    /// The text that is wrong. The line may contain it.
+    /// The offending text, which may occur in the line.
     pub culprit: Option<String>,
     pub category: ErrorCategory,
 }
@@ -44,7 +44,7 @@ impl ReplError {
         }
     }
 
-    /// `otherwise` is the help if none of the `known` names is similar.
+    /// An error for an unknown name. `otherwise` is the help if no name in `known` is similar.
     pub(crate) fn unknown<'k>(
         kind: &str,
         name: &str,
@@ -60,8 +60,8 @@ impl ReplError {
             .help(help)
     }
 
-    /// `text` is the content of the diagnostic's file.
-    pub(crate) fn of_compiler(diagnostic: &Diagnostic, text: &str) -> Self {
+    /// Converts a compiler diagnostic. `text` is the content of its file.
+    pub(crate) fn from_diagnostic(diagnostic: &Diagnostic, text: &str) -> Self {
         let culprit = diagnostic
             .span
             .text_range()

@@ -1,5 +1,5 @@
-//! The lines of earlier sessions. They are in a file that only the user can read, outside all
-//! workspaces. It never has results.
+//! Persistent line history. The file is private to the user, is stored outside all workspaces, and
+//! never contains query results.
 
 use crate::tokens::{join, lex};
 use std::fs::OpenOptions;
@@ -9,16 +9,18 @@ use std::path::PathBuf;
 /// The number of lines that are kept.
 pub const LINES: usize = 1_000;
 
+/// The user's history file, opened for appending.
 #[derive(Debug)]
 pub struct LineHistory {
     path: PathBuf,
 }
 
 impl LineHistory {
-    /// Opens the file, and returns its lines.
+    /// Opens the history file and returns its lines.
     ///
     /// # Errors
-    /// When the user has no home directory, or when it cannot be written.
+    ///
+    /// If the user has no home directory, or the file cannot be read or written.
     pub fn open() -> io::Result<(Self, Vec<String>)> {
         let directory = runi_state::user_directory("repl")?;
         let path = directory.join("history");
@@ -36,12 +38,13 @@ impl LineHistory {
         Ok((Self { path }, lines))
     }
 
-    /// Several sessions can add lines at the same time.
+    /// Appends a line. Safe to call from concurrent sessions.
     ///
     /// # Errors
-    /// When the file cannot be written.
+    ///
+    /// If the file cannot be written.
     pub fn add(&self, line: &str) -> io::Result<()> {
-        // A comment can contain a value, and it would swallow the lines after it.
+        // Strip comments: they may contain values, and would swallow the rest of a joined line.
         let line = join(&lex(line), |_| Ok(None)).unwrap_or_default();
         if line.is_empty() {
             return Ok(());

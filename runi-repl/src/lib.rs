@@ -19,8 +19,8 @@
 //! }
 //!
 //! // A line editor keeps reading until the input is complete.
-//! assert!(!is_complete("trades.filter(price > 10"));
-//! assert!(is_complete("trades.filter(price > 10)"));
+//! assert!(!is_complete("trades | filter (price > 10"));
+//! assert!(is_complete("trades | filter (price > 10)"));
 //! ```
 //!
 //! # Modules

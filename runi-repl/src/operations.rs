@@ -2,7 +2,7 @@
 
 use crate::chain::StepChain;
 use crate::error::ReplError;
-use crate::paths::{self, PathScope};
+use crate::paths::{self, Dialect, PathScope};
 use crate::select::{ResultColumn, SelectBuilder, SelectOrder};
 use crate::tokens::{Kind, Token, find, split};
 use runi_model::sql::readable_name;
@@ -69,8 +69,8 @@ pub(crate) fn plain_keys(tokens: &[Token<'_>]) -> Option<Vec<String>> {
     split(tokens, ",").into_iter().map(column).collect()
 }
 
-/// The items of a list. Each is `name = expression`, `expression as name`, or an expression that
-/// gets its name from its words.
+/// Parses a column list. Each item is `name = expression`, `expression as name`, or an expression
+/// that is named after its words.
 fn items(scope: &PathScope, tokens: &[Token<'_>]) -> Result<Vec<ResultColumn>, ReplError> {
     let item = |tokens: &[Token<'_>]| {
         let (name, value) = match tokens {
@@ -104,7 +104,7 @@ fn items(scope: &PathScope, tokens: &[Token<'_>]) -> Result<Vec<ResultColumn>, R
                     .collect::<Vec<_>>()
                     .join("_");
                 ResultColumn {
-                    sql: scope.expression(value, false)?,
+                    sql: scope.expression(value, Dialect::Sql)?,
                     name: if words.is_empty() {
                         "value".to_owned()
                     } else {
@@ -154,7 +154,7 @@ impl StepChain {
 
         match (paths::parse(tokens, 0), rest) {
             (Some((parts, length)), _) if length == tokens.len() => {
-                return self.follow(select, &parts);
+                return self.apply_path(select, &parts);
             }
             (_, [entries @ .., close]) if first.is("{") && close.is("}") => {
                 return self.object(select, entries);
@@ -162,7 +162,7 @@ impl StepChain {
             (_, [open, condition @ .., close])
                 if first.is("select") && first.touches(open) && open.is("(") && close.is(")") =>
             {
-                return self.filter(select, condition, true);
+                return self.filter(select, condition, Dialect::Jq);
             }
             _ if first.is(".") => {
                 let (select, scope) = self.open(select)?;
@@ -181,7 +181,7 @@ impl StepChain {
             ));
         };
         let wrong = || {
-            ReplError::new(format!("`{operation}` needs other arguments"))
+            ReplError::new(format!("`{operation}` has invalid arguments"))
                 .at(first.text)
                 .help(format!("an example is `{example}`"))
         };
@@ -214,7 +214,7 @@ impl StepChain {
                 };
                 take(select, count.ok_or_else(wrong)? as usize)
             }
-            ("filter", _) => self.filter(select, rest, false),
+            ("filter", _) => self.filter(select, rest, Dialect::Sql),
             ("aggregate", _) if !rest.iter().any(|token| token.is("(")) => Err(wrong()),
             ("aggregate", _) => self.aggregate(select, keys, Some(rest)),
             ("sort", _) => self.sort(select, rest),
@@ -223,15 +223,18 @@ impl StepChain {
         }
     }
 
-    /// Gives an open `select` these columns.
+    /// Sets the projection of an open `select`.
     pub(crate) fn project(
         &mut self,
         mut select: SelectBuilder,
         items: &[ResultColumn],
     ) -> Result<SelectBuilder, ReplError> {
-        // `order by` would read the new column with the name of its key.
-        if matches!(&select.order, SelectOrder::By(_, keys) if items.iter().any(|item| !item.is_column() && keys.contains(&item.name)))
-        {
+        // `order by` would resolve its key to the new column of the same name.
+        if matches!(
+            &select.order,
+            SelectOrder::By(_, keys)
+                if items.iter().any(|item| !item.is_column() && keys.contains(&item.name))
+        ) {
             select = SelectBuilder {
                 order: SelectOrder::Lost,
                 ..self.close(&select, None)?
@@ -249,10 +252,10 @@ impl StepChain {
         &mut self,
         select: SelectBuilder,
         condition: &[Token<'_>],
-        is_jq: bool,
+        dialect: Dialect,
     ) -> Result<SelectBuilder, ReplError> {
         let (mut select, scope) = self.open(select)?;
-        select.filters.push(scope.expression(condition, is_jq)?);
+        select.filters.push(scope.expression(condition, dialect)?);
         Ok(SelectBuilder {
             is_changed: true,
             ..select
@@ -281,8 +284,8 @@ impl StepChain {
                         .join(", "),
                     names,
                 );
-                // A name could also be that of an input column, but a position is always that of a
-                // key.
+                // Group computed keys by ordinal, because their names could resolve to input
+                // columns.
                 let key = |(key, at): (&ResultColumn, usize)| {
                     if key.is_column() {
                         key.sql.clone()
@@ -290,10 +293,8 @@ impl StepChain {
                         at.to_string()
                     }
                 };
-                let (keys, group) = (
-                    ResultColumn::list(&given),
-                    given.iter().zip(1..).map(key).collect(),
-                );
+                let keys = ResultColumn::list(&given);
+                let group = given.iter().zip(1..).map(key).collect();
                 let name = if given.iter().any(|key| key.name == "count") {
                     "count_2"
                 } else {
@@ -355,7 +356,8 @@ impl StepChain {
         self.project(select, &all)
     }
 
-    /// `keys` are those of a `group_by` directly before it. Without `tokens`, it counts.
+    /// Adds aggregates, or a row count if `tokens` is `None`. `keys` comes from an immediately
+    /// preceding `group_by`.
     fn aggregate(
         &mut self,
         select: SelectBuilder,
@@ -415,9 +417,9 @@ impl StepChain {
         };
         let key = |key: &[Token<'_>]| match key {
             [minus, rest @ ..] if minus.is("-") && !rest.is_empty() => {
-                Ok(format!("{} desc", scope.expression(rest, false)?))
+                Ok(format!("{} desc", scope.expression(rest, Dialect::Sql)?))
             }
-            key => scope.expression(key, false),
+            key => scope.expression(key, Dialect::Sql),
         };
         let keys = split(tokens, ",")
             .into_iter()
@@ -476,13 +478,11 @@ impl StepChain {
             );
         }
 
-        let (scope, right) = (
-            PathScope {
-                columns: self.columns(&left.from),
-                is_value: false,
-            },
-            self.columns(&other),
-        );
+        let scope = PathScope {
+            columns: self.columns(&left.from),
+            is_value: false,
+        };
+        let right = self.columns(&other);
         let (l, r) = (readable_name(&left.alias), readable_name(&alias));
         let column = |key: &[Token<'_>]| {
             if let [key] = key {
@@ -502,7 +502,7 @@ impl StepChain {
             .map(|key| format!("{l}.{0} = {r}.{0}", readable_name(key)))
             .collect();
         let condition = if keys.is_empty() {
-            scope.expression(condition, false)?
+            scope.expression(condition, Dialect::Sql)?
         } else {
             equal.join(" and ")
         };

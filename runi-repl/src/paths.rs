@@ -12,7 +12,7 @@ use runi_model::types::DataType;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum PathSegment {
     Key(String),
-    /// From 0, or from the end if it is negative.
+    /// A 0-based index. Negative values count from the end.
     Index(i64),
     /// `[]`.
     Each,
@@ -32,7 +32,7 @@ pub(crate) fn parse(tokens: &[Token<'_>], start: usize) -> Option<(Vec<PathSegme
     // In `trades.price`, the dot belongs to SQL.
     if is_decimal
         || before
-            .is_some_and(|before| before.kind != Kind::Sign || before.is(")") || before.is("]"))
+            .is_some_and(|before| before.kind != Kind::Symbol || before.is(")") || before.is("]"))
     {
         return None;
     }
@@ -77,20 +77,29 @@ pub(crate) fn parse(tokens: &[Token<'_>], start: usize) -> Option<(Vec<PathSegme
     Some((parts, at - start))
 }
 
-/// What a path has found.
+/// The value that a path resolves to.
 #[derive(Debug, Clone)]
 pub(crate) struct PathValue {
     pub item: ResultColumn,
     pub ty: DataType,
-    /// For `json`, the SQL of its text.
+    /// For `json`, the SQL that extracts the value as a string.
     text: String,
 }
 
-/// Where paths start.
+/// The columns that paths are resolved against.
 #[derive(Debug)]
 pub(crate) struct PathScope {
     pub columns: CatalogColumns,
     pub is_value: bool,
+}
+
+/// How double quotes are read in an expression.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Dialect {
+    /// Double quotes delimit identifiers.
+    Sql,
+    /// Double quotes delimit strings.
+    Jq,
 }
 
 impl PathValue {
@@ -160,7 +169,7 @@ impl PathValue {
             }
             _ => {
                 return Err(ReplError::new(format!(
-                    "`{name}` has the type `{ty}`, so the path cannot go on"
+                    "`{name}` has the type `{ty}`, which has no fields or items"
                 ))
                 .at(name));
             }
@@ -204,11 +213,11 @@ impl PathScope {
         )
     }
 
-    /// An expression as SQL. In the dialect of jq, texts have double quotes.
+    /// Lowers an expression to SQL.
     pub(crate) fn expression(
         &self,
         tokens: &[Token<'_>],
-        is_jq: bool,
+        dialect: Dialect,
     ) -> Result<String, ReplError> {
         join(tokens, |at| {
             if let Some((parts, length)) = parse(tokens, at) {
@@ -232,7 +241,7 @@ impl PathScope {
                     Some((" is not null".to_owned(), 2))
                 }
                 [sign, ..] if sign.is("==") => Some(("=".to_owned(), 1)),
-                [text, ..] if is_jq && text.kind == Kind::Name => {
+                [text, ..] if dialect == Dialect::Jq && text.kind == Kind::Name => {
                     text.name().map(|text| (literal(&text), 1))
                 }
                 _ => None,
@@ -241,8 +250,8 @@ impl PathScope {
     }
 }
 
-/// A `json` value in an expression. It gets the type of the number or the boolean on the other side
-/// of its operator, and is a text otherwise.
+/// Casts a `json` value to the type of the numeric or boolean literal on the other side of its
+/// operator, or else to a string.
 fn scalar(value: &PathValue, tokens: &[Token<'_>], start: usize, end: usize) -> String {
     match compared_type(tokens.iter().skip(end))
         .or_else(|| compared_type(tokens.iter().take(start).rev()))
@@ -252,7 +261,8 @@ fn scalar(value: &PathValue, tokens: &[Token<'_>], start: usize, end: usize) -> 
     }
 }
 
-/// `side` has the tokens on one side of a value, the nearest first.
+/// The type of the literal operand next to a value. `side` yields the tokens on one side, nearest
+/// first.
 fn compared_type<'a, 'l: 'a>(
     mut side: impl Iterator<Item = &'a Token<'l>>,
 ) -> Option<&'static str> {
@@ -286,8 +296,9 @@ impl StepChain {
         Ok((select, scope))
     }
 
-    /// A path as an operation. A struct becomes columns, and anything else a single column.
-    pub(crate) fn follow(
+    /// Applies a path as an operation. A struct is expanded into columns, and any other value
+    /// becomes a single column.
+    pub(crate) fn apply_path(
         &mut self,
         mut select: SelectBuilder,
         mut parts: &[PathSegment],
@@ -356,7 +367,7 @@ impl StepChain {
         self.project(select, &items?)
     }
 
-    /// `{id, sku: .item.sku}`, without its braces.
+    /// Applies an object constructor such as `{id, sku: .item.sku}`. `tokens` excludes the braces.
     pub(crate) fn object(
         &mut self,
         select: SelectBuilder,
@@ -367,7 +378,7 @@ impl StepChain {
             (Some(name), [_]) => Ok(scope.resolve(&[PathSegment::Key(name)])?.item),
             (Some(name), [_, colon, value @ ..]) if colon.is(":") && !value.is_empty() => {
                 Ok(ResultColumn {
-                    sql: scope.expression(value, true)?,
+                    sql: scope.expression(value, Dialect::Jq)?,
                     name,
                 })
             }
@@ -380,7 +391,7 @@ impl StepChain {
         self.project(select, &items?)
     }
 
-    /// `keys` or `length` of the value that a path has found.
+    /// Applies `keys` or `length` to the current path value.
     pub(crate) fn measure(
         &mut self,
         select: SelectBuilder,

@@ -1,32 +1,32 @@
-//! Shows rows in a terminal of any width.
+//! Renders rows for a terminal of any width.
 
 use crate::rows::PreviewRows;
 use runi_model::types::DataType;
 use std::fmt::Write;
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
-/// A column is left out rather than made narrower than this.
-const NARROWEST: usize = 12;
+/// The minimum column width. Columns that do not fit are omitted.
+const MIN_COLUMN_WIDTH: usize = 12;
 const GAP: &str = "  ";
 
 /// Escapes everything that could move the cursor, send a command to the terminal, or reorder the
 /// text around it.
 #[must_use]
 pub fn harmless(text: &str) -> String {
-    let mut shown = String::with_capacity(text.len());
+    let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {
         if c.is_control()
             || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
         {
-            shown.extend(c.escape_default());
+            escaped.extend(c.escape_default());
         } else {
-            shown.push(c);
+            escaped.push(c);
         }
     }
-    shown
+    escaped
 }
 
-/// The longest start of a text that fits into `width`, and the rest.
+/// Splits a string after the longest prefix that fits in `width` terminal columns.
 fn split_at_width(text: &str, width: usize) -> (&str, &str) {
     let mut used = 0;
     let end = text.char_indices().find(|(_, c)| {
@@ -41,7 +41,7 @@ fn split_at_width(text: &str, width: usize) -> (&str, &str) {
     text.split_at(end.map_or(text.len(), |(at, _)| at))
 }
 
-/// Ends a text with `…` if it is wider than `width`.
+/// Truncates a string with `…` if it is wider than `width` terminal columns.
 #[must_use]
 pub fn cut(text: &str, width: usize) -> String {
     if text.width() <= width {
@@ -61,14 +61,14 @@ fn cell(value: Option<&String>, ty: Option<&DataType>) -> String {
     }
 }
 
-/// A table with the names and the types of its columns. If it is wider than `width`, long cells are
-/// cut, and the last columns are left out. Also returns the number of these columns.
+/// Renders a table with column names and types. If it is wider than `width`, long cells are
+/// truncated and trailing columns are omitted. Returns the lines and the number of omitted columns.
 #[must_use]
 pub fn table(rows: &PreviewRows, width: Option<usize>) -> (Vec<String>, usize) {
     let mut columns: Vec<Vec<String>> = Vec::new();
     for (at, name) in rows.table.columns.iter().enumerate() {
         let ty = rows.types.get(at);
-        // The parts of a struct would need more room than its values.
+        // Omit type parameters, which can be wider than the values.
         let kind = ty.map(|ty| {
             ty.to_string()
                 .split(['<', '('])
@@ -95,12 +95,12 @@ pub fn table(rows: &PreviewRows, width: Option<usize>) -> (Vec<String>, usize) {
         .map(|cells| cells.iter().map(|cell| cell.width()).max().unwrap_or(0))
         .collect();
     if let Some(width) = width {
-        // A number without its end would be another number.
+        // A truncated number would be misleading.
         let least = |at: usize, full: usize| {
             if rows.types.get(at).is_some_and(DataType::is_numeric) {
                 full
             } else {
-                full.min(NARROWEST)
+                full.min(MIN_COLUMN_WIDTH)
             }
         };
         let capped = |widths: &[usize], cap: usize| -> Vec<usize> {
@@ -149,7 +149,7 @@ pub fn table(rows: &PreviewRows, width: Option<usize>) -> (Vec<String>, usize) {
     )
 }
 
-/// The first row, with each column on its own line. Long values go on in further lines.
+/// Renders the first row with one line per column. Long values wrap.
 #[must_use]
 pub fn record(rows: &PreviewRows, width: Option<usize>) -> Vec<String> {
     let width = width.unwrap_or(usize::MAX);

@@ -1,4 +1,4 @@
-//! Runs a plan, and stops it as soon as there are enough rows. The rows never reach a disk.
+//! Runs a plan until it has produced enough rows. The rows are never written to disk.
 
 use crate::chain::ChainPlan;
 use crate::error::ReplError;
@@ -9,7 +9,7 @@ use runi_io::StorageError;
 use runi_io::connector::{Connector, DeliveryGuarantee};
 use runi_io::sink::TransactionalSink;
 use runi_io::sink::{
-    BatchIdentity, BoxedStagedOutput, CommitOutcome, CommittedOutput, SinkSpec, SinkWriter,
+    BatchIdentity, BoxedStagedOutput, CommitOutcome, OutputSummary, SinkSpec, SinkWriter,
     StagedOutput,
 };
 use runi_model::ir::{DataLocation, StorageFormat};
@@ -34,15 +34,15 @@ const STACK_SIZE: usize = 64 << 20;
 #[derive(Debug, Clone, Default)]
 pub struct PreviewRows {
     pub table: TestTable,
-    /// The type of each column. It is empty for lists that the shell makes itself.
+    /// The type of each column. Empty for listings such as `:tables`.
     pub types: Vec<DataType>,
     pub has_more: bool,
 }
 
-/// What is kept of the rows.
+/// What to collect from a run.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum RowRequest {
-    /// Up to `limit` rows. The run ends early when it has got `enough` rows.
+    /// Up to `limit` rows. The run stops early after `enough` rows.
     First { limit: usize, enough: Option<usize> },
     /// The number of all rows, and a digest that does not depend on their order.
     Digest,
@@ -57,12 +57,12 @@ pub(crate) struct FetchedRows {
     is_done: bool,
 }
 
-/// When a run is given up.
+/// When to cancel a run.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct StopCondition<'a> {
     pub flag: &'a AtomicBool,
-    /// Only for previews. They also wait for the end of their run, so that stopped runs do not pile
-    /// up.
+    /// The timeout of a preview. Previews wait for their run to exit, so that cancelled runs do not
+    /// pile up.
     pub deadline: Option<Instant>,
 }
 
@@ -72,7 +72,7 @@ pub(crate) fn find(
     options: &RunOptions,
     stop: StopCondition<'_>,
 ) -> Result<(FetchedRows, RunRecord), ReplError> {
-    // One more row tells whether the table goes on.
+    // Fetch one extra row to detect whether there are more.
     let limit = if let RowRequest::First { limit, .. } = wanted {
         limit + 1
     } else {
@@ -98,7 +98,7 @@ pub(crate) fn find(
                 .with_sink(Arc::new(collector.clone()), DeliveryGuarantee::ExactlyOnce),
         ),
         interrupt: Arc::clone(&collector.interrupt),
-        // With several workers, the same line would show other rows each time.
+        // A single worker keeps the displayed rows deterministic.
         workers: Some(1),
         recorded: false,
         progress: Arc::default(),
@@ -118,14 +118,15 @@ pub(crate) fn find(
         match receiver.recv_timeout(Duration::from_millis(10)) {
             Ok(outcome) => break outcome,
             Err(RecvTimeoutError::Disconnected) => {
-                return Err(ReplError::new("the query has ended without a result"));
+                return Err(ReplError::new("the query ended without a result"));
             }
             Err(RecvTimeoutError::Timeout)
                 if stop.flag.load(Relaxed)
                     || stop.deadline.is_some_and(|end| Instant::now() > end) =>
             {
                 collector.interrupt.store(true, Relaxed);
-                // A join can take seconds to notice this. It ends by itself.
+                // A join can take seconds to notice the interrupt, so let it exit in the
+                // background.
                 if stop.deadline.is_none() {
                     return Err(ReplError::stopped());
                 }
@@ -147,7 +148,7 @@ pub(crate) fn find(
     Ok((found, outcome.record))
 }
 
-/// The location to which the run writes.
+/// An in-memory sink that collects the rows.
 #[derive(Debug, Clone)]
 struct RowCollector {
     wanted: RowRequest,
@@ -171,7 +172,7 @@ impl TransactionalSink for RowCollector {
     fn commit(&self, prepared: Vec<()>) -> Vec<Result<CommitOutcome, StorageError>> {
         prepared
             .iter()
-            .map(|()| Ok(CommitOutcome::Published))
+            .map(|()| Ok(CommitOutcome::Committed))
             .collect()
     }
 }
@@ -219,8 +220,8 @@ impl SinkWriter<()> for RowCollector {
 }
 
 impl StagedOutput<()> for RowCollector {
-    fn published(&self) -> CommittedOutput {
-        CommittedOutput {
+    fn summary(&self) -> OutputSummary {
+        OutputSummary {
             path: PathBuf::from(SCHEME),
             bytes: 0,
             digest: String::new(),
@@ -228,8 +229,8 @@ impl StagedOutput<()> for RowCollector {
         }
     }
 
-    /// Only a run without errors gets here. Nothing has to be published, so it ends before it
-    /// writes a journal.
+    /// Marks the run as successful, then aborts it before it writes a journal, since there is
+    /// nothing to commit.
     fn prepare(&mut self, _: &BatchIdentity) -> Result<(), StorageError> {
         self.found().is_done = true;
         Err(StorageError::Interrupted)

@@ -1,7 +1,7 @@
-//! A `select` that grows with each operation.
+//! Builds a `select` incrementally from operations.
 //!
-//! Operations share one `select` as long as its meaning stays the same. This matters for
-//! `sort | take`, because rows have no order between two steps.
+//! Operations are merged into one `select` as long as that preserves their meaning. This matters
+//! for `sort | take`, because row order is not preserved between steps.
 
 use runi_model::sql::readable_name;
 
@@ -21,12 +21,12 @@ pub(crate) struct SelectBuilder {
     pub from: String,
     /// The name of `from` in the condition of a join.
     pub alias: String,
-    /// A query that somebody has typed. It replaces everything but `limit`.
+    /// Raw SQL typed by the user. It overrides every field except `limit`.
     pub typed: Option<String>,
     /// Further tables and steps that it may read.
     pub others: Vec<String>,
     pub join: Option<String>,
-    /// `None` keeps all columns.
+    /// The projection. `None` keeps all columns.
     pub columns: Option<String>,
     pub is_distinct: bool,
     pub filters: Vec<String>,
@@ -35,9 +35,9 @@ pub(crate) struct SelectBuilder {
     pub keys: Option<String>,
     pub order: SelectOrder,
     pub limit: Option<usize>,
-    /// Whether it differs from `from`.
+    /// Whether the query does more than read `from`.
     pub is_changed: bool,
-    /// Whether its only column is the result of a path, so that the next path goes on there.
+    /// Whether the only column is the result of a path, so that the next path continues from it.
     pub is_value: bool,
 }
 
@@ -63,7 +63,7 @@ impl SelectBuilder {
             .collect()
     }
 
-    /// Each clause is on its own line.
+    /// Renders the query with one clause per line.
     pub(crate) fn sql(&self) -> String {
         let mut clauses = Vec::new();
         if let Some(typed) = &self.typed {

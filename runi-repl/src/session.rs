@@ -1,5 +1,5 @@
-//! The state of a shell: its named results and its current table. A line with an error changes
-//! nothing.
+//! The state of a shell: its named results and its current table. A failed line leaves the state
+//! unchanged.
 
 use crate::catalog::{CatalogColumns, ReplCatalog};
 use crate::chain::{ChainPlan, StepChain};
@@ -18,9 +18,10 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
-/// A preview that takes longer is not cheap.
+/// The timeout of a live preview.
 const PREVIEW_TIME: Duration = Duration::from_secs(2);
 
+/// An interactive session: a catalog, named results and the current table.
 #[derive(Debug, Clone)]
 pub struct ReplSession {
     pub(crate) chain: StepChain,
@@ -30,10 +31,11 @@ pub struct ReplSession {
     pub(crate) limit: usize,
     /// The scenario of `:step`, and the position of its next source or step.
     pub(crate) stepping: Option<(String, usize)>,
-    /// Whether a line with a name also shows its rows.
+    /// Whether an assignment also prints its rows.
     shows_named: bool,
 }
 
+/// What to display for an evaluated line.
 #[derive(Debug, Clone, Default)]
 pub enum ReplOutput {
     #[default]
@@ -45,13 +47,14 @@ pub enum ReplOutput {
     Quit,
 }
 
+/// The result of evaluating a line: its output and any notes.
 #[derive(Debug, Clone, Default)]
 pub struct ReplReply {
     pub output: ReplOutput,
     pub notes: Vec<ReplyNote>,
 }
 
-/// A sentence about a reply.
+/// A message that accompanies a reply.
 #[derive(Debug, Clone)]
 pub enum ReplyNote {
     Info(String),
@@ -79,8 +82,8 @@ pub(crate) fn named<'a, 'l>(tokens: &'a [Token<'l>]) -> (Option<&'l str>, &'a [T
     }
 }
 
-/// A note for each source or step that has left out invalid rows.
-pub(crate) fn invalid(record: &RunRecord) -> Vec<ReplyNote> {
+/// A warning for each source or step that skipped invalid rows.
+pub(crate) fn invalid_row_warnings(record: &RunRecord) -> Vec<ReplyNote> {
     let mut notes = Vec::new();
     for stage in record.stages.iter().filter(|stage| stage.quarantined > 0) {
         let read = plural(stage.rows_in, "row");
@@ -103,8 +106,8 @@ pub(crate) fn is_sql(tokens: &[Token<'_>]) -> bool {
 }
 
 impl ReplSession {
-    /// It shows up to `limit` rows for each line. A line with a name shows its rows only if the
-    /// session `is_interactive`.
+    /// Creates a session that shows up to `limit` rows per line. Assignments print their rows only
+    /// if `is_interactive` is set.
     #[must_use]
     pub fn new(catalog: ReplCatalog, limit: usize, is_interactive: bool) -> Self {
         let chain = StepChain {
@@ -128,10 +131,11 @@ impl ReplSession {
         }
     }
 
-    /// Runs a line until `stop` is set.
+    /// Evaluates a line. Setting `stop` cancels it.
     ///
     /// # Errors
-    /// When the line is wrong, fails or is stopped.
+    ///
+    /// If the line is invalid, or its query fails or is cancelled.
     pub fn run(
         &mut self,
         line: &str,
@@ -144,7 +148,7 @@ impl ReplSession {
             deadline: None,
         };
 
-        // People know these words from other shells.
+        // Accept these commands without a colon, as other shells do.
         let word = match line.trim() {
             word if self.names.contains_key(word)
                 || self.chain.catalog.tables.contains_key(word) =>
@@ -164,8 +168,8 @@ impl ReplSession {
         Ok(reply)
     }
 
-    /// The first rows of a line that is being typed, if they are cheap: it reads only local files,
-    /// and does not take long.
+    /// The first rows of a line that is being typed. Returns `None` if the line is invalid, reads
+    /// anything but local files, or times out.
     #[must_use]
     pub fn preview(&self, line: &str, limit: usize, stop: &AtomicBool) -> Option<PreviewRows> {
         let tokens = tokens::checked(line)
@@ -176,7 +180,10 @@ impl ReplSession {
         let plan = next.chain.plan(&select).ok()?;
         let is_file =
             |location: &DataLocation| location.scheme().is_none() && !location.format.is_database();
-        plan.pipeline.locations().all(is_file).then_some(())?;
+        if !plan.pipeline.locations().all(is_file) {
+            return None;
+        }
+
         let stop = StopCondition {
             flag: stop,
             deadline: Some(Instant::now() + PREVIEW_TIME),
@@ -187,8 +194,10 @@ impl ReplSession {
     }
 
     /// Whether a line may contain a sensitive value, because it has a literal and names a sensitive
-    /// column. A line that `has_failed` can have a misspelled column, or a value without its
-    /// quotes, so any sensitive column in the session is enough.
+    /// column.
+    ///
+    /// A failed line may have a misspelled column or an unquoted value, so it counts as private if
+    /// the session has any sensitive column.
     #[must_use]
     pub fn is_private(&self, line: &str, has_failed: bool) -> bool {
         let of_tables = self
@@ -312,7 +321,7 @@ impl ReplSession {
                 plural(self.limit as u64, "row")
             )));
         }
-        notes.extend(invalid(record));
+        notes.extend(invalid_row_warnings(record));
         ReplReply {
             output: ReplOutput::Rows(rows),
             notes,
@@ -321,12 +330,12 @@ impl ReplSession {
 
     pub(crate) fn current(&self) -> Result<&(SelectBuilder, CatalogColumns), ReplError> {
         self.current.as_ref().ok_or_else(|| {
-            ReplError::new("no table is chosen yet")
+            ReplError::new("no table is selected")
                 .help("start the line with a table; `:tables` lists them")
         })
     }
 
-    /// The `select` of a line without its name.
+    /// Lowers a line, without its `name =` prefix, to a `select`.
     pub(crate) fn lower(&mut self, tokens: &[Token<'_>]) -> Result<SelectBuilder, ReplError> {
         let parts = split(tokens, "|");
         let (first, rest) = parts
@@ -337,7 +346,7 @@ impl ReplSession {
             self.names.contains_key(name) || self.chain.catalog.tables.contains_key(name)
         };
         let is_operation = |token: &Token<'_>| {
-            token.kind == Kind::Sign || OPERATIONS.iter().any(|(name, _)| token.is(name))
+            token.kind == Kind::Symbol || OPERATIONS.iter().any(|(name, _)| token.is(name))
         };
 
         let (select, operations) = match first {
@@ -367,7 +376,7 @@ impl ReplSession {
         })
     }
 
-    /// A query in SQL. `_` is the current table.
+    /// Lowers a raw SQL query. `_` refers to the current table.
     fn typed(&mut self, tokens: &[Token<'_>]) -> Result<SelectBuilder, ReplError> {
         let (tokens, limit) = match tokens {
             [query @ .., word, count] if word.is("limit") && count.text.parse::<u32>().is_ok() => {
@@ -416,7 +425,7 @@ impl ReplSession {
                 .filter(|_| tokens.get(at).is_some_and(|token| token.is("_"))))
         })?;
 
-        // A name that was given twice has a step with another name.
+        // A reassigned name refers to a step with a different name.
         let renamed = steps
             .iter()
             .filter(|(name, step)| name != step && *name != "_");

@@ -1,4 +1,4 @@
-//! Splits a line into tokens, and finds its parts. The compiler parses the expressions.
+//! Splits a line into tokens and pipeline stages. Expressions are parsed by the compiler.
 
 use crate::error::ReplError;
 use runi_model::sql::lexer::{Lexeme, next_lexeme};
@@ -6,13 +6,13 @@ use runi_model::sql::lexer::{Lexeme, next_lexeme};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     Word,
-    /// In double quotes.
+    /// A double-quoted identifier.
     Name,
-    /// In single quotes.
+    /// A single-quoted string.
     Text,
     Number,
-    Sign,
-    /// A quote that is not closed.
+    Symbol,
+    /// An unterminated quote.
     Open,
 }
 
@@ -20,12 +20,12 @@ pub(crate) enum Kind {
 pub(crate) struct Token<'l> {
     pub kind: Kind,
     pub text: &'l str,
-    /// The offset in the line.
+    /// The byte offset in the line.
     pub at: usize,
 }
 
 impl Token<'_> {
-    /// Whether it is this sign or keyword.
+    /// Whether the token is this symbol or keyword, ignoring case.
     pub(crate) fn is(&self, text: &str) -> bool {
         self.text.eq_ignore_ascii_case(text)
     }
@@ -54,7 +54,7 @@ pub(crate) fn is_word(c: char) -> bool {
     c.is_alphanumeric() || c == '_'
 }
 
-/// The tokens of any text, without comments.
+/// Tokenizes any input, dropping comments.
 pub(crate) fn lex(line: &str) -> Vec<Token<'_>> {
     let (mut tokens, mut rest) = (Vec::new(), line.trim_start());
     while let Some((lexeme, text, _)) = next_lexeme(rest) {
@@ -62,13 +62,13 @@ pub(crate) fn lex(line: &str) -> Vec<Token<'_>> {
             Lexeme::Trivia => (None, text.len()),
             // Unlike SQL, the shell has `#` comments, and `$` never starts a name.
             Lexeme::Symbol if text == "#" => (None, rest.find('\n').unwrap_or(rest.len())),
-            Lexeme::Word if text.starts_with('$') => (Some(Kind::Sign), 1),
+            Lexeme::Word if text.starts_with('$') => (Some(Kind::Symbol), 1),
             Lexeme::Word => (Some(Kind::Word), text.len()),
             Lexeme::Quoted if text.starts_with('"') => (Some(Kind::Name), text.len()),
             Lexeme::Quoted => (Some(Kind::Text), text.len()),
             Lexeme::Unterminated => (Some(Kind::Open), text.len()),
             Lexeme::Number => (Some(Kind::Number), text.len()),
-            Lexeme::Symbol => (Some(Kind::Sign), text.len()),
+            Lexeme::Symbol => (Some(Kind::Symbol), text.len()),
         };
 
         let (text, after) = rest.split_at(length);
@@ -82,8 +82,8 @@ pub(crate) fn lex(line: &str) -> Vec<Token<'_>> {
     tokens
 }
 
-/// The tokens of a line that can become SQL. They contain no line break, so they cannot add a tag
-/// to the scenario.
+/// Tokenizes a line and validates its quotes and brackets. Tokens contain no line breaks, so they
+/// cannot inject tags into the scenario.
 pub(crate) fn checked(line: &str) -> Result<Vec<Token<'_>>, ReplError> {
     let mut tokens = lex(line);
     tokens.pop_if(|last| last.is(";"));
@@ -120,19 +120,19 @@ pub(crate) fn checked(line: &str) -> Result<Vec<Token<'_>>, ReplError> {
     }
 }
 
-/// Whether a text can run. It goes on in the next line if a bracket is open, or if it ends with `|`
+/// Whether the input is ready to run. It is incomplete if a bracket is open, or if it ends with `|`
 /// or a comma.
 #[must_use]
 pub fn is_complete(text: &str) -> bool {
     let tokens = lex(text);
-    let goes_on = tokens
+    let continues = tokens
         .last()
         .is_some_and(|last| last.is("|") || last.is(","))
         || tokens.iter().map(Token::depth).sum::<isize>() > 0;
-    !goes_on || tokens.last().is_some_and(|last| last.kind == Kind::Open)
+    !continues || tokens.last().is_some_and(|last| last.kind == Kind::Open)
 }
 
-/// The positions of a sign or a keyword outside of brackets.
+/// The indexes of a symbol or keyword outside brackets.
 pub(crate) fn find<'a>(tokens: &'a [Token<'_>], text: &'a str) -> impl Iterator<Item = usize> + 'a {
     let mut depth = 0;
     tokens.iter().enumerate().filter_map(move |(at, token)| {
@@ -153,8 +153,8 @@ pub(crate) fn split<'a, 'l>(tokens: &'a [Token<'l>], separator: &str) -> Vec<&'a
     .collect()
 }
 
-/// The tokens on one line. `write` gives the text of the token at a position, and how many tokens
-/// this text replaces.
+/// Joins tokens into one line. `write` may return a replacement for the token at an index, and the
+/// number of tokens that it replaces.
 pub(crate) fn join(
     tokens: &[Token<'_>],
     mut write: impl FnMut(usize) -> Result<Option<(String, usize)>, ReplError>,

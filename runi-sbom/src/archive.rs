@@ -1,5 +1,5 @@
-//! The files of a workspace as one layer: a tar archive whose bytes depend only on the names and
-//! contents of the files.
+//! Stores workspace files as one layer: a reproducible tar archive that depends only on file names
+//! and contents.
 
 use crate::error::ArtifactError;
 use runi_lang::workspace::files::has_unsafe_characters;
@@ -12,7 +12,10 @@ const MAX_FILES: usize = 1_000_000;
 /// The tar block size, in bytes.
 const BLOCK: usize = 512;
 
+/// Writes a reproducible tar archive.
+///
 /// # Errors
+///
 /// When a path cannot be stored.
 pub(crate) fn write(files: &BTreeMap<String, Vec<u8>>) -> io::Result<Vec<u8>> {
     // Allocate once: each file has a header block, and two blocks end the archive.
@@ -123,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_read_as_they_were_written() {
+    fn files_round_trip() {
         let long = format!("{}/x.dsl", "directory/".repeat(30));
         let files = BTreeMap::from([
             ("a.contract".to_owned(), b"x".to_vec()),
@@ -135,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn links_and_paths_outside_of_the_workspace_are_refused() {
+    fn links_and_paths_outside_the_workspace_are_rejected() {
         use tar::EntryType::{Directory, Fifo, Link, Regular, Symlink};
         assert_eq!(
             read("files", archive(Regular, "a/b").as_slice())

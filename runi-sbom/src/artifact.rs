@@ -1,4 +1,4 @@
-//! Reads an artifact. Every byte is compared with its digest before it is used.
+//! Reads artifacts. Every byte is verified against its digest before use.
 
 use crate::archive;
 use crate::error::ArtifactError;
@@ -153,7 +153,7 @@ impl Artifact {
         }
     }
 
-    /// The only artifact of a layout that has this index.
+    /// The single artifact that `index` lists in a layout.
     pub(crate) fn only(layout: &OciLayout, index: &OciIndex) -> Result<Self, ArtifactError> {
         match layout.artifacts_in(index)?.as_slice() {
             [(descriptor, manifest)] => {
@@ -177,7 +177,7 @@ impl Artifact {
             manifest,
             _temporary: None,
         };
-        // The name becomes a part of paths and messages.
+        // The name is used in paths and messages.
         if artifact.name().contains(char::is_control) || slug(artifact.name()).is_empty() {
             return Err(ArtifactError::damaged(
                 artifact.digest(),
@@ -216,7 +216,7 @@ impl Artifact {
         self.manifest.version()
     }
 
-    /// `None` if it has no valid version.
+    /// The parsed semantic version. `None` if it is missing or invalid.
     #[must_use]
     pub fn parsed_version(&self) -> Option<SemanticVersion> {
         self.manifest.parsed_version()
@@ -246,7 +246,7 @@ impl Artifact {
             .find(|layer| layer.title() == title)
     }
 
-    /// The program that built it, such as `runi 0.1.0`.
+    /// The Runi version that built the artifact, such as `runi 0.1.0`.
     #[must_use]
     pub fn builder(&self) -> &str {
         self.annotation(BUILDER).unwrap_or_default()
@@ -264,7 +264,7 @@ impl Artifact {
     /// Whether two artifacts have the same contracts, files and plans, even if they come from
     /// different commits.
     #[must_use]
-    pub fn runs_like(&self, other: &Self) -> bool {
+    pub fn has_same_workspace(&self, other: &Self) -> bool {
         let is_run = |layer: &&Descriptor| {
             [CONTRACTS, WORKSPACE].contains(&layer.title())
                 || layer.title().starts_with(plans::DIRECTORY)
@@ -303,7 +303,7 @@ impl Artifact {
         read_contracts(&self.read(CONTRACTS)?)
     }
 
-    /// Its contracts, by name.
+    /// The artifact's contracts, sorted by name.
     ///
     /// # Errors
     /// As [`Self::read`].
@@ -319,8 +319,8 @@ impl Artifact {
     /// environment.
     ///
     /// # Errors
-    /// As [`Self::read`], and when another version of Runi wrote them in a form that this one
-    /// cannot read.
+    ///
+    /// As [`Self::read`], and when another Runi version wrote an incompatible plan format.
     pub fn plan(&self, environment: &str) -> Result<Option<Vec<Pipeline>>, ArtifactError> {
         let title = plans::title(environment);
         if self.layer(&title).is_none() {
@@ -336,7 +336,8 @@ impl Artifact {
     /// files. Returns the number of files.
     ///
     /// # Errors
-    /// When something is damaged.
+    ///
+    /// When a layer or a file does not match its hash.
     pub fn check_contents(&self) -> Result<usize, ArtifactError> {
         self.layout.read(&self.manifest.config)?;
         let hashes = self.read(HASHES)?;

@@ -25,7 +25,7 @@ pub enum ArtifactSigner {
 }
 
 impl ArtifactSigner {
-    /// The hint of a key, or an identity.
+    /// The key hint, or the keyless identity.
     pub(crate) fn name(&self) -> String {
         match self {
             Self::Key(key) => key.public().hint(),
@@ -45,7 +45,7 @@ pub struct SignatureBundle {
     pub(crate) hint: Option<String>,
 }
 
-/// The parts of a bundle that matter here.
+/// The fields of a Sigstore bundle that Runi uses.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct BundleJson {
@@ -82,7 +82,10 @@ fn signed_message(payload_type: &str, payload: &[u8]) -> Vec<u8> {
 }
 
 impl SignatureBundle {
+    /// Signs an attestation.
+    ///
     /// # Errors
+    ///
     /// When keyless signing fails.
     pub fn sign(statement: &Attestation, signer: &ArtifactSigner) -> Result<Self, ArtifactError> {
         let payload = json(statement)?;
@@ -112,7 +115,10 @@ impl SignatureBundle {
         &self.json
     }
 
+    /// Parses a bundle without verifying it.
+    ///
     /// # Errors
+    ///
     /// When this is not a bundle with a DSSE envelope.
     pub fn from_json(bytes: Vec<u8>) -> Result<Self, ArtifactError> {
         let damaged = |error: &dyn std::fmt::Display| ArtifactError::damaged("a signature", error);
@@ -144,7 +150,7 @@ impl SignatureBundle {
         })
     }
 
-    /// The statement, if this key has signed it.
+    /// Returns the statement if `key` signed it.
     #[must_use]
     pub fn verify(&self, key: PublicKey) -> Option<Attestation> {
         let message = signed_message(&self.payload_type, &self.payload);

@@ -65,7 +65,8 @@ impl ArtifactLocation {
                 let remote = RegistryClient::connect(&host, &repository)?;
                 let (_directory, layout) = OciLayout::temporary()?;
 
-                // A workspace may have the name of this repository. Its tags are versions.
+                // A workspace may itself be named `catalog`, so skip its version and signature
+                // tags.
                 let mut tags: Vec<String> = remote.tags()?;
                 tags.retain(|tag| {
                     tag.parse::<SemanticVersion>().is_err() && !tag.starts_with("sha256-")
@@ -84,7 +85,7 @@ impl ArtifactLocation {
     ///
     /// # Errors
     /// When the registry rejects it, or something is damaged.
-    pub fn list(&self, artifact: &Artifact) -> Result<(), ArtifactError> {
+    pub fn add_to_catalog(&self, artifact: &Artifact) -> Result<(), ArtifactError> {
         let Self::Registry { host, repository } = self.join(REPOSITORY) else {
             return Ok(());
         };

@@ -22,7 +22,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// The minimum speed of a transfer in bytes per second.
 const MIN_SPEED: usize = 10_000;
 /// How long a bearer token is reused.
-const TOKEN: Duration = Duration::from_secs(60);
+const TOKEN_TTL: Duration = Duration::from_secs(60);
 /// The maximum size of a document in bytes. This is also the limit of the OCI specification for
 /// manifests.
 const MAX_DOCUMENT: usize = 4 << 20;
@@ -68,7 +68,7 @@ impl RegistryResponse {
     }
 }
 
-/// Why a request failed. The messages follow the name of the registry.
+/// Why a request failed. Each message is shown after the registry's name.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RequestError {
     #[error("{}", with_causes(.0))]
@@ -77,7 +77,7 @@ pub(crate) enum RequestError {
     TooSlow,
     #[error("it has sent more than {limit} bytes for `{path}`")]
     TooLarge { limit: usize, path: String },
-    #[error("it answers {status} to {method} {path} {body}")]
+    #[error("it responded with {status} to {method} {path} {body}")]
     Status {
         status: StatusCode,
         method: Method,
@@ -97,7 +97,7 @@ pub(crate) enum RequestError {
 type AttemptResult<T> = Result<T, AttemptError<RequestError>>;
 
 /// Awaits a network operation. Timeouts are not retried, because they have taken long enough.
-async fn within<T>(
+async fn with_timeout<T>(
     limit: Duration,
     operation: impl Future<Output = reqwest::Result<T>>,
 ) -> AttemptResult<T> {
@@ -161,11 +161,9 @@ impl RegistryClient {
             secure
         };
 
-        let (login, host, repository) = (
-            RegistryCredentials::at(host),
-            host.to_owned(),
-            repository.to_owned(),
-        );
+        let login = RegistryCredentials::for_host(host);
+        let host = host.to_owned();
+        let repository = repository.to_owned();
         Ok(Self {
             runtime,
             http,
@@ -237,7 +235,7 @@ impl RegistryClient {
         prepared: RequestBuilder,
     ) -> AttemptResult<(StatusCode, RegistryResponse)> {
         let allowed = |bytes: usize| TIMEOUT + Duration::from_secs((bytes / MIN_SPEED) as u64);
-        let mut response = within(allowed(request.body.len()), prepared.send()).await?;
+        let mut response = with_timeout(allowed(request.body.len()), prepared.send()).await?;
         let (status, start, mut body) = (response.status(), Instant::now(), Vec::new());
         let limit = if status.is_success() {
             request.limit
@@ -245,7 +243,7 @@ impl RegistryClient {
             MAX_DOCUMENT
         };
 
-        while let Some(part) = within(TIMEOUT, response.chunk()).await? {
+        while let Some(part) = with_timeout(TIMEOUT, response.chunk()).await? {
             if body.len() + part.len() > limit {
                 return Err(RequestError::TooLarge {
                     limit,
@@ -284,7 +282,7 @@ impl RegistryClient {
         match status.as_u16() {
             200..300 => Ok(Some(response)),
             404 if !request.writes() => Ok(None),
-            401 => Err(self.wrong_login()),
+            401 => Err(self.unauthorized()),
             429 | 500.. => match retry_after(&response.headers) {
                 delay if delay > MAX_DELAY => Err(RequestError::Busy(delay).into()),
                 retry_after => Err(AttemptError::Transient {
@@ -320,11 +318,10 @@ impl RegistryClient {
     }
 
     async fn token(&self, may_write: bool) -> AttemptResult<Option<String>> {
-        if let Some(token) = self
-            .token
-            .borrow()
-            .as_ref()
-            .filter(|token| token.since.elapsed() < TOKEN && (token.may_write || !may_write))
+        if let Some(token) =
+            self.token.borrow().as_ref().filter(|token| {
+                token.since.elapsed() < TOKEN_TTL && (token.may_write || !may_write)
+            })
         {
             return Ok(token.value.clone());
         }
@@ -377,10 +374,10 @@ impl RegistryClient {
         response
             .and_then(|response| TokenService::token(&response.body))
             .map(Some)
-            .ok_or_else(|| self.wrong_login())
+            .ok_or_else(|| self.unauthorized())
     }
 
-    fn wrong_login(&self) -> AttemptError<RequestError> {
+    fn unauthorized(&self) -> AttemptError<RequestError> {
         RequestError::Unauthorized(self.host.clone()).into()
     }
 }

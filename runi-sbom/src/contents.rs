@@ -13,8 +13,8 @@
 
 use crate::artifact::{CONTRACTS, HASHES, HashManifest, HashedFile, ListedContract, WORKSPACE};
 use crate::bom::{SbomInventory, cyclonedx, spdx};
+use crate::build_cache::FileHashes;
 use crate::error::ArtifactError;
-use crate::fresh::FileHashes;
 use crate::layout::{OciLayout, json};
 use crate::oci::{CREATED, Descriptor, OciManifest, PIPELINE, REVISION, TAG, TITLE, VERSION};
 use crate::{archive, artifact, plans, test_data};
@@ -23,7 +23,7 @@ use rayon::prelude::*;
 use runi_lang::check::ContractEntry;
 use runi_lang::select::SelectError;
 use runi_lang::workspace::files::WorkspaceScope;
-use runi_lang::workspace::{FileTree, OpenError, Workspace, manifest};
+use runi_lang::workspace::{FileTree, MissingRequirements, OpenError, Workspace, manifest};
 use runi_model::diagnostic::Diagnostic;
 use runi_model::diagnostics::workspace::MISSING_SECRET;
 use runi_model::ir::Pipeline;
@@ -36,13 +36,13 @@ use std::sync::Arc;
 /// The maximum size of a file in an artifact, in bytes. Goldens are smaller.
 const MAX_FILE: usize = 64 << 20;
 
-/// The contents of the files of a workspace, by path.
+/// Workspace file contents, by path.
 type FileContents = BTreeMap<String, Vec<u8>>;
 
 /// The compiled scenarios, by environment.
 type PlansByEnvironment = BTreeMap<String, Vec<Pipeline>>;
 
-/// Where a workspace comes from.
+/// The source commit and timestamp of a build.
 #[derive(Debug, Clone, Default)]
 pub struct BuildOrigin {
     /// `None` if the workspace is not in a git repository, or if it has no commits yet.
@@ -59,8 +59,13 @@ pub struct SourceCommit {
 }
 
 impl SourceCommit {
-    /// Whether the commit has exactly these workspace files, and lacks the other `paths`, too.
-    fn has(&self, scope: &WorkspaceScope, paths: &BTreeSet<String>, files: &FileContents) -> bool {
+    /// Whether the commit contains exactly these workspace files, and none of the other `paths`.
+    fn matches_files(
+        &self,
+        scope: &WorkspaceScope,
+        paths: &BTreeSet<String>,
+        files: &FileContents,
+    ) -> bool {
         let is_equal = |(path, bytes): (&String, &Vec<u8>)| {
             // As in git, CRLF line endings do not count as a change.
             let has_same_lines = |committed: Vec<u8>| {
@@ -107,7 +112,7 @@ fn without_carriage_returns(bytes: &[u8]) -> Vec<u8> {
         .collect()
 }
 
-/// The layers of an artifact that is not written yet.
+/// The layers of an artifact that has not been written yet.
 #[derive(Debug)]
 pub struct ArtifactContents {
     /// Sorted by title.
@@ -155,17 +160,15 @@ impl ArtifactContents {
         let (boms, packed) = rayon::in_place_scope(|scope| {
             scope.spawn(|_| plan_layers = plan_documents(&plans));
             let inventory = SbomInventory::of(&workspace, &plans, &created);
-            let texts: Vec<_> = paths
+            let sources_by_path: Vec<_> = paths
                 .iter()
                 .map(|path| (path, workspace.loaded_text(path)))
                 .collect();
-            let (tree, settings) = (
-                workspace.tree().as_ref(),
-                WorkspaceScope::of(workspace.manifest()),
-            );
+            let tree = workspace.tree().as_ref();
+            let settings = WorkspaceScope::of(workspace.manifest());
             rayon::join(
                 || boms(&inventory),
-                || PackedWorkspace::of(&paths, &read(tree, &texts)?, &settings, origin),
+                || PackedWorkspace::of(&paths, &read(tree, &sources_by_path)?, &settings, origin),
             )
         });
         let PackedWorkspace {
@@ -228,7 +231,7 @@ impl ArtifactContents {
         })
     }
 
-    /// Writes the artifact as the only one of a layout, which is repaired if it is damaged.
+    /// Writes the artifact as the only one in a layout. A corrupt layout is recreated.
     ///
     /// # Errors
     /// When the layout cannot be written.
@@ -244,7 +247,7 @@ impl ArtifactContents {
             }
         };
 
-        // A task for each layer, because their sizes differ widely.
+        // Use one task per layer, because their sizes differ widely.
         self.layers
             .par_iter()
             .with_max_len(1)
@@ -261,7 +264,7 @@ impl ArtifactContents {
         }
 
         layout.update_index(|index| {
-            // Signatures of the same artifact stay valid.
+            // Keep the index if the artifact is unchanged, so that its signatures survive.
             if !index
                 .manifests
                 .iter()
@@ -302,7 +305,8 @@ impl CompiledEnvironments {
                 .at_time(now)
                 .comparing_contents();
             let report = workspace.check(make_engine)?;
-            let runnable = workspace.runnable(&*make_engine(), &report, &[], true)?;
+            let runnable =
+                workspace.runnable(&*make_engine(), &report, &[], MissingRequirements::Allow)?;
 
             let secrets = report
                 .diagnostics
@@ -456,7 +460,7 @@ impl PackedWorkspace {
                     origin
                         .commit
                         .as_ref()
-                        .is_some_and(|commit| !commit.has(scope, paths, files)),
+                        .is_some_and(|commit| !commit.matches_files(scope, paths, files)),
                 )
             },
         );
@@ -544,22 +548,22 @@ fn inputs<'p>(
 /// Reads the files whose text the compiler does not have.
 fn read(
     tree: &dyn FileTree,
-    texts: &[(&String, Option<Arc<str>>)],
+    sources_by_path: &[(&String, Option<Arc<str>>)],
 ) -> Result<FileContents, ArtifactError> {
     let read = |(path, text): &(&String, Option<Arc<str>>)| match (text, tree.disk_root()) {
         (Some(text), _) => Ok(text.as_bytes().to_vec()),
         (None, Some(root)) => runi_state::read_file(root, path, MAX_FILE),
         (None, None) => tree.read(path),
     };
-    let contents: Vec<io::Result<Vec<u8>>> = texts.par_iter().map(read).collect();
+    let contents: Vec<io::Result<Vec<u8>>> = sources_by_path.par_iter().map(read).collect();
 
     let mut files = FileContents::new();
-    for (&(path, _), content) in texts.iter().zip(contents) {
+    for (&(path, _), content) in sources_by_path.iter().zip(contents) {
         match content {
             Ok(bytes) => {
                 files.insert(path.clone(), bytes);
             }
-            // A golden need not exist yet. Its test then says so.
+            // A golden file may not exist yet, which its test reports.
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             Err(source) => {
                 return Err(ArtifactError::Io {

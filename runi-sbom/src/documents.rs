@@ -103,7 +103,8 @@ impl RegistryClient {
         accept: &str,
         mut read: impl FnMut(&[u8]) -> Result<Option<String>, ArtifactError>,
     ) -> Result<bool, ArtifactError> {
-        let (mut url, mut size): (Url, usize) = (self.url(path)?, 0);
+        let mut url: Url = self.url(path)?;
+        let mut size: usize = 0;
         for page in 0..MAX_PAGES {
             let Some(response) =
                 self.call(&RegistryRequest::new(Method::GET, url.clone(), accept))?

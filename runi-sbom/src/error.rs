@@ -55,7 +55,8 @@ impl ArtifactError {
         }
     }
 
-    /// For `map_err`. `action` is what failed, such as `read`.
+    /// Returns a `map_err` adapter for I/O errors. `action` is the failed operation, such as
+    /// `read`.
     pub fn io(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
         let path = path.to_path_buf();
         move |source| Self::Io {

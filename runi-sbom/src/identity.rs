@@ -18,7 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Signs with the ambient OIDC identity of a CI job.
 pub struct IdentitySigner {
-    /// The identity that is expected.
+    /// The expected identity.
     identity: KeylessIdentity,
     /// The JSON of `trusted_root`, if the workspace does not use the public Sigstore.
     trusted_root: Option<String>,
@@ -41,8 +41,8 @@ fn failed(reason: impl fmt::Display) -> ArtifactError {
 }
 
 impl IdentitySigner {
-    /// `signing_config` and `trusted_root` are the JSON documents of a private Sigstore deployment.
-    /// The default is the public instance.
+    /// Creates a signer. `signing_config` and `trusted_root` are the JSON documents of a private
+    /// Sigstore deployment; the default is the public instance.
     ///
     /// # Errors
     /// When there is no ambient identity, or a document is invalid.
@@ -90,7 +90,7 @@ impl IdentitySigner {
         let token = self.runtime.block_on(async {
             tokio::time::timeout(TIMEOUT, IdentityToken::detect_ambient()).await
         });
-        match token.map_err(|_| failed("the server that confirms identities does not answer"))? {
+        match token.map_err(|_| failed("the OIDC provider does not respond"))? {
             Ok(Some(token)) => Ok(token),
             Ok(None) => Err(failed(
                 "it has none; this only works in a CI system such as GitHub Actions",
@@ -111,7 +111,7 @@ impl IdentitySigner {
         let json = bundle.to_json().map_err(failed)?;
         let certified =
             CertifiedIdentity::verify(&json, self.trusted_root.as_deref()).map_err(failed)?;
-        if !certified.is(&self.identity) {
+        if !certified.matches(&self.identity) {
             let repository = self
                 .identity
                 .repository()
@@ -190,7 +190,7 @@ impl CertifiedIdentity {
     }
 
     /// Whether this is the trusted identity.
-    pub(crate) fn is(&self, trusted: &KeylessIdentity) -> bool {
+    pub(crate) fn matches(&self, trusted: &KeylessIdentity) -> bool {
         let is_named = match trusted.identity.strip_suffix('*') {
             Some(start) => self.identity.starts_with(start),
             None => self.identity == trusted.identity,

@@ -11,7 +11,10 @@ use std::fmt;
 pub enum IdentitySigner {}
 
 impl IdentitySigner {
+    /// Fails, because this build has no keyless signing.
+    ///
     /// # Errors
+    ///
     /// Always returns [`ArtifactError::MissingFeature`].
     pub fn new(
         _: KeylessIdentity,
@@ -37,7 +40,7 @@ impl CertifiedIdentity {
         Err(ArtifactError::from(NO_KEYLESS).into())
     }
 
-    pub(crate) fn is(&self, _: &KeylessIdentity) -> bool {
+    pub(crate) fn matches(&self, _: &KeylessIdentity) -> bool {
         match *self {}
     }
 }

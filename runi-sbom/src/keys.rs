@@ -22,7 +22,7 @@ impl fmt::Debug for SigningKey {
 }
 
 impl SigningKey {
-    /// A random key.
+    /// Generates a random key.
     #[must_use]
     pub fn generate() -> Self {
         Self(p256::elliptic_curve::Generate::generate())
@@ -34,7 +34,7 @@ impl SigningKey {
         p256::ecdsa::SigningKey::from_slice(secret).ok().map(Self)
     }
 
-    /// Reads a PEM file.
+    /// Parses a PEM-encoded private key, decrypting it if necessary.
     ///
     /// # Errors
     /// When it is not a private key for P-256, or when the passphrase is missing or wrong.

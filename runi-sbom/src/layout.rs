@@ -33,12 +33,15 @@ pub struct OciLayout {
 }
 
 impl OciLayout {
+    /// Opens an existing layout.
+    ///
     /// # Errors
+    ///
     /// When the directory is not an OCI image layout.
     pub fn open(root: impl Into<PathBuf>) -> Result<Self, ArtifactError> {
         let layout = Self { root: root.into() };
         match runi_state::read_file(&layout.root, MARKER, MAX_DOCUMENT) {
-            // Other programs write it with spaces.
+            // Other tools format this file differently.
             Ok(text) if String::from_utf8_lossy(&text).contains("\"imageLayoutVersion\"") => {
                 Ok(layout)
             }
@@ -70,7 +73,7 @@ impl OciLayout {
         Ok(layout)
     }
 
-    /// An empty layout, which is removed with the directory.
+    /// Creates an empty layout in a temporary directory.
     pub(crate) fn temporary() -> Result<(TempDir, Self), ArtifactError> {
         let directory =
             tempfile::tempdir().map_err(ArtifactError::io("create", &std::env::temp_dir()))?;
@@ -143,7 +146,7 @@ impl OciLayout {
         Ok(found)
     }
 
-    /// The versions of its artifacts.
+    /// The versions of the layout's artifacts.
     ///
     /// # Errors
     /// When it is damaged.
@@ -202,12 +205,12 @@ impl OciLayout {
     /// Verifies the size and the digest of a blob without keeping it in memory.
     pub(crate) fn check(&self, blob: &Descriptor) -> Result<(), ArtifactError> {
         let mut hasher = Sha256::new();
-        let (size, ()) = self.pass(blob, |part| hasher.update(part), |_| ())?;
+        let (size, ()) = self.stream_blob(blob, |part| hasher.update(part), |_| ())?;
         compare(blob, size, hasher)
     }
 
-    /// As [`Self::check`], while `read` gets the same bytes. Another thread computes the digest, so
-    /// this takes only as long as the slower one.
+    /// Like [`Self::check`], but also streams the bytes to `read`. The digest is computed
+    /// concurrently on another thread.
     pub(crate) fn check_while<T>(
         &self,
         blob: &Descriptor,
@@ -225,7 +228,7 @@ impl OciLayout {
                 .map_err(ArtifactError::io("verify", &self.root))?;
             // If a part is lost, the digest does not match.
             let (size, found) =
-                self.pass(blob, move |part| drop(sender.send(part.to_vec())), read)?;
+                self.stream_blob(blob, move |part| drop(sender.send(part.to_vec())), read)?;
             let hasher = hashing.join().map_err(|_| {
                 ArtifactError::damaged(blob.name(), "its digest cannot be computed")
             })?;
@@ -233,20 +236,20 @@ impl OciLayout {
         })
     }
 
-    /// Reads a blob once, and returns its size. `see` gets all bytes, also those that `read` does
-    /// not want.
-    fn pass<T>(
+    /// Streams a blob once and returns its size. `see` receives all bytes, including those that
+    /// `read` does not consume.
+    fn stream_blob<T>(
         &self,
         blob: &Descriptor,
-        mut see: impl FnMut(&[u8]),
+        mut observe: impl FnMut(&[u8]),
         read: impl FnOnce(&mut dyn Read) -> T,
     ) -> Result<(u64, T), ArtifactError> {
         let mut size = 0;
         let count = |part: &[u8]| {
             size += part.len() as u64;
-            see(part);
+            observe(part);
         };
-        // One more byte shows that the file is too long.
+        // Read one extra byte to detect an oversized file.
         let mut reader = io::BufReader::with_capacity(
             PART,
             TeeReader(
@@ -259,7 +262,7 @@ impl OciLayout {
         Ok((size, found))
     }
 
-    /// The file of a blob. Its content is not verified.
+    /// Opens a blob without verifying it.
     fn open_blob(&self, blob: &Descriptor) -> Result<File, ArtifactError> {
         let open = || {
             let path = runi_state::path_without_links(&self.root, &blob_path(&blob.digest))?;
@@ -340,8 +343,7 @@ impl OciLayout {
         Ok(files)
     }
 
-    /// Writes files that [`Self::files`] has returned. What they contain is verified when it is
-    /// read.
+    /// Creates a layout from the result of [`Self::files`]. Contents are verified on read.
     pub(crate) fn with_files(
         root: &Path,
         files: &BTreeMap<String, Vec<u8>>,
@@ -415,7 +417,7 @@ fn blob_path(digest: &Digest) -> String {
     format!("{BLOBS}/{}", digest.hex())
 }
 
-/// The fields of a document have a fixed order, so equal values give equal bytes.
+/// Serializes a document deterministically: fields have a fixed order.
 pub(crate) fn json(value: &impl serde::Serialize) -> Result<Vec<u8>, ArtifactError> {
     serde_json::to_vec(value).map_err(|error| ArtifactError::damaged("a document", error))
 }

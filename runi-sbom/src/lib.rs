@@ -8,7 +8,7 @@
 //! | Step | Start at |
 //! |---|---|
 //! | Build | [`ArtifactContents::of`], with [`BuildInputs`] as the build cache |
-//! | Sign | [`Artifact::attach`], with a key or a keyless [`ArtifactSigner`] |
+//! | Sign | [`Artifact::attach`], with the key or keyless identity of a [`SignerRequest`] |
 //! | Publish and pull | [`ArtifactLocation::publish`], [`ArtifactReference::pull`] |
 //! | Verify | [`verify`], against the caller's [`TrustPolicy`] |
 //! | Audit | [`SecurityAudit::run`], for vulnerabilities, secrets and licenses |
@@ -22,7 +22,7 @@
 //! let reference: ArtifactReference = "oci://registry.example/acme/orders:1.2.0".parse()?;
 //! assert_eq!(reference.location.to_string(), "oci://registry.example/acme/orders");
 //! assert_eq!(reference.selector, VersionSelector::Version("1.2.0".to_owned()));
-//! # Ok::<(), &str>(())
+//! # Ok::<(), runi_sbom::InvalidReference>(())
 //! ```
 //!
 //! [OCI image]: https://github.com/opencontainers/image-spec
@@ -32,15 +32,16 @@ mod archive;
 mod artifact;
 mod audit;
 mod bom;
+mod build_cache;
 mod bundle;
 mod catalog;
 mod connection;
 mod contents;
 mod documents;
 mod error;
-mod fresh;
 #[cfg_attr(not(feature = "keyless"), path = "identity_disabled.rs")]
 mod identity;
+mod key_store;
 mod keys;
 mod layout;
 mod login;
@@ -49,26 +50,32 @@ mod outputs;
 mod plans;
 mod reference;
 mod remote;
+mod rollback;
 mod statement;
 mod test_data;
 mod transfer;
 mod tree;
+mod unpack;
 mod verify;
 
 pub use artifact::Artifact;
 pub use audit::{AdvisoryDatabase, AuditFindings, SecurityAudit, VexExceptions};
+pub use build_cache::{BuildInputs, FileHashes};
 pub use bundle::{ArtifactSigner, SignatureBundle};
 pub use catalog::PublishedWorkspace;
 pub use contents::{ArtifactContents, BuildOrigin, ContentsError, SourceCommit};
 pub use error::{ArtifactError, VerifyError};
-pub use fresh::{BuildInputs, FileHashes};
 pub use identity::IdentitySigner;
+pub use key_store::{
+    KeyStoreError, SignerRequest, create_private_key, find_private_key, private_key_path,
+};
 pub use keys::{PublicKey, SigningKey};
 pub use layout::OciLayout;
-pub use oci::{Descriptor, Digest};
+pub use oci::{Descriptor, Digest, InvalidDigest};
 pub use outputs::{SignedOutput, sign_outputs, verify_output};
 pub use plans::{CompiledArtifact, check_plans};
-pub use reference::{ArtifactLocation, ArtifactReference, VersionSelector};
+pub use reference::{ArtifactLocation, ArtifactReference, InvalidReference, VersionSelector};
+pub use rollback::{LastVersionError, check_rollback, record_last_version};
 pub use statement::{Attestation, AttestedChanges, Provenance, TestResults};
 pub use transfer::PendingUpload;
 pub use tree::ArtifactTree;

@@ -15,9 +15,9 @@ pub(crate) enum RegistryCredentials {
 
 impl RegistryCredentials {
     /// The credentials from the environment, or else from `docker login`.
-    pub(crate) fn at(host: &str) -> Self {
+    pub(crate) fn for_host(host: &str) -> Self {
         let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-        // A workspace can name any registry, and only this one may get the password.
+        // A workspace can name any registry, so send the password only to the configured one.
         if let (Some(registry), Some(user), Some(password)) = (
             variable("RUNI_REGISTRY"),
             variable("RUNI_REGISTRY_USER"),

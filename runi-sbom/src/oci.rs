@@ -21,7 +21,7 @@ pub(crate) const VERSION: &str = "org.opencontainers.image.version";
 pub(crate) const REVISION: &str = "org.opencontainers.image.revision";
 pub(crate) const CREATED: &str = "org.opencontainers.image.created";
 
-/// A SHA-256 digest. Its text is `sha256:` and 64 hex digits.
+/// A SHA-256 digest, written as `sha256:` and 64 hex digits.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Digest(String);
@@ -51,20 +51,26 @@ impl fmt::Display for Digest {
     }
 }
 
+/// A string that cannot be parsed as a [`Digest`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("a digest is `sha256:` and 64 hex digits")]
+pub struct InvalidDigest;
+
 impl FromStr for Digest {
-    type Err = &'static str;
+    type Err = InvalidDigest;
+
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let is_hex = |hex: &&str| {
             hex.len() == 64 && hex.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'))
         };
         let hex = text.strip_prefix("sha256:").filter(is_hex);
-        hex.map(|hex| Self(hex.to_owned()))
-            .ok_or("a digest is `sha256:` and 64 hex digits")
+        hex.map(|hex| Self(hex.to_owned())).ok_or(InvalidDigest)
     }
 }
 
 impl TryFrom<String> for Digest {
-    type Error = &'static str;
+    type Error = InvalidDigest;
+
     fn try_from(text: String) -> Result<Self, Self::Error> {
         text.parse()
     }
@@ -131,7 +137,7 @@ pub(crate) struct OciManifest {
     pub artifact_type: Option<String>,
     pub config: Descriptor,
     pub layers: Vec<Descriptor>,
-    /// The manifest to which this one belongs, such as the artifact of a signature.
+    /// The manifest that this one refers to, such as the artifact of a signature.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subject: Option<Descriptor>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -185,7 +191,7 @@ impl Default for OciIndex {
 }
 
 impl OciIndex {
-    /// Adds a manifest, unless it is there. The order in which manifests are added does not matter.
+    /// Adds a manifest unless it is present. The result is independent of insertion order.
     pub(crate) fn add(&mut self, manifest: Descriptor) {
         if !self
             .manifests

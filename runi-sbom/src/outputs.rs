@@ -16,11 +16,12 @@ const PREDICATE: &str = "urn:runi:attestation:outputs:v1";
 /// The maximum size of a bundle in bytes.
 const MAX_BYTES: usize = 16 << 20;
 
-/// The digests of a file by algorithm, in hex digits.
+/// The hex-encoded digests of a file, by algorithm.
 fn digests(path: &Path) -> Result<BTreeMap<String, String>, ArtifactError> {
     let mut file = File::open(path).map_err(ArtifactError::io("read", path))?;
-    let (mut sha256, mut blake3, mut buffer) =
-        (Sha256::new(), blake3::Hasher::new(), vec![0; 1 << 20]);
+    let mut sha256 = Sha256::new();
+    let mut blake3 = blake3::Hasher::new();
+    let mut buffer = vec![0; 1 << 20];
     loop {
         let length = file
             .read(&mut buffer)
@@ -73,7 +74,12 @@ pub fn sign_outputs(
         return Ok(None);
     }
 
-    let inputs = |input: &FileRecord| json!({ "name": input.path, "digest": { "blake3": input.digest.trim_start_matches("blake3:") } });
+    let inputs = |input: &FileRecord| {
+        json!({
+            "name": input.path,
+            "digest": { "blake3": input.digest.trim_start_matches("blake3:") },
+        })
+    };
     let predicate = json!({
         "run": record.run_id,
         "scenario": record.slug,

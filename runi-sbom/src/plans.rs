@@ -2,7 +2,7 @@
 //! schemas and contracts.
 
 use crate::{Artifact, ArtifactError, ArtifactTree, ContentsError};
-use runi_lang::workspace::{CheckReport, FileTree, Workspace};
+use runi_lang::workspace::{CheckReport, FileTree, MissingRequirements, Workspace};
 use runi_model::ir::Pipeline;
 use runi_model::sql::SqlEngine;
 use std::collections::BTreeSet;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 /// The directory of the layers.
 pub(crate) const DIRECTORY: &str = "plans/";
-/// The fastest level. A higher one takes longer than it saves.
+/// The fastest zstd level. Higher levels cost more time than they save.
 const LEVEL: i32 = 1;
 /// The maximum decompressed size in bytes, as a guard against decompression bombs.
 const MAX_SIZE: u64 = 2 << 30;
@@ -80,7 +80,7 @@ impl<R: Read> Write for ComparingWriter<R> {
 }
 
 /// Checks that a layer holds exactly these scenarios. The layer is untrusted, so it is streamed.
-fn has(layer: &[u8], pipelines: &[Pipeline]) -> io::Result<()> {
+fn check_layer(layer: &[u8], pipelines: &[Pipeline]) -> io::Result<()> {
     let mut same =
         BufWriter::with_capacity(1 << 17, ComparingWriter(zstd::Decoder::with_buffer(layer)?));
     serde_json::to_writer(&mut same, pipelines)?;
@@ -109,9 +109,10 @@ pub fn check_plans(
     for environment in manifest.environments.keys() {
         let mut workspace = Workspace::with_tree(Arc::clone(&tree), Some(environment))?;
         let report = workspace.check(make_engine)?;
-        let runnable = workspace.runnable(&*make_engine(), &report, &[], true)?;
+        let runnable =
+            workspace.runnable(&*make_engine(), &report, &[], MissingRequirements::Allow)?;
         if !runnable.is_ready()
-            || has(&artifact.read(&title(environment))?, &runnable.pipelines).is_err()
+            || check_layer(&artifact.read(&title(environment))?, &runnable.pipelines).is_err()
         {
             let reason = format!(
                 "the workspace in the artifact gives another plan; it was built by {}",
@@ -132,7 +133,8 @@ pub struct CompiledArtifact {
 }
 
 impl CompiledArtifact {
-    /// `variables` replace values of the environment, as `--var` does.
+    /// Compiles an artifact's workspace. `variables` override the environment's values, as `--var`
+    /// does.
     ///
     /// # Errors
     /// When the workspace has no such variable, when it has errors with these values, or when the
@@ -147,7 +149,8 @@ impl CompiledArtifact {
         let mut workspace =
             Workspace::with_tree(tree, Some(environment))?.with_variables(variables)?;
         let report = workspace.check(make_engine)?;
-        let runnable = workspace.runnable(&*make_engine(), &report, &[], true)?;
+        let runnable =
+            workspace.runnable(&*make_engine(), &report, &[], MissingRequirements::Allow)?;
         if !runnable.is_ready() {
             return Err(ContentsError::Problems {
                 environment: environment.to_owned(),
@@ -196,13 +199,13 @@ mod tests {
                 .collect()
         };
         let layer = write(&plan(&["a", "b"])).unwrap();
-        assert!(has(&layer, &plan(&["a", "b"])).is_ok());
+        assert!(check_layer(&layer, &plan(&["a", "b"])).is_ok());
         for other in [&["a"][..], &["a", "c"], &["a", "b", "c"], &[]] {
-            assert!(has(&layer, &plan(other)).is_err(), "{other:?}");
+            assert!(check_layer(&layer, &plan(other)).is_err(), "{other:?}");
         }
         let longer = [serde_json::to_vec(&plan(&["a"])).unwrap(), b" ".to_vec()].concat();
         assert!(
-            has(
+            check_layer(
                 &zstd::encode_all(longer.as_slice(), LEVEL).unwrap(),
                 &plan(&["a"])
             )

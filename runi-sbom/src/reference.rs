@@ -1,7 +1,7 @@
 //! Artifact references: `DIR`, `DIR:VERSION` or `DIR@sha256:…`, where `DIR` can also be
 //! `oci://HOST/REPOSITORY`.
 
-use crate::oci::Digest;
+use crate::oci::{Digest, InvalidDigest};
 use runi_model::scalar::SemanticVersion;
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -14,9 +14,9 @@ pub enum ArtifactLocation {
     Directory(PathBuf),
     /// A repository of an OCI registry.
     Registry {
-        /// With the port, if there is one.
+        /// The host name, with an optional port.
         host: String,
-        /// Such as `acme/orders`.
+        /// The repository path, such as `acme/orders`.
         repository: String,
     },
 }
@@ -50,8 +50,22 @@ impl ArtifactLocation {
     }
 }
 
+/// Why a string cannot be parsed as an [`ArtifactLocation`] or an [`ArtifactReference`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidReference {
+    #[error("use a directory, or an address such as `oci://ghcr.io/acme`")]
+    Location,
+    #[error("a version has three numbers, such as `:1.0.0`")]
+    Version,
+    #[error("an address has a host and a repository in lower case, such as `oci://ghcr.io/acme`")]
+    Address,
+    #[error(transparent)]
+    Digest(#[from] InvalidDigest),
+}
+
 impl FromStr for ArtifactLocation {
-    type Err = &'static str;
+    type Err = InvalidReference;
+
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let Some(address) = text.strip_prefix(SCHEME) else {
             let is_port = |port: &str| !port.is_empty() && port.chars().all(|c| c.is_ascii_digit());
@@ -61,7 +75,7 @@ impl FromStr for ArtifactLocation {
                 .and_then(|host| host.rsplit_once(':'))
                 .is_some_and(|(_, port)| is_port(port));
             return if text.contains("://") || has_port {
-                Err("use a directory, or an address such as `oci://ghcr.io/acme`")
+                Err(InvalidReference::Location)
             } else {
                 Ok(Self::Directory(text.into()))
             };
@@ -78,7 +92,7 @@ impl FromStr for ArtifactLocation {
             .rsplit_once(':')
             .is_some_and(|(_, tag)| tag.starts_with(|c: char| c.is_ascii_digit()))
         {
-            return Err("a version has three numbers, such as `:1.0.0`");
+            return Err(InvalidReference::Version);
         }
 
         let is_host =
@@ -88,10 +102,7 @@ impl FromStr for ArtifactLocation {
             || !repository.chars().all(is_valid)
             || repository.contains("..")
         {
-            return Err(
-                "an address has a host and a repository in lower case, such as \
-                 `oci://ghcr.io/acme`",
-            );
+            return Err(InvalidReference::Address);
         }
 
         Ok(Self::Registry {
@@ -147,7 +158,8 @@ impl ArtifactReference {
 }
 
 impl FromStr for ArtifactReference {
-    type Err = &'static str;
+    type Err = InvalidReference;
+
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         if let Some((location, digest)) = text.rsplit_once('@') {
             return Ok(Self {
@@ -188,7 +200,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn references_have_a_place_and_a_version() {
+    fn references_have_a_location_and_a_version() {
         let digest = format!("sha256:{}", "a".repeat(64));
         for text in [
             "registry/orders",

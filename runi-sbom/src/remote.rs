@@ -16,8 +16,8 @@ use std::collections::BTreeMap;
 const ANY: &str = "*/*";
 
 impl RegistryClient {
-    /// Copies an artifact and its signatures to a layout, without its index. Returns the manifests
-    /// for the index, the artifact first.
+    /// Downloads an artifact and its signatures to a layout without updating its index. Returns the
+    /// manifests to index, the artifact first.
     pub(crate) fn pull(
         &self,
         selector: &VersionSelector,
@@ -75,7 +75,7 @@ impl RegistryClient {
         Ok(manifests)
     }
 
-    /// Copies the manifest with this tag, and what it refers to. `None` if there is none.
+    /// Downloads the manifest with this tag and its blobs. `None` if the tag does not exist.
     pub(crate) fn fetch(
         &self,
         tag: &str,
@@ -87,7 +87,7 @@ impl RegistryClient {
             .transpose()
     }
 
-    /// Copies a manifest and what it refers to. The layout compares each blob with its digest.
+    /// Stores a manifest and downloads its blobs, verifying each digest.
     fn copy(
         &self,
         bytes: &[u8],
@@ -155,8 +155,8 @@ impl RegistryClient {
             .is_some())
     }
 
-    /// Whether the artifact is published. It is an error if another one has its version.
-    pub(crate) fn has(&self, artifact: &Artifact) -> Result<bool, ArtifactError> {
+    /// Whether the artifact is already published. Fails if a different artifact has its version.
+    pub(crate) fn is_published(&self, artifact: &Artifact) -> Result<bool, ArtifactError> {
         let version = artifact.version().unwrap_or_default();
         match self.manifest(version)? {
             Some(bytes) if Digest::of(&bytes) != *artifact.digest() => {
@@ -169,10 +169,10 @@ impl RegistryClient {
         }
     }
 
-    /// Sends an artifact and its signatures. Returns whether anything was new.
+    /// Uploads an artifact and its signatures. Returns whether anything was new.
     pub(crate) fn push(&self, artifact: &Artifact) -> Result<bool, ArtifactError> {
         let version = artifact.version().unwrap_or_default();
-        let is_published = self.has(artifact)?;
+        let is_published = self.is_published(artifact)?;
         let known = self.referrers(artifact.digest())?;
         let signatures: Vec<Descriptor> = artifact
             .referrers()?
@@ -201,13 +201,13 @@ impl RegistryClient {
             self.send_blobs(artifact.layout(), artifact.descriptor())?;
             // The last writer of a tag wins, so check for a concurrent publish both before and
             // after tagging.
-            self.has(artifact)?;
+            self.is_published(artifact)?;
             self.send_manifest(
                 &artifact.layout().read(artifact.descriptor())?,
                 MANIFEST,
                 version,
             )?;
-            if !self.has(artifact)? {
+            if !self.is_published(artifact)? {
                 return Err(self.failed(format!("it has not kept the version {version}")));
             }
         }
@@ -215,7 +215,7 @@ impl RegistryClient {
         Ok(!is_published || !new.is_empty())
     }
 
-    /// Sends a manifest and what it refers to. `reference` is its tag or its digest.
+    /// Uploads a manifest and its blobs. `reference` is its tag or digest.
     pub(crate) fn send(
         &self,
         layout: &OciLayout,

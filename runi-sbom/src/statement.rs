@@ -30,7 +30,7 @@ pub struct Attestation {
 pub(crate) struct AttestationSubject {
     #[serde(default)]
     pub name: String,
-    /// By algorithm, in hex digits.
+    /// Hex-encoded digests, by algorithm.
     pub digest: BTreeMap<String, String>,
 }
 
@@ -92,7 +92,7 @@ impl Attestation {
     }
 }
 
-/// Where an artifact comes from.
+/// The inputs of an artifact's provenance attestation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Provenance {
     /// The URI of the build platform.
@@ -115,9 +115,12 @@ impl Provenance {
                 .map(|address| format!("git+{address}@{revision}"));
             json!({ "name": "commit", "uri": repository, "digest": { "gitCommit": revision } })
         });
-        let contracts = contracts
-            .iter()
-            .map(|contract| json!({ "name": format!("{}#{}", contract.path, contract.contract.name), "digest": { "blake3": contract.hash.trim_start_matches("blake3:") } }));
+        let contracts = contracts.iter().map(|contract| {
+            json!({
+                "name": format!("{}#{}", contract.path, contract.contract.name),
+                "digest": { "blake3": contract.hash.trim_start_matches("blake3:") },
+            })
+        });
 
         let predicate = json!({
             "buildDefinition": {
@@ -129,7 +132,12 @@ impl Provenance {
                 },
                 "resolvedDependencies": commit.into_iter().chain(contracts).collect::<Vec<_>>(),
             },
-            "runDetails": { "builder": { "id": self.builder, "version": { "runi": artifact.builder().trim_start_matches("runi ") } } },
+            "runDetails": {
+                "builder": {
+                    "id": self.builder,
+                    "version": { "runi": artifact.builder().trim_start_matches("runi ") },
+                },
+            },
         });
         Ok(Attestation::about(artifact, PROVENANCE, predicate))
     }
@@ -176,7 +184,7 @@ impl TestResults {
         Attestation::about(artifact, TEST_RESULT, predicate)
     }
 
-    /// The results in a statement, and whether it says that the tests passed.
+    /// Parses a test result predicate, and returns whether the tests passed.
     pub(crate) fn read(predicate: &Value) -> Option<(Self, bool)> {
         let results: Self = serde_json::from_value(predicate.clone()).ok()?;
         let passed =
@@ -191,7 +199,7 @@ impl TestResults {
 pub struct AttestedChanges {
     /// The version of the earlier artifact.
     pub since: String,
-    /// Its digest.
+    /// The digest of the earlier artifact.
     pub digest: String,
     /// The version that the changes require.
     pub required_version: String,
@@ -202,8 +210,11 @@ pub struct AttestedChanges {
 }
 
 impl AttestedChanges {
+    /// Builds the attestation for an artifact.
+    ///
     /// # Errors
-    /// When it cannot be written as JSON.
+    ///
+    /// When the changes cannot be serialized.
     pub fn statement(&self, artifact: &Artifact) -> Result<Attestation, ArtifactError> {
         let predicate = serde_json::to_value(self)
             .map_err(|error| ArtifactError::damaged("the changes", error))?;

@@ -1,5 +1,5 @@
-//! The data that goldens read. Without an input of its own, a golden reads the data of the source,
-//! so the artifact needs this too.
+//! The input data of golden tests. A golden without its own input reads the source's data, so the
+//! artifact must include it.
 //!
 //! Production data must stay out of artifacts, so only committed files count as test data.
 

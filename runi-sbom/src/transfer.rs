@@ -24,11 +24,14 @@ pub struct PendingUpload {
 }
 
 impl ArtifactLocation {
-    /// What [`Self::publish`] would send. Nothing is written.
+    /// Lists what [`Self::publish`] would upload, without writing anything.
     ///
     /// # Errors
     /// As [`Self::publish`], except that write access is not checked.
-    pub fn missing(&self, artifact: &Artifact) -> Result<Vec<PendingUpload>, ArtifactError> {
+    pub fn pending_uploads(
+        &self,
+        artifact: &Artifact,
+    ) -> Result<Vec<PendingUpload>, ArtifactError> {
         match self {
             Self::Directory(path) => {
                 let layout = OciLayout::target(path)?;
@@ -39,13 +42,17 @@ impl ArtifactLocation {
                     .into_iter()
                     .map(|manifest| manifest.digest)
                     .collect();
-                artifact.parts_except(&known, |blob| Ok(layout.check(blob).is_ok()))
+                artifact.pending_uploads(&known, |blob| Ok(layout.check(blob).is_ok()))
             }
             Self::Registry { host, repository } => {
                 let remote = RegistryClient::connect(host, repository)?;
                 let mut known = remote.referrers(artifact.digest())?;
-                known.extend(remote.has(artifact)?.then(|| artifact.digest().clone()));
-                artifact.parts_except(&known, |blob| remote.has_blob(blob))
+                known.extend(
+                    remote
+                        .is_published(artifact)?
+                        .then(|| artifact.digest().clone()),
+                );
+                artifact.pending_uploads(&known, |blob| remote.has_blob(blob))
             }
         }
     }
@@ -80,7 +87,8 @@ impl ArtifactLocation {
         }
     }
 
-    /// Stores new signatures of an artifact that was opened here. A directory has them already.
+    /// Saves new signatures of an artifact that was opened from this location. Has no effect for a
+    /// directory, where they are written directly.
     ///
     /// # Errors
     /// As [`Self::publish`].
@@ -156,8 +164,7 @@ impl ArtifactReference {
 }
 
 impl Artifact {
-    /// The artifact with its signatures as one file: a tar archive of the layout. Equal artifacts
-    /// give equal bytes.
+    /// Packs the artifact and its signatures into a reproducible tar archive of the layout.
     ///
     /// # Errors
     /// When something is damaged, or there is no temporary directory.
@@ -169,7 +176,7 @@ impl Artifact {
     }
 
     /// The uploads that a destination needs, given the manifests and blobs that it has.
-    fn parts_except(
+    fn pending_uploads(
         &self,
         known: &[Digest],
         has_blob: impl Fn(&Descriptor) -> Result<bool, ArtifactError>,
@@ -241,7 +248,7 @@ impl Artifact {
             .into_iter()
             .map(|(descriptor, _)| descriptor)
             .collect();
-        // Other programs may have removed these from the index.
+        // Other tools may have removed these annotations from the index.
         let tag = self
             .version()
             .map(|version| (TAG.to_owned(), version.to_owned()));
@@ -257,7 +264,7 @@ impl Artifact {
         Ok(manifests)
     }
 
-    /// Whether no other artifact has the same version.
+    /// Fails if a different artifact has the same version.
     fn check_version(&self, target: &OciLayout, index: &OciIndex) -> Result<(), ArtifactError> {
         let others = target.artifacts_in(index)?;
         if others.iter().any(|(descriptor, manifest)| {

@@ -1,4 +1,4 @@
-//! The files of an artifact together with the data of a directory, as the compiler sees them.
+//! A file tree that overlays an artifact's files on a data directory.
 
 use runi_lang::workspace::files::{FileEntry, FileStat, FileTree, WorkspaceScope};
 use runi_lang::workspace::{MemoryTree, WorkingCopy};
@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-/// Contracts, features, herds and settings come only from the artifact. Everything else, such as
-/// data, is in the directory.
+/// A [`FileTree`] whose contracts, features, herds and settings come only from an artifact. Other
+/// files, such as data, fall back to a directory.
 ///
 /// The check cache is disabled, because the directory's cache describes other files.
 #[derive(Debug)]
@@ -18,7 +18,7 @@ pub struct ArtifactTree {
 }
 
 impl ArtifactTree {
-    /// `files` are those of [`crate::Artifact::files`].
+    /// Creates a tree from the result of [`crate::Artifact::files`] and a data directory.
     #[must_use]
     pub fn new(files: BTreeMap<String, Vec<u8>>, directory: &Path) -> Self {
         Self {

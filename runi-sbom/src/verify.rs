@@ -3,12 +3,12 @@
 //! | Check | What must hold |
 //! |---|---|
 //! | `name` | it is the artifact of the expected workspace |
-//! | `contents` | every byte has the hash that the manifest promises |
-//! | `clock` | the clock of this machine is not before the time of the artifact |
+//! | `contents` | all contents match the hashes in the manifest |
+//! | `clock` | the local clock is not behind the artifact's timestamp |
 //! | `signature` | a trusted key has signed a statement about exactly this artifact |
-//! | `provenance` | it is signed from which commit the artifact was built, and no file differed from it |
-//! | `changes` | it is signed that no change since an earlier version is denied |
-//! | `tests` | it is signed that all tests of the artifact passed |
+//! | `provenance` | an attestation names the source commit, and no file differed from it |
+//! | `changes` | an attestation shows no denied change since an earlier version |
+//! | `tests` | an attestation shows that all tests passed |
 
 use crate::artifact::Artifact;
 use crate::bundle::{self, ArtifactSigner, SignatureBundle};
@@ -191,7 +191,7 @@ impl AttachedSignatures {
         }
     }
 
-    fn of(&self, predicate_type: &str) -> impl Iterator<Item = &Attestation> {
+    fn with_predicate(&self, predicate_type: &str) -> impl Iterator<Item = &Attestation> {
         self.statements
             .iter()
             .map(|(_, statement)| statement)
@@ -242,7 +242,7 @@ pub(crate) fn trusted(
                     bundle.verify(PublicKey::from_base64(public).ok()?)?
                 }
                 (KeyOwner::Identity(identity), Some((certified, statement)))
-                    if certified.is(identity) =>
+                    if certified.matches(identity) =>
                 {
                     statement.clone()
                 }
@@ -255,7 +255,7 @@ pub(crate) fn trusted(
     // Several entries can match one signer. The strictest one wins.
     if let Some((name, why)) = signed
         .iter()
-        .find_map(|(name, key, _)| Some((name, key.objection(trust.purpose, trust.today)?)))
+        .find_map(|(name, key, _)| Some((name, key.rejection_reason(trust.purpose, trust.today)?)))
     {
         return Err(VerifyError::KeyRejected {
             name: (*name).clone(),
@@ -281,7 +281,7 @@ fn provenance(
     allow_uncommitted: bool,
 ) -> CheckResult {
     let statement = found
-        .of(PROVENANCE)
+        .with_predicate(PROVENANCE)
         .next()
         .ok_or(VerifyError::MissingProvenance)?;
 
@@ -292,7 +292,7 @@ fn provenance(
             .and_then(|changed| changed.as_bool())
     };
     if found
-        .of(PROVENANCE)
+        .with_predicate(PROVENANCE)
         .any(|signed| claims_changes(signed) != Some(artifact.has_uncommitted_files()))
     {
         return Err(VerifyError::ContradictoryProvenance);
@@ -323,7 +323,7 @@ fn commit(artifact: &Artifact, allow_uncommitted: bool) -> CheckResult {
 
 fn tests(found: &AttachedSignatures) -> CheckResult {
     let results: Vec<(TestResults, bool)> = found
-        .of(TEST_RESULT)
+        .with_predicate(TEST_RESULT)
         .filter_map(|signed| TestResults::read(&signed.predicate))
         .collect();
     if let Some((results, _)) = results.iter().find(|(_, passed)| !passed) {
@@ -336,7 +336,7 @@ fn tests(found: &AttachedSignatures) -> CheckResult {
 /// The order of attestations is not signed, so any denial wins.
 fn changes(artifact: &Artifact, found: &AttachedSignatures) -> CheckResult {
     let signed: Vec<AttestedChanges> = found
-        .of(CHANGES)
+        .with_predicate(CHANGES)
         .filter_map(|signed| serde_json::from_value(signed.predicate.clone()).ok())
         .collect();
     if let Some(changes) = signed.iter().find(|changes| changes.denied) {
@@ -361,7 +361,7 @@ pub(crate) const PREDICATE_TYPE: &str = "dev.sigstore.bundle.predicateType";
 const KEY: &str = "runi.key";
 
 impl Artifact {
-    /// The manifests of the signatures beside the artifact.
+    /// The manifests of the artifact's signatures.
     pub(crate) fn referrers(&self) -> Result<Vec<(Descriptor, OciManifest)>, ArtifactError> {
         let mut found = Vec::new();
         for descriptor in self.layout().index()?.manifests {
@@ -379,7 +379,7 @@ impl Artifact {
         Ok(found)
     }
 
-    /// The signatures beside the artifact, each an error if it is damaged.
+    /// The artifact's signature bundles. A corrupt one becomes an error in the list.
     fn bundles(&self) -> Result<Vec<Result<SignatureBundle, ArtifactError>>, ArtifactError> {
         let layers = self
             .referrers()?
@@ -394,8 +394,8 @@ impl Artifact {
             .collect())
     }
 
-    /// Signs a statement about the artifact, and stores it beside the artifact. It replaces an
-    /// earlier one of the same type and signer.
+    /// Signs an attestation and attaches it to the artifact, replacing an earlier one of the same
+    /// type and signer.
     ///
     /// # Errors
     /// When it cannot be signed or written.

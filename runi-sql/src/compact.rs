@@ -1,8 +1,9 @@
-//! Copies the values of a batch if most of its memory is unused.
+//! Compacts batches whose buffers are mostly unused.
 //!
-//! Texts keep the whole buffer of their source in memory, and the columns of a spooled batch share
-//! one buffer. DataFusion operators count these buffers, even if they need only one narrow column.
-//! Without the copy, they would spill to disk or fail although most of their memory is free.
+//! String views keep the whole buffer of their source alive, and the columns of a spooled batch
+//! share one buffer. DataFusion operators account for these buffers in full, even if they need only
+//! one narrow column. Without compaction, they would spill or fail while most of their memory is
+//! free.
 
 use arrow::array::{Array, ArrayRef, AsArray, MutableArrayData, RecordBatch, make_array};
 use arrow::datatypes::DataType;
@@ -13,7 +14,11 @@ use runi_io::batches::batch_of;
 /// Smaller buffers are not worth a copy.
 const SMALL: usize = 64 << 10;
 
-/// Copies a batch that uses less than half of its buffers.
+/// Copies a batch if it uses less than half of its buffers, and otherwise returns it unchanged.
+///
+/// # Errors
+///
+/// If Arrow cannot copy a column.
 pub fn compact(batch: RecordBatch) -> Result<RecordBatch, ArrowError> {
     let kept = get_record_batch_memory_size(&batch);
     if kept <= SMALL

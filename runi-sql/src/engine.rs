@@ -14,7 +14,7 @@ use crate::messages::cannot_plan;
 use crate::parser::nesting::with_stack;
 use crate::parser::text::SqlText;
 use crate::planner::PlannerView;
-use crate::rewrite::small_groups::{members, suppress_small_groups};
+use crate::rewrite::small_groups::{member_columns, suppress_small_groups};
 use arrow::datatypes::{DataType as ArrowType, SchemaRef};
 use datafusion::common::config::ConfigOptions;
 use datafusion::logical_expr::LogicalPlan;
@@ -32,7 +32,7 @@ use std::collections::BTreeMap;
 use std::hash::Hash;
 use std::sync::{Arc, LazyLock, PoisonError, RwLock};
 
-/// A cache with this number of entries is cleared.
+/// A cache is cleared when it reaches this many entries.
 const CACHE_MAX: usize = 65_536;
 
 /// A cache that all threads share.
@@ -52,20 +52,19 @@ pub struct DataFusionEngine {
     inputs: SharedCache<Schema, Result<Arc<RowInput>, Vec<SqlError>>>,
     exprs: SharedCache<ExprKey, Result<TypedExpr, Vec<SqlError>>>,
     queries: SharedCache<QueryKey, Result<TypedQuery, Vec<SqlError>>>,
-    /// The engines that also have these functions of plugins.
+    /// Derived engines, keyed by the plugin functions that they add.
     extended: SharedCache<Vec<PluginFunction>, Result<Arc<DataFusionEngine>, Vec<SqlError>>>,
 }
 
 impl DataFusionEngine {
-    /// The engine of this process. It is created at the first call.
+    /// The process-wide engine, initialized on first use.
     #[must_use]
     pub fn shared() -> &'static Arc<Self> {
         static SHARED: LazyLock<Arc<DataFusionEngine>> = LazyLock::new(Arc::default);
         &SHARED
     }
 
-    /// The names of the functions that SQL can call, sorted, each with an example of a call if it
-    /// has one.
+    /// The names of all callable functions, each with a usage example if one is documented.
     #[must_use]
     pub fn function_usages(&self) -> BTreeMap<String, Option<String>> {
         let FunctionCatalog {
@@ -85,8 +84,8 @@ impl DataFusionEngine {
             .collect()
     }
 
-    /// Calls `work` with the tokens of the SQL, and with an engine that knows the functions of
-    /// plugins among its bindings.
+    /// Tokenizes `sql` and calls `work` with an engine that includes the plugin functions in
+    /// `bindings`.
     pub(crate) fn with_text<T>(
         &self,
         sql: &str,
@@ -148,7 +147,11 @@ impl DataFusionEngine {
         self.compile_as(sql, schema, bindings, &evaluation.into(), None)
     }
 
-    /// Like [`DataFusionEngine::compile`], but casts the values to `wanted`.
+    /// Like [`DataFusionEngine::compile`], but casts the result to `wanted`.
+    ///
+    /// # Errors
+    ///
+    /// If the SQL is invalid for this schema.
     pub fn compile_as(
         &self,
         sql: &str,
@@ -186,6 +189,11 @@ impl DataFusionEngine {
         .ok()
     }
 
+    /// Builds the unoptimized logical plan of a `select` over `views`.
+    ///
+    /// # Errors
+    ///
+    /// If the SQL is invalid for these views.
     pub fn plan(
         &self,
         sql: &str,
@@ -291,9 +299,9 @@ impl SqlEngine for DataFusionEngine {
         let Ok(plan) = self.plan(sql, views, bindings) else {
             return Ok(Vec::new());
         };
-        let members = with_stack(|| members(&plan, floor));
+        let member_columns = with_stack(|| member_columns(&plan, floor));
         suppress_small_groups(plan, floor, &Arc::default())
-            .map(|_| members)
+            .map(|_| member_columns)
             .map_err(|error| MinGroupError {
                 reason: error
                     .strip_backtrace()

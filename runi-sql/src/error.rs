@@ -1,6 +1,6 @@
 //! Errors that occur while SQL is planned or executed.
 
-use runi_io::{ErrorCategory, StorageError};
+use runi_io::{BoxedError, ErrorCategory, StorageError, system_cause};
 use runi_plugin::PluginError;
 
 /// A failure to plan or run SQL. Messages never quote the values of rows.
@@ -23,7 +23,11 @@ pub enum QueryError {
     #[error(transparent)]
     Plugin(Box<PluginError>),
 
-    /// An error of DataFusion or Arrow that has no variant of its own, or a bug.
+    /// The operating system or a service failed, for example because a disk has no space to spill.
+    #[error("{context}: {message}")]
+    System { context: String, message: String },
+
+    /// A DataFusion or Arrow error without a more specific variant, or a bug.
     #[error("{context}: {message}")]
     Other {
         /// The operation that failed, such as "cannot evaluate an assertion".
@@ -39,6 +43,7 @@ impl QueryError {
         match self {
             Self::Query { .. } => "E0806",
             Self::OutOfMemory { .. } => "E0820",
+            Self::System { .. } => "E0801",
             Self::Other { .. } => "E0811",
             Self::Plugin(error) => error.code(),
         }
@@ -48,21 +53,22 @@ impl QueryError {
     #[must_use]
     pub fn category(&self) -> ErrorCategory {
         match self {
-            Self::OutOfMemory { .. } => ErrorCategory::Environment,
+            Self::OutOfMemory { .. } | Self::System { .. } => ErrorCategory::Environment,
             Self::Plugin(error) if error.is_environmental() => ErrorCategory::Environment,
-            Self::Plugin(_) => ErrorCategory::Data,
-            Self::Query { message, .. } | Self::Other { message, .. } => {
-                ErrorCategory::of_message(message)
-            }
+            Self::Plugin(_) | Self::Query { .. } | Self::Other { .. } => ErrorCategory::Data,
         }
     }
 
-    /// For `map_err`: adds the failed operation to the error of a library.
-    pub fn context<E: std::fmt::Display>(context: impl Into<String>) -> impl FnOnce(E) -> Self {
+    /// Like [`StorageError::context`].
+    pub fn context<E: Into<BoxedError>>(context: impl Into<String>) -> impl FnOnce(E) -> Self {
         let context = context.into();
-        move |error| Self::Other {
-            context,
-            message: error.to_string(),
+        move |error| {
+            let error: BoxedError = error.into();
+            let message = error.to_string();
+            match system_cause(&*error) {
+                Some(_) => Self::System { context, message },
+                None => Self::Other { context, message },
+            }
         }
     }
 }
@@ -77,6 +83,7 @@ impl From<QueryError> for StorageError {
     fn from(error: QueryError) -> Self {
         match error {
             QueryError::Other { context, message } => Self::Other { context, message },
+            QueryError::System { context, message } => Self::System { context, message },
             QueryError::Plugin(error) => (*error).into(),
             error => Self::External {
                 code: error.code(),

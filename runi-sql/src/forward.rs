@@ -1,4 +1,4 @@
-//! Methods that a wrapper leaves to the value that it wraps.
+//! A macro that delegates trait methods to a wrapped value.
 
 /// Implements each listed method by calling the method with the same name on the value after `to`.
 macro_rules! forward {

@@ -1,4 +1,4 @@
-//! Creates [`SqlError`]s, and converts the errors of DataFusion to them.
+//! Creates [`SqlError`]s, and converts DataFusion's errors to them.
 
 use crate::error::QueryError;
 use crate::execution::evaluate::evaluation_message;
@@ -22,18 +22,18 @@ pub(crate) struct KnownNames<'a> {
     pub(crate) views: &'a [String],
 }
 
-/// The problem of a correlated subquery that may return several rows.
+/// The message for a correlated subquery that may return several rows.
 pub(crate) const SEVERAL_ROWS: &str =
     "this subquery may return several rows for one row of the outer query";
 
-/// The problem of a correlated subquery that DataFusion cannot execute as a join.
+/// The message for a correlated subquery that DataFusion cannot execute as a join.
 pub(crate) const CORRELATED: &str = "this kind of correlated subquery is not supported";
 
 /// The help for [`CORRELATED`].
 pub(crate) const USE_JOIN: &str =
     "rewrite it as a join with `=` or `is not distinct from` in its condition";
 
-/// Parts of DataFusion's messages about subqueries, with the problem and the help.
+/// Known fragments of DataFusion's subquery errors, each with Runi's message and help.
 const SUBQUERIES: [(&str, &str, &str); 8] = [
     ("does not support logical expression", CORRELATED, USE_JOIN),
     (
@@ -69,7 +69,7 @@ const SUBQUERIES: [(&str, &str, &str); 8] = [
     ("Accessing outer reference columns", CORRELATED, USE_JOIN),
 ];
 
-/// Parts of DataFusion's messages about windows, with the problem and the help.
+/// Like [`SUBQUERIES`], for windows.
 const WINDOWS: [(&str, &str, &str); 7] = [
     (
         "run range queries on datatype",
@@ -88,12 +88,12 @@ const WINDOWS: [(&str, &str, &str); 7] = [
     ),
     (
         "must be non negative integers",
-        "the limits of `rows` and `groups` are numbers of rows",
+        "`rows` and `groups` frame offsets must be non-negative integers",
         "write a literal, such as `rows 2 preceding`",
     ),
     (
         "frame offsets for RANGE must be",
-        "the limits of `range` are literals",
+        "`range` frame offsets must be literals",
         "write a number, or an interval such as `interval '2 days'`",
     ),
     (
@@ -108,7 +108,7 @@ const WINDOWS: [(&str, &str, &str); 7] = [
     ),
 ];
 
-/// Parts of DataFusion's messages about functions, with the problem and the help.
+/// Like [`SUBQUERIES`], for functions.
 const FUNCTIONS: [(&str, &str, &str); 3] = [
     (
         "Min/Max accumulator not implemented",
@@ -127,8 +127,8 @@ const FUNCTIONS: [(&str, &str, &str); 3] = [
     ),
 ];
 
-/// The help for a part that DataFusion does not support, and that no other message describes.
-const UNSUPPORTED: &str = "the page `docs/sql.md` of Runi lists other ways to write such queries";
+/// The fallback help for constructs that DataFusion does not support.
+const UNSUPPORTED: &str = "Runi's `docs/sql.md` lists other ways to write such queries";
 
 /// The message for a `limit` or `offset` that is not a literal.
 pub(crate) const LIMIT_NOT_LITERAL: &str = "`limit` and `offset` must be literal numbers";
@@ -155,7 +155,7 @@ pub(crate) fn not_allowed(
     }
 }
 
-/// A part of a query that is not allowed, found where its position in the text is unknown.
+/// A disallowed construct that is detected in a plan, where no span is available.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
 pub(crate) struct RejectedSql {
@@ -174,13 +174,13 @@ pub(crate) fn rejected<T>(
     })))
 }
 
-/// Whether DataFusion does not tell where the error is, or only roughly.
-pub(crate) fn needs_place(error: &SqlError) -> bool {
+/// Whether DataFusion's span for the error is missing or imprecise.
+pub(crate) fn needs_span(error: &SqlError) -> bool {
     error.kind == SqlErrorKind::Type
         || error.kind == SqlErrorKind::NotAllowed && error.range.is_none()
 }
 
-/// The error of a run for invalid SQL. The compiler normally finds it before.
+/// The runtime error for invalid SQL. The compiler normally reports it first.
 pub(crate) fn cannot_plan(sql: &str, errors: &[SqlError]) -> QueryError {
     let message = errors
         .iter()
@@ -274,7 +274,7 @@ fn convert_one(error: &DataFusionError, text: &SqlText<'_>, known: KnownNames<'_
                 help: Some("write a non-negative integer, such as `limit 10`".to_owned()),
             }
         }
-        // A `json` is a struct for DataFusion.
+        // DataFusion sees a `json` as a struct.
         DataFusionError::Plan(message) if message.contains("not found in struct") => {
             let help = "name a field that the struct has; for a part of a `json`, write \
                  `value -> 'key'` or `value ->> 'key'`";
@@ -534,7 +534,7 @@ fn sql_span(span: Span) -> SqlSpan {
     }
 }
 
-/// Shortens a message of DataFusion to one line, and replaces Arrow's type names.
+/// Shortens a DataFusion message to one line, and replaces Arrow's type names.
 pub(crate) fn clean(message: &str) -> String {
     let line = message.lines().next().unwrap_or_default();
     let line = line.split(" No function matches").next().unwrap_or(line);

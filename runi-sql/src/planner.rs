@@ -136,11 +136,11 @@ impl OptimizerConfig for OptimizerSettings {
     }
 }
 
-/// Computes the schemas of all plans again, after the type of a column has changed, or whether it
-/// can be null.
+/// Recomputes all schemas in a plan after a column's type or nullability has changed.
 ///
 /// # Errors
-/// When the inputs of a plan no longer fit.
+///
+/// If the inputs of a node are no longer compatible.
 pub(crate) fn recompute_schemas(plan: LogicalPlan) -> Result<LogicalPlan> {
     let plan = plan.transform_up_with_subqueries(|plan| {
         Ok(Transformed::yes(match plan {

@@ -7,7 +7,7 @@
 //!   [`writable_path`], [`create_directory`]), since a committed link could lead out of the
 //!   workspace. To put `.runi` on another disk, mount it.
 //! - Data that is used without being verified again (the check cache, the journal of an interrupted
-//!   publish, a generated key) is sealed with the user's key ([`UserKey`]), which is never stored
+//!   commit, a generated key) is sealed with the user's key ([`UserKey`]), which is never stored
 //!   in a workspace.
 //!
 //! [`read_file`] reads any other file of a workspace, and [`write_file`] replaces it atomically.
@@ -183,18 +183,18 @@ pub fn read_file(root: &Path, relative: &str, max_bytes: usize) -> io::Result<Ve
 /// # Errors
 /// When the path leaves `root`, or a part of it is a link.
 pub fn path_without_links(root: &Path, relative: &str) -> io::Result<PathBuf> {
-    let refuse = |message| Err(io::Error::new(io::ErrorKind::InvalidInput, message));
+    let reject = |message| Err(io::Error::new(io::ErrorKind::InvalidInput, message));
     let mut path = root.to_path_buf();
     for part in Path::new(relative).components() {
         match part {
             Component::Normal(part) => path.push(part),
             Component::CurDir => continue,
             Component::ParentDir | Component::RootDir | Component::Prefix(_) => {
-                return refuse("the path leaves the workspace");
+                return reject("the path leaves the workspace");
             }
         }
         if path.is_symlink() {
-            return refuse("it is a symbolic link, and links are not followed");
+            return reject("it is a symbolic link, and links are not followed");
         }
     }
     Ok(path)
@@ -405,19 +405,19 @@ fn open_temporary(directory: &Path, path: &Path) -> io::Result<(PathBuf, std::fs
             .truncate(false)
             .write(true)
             .open(&temporary)?;
-        // Without locks, like on some network file systems, only one process should write the file.
+        // Where locks are unsupported, as on some network file systems, assume a single writer.
         let _ = file.lock();
         // Another process may have renamed the file before it released the lock.
-        if is_at(&file, &temporary) {
+        if is_same_file(&file, &temporary) {
             file.set_len(0)?;
             return Ok((temporary, file));
         }
     }
 }
 
-/// Whether `path` is still the name of an open file.
+/// Whether `path` still refers to the open `file`.
 #[must_use]
-pub fn is_at(file: &std::fs::File, path: &Path) -> bool {
+pub fn is_same_file(file: &std::fs::File, path: &Path) -> bool {
     let Ok(named) = std::fs::symlink_metadata(path) else {
         return false;
     };

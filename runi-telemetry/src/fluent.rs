@@ -16,7 +16,7 @@ const TAG: &str = "runi";
 /// The MessagePack extension type for timestamps with nanoseconds.
 const EVENT_TIME: i8 = 0;
 
-/// The receiver acknowledges the message by returning its key.
+/// Encodes a batch. The receiver acknowledges it by returning its key.
 pub(crate) fn message(records: &[RunLogRecord]) -> ExportMessage {
     let mut message = ExportMessage {
         key: STANDARD.encode(uuid::Uuid::new_v4()),

@@ -36,7 +36,7 @@ pub use run::{
 };
 pub use settings::TelemetrySettings;
 pub use totals::ScenarioTotals;
-pub use trace::TraceParent;
+pub use trace::{InvalidTraceParent, TraceParent};
 pub use work::{DatasetTelemetry, WorkSummary};
 
 use base64::Engine as _;
@@ -50,7 +50,7 @@ use std::collections::BTreeMap;
 use std::time::{Instant, SystemTime};
 use transport::ExportMessage;
 
-/// The names and values that describe a span or a log record.
+/// The attributes of a span or a log record.
 type Attributes = Vec<(&'static str, Value)>;
 
 /// Exports to all configured receivers in the background. Only [`Self::close`] blocks.
@@ -61,6 +61,7 @@ pub struct Telemetry {
 }
 
 impl Telemetry {
+    /// Starts a worker thread for each configured receiver.
     #[must_use]
     pub fn new(mut settings: TelemetrySettings) -> Self {
         let receivers = std::mem::take(&mut settings.receivers);
@@ -90,8 +91,8 @@ impl Telemetry {
         self.send(TelemetrySignal::Fluent, || fluent::message(records));
     }
 
-    /// Reports the start of a run. [`Self::ended`] must follow.
-    pub fn started(&self, run: &RunTelemetry, time: SystemTime) {
+    /// Reports the start of a run. [`Self::run_ended`] must follow.
+    pub fn run_started(&self, run: &RunTelemetry, time: SystemTime) {
         self.send(TelemetrySignal::Lineage, || {
             lineage::event(&self.settings.lineage, run, None, time).into()
         });
@@ -104,11 +105,12 @@ impl Telemetry {
     }
 
     /// Reports that an attempt ended and the run will be retried.
-    pub fn repeated(&self, run: &RunTelemetry, time: SystemTime) {
-        self.log(&[log::repeated(run, time)]);
+    pub fn run_retried(&self, run: &RunTelemetry, time: SystemTime) {
+        self.log(&[log::retried(run, time)]);
     }
 
-    pub fn ended(&self, run: &RunTelemetry, cause: EndCause, time: SystemTime) {
+    /// Reports the end of a run.
+    pub fn run_ended(&self, run: &RunTelemetry, cause: EndCause, time: SystemTime) {
         self.send(TelemetrySignal::Lineage, || {
             lineage::event(&self.settings.lineage, run, Some(cause), time).into()
         });
@@ -121,7 +123,7 @@ impl Telemetry {
     }
 
     /// Logs an event on a cluster node.
-    pub fn note(&self, node: &str, message: &str) {
+    pub fn log_node_event(&self, node: &str, message: &str) {
         let attributes = vec![("runi.node", node.into())];
         self.log(&[RunLogRecord {
             time: SystemTime::now(),

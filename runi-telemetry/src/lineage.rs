@@ -1,4 +1,4 @@
-//! The events of [OpenLineage](https://openlineage.io/docs/spec/object-model). A scenario in an
+//! Encodes [OpenLineage](https://openlineage.io/docs/spec/object-model) events. Each scenario in an
 //! environment is a job.
 
 use crate::run::{EndCause, RunTelemetry, ScenarioLabels};
@@ -14,7 +14,7 @@ const SPECIFICATION: &str = "https://openlineage.io/spec";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const PRODUCER: &str = concat!("urn:runi:producer:", env!("CARGO_PKG_VERSION"));
 
-/// The key of a facet, and the version and the name of its schema.
+/// A facet's key, and the version and name of its schema.
 struct FacetSchema(&'static str, &'static str, &'static str);
 
 const ASSERTIONS: FacetSchema = FacetSchema(
@@ -47,7 +47,7 @@ const TESTS: FacetSchema = FacetSchema("test", "1-0-2", "TestRunFacet");
 pub(crate) struct LineageSettings {
     /// The namespace of all jobs.
     pub namespace: String,
-    /// The namespace, the job and the run that have started this process.
+    /// The namespace, job name and run id of the parent run that started this process.
     pub parent: Option<(String, String, Uuid)>,
 }
 
@@ -67,7 +67,7 @@ fn facets<const N: usize>(facets: [(FacetSchema, Option<Value>); N]) -> Map<Stri
     facets.into_iter().filter_map(facet).collect()
 }
 
-/// An object with one list. `None` if this is empty.
+/// Wraps a list in an object under `key`. `None` if the list is empty.
 fn listed(key: &str, items: impl Iterator<Item = Value>) -> Option<Value> {
     Some(items.collect::<Vec<_>>())
         .filter(|items| !items.is_empty())
@@ -128,9 +128,20 @@ fn run_facets(
         .attributes()
         .into_iter()
         .chain([("trace_id", format!("{:032x}", run.trace_id()).into())]);
-    let error = |cause| json!({ "message": run.sentence(cause), "programmingLanguage": "Runi" });
-    let nominal = |interval: Interval| json!({ "nominalStartTime": timestamp(interval.start() * 1000), "nominalEndTime": timestamp(interval.next().start() * 1000) });
-    let parent = |(namespace, name, id): &(String, String, Uuid)| json!({ "run": { "runId": id.to_string() }, "job": { "namespace": namespace, "name": name } });
+    let error =
+        |cause| json!({ "message": run.describe_outcome(cause), "programmingLanguage": "Runi" });
+    let nominal = |interval: Interval| {
+        json!({
+            "nominalStartTime": timestamp(interval.start() * 1000),
+            "nominalEndTime": timestamp(interval.next().start() * 1000),
+        })
+    };
+    let parent = |(namespace, name, id): &(String, String, Uuid)| {
+        json!({
+            "run": { "runId": id.to_string() },
+            "job": { "namespace": namespace, "name": name },
+        })
+    };
     let test = |check: &CheckTelemetry| {
         let status = if check.holds { "pass" } else { "fail" };
         json!({ "name": check.title, "type": check.kind, "status": status, "severity": severity(check.only_warns()) })
@@ -206,11 +217,20 @@ fn input(dataset: &DatasetTelemetry) -> Value {
 
 fn output(dataset: &DatasetTelemetry, inputs: &[DatasetTelemetry]) -> Value {
     let field = |column: &ColumnTelemetry| {
-        let from = column.from.as_ref()?.iter().filter_map(|(view, field, influence)| {
-            let input = inputs.iter().find(|input| input.view == *view)?;
-            let transformations = [transformation(column, *influence)];
-            Some(json!({ "namespace": input.namespace, "name": input.name, "field": field, "transformations": transformations }))
-        });
+        let from = column
+            .from
+            .as_ref()?
+            .iter()
+            .filter_map(|(view, field, influence)| {
+                let input = inputs.iter().find(|input| input.view == *view)?;
+                let transformations = [transformation(column, *influence)];
+                Some(json!({
+                    "namespace": input.namespace,
+                    "name": input.name,
+                    "field": field,
+                    "transformations": transformations,
+                }))
+            });
         Some((
             column.name.clone(),
             json!({ "inputFields": from.collect::<Value>() }),
@@ -240,5 +260,10 @@ fn transformation(column: &ColumnTelemetry, influence: Influence) -> Value {
     } else {
         ""
     };
-    json!({ "type": kind, "subtype": subtype, "description": description, "masking": column.is_masked || influence == Influence::Count })
+    json!({
+        "type": kind,
+        "subtype": subtype,
+        "description": description,
+        "masking": column.is_masked || influence == Influence::Count,
+    })
 }

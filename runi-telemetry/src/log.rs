@@ -6,7 +6,7 @@ use crate::run::{AttemptTelemetry, EndCause, RunTelemetry};
 use crate::trace::stage_part;
 use std::time::SystemTime;
 
-/// The discriminants are OpenTelemetry severity numbers.
+/// A log level. The discriminants are OpenTelemetry severity numbers.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum LogSeverity {
     Info = 9,
@@ -29,7 +29,7 @@ pub(crate) struct RunLogRecord {
     pub level: LogSeverity,
     pub message: String,
     pub attributes: Attributes,
-    /// The ids of its trace and its span.
+    /// The trace id and span id.
     pub span: Option<(u128, u64)>,
 }
 
@@ -55,7 +55,7 @@ impl RunLogRecord {
     }
 }
 
-pub(crate) fn repeated(run: &RunTelemetry, time: SystemTime) -> RunLogRecord {
+pub(crate) fn retried(run: &RunTelemetry, time: SystemTime) -> RunLogRecord {
     let record = RunLogRecord::of(
         run,
         time,
@@ -109,6 +109,8 @@ pub(crate) fn ended(run: &RunTelemetry, cause: EndCause, time: SystemTime) -> Ve
         EndCause::Cancelled | EndCause::Skipped => LogSeverity::Warn,
         _ => LogSeverity::Error,
     };
-    records.push(RunLogRecord::of(run, time, level, run.sentence(cause)).with(run.result(cause)));
+    records.push(
+        RunLogRecord::of(run, time, level, run.describe_outcome(cause)).with(run.result(cause)),
+    );
     records
 }

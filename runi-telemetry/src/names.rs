@@ -14,7 +14,7 @@ pub struct DatasetNamer {
     pub own: Option<EnvironmentOutputs>,
 }
 
-/// Where an environment with `outputs` writes.
+/// The `outputs` setting of an environment, which redirects its sinks.
 #[derive(Debug, Clone)]
 pub struct EnvironmentOutputs {
     pub path: String,
@@ -22,7 +22,7 @@ pub struct EnvironmentOutputs {
 }
 
 impl DatasetNamer {
-    /// Where a sink with this path writes.
+    /// The effective location of a sink with this path.
     pub(crate) fn output(&self, path: &str) -> String {
         let Some(own) = &self.own else {
             return path.to_owned();

@@ -19,21 +19,21 @@ const SHUTDOWN_DELAY_DIVISOR: u32 = 8;
 /// Delivery statistics for one receiver.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DeliveryStats {
-    /// Such as `traces`.
+    /// The signal name, such as `traces`.
     pub signal: &'static str,
     /// The endpoint, without credentials.
     pub receiver: String,
     /// The number of delivered messages. A message covers the start or the end of one run.
     pub sent: u64,
     pub dropped: u64,
-    /// Why the last one was dropped.
+    /// The reason for the most recent drop.
     pub reason: String,
 }
 
 #[derive(Default)]
 struct QueueState {
     waiting: VecDeque<ExportMessage>,
-    /// The size of `waiting`.
+    /// The total size of `waiting`, in bytes.
     bytes: usize,
     /// The number of messages in flight.
     sending: u64,
@@ -43,12 +43,12 @@ struct QueueState {
 }
 
 impl QueueState {
-    fn lose(&mut self, messages: u64, reason: impl Into<String>) {
+    fn record_dropped(&mut self, messages: u64, reason: impl Into<String>) {
         self.delivery.dropped += messages;
         self.delivery.reason = reason.into();
     }
 
-    /// The next request.
+    /// Dequeues the next request, batching messages if allowed.
     fn take(&mut self, can_batch: bool) -> Option<ExportMessage> {
         let mut request = self.waiting.pop_front()?;
         self.sending = 1;
@@ -92,7 +92,7 @@ impl ExportQueue {
         };
         let worker = queue.clone();
         let can_batch = matches!(signal, TelemetrySignal::Traces | TelemetrySignal::Logs);
-        // Without the thread, all messages are dropped sooner or later, and this is reported.
+        // If the thread cannot be spawned, all messages are eventually dropped and reported.
         let _ = std::thread::Builder::new()
             .name("telemetry".to_owned())
             .spawn(move || worker.work(&transport, can_batch));
@@ -117,14 +117,14 @@ impl ExportQueue {
     pub(crate) fn push(&self, message: ExportMessage) {
         let mut state = self.state();
         if state.bytes + message.body.len() > MAX_WAITING {
-            return state.lose(1, "too much waits for the receiver");
+            return state.record_dropped(1, "the queue is full");
         }
         state.bytes += message.body.len();
         state.waiting.push_back(message);
         self.changed.notify_all();
     }
 
-    /// Works until the process ends.
+    /// Sends queued messages until the process exits.
     fn work(&self, transport: &ExportTransport, can_batch: bool) {
         transport.prepare();
         loop {
@@ -145,7 +145,7 @@ impl ExportQueue {
             let messages = std::mem::take(&mut state.sending);
             match sent {
                 Ok(()) => state.delivery.sent += messages,
-                Err(error) => state.lose(messages, error.to_string()),
+                Err(error) => state.record_dropped(messages, error.to_string()),
             }
             self.changed.notify_all();
         }
@@ -167,7 +167,7 @@ impl ExportQueue {
         self.changed.notify_all();
     }
 
-    /// Waits until everything is sent, but not beyond `end`.
+    /// Waits until the queue is empty or `end` has passed.
     pub(crate) fn finish(&self, end: Instant) {
         let limit = end.saturating_duration_since(Instant::now());
         let mut state = self.wait_while(limit, |state| {
@@ -177,10 +177,9 @@ impl ExportQueue {
             std::mem::take(&mut state.sending) + std::mem::take(&mut state.waiting).len() as u64;
         state.bytes = 0;
         if left > 0 {
-            state.lose(
+            state.record_dropped(
                 left,
-                "the receiver has not answered in time; `RUNI_TELEMETRY_WAIT` names \
-                 the seconds to wait",
+                "the receiver did not respond in time; `RUNI_TELEMETRY_WAIT` sets the timeout in seconds",
             );
         }
     }

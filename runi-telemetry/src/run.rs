@@ -60,11 +60,11 @@ pub struct SliceTelemetry {
     pub peak_memory: u64,
 }
 
-/// Why a run or an attempt has ended.
+/// Why a run or an attempt ended.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum EndCause {
     Success,
-    /// A threshold or an assertion does not hold.
+    /// A quality threshold or an assertion failed.
     Check,
     #[default]
     Error,
@@ -80,7 +80,7 @@ pub enum EndCause {
 }
 
 impl EndCause {
-    pub(crate) const OF_ATTEMPTS: [Self; 9] = [
+    pub(crate) const ATTEMPT_CAUSES: [Self; 9] = [
         Self::Success,
         Self::Check,
         Self::Error,
@@ -95,12 +95,13 @@ impl EndCause {
     /// Parses [`Self::as_str`] for an attempt. Unknown names become [`Self::Error`].
     #[must_use]
     pub fn named(word: &str) -> Self {
-        Self::OF_ATTEMPTS
+        Self::ATTEMPT_CAUSES
             .into_iter()
             .find(|cause| cause.as_str() == word)
             .unwrap_or(Self::Error)
     }
 
+    /// Classifies a finished run by its record.
     #[must_use]
     pub fn of(record: &RunRecord) -> Self {
         match (
@@ -118,10 +119,10 @@ impl EndCause {
 
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        self.texts().0
+        self.name_and_description().0
     }
 
-    /// The state of a run that has ended in this way.
+    /// The final run state for this cause.
     pub(crate) fn state(self) -> &'static str {
         match self {
             Self::Success => "succeeded",
@@ -135,7 +136,7 @@ impl EndCause {
         self.state() == "failed"
     }
 
-    fn texts(self) -> (&'static str, &'static str) {
+    fn name_and_description(self) -> (&'static str, &'static str) {
         match self {
             Self::Success => ("success", "the run has succeeded"),
             Self::Check => ("check", "the run has failed a check"),
@@ -154,8 +155,8 @@ impl EndCause {
 impl RunTelemetry {
     /// Describes the outcome. It has only the error code, because an error message can contain row
     /// values.
-    pub(crate) fn sentence(&self, cause: EndCause) -> String {
-        let sentence = cause.texts().1;
+    pub(crate) fn describe_outcome(&self, cause: EndCause) -> String {
+        let sentence = cause.name_and_description().1;
         let failed = self.work.checks.iter().find(|check| check.fails_run());
         match (diagnostics::find(&self.work.error), failed) {
             (Some(code), _) if cause == EndCause::Error => {

@@ -16,7 +16,7 @@ use ureq::http::{HeaderMap, HeaderName, HeaderValue, Method};
 use url::Url;
 
 /// The default flush timeout at exit, in seconds.
-const WAIT: u16 = 2;
+const DEFAULT_WAIT_SECONDS: u16 = 2;
 
 /// A kind of telemetry. Each has at most one receiver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,6 +58,7 @@ pub struct TelemetrySettings {
 }
 
 impl TelemetrySettings {
+    /// Reads the settings from environment variables. See [`Self::problems`] for invalid ones.
     #[must_use]
     pub fn from_environment() -> Self {
         Self::read(&|name| std::env::var(name).ok())
@@ -80,13 +81,14 @@ impl TelemetrySettings {
             "`NAMESPACE/JOB/RUN`, where the run is a UUID",
             |text| {
                 let mut parts = text.rsplitn(3, '/');
-                let (run, job) = (parts.next()?.parse().ok()?, parts.next()?.to_owned());
+                let run = parts.next()?.parse().ok()?;
+                let job = parts.next()?.to_owned();
                 Some((parts.next()?.to_owned(), job, run))
             },
         );
 
         let mut settings = Self {
-            parent: reader.parsed(&["TRACEPARENT"], "a header of W3C Trace Context", from_text),
+            parent: reader.parsed(&["TRACEPARENT"], "a W3C Trace Context header", parse_value),
             metrics_file: reader.text("RUNI_METRICS_FILE").map(PathBuf::from),
             receivers: receivers
                 .into_iter()
@@ -101,8 +103,8 @@ impl TelemetrySettings {
             },
             wait: Duration::from_secs(
                 reader
-                    .parsed(&["RUNI_TELEMETRY_WAIT"], "a number of seconds", from_text)
-                    .unwrap_or(WAIT)
+                    .parsed(&["RUNI_TELEMETRY_WAIT"], "a number of seconds", parse_value)
+                    .unwrap_or(DEFAULT_WAIT_SECONDS)
                     .into(),
             ),
             problems: reader.problems,
@@ -120,11 +122,11 @@ impl TelemetrySettings {
     }
 }
 
-fn from_text<T: FromStr>(text: &str) -> Option<T> {
+fn parse_value<T: FromStr>(text: &str) -> Option<T> {
     text.parse().ok()
 }
 
-/// Reads `a=1,b=2%203`.
+/// Parses percent-encoded pairs such as `a=1,b=2%203`.
 fn pairs(text: &str) -> Option<Vec<(String, String)>> {
     let decoded = |text: &str| {
         Some(
@@ -143,7 +145,7 @@ fn pairs(text: &str) -> Option<Vec<(String, String)>> {
         .collect()
 }
 
-fn below(mut url: Url, path: &str) -> Url {
+fn join_url(mut url: Url, path: &str) -> Url {
     url.set_path(&format!(
         "{}/{}",
         url.path().trim_end_matches('/'),
@@ -175,7 +177,7 @@ struct EnvReader<'a> {
 }
 
 impl EnvReader<'_> {
-    /// An empty variable counts as unset.
+    /// Reads a variable. An empty value counts as unset.
     fn text(&self, name: &str) -> Option<String> {
         (self.variables)(name)
             .map(|text| text.trim().to_owned())
@@ -187,7 +189,7 @@ impl EnvReader<'_> {
             .is_some_and(|text| text.eq_ignore_ascii_case(word))
     }
 
-    /// The first of these variables that is set.
+    /// Parses the first of these variables that is set, and records a warning if it is invalid.
     fn parsed<T>(
         &mut self,
         names: &[&str],
@@ -230,7 +232,7 @@ impl EnvReader<'_> {
         let [own, common] = names("ENDPOINT");
         let url = match self.text(&own) {
             Some(_) => self.url(&[&own])?,
-            None => below(
+            None => join_url(
                 self.url(&[&common])?,
                 &format!("v1/{}", signal.to_lowercase()),
             ),
@@ -266,7 +268,7 @@ impl EnvReader<'_> {
             .parsed(
                 &[&own, &common],
                 "a number of milliseconds",
-                from_text::<u32>,
+                parse_value::<u32>,
             )
             .filter(|timeout| *timeout > 0);
         let timeout = timeout.map_or(TIMEOUT, |timeout| Duration::from_millis(timeout.into()));
@@ -352,7 +354,7 @@ impl EnvReader<'_> {
 
         Some(http(
             Method::POST,
-            below(url, path.as_deref().unwrap_or("api/v1/lineage")),
+            join_url(url, path.as_deref().unwrap_or("api/v1/lineage")),
             "application/json",
             headers,
             TIMEOUT,
@@ -360,7 +362,7 @@ impl EnvReader<'_> {
     }
 
     fn pushgateway(&mut self) -> Option<ExportTransport> {
-        let url = below(self.url(&["RUNI_PUSHGATEWAY_URL"])?, "metrics/job/runi");
+        let url = join_url(self.url(&["RUNI_PUSHGATEWAY_URL"])?, "metrics/job/runi");
         Some(http(
             Method::PUT,
             url,

@@ -14,10 +14,10 @@ const ATTEMPTS: Metric = Metric(
     "Attempts that have ended, by the cause of their end.",
 );
 const SECONDS: Metric = Metric("runi_attempt_seconds_total", "How long attempts took.");
-const READ: Metric = Metric("runi_read_bytes_total", "The size of what runs have read.");
+const READ: Metric = Metric("runi_read_bytes_total", "Bytes that runs have read.");
 const WRITTEN: Metric = Metric(
     "runi_written_bytes_total",
-    "The size of what runs have published.",
+    "Bytes that runs have published.",
 );
 const FAILED: Metric = Metric(
     "runi_last_run_failed",
@@ -51,7 +51,7 @@ const BUSY: Metric = Metric(
 const CPU: Metric = Metric("runi_slice_cpu_seconds_total", "The CPU time of slices.");
 const THROTTLED: Metric = Metric(
     "runi_slice_throttled_seconds_total",
-    "How long slices have waited because of their limit for cores.",
+    "Time that slices were throttled by their CPU limit.",
 );
 const PEAK: Metric = Metric(
     "runi_slice_peak_memory_bytes",
@@ -63,7 +63,7 @@ const LAG: Metric = Metric(
 );
 const RETAINED: Metric = Metric(
     "runi_stream_retained_bytes",
-    "The WAL that PostgreSQL keeps for a stream that follows a table.",
+    "The WAL that PostgreSQL retains for a CDC stream.",
 );
 const HELD: Metric = Metric("runi_stream_held_rows", "Rows that wait for their windows.");
 const LATE: Metric = Metric(
@@ -205,6 +205,7 @@ impl ScenarioTotals {
         self.last_success = UNIX_EPOCH.elapsed().ok().map(|time| time.as_secs());
     }
 
+    /// Counts a finished run.
     pub fn add_run(&mut self, cause: EndCause, ended: SystemTime) {
         *self.runs.entry(cause.state().to_owned()).or_default() += 1.0;
         self.has_failed |= cause.is_failure();
@@ -251,7 +252,7 @@ impl ScenarioTotals {
         {
             add(RUNS, &[("state", state)], count(&self.runs, state));
         }
-        for cause in EndCause::OF_ATTEMPTS.map(EndCause::as_str) {
+        for cause in EndCause::ATTEMPT_CAUSES.map(EndCause::as_str) {
             add(ATTEMPTS, &[("cause", cause)], count(&self.attempts, cause));
         }
         for kind in CHECK_KINDS {
@@ -287,10 +288,8 @@ impl ScenarioTotals {
         }
 
         for (name, stage) in &self.stages {
-            let (name, contract) = (
-                ("stage", name.as_str()),
-                ("contract", stage.contract.as_str()),
-            );
+            let name = ("stage", name.as_str());
+            let contract = ("contract", stage.contract.as_str());
             add(ROWS_IN, &[name, contract], stage.rows_in);
             add(BUSY, &[name, contract], stage.busy);
             add(QUARANTINED, &[name, contract], stage.last_quarantined);

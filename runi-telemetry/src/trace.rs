@@ -30,8 +30,13 @@ impl TraceParent {
     }
 }
 
+/// A string that cannot be parsed as a [`TraceParent`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("expected a value such as `00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01`")]
+pub struct InvalidTraceParent;
+
 impl FromStr for TraceParent {
-    type Err = &'static str;
+    type Err = InvalidTraceParent;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let read = || {
@@ -57,9 +62,7 @@ impl FromStr for TraceParent {
             })
         };
 
-        read().ok_or(
-            "expected a text such as `00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01`",
-        )
+        read().ok_or(InvalidTraceParent)
     }
 }
 
@@ -100,7 +103,7 @@ pub(crate) struct RunSpan {
     pub end: SystemTime,
     pub attributes: Attributes,
     pub events: Vec<(SystemTime, String)>,
-    /// `None` if it has not failed.
+    /// The error message, if the span failed.
     pub error: Option<String>,
 }
 
@@ -125,7 +128,7 @@ pub(crate) fn spans(run: &RunTelemetry, cause: EndCause, ended: SystemTime) -> V
         events: Vec::new(),
         error: None,
     };
-    let error = |cause: EndCause| cause.is_failure().then(|| run.sentence(cause));
+    let error = |cause: EndCause| cause.is_failure().then(|| run.describe_outcome(cause));
 
     let whole = span(
         "",
@@ -149,7 +152,8 @@ pub(crate) fn spans(run: &RunTelemetry, cause: EndCause, ended: SystemTime) -> V
     }
 
     for (at, attempt) in run.attempts.iter().enumerate() {
-        let (part, time) = (format!("attempt {at}"), (attempt.started, attempt.ended()));
+        let part = format!("attempt {at}");
+        let time = (attempt.started, attempt.ended());
         let own = [
             attempt.attributes(),
             vec![("runi.attempt", (at + 1).into())],
@@ -177,7 +181,7 @@ pub(crate) fn spans(run: &RunTelemetry, cause: EndCause, ended: SystemTime) -> V
                     &name,
                     &part,
                     &name,
-                    computing(attempt, run.work.duration_ms),
+                    engine_period(attempt, run.work.duration_ms),
                     stage.attributes(),
                 ));
             }
@@ -188,7 +192,7 @@ pub(crate) fn spans(run: &RunTelemetry, cause: EndCause, ended: SystemTime) -> V
 }
 
 /// The period in which the engine ran. Stages are pipelined, so they all share it.
-fn computing(attempt: &AttemptTelemetry, milliseconds: u64) -> (SystemTime, SystemTime) {
+fn engine_period(attempt: &AttemptTelemetry, milliseconds: u64) -> (SystemTime, SystemTime) {
     let start = attempt
         .ended()
         .checked_sub(Duration::from_millis(milliseconds));

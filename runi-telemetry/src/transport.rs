@@ -27,7 +27,7 @@ const MAX_RETRY_AFTER: Duration = Duration::from_secs(60);
 const BUFFER: usize = 32 << 10;
 
 pub(crate) struct ExportMessage {
-    /// The rest of the path for HTTP, and the id of the chunk for Fluentd.
+    /// The URL path suffix for HTTP, or the chunk id for Fluentd.
     pub key: String,
     pub body: Vec<u8>,
 }
@@ -43,9 +43,9 @@ impl From<Vec<u8>> for ExportMessage {
 
 pub(crate) enum ExportTransport {
     Http(Box<HttpEndpoint>),
-    /// A host with its port.
+    /// A Fluentd receiver at `host:port`.
     Fluent(String),
-    /// Messages are appended.
+    /// A file to which messages are appended.
     File(PathBuf),
 }
 
@@ -65,7 +65,7 @@ pub(crate) enum ExportError {
     Io(io::Error),
     #[error(transparent)]
     Http(ureq::Error),
-    #[error("the answer is {0}")]
+    #[error("the response status is {0}")]
     Status(StatusCode),
     #[error("the receiver has rejected {0} of the spans or log records")]
     PartialSuccess(i64),
@@ -133,14 +133,13 @@ impl HttpEndpoint {
             .run(request)
             .map_err(ExportError::Http)
             .map_err(AttemptError::transient)?;
-        // The connection can be used again only after the body was read.
+        // Drain the body, so that the connection can be reused.
         let body = response.body_mut().read_to_vec().unwrap_or_default();
-        let (status, is_otlp) = (
-            response.status(),
-            self.headers
-                .get(CONTENT_TYPE)
-                .is_some_and(|kind| kind == otlp::CONTENT_TYPE),
-        );
+        let status = response.status();
+        let is_otlp = self
+            .headers
+            .get(CONTENT_TYPE)
+            .is_some_and(|kind| kind == otlp::CONTENT_TYPE);
 
         if status.is_success() {
             return match otlp::rejected(&body).filter(|_| is_otlp) {

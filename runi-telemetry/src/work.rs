@@ -24,17 +24,17 @@ pub struct WorkSummary {
     pub(crate) interval: String,
     /// The run ID in the run record, which also appears in quarantined rows.
     pub(crate) record: String,
-    /// The code of the error.
+    /// The error code, if the run failed.
     pub(crate) error: String,
     pub(crate) duration_ms: u64,
     pub(crate) stages: Vec<StageTelemetry>,
     pub(crate) checks: Vec<CheckTelemetry>,
-    /// `None` unless it is a batch of a stream.
+    /// The stream metrics. `None` for a batch run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) stream: Option<StreamTelemetry>,
 }
 
-/// The numbers of a [`StreamRecord`].
+/// The exported subset of a [`StreamRecord`].
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct StreamTelemetry {
     pub lag: u64,
@@ -71,13 +71,13 @@ impl StreamTelemetry {
 #[serde(default)]
 pub struct DatasetTelemetry {
     /// The location as written in the scenario.
-    pub place: String,
+    pub location: String,
     pub bytes: u64,
     /// The name of the source or sink.
     pub(crate) view: String,
     pub(crate) namespace: String,
     pub(crate) name: String,
-    /// `None` if the run has not read or published it.
+    /// The row count. `None` if the run did not read or publish the dataset.
     pub(crate) rows: Option<u64>,
     pub(crate) columns: Vec<ColumnTelemetry>,
     pub(crate) rules: Vec<RuleTelemetry>,
@@ -87,7 +87,7 @@ pub struct DatasetTelemetry {
 pub(crate) struct ColumnTelemetry {
     pub name: String,
     pub ty: String,
-    /// The sources and their columns. `None` if they are not known.
+    /// The upstream source, column and influence of each origin. `None` if the lineage is unknown.
     pub from: Option<Vec<(String, String, Influence)>>,
     /// Whether `from` may include unrelated columns.
     pub is_approximate: bool,
@@ -106,7 +106,7 @@ pub(crate) struct RuleTelemetry {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct StageTelemetry {
     pub name: String,
-    /// Empty if it has none.
+    /// The contract name. Empty if the stage has none.
     pub contract: String,
     pub contract_hash: String,
     pub rows_in: u64,
@@ -201,16 +201,14 @@ impl DatasetTelemetry {
         columns: Vec<ColumnTelemetry>,
         files: &[FileRecord],
     ) -> Self {
-        let place = dataset_location(path);
-        let (namespace, name) = namer.name(&place);
+        let location = dataset_location(path);
+        let (namespace, name) = namer.name(&location);
         let own = || files.iter().filter(|file| file.name == view);
-        let (bytes, rows) = (
-            sum(own().map(|file| file.bytes)),
-            own().map(|file| file.rows).reduce(u64::saturating_add),
-        );
+        let bytes = sum(own().map(|file| file.bytes));
+        let rows = own().map(|file| file.rows).reduce(u64::saturating_add);
 
         Self {
-            place,
+            location,
             bytes,
             view: view.to_owned(),
             namespace,
@@ -323,8 +321,8 @@ fn sum(numbers: impl Iterator<Item = u64>) -> u64 {
 }
 
 impl WorkSummary {
-    /// `pipeline` must not be bound to an interval. Without a record, this describes the planned
-    /// work.
+    /// Summarizes a run of `pipeline`, which must not be bound to an interval. Without a record,
+    /// this describes the planned work.
     #[must_use]
     pub fn of(pipeline: &Pipeline, namer: &DatasetNamer, record: Option<&RunRecord>) -> Self {
         let published = record.map_or(&[][..], |record| &record.outputs);

@@ -21,22 +21,22 @@ use tempfile::TempDir;
 /// The name of the quarantine in [`CapturedRun::sinks`].
 pub const INVALID: &str = "invalid";
 
-/// What the sources of a test read.
+/// The input files of a test.
 #[derive(Debug)]
 pub struct TestInputs {
-    /// The directory that has all files.
+    /// The directory that contains all input files.
     pub root: PathBuf,
-    /// Replaces the locations of sources, by name.
+    /// Location overrides, by source name.
     pub locations: BTreeMap<String, DataLocation>,
-    /// The rows that a table has before the run. Its sink then has all rows of the table in
-    /// [`CapturedRun::sinks`].
+    /// The initial rows of the sink's table. If set, [`CapturedRun::sinks`] contains the whole
+    /// table after the run.
     pub(crate) before: Option<InitialRows>,
-    /// Removes `root` at the end, if it was made for the test.
+    /// Deletes `root` on drop, if it is a temporary directory.
     _temporary: Option<TempDir>,
 }
 
 impl TestInputs {
-    /// The files of a workspace.
+    /// Inputs that read the workspace's own files.
     #[must_use]
     pub fn in_workspace(root: &Path) -> Self {
         Self {
@@ -47,10 +47,11 @@ impl TestInputs {
         }
     }
 
-    /// An empty directory for generated files.
+    /// Creates an empty temporary directory for generated files.
     ///
     /// # Errors
-    /// The directory cannot be created.
+    ///
+    /// If the directory cannot be created.
     pub fn temporary() -> Result<Self, EngineError> {
         let directory =
             tempfile::tempdir().map_err(EngineError::io("create", std::env::temp_dir()))?;
@@ -66,11 +67,11 @@ impl TestInputs {
 /// The output of a run.
 #[derive(Debug)]
 pub struct CapturedRun {
-    /// The rows by sink. Each name in `quarantines` has the quarantined rows.
+    /// The output rows, by sink name. Each name in `quarantines` maps to the quarantined rows.
     pub sinks: BTreeMap<String, (SchemaRef, Vec<RecordBatch>)>,
     /// [`INVALID`], and the names of sinks with `on=invalid`.
     pub quarantines: BTreeSet<String>,
-    /// The key in the contract of each sink. Empty if it has none.
+    /// The key columns of each sink's contract. Empty for a sink without a key.
     pub keys: BTreeMap<String, Vec<String>>,
     pub record: RunRecord,
 }
@@ -85,13 +86,13 @@ impl CapturedRun {
             .map(|(_, batches)| batches.as_slice())
             .unwrap_or_default();
         let read = |batch: &RecordBatch, row: usize| {
-            let text = |name: &str| cell_texts(batch, name, row).into_iter().next();
+            let text = |name: &str| cell_strings(batch, name, row).into_iter().next();
             QuarantinedRow {
                 stage: text("stage").unwrap_or_default(),
                 source: text("source"),
                 row: text("row").and_then(|row| row.parse().ok()),
-                rules: cell_texts(batch, "rules", row),
-                errors: cell_texts(batch, "errors", row),
+                rules: cell_strings(batch, "rules", row),
+                errors: cell_strings(batch, "errors", row),
             }
         };
         batches
@@ -101,8 +102,8 @@ impl CapturedRun {
     }
 }
 
-/// The texts in a cell of the quarantine: the items of a list, a single text, or nothing for null.
-pub(crate) fn cell_texts(batch: &RecordBatch, name: &str, row: usize) -> Vec<String> {
+/// The strings in a quarantine cell: the items of a list, a single string, or none for null.
+pub(crate) fn cell_strings(batch: &RecordBatch, name: &str, row: usize) -> Vec<String> {
     let Some(column) = batch
         .column_by_name(name)
         .filter(|column| !column.is_null(row))
@@ -152,14 +153,17 @@ pub enum CaptureError {
 /// A path that never exists.
 const NO_ROWS: &str = ".runi/no-rows";
 
-/// Runs `pipeline` with captured sinks. All sources must be in the root of `inputs`:
-/// the workspace may come from an untrusted author, and a test shows the rows that it reads.
+/// Runs `pipeline` and captures its sinks in memory.
 ///
-/// Thresholds, assertions and alerts are removed, because they are meant for real data. Keyed masks
-/// use a fixed, public key, so that goldens are the same on every machine.
+/// All sources must be inside the root of `inputs`, because the workspace may be untrusted and a
+/// test prints the rows that it reads. Thresholds, assertions and alerts are removed, because they
+/// are meant for production data. Keyed masks use a fixed, public key, so that goldens are
+/// reproducible.
 ///
 /// # Errors
-/// The run fails, or its output cannot be read.
+///
+/// If a source is not allowed in tests, the run fails or exceeds a limit, or its output cannot be
+/// read.
 pub fn capture(pipeline: &Pipeline, inputs: &TestInputs) -> Result<CapturedRun, CaptureError> {
     let root = inputs.root.as_path();
     let readers = inputs
@@ -214,7 +218,7 @@ pub fn capture(pipeline: &Pipeline, inputs: &TestInputs) -> Result<CapturedRun, 
     pipeline.asserts.clear();
     pipeline.alerts.clear();
 
-    let mut options = RunOptions::new(root, file_connectors());
+    let mut options = RunOptions::new(root, "test", file_connectors());
     options.workers = Some(1);
     options.recorded = false;
     options.secrets = pipeline
@@ -264,7 +268,7 @@ fn redirect_sources(pipeline: &mut Pipeline, inputs: &TestInputs) -> Result<(), 
         if let Some(location) = inputs.locations.get(&node.name) {
             source.location = location.clone();
         } else if source.previous {
-            // A test does not depend on what earlier runs have written.
+            // Tests must not depend on the output of earlier runs.
             source.location = DataLocation::new(NO_ROWS, StorageFormat::parquet());
         } else if source.location.encryption_key().is_some() {
             return Err(CaptureError::Encrypted {
@@ -278,7 +282,7 @@ fn redirect_sources(pipeline: &mut Pipeline, inputs: &TestInputs) -> Result<(), 
             });
         }
 
-        // The engine keeps relative paths inside the root. An environment can set others.
+        // The engine confines relative paths to the root, but an environment can set absolute ones.
         let path = Path::new(&source.location.path);
         let relative = path
             .strip_prefix(root)

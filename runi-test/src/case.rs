@@ -1,4 +1,4 @@
-//! A test that is ready to run: a pipeline, the rows that it reads, and what it must write.
+//! A prepared test: a pipeline, its input rows and its expected output.
 
 use crate::capture::{CaptureError, TestInputs, capture};
 use crate::error::TestError;
@@ -13,9 +13,11 @@ use runi_model::ir::{ContractBinding, GoldenNode, Pipeline};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+/// A test that is ready to run.
 #[derive(Debug)]
 pub struct TestCase {
-    /// For the example of a reusable step, this is a scenario that only applies the step.
+    /// The pipeline under test. For an example of a reusable step, a generated scenario that
+    /// applies only that step.
     pub pipeline: Pipeline,
     pub inputs: TestInputs,
     pub(crate) expected: TestExpectation,
@@ -23,17 +25,17 @@ pub struct TestCase {
 
 #[derive(Debug)]
 pub(crate) enum TestExpectation {
-    /// With the root of the workspace, and the synthetic rows that are made to be quarantined.
+    /// A golden, the workspace root, and the synthetic rows that are meant to be quarantined.
     Golden(GoldenNode, PathBuf, synthetic::ExpectedRejections),
     Rejected(synthetic::ExpectedRejections),
     Tables(ExamplesBlock),
-    /// The properties make their own inputs.
+    /// Property tests generate their own inputs.
     Properties(DeclaredIntent, PropertySettings),
 }
 
 impl TestCase {
-    /// Runs `pipeline` on the inputs, and compares its outputs with the expected ones. It is the
-    /// pipeline of the case, or a variant of it.
+    /// Runs `pipeline` on the inputs and compares its output with the expected output. `pipeline`
+    /// is either [`Self::pipeline`] or a variant of it.
     #[must_use]
     pub fn run(&self, pipeline: &Pipeline) -> TestOutcome {
         let captured = || {
@@ -72,9 +74,8 @@ impl TestCase {
         outcome.unwrap_or_else(TestOutcome::from)
     }
 
-    /// As [`Self::run`], but generated rows and the cells that an example omits follow the
-    /// contracts of the mutant, as they would after an edit by hand. `contracts` are those of the
-    /// workspace.
+    /// Like [`Self::run`], but regenerates synthetic rows and omitted example cells from the
+    /// mutant's contracts, as a manual edit would. `contracts` lists the workspace's contracts.
     pub(crate) fn run_mutant(&self, mutant: &Pipeline, contracts: &[ContractEntry]) -> TestOutcome {
         let changed: Vec<&Arc<ContractBinding>> = bindings(mutant)
             .zip(bindings(&self.pipeline))

@@ -32,9 +32,11 @@ pub enum ComparedColumns {
     All,
 }
 
+/// The differences between an expected and an actual table.
 #[derive(Debug, Clone, PartialEq, Eq, Default, serde::Serialize)]
 pub struct TableDiff {
-    /// What is wrong with the file of a golden. The rest then shows what an update would change.
+    /// A problem with the golden file itself. If set, the other fields show what an update would
+    /// change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<GoldenProblem>,
     /// Expected columns that the output lacks.
@@ -43,12 +45,12 @@ pub struct TableDiff {
     pub extra_columns: Vec<String>,
     /// For each of `extra_columns`, its first values.
     pub samples: Vec<TestRow>,
-    /// Whether the tables share no column. `columns` then has those of both, and each row has only
-    /// the cells of its own table.
+    /// Whether the tables have no column in common. If so, `columns` lists the columns of both, and
+    /// each row has values only in its own table's columns.
     pub disjoint: bool,
     /// The compared columns.
     pub columns: Vec<String>,
-    /// The columns by which changed rows were found. Empty if they were found by similarity.
+    /// The columns used to match changed rows. Empty if rows were matched by similarity.
     pub key: Vec<String>,
     /// Expected cells that are invalid for the column's type, so that no row can match.
     pub unreadable: Vec<InvalidCell>,
@@ -56,21 +58,20 @@ pub struct TableDiff {
     pub missing: Vec<(usize, TestRow)>,
     /// Rows that only the output has.
     pub extra: Vec<TestRow>,
-    /// If the order counts, the number of each of them in the output, from 1.
+    /// The 1-based output row number of each row in `extra`. Empty unless order matters.
     pub extra_at: Vec<usize>,
     pub changed: Vec<ChangedRow>,
-    /// Rows at another position, if the order counts.
+    /// Rows at a different position. Empty unless order matters.
     pub moved: Vec<MovedRow>,
-    /// The number of expected rows that the output has with the same cells, and that have not
-    /// moved.
+    /// The number of expected rows that are neither changed nor moved.
     pub unchanged: usize,
     /// The columns of the changed cells, the most frequent one first.
     pub by_column: Vec<ChangedColumn>,
     /// Whether the input was generated.
     #[serde(skip)]
     pub(crate) is_synthetic: bool,
-    /// The output that a golden was compared with. An update writes it, because another run could
-    /// have other rows.
+    /// The output that a golden was compared with. An update writes exactly these rows, because a
+    /// rerun could produce different ones.
     #[serde(skip)]
     pub(crate) output: Option<TestTable>,
 }
@@ -96,7 +97,7 @@ impl fmt::Display for InvalidCell {
     }
 }
 
-/// An expected row, and the one from the output that has the same key, or is similar.
+/// An expected row paired with an actual row that has the same key or is similar.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 pub struct ChangedRow {
     /// The row number in the expected table, from 1.
@@ -107,6 +108,7 @@ pub struct ChangedRow {
     pub cells: Vec<ChangedCell>,
 }
 
+/// A cell with its expected (`old`) and actual (`new`) value. `None` is null.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 pub struct ChangedCell {
     pub column: String,
@@ -114,6 +116,7 @@ pub struct ChangedCell {
     pub new: Option<String>,
 }
 
+/// An expected row that appears at a different position in the output.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 pub struct MovedRow {
     /// The row number in the expected table, from 1.
@@ -123,11 +126,19 @@ pub struct MovedRow {
     pub cells: TestRow,
 }
 
+/// The number of changes in one column.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 pub struct ChangedColumn {
     pub column: String,
-    /// The number of rows in which it has changed.
+    /// The number of rows in which the column changed.
     pub rows: usize,
+}
+
+/// The table that a row of a diff comes from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RowSide {
+    Expected,
+    Actual,
 }
 
 impl TableDiff {
@@ -143,9 +154,9 @@ impl TableDiff {
             && self.changed.is_empty()
     }
 
-    /// Whether an added row, or else a removed one, has a cell in this column.
-    pub(crate) fn has_cell(&self, column: &String, is_added: bool) -> bool {
-        !self.disjoint || self.extra_columns.contains(column) == is_added
+    /// Whether a row on this side has a cell in the column.
+    pub(crate) fn has_cell(&self, column: &String, side: RowSide) -> bool {
+        !self.disjoint || self.extra_columns.contains(column) == (side == RowSide::Actual)
     }
 
     /// Whether any expected row is missing or changed.
@@ -155,15 +166,16 @@ impl TableDiff {
     }
 }
 
-/// Compares rows in the expected columns. The order of rows and columns does not matter, but the
-/// number of equal rows does.
+/// Compares expected and actual rows on the expected columns. Row and column order are ignored, but
+/// duplicate rows count.
 ///
-/// Expected text is parsed as the actual column's type, by the same rules as the cells of a source.
-/// As `decimal(9, 2)`, `1`, `1.0` and `1.00` are equal, and `1.999` is invalid. Floats are equal if
-/// their first twelve digits are.
+/// Expected strings are parsed as the actual column's type, by the same rules as source cells. As
+/// `decimal(9, 2)`, `1`, `1.0` and `1.00` are equal, and `1.999` is invalid. Floats are compared to
+/// twelve significant digits.
 ///
 /// # Errors
-/// A value cannot be converted to text.
+///
+/// If a value cannot be converted to a string.
 pub fn compare(
     expected: &TestTable,
     schema: &SchemaRef,
@@ -178,8 +190,8 @@ pub fn compare(
     )
 }
 
-/// As [`compare`], in the columns of `scope`, with the order, the key and the tolerances of `mode`.
-/// The key is only used if all of its columns are compared exactly.
+/// Like [`compare`], but on the columns of `scope`, with the order, key and tolerances of `mode`.
+/// The key is used only if all of its columns are compared exactly.
 pub(crate) fn compare_in_mode(
     expected: &TestTable,
     schema: &SchemaRef,
@@ -308,7 +320,7 @@ fn add_changed_rows(diff: &mut TableDiff, tables: &ComparedTables, pairs: &RowPa
     diff.by_column.sort_by_key(|changed| Reverse(changed.rows));
 }
 
-/// Without a shared column, no row can stay.
+/// The diff of two tables without a common column: every row is either missing or extra.
 fn disjoint(expected: &TestTable, output: &TestTable, diff: TableDiff) -> TableDiff {
     let [before, after] =
         [expected, output].map(|table| -> TestRow { vec![None; table.columns.len()] });
@@ -336,8 +348,7 @@ fn disjoint(expected: &TestTable, output: &TestTable, diff: TableDiff) -> TableD
     }
 }
 
-/// The columns that both sides have. Adds the columns, and the cells that cannot be read, to
-/// `diff`.
+/// Extracts the common columns of both tables, and records them and any unparsable cells in `diff`.
 fn tables(
     expected: &TestTable,
     schema: &SchemaRef,
@@ -370,7 +381,8 @@ fn tables(
             .iter_mut()
             .zip(&mut tables.is_valid)
             .enumerate();
-        for (cell, (number, (row, is_valid))) in canonical_texts(&texts, ty)?.into_iter().zip(rows)
+        for (cell, (number, (row, is_valid))) in
+            canonical_strings(&texts, ty)?.into_iter().zip(rows)
         {
             match cell {
                 Ok(cell) => row.push(cell),
@@ -406,7 +418,7 @@ fn tables(
                 .collect::<Result<Vec<_>, _>>()?
                 .concat();
             let expected = measures(&values)?;
-            // Only the tolerance says which floats are equal, so they keep all of their digits.
+            // With an explicit tolerance, floats are not rounded.
             if ty.is_floating() {
                 for (row, measure) in tables
                     .expected
@@ -459,8 +471,8 @@ fn measures(column: &ArrayRef) -> Result<Vec<Option<ApproximateValue>>, TestErro
         .collect())
 }
 
-/// Expected texts in the canonical form of `ty`; `Err` has a text that is invalid for it.
-pub(crate) fn canonical_texts(
+/// Converts expected strings to the canonical form of `ty`. Invalid cells become `Err`.
+pub(crate) fn canonical_strings(
     texts: &[Option<&str>],
     ty: &DataType,
 ) -> Result<Vec<Result<Option<String>, UnparsedCell>>, TestError> {
@@ -492,7 +504,7 @@ pub(crate) fn canonical_texts(
     Ok(cells.collect())
 }
 
-/// One text per value. Equal values have equal texts.
+/// Formats each value so that equal values have equal strings.
 fn canonical(column: &ArrayRef) -> Result<Vec<Option<String>>, TestError> {
     let texts = texts(column)?;
     Ok(match column.data_type() {
@@ -501,7 +513,7 @@ fn canonical(column: &ArrayRef) -> Result<Vec<Option<String>>, TestError> {
             .into_iter()
             .map(|cell| cell.map(|text| text.parse::<f64>().map_or(text, round)))
             .collect(),
-        // Its numbers are not rounded. A table cannot tell a JSON `null` from an SQL null.
+        // JSON numbers are not rounded. A table cannot distinguish JSON `null` from SQL null.
         ty if json::has_json(ty) => texts
             .into_iter()
             .map(|cell| {

@@ -60,7 +60,7 @@ pub enum TestError {
     #[error("the golden compares no column; change `columns=` or `ignore=`")]
     NoComparedColumns,
     #[error(
-        "it reads the real rows of `{name}`, and counts would tell about their sensitive values; \
+        "it reads the real rows of `{name}`, and counts would leak their sensitive values; \
          give it a file of its own"
     )]
     SensitiveInput { name: String },
@@ -83,7 +83,7 @@ pub enum TestError {
     SyntheticEngine(EngineError),
     #[error("{0} ({help})", help = synthetic::HELP)]
     SyntheticRun(CaptureError),
-    /// An I/O error in the run of a mutant, which must not count as catching it.
+    /// An I/O error while running a mutant. It must not count as catching the mutant.
     #[error("{0}")]
     MutantIo(String),
     #[error(transparent)]

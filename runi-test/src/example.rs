@@ -1,6 +1,6 @@
 //! `Examples:`: runs a step or a scenario on rows from the feature file.
 
-use crate::capture::{CapturedRun, TestInputs, cell_texts};
+use crate::capture::{CapturedRun, TestInputs, cell_strings};
 use crate::case::{TestCase, TestExpectation};
 use crate::diff::{ComparedColumns, TableDiff, compare, compare_in_mode};
 use crate::error::TestError;
@@ -153,7 +153,7 @@ impl StepInput {
     }
 }
 
-/// The name of each table parameter of a step, and that of its contract.
+/// The name and contract name of each table parameter of a step.
 pub(crate) fn table_parameters(
     step: &StepDef,
 ) -> impl Iterator<Item = (&Spanned<String>, &String)> {
@@ -205,7 +205,7 @@ fn step_inputs(
             }
         })?;
 
-        // The rows of an example are made up, so they are not sensitive.
+        // Example rows are fictional, so they are not sensitive.
         let mut contract = Contract {
             classification: None,
             ..known.binding.contract.clone()
@@ -332,7 +332,7 @@ fn quarantine_table(
     let mut rows: Vec<Vec<(String, Option<String>)>> = Vec::new();
     for batch in batches {
         for row in 0..batch.num_rows() {
-            let record = cell_texts(batch, "record", row).concat();
+            let record = cell_strings(batch, "record", row).concat();
             let mut cells =
                 match plain::json_records(&record).map(|records| records.into_iter().next()) {
                     Ok(Some(cells)) => cells,
@@ -343,7 +343,7 @@ fn quarantine_table(
                 .filter(|(name, _)| expected.columns.iter().any(|column| column == name))
             {
                 if cells.iter().all(|(known, _)| known != name) {
-                    let texts = cell_texts(batch, column, row);
+                    let texts = cell_strings(batch, column, row);
                     cells.push((
                         (*name).to_owned(),
                         (!texts.is_empty()).then(|| texts.join("; ")),

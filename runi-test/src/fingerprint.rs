@@ -1,13 +1,13 @@
-//! Digests of everything that decides the outcome of a test, to find the tests that a change
-//! touches.
+//! Fingerprints everything that determines a test's outcome, to find the tests that a change
+//! affects.
 //!
-//! A scenario counts as it is compiled, with its steps and contracts but without positions. So an
-//! edit of a comment, or of another scenario in the same file, touches nothing.
+//! A scenario is hashed in compiled form, including its steps and contracts but without source
+//! spans. Editing a comment or another scenario in the same file therefore affects no test.
 
 use crate::example::table_parameters;
 use crate::properties::DeclaredIntent;
 use crate::suite::{SuiteTest, TestDefinition, TestSuite};
-use crate::synthetic::ingredients;
+use crate::synthetic::generation_inputs;
 use runi_lang::ast::StepDef;
 use runi_lang::check::WorkspaceLookup;
 use runi_lang::workspace::files::FileStat;
@@ -25,17 +25,17 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The maximum number of files and directories that one source reads.
 const MAX_ENTRIES: usize = 10_000;
-/// A file that is younger may change again and keep its time, because file systems have coarse
-/// clocks.
-const SETTLED: Duration = Duration::from_millis(50);
+/// The minimum age of a trustworthy modification time. File system clocks are coarse, so a newer
+/// file may change again without a new timestamp.
+const MIN_FILE_AGE: Duration = Duration::from_millis(50);
 
 /// Two tests with the same fingerprint have the same outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TestFingerprint([u8; 32]);
 
 impl TestFingerprint {
-    /// That of a clause or a rule: the words of its lines, and the name of the step or the contract
-    /// that has it.
+    /// The fingerprint of a clause or rule: the words on its lines, and the name of its step or
+    /// contract.
     pub(crate) fn of_part(owner: &str, text: &str, bytes: &Range<usize>) -> Self {
         let start = text
             .get(..bytes.start)
@@ -46,7 +46,8 @@ impl TestFingerprint {
             .and_then(|after| after.find('\n'))
             .map_or(text.len(), |at| bytes.end + at);
 
-        // Blanks between quotes are values, and the quotes tell a text from a name.
+        // Whitespace inside quotes is significant, and the quotes distinguish strings from
+        // identifiers.
         let pieces = text
             .get(start..end)
             .unwrap_or_default()
@@ -66,21 +67,21 @@ impl TestFingerprint {
         Self(*blake3::hash(json!([owner, words]).to_string().as_bytes()).as_bytes())
     }
 
-    /// That of a scenario as it is compiled, without its tests.
+    /// The fingerprint of a compiled scenario, without its tests.
     pub(crate) fn of_scenario(pipeline: &Pipeline) -> Option<Self> {
         Some(Self(
             *blake3::hash(compiled(pipeline)?.as_bytes()).as_bytes(),
         ))
     }
 
-    /// That of the sizes and times of what [`SuiteTest::data`] names. It is much cheaper than
-    /// reading the files. `None` if it is in doubt.
+    /// The fingerprint of the sizes and modification times of a path from [`SuiteTest::data`]. Much
+    /// cheaper than reading the files. Returns `None` if the metadata is unreliable.
     #[must_use]
     pub fn of_times(workspace: &Workspace, path: &str) -> Option<Self> {
         let settled = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .ok()?
-            .saturating_sub(SETTLED)
+            .saturating_sub(MIN_FILE_AGE)
             .as_nanos();
         let times = |_: &str, stat: FileStat| {
             (1..settled)
@@ -94,7 +95,7 @@ impl TestFingerprint {
 }
 
 impl SuiteTest<'_> {
-    /// The files, directories and globs that it reads.
+    /// The files, directories and globs that the test reads.
     #[must_use]
     pub fn data(&self) -> Vec<&str> {
         if let TestDefinition::Golden(pipeline, golden) = &self.definition {
@@ -106,8 +107,8 @@ impl SuiteTest<'_> {
 }
 
 impl TestSuite<'_> {
-    /// The fingerprint of each test. `None` if it is in doubt. Data is read from the files of the
-    /// workspace, which may be those of a commit.
+    /// The fingerprint of each test, or `None` where it cannot be determined reliably. Data is read
+    /// from the workspace's file tree, which may be a commit.
     #[must_use]
     pub fn fingerprints(&self, tests: &[SuiteTest<'_>]) -> Vec<Option<TestFingerprint>> {
         let settings = self.workspace.text(MANIFEST);
@@ -116,7 +117,7 @@ impl TestSuite<'_> {
         let mut files: BTreeMap<String, Option<String>> = BTreeMap::new();
         let contracts = LazyCell::new(|| self.workspace.contracts());
         let generated = |pipeline: &Pipeline, synthetic: &SyntheticNode| {
-            ingredients(pipeline, synthetic, &contracts)
+            generation_inputs(pipeline, synthetic, &contracts)
         };
 
         let fingerprint = |test: &SuiteTest<'_>| {
@@ -137,8 +138,8 @@ impl TestSuite<'_> {
                 TestDefinition::Synthetic(pipeline, synthetic) => {
                     json!([scenario(pipeline)?, generated(pipeline, synthetic)])
                 }
-                // Their rows depend only on the settings and on the scenario, which has the
-                // contracts of its sources. They follow no reference to another contract.
+                // Property inputs depend only on the settings and the scenario, which includes its
+                // source contracts. References to other contracts are not followed.
                 TestDefinition::Properties(pipeline, settings) => {
                     json!([
                         scenario(pipeline)?,
@@ -160,7 +161,7 @@ impl TestSuite<'_> {
                         .map(|synthetic| generated(pipeline, synthetic));
                     json!([
                         scenario(pipeline)?,
-                        without_positions(serde_json::to_value(golden).ok()?),
+                        without_spans(serde_json::to_value(golden).ok()?),
                         data,
                         rows
                     ])
@@ -206,8 +207,8 @@ impl TestSuite<'_> {
     /// The digest of the content of a file or a directory.
     fn data(&self, path: &str) -> Option<String> {
         let tree = self.workspace.tree().as_ref();
-        // A large file or a link is known by its size and its time. A commit has no times, so there
-        // it counts as changed.
+        // Large files and symlinks are identified by size and modification time. Commits have no
+        // modification times, so there they count as changed.
         let content = |path: &str, stat: FileStat| {
             Some(tree.read(path).map_or_else(
                 |_| format!("{stat:?}"),
@@ -218,8 +219,7 @@ impl TestSuite<'_> {
     }
 }
 
-/// The file or the directory in the workspace that a path reads. For a glob, it is the directory in
-/// which it begins.
+/// The workspace file or directory that a path reads. For a glob, its literal prefix.
 fn start_of(workspace: &Workspace, path: &str) -> Option<String> {
     let inside = workspace
         .root()
@@ -249,19 +249,19 @@ fn compiled(pipeline: &Pipeline) -> Option<String> {
         ..pipeline.clone()
     })
     .ok()?;
-    Some(blake3::hash(without_positions(value).to_string().as_bytes()).to_string())
+    Some(blake3::hash(without_spans(value).to_string().as_bytes()).to_string())
 }
 
-fn without_positions(value: Value) -> Value {
+fn without_spans(value: Value) -> Value {
     match value {
-        Value::Array(items) => items.into_iter().map(without_positions).collect(),
+        Value::Array(items) => items.into_iter().map(without_spans).collect(),
         Value::Object(fields) => {
             let fields = fields
                 .into_iter()
                 .filter(|(name, value)| name != "origin" || value.get("offset").is_none());
             Value::Object(
                 fields
-                    .map(|(name, value)| (name, without_positions(value)))
+                    .map(|(name, value)| (name, without_spans(value)))
                     .collect(),
             )
         }
@@ -295,8 +295,8 @@ fn digest(
         let Some(path) = open.pop() else {
             return Some(hasher.finalize());
         };
-        // A missing file, a dangling link and a link in a commit all look the same, so nothing can
-        // be said about them.
+        // A missing file, a dangling symlink and a symlink in a commit are indistinguishable, so
+        // give up.
         let stat = if path.is_empty() {
             None
         } else {

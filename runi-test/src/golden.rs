@@ -11,7 +11,7 @@ pub use update::GoldenUpdates;
 
 use crate::capture::{CapturedRun, TestInputs};
 use crate::case::{TestCase, TestExpectation};
-use crate::diff::{ComparedColumns, TableDiff, canonical_texts, compare_in_mode};
+use crate::diff::{ComparedColumns, TableDiff, canonical_strings, compare_in_mode};
 use crate::error::TestError;
 use crate::report::{TestOutcome, row_text};
 use crate::synthetic::ExpectedRejections;
@@ -32,7 +32,8 @@ use std::path::Path;
 const UPDATE: &str = "if the output is right, run `runi test --update`";
 const CORRECT: &str = "correct the file, or run `runi test --update`";
 
-/// `generated` are the rows of `@synthetic`, if the golden reads them.
+/// Prepares the test case of a golden. `generated` holds the `@synthetic` rows, if the golden reads
+/// them.
 pub(crate) fn case(
     pipeline: &Pipeline,
     golden: &GoldenNode,
@@ -47,7 +48,7 @@ pub(crate) fn case(
             .find(|(node, _)| node.name == *view)
             .map(|(_, source)| &source.location);
         let mut input = location(path, declared)?;
-        // People write inputs in an editor, and other goldens write them too.
+        // Inputs written by hand or by other goldens may not use the source's encoding and shape.
         input.shape.encoding.take_if(|_| is_utf8(&root.join(path)));
         input
             .shape
@@ -80,7 +81,7 @@ pub(crate) fn judge(
     let GoldenOutput {
         rows,
         mut key,
-        left_out,
+        ignored_columns,
     } = output(golden, captured)?;
     let (schema, batches, path) = (rows.schema(), [rows], golden.output.as_str());
     let actual = || TestTable::from_batches(&schema, &batches);
@@ -95,8 +96,8 @@ pub(crate) fn judge(
     }
 
     let (expected, lines, problem) = read_expected(golden, root, &batches[0])?;
-    // The first columns of the quarantine are the same in most rows, so they do not tell the reader
-    // which row has changed.
+    // The leading quarantine columns are the same in most rows, so they cannot identify a changed
+    // row.
     let row_identity = ["stage", "row"].map(str::to_owned);
     if key.is_empty()
         && captured.quarantines.contains(&golden.sink)
@@ -116,8 +117,9 @@ pub(crate) fn judge(
         },
     )?;
 
-    diff.missing_columns.retain(|name| !left_out.contains(name));
-    diff.problem = problem.or_else(|| other_schema(golden, &diff, &expected, &lines));
+    diff.missing_columns
+        .retain(|name| !ignored_columns.contains(name));
+    diff.problem = problem.or_else(|| schema_mismatch(golden, &diff, &expected, &lines));
     if diff.problem.is_none()
         && let Some((at, cells)) = repeated_key(&expected, &schema, &golden.mode.key)?
     {
@@ -188,7 +190,7 @@ fn read_expected(
     };
 
     if expected.columns.is_empty() && expected.rows.is_empty() {
-        // A JSON file without rows has no column names, but a CSV file has.
+        // An empty JSON file has no column names, but a CSV file needs a header.
         let rows = actual.num_rows();
         if problem.is_none() && (rows > 0 || extension(path) == Some("csv")) {
             let content = if rows > 0 {
@@ -209,8 +211,8 @@ fn read_expected(
     Ok((expected, lines, problem))
 }
 
-/// The first column or cell of the file that does not fit the output.
-fn other_schema(
+/// Reports the first column or cell of the file that does not match the output schema.
+fn schema_mismatch(
     golden: &GoldenNode,
     diff: &TableDiff,
     expected: &TestTable,
@@ -241,8 +243,8 @@ fn other_schema(
     ))
 }
 
-/// The line of the header. In JSON, that of the first row with a value in the column, or else that
-/// of the first row.
+/// The line to report for a column: the CSV header, or the first JSON row with a value in the
+/// column, or else the first row.
 fn line_of_column(table: &TestTable, lines: &[usize], path: &str, name: &str) -> Option<usize> {
     let row = table
         .position(name)
@@ -270,7 +272,7 @@ pub(crate) fn key_of(sink: &SinkNode) -> Vec<String> {
         .to_vec()
 }
 
-/// The index of the first row whose key an earlier row has, and this key as text. `schema` has the
+/// The index and formatted key of the first row with a duplicate key. `schema` supplies the column
 /// types.
 fn repeated_key(
     table: &TestTable,
@@ -283,7 +285,7 @@ fn repeated_key(
             return Ok(None);
         };
         let texts: Vec<Option<&str>> = table.rows.iter().map(|row| row[at].as_deref()).collect();
-        canonical_texts(&texts, field.data_type())?
+        canonical_strings(&texts, field.data_type())?
             .into_iter()
             .zip(&mut keys)
             .for_each(|(cell, key)| key.push(cell.unwrap_or_else(|unparsed| Some(unparsed.0))));
@@ -295,8 +297,8 @@ fn repeated_key(
         .map(|at| (at, row_text(key.iter().zip(&keys[at])))))
 }
 
-/// Whether a file starts as UTF-8 does. UTF-16 has zero bytes, ISO-2022 has escapes, and `0xFF`
-/// stands for invalid bytes.
+/// Whether the start of a file looks like UTF-8. UTF-16 has zero bytes, ISO-2022 has escapes, and
+/// `0xFF` stands for invalid bytes.
 fn is_utf8(file: &Path) -> bool {
     file.is_file()
         && detect_text(file).is_ok_and(|text| {
@@ -308,10 +310,10 @@ fn is_utf8(file: &Path) -> bool {
         })
 }
 
-/// How the input of a golden is read: by its extension. A file in the format of the source is read
-/// with its settings.
+/// The location of a golden's input. The format is inferred from the extension; if it matches the
+/// source's format, the source's options apply.
 fn location(path: &str, declared: Option<&DataLocation>) -> Result<DataLocation, TestError> {
-    // The name of a file does not tell that it has fixed widths, or the format of a plugin.
+    // Fixed-width and plugin formats cannot be inferred from a file name.
     if let Some(declared) = declared.filter(|declared| {
         matches!(
             declared.format,

@@ -1,5 +1,5 @@
-//! Limits the time and the output of tests, because a workspace may come from an untrusted author:
-//! a few bytes can describe endless rows.
+//! Limits the run time and output size of tests, because a few bytes in an untrusted workspace can
+//! generate unbounded rows.
 
 use crate::capture::CaptureError;
 use arrow::array::RecordBatch;
@@ -17,8 +17,8 @@ use std::time::{Duration, Instant};
 
 /// The maximum time of a run.
 const MAX_TIME: Duration = Duration::from_secs(60);
-/// The maximum size of the outputs in bytes, both as compressed files and in memory. No golden can
-/// be as large.
+/// The maximum output size in bytes, both compressed on disk and in memory. Exceeds the maximum
+/// size of a golden.
 const MAX_BYTES: usize = 64 << 20;
 /// The maximum number of values in an output.
 const MAX_VALUES: usize = 4_000_000;
@@ -60,7 +60,7 @@ pub(crate) fn run_limited(
     }
 }
 
-/// The size of the files in a directory, and in those of its tables.
+/// The total size of the files in a directory, recursively.
 fn size(directory: &Path) -> u64 {
     let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
     entries

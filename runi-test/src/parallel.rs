@@ -4,24 +4,25 @@ use runi_model::lock;
 use std::sync::mpsc::{SendError, sync_channel};
 use std::sync::{Arc, Mutex};
 
-/// The planner recurses as deeply as expressions nest.
+/// The stack size of worker threads. The planner recurses as deeply as expressions nest.
 const STACK_SIZE: usize = 64 << 20;
-/// Each run has threads and memory of its own.
+/// The maximum number of workers. Each run uses its own threads and memory.
 const MAX_THREADS: usize = 16;
 
-/// The results of `work`, in the order of the jobs. The calling thread creates each job when
-/// another thread is ready for it.
+/// Runs `work` on each job in parallel, and returns the results in job order. The calling thread
+/// produces each job only when a worker is ready for it.
 ///
-/// Rayon's threads cannot do this: a run waits for work that it gives to them.
+/// Rayon's pool cannot be used here: a run blocks on tasks that it submits to that pool.
 pub(crate) fn map<J: Send, R: Send>(
     jobs: impl Iterator<Item = J>,
     work: impl Fn(J) -> R + Sync,
 ) -> Vec<R> {
-    // A run also waits for the disk, so there are more threads than cores.
+    // Runs also block on disk I/O, so use more threads than cores.
     let threads =
         (std::thread::available_parallelism().map_or(1, usize::from) * 2).min(MAX_THREADS);
     let (sender, receiver) = sync_channel::<(usize, J)>(0);
-    let (receiver, work) = (Arc::new(Mutex::new(receiver)), &work);
+    let receiver = Arc::new(Mutex::new(receiver));
+    let work = &work;
     let mut results = Vec::new();
 
     std::thread::scope(|scope| {
@@ -42,7 +43,7 @@ pub(crate) fn map<J: Send, R: Send>(
         let workers: Vec<_> = (0..threads).filter_map(spawn).collect();
         drop(receiver);
         for job in jobs.enumerate() {
-            // The system has rejected all threads.
+            // No worker could be spawned, so run the job on this thread.
             if let Err(SendError((index, job))) = sender.send(job) {
                 results.push((index, work(job)));
             }

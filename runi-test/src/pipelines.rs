@@ -1,4 +1,4 @@
-//! Builds parts of pipelines, and finds those of compiled ones.
+//! Helpers that build and inspect pipeline nodes.
 
 use runi_lang::ast::{ScenarioDef, StepDef, StepUse};
 use runi_lang::check::WorkspaceLookup;
@@ -19,7 +19,7 @@ pub(crate) fn location(directory: &Path, name: &str, format: StorageFormat) -> D
     )
 }
 
-/// The first node of a pipeline. It reads all rows.
+/// A source node with ID 0 that reads all rows.
 pub(crate) fn source(
     name: &str,
     location: DataLocation,
@@ -72,7 +72,7 @@ pub(crate) fn sink(
     }
 }
 
-/// All of them are nullable, and none has a mask.
+/// Nullable, unmasked sink columns for a schema.
 pub(crate) fn sink_columns(schema: &Schema) -> Vec<SinkColumn> {
     let columns = schema.columns.iter().cloned();
     columns
@@ -102,7 +102,7 @@ pub(crate) fn contract_of_mut(node: &mut PipelineNode) -> Option<&mut Arc<Contra
     }
 }
 
-/// The contracts of the sources, the steps and the sinks. They keep their hashes.
+/// The contracts of all sources, steps and sinks. Mutating them does not update their hashes.
 pub(crate) fn contracts_mut(pipeline: &mut Pipeline) -> impl Iterator<Item = &mut Contract> {
     let of_sinks = pipeline
         .sinks
@@ -127,8 +127,8 @@ pub(crate) fn readers<'p>(
         .map(|(node, _)| node)
 }
 
-/// The file and the text of the reusable step that the compiler has chosen: that of the named
-/// domain, or of the scenario's file `path`, or of the scenario's domain.
+/// Resolves a reusable step like the compiler: in the named domain, or else in the scenario's file
+/// `path`, or else in the scenario's domain. Returns its file and definition.
 pub(crate) fn definition(
     lookup: &dyn WorkspaceLookup,
     path: &str,

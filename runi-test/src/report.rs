@@ -2,7 +2,7 @@
 
 mod markdown;
 
-use crate::diff::{ChangedCell, ChangedRow, InvalidCell, TableDiff};
+use crate::diff::{ChangedCell, ChangedRow, InvalidCell, RowSide, TableDiff};
 use crate::properties::PropertyFinding;
 use crate::table::TestRow;
 use runi_model::diagnostics::goldens::UNREADABLE;
@@ -12,23 +12,25 @@ use serde::Serialize;
 use std::fmt;
 
 /// How many differences of each kind are shown.
-const SHOWN: usize = 10;
+const MAX_SHOWN: usize = 10;
 /// How many characters of a cell are shown.
 const CELL_LENGTH: usize = 120;
 /// How many of them come before the first difference in a longer cell.
 const CONTEXT: usize = 30;
 
+/// The outcome of one test, with its name and location.
 #[derive(Debug, Serialize)]
 pub struct TestResult {
     /// `golden`, `example`, `synthetic` or `properties`.
     pub kind: &'static str,
     /// The scenario's slug or the step's name, then the golden's file or the example's title.
     pub name: String,
-    /// `path:line`.
-    pub place: String,
+    /// The test's location as `path:line`.
+    pub location: String,
     pub outcome: TestOutcome,
 }
 
+/// Whether a test passed, failed or could not run.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "lowercase", tag = "status")]
 pub enum TestOutcome {
@@ -42,8 +44,8 @@ pub enum TestOutcome {
         #[serde(skip_serializing_if = "Vec::is_empty")]
         quarantined: Vec<QuarantinedRow>,
     },
-    /// All properties of a scenario hold, or the test of `@synthetic` passes. The notes say what
-    /// was accepted or not checked.
+    /// All properties of a scenario hold, or the `@synthetic` test passes. The notes list what was
+    /// accepted or skipped.
     #[serde(rename = "passed")]
     Held {
         notes: Vec<String>,
@@ -59,15 +61,16 @@ pub enum TestOutcome {
     },
 }
 
+/// A row that a test run quarantined, and why.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct QuarantinedRow {
-    /// The source, step or sink whose rule the row breaks.
+    /// The source, step or sink whose rule the row violates.
     pub stage: String,
     /// The source of the row. `None` after a `select`.
     pub source: Option<String>,
     /// The row number in that source, from 1.
     pub row: Option<u64>,
-    /// Such as `range:price`.
+    /// The names of the violated rules, such as `range:price`.
     pub rules: Vec<String>,
     /// One message per rule, without sensitive values.
     pub errors: Vec<String>,
@@ -82,19 +85,19 @@ impl TestResult {
         )
     }
 
-    /// Whether it is a golden whose file an update would write.
+    /// Whether this is a failed golden that `--update` would overwrite.
     #[must_use]
     pub fn is_pending(&self) -> bool {
         self.kind == "golden" && matches!(self.outcome, TestOutcome::Failed { .. })
     }
 
-    /// One line, then the first differences.
+    /// Renders a status line followed by the first differences.
     #[must_use]
     pub fn to_text(&self) -> String {
-        self.text(SHOWN)
+        self.text(MAX_SHOWN)
     }
 
-    /// One line, then all differences.
+    /// Renders a status line followed by all differences.
     #[must_use]
     pub fn to_full_text(&self) -> String {
         self.text(usize::MAX)
@@ -108,7 +111,10 @@ impl TestResult {
             TestOutcome::Broken { .. } => "BROKEN",
         };
 
-        let mut out = format!("{status:>8} {} {} ({})\n", self.kind, self.name, self.place);
+        let mut out = format!(
+            "{status:>8} {} {} ({})\n",
+            self.kind, self.name, self.location
+        );
         match &self.outcome {
             TestOutcome::Passed | TestOutcome::Updated => {}
             TestOutcome::Held { notes } => write_findings(&mut out, &[], notes),
@@ -128,14 +134,14 @@ impl TestResult {
     }
 }
 
-/// The examples keep the indentation of a scenario, so that they can be pasted.
+/// Writes findings and notes. Examples keep their scenario indentation so that they can be pasted.
 fn write_findings(out: &mut String, findings: &[PropertyFinding], notes: &[String]) {
     for finding in findings {
         line(
             out,
             format_args!(
                 "         error[{}]: {}: {}",
-                finding.code, finding.place, finding.message
+                finding.code, finding.location, finding.message
             ),
         );
         line(out, format_args!("           help: {}", finding.help));
@@ -147,8 +153,8 @@ fn write_findings(out: &mut String, findings: &[PropertyFinding], notes: &[Strin
         .for_each(|note| line(out, format_args!("         note: {note}")));
 }
 
-/// A golden is an earlier output, so its cells change from old to new. An example is what its
-/// author expects.
+/// Writes the diff of one sink. Goldens show cells as old → new, and examples as expected and
+/// actual.
 fn write_diff(out: &mut String, sink: &str, diff: &TableDiff, is_golden: bool, shown: usize) {
     if let Some(problem) = &diff.problem {
         line(
@@ -156,7 +162,7 @@ fn write_diff(out: &mut String, sink: &str, diff: &TableDiff, is_golden: bool, s
             format_args!(
                 "         error[{}]: {}: {}",
                 problem.code,
-                problem.place(),
+                problem.location(),
                 problem.message
             ),
         );
@@ -168,12 +174,12 @@ fn write_diff(out: &mut String, sink: &str, diff: &TableDiff, is_golden: bool, s
         line(out, format_args!("           {note}"));
     }
 
-    let whole = |cells: &TestRow, is_added: bool| {
+    let format_row = |cells: &TestRow, side: RowSide| {
         row_text(
             diff.columns
                 .iter()
                 .zip(cells)
-                .filter(|(column, _)| diff.has_cell(column, is_added)),
+                .filter(|(column, _)| diff.has_cell(column, side)),
         )
     };
 
@@ -183,18 +189,24 @@ fn write_diff(out: &mut String, sink: &str, diff: &TableDiff, is_golden: bool, s
     for (row, cells) in diff.missing.iter().take(shown) {
         line(
             out,
-            format_args!("           - row {row}: {}", whole(cells, false)),
+            format_args!(
+                "           - row {row}: {}",
+                format_row(cells, RowSide::Expected)
+            ),
         );
     }
     for (at, cells) in diff.extra.iter().enumerate().take(shown) {
-        let place = diff
+        let prefix = diff
             .extra_at
             .get(at)
             .map(|row| format!("row {row}: "))
             .unwrap_or_default();
         line(
             out,
-            format_args!("           + {place}{}", whole(cells, true)),
+            format_args!(
+                "           + {prefix}{}",
+                format_row(cells, RowSide::Actual)
+            ),
         );
     }
     for moved in diff.moved.iter().take(shown) {
@@ -204,7 +216,7 @@ fn write_diff(out: &mut String, sink: &str, diff: &TableDiff, is_golden: bool, s
                 "           > row {} is now row {}: {}",
                 moved.row,
                 moved.to,
-                whole(&moved.cells, true)
+                format_row(&moved.cells, RowSide::Actual)
             ),
         );
     }
@@ -227,7 +239,7 @@ fn write_changed_row(out: &mut String, diff: &TableDiff, change: &ChangedRow, is
     });
 
     if is_golden {
-        // Without a key, the first cells that stay the same tell the reader which row it is.
+        // Without a key, identify the row by its first unchanged cells.
         let names_row = |name: &String| {
             diff.key.contains(name)
                 || diff.key.is_empty() && change.cells.iter().all(|cell| cell.column != *name)
@@ -363,7 +375,7 @@ fn hidden_rows(diff: &TableDiff, shown: usize) -> usize {
     .sum()
 }
 
-/// The summary by column. One changed row needs none.
+/// Summarizes the changes by column, if more than one row changed.
 fn changed_columns(diff: &TableDiff) -> Option<String> {
     let columns = diff.by_column.iter().map(|changed| {
         format!(
@@ -377,7 +389,7 @@ fn changed_columns(diff: &TableDiff) -> Option<String> {
 
 impl fmt::Display for QuarantinedRow {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let place = match (&self.source, self.row) {
+        let origin = match (&self.source, self.row) {
             (Some(source), Some(number)) => format!("row {number} of `{source}`"),
             _ => "a row".to_owned(),
         };
@@ -393,7 +405,7 @@ impl fmt::Display for QuarantinedRow {
             .map(|(rule, error)| format!("{rule} ({error})"));
         write!(
             f,
-            "{place}{stage}: {}",
+            "{origin}{stage}: {}",
             reasons.collect::<Vec<_>>().join(", ")
         )
     }
@@ -404,19 +416,18 @@ fn write_quarantined(out: &mut String, rows: &[QuarantinedRow]) {
         return;
     }
     line(out, format_args!("         quarantined:"));
-    for row in rows.iter().take(SHOWN) {
+    for row in rows.iter().take(MAX_SHOWN) {
         line(out, format_args!("           {row}"));
     }
-    if rows.len() > SHOWN {
+    if rows.len() > MAX_SHOWN {
         line(
             out,
-            format_args!("           … and {} more", rows.len() - SHOWN),
+            format_args!("           … and {} more", rows.len() - MAX_SHOWN),
         );
     }
 }
 
-/// Writes one line. A line break in the data would otherwise begin a line of its own, which CI
-/// systems may read as a command.
+/// Writes one line with line breaks escaped, so that data cannot inject CI workflow commands.
 fn line(out: &mut String, text: fmt::Arguments<'_>) {
     out.extend([
         text.to_string()
@@ -438,7 +449,7 @@ fn cell_text(text: &str, skipped: usize) -> String {
     }
 }
 
-/// The old and the new text. If they are long, they begin shortly before their first difference.
+/// The old and new values. Long values are trimmed to start shortly before their first difference.
 fn changed_texts(cell: &ChangedCell) -> [Option<String>; 2] {
     let [old, new] = [&cell.old, &cell.new].map(|text| text.as_deref().unwrap_or_default().chars());
     let is_long = old.clone().count().max(new.clone().count()) > CELL_LENGTH;

@@ -20,8 +20,8 @@ pub(crate) fn compile_rules(
     Ok((schema, rules))
 }
 
-/// A contract in which the fields of the `@key` are required by a rule of their own, as they are
-/// for the engine.
+/// A copy of the contract in which `@key` fields are explicitly required, as the engine treats
+/// them.
 pub(crate) fn explicit(contract: &Contract) -> Contract {
     let mut contract = contract.clone();
     for field in &mut contract.fields {
@@ -45,7 +45,7 @@ pub(crate) fn key_name(key: &UniqueKey) -> String {
     )
 }
 
-/// The item of a tag in the spans of its contract. `earlier` tags have the same name.
+/// The span key of a contract tag. `earlier` is the number of preceding tags with the same name.
 pub(crate) fn tag_item(name: &str, earlier: usize) -> String {
     if earlier == 0 {
         format!("@{name}")

@@ -7,15 +7,15 @@ use crate::{parallel, synthetic};
 use serde::Serialize;
 use std::time::{Duration, Instant};
 
-/// How often a test that fails runs in all, unless it passes in between.
+/// The maximum number of attempts for a failing test.
 const TRIES: u32 = 3;
-/// A failure that took longer is not repeated.
+/// A failing test is not retried after this much time.
 const RETRY_BUDGET: Duration = Duration::from_secs(10);
 
 /// How often each test runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RepeatPolicy {
-    /// A test that fails runs again, to find out whether it always fails.
+    /// Retries failing tests to detect flakiness.
     Failures,
     Times(u32),
 }
@@ -23,12 +23,12 @@ pub enum RepeatPolicy {
 /// All runs of one test.
 #[derive(Debug, Serialize)]
 pub struct TestRuns {
-    /// The first failure, if there is one.
+    /// The first failure, or the last result if all runs passed.
     #[serde(flatten)]
     pub result: TestResult,
     pub runs: u32,
     pub failures: u32,
-    /// Whether it has both passed and failed.
+    /// Whether the test both passed and failed.
     pub flaky: bool,
     #[serde(skip)]
     pub duration: Duration,
@@ -46,7 +46,7 @@ impl TestRuns {
         }
     }
 
-    /// As [`TestResult::to_text`], but a flake is named as one.
+    /// Like [`TestResult::to_text`], but labels flaky tests.
     #[must_use]
     pub fn to_text(&self) -> String {
         let text = self.result.to_text();
@@ -54,11 +54,14 @@ impl TestRuns {
             return text;
         }
         let TestResult {
-            kind, name, place, ..
+            kind,
+            name,
+            location,
+            ..
         } = &self.result;
         let details = text.split_once('\n').map_or("", |(_, details)| details);
         format!(
-            "   FLAKY {kind} {name} ({place}): failed in {} of {} runs\n{details}",
+            "   FLAKY {kind} {name} ({location}): failed in {} of {} runs\n{details}",
             self.failures, self.runs
         )
     }
@@ -68,20 +71,20 @@ impl TestSuite<'_> {
     /// Runs tests in parallel. The results have the order of `tests`.
     #[must_use]
     pub fn run_all(&self, tests: &[SuiteTest<'_>], repeat: RepeatPolicy) -> Vec<TestRuns> {
-        // The workspace belongs to this thread.
+        // Cases are prepared here, because the workspace cannot be shared across threads.
         let cases = tests.iter().map(|test| (test, self.case(test)));
         let mut all: Vec<TestRuns> = parallel::map(cases, |(test, case)| match case {
             Ok(case) => run(test, &case, repeat),
             Err(error) => TestRuns::once(test.result(error.into()), Duration::ZERO),
         });
-        // Properties run without the workspace, so they do not know where a contract is written.
+        // Property tests run without the workspace, so add the contract's source location here.
         for (test, runs) in tests.iter().zip(&mut all) {
             if let (TestDefinition::Properties(pipeline, _), TestOutcome::Broken { message }) =
                 (&test.definition, &mut runs.result.outcome)
-                && let Some(placed) = synthetic::obstacle(pipeline, self.workspace)
-                && placed.split(':').next() == message.split(':').next()
+                && let Some(located) = synthetic::unsatisfiable_contract(pipeline, self.workspace)
+                && located.split(':').next() == message.split(':').next()
             {
-                *message = placed;
+                *message = located;
             }
         }
         all
@@ -94,7 +97,7 @@ fn run(test: &SuiteTest<'_>, case: &TestCase, repeat: RepeatPolicy) -> TestRuns 
     let mut all = TestRuns::once(attempt(), Duration::ZERO);
 
     while match repeat {
-        // A finding has been repeated many times while its rows were shrunk.
+        // Shrinking has already reproduced the finding many times.
         RepeatPolicy::Failures if matches!(all.result.outcome, TestOutcome::Violated { .. }) => {
             false
         }

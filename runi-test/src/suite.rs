@@ -28,7 +28,7 @@ pub struct TestSelection {
     properties: Option<PropertySettings>,
 }
 
-/// Slugs.
+/// The slugs of the selected scenarios and steps.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct SelectedSlugs {
     scenarios: BTreeSet<String>,
@@ -94,7 +94,7 @@ impl TestSelection {
         }
     }
 
-    /// With settings, each selected scenario has one more test, which checks its properties.
+    /// Adds a property test for each selected scenario, if `properties` is set.
     #[must_use]
     pub fn with_properties(self, properties: Option<PropertySettings>) -> Self {
         Self { properties, ..self }
@@ -127,7 +127,7 @@ pub struct SuiteTest<'a> {
 }
 
 impl SuiteTest<'_> {
-    pub(crate) fn place(&self) -> String {
+    pub(crate) fn location(&self) -> String {
         format!("{}:{}", self.path, self.line)
     }
 
@@ -140,12 +140,13 @@ impl SuiteTest<'_> {
                 TestDefinition::Properties(..) => "properties",
             },
             name: self.name.clone(),
-            place: self.place(),
+            location: self.location(),
             outcome,
         }
     }
 }
 
+/// The kind of a test, with the declaration that it comes from.
 #[derive(Debug, Clone)]
 pub enum TestDefinition<'a> {
     Golden(&'a Pipeline, &'a GoldenNode),
@@ -253,7 +254,8 @@ impl<'a> TestSuite<'a> {
     /// Prepares the pipeline and the inputs of a test.
     ///
     /// # Errors
-    /// The message says why the test cannot run.
+    ///
+    /// If the test is invalid, or its inputs cannot be generated or written.
     pub fn case(&self, test: &SuiteTest<'_>) -> Result<TestCase, TestError> {
         match &test.definition {
             TestDefinition::Golden(pipeline, golden) => {

@@ -31,23 +31,24 @@ use std::sync::Arc;
 /// untrusted author.
 const MAX_BYTES: usize = 256 << 20;
 const WRITE: &str = "cannot write synthetic rows";
-/// For a run that fails. Nobody has written its rows, so nobody knows what is in them.
+/// Help for a failed run, whose generated rows the user has never seen.
 pub(crate) const HELP: &str = "synthetic rows have the most extreme values that the contracts \
      allow; if real rows cannot have them, give the field a `@range` or a `@rule`";
 
 /// For each source, the rows that its contract must quarantine.
 pub(crate) type ExpectedRejections = Vec<(String, Vec<SyntheticViolation>)>;
 
-/// The sources that get rows, with their contracts. One that reads an earlier output stays empty.
+/// The sources that receive synthetic rows, with their contracts. `previous` sources stay empty.
 fn sources(pipeline: &Pipeline) -> impl Iterator<Item = (&String, &Contract)> {
     let filled = pipeline.sources().filter(|(_, source)| !source.previous);
     filled.filter_map(|(node, source)| Some((&node.name, &source.contract.as_ref()?.contract)))
 }
 
-/// Writes a file for each source: valid rows, and then those that break a rule.
+/// Writes a file for each source: valid rows followed by violating rows.
 ///
 /// # Errors
-/// The message says why a contract has no rows.
+///
+/// If a contract is unsatisfiable, or a file cannot be written.
 pub(crate) fn inputs(
     pipeline: &Pipeline,
     synthetic: &SyntheticNode,
@@ -57,7 +58,7 @@ pub(crate) fn inputs(
         .map_err(|error| locate_error(error, workspace))
 }
 
-/// As [`inputs`], from these contracts.
+/// Like [`inputs`], but with the given contracts.
 pub(crate) fn generate(
     pipeline: &Pipeline,
     synthetic: &SyntheticNode,
@@ -69,8 +70,8 @@ pub(crate) fn generate(
         .collect();
     let mut inputs = TestInputs::temporary()?;
 
-    // A source whose key has few values gets fewer rows. References must not lead beyond them, so
-    // all sources are then written again.
+    // A source with a small key domain gets fewer rows. References must stay within those rows, so
+    // all sources are then regenerated.
     loop {
         let (before, mut rejected) = (options.rows_of.clone(), ExpectedRejections::new());
         for (at, (name, contract)) in sources(pipeline).enumerate() {
@@ -90,9 +91,10 @@ pub(crate) fn generate(
     }
 }
 
-/// Why the contract of a source has not even one row, with the location of the reason.
-pub(crate) fn obstacle(pipeline: &Pipeline, workspace: &Workspace) -> Option<String> {
-    let (contracts, options) = (workspace.contracts(), SynthOptions::new(1, 0));
+/// A located error message if a source's contract is unsatisfiable even for one row.
+pub(crate) fn unsatisfiable_contract(pipeline: &Pipeline, workspace: &Workspace) -> Option<String> {
+    let contracts = workspace.contracts();
+    let options = SynthOptions::new(1, 0);
     let error = sources(pipeline).find_map(|(_, contract)| {
         RowGenerator::new(&contract.name, &contracts, &options)
             .and_then(|rows| rows.batch(0..1))
@@ -106,10 +108,8 @@ fn locate_error(error: SynthError, workspace: &Workspace) -> TestError {
         SynthError::Engine(error) => TestError::SyntheticEngine(error),
         SynthError::Contract(problem) => {
             let problem = workspace.resolve(*problem);
-            let (path, text) = (
-                &problem.span.path,
-                workspace.text(&problem.span.path).unwrap_or_default(),
-            );
+            let path = &problem.span.path;
+            let text = workspace.text(&problem.span.path).unwrap_or_default();
             let line = problem.span.text_range().map_or(1, |range| {
                 LineIndex::new(&text).position(range.start()).line
             });
@@ -123,22 +123,20 @@ fn locate_error(error: SynthError, workspace: &Workspace) -> TestError {
     }
 }
 
-/// Returns the number of valid rows, which is at most that in [`SynthOptions::rows_of`], and the
-/// rows after them that break a rule.
+/// Writes one source file. Returns the number of valid rows, at most [`SynthOptions::rows_of`], and
+/// the violations that follow them.
 fn write(
     contract: &Contract,
     contracts: &[ContractEntry],
     options: &SynthOptions,
     path: &Path,
 ) -> Result<(u64, Vec<SyntheticViolation>), SynthError> {
-    let (rules, rows) = (
-        quarantining_rules(contract, options)?,
-        options
-            .rows_of
-            .get(&contract.name)
-            .copied()
-            .unwrap_or(options.rows),
-    );
+    let rules = quarantining_rules(contract, options)?;
+    let rows = options
+        .rows_of
+        .get(&contract.name)
+        .copied()
+        .unwrap_or(options.rows);
     // Each rule takes at most two rows. Keys need values for them, too.
     let all = SynthOptions {
         rows: rows + 2 * rules.len() as u64,
@@ -158,7 +156,7 @@ fn write(
         }
         generator => (&all, generator?),
     };
-    // In a small table, valid rows are worth more.
+    // In a small table, valid rows take priority.
     let violations = Some(generator.violations()?).filter(|found| {
         options.rows - found.rows.num_rows() as u64 >= rows.min(options.rows.div_ceil(2))
     });
@@ -170,11 +168,9 @@ fn write(
     );
 
     let file = File::create(path).map_err(EngineError::io("write", path))?;
-    let (mut writer, mut bytes) = (
-        FileWriter::try_new_buffered(file, &generator.schema())
-            .map_err(EngineError::context(WRITE))?,
-        0,
-    );
+    let mut writer = FileWriter::try_new_buffered(file, &generator.schema())
+        .map_err(EngineError::context(WRITE))?;
+    let mut bytes = 0;
     generator.stream(valid, |batch| {
         bytes += batch.get_array_memory_size();
         if bytes > MAX_BYTES {
@@ -185,6 +181,7 @@ fn write(
         }
         writer.write(batch).map_err(EngineError::context(WRITE))
     })?;
+
     let mut expected = Vec::new();
     if let Some(ViolatingRows {
         rows,
@@ -212,12 +209,13 @@ fn write(
             .and_then(|rows| writer.write(&rows))
             .map_err(EngineError::context(WRITE))?;
     }
+
     writer.finish().map_err(EngineError::context(WRITE))?;
     Ok((valid, expected))
 }
 
-/// The name of each rule that a row can break, and whether this sets the row aside. Other rules
-/// only warn, or end the run.
+/// The name of each rule that a row can violate, and whether it quarantines the row. Other rules
+/// only warn or fail the run.
 fn quarantining_rules(
     contract: &Contract,
     options: &SynthOptions,
@@ -247,8 +245,8 @@ fn lacks_values(error: &SynthError) -> bool {
     matches!(error, SynthError::Contract(problem) if problem.code == TOO_FEW_VALUES.id)
 }
 
-/// The greatest number of rows for which the keys of a contract have values, and at least 1. Those
-/// of `options` are too many.
+/// Binary-searches for the largest row count, at least 1, that the contract's keys allow.
+/// `options.rows` is known to be too large.
 fn most_rows(
     name: &str,
     contracts: &[ContractEntry],
@@ -273,8 +271,8 @@ fn most_rows(
     Ok(enough)
 }
 
-/// Compares the rows that the sources have set aside with the expected ones. Steps and sinks may
-/// set further rows aside.
+/// Compares the rows quarantined by sources with the expected ones. Steps and sinks may quarantine
+/// more rows.
 pub(crate) fn judge(
     rejected: &ExpectedRejections,
     captured: &CapturedRun,
@@ -326,7 +324,7 @@ pub(crate) fn judge(
         .record
         .stages
         .iter()
-        .filter_map(|stage| dead_end(stage, captured))
+        .filter_map(|stage| unreached_note(stage, captured))
         .collect();
     Ok(if notes.is_empty() {
         TestOutcome::Passed
@@ -335,9 +333,9 @@ pub(crate) fn judge(
     })
 }
 
-/// A note if a stage has set all rows aside, or is a sink without rows. The test passes, because
+/// A note if a stage quarantined all rows, or a sink received none. The test still passes, because
 /// real rows may get further.
-fn dead_end(stage: &StageRecord, captured: &CapturedRun) -> Option<String> {
+fn unreached_note(stage: &StageRecord, captured: &CapturedRun) -> Option<String> {
     if stage.rows_in == 0 {
         let sink = stage
             .name
@@ -360,7 +358,7 @@ fn dead_end(stage: &StageRecord, captured: &CapturedRun) -> Option<String> {
     })
 }
 
-/// Whether the row was made to be quarantined.
+/// Whether the row was generated to be quarantined.
 pub(crate) fn is_planned(rejected: &ExpectedRejections, row: &QuarantinedRow) -> bool {
     rejected.iter().any(|(source, violations)| {
         *source == row.stage
@@ -370,9 +368,9 @@ pub(crate) fn is_planned(rejected: &ExpectedRejections, row: &QuarantinedRow) ->
     })
 }
 
-/// Everything that decides the rows: the tag, the contracts that references lead to, and the
-/// references that lead to any of them.
-pub(crate) fn ingredients(
+/// Everything that determines the generated rows: the tag, the referenced contracts, and all
+/// references to them.
+pub(crate) fn generation_inputs(
     pipeline: &Pipeline,
     synthetic: &SyntheticNode,
     contracts: &[ContractEntry],
@@ -383,12 +381,10 @@ pub(crate) fn ingredients(
             .flat_map(|entry| &entry.binding.contract.references)
     };
 
-    let (mut open, mut used): (Vec<&String>, _) = (
-        sources(pipeline)
-            .map(|(_, contract)| &contract.name)
-            .collect(),
-        BTreeSet::new(),
-    );
+    let mut open: Vec<&String> = sources(pipeline)
+        .map(|(_, contract)| &contract.name)
+        .collect();
+    let mut used = BTreeSet::new();
     while let Some(name) = open.pop() {
         for entry in contracts
             .iter()

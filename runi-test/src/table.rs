@@ -1,4 +1,4 @@
-//! Tables of text: the rows of examples and goldens.
+//! Tables of strings that hold the rows of examples and goldens.
 
 use crate::error::TestError;
 use arrow::array::{Array, ArrayRef, RecordBatch};
@@ -18,13 +18,14 @@ const FORMATS: &str = "a golden must be a .csv, .json or .jsonl file";
 /// The maximum size of a golden.
 const MAX_BYTES: usize = 16 << 20;
 
-/// Null in the CSV files that tests write for their sources. With an empty cell, a row of one null
-/// would be an empty line.
+/// The null marker in generated CSV inputs. With empty cells, a row with a single null would be an
+/// empty line.
 const INPUT_NULL: &str = "\\N";
 
-/// `None` is null.
+/// The cells of one row. `None` is null.
 pub type TestRow = Vec<Option<String>>;
 
+/// A table whose cells are strings or null.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TestTable {
     pub columns: Vec<String>,
@@ -33,8 +34,8 @@ pub struct TestTable {
     /// Columns that are written to JSON without quotes: booleans, numbers except decimals, lists,
     /// structs and maps.
     pub unquoted: BTreeSet<String>,
-    /// Columns with `json` in their type. Their texts are written unchanged, so that numbers keep
-    /// all digits.
+    /// Columns with `json` in their type. They are written verbatim, so that numbers keep all
+    /// digits.
     pub verbatim: BTreeSet<String>,
 }
 
@@ -57,7 +58,7 @@ pub enum TableError {
     },
     #[error("{message}")]
     Content {
-        /// From 1.
+        /// The 1-based line number.
         line: Option<usize>,
         message: String,
     },
@@ -83,7 +84,7 @@ impl TestTable {
         self.columns.iter().position(|column| column == name)
     }
 
-    /// A table with the columns `names`, in their order. One that this table lacks has only nulls.
+    /// Projects the table onto `names`, in that order. Missing columns are filled with nulls.
     pub(crate) fn select<'n>(&self, names: impl Iterator<Item = &'n String>) -> Self {
         let (names, from): (Vec<&String>, Vec<Option<usize>>) =
             names.map(|name| (name, self.position(name))).unzip();
@@ -95,7 +96,7 @@ impl TestTable {
         Self::new(names, self.rows.iter().map(cells).collect())
     }
 
-    /// The values of a column without nulls and repetitions, in the order of the rows.
+    /// The distinct non-null values of a column, in row order.
     pub(crate) fn distinct(&self, at: usize) -> Vec<String> {
         let mut seen = HashSet::new();
         self.rows
@@ -248,7 +249,7 @@ impl TestTable {
             .collect();
 
         let records = plain::json_records_with(text, &json).map_err(|error| {
-            // The reader counts objects, but people look for a line.
+            // The reader reports an object index, but users need a line number.
             if let plain::JsonRecordError::InObject { index, error } = &error
                 && let Some(line) = lines.get(*index)
             {
@@ -331,7 +332,7 @@ impl TestTable {
             let Some(text) = cell else {
                 return "null".to_owned();
             };
-            // A hidden value is not JSON.
+            // A masked value is not valid JSON.
             if self.verbatim.contains(column)
                 && serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok()
             {
@@ -378,14 +379,14 @@ impl TestTable {
         }
 
         for batch in batches {
-            let shown: Vec<TestRow> = batch
+            let columns: Vec<TestRow> = batch
                 .columns()
                 .iter()
                 .map(texts)
                 .collect::<Result<_, _>>()?;
             for row in 0..batch.num_rows() {
                 table.rows.push(
-                    shown
+                    columns
                         .iter()
                         .map(|column| column.get(row).cloned().flatten())
                         .collect(),
@@ -413,8 +414,7 @@ pub(crate) fn texts(column: &ArrayRef) -> Result<TestRow, TestError> {
     })
 }
 
-/// The line on which each item of a JSON array starts, or each line of JSON lines that is not
-/// empty.
+/// The start line of each JSON array item, or of each non-empty JSON Lines record.
 fn json_lines_of_rows(text: &str) -> Vec<usize> {
     if !text.trim_start().starts_with('[') {
         return text

@@ -1,4 +1,4 @@
-//! Runs a pipeline up to one of its steps, or reads one of its outputs, to see the rows.
+//! Previews rows by running a pipeline up to one of its steps, or by reading one of its outputs.
 
 use crate::capture::CaptureError;
 use crate::limits::read_output;
@@ -23,9 +23,9 @@ use std::path::PathBuf;
 use std::sync::atomic::Ordering::Relaxed;
 use tempfile::TempDir;
 
-/// What sensitive cells look like.
+/// The placeholder for sensitive cells.
 const HIDDEN: &str = "***";
-/// The label of the pipelines from [`reader_of`]. A scenario cannot have it.
+/// The label of pipelines built by [`reader_of`]. It is not a valid scenario label.
 const READS_OUTPUT: &str = "reads an output";
 
 /// Returns at most `limit` rows of a source or a step. Sensitive columns contain `***`. Nothing is
@@ -45,11 +45,12 @@ pub fn rows(
         .map_err(|message| EngineError::context("cannot show the rows")(message).into())
 }
 
-/// As [`rows`], but writes an Arrow IPC file of any size. It is not compressed, so that a reader
-/// can map it into memory.
+/// Like [`rows`], but writes an Arrow IPC file of any size. The file is uncompressed, so that
+/// readers can memory-map it.
 ///
 /// # Errors
-/// The run fails, or `out` cannot be written.
+///
+/// If the run fails, or `out` cannot be written.
 pub fn write_arrow(
     pipeline: &Pipeline,
     node: &PipelineNode,
@@ -59,15 +60,15 @@ pub fn write_arrow(
 ) -> Result<(), EngineError> {
     let (directory, path) = write(pipeline, node, limit, options)?;
     let file = File::open(&path).map_err(EngineError::io("read", &path))?;
-    // The copy can wait for its reader. If the process is killed then, the rows must not stay on
-    // the disk.
+    // The copy may block on its reader. Unlink the file first, so that no rows stay on disk if the
+    // process is killed.
     drop(directory);
 
     let copy = || {
         let reader = FileReader::try_new(file, None)?;
         let mut writer = FileWriter::try_new(out, &reader.schema())?;
         for batch in reader {
-            // Without its end, nobody takes the file for a complete one.
+            // Omit the footer, so that readers detect the truncation.
             if options.interrupt.load(Relaxed) {
                 return Ok(false);
             }
@@ -90,12 +91,11 @@ pub fn write_arrow(
     }
 }
 
-/// A pipeline whose only node reads what the sink at a position has written. `None` if the sink
-/// does not exist.
+/// A pipeline whose only node reads the output of the sink at index `at`. Returns `None` if the
+/// sink does not exist.
 ///
-/// A column with a mask counts as sensitive, too, because the output may be older than the mask. So
-/// does a column that another scenario labels, because a sink can name any file, such as a source
-/// with personal data.
+/// Masked columns count as sensitive, because the output may predate the mask. So do columns that
+/// another scenario labels, because a sink can name any file, such as a source with personal data.
 #[must_use]
 pub fn reader_of(workspace: &Workspace, pipeline: &Pipeline, at: usize) -> Option<Pipeline> {
     let sink = pipeline.sinks.get(at)?;
@@ -129,7 +129,7 @@ pub fn reader_of(workspace: &Workspace, pipeline: &Pipeline, at: usize) -> Optio
     );
     sensitive.extend(workspace.sensitive_in_output(&pipeline.slug, at, &contract)?);
 
-    // With labels, the errors of the source do not quote a header, which may be a row.
+    // Labels stop source errors from quoting the header, which may be a data row.
     for field in contract
         .fields
         .iter_mut()

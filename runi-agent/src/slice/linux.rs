@@ -1,12 +1,11 @@
 //! Sandboxes a process on Linux, in this order:
 //!
-//! 1. It joins its control groups, which limit memory, CPU and the number of threads.
-//! 2. It gets namespaces of its own: users, files, processes, names, and perhaps a network without
-//!    connections.
-//! 3. It forks. The first process waits for the second one, which is the first that the new
-//!    namespace of processes has.
-//! 4. It gets a root with only the declared files ([`super::mounts`]).
-//! 5. It gives up all privileges, and most system calls ([`super::filter`]).
+//! 1. Join the cgroups that limit memory, CPU and threads.
+//! 2. Enter new user, mount, PID, UTS, IPC and cgroup namespaces and, unless the network is
+//!    allowed, an empty network namespace.
+//! 3. Fork. The parent waits for the child, which is PID 1 in the new namespace.
+//! 4. Pivot to a root with only the declared files ([`super::mounts`]).
+//! 5. Drop all privileges, and deny most system calls ([`super::filter`]).
 
 use super::{Slice, filter, mounts, network};
 use crate::memory::protect_memory;
@@ -33,10 +32,11 @@ fn failed<E: ToString>(action: &'static str) -> impl FnOnce(E) -> io::Error {
 
 pub(super) fn enter(slice: &Slice) -> io::Result<()> {
     for group in &slice.groups {
-        std::fs::write(group.join("cgroup.procs"), "0").map_err(failed("join a control group"))?;
+        std::fs::write(group.join("cgroup.procs"), "0").map_err(failed("join a cgroup"))?;
     }
 
-    let (user, group) = (geteuid().as_raw(), getegid().as_raw());
+    let user = geteuid().as_raw();
+    let group = getegid().as_raw();
     let mut namespaces = UnshareFlags::NEWUSER
         | UnshareFlags::NEWNS
         | UnshareFlags::NEWPID
@@ -48,33 +48,35 @@ pub(super) fn enter(slice: &Slice) -> io::Result<()> {
     }
     unshare(namespaces).map_err(failed("create namespaces"))?;
 
-    // The user stays the same, so that outputs belong to whoever runs the agent.
-    std::fs::write("/proc/self/setgroups", "deny").map_err(failed("give up groups"))?;
+    // Keep the user id, so that outputs belong to the agent's user.
+    std::fs::write("/proc/self/setgroups", "deny").map_err(failed("deny `setgroups`"))?;
     std::fs::write("/proc/self/uid_map", format!("{user} {user} 1"))
-        .map_err(failed("keep the user"))?;
+        .map_err(failed("map the user id"))?;
     std::fs::write("/proc/self/gid_map", format!("{group} {group} 1"))
-        .map_err(failed("keep the group"))?;
+        .map_err(failed("map the group id"))?;
 
-    // Both processes have the secrets. Any earlier, the files above would belong to root.
-    protect_memory().map_err(failed("protect the memory"))?;
+    // Both processes hold the secrets. Doing this earlier would make the `/proc` files above owned
+    // by root.
+    protect_memory().map_err(failed("disable core dumps and tracing"))?;
     if let Some(child) = fork()? {
         wait(child);
     }
-    set_parent_process_death_signal(Some(Signal::KILL)).map_err(failed("follow the agent"))?;
+    set_parent_process_death_signal(Some(Signal::KILL))
+        .map_err(failed("set the parent death signal"))?;
 
-    let listeners = network::listen(&slice.hosts).map_err(failed("offer the listed hosts"))?;
+    let listeners = network::listen(&slice.hosts).map_err(failed("set up the network proxy"))?;
     sethostname(slice.hostname.as_bytes()).map_err(failed("set the host name"))?;
     mounts::create(slice)?;
     std::env::set_current_dir(&slice.root).map_err(failed("open the data directory"))?;
 
-    set_no_new_privs(true).map_err(failed("give up privileges"))?;
-    restrict_files(slice).map_err(failed("restrict files"))?;
+    set_no_new_privs(true).map_err(failed("drop privileges"))?;
+    restrict_files(slice).map_err(failed("restrict file access"))?;
     let none = CapabilitySets {
         effective: CapabilitySet::empty(),
         permitted: CapabilitySet::empty(),
         inheritable: CapabilitySet::empty(),
     };
-    set_capabilities(None, none).map_err(failed("give up capabilities"))?;
+    set_capabilities(None, none).map_err(failed("drop capabilities"))?;
     filter::install().map_err(failed("restrict system calls"))?;
     network::serve(listeners)
 }
@@ -109,7 +111,9 @@ fn unshare(namespaces: UnshareFlags) -> rustix::io::Result<()> {
 #[allow(unsafe_code)]
 fn fork() -> io::Result<Option<Pid>> {
     if std::fs::read_dir("/proc/self/task")?.count() != 1 {
-        return Err(io::Error::other("a slice needs a process with one thread"));
+        return Err(io::Error::other(
+            "a slice must be started from a single-threaded process",
+        ));
     }
     // SAFETY: The process has only this thread, so no lock is held by a thread that the new process
     // lacks.
@@ -121,8 +125,8 @@ fn fork() -> io::Result<Option<Pid>> {
     }
 }
 
-/// Waits until the process has ended. `false` if the agent dies before, which closes the standard
-/// input of this process.
+/// Waits for the child to exit. Returns `false` if the agent dies first, which closes this
+/// process's stdin.
 fn agent_outlives(child: Pid) -> bool {
     let Ok(process) = pidfd_open(child, PidfdFlags::empty()) else {
         return false;
@@ -144,9 +148,9 @@ fn agent_outlives(child: Pid) -> bool {
     }
 }
 
-/// Waits until the process in the slice has ended, and ends in the same way.
+/// Waits for the sandboxed child, and exits with its status.
 fn wait(child: Pid) -> ! {
-    // The agent sends signals to both processes. This one continues until the other one has ended.
+    // The agent signals both processes. The parent keeps running until the child has exited.
     for signal in [libc::SIGTERM, libc::SIGINT] {
         let _ = signal_hook::flag::register(signal, Arc::new(AtomicBool::new(false)));
     }

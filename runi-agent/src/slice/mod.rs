@@ -21,9 +21,9 @@ use std::io::{self, Read};
 use std::path::PathBuf;
 use zeroize::{Zeroize, Zeroizing};
 
-/// The socket file to the agent, inside the slice.
+/// The path of the egress proxy's socket inside the slice.
 pub(crate) const SOCKET: &str = "/run/network.sock";
-/// The directory for temporary files in the slice of a step.
+/// The spill directory inside a step's slice.
 pub const SPILLS: &str = "/spills";
 
 /// Splits `HOST:PORT`.
@@ -31,17 +31,17 @@ pub(crate) fn host_and_port(listed: &str) -> (&str, &str) {
     listed.rsplit_once(':').unwrap_or((listed, ""))
 }
 
-/// The address of a listed host, inside the slice. All ports of a host have the same one, because a
-/// resolver may return only the first.
+/// The address of an allowlisted host inside the slice. All ports of a host share it, because a
+/// resolver may return only the first match.
 pub(crate) fn address_of(listed: &str, hosts: &[String]) -> String {
-    // No resolver is asked for an address.
+    // IP addresses bypass the resolver.
     if let Ok(address) = host_and_port(listed).0.parse::<std::net::Ipv4Addr>() {
         return address.to_string();
     }
     let first = hosts
         .iter()
         .position(|other| host_and_port(other).0 == host_and_port(listed).0);
-    // The list may have one of these addresses, which Debian gives to a node's name.
+    // The allowlist may contain one of these addresses, which Debian assigns to the host name.
     let is_free = |address: &String| {
         hosts
             .iter()
@@ -54,17 +54,17 @@ pub(crate) fn address_of(listed: &str, hosts: &[String]) -> String {
         .unwrap_or_default()
 }
 
-/// The maximum length of the input, in bytes.
+/// The maximum size of a serialized [`Slice`], in bytes.
 const MAX_INPUT: u32 = 16 << 20;
 
-/// The exit code if the process cannot be isolated. No command of Runi uses it.
+/// The exit code when sandboxing fails. No `runi` command uses it.
 pub const NOT_ISOLATED: u8 = 70;
-/// If a signal kills the process in the slice, the exit code is this plus the number of the signal.
+/// A slice that is killed by a signal exits with this value plus the signal number.
 pub(crate) const SIGNALLED: i32 = 128;
 
 #[derive(Serialize, Deserialize)]
 pub struct Slice {
-    /// The directory at which relative paths start.
+    /// The working directory.
     pub(crate) root: PathBuf,
     pub(crate) mounts: Vec<Mount>,
     /// An empty directory, on which the new root is mounted.
@@ -72,33 +72,33 @@ pub struct Slice {
     /// The cgroups that the process joins.
     pub(crate) groups: Vec<PathBuf>,
     pub(crate) hostname: String,
-    /// Whether it may use the network of the node.
+    /// Whether the slice has unrestricted access to the node's network.
     pub(crate) network: bool,
-    /// Without `network`, it can reach only these hosts with their ports.
+    /// The allowed `host:port` pairs, if `network` is false.
     pub(crate) hosts: Vec<String>,
     /// The maximum size of temporary files in bytes.
     pub(crate) temporary: u64,
     /// The contents of small files by path.
     pub(crate) files: BTreeMap<PathBuf, Vec<u8>>,
-    /// The command, such as `run`, and its arguments. The slice of a step has none.
+    /// The command, such as `run`, and its arguments. Empty for a step's slice.
     pub arguments: Vec<String>,
-    /// The steps of the run that have slices of their own, by name.
+    /// The steps that run in their own slices, by name.
     #[serde(default)]
     pub steps: BTreeMap<String, StepSocket>,
     /// The latest outputs of the upstream scenarios.
     #[serde(default)]
     pub written: Vec<String>,
-    /// By reference, such as `secret://finance/mask-key`.
+    /// Secret values by reference, such as `secret://finance/mask-key`.
     pub(crate) secrets: BTreeMap<String, Vec<u8>>,
 }
 
-/// How a run reaches the slice of a step.
+/// The socket and limits of a step's slice.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct StepSocket {
     pub path: PathBuf,
-    /// What the engine may use there, in bytes.
+    /// The engine's memory budget, in bytes.
     pub memory: u64,
-    /// The cores that it may use, rounded up.
+    /// The CPU limit in cores, rounded up.
     pub cores: u64,
 }
 
@@ -108,7 +108,7 @@ impl Drop for Slice {
     }
 }
 
-/// Secrets cannot be printed.
+/// Omits the secrets.
 impl fmt::Debug for Slice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Slice")
@@ -119,36 +119,36 @@ impl fmt::Debug for Slice {
     }
 }
 
-/// A file or directory of the node that is visible in a slice.
+/// A bind mount of a host file or directory.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Mount {
-    /// Where it is visible.
+    /// The path inside the slice.
     pub target: PathBuf,
-    /// A directory that links must not leave.
+    /// The host directory that symbolic links must not escape.
     pub base: PathBuf,
-    /// Relative to `base`.
+    /// The source path, relative to `base`.
     pub path: PathBuf,
     pub writable: bool,
 }
 
 impl Slice {
-    /// Reads what the agent has written to the standard input.
+    /// Reads the slice description that the agent wrote to stdin.
     ///
     /// # Errors
     /// When the process was not started by an agent.
     pub fn from_agent() -> io::Result<Self> {
-        let refused = |_| io::Error::other("only an agent can start a slice");
+        let not_from_agent = |_| io::Error::other("only an agent can start a slice");
         let mut length = [0; 4];
         let mut input = io::stdin().lock();
-        input.read_exact(&mut length).map_err(refused)?;
+        input.read_exact(&mut length).map_err(not_from_agent)?;
         let mut text = Zeroizing::new(vec![0; u32::from_be_bytes(length).min(MAX_INPUT) as usize]);
-        input.read_exact(&mut text).map_err(refused)?;
+        input.read_exact(&mut text).map_err(not_from_agent)?;
         serde_json::from_slice(&text)
             .map_err(|_| io::Error::other("only an agent can start a slice"))
     }
 
-    /// What [`Self::from_agent`] reads. The agent keeps the input open, because the slice ends with
-    /// it.
+    /// Serializes the slice for [`Self::from_agent`]. The agent keeps stdin open, because the slice
+    /// exits when it closes.
     ///
     /// # Errors
     /// When it is too long.
@@ -164,14 +164,14 @@ impl Slice {
         ))
     }
 
-    /// Whether it computes a step. Its standard output is then a socket that accepts connections
-    /// from the run.
+    /// Whether this slice executes a single step. Its stdout is then a listening socket for the
+    /// main slice.
     #[must_use]
-    pub fn is_for_a_step(&self) -> bool {
+    pub fn is_step(&self) -> bool {
         self.arguments.is_empty()
     }
 
-    /// The secrets for the command, by reference.
+    /// Takes the secret values, by reference. They are zeroized on drop.
     pub fn take_secrets(&mut self) -> BTreeMap<String, Zeroizing<Vec<u8>>> {
         std::mem::take(&mut self.secrets)
             .into_iter()
@@ -179,16 +179,17 @@ impl Slice {
             .collect()
     }
 
-    /// Isolates this process, which must have only one thread. Returns only inside the slice.
+    /// Sandboxes this process, which must be single-threaded. Returns only inside the sandbox.
     ///
     /// # Errors
-    /// When the system does not allow it. The process must end then.
+    ///
+    /// When the system denies a sandboxing step. The process must then exit.
     #[cfg(target_os = "linux")]
     pub fn enter(&self) -> io::Result<()> {
         linux::enter(self)
     }
 
-    /// Only Linux can isolate processes.
+    /// Changes to the working directory. Only Linux supports sandboxing.
     ///
     /// # Errors
     /// When the directory does not exist.

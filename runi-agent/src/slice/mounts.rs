@@ -1,5 +1,5 @@
-//! The root of a slice: temporary directories, and the files that the scenario declares, under the
-//! same paths as outside.
+//! Builds a slice's root file system: temporary directories, and the scenario's declared files at
+//! their host paths.
 
 use super::{Mount, Slice};
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, openat, openat2};
@@ -17,10 +17,10 @@ use std::path::{Path, PathBuf};
 /// The directory for temporary files.
 pub(super) const TEMPORARY: &str = "/tmp";
 
-/// Files of the system that the resolver needs.
+/// The system files that the DNS resolver needs.
 const RESOLVER: &[&str] = &["/etc/resolv.conf", "/etc/hosts", "/etc/nsswitch.conf"];
 /// The system's CA certificates.
-const AUTHORITIES: &[&str] = &[
+const CA_CERTIFICATES: &[&str] = &[
     "/etc/ssl",
     "/etc/pki",
     "/usr/share/ca-certificates",
@@ -51,7 +51,7 @@ pub(super) fn create(slice: &Slice) -> io::Result<()> {
     if slice.network || !slice.hosts.is_empty() {
         let resolver = if slice.network { RESOLVER } else { &[] };
         mounts.extend(
-            AUTHORITIES
+            CA_CERTIFICATES
                 .iter()
                 .chain(resolver)
                 .filter(|path| Path::new(path).exists())
@@ -64,9 +64,9 @@ pub(super) fn create(slice: &Slice) -> io::Result<()> {
         );
     }
 
-    // Directories come before what is mounted in them.
+    // Mount parents before their children.
     mounts.sort();
-    // All are opened before the new root hides some of them.
+    // Open all sources before the new root hides them.
     let opened = mounts
         .iter()
         .map(open)
@@ -126,9 +126,9 @@ pub(super) fn create(slice: &Slice) -> io::Result<()> {
         .map_err(failed("protect", Path::new("/")))
 }
 
-/// Opens what a mount shows. Links that lead out of its base are rejected.
+/// Opens a mount's source, rejecting symbolic links that escape its base.
 fn open(mount: &Mount) -> io::Result<OwnedFd> {
-    let shown = mount.base.join(&mount.path);
+    let source_path = mount.base.join(&mount.path);
     let base = openat(
         CWD,
         &mount.base,
@@ -150,17 +150,18 @@ fn open(mount: &Mount) -> io::Result<OwnedFd> {
         Mode::empty(),
         resolve,
     )
-    .map_err(failed("open", &shown))?;
+    .map_err(failed("open", &source_path))?;
 
     let mut flags = OpenTreeFlags::OPEN_TREE_CLONE
         | OpenTreeFlags::OPEN_TREE_CLOEXEC
         | OpenTreeFlags::AT_EMPTY_PATH;
-    // Only the top one of several file systems could be protected.
+    // Read-only mounts are not recursive, because only the top file system could be remounted
+    // read-only.
     flags.set(OpenTreeFlags::AT_RECURSIVE, mount.writable);
-    open_tree(&file, "", flags).map_err(failed("show", &shown))
+    open_tree(&file, "", flags).map_err(failed("show", &source_path))
 }
 
-/// `size` is in bytes.
+/// Mounts a tmpfs of `size` bytes.
 fn temporary_directory(path: &Path, size: u64) -> io::Result<()> {
     let options = CString::new(format!("mode=0755,size={size}")).map_err(io::Error::other)?;
     let options: &CStr = &options;

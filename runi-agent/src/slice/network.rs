@@ -1,10 +1,10 @@
 //! Network egress from a slice to the hosts on its herd's allowlist.
 //!
-//! The slice has a network of its own without connections. In it, each listed host has an address
-//! such as `127.0.1.1`, where this process accepts connections. It passes them on through a socket
-//! file to the agent, which connects to the real host ([`crate::relay`]). So the name and the port
-//! are exactly those of the list, and the slice needs no resolver. A listed IPv4 address belongs to
-//! the slice itself there.
+//! The slice has an isolated network namespace, in which each allowlisted host maps to an address
+//! such as `127.0.1.1`. This process listens there and forwards connections over a Unix socket to
+//! the agent, which connects to the real host ([`crate::relay`]). Host and port therefore match the
+//! allowlist exactly, and the slice needs no DNS. An allowlisted IPv4 address is assigned to the
+//! slice's loopback interface.
 
 use super::{SOCKET, address_of, host_and_port};
 use std::collections::BTreeSet;
@@ -13,13 +13,12 @@ use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
 use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixStream;
 
-/// Accepts connections for the listed hosts. Must be called before the process gives up its
-/// privileges.
+/// Binds a listener for each allowlisted host. Call this before dropping privileges.
 pub(super) fn listen(hosts: &[String]) -> io::Result<Vec<(String, TcpListener)>> {
     if hosts.is_empty() {
         return Ok(Vec::new());
     }
-    // A new network has the interface `lo`, but does not use it.
+    // The loopback interface of a new namespace is down.
     configure("lo", None)?;
     let addresses: BTreeSet<Ipv4Addr> = hosts
         .iter()
@@ -39,7 +38,7 @@ pub(super) fn listen(hosts: &[String]) -> io::Result<Vec<(String, TcpListener)>>
         .collect()
 }
 
-/// Gives an interface an address, or else starts it.
+/// Assigns an address to an interface, or brings it up if `address` is `None`.
 #[allow(unsafe_code)]
 fn configure(name: &str, address: Option<Ipv4Addr>) -> io::Result<()> {
     let socket = TcpListener::bind("0.0.0.0:0")?;
@@ -76,17 +75,16 @@ fn configure(name: &str, address: Option<Ipv4Addr>) -> io::Result<()> {
     }
 }
 
-/// Passes connections on until the process ends.
+/// Forwards connections until the process exits.
 pub(super) fn serve(listeners: Vec<(String, TcpListener)>) -> io::Result<()> {
     for (host, listener) in listeners {
         let accept = move || {
             while let Ok((stream, _)) = listener.accept() {
                 let host = host.clone();
-                // Without a thread, the connection is closed, which is an error for whoever has
-                // opened it.
+                // If no thread can be spawned, the connection closes and the client sees an error.
                 let _ = std::thread::Builder::new()
                     .name("network".to_owned())
-                    .spawn(move || pass_on(&host, stream));
+                    .spawn(move || forward(&host, stream));
             }
         };
         std::thread::Builder::new()
@@ -96,10 +94,11 @@ pub(super) fn serve(listeners: Vec<(String, TcpListener)>) -> io::Result<()> {
     Ok(())
 }
 
-fn pass_on(host: &str, inside: TcpStream) -> io::Result<()> {
+fn forward(host: &str, inside: TcpStream) -> io::Result<()> {
     let mut outside = UnixStream::connect(SOCKET)?;
     writeln!(outside, "{host}")?;
-    let (mut from_inside, mut to_outside) = (inside.try_clone()?, outside.try_clone()?);
+    let mut from_inside = inside.try_clone()?;
+    let mut to_outside = outside.try_clone()?;
     let sending = std::thread::Builder::new()
         .name("network".to_owned())
         .spawn(move || {

@@ -5,21 +5,21 @@ use super::{PageContext, PageName};
 use maud::{Markup, html};
 use runi_api::v1::{Agent, Resources, Server, Status};
 
-/// A herd, and what it does at the moment.
+/// A herd and its current activity.
 #[derive(Debug, Default)]
 pub struct HerdRow {
     pub name: String,
     pub doc: String,
     /// The members of each role.
     pub roles: Vec<(String, Vec<String>)>,
-    /// 0 means no limit.
+    /// The herd's quotas. 0 means unlimited.
     pub quotas: Resources,
     pub used: Resources,
     pub running: u64,
     pub waiting: u64,
 }
 
-/// Cores and memory, each as a part of a limit.
+/// Renders CPU and memory usage against their limits.
 fn usage(used: Resources, limits: Resources) -> [Markup; 2] {
     let part = |used: u64, limit: u64, one: f64, unit: &str| {
         let amount = |amount: u64| (amount as f64 / one * 10.0).round() / 10.0;
@@ -31,6 +31,7 @@ fn usage(used: Resources, limits: Resources) -> [Markup; 2] {
     ]
 }
 
+/// Renders the list of herds, with their roles and resource usage.
 #[must_use]
 pub fn herds(site: &PageContext<'_>, herds: &[HerdRow]) -> String {
     let row = |herd: &HerdRow| {
@@ -51,13 +52,14 @@ pub fn herds(site: &PageContext<'_>, herds: &[HerdRow]) -> String {
     site.page(PageName::Herds, "Herds", &content)
 }
 
+/// Renders the list of agents and servers.
 #[must_use]
 pub fn nodes(site: &PageContext<'_>, status: &Status) -> String {
     let server = |server: &Server| {
         let state = match server {
             Server {
                 connected: false, ..
-            } => ("failed", "Does not answer"),
+            } => ("failed", "Unreachable"),
             Server {
                 disk_full: true, ..
             } => ("failed", "Disk is full"),

@@ -9,10 +9,10 @@ use runi_api::v1::{Budget, CostLine, CostReport};
 use runi_model::text::{bytes, number};
 use std::collections::BTreeMap;
 
-/// How many scenarios or datasets are shown.
+/// The maximum number of scenarios or datasets shown.
 const LINES: usize = 100;
 
-/// `report` has a line for each scenario, or for each dataset if `by_dataset` is set.
+/// Renders the cost page. `report` is grouped by scenario, or by dataset if `by_dataset` is set.
 #[must_use]
 pub fn cost(site: &PageContext<'_>, report: &CostReport, by_dataset: bool) -> String {
     let money = |amount: f64| {

@@ -1,17 +1,17 @@
 //! The pages of one dataset.
 
 use super::datasets::contract;
-use super::lineage::{self, NodeLabel};
+use super::lineage::{self, Direction, NodeLabel};
 use super::parts::{ago, badge, facts, sentence, table, text, timestamp};
 use super::runs::{broken_rules, checks, run_table};
 use super::{DatasetRow, PageContext, PageName};
-use crate::catalog::{Catalog, ColumnAt, Dataset, DatasetColumn};
+use crate::catalog::{Catalog, ColumnRef, Dataset, DatasetColumn};
 use crate::health::Health;
 use maud::{Markup, html};
 use runi_api::v1::{Annotation, ContractVersion, RunSummary};
 use runi_model::sql::LineageCertainty;
 
-/// What was stored about a dataset over time, newest first.
+/// The stored history of a dataset, newest first.
 #[derive(Debug, Default)]
 pub struct DatasetHistory {
     pub runs: Vec<RunSummary>,
@@ -19,7 +19,7 @@ pub struct DatasetHistory {
     pub annotations: Vec<Annotation>,
 }
 
-/// `None` if the viewer may not see the dataset.
+/// The dataset at an index, if the viewer may see it.
 fn visible<'c>(site: &PageContext<'_>, catalog: &'c Catalog, at: usize) -> Option<&'c Dataset> {
     catalog
         .datasets
@@ -31,7 +31,8 @@ fn column_link(dataset: &Dataset, column: usize) -> String {
     format!("{}#column-{column}", PageName::Columns(&dataset.id).file())
 }
 
-/// The dataset at the position `at` of its catalog. `health_of` gives the health of the others.
+/// Renders the page of a dataset. `at` is its index in the catalog, and `health_of` rates its
+/// neighbors.
 #[must_use]
 pub fn dataset(
     site: &PageContext<'_>,
@@ -47,12 +48,12 @@ pub fn dataset(
     } = row;
     let (status, reason) = Health::of(dataset, outcome, site.now);
 
-    let neighbors = |at: usize, is_upstream: bool| {
+    let neighbors = |at: usize, direction: Direction| {
         let dataset = visible(site, catalog, at);
         dataset
             .into_iter()
             .flat_map(|dataset| {
-                if is_upstream {
+                if direction == Direction::Upstream {
                     &dataset.upstream
                 } else {
                     &dataset.downstream
@@ -74,7 +75,7 @@ pub fn dataset(
             (class, detail)
         };
         Some(NodeLabel {
-            name: dataset.place.clone(),
+            name: dataset.location.clone(),
             detail: detail.to_owned(),
             class,
             link: PageName::Dataset(&dataset.id).file(),
@@ -85,7 +86,7 @@ pub fn dataset(
         p.verdict.(status.names().0) {
             (badge(status.names())) " " (sentence(&reason))
             @if status == Health::Input { "No scenario of this workspace writes it." }
-            @if let Some(last) = outcome.shown_run() { br; a href=(PageName::Run(&last.id).file()) { "See the last run" } }
+            @if let Some(last) = outcome.visible_run() { br; a href=(PageName::Run(&last.id).file()) { "See the last run" } }
         }
         @if let Some(doc) = dataset.contract().map(|contract| &contract.doc).filter(|doc| !doc.is_empty()) { p.doc { (sentence(doc)) } }
         (about(site, row))
@@ -95,7 +96,7 @@ pub fn dataset(
                 [text(&annotation.name), text(&annotation.text), text(&annotation.changed_by), timestamp(annotation.changed)]
             })))
         }
-        @if let Some(last) = outcome.shown_run().filter(|last| !last.checks.is_empty() || !last.broken_rules.is_empty()) {
+        @if let Some(last) = outcome.visible_run().filter(|last| !last.checks.is_empty() || !last.broken_rules.is_empty()) {
             h2 { "Quality of the last run" }
             (checks(&last.checks))
             (broken_rules(&last.broken_rules))
@@ -115,7 +116,7 @@ pub fn dataset(
             })))
         }
     };
-    site.page(PageName::Datasets, &dataset.place, &content)
+    site.page(PageName::Datasets, &dataset.location, &content)
 }
 
 fn about(
@@ -180,7 +181,7 @@ fn about(
         (
             "Override",
             text(if dataset.is_temporary {
-                "This place is used only while an override lasts."
+                "This location is used only while an override is active."
             } else {
                 ""
             }),
@@ -223,19 +224,19 @@ fn column_table(dataset: &Dataset) -> Markup {
     )
 }
 
-/// The lineage of each column of the dataset at the position `at`.
+/// Renders the column-level lineage of the dataset at index `at`.
 #[must_use]
 pub fn columns(site: &PageContext<'_>, catalog: &Catalog, dataset: &Dataset, at: usize) -> String {
-    let visible = |at: ColumnAt| {
+    let visible = |at: ColumnRef| {
         catalog
             .column(at)
             .filter(|(dataset, _)| (site.shows)(&dataset.herd))
     };
-    let neighbors = |at: ColumnAt, is_upstream: bool| {
+    let neighbors = |at: ColumnRef, direction: Direction| {
         visible(at)
             .into_iter()
             .flat_map(|(_, column)| {
-                if is_upstream {
+                if direction == Direction::Upstream {
                     &column.upstream
                 } else {
                     &column.downstream
@@ -244,7 +245,7 @@ pub fn columns(site: &PageContext<'_>, catalog: &Catalog, dataset: &Dataset, at:
             .copied()
             .collect()
     };
-    let label = |at: ColumnAt| {
+    let label = |at: ColumnRef| {
         let (dataset, column) = visible(at)?;
         let name = column.mask.as_ref().map_or_else(
             || column.name.clone(),
@@ -252,7 +253,7 @@ pub fn columns(site: &PageContext<'_>, catalog: &Catalog, dataset: &Dataset, at:
         );
         Some(NodeLabel {
             name,
-            detail: dataset.place.clone(),
+            detail: dataset.location.clone(),
             class: "input",
             link: column_link(dataset, at.1),
         })
@@ -272,7 +273,7 @@ pub fn columns(site: &PageContext<'_>, catalog: &Catalog, dataset: &Dataset, at:
     };
     site.page(
         PageName::Datasets,
-        &format!("Columns of {}", dataset.place),
+        &format!("Columns of {}", dataset.location),
         &content,
     )
 }

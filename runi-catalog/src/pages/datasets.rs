@@ -1,4 +1,4 @@
-//! The first page: all datasets, with the worst ones first.
+//! The index page: all datasets, least healthy first.
 
 use super::parts::{ago, badge, sentence, table, text, with_query};
 use super::{PageContext, PageName, parameter};
@@ -7,10 +7,10 @@ use crate::health::{Health, RunOutcomes};
 use maud::{Markup, html};
 use runi_model::text::{number, plural};
 
-/// How many datasets a server shows on a page.
+/// The page size when pages are served dynamically.
 const PAGE: usize = 100;
 
-/// A dataset, and what is known about its scenario's runs.
+/// A dataset and its latest run results.
 #[derive(Clone, Copy)]
 pub struct DatasetRow<'a> {
     pub catalog: &'a Catalog,
@@ -19,14 +19,14 @@ pub struct DatasetRow<'a> {
 }
 
 impl DatasetRow<'_> {
-    /// Everything by which people look for it, in lowercase.
+    /// The lowercase text that a search matches against.
     fn words(&self) -> String {
         let Self {
             catalog, dataset, ..
         } = self;
         let contract = dataset.contract().map_or("", |contract| &contract.name);
         let names = [
-            &dataset.place,
+            &dataset.location,
             contract,
             dataset.owner(),
             &dataset.herd,
@@ -44,12 +44,12 @@ impl DatasetRow<'_> {
     }
 }
 
-/// The name of the contract of a dataset, and its version.
+/// The name and version of a dataset's contract.
 pub(super) fn contract(dataset: &Dataset) -> Markup {
     html! { @if let Some(contract) = dataset.contract() { (contract.name) @if let Some(version) = contract.version { " " (version) } } }
 }
 
-/// `query` can have `find`, `herd`, `health` and `page`.
+/// Renders the dataset list. `query` accepts the parameters `find`, `herd`, `health` and `page`.
 #[must_use]
 pub fn datasets(site: &PageContext<'_>, rows: &[DatasetRow<'_>], query: &str) -> String {
     let [find, herd, wanted, page] =
@@ -65,7 +65,7 @@ pub fn datasets(site: &PageContext<'_>, rows: &[DatasetRow<'_>], query: &str) ->
             words.iter().all(|word| known.contains(word))
         }
     };
-    // A quarantine has its own page. Here, it would show each problem a second time.
+    // Quarantines have their own page. Listing them here would show each problem twice.
     let listed = rows.iter().filter(|row| {
         row.dataset
             .writer
@@ -87,7 +87,9 @@ pub fn datasets(site: &PageContext<'_>, rows: &[DatasetRow<'_>], query: &str) ->
         )
     });
     found.retain(|((health, _), _)| wanted.is_empty() || health.names().0 == wanted);
-    found.sort_by_key(|((health, _), row)| (*health, &row.dataset.place, &row.catalog.environment));
+    found.sort_by_key(|((health, _), row)| {
+        (*health, &row.dataset.location, &row.catalog.environment)
+    });
 
     let size = if site.viewer.is_some() {
         PAGE
@@ -112,7 +114,7 @@ pub fn datasets(site: &PageContext<'_>, rows: &[DatasetRow<'_>], query: &str) ->
         let DatasetRow { catalog, dataset, outcome } = row;
         [
             html! {
-                a href=(PageName::Dataset(&dataset.id).file()) data-words=[site.viewer.is_none().then(|| row.words())] { (dataset.place) }
+                a href=(PageName::Dataset(&dataset.id).file()) data-words=[site.viewer.is_none().then(|| row.words())] { (dataset.location) }
                 @if site.viewer.is_some() { small { (dataset.herd) " · " (catalog.environment) } }
             },
             html! { (badge(status.names())) @if !reason.is_empty() { small { (sentence(reason)) } } },

@@ -1,4 +1,4 @@
-//! All pages of a workspace without a cluster.
+//! Static pages for a workspace, generated from the local run log.
 
 use super::{DatasetHistory, DatasetRow, PageContext, PageName};
 use crate::catalog::{Catalog, Dataset};
@@ -13,12 +13,12 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
-/// How many runs of each scenario get a page, and how many the list of runs shows.
+/// The number of runs per scenario that get a page, and the length of the run list.
 const RUNS_OF_SCENARIO: usize = 20;
 const RUNS: usize = 200;
 
-/// A run of the log as a cluster describes it.
-fn described(record: &RunRecord, catalog: &Catalog, herd: &str) -> Run {
+/// Converts a local run record to the cluster API's form.
+fn to_api_run(record: &RunRecord, catalog: &Catalog, herd: &str) -> Run {
     let time = |text: &str| text.parse().ok();
     let failed = record
         .verdicts
@@ -57,7 +57,7 @@ fn described(record: &RunRecord, catalog: &Catalog, herd: &str) -> Run {
     }
 }
 
-/// Whether a run had the sink of a dataset, with the location that it has now.
+/// Whether a run had the dataset's sink, at its current location.
 fn is_for(record: &RunRecord, dataset: &Dataset) -> bool {
     let Some(writer) = dataset
         .writer
@@ -66,8 +66,9 @@ fn is_for(record: &RunRecord, dataset: &Dataset) -> bool {
     else {
         return true;
     };
-    // A run knows its interval and its partitions, and names a table in its own way.
-    let start = trim_path(dataset.place.split("${").next().unwrap_or_default());
+    // Compare only the static prefix: a run resolves intervals and partitions, and names tables
+    // differently.
+    let start = trim_path(dataset.location.split("${").next().unwrap_or_default());
     let is_database = dataset.format == POSTGRES || DatabaseSystem::parse(dataset.format).is_some();
     let is_there = |file: &FileRecord| is_database || trim_path(&file.path).starts_with(start);
     record
@@ -81,8 +82,8 @@ fn is_for(record: &RunRecord, dataset: &Dataset) -> bool {
             .all(is_there)
 }
 
-/// Calls `write` with the name and the text of each page. `records` is the log of runs, oldest
-/// first.
+/// Renders all pages, and calls `write` with the file name and HTML of each. `records` is the run
+/// log, oldest first.
 ///
 /// # Errors
 /// The first error of `write`.
@@ -189,7 +190,7 @@ fn write_runs<'r, E>(
         .rev()
         .filter(|record| record.environment == catalog.environment)
     {
-        // The log is a file of the workspace, so an id could be a path.
+        // The run log is untrusted, so an id could be a path.
         let file = PageName::Run(&record.run_id).file();
         let Some(herd) = herds
             .get(&record.slug)
@@ -198,10 +199,8 @@ fn write_runs<'r, E>(
             continue;
         };
 
-        let (known, outcome) = (
-            runs.entry(&record.slug).or_default(),
-            outcomes.entry(&record.slug).or_default(),
-        );
+        let known = runs.entry(&record.slug).or_default();
+        let outcome = outcomes.entry(&record.slug).or_default();
         let is_current = outputs
             .get(&record.slug)
             .into_iter()
@@ -216,7 +215,7 @@ fn write_runs<'r, E>(
         }
 
         if known.len() < RUNS_OF_SCENARIO && known.iter().all(|run| run.id != record.run_id) {
-            let run = described(record, catalog, herd);
+            let run = to_api_run(record, catalog, herd);
             write(&file, &super::run(site, &run, Some(catalog), &[]))?;
             let summary = summarize(&run);
             if is_current && outcome.last.is_none() && run.state() != State::Cancelled {
@@ -229,7 +228,7 @@ fn write_runs<'r, E>(
     Ok(LocalHistory { runs, outcomes })
 }
 
-/// IDs sort by time.
+/// The newest runs. Ids sort by time.
 fn newest<'r>(runs: impl Iterator<Item = &'r RunSummary>, limit: usize) -> Vec<RunSummary> {
     let mut runs: Vec<&RunSummary> = runs.collect();
     runs.sort_by_key(|run| Reverse(&run.id));

@@ -1,21 +1,21 @@
-//! Draws the lineage around one dataset or column. Only its surroundings are visited, so the size
-//! of the whole graph does not matter.
+//! Draws the lineage graph around one dataset or column. Only its neighborhood is visited, so the
+//! size of the whole graph does not matter.
 
 use maud::{Markup, html};
 use runi_model::text::number;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How many steps are drawn in each direction.
+/// The number of hops drawn in each direction.
 const DEPTH: usize = 2;
-/// How many nodes are drawn at each step, and how many direct neighbors are listed.
+/// The number of nodes drawn per layer, and of direct neighbors listed.
 const DRAWN: usize = 8;
 const LISTED: usize = 200;
-/// The size of a node, and the distances between the corners of two, in pixels.
+/// The size of a node and the grid spacing, in pixels.
 const WIDTH: usize = 200;
 const HEIGHT: usize = 46;
 const STEP_X: usize = 240;
 const STEP_Y: usize = 56;
-/// How many characters fit into a node.
+/// The maximum label length, in characters.
 const CHARACTERS: usize = 24;
 
 pub(super) struct NodeLabel {
@@ -25,20 +25,26 @@ pub(super) struct NodeLabel {
     pub link: String,
 }
 
-/// Returns a node's upstream neighbors if the flag is set, and its downstream neighbors otherwise.
-type Neighbors<'a, N> = &'a dyn Fn(N, bool) -> Vec<N>;
-/// `None` if the viewer may not see the node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Direction {
+    Upstream,
+    Downstream,
+}
+
+/// Returns a node's neighbors in one direction.
+type Neighbors<'a, N> = &'a dyn Fn(N, Direction) -> Vec<N>;
+/// Returns a node's label, or `None` if the viewer may not see it.
 type NodeLabels<'a, N> = &'a dyn Fn(N) -> Option<NodeLabel>;
 
 /// The nodes at one distance from the center.
 struct LineageLayer<N> {
     nodes: Vec<N>,
-    /// How many others there are.
+    /// The number of omitted nodes.
     more: usize,
 }
 
-/// The end of a path says more than its start.
-fn fitted(text: &str) -> String {
+/// Truncates a label at its start, because the end of a path is more informative.
+fn truncate_label(text: &str) -> String {
     match text.chars().count().checked_sub(CHARACTERS) {
         None | Some(0) => text.to_owned(),
         Some(excess) => std::iter::once('…')
@@ -47,7 +53,7 @@ fn fitted(text: &str) -> String {
     }
 }
 
-/// From left to right.
+/// The layers from left (upstream) to right (downstream).
 fn layers<N: Copy + Ord>(center: N, neighbors: Neighbors<'_, N>) -> Vec<LineageLayer<N>> {
     let mut seen = BTreeSet::from([center]);
     let mut layers = vec![LineageLayer {
@@ -55,12 +61,12 @@ fn layers<N: Copy + Ord>(center: N, neighbors: Neighbors<'_, N>) -> Vec<LineageL
         more: 0,
     }];
 
-    for is_upstream in [true, false] {
+    for direction in [Direction::Upstream, Direction::Downstream] {
         for _ in 0..DEPTH {
-            // Neighbors stay in the order of their nodes, so that few lines cross.
+            // Keep neighbors in the order of their nodes, to reduce edge crossings.
             let last = layers.last().into_iter().flat_map(|layer| &layer.nodes);
             let mut nodes: Vec<N> = last
-                .flat_map(|node| neighbors(*node, is_upstream))
+                .flat_map(|node| neighbors(*node, direction))
                 .filter(|node| seen.insert(*node))
                 .collect();
             if nodes.is_empty() {
@@ -71,27 +77,28 @@ fn layers<N: Copy + Ord>(center: N, neighbors: Neighbors<'_, N>) -> Vec<LineageL
             nodes.truncate(DRAWN);
             layers.push(LineageLayer { nodes, more });
         }
-        if is_upstream {
+        if direction == Direction::Upstream {
             layers.reverse();
         }
     }
     layers
 }
 
-/// A drawing, and the direct neighbors as lists, which screen readers and phones show better.
+/// Renders the graph, and the direct neighbors as lists for screen readers and small screens.
 pub(super) fn around<N: Copy + Ord>(
     center: N,
     neighbors: Neighbors<'_, N>,
     label: NodeLabels<'_, N>,
 ) -> Markup {
-    let [upstream, downstream] = [true, false].map(|is_upstream| neighbors(center, is_upstream));
+    let [upstream, downstream] =
+        [Direction::Upstream, Direction::Downstream].map(|direction| neighbors(center, direction));
     if upstream.is_empty() && downstream.is_empty() {
-        return html! { p { "It is not made from anything else here, and nothing is made from it." } };
+        return html! { p { "It has no upstream or downstream dependencies." } };
     }
 
     html! {
         (drawing(center, neighbors, label))
-        div.neighbors { @for (title, nodes) in [("Made from", upstream), ("Used for", downstream)] { @if !nodes.is_empty() {
+        div.neighbors { @for (title, nodes) in [("Upstream", upstream), ("Downstream", downstream)] { @if !nodes.is_empty() {
             details open[nodes.len() <= DRAWN] {
                 summary { (title) " (" (number(nodes.len() as u64)) ")" }
                 ul {
@@ -113,10 +120,8 @@ fn drawing<N: Copy + Ord>(
 ) -> Markup {
     let layers = layers(center, neighbors);
     let rows = |layer: &LineageLayer<N>| layer.nodes.len() + usize::from(layer.more > 0);
-    let (width, height) = (
-        layers.len() * STEP_X + WIDTH + 4 - STEP_X,
-        layers.iter().map(rows).max().unwrap_or(1) * STEP_Y,
-    );
+    let width = layers.len() * STEP_X + WIDTH + 4 - STEP_X;
+    let height = layers.iter().map(rows).max().unwrap_or(1) * STEP_Y;
     let corner = |column: usize, layer: &LineageLayer<N>, row: usize| {
         (
             column * STEP_X + 2,
@@ -135,17 +140,16 @@ fn drawing<N: Copy + Ord>(
         );
     }
 
-    // Nodes that the viewer may not see have no neighbors, so each line is looked for from both of
-    // its ends.
+    // Hidden nodes report no neighbors, so look for each edge from both ends.
     let mut lines = BTreeSet::new();
     for (node, own) in &corners {
         lines.extend(
-            neighbors(*node, true)
+            neighbors(*node, Direction::Upstream)
                 .iter()
                 .filter_map(|other| Some((*corners.get(other)?, *own))),
         );
         lines.extend(
-            neighbors(*node, false)
+            neighbors(*node, Direction::Downstream)
                 .iter()
                 .filter_map(|other| Some((*own, *corners.get(other)?))),
         );
@@ -156,15 +160,15 @@ fn drawing<N: Copy + Ord>(
         format!("M{from_x} {from_y}C{middle} {from_y} {middle} {to_y} {to_x} {to_y}m-7 -4l7 4l-7 4")
     };
 
-    // The lists say the same, so the drawing is hidden from screen readers and from the keyboard.
+    // The lists carry the same information, so hide the graph from screen readers and the keyboard.
     html! { svg.lineage aria-hidden="true" width=(width) viewBox={ "0 0 " (width) " " (height) } {
         @for line in lines.into_iter().filter(|(from, to)| to.0 == from.0 + STEP_X) { path d=(path(line)) {} }
         @for (node, (x, y)) in &corners { g.center[*node == center] transform={ "translate(" (x) " " (y) ")" } { @match label(*node) {
             Some(label) => a.(label.class) href=(label.link) tabindex="-1" {
                 title { (label.name) ": " (label.detail) }
                 rect width=(WIDTH) height=(HEIGHT) rx="6" {}
-                text x="10" y="19" { (fitted(&label.name)) }
-                text.detail x="10" y="37" { (fitted(&label.detail)) }
+                text x="10" y="19" { (truncate_label(&label.name)) }
+                text.detail x="10" y="37" { (truncate_label(&label.detail)) }
             },
             None => { rect.hidden width=(WIDTH) height=(HEIGHT) rx="6" {} text.detail x="10" y="28" { "data of another herd" } }
         } } }
@@ -181,9 +185,9 @@ mod tests {
 
     #[test]
     fn only_the_surroundings_of_a_node_are_drawn() {
-        // A tree without an end, in which each node has 100 children.
-        let neighbors = |node: u64, is_upstream: bool| {
-            if is_upstream {
+        // An infinite tree in which each node has 100 children.
+        let neighbors = |node: u64, direction: Direction| {
+            if direction == Direction::Upstream {
                 vec![node / 100]
             } else {
                 (node * 100..node * 100 + 100).collect()

@@ -1,5 +1,5 @@
-//! The pages as HTML. They need no script. All are in one directory and link to each other by name,
-//! so they also work as files.
+//! Renders the dashboard's HTML pages. They work without JavaScript, and use relative links within
+//! one directory, so they also work as static files.
 
 mod cluster;
 mod cost;
@@ -22,10 +22,10 @@ use maud::{DOCTYPE, Markup, html};
 use parts::{sentence, time};
 use std::time::SystemTime;
 
-/// A file that the pages load.
+/// A static file that the pages load.
 pub struct Asset {
     pub name: &'static str,
-    /// Its media type.
+    /// The media type.
     pub kind: &'static str,
     pub text: &'static str,
 }
@@ -58,7 +58,7 @@ pub enum PageName<'a> {
 }
 
 impl<'a> PageName<'a> {
-    /// Reads the name of a file, such as `runs.html`. An empty one stands for the first page.
+    /// Parses a file name such as `runs.html`. An empty name means the index page.
     #[must_use]
     pub fn parse(file: &'a str) -> Option<Self> {
         let stem = if file.is_empty() {
@@ -103,7 +103,7 @@ impl<'a> PageName<'a> {
     }
 }
 
-/// The pages in the menu. Only a cluster has those after the first three.
+/// The menu entries. Static pages have only the first three.
 const MENU: [(PageName<'static>, &str); 6] = [
     (PageName::Datasets, "Datasets"),
     (PageName::Runs, "Runs"),
@@ -116,8 +116,7 @@ const MENU: [(PageName<'static>, &str); 6] = [
 /// The context in which pages are rendered.
 #[derive(Clone, Copy)]
 pub struct PageContext<'a> {
-    /// The account for which a cluster renders the pages. `None` if they are files, which cannot
-    /// answer a query.
+    /// The signed-in account. `None` for static files, which cannot handle queries.
     pub viewer: Option<&'a str>,
     pub now: SystemTime,
     /// Whether the viewer may see the datasets of a herd.
@@ -125,7 +124,7 @@ pub struct PageContext<'a> {
 }
 
 impl PageContext<'_> {
-    /// `section` is the item of the menu to which the page belongs.
+    /// Wraps content in the page layout. `section` is the active menu entry.
     fn page(&self, section: PageName<'_>, title: &str, content: &Markup) -> String {
         let menu = MENU
             .iter()
@@ -147,14 +146,14 @@ impl PageContext<'_> {
         document(title, &body)
     }
 
-    /// A page that only says something, such as that a dataset does not exist.
+    /// Renders a page with only a message, such as that a dataset does not exist.
     #[must_use]
     pub fn message(&self, title: &str, text: &str) -> String {
         self.page(PageName::Run(""), title, &html! { p { (sentence(text)) } })
     }
 }
 
-/// The page on which people sign in and out.
+/// The file name of the sign-in page.
 pub const SIGN_IN: &str = "account.html";
 
 fn document(title: &str, body: &Markup) -> String {
@@ -176,7 +175,7 @@ fn document(title: &str, body: &Markup) -> String {
     page.into_string()
 }
 
-/// A page without a menu, for someone who may not see the others.
+/// Renders a message page without a menu, for viewers who lack access.
 #[must_use]
 pub fn notice(title: &str, text: &str) -> String {
     document(
@@ -185,8 +184,8 @@ pub fn notice(title: &str, text: &str) -> String {
     )
 }
 
-/// Asks for a token. `problem` is why the last one was rejected, and `is_signed_in` that the
-/// browser has one.
+/// Renders the sign-in form. `problem` is why the last token was rejected; `is_signed_in` adds a
+/// sign-out button.
 #[must_use]
 pub fn sign_in(problem: Option<&str>, is_signed_in: bool) -> String {
     let body = html! { main.narrow {
@@ -206,7 +205,7 @@ pub fn sign_in(problem: Option<&str>, is_signed_in: bool) -> String {
     document("Sign in", &body)
 }
 
-/// The value of a parameter in a query such as `find=orders&page=2`. Empty if it is missing.
+/// Extracts a parameter from a query string such as `find=orders&page=2`. Empty if it is missing.
 #[must_use]
 pub fn parameter(query: &str, name: &str) -> String {
     url::form_urlencoded::parse(query.as_bytes())

@@ -8,10 +8,9 @@ use runi_api::v1::run::State;
 use runi_model::text::{age, number};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// A message in which names are in backticks.
+/// Renders a message, with backtick-quoted names as `<code>`.
 pub(super) fn sentence(text: &str) -> Markup {
-    // A quoted title can have names of its own. Then it is not clear which backticks belong
-    // together.
+    // A quoted title can itself contain backticks, which makes the pairing ambiguous.
     if text
         .split('`')
         .skip(1)
@@ -23,7 +22,7 @@ pub(super) fn sentence(text: &str) -> Markup {
     html! { @for (at, part) in text.split('`').enumerate() { @if at % 2 == 0 { (part) } @else { code { (part) } } } }
 }
 
-/// For example, `2026-01-05 06:00 UTC`.
+/// Renders a timestamp such as `2026-01-05 06:00 UTC`.
 pub(super) fn time(at: SystemTime) -> Markup {
     let seconds = at
         .duration_since(UNIX_EPOCH)
@@ -41,7 +40,8 @@ pub(super) fn timestamp(at: Option<Timestamp>) -> Markup {
         .unwrap_or_default()
 }
 
-/// For example, `5m ago`. Files are read later than they are written, so they have the time itself.
+/// Renders a relative time such as `5m ago`. Static files get the absolute time, because they are
+/// read later.
 pub(super) fn ago(site: &PageContext<'_>, at: SystemTime) -> Markup {
     if site.viewer.is_none() {
         return time(at);
@@ -49,7 +49,7 @@ pub(super) fn ago(site: &PageContext<'_>, at: SystemTime) -> Markup {
     html! { (age(site.now.duration_since(at).unwrap_or_default().as_secs())) " ago" }
 }
 
-/// The word says it, too, so nobody has to tell colours apart.
+/// Renders a status badge. It has a label, so that color is not the only signal.
 pub(super) fn badge((class, label): (&str, &str)) -> Markup {
     html! { span.badge.(class) { (label) } }
 }
@@ -65,8 +65,8 @@ pub(super) fn state(state: State) -> Markup {
     })
 }
 
-/// A table. A column whose name begins with `#` has numbers. On a phone, each row becomes a list in
-/// which the cells have labels.
+/// Renders a table. A leading `#` marks a numeric column. On small screens, each row becomes a
+/// labeled list.
 pub(super) fn table<const N: usize>(
     caption: &str,
     header: [&str; N],
@@ -76,7 +76,7 @@ pub(super) fn table<const N: usize>(
         name.strip_prefix('#')
             .map_or((name, None), |name| (name, Some("number")))
     });
-    // Browsers forget what a table is when its style changes, unless it has roles.
+    // Browsers drop table semantics when CSS changes the display mode, unless roles are explicit.
     html! { table role="table" aria-label=(caption) {
         thead { tr role="row" { @for (name, class) in columns { th role="columnheader" scope="col" class=[class] { (name) } } } }
         tbody { @for row in rows { tr role="row" {
@@ -93,7 +93,7 @@ pub(super) fn count(count: u64) -> Markup {
     text(number(count))
 }
 
-/// Pairs of a term and its value. Those without a value are omitted.
+/// Renders a description list, omitting empty values.
 pub(super) fn facts<'a>(facts: impl IntoIterator<Item = (&'a str, Markup)>) -> Markup {
     html! { dl { @for (term, value) in facts { @if !value.0.is_empty() { div { dt { (term) } dd { (value) } } } } } }
 }

@@ -1,4 +1,4 @@
-//! The pages of runs: where each row went, and why rows were quarantined.
+//! The run pages: row accounting, and the reasons for quarantined rows.
 
 use super::parts::{count, facts, sentence, state, table, text, timestamp, with_query};
 use super::{DatasetRow, PageContext, PageName};
@@ -13,14 +13,14 @@ use runi_model::text::{bytes, duration, number, plural};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// How many scenarios the page of the quarantine shows.
+/// The maximum number of scenarios on the quarantine page.
 const QUARANTINES: usize = 100;
 
 const NO_RUNS_IN_CLUSTER: &str = "Nothing has run in your herds yet, or you cannot `read:runs`.";
 const NO_RUNS_IN_LOG: &str =
     "Nothing has run yet. Use `runi run`, and then `runi dashboard --out DIR` again.";
 
-/// With a sink, only its rows count as written.
+/// Renders a table of runs. If `sink` is given, only its rows count as written.
 pub(super) fn run_table(runs: &[RunSummary], sink: Option<&str>) -> Markup {
     let row = |run: &RunSummary| {
         let written = run
@@ -28,7 +28,7 @@ pub(super) fn run_table(runs: &[RunSummary], sink: Option<&str>) -> Markup {
             .iter()
             .filter(|(name, _)| sink.is_none_or(|sink| *name == sink))
             .map(|(_, rows)| *rows);
-        // A run that fails writes only its quarantine.
+        // A failed run writes only its quarantine.
         let written = written.filter(|_| sink.is_some() || run.state() == State::Succeeded);
         let has_counts = run.state() == State::Succeeded || run.rows_read > 0;
         let [read, quarantined, written, took] = match has_counts {
@@ -82,7 +82,7 @@ pub(super) fn broken_rules(rules: &[BrokenRule]) -> Markup {
     html! { @if !rules.is_empty() { (table("Broken rules", ["Broken rule", "Stage", "Policy", "#Rows"], rules.iter().map(row))) } }
 }
 
-/// `older` is the value of `before` for the next page, or empty.
+/// Renders the run list. `older` is the `before` parameter for the next page, or empty.
 #[must_use]
 pub fn runs(site: &PageContext<'_>, runs: &[RunSummary], older: &str) -> String {
     let content = html! {
@@ -94,8 +94,8 @@ pub fn runs(site: &PageContext<'_>, runs: &[RunSummary], older: &str) -> String 
     site.page(PageName::Runs, "Runs", &content)
 }
 
-/// `catalog` is that of its workspace and environment, if it still has one. `examples` are some of
-/// the rows that it has quarantined.
+/// Renders the page of a run. `catalog` belongs to its workspace and environment, if they are still
+/// deployed. `examples` is a sample of its quarantined rows.
 #[must_use]
 pub fn run(
     site: &PageContext<'_>,
@@ -187,10 +187,11 @@ fn recorded(
     let links: BTreeMap<&str, String> = written
         .map(|(writer, dataset)| (writer.sink.as_str(), PageName::Dataset(&dataset.id).file()))
         .collect();
-    let (rules, results) = (summary::broken_rules(record), summary::checks(record));
+    let rules = summary::broken_rules(record);
+    let results = summary::checks(record);
 
     html! {
-        // The address of a webhook can be a secret.
+        // Omit the webhook URL, which can be a secret.
         @for alert in record.alerts.iter().filter(|alert| alert.error.is_some()) {
             p.verdict.failed { "The alert on " code { (alert.on) } " could not be sent." }
         }
@@ -229,8 +230,8 @@ fn stage(stage: &StageRecord) -> [Markup; 6] {
     ]
 }
 
-/// The sums for each source or sink. Paths are omitted, because those of partitions have values of
-/// columns.
+/// Renders totals per source or sink. Paths are omitted, because partition paths contain column
+/// values.
 fn files(kind: &str, files: &[FileRecord], links: &BTreeMap<&str, String>) -> Markup {
     let mut by_name: BTreeMap<&str, Vec<&FileRecord>> = BTreeMap::new();
     files
@@ -251,18 +252,18 @@ fn files(kind: &str, files: &[FileRecord], links: &BTreeMap<&str, String>) -> Ma
     )
 }
 
-/// The scenarios whose last run has quarantined rows.
+/// Renders the list of scenarios whose last run quarantined rows.
 #[must_use]
 pub fn quarantine(site: &PageContext<'_>, rows: &[DatasetRow<'_>]) -> String {
     let mut by_run: BTreeMap<&str, (&RunSummary, Vec<&DatasetRow<'_>>)> = BTreeMap::new();
     for row in rows {
         if let Some(last) = row
             .outcome
-            .shown_run()
+            .visible_run()
             .filter(|last| last.rows_quarantined > 0)
         {
-            let (_, places) = by_run.entry(&last.id).or_insert((last, Vec::new()));
-            places.extend(
+            let (_, quarantines) = by_run.entry(&last.id).or_insert((last, Vec::new()));
+            quarantines.extend(
                 row.dataset
                     .writer
                     .iter()
@@ -280,19 +281,19 @@ pub fn quarantine(site: &PageContext<'_>, rows: &[DatasetRow<'_>]) -> String {
             @if !found.is_empty() { " in " (plural(found.len() as u64, "scenario")) } ". "
             @if found.len() > QUARANTINES { "These are the " (QUARANTINES) " with the most." }
         }
-        @for (run, places) in found.iter().take(QUARANTINES) {
+        @for (run, quarantines) in found.iter().take(QUARANTINES) {
             h2 { (run.scenario) " " small { (run.herd) " · " (run.environment) } }
             p {
                 a href=(PageName::Run(&run.id).file()) { "The run of " (timestamp(run.time)) }
                 " has read " (plural(run.rows_read, "row")) ", and quarantined " (number(run.rows_quarantined)) ". "
-                @for row in places { "They are in " a href=(PageName::Dataset(&row.dataset.id).file()) { (row.dataset.place) } ". " }
-                @if places.is_empty() { (sentence(&format!("They are in `.runi/quarantine/{}`, because the \
+                @for row in quarantines { "They are in " a href=(PageName::Dataset(&row.dataset.id).file()) { (row.dataset.location) } ". " }
+                @if quarantines.is_empty() { (sentence(&format!("They are in `.runi/quarantine/{}`, because the \
                      scenario has no sink with `on=invalid`.", run.scenario))) }
             }
             (broken_rules(&run.broken_rules))
             @if run.state() == State::Succeeded {
-                @let place = site.viewer.map(|_| format!(" --cluster --workspace {} --env {}", slug(&run.workspace), run.environment));
-                @let command = format!("runi replay {}{}", run.scenario, place.unwrap_or_default());
+                @let cluster_flags = site.viewer.map(|_| format!(" --cluster --workspace {} --env {}", slug(&run.workspace), run.environment));
+                @let command = format!("runi replay {}{}", run.scenario, cluster_flags.unwrap_or_default());
                 p { (sentence(&format!("`{command}` lists the rows that still wait, and says how \
                      corrected ones reach the outputs."))) }
             }

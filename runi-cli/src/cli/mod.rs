@@ -1,4 +1,4 @@
-//! The options that all commands have. The arguments of each command are beside its code in
+//! The top-level parser and the global options. Each command defines its own arguments in
 //! `commands`.
 
 mod applicability;
@@ -26,7 +26,7 @@ use std::sync::Arc;
     propagate_version = true
 )]
 #[command(after_help = "\
-Exit codes: 0 success, 1 problems, 2 usage, 3 differences, 4 environment, 5 output refused, 130 \
+Exit codes: 0 success, 1 problems, 2 usage, 3 differences, 4 environment, 5 write conflict, 130 \
 interrupted.
 
 Start with: runi init demo && runi -C demo run
@@ -42,16 +42,14 @@ impl Cli {
     /// Like [`Parser::try_parse_from`], but groups the commands in the help under headings and
     /// rejects flags that would have no effect.
     pub(crate) fn read(mut arguments: Vec<OsString>) -> Result<Self, clap::Error> {
-        // Clap's own `help` would be in each list of commands.
+        // Clap's `help` subcommand is disabled, since it would appear in every command list.
         if arguments.get(1).is_some_and(|first| first == "help") {
             arguments.remove(1);
             arguments.push("--help".into());
         }
         let command = Self::command();
-        let (header, literal) = (
-            *command.get_styles().get_header(),
-            *command.get_styles().get_literal(),
-        );
+        let header = *command.get_styles().get_header();
+        let literal = *command.get_styles().get_literal();
         let mut help = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
         for below in command
             .get_subcommands()
@@ -95,7 +93,13 @@ pub(crate) struct GlobalArgs {
     #[arg(long = "var", value_name = "NAME=VALUE", global = true, value_parser = values::key_value)]
     pub variables: Vec<(String, String)>,
     /// When to use color (respects NO_COLOR)
-    #[arg(long, value_enum, default_value_t = ColorChoice::Auto, value_name = "WHEN", global = true)]
+    #[arg(
+        long,
+        value_enum,
+        default_value_t = ColorChoice::Auto,
+        value_name = "WHEN",
+        global = true
+    )]
     pub color: ColorChoice,
     /// Print only data and errors
     #[arg(short, long, global = true)]

@@ -15,7 +15,11 @@ use runi_package::{Fetcher, UpdateMode};
 #[derive(Debug, Args)]
 #[command(
     group = ArgGroup::new("source").required(true).args(["git", "artifact"]),
-    after_help = "The package is vendored into `packages/NAME`. Commit it, so that builds are reproducible and updates show up in code review.\n\nExamples:\n  runi add base --git . --tag v1.0.0\n  runi add orders --artifact registry/orders:1.0.0"
+    after_help = "The package is vendored into `packages/NAME`. Commit it, so that builds are \
+         reproducible and updates show up in code review.\n\n\
+         Examples:\n  \
+         runi add base --git . --tag v1.0.0\n  \
+         runi add orders --artifact registry/orders:1.0.0"
 )]
 pub(crate) struct AddArgs {
     /// Name of the package in this workspace

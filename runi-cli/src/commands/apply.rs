@@ -1,8 +1,8 @@
-//! `runi apply`: makes the cluster run what the workspace declares.
+//! `runi apply`: deploys the workspace to the cluster.
 
 use super::plan;
 use crate::cli::GlobalArgs;
-use crate::cluster::{ClusterSession, once};
+use crate::cluster::{ClusterSession, idempotent};
 use crate::error::{CommandError, Exit};
 use crate::render::cluster::print_state;
 use crate::render::text::plural;
@@ -58,7 +58,7 @@ pub(super) fn exec(
     execute(&cluster, plan, args.remove, args.wait, shell)
 }
 
-/// Prints a plan, and does what it says.
+/// Prints a plan, and applies it.
 pub(super) fn execute(
     cluster: &ClusterSession,
     plan: Plan,
@@ -90,25 +90,29 @@ pub(super) fn execute(
         return Err(CommandError::problems(message).hint("pass `--remove` to confirm"));
     }
 
-    let request = once(ApplyRequest { plan: Some(plan) });
-    let has_changes = request()
-        .get_ref()
-        .plan
-        .as_ref()
-        .is_some_and(|plan| !plan.actions.is_empty());
+    let request = idempotent(ApplyRequest {
+        plan: Some(plan.clone()),
+    });
     let applied = cluster.call(async |client| client.apply(request()).await)?;
-    if !has_changes {
-        warn_of_failed(cluster, shell)?;
+    if plan.actions.is_empty() {
+        warn_about_failed_runs(cluster, &plan, shell)?;
     }
 
-    started(cluster, &applied.runs, wait, shell)
+    report_started(cluster, &applied.runs, wait, shell)
 }
 
-/// `runi apply` does not repeat a failed run if the same version has succeeded before, so it only
-/// warns.
-fn warn_of_failed(cluster: &ClusterSession, shell: &Shell) -> Result<(), CommandError> {
+/// Warns about scenarios whose last run failed. `runi apply` does not retry them if the same
+/// version has succeeded before.
+fn warn_about_failed_runs(
+    cluster: &ClusterSession,
+    plan: &Plan,
+    shell: &Shell,
+) -> Result<(), CommandError> {
+    let request = ListScenariosRequest {
+        workspace: plan.workspace.clone(),
+    };
     let scenarios = cluster
-        .call(async |client| client.list_scenarios(ListScenariosRequest::default()).await)?
+        .call(async |client| client.list_scenarios(request.clone()).await)?
         .scenarios;
     let has_failed = |scenario: &&Scenario| {
         scenario
@@ -118,6 +122,7 @@ fn warn_of_failed(cluster: &ClusterSession, shell: &Shell) -> Result<(), Command
     };
     let failed: Vec<&str> = scenarios
         .iter()
+        .filter(|scenario| scenario.environment == plan.environment)
         .filter(has_failed)
         .map(|scenario| scenario.name.as_str())
         .collect();
@@ -130,8 +135,8 @@ fn warn_of_failed(cluster: &ClusterSession, shell: &Shell) -> Result<(), Command
     Ok(())
 }
 
-/// Reports runs that have been started, and waits for them if this is wanted.
-pub(super) fn started(
+/// Reports the started runs, and waits for them if `wait` is set.
+pub(super) fn report_started(
     cluster: &ClusterSession,
     runs: &[Run],
     wait: bool,

@@ -28,7 +28,11 @@ pub(super) fn exec(
 ) -> Result<Exit, CommandError> {
     let artifact = artifact::current(global, shell)?;
     if args.format == DataFormat::Json {
-        shell.print_json(&json!({ "name": artifact.name(), "version": artifact.version(), "digest": artifact.digest() }))?;
+        shell.print_json(&json!({
+            "name": artifact.name(),
+            "version": artifact.version(),
+            "digest": artifact.digest(),
+        }))?;
     }
     Ok(Exit::Ok)
 }

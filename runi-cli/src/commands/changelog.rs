@@ -1,4 +1,4 @@
-//! `runi changelog`: a section for the changelog, generated from the changes in meaning.
+//! `runi changelog`: generates a changelog section from the semantic diff.
 
 use crate::cli::GlobalArgs;
 use crate::comparison::{self, WorkspaceComparison};

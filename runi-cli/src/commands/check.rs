@@ -76,7 +76,7 @@ pub(super) fn exec(
         shell.note(&line);
     }
 
-    // The process ends now. To free the memory of thousands of files would only take time.
+    // The process is about to exit, so skip the cost of freeing thousands of parsed files.
     std::mem::forget(workspace);
     Ok(exit)
 }

@@ -152,8 +152,8 @@ pub(super) fn exec(
     })
 }
 
-/// The plan of the cluster, or why there is none. A review must not depend on the cluster, so this
-/// is never an error.
+/// Plans the deployment. A review must not depend on the cluster, so the caller reports an error
+/// without failing.
 fn plan(
     report: &CheckReport,
     tests: &[TestResult],
@@ -164,7 +164,7 @@ fn plan(
     if report.has_errors() || tests.iter().any(|test| !test.is_ok()) {
         return Err(has_problems());
     }
-    // What has drifted is no part of the change.
+    // Drift is not part of the change under review.
     let made = ClusterSession::connect()
         .and_then(|cluster| super::plan::make(&cluster, true, global, shell));
     made.map_err(|error| {
@@ -176,7 +176,7 @@ fn plan(
     })
 }
 
-/// Prints the annotations of GitHub.
+/// Prints GitHub Actions annotations.
 fn print_annotations(
     report: &CheckReport,
     tests: &[TestResult],

@@ -1,7 +1,7 @@
 //! `runi compile`: shows the pipeline of a scenario without running it, or writes it as SQL or
 //! Rust.
 
-use crate::cli::GlobalArgs;
+use crate::cli::{DataFormat, GlobalArgs};
 use crate::comparison;
 use crate::emitted_crate;
 use crate::error::{CommandError, Exit};
@@ -65,12 +65,11 @@ pub(super) fn exec(
     global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
-    let (_, pipelines) = workspace::select_pipelines(
-        global,
-        &args.scenarios,
-        args.emit == EmitFormat::Json,
-        shell,
-    )?;
+    let error_format = match args.emit {
+        EmitFormat::Json => DataFormat::Json,
+        _ => DataFormat::Human,
+    };
+    let (_, pipelines) = workspace::select_pipelines(global, &args.scenarios, error_format, shell)?;
     let graphs = || {
         pipelines
             .iter()
@@ -115,7 +114,7 @@ fn translate(
             .unwrap_or_else(|| unit.containing(comparison::now()).previous());
         if unit.containing(interval.start()) != interval {
             let message = format!(
-                "`{}` works by {}, but `--interval` is {interval}",
+                "`{}` runs per {}, but `--interval` is {interval}",
                 pipeline.scenario,
                 unit.as_str()
             );
@@ -158,11 +157,11 @@ fn translate(
         }
     }
 
-    let Some(refusal) = gaps.iter().find(|gap| gap.is_rejection()) else {
+    let Some(rejection) = gaps.iter().find(|gap| gap.is_rejection()) else {
         return Ok(Exit::Ok);
     };
     Err(
         CommandError::problems(format!("the {kind} lacks some of the selected scenarios"))
-            .explained(refusal.code.id),
+            .explained(rejection.code.id),
     )
 }

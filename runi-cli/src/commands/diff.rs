@@ -5,7 +5,7 @@ use crate::comparison::{self, WorkspaceComparison};
 use crate::error::{CommandError, Exit};
 use crate::render::diff::{summary, to_text};
 use crate::shell::{Shell, StatusTone};
-use crate::workspace::exit_of_errors;
+use crate::workspace::exit_for_errors;
 use clap::{Args, ValueEnum};
 use runi_diff::DiffRequest;
 use runi_diff::render::{MarkdownOptions, github, json, markdown, sarif};
@@ -86,6 +86,11 @@ pub(super) fn exec(
     global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
+    let request = request(args);
+    if args.history.is_some() && matches!(request, DiffRequest::Paths(..)) {
+        return Err(CommandError::ignored_flag("--history", "git revisions"));
+    }
+
     let options = comparison::ComparisonOptions {
         history: args.history.clone(),
         with_data: args.with_data.clone(),
@@ -97,7 +102,7 @@ pub(super) fn exec(
         workspace,
         prefix,
         ..
-    } = comparison::compare(&request(args), &options, global)?;
+    } = comparison::compare(&request, &options, global)?;
 
     match args.format {
         DiffFormat::Human => {
@@ -124,7 +129,7 @@ pub(super) fn exec(
     }
 
     if diff.is_denied() {
-        return Ok(exit_of_errors(&diff.all_problems()));
+        return Ok(exit_for_errors(&diff.all_problems()));
     }
     let differs = diff.differs() || !diff.uncompared().is_empty();
     Ok(if differs && args.exit_on == ExitOn::Differences {

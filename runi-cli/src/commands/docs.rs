@@ -1,4 +1,4 @@
-//! `runi docs`: opens or searches the documentation of Runi.
+//! `runi docs`: opens or searches the embedded documentation.
 
 use crate::cli::{DataFormat, GlobalArgs};
 use crate::error::{CommandError, Exit};
@@ -27,7 +27,13 @@ pub(crate) struct DocsArgs {
     #[arg(long, value_name = "DIR", conflicts_with = "words")]
     pub out: Option<PathBuf>,
     /// Output format of a search
-    #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT", requires = "words")]
+    #[arg(
+        long,
+        value_enum,
+        default_value_t = DataFormat::Human,
+        value_name = "FORMAT",
+        requires = "words"
+    )]
     pub format: DataFormat,
 }
 
@@ -72,7 +78,7 @@ fn open(out: Option<&Path>, global: &GlobalArgs, shell: &Shell) -> Result<Exit, 
 
     let start = directory.join(runi_docs::START);
     if out.is_none() && io::stdout().is_terminal() {
-        // Without a desktop, the printed path is all that helps.
+        // Best effort: without a desktop, the user can still open the printed path.
         let opener = if cfg!(target_os = "macos") {
             "open"
         } else {

@@ -35,10 +35,8 @@ pub(super) fn exec(
     }
 
     let word = if args.dry_run { "Would fix" } else { "Fixed" };
-    let (problems, files) = (
-        plural(changes.applied.len() as u64, "problem"),
-        plural(changes.files.len() as u64, "file"),
-    );
+    let problems = plural(changes.applied.len() as u64, "problem");
+    let files = plural(changes.files.len() as u64, "file");
     shell.status(StatusTone::Good, word, &format!("{problems} in {files}"));
 
     for title in &changes.rejected {

@@ -1,6 +1,6 @@
-//! `runi import dbt`: creates a workspace from a project of dbt, and lists what differs.
+//! `runi import dbt`: converts a dbt project to a workspace, and reports the differences.
 
-use super::init::{created, refuse_existing, write_new};
+use super::init::{print_created, reject_existing, write_new};
 use crate::cli::{DataFormat, GlobalArgs};
 use crate::error::{CommandError, Exit};
 use crate::shell::{Shell, StatusTone};
@@ -31,8 +31,12 @@ pub(crate) struct DbtArgs {
     #[arg(long, value_name = "DIR", default_value = ".")]
     out: PathBuf,
     /// SQL dialect of the project [default: from its `profiles.yml`]
-    #[arg(long, value_name = "NAME")]
-    #[arg(value_parser = PossibleValuesParser::new(DbtDialect::ALL.map(DbtDialect::name)).try_map(|name| DbtDialect::named(&name).ok_or("unknown dialect")))]
+    #[arg(
+        long,
+        value_name = "NAME",
+        value_parser = PossibleValuesParser::new(DbtDialect::ALL.map(DbtDialect::name))
+            .try_map(|name| DbtDialect::named(&name).ok_or("unknown dialect"))
+    )]
     dialect: Option<DbtDialect>,
     /// Print the report, and write nothing
     #[arg(long)]
@@ -47,10 +51,8 @@ pub(super) fn exec(
     global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
-    let (project, target) = (
-        global.directory().join(&args.project),
-        global.directory().join(&args.out),
-    );
+    let project = global.directory().join(&args.project);
+    let target = global.directory().join(&args.out);
     if !project.join(dbt::PROJECT_FILE).is_file() {
         return Err(CommandError::usage(format!(
             "`{}` does not contain `{}`",
@@ -117,7 +119,7 @@ pub(super) fn exec(
     );
 
     if writes {
-        created(&args.out, import.files.len(), &["check", "run"], shell);
+        print_created(&args.out, import.files.len(), &["check", "run"], shell);
     }
     Ok(if missing == 0 && !import.imported.is_empty() {
         Exit::Ok
@@ -142,7 +144,7 @@ fn write(import: &DbtImport, target: &Path) -> Result<(), CommandError> {
         .keys()
         .map(String::as_str)
         .filter(|path| target.join(path).symlink_metadata().is_ok());
-    refuse_existing(target, links.chain(taken.take(3)))?;
+    reject_existing(target, links.chain(taken.take(3)))?;
     import
         .files
         .iter()

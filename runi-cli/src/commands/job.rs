@@ -1,14 +1,17 @@
-//! Erasures and replays in a cluster. [`start`] asks for one, and waits. An agent then starts
-//! `runi job` in a slice, which does the same as `runi privacy erase` or `runi replay`, and passes
-//! on what they print.
+//! Runs erasures and replays in a cluster.
+//!
+//! [`start`] submits a job and waits for it. An agent then starts `runi job` in a slice, which does
+//! the work of `runi privacy erase` or `runi replay` and returns its captured output.
 
 use super::replay;
 use crate::artifact;
-use crate::cli::GlobalArgs;
-use crate::cluster::{ClusterSession, once};
+use crate::cli::{DataFormat, GlobalArgs};
+use crate::cluster::{ClusterSession, idempotent};
 use crate::commands::privacy::erase;
+use crate::commands::run::interrupt_flag;
 use crate::commands::runs::trigger::target;
 use crate::error::{CommandError, Exit};
+use crate::recovery::{RecoveryPolicy, recover};
 use crate::render::cluster::print_state;
 use crate::shell::{Shell, StatusTone};
 use crate::workspace;
@@ -16,6 +19,7 @@ use clap::Args;
 use prost::Message;
 use runi_api::v1::run::State;
 use runi_api::v1::{GetRunRequest, JobOutput, JobStatus, StartJobRequest};
+use runi_engine::run::RunOptions;
 use runi_lang::workspace::{FileTree, Workspace};
 use runi_model::ir::Pipeline;
 use runi_model::name::slug;
@@ -55,14 +59,21 @@ pub(crate) struct JobArgs {
     pub not_reached: Vec<String>,
     /// Downstream scenario in another herd whose state this job cannot see
     #[arg(long)]
-    pub untold: Vec<String>,
+    pub unnotified_downstream: Vec<String>,
 }
 
-/// Where an erasure or a replay does its work.
+/// Whether a job modifies outputs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum JobAccess {
+    Read,
+    Write,
+}
+
+/// The context of an erasure or a replay, either local or in a slice.
 pub(super) struct JobContext<'a> {
     pub global: &'a GlobalArgs,
     pub shell: &'a Shell,
-    pub is_json: bool,
+    pub format: DataFormat,
     /// `None` outside of a cluster.
     pub job: Option<&'a JobArgs>,
 }
@@ -73,11 +84,36 @@ impl JobContext<'_> {
         &self,
         selectors: &[String],
     ) -> Result<(Workspace, Vec<Pipeline>), CommandError> {
-        workspace::select_pipelines(self.global, selectors, self.is_json, self.shell)
+        workspace::select_pipelines(self.global, selectors, self.format, self.shell)
+    }
+
+    /// The run options for a job. For write access, first recovers interrupted commits.
+    pub(crate) fn run_options(
+        &self,
+        workspace: &Workspace,
+        pipelines: &[Pipeline],
+        access: JobAccess,
+    ) -> Result<RunOptions, CommandError> {
+        let root = workspace::root(self.global)?;
+        let mut options = workspace::run_options(self.global, workspace, &root, pipelines);
+        if let Some(job) = self.job {
+            options.memory_limit = job.memory;
+        }
+        options.interrupt = interrupt_flag();
+
+        if access == JobAccess::Write {
+            recover(
+                &root,
+                &options.connectors,
+                RecoveryPolicy::StopOnUnfinished,
+                self.shell,
+            )?;
+        }
+        Ok(options)
     }
 }
 
-/// Lets the cluster do a job, and returns what it has printed.
+/// Submits a job to the cluster, waits for it, and returns its output.
 pub(super) fn start(
     request: StartJobRequest,
     args: &RemoteJobArgs,
@@ -86,7 +122,7 @@ pub(super) fn start(
 ) -> Result<JobOutput, CommandError> {
     let (workspace, environment) = target(args.workspace.as_ref(), global)?;
     let cluster = ClusterSession::connect()?;
-    let request = once(StartJobRequest {
+    let request = idempotent(StartJobRequest {
         workspace,
         environment,
         quiet: global.quiet,
@@ -105,15 +141,15 @@ pub(super) fn start(
         ),
     );
 
-    let mut told = String::new();
+    let mut last_reason = String::new();
     loop {
         std::thread::sleep(Duration::from_millis(100));
         let JobStatus { run, output } =
             cluster.call(async |client| client.get_job(GetRunRequest { id: id.clone() }).await)?;
         let run = run.unwrap_or_default();
-        if run.state() == State::Waiting && run.reason != told {
+        if run.state() == State::Waiting && run.reason != last_reason {
             print_state(&run, shell);
-            told.clone_from(&run.reason);
+            last_reason.clone_from(&run.reason);
         }
         if matches!(run.state(), State::Waiting | State::Running) {
             continue;
@@ -142,11 +178,11 @@ pub(super) fn print(output: &JobOutput, shell: &Shell) -> Exit {
     if !output.stderr.is_empty() {
         shell.error_text(&output.stderr);
     }
-    Exit::of(output.exit_code)
+    Exit::from_code(output.exit_code)
 }
 
-/// The options that name the same place in the cluster, for commands in hints.
-pub(super) fn place(workspace: &Workspace) -> String {
+/// The `--workspace` and `--env` flags that select this deployment, for use in hints.
+pub(super) fn deployment_flags(workspace: &Workspace) -> String {
     format!(
         "--workspace {} --env {}",
         slug(&workspace.manifest().name),
@@ -154,7 +190,7 @@ pub(super) fn place(workspace: &Workspace) -> String {
     )
 }
 
-/// Fails only if the job has failed. Rows that stay are its result.
+/// Runs a job in a slice. Remaining rows are part of its result, and do not count as a failure.
 pub(super) fn exec(
     args: &JobArgs,
     global: &GlobalArgs,
@@ -170,37 +206,39 @@ pub(super) fn exec(
     let artifact = artifact::open_verified(&args.artifact, Some(&args.policy), global, shell)?;
     let files: Arc<dyn FileTree> =
         Arc::new(ArtifactTree::new(artifact.files()?, global.directory()));
-    let (global, recorder) = (
-        GlobalArgs {
-            files: Some(files),
-            ..global.clone()
-        },
-        Shell::recording(request.quiet),
-    );
-    let (site, mut report) = (
-        JobContext {
-            global: &global,
-            shell: &recorder,
-            is_json: request.json,
-            job: Some(args),
-        },
-        JobReport::default(),
-    );
-
-    let done = match (&request.erasure, &request.replay) {
-        (Some(erasure), _) => erase::work(erasure, &site, &mut report),
-        (None, replay) => replay::work(&replay.clone().unwrap_or_default(), &site, &mut report),
+    let global = GlobalArgs {
+        files: Some(files),
+        ..global.clone()
     };
-    let has_failed = done.is_err()
+    let recorder = Shell::recording(request.quiet);
+    let context = JobContext {
+        global: &global,
+        shell: &recorder,
+        format: if request.json {
+            DataFormat::Json
+        } else {
+            DataFormat::Human
+        },
+        job: Some(args),
+    };
+
+    let mut report = JobReport::default();
+    let result = match (&request.erasure, &request.replay) {
+        (Some(erasure), _) => erase::run_job(erasure, &context, &mut report),
+        (None, replay) => {
+            replay::run_job(&replay.clone().unwrap_or_default(), &context, &mut report)
+        }
+    };
+    let has_failed = result.is_err()
         || report.outcome.is_empty()
         || report.runs.iter().any(|run| run.error.is_some());
 
-    let exit = done.unwrap_or_else(|error| {
+    let exit = result.unwrap_or_else(|error| {
         if error.is_reported {
             return error.exit;
         }
         recorder.error(&error);
-        // The message can repeat a part of the request.
+        // Omit the message, which can quote sensitive parts of the request.
         let code = error
             .code
             .map_or_else(|| "an error".to_owned(), |code| format!("the error {code}"));

@@ -1,6 +1,6 @@
 //! `runi lineage`: shows where output columns come from, or what uses a column.
 
-use crate::cli::GlobalArgs;
+use crate::cli::{DataFormat, GlobalArgs};
 use crate::error::{CommandError, Exit};
 use crate::render::lineage;
 use crate::shell::Shell;
@@ -47,8 +47,12 @@ pub(super) fn exec(
     global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
-    let is_json = args.format == LineageFormat::Json;
-    let (_, mut pipelines) = workspace::select_pipelines(global, &args.scenarios, is_json, shell)?;
+    let error_format = match args.format {
+        LineageFormat::Json => DataFormat::Json,
+        _ => DataFormat::Human,
+    };
+    let (_, mut pipelines) =
+        workspace::select_pipelines(global, &args.scenarios, error_format, shell)?;
     if let Some(name) = &args.impact {
         return impact(name, &pipelines, args.format, shell);
     }
@@ -93,7 +97,7 @@ fn impact(
 ) -> Result<Exit, CommandError> {
     let engine = workspace::engine();
     let index = ImpactIndex::new("", pipelines, &*engine);
-    // The name of a column can have a dot, too.
+    // A column name can contain a dot too.
     let qualified = || {
         name.split_once('.')
             .and_then(|(of, column)| index.uses_of(Some(of), column))

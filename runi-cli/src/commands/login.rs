@@ -4,11 +4,12 @@ use crate::cli::GlobalArgs;
 use crate::error::{CommandError, Exit};
 use crate::files;
 use crate::login::{SavedCredentials, providers};
-use crate::provider::{ProviderTokens, ask_user, is_job, of_job};
+use crate::provider::{authenticate_user, github_job_token};
 use crate::shell::{Shell, StatusTone};
 use clap::Args;
 use runi_api::Location;
 use runi_api::v1::Provider;
+use runi_http::oidc::{LoginFlow, ProviderTokens, is_github_job};
 use runi_lang::workspace::manifest::KeylessIdentity;
 use std::path::PathBuf;
 
@@ -41,6 +42,18 @@ pub(super) fn exec(
     global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
+    if args.browser && is_github_job() {
+        return Err(CommandError::ignored_flag(
+            "--browser",
+            "logins outside of GitHub Actions",
+        ));
+    }
+    let flow = if args.browser {
+        LoginFlow::Browser
+    } else {
+        LoginFlow::PreferDevice
+    };
+
     let location = match &args.cluster {
         Some(location) => location.clone(),
         None => SavedCredentials::read()?
@@ -53,7 +66,7 @@ pub(super) fn exec(
             })?,
     };
 
-    let (provider, confirmation) = match &args.id_token {
+    let (provider, tokens) = match &args.id_token {
         Some(path) => (
             None,
             ProviderTokens {
@@ -65,15 +78,15 @@ pub(super) fn exec(
         ),
         None => {
             let provider = choose(providers(&location)?, args.provider.as_deref())?;
-            let confirmation = match of_job(&provider, &location)? {
-                Some(confirmation) => confirmation,
-                None => ask_user(&provider, &location, args.browser, shell)?,
+            let tokens = match github_job_token(&provider, &location)? {
+                Some(tokens) => tokens,
+                None => authenticate_user(&provider, &location, flow, shell)?,
             };
-            (Some(provider), confirmation)
+            (Some(provider), tokens)
         }
     };
 
-    let (login, account) = SavedCredentials::with(location, provider.as_ref(), confirmation)?;
+    let (login, account) = SavedCredentials::log_in(location, provider.as_ref(), tokens)?;
     login.replace(shell)?;
 
     let account = account.account.unwrap_or_default();
@@ -90,7 +103,7 @@ pub(super) fn exec(
     Ok(Exit::Ok)
 }
 
-/// The provider with this address. Without one, the only one that suits this machine.
+/// Selects the provider with the issuer `wanted`, or else the only one that is usable here.
 fn choose(known: Vec<Provider>, wanted: Option<&str>) -> Result<Provider, CommandError> {
     let names: Vec<String> = known
         .iter()
@@ -98,12 +111,12 @@ fn choose(known: Vec<Provider>, wanted: Option<&str>) -> Result<Provider, Comman
         .collect();
     let is_suitable = |provider: &Provider| match wanted {
         Some(wanted) => provider.issuer == wanted,
-        // People cannot log in there.
-        None => provider.issuer != KeylessIdentity::GITHUB || is_job(),
+        // Only GitHub Actions jobs can log in with this issuer.
+        None => provider.issuer != KeylessIdentity::GITHUB || is_github_job(),
     };
 
     let mut suitable: Vec<Provider> = known.into_iter().filter(is_suitable).collect();
-    if is_job()
+    if is_github_job()
         && suitable
             .iter()
             .any(|provider| provider.issuer == KeylessIdentity::GITHUB)

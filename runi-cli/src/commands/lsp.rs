@@ -46,7 +46,7 @@ pub(super) fn exec(_: &LspArgs, global: &GlobalArgs) -> Result<Exit, CommandErro
     };
     match runi_lsp::serve(std::io::stdin(), std::io::stdout(), host) {
         Ok(true) => Ok(Exit::Ok),
-        // The protocol asks for this code if the editor has not said `shutdown`.
+        // The LSP specification requires exit code 1 after `exit` without `shutdown`.
         Ok(false) => Ok(Exit::Problems),
         Err(error) => Err(CommandError::environment(format!(
             "cannot serve the editor: {error}"
@@ -80,9 +80,9 @@ fn run(job: &EditorJob, global: &GlobalArgs) -> EditorJobOutcome {
     if let Err(error) = &result {
         let _ = shell.error(error);
     }
-    let (data, talk) = shell.recorded();
+    let (stdout, stderr) = shell.recorded();
     EditorJobOutcome {
-        text: anstream::adapter::strip_str(&(data + &talk)).to_string(),
+        text: anstream::adapter::strip_str(&(stdout + &stderr)).to_string(),
         ok: matches!(result, Ok(Exit::Ok)),
     }
 }

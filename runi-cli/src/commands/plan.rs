@@ -62,7 +62,8 @@ pub(super) fn exec(
 
 pub(super) fn print(plan: &Plan, shell: &Shell) {
     shell.print(&render::cluster::plan(plan));
-    let (changes, unchanged) = (plural(plan.actions.len() as u64, "action"), plan.unchanged);
+    let changes = plural(plan.actions.len() as u64, "action");
+    let unchanged = plan.unchanged;
     shell.status(
         StatusTone::Good,
         "Planned",
@@ -92,7 +93,7 @@ pub(super) fn make(
         keep_drift,
     };
 
-    // The cluster has accepted the same artifact before, with its signatures.
+    // Skip the upload if the cluster already has this artifact and its signatures.
     if let Some(plan) = cluster.find(shell, async |client| {
         client.make_plan(request.clone()).await
     })? {
@@ -144,7 +145,7 @@ pub(super) fn make(
     if upload.encoded_len() > MAX_MESSAGE {
         let size = bytes(upload.archive.len() as u64);
         let message = format!(
-            "the artifact has {size}, and a cluster accepts up to {}",
+            "the artifact is {size}, but a cluster accepts at most {}",
             bytes(MAX_MESSAGE as u64)
         );
         return Err(CommandError::problems(message).hint("split the workspace into smaller ones"));

@@ -47,11 +47,13 @@ enum PluginLanguage {
 }
 
 impl PluginLanguage {
-    /// The lines of `Plugin.toml` that say how the plugin runs, and its other files.
+    /// The lines of `Plugin.toml` that define how the plugin runs, and its source files.
     fn files(self) -> (&'static str, &'static [(&'static str, &'static str)]) {
         match self {
             Self::Python => (
-                "command = [\"python3\", \"main.py\"]\n# The program runs in a copy of these files.\nfiles = [\"main.py\", \"runi_plugin.py\"]",
+                "command = [\"python3\", \"main.py\"]\n\
+                 # The program runs in a copy of these files.\n\
+                 files = [\"main.py\", \"runi_plugin.py\"]",
                 &[
                     ("main.py", template!("python/main.py")),
                     ("runi_plugin.py", template!("python/runi_plugin.py")),
@@ -82,21 +84,17 @@ impl PluginCommand {
             );
         }
 
-        let (root, manifest) = (
-            workspace::root(global)?,
-            workspace::open(global)?.manifest().clone(),
-        );
+        let root = workspace::root(global)?;
+        let manifest = workspace::open(global)?.manifest().clone();
         let features = manifest
             .features
             .iter()
             .find(|path| !path.ends_with(".dsl"))
             .map_or("features", String::as_str);
-        let (directory, feature) = (
-            format!("{PLUGINS}/{name}"),
-            format!(
-                "{}/{name}.dsl",
-                if features.is_empty() { "." } else { features }
-            ),
+        let directory = format!("{PLUGINS}/{name}");
+        let feature = format!(
+            "{}/{name}.dsl",
+            if features.is_empty() { "." } else { features }
         );
 
         let declared = manifest

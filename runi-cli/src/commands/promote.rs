@@ -2,22 +2,18 @@
 
 use crate::cli::{DataFormat, GlobalArgs};
 use crate::error::{CommandError, Exit};
+use crate::recovery::{self, RecoveryPolicy};
 use crate::render::text::{number, table};
 use crate::shell::{Shell, StatusTone};
 use crate::workspace;
 use clap::Args;
 use runi_engine::run::Promotion;
-use runi_engine::runner::BackfillPlanner;
-use runi_io::commit::sweep;
-use runi_io::connector::OwnLocation;
+use runi_engine::runner::{EnvironmentKeys, PromotionError, PromotionPlan, PromotionRequest};
 use runi_io::run_log::RunLog;
-use runi_lang::workspace::Workspace;
-use runi_model::graph::ScenarioGraph;
-use runi_model::interval::Interval;
+use runi_lang::workspace::{MissingRequirements, Workspace};
 use runi_model::ir::Pipeline;
-use runi_model::record::{RunRecord, RunStatus};
+use runi_model::record::{FileRecord, RunRecord};
 use serde_json::json;
-use std::collections::BTreeSet;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -48,7 +44,7 @@ pub(super) fn exec(
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let from = workspace::open(global)?;
-    let Some(place) = workspace::own_place(&from) else {
+    let Some(source) = workspace::own_location(&from) else {
         let message = format!(
             "the environment `{}` has no outputs of its own",
             from.environment().name
@@ -57,7 +53,7 @@ pub(super) fn exec(
             .hint("choose one that has `outputs` in `Runi.toml`, such as `--env alice`"));
     };
     let Some(to) = args.to.clone().or_else(|| from.environment().base.clone()) else {
-        let message = format!("the environment `{}` has no `base`", place.environment);
+        let message = format!("the environment `{}` has no `base`", source.environment);
         return Err(CommandError::usage(message)
             .hint("name the environment that gets the outputs, such as `--to prod`"));
     };
@@ -72,66 +68,56 @@ pub(super) fn exec(
         .iter()
         .map(|selector| format!("+{}", selector.trim_start_matches('+')))
         .collect();
-    let (workspace, selected) = workspace::select(&target, &selectors, true, is_json, shell)?;
+    let (workspace, selected) = workspace::select(
+        &target,
+        &selectors,
+        MissingRequirements::Allow,
+        args.format,
+        shell,
+    )?;
     if !selected.is_ready() {
-        return Ok(workspace::exit_of_errors(&selected.errors));
+        return Ok(workspace::exit_for_errors(&selected.errors));
     }
 
-    let mut options = workspace::run_options(global, &workspace, &workspace::root(global)?);
-    options.project.clone_from(&workspace.manifest().name);
+    let root = workspace::root(global)?;
+    let mut options = workspace::run_options(global, &workspace, &root, &selected.pipelines);
     options.interrupt = super::run::interrupt_flag();
-    sweep(&options.root, &options.connectors)?;
-    let records = RunLog::at(&options.root).read()?.records;
+    let recovered = recovery::recover(
+        &root,
+        &options.connectors,
+        RecoveryPolicy::StopOnConflict,
+        shell,
+    )?;
 
-    if has_other_keys(&from, &workspace, &selected.pipelines) {
-        let message = format!(
-            "`{}` uses different keys than `{to}`, so its outputs cannot be published there",
-            place.environment
-        );
-        return Err(CommandError::problems(message).hint(format!(
-            "run the scenarios in `{to}`: `runi run --env {to}`"
-        )));
-    }
-
-    let pipelines = with_intervals(&selected.pipelines, &records, &place);
-    let (promotions, mut refusals) = promotions(&pipelines, &records, &place);
-    for promotion in &promotions {
-        refusals.extend(promotion.refusal(&options.root)?);
-    }
-    refusals.dedup();
-    if !refusals.is_empty() {
-        return Err(CommandError::problems(refusals.join("; "))
-            .hint("to publish only some scenarios, name them: `runi promote SCENARIO`"));
-    }
-
+    let records = RunLog::at(&root).read()?.records;
+    let request = PromotionRequest {
+        pipelines: &selected.pipelines,
+        records: &records,
+        source: &source,
+        source_keys: environment_keys(global, &from, &selected.pipelines),
+        target_keys: environment_keys(global, &workspace, &selected.pipelines),
+    };
+    let plan = PromotionPlan::new(&request, &root)?;
+    let promotions = plan.promotions();
     if !is_json && !promotions.is_empty() {
-        shell.print(&list(&promotions));
+        shell.print(&list(promotions));
     }
 
-    let mut published = Vec::new();
-    if args.yes {
-        // If one of them cannot be published, none is.
-        let staged = promotions
-            .iter()
-            .map(|promotion| promotion.stage(&options))
-            .collect::<Result<Vec<_>, _>>()?;
-        let planner = BackfillPlanner::new(&selected.pipelines, &options);
-        for (promotion, staged) in promotions.iter().zip(staged) {
-            let record = promotion.publish(staged, &options)?;
-            planner.mark_complete(&record)?;
-            published.push(record);
-        }
-    }
+    let published = if args.yes {
+        plan.execute(&options)?
+    } else {
+        Vec::new()
+    };
 
     match (promotions.is_empty(), args.yes) {
         (true, _) => shell.note(&format!(
             "`{}` has no outputs that `{to}` lacks",
-            place.environment
+            source.environment
         )),
         (false, true) => shell.status(
             StatusTone::Good,
             "Published",
-            &format!("the outputs of `{}` in `{to}`", place.environment),
+            &format!("the outputs of `{}` in `{to}`", source.environment),
         ),
         (false, false) => shell.help(&format!("`--yes` publishes these outputs in `{to}`")),
     }
@@ -139,122 +125,43 @@ pub(super) fn exec(
         let planned: Vec<&RunRecord> = promotions.iter().map(|promotion| promotion.run).collect();
         shell.print_json(&json!({ "planned": planned, "published": published }))?;
     }
-    Ok(Exit::Ok)
+    Ok(recovery::exit_code(&recovered))
 }
 
-/// Whether two environments have other keys for the masks and the files of these scenarios.
-fn has_other_keys(from: &Workspace, to: &Workspace, pipelines: &[Pipeline]) -> bool {
-    let keys = |workspace: &Workspace| {
-        let environment = workspace.environment();
-        let used = pipelines.iter().flat_map(Pipeline::secrets);
-        let keys = [&environment.mask_key, &environment.encryption_key]
-            .into_iter()
-            .chain(used);
-        keys.map(|key| (key.clone(), environment.secret(key)))
-            .collect::<Vec<_>>()
-    };
-    pipelines
-        .iter()
-        .any(|pipeline| pipeline.secrets().next().is_some())
-        && keys(from) != keys(to)
-}
-
-/// Replaces each pipeline with an interval by those of the intervals that have run in the
-/// environment of `place`.
-fn with_intervals(
-    pipelines: &[Pipeline],
-    records: &[RunRecord],
-    place: &OwnLocation,
-) -> Vec<Pipeline> {
-    let all = |pipeline: &Pipeline| {
-        let own = records.iter().filter(|record| {
-            record.slug == pipeline.slug && record.environment == place.environment
-        });
-        let intervals: BTreeSet<Interval> = own
-            .filter_map(|record| record.interval.as_ref()?.parse().ok())
-            .collect();
-        match pipeline.interval {
-            Some(_) => intervals
-                .into_iter()
-                .map(|interval| pipeline.during(interval))
-                .collect(),
-            None => vec![pipeline.clone()],
-        }
-    };
-    pipelines.iter().flat_map(all).collect()
-}
-
-/// The scenarios whose last run in the environment of `place` has outputs that the environment of
-/// the pipelines lacks, and why some of them cannot be published.
-fn promotions<'a>(
-    pipelines: &'a [Pipeline],
-    records: &'a [RunRecord],
-    place: &'a OwnLocation,
-) -> (Vec<Promotion<'a>>, Vec<String>) {
-    let last = |pipeline: &Pipeline, environment: &str| {
-        let is_of = |record: &&RunRecord| {
-            record.slug == pipeline.slug
-                && record.environment == environment
-                && record.interval == pipeline.during
-        };
-        records
-            .iter()
-            .rev()
-            .filter(is_of)
-            .find(|record| record.status == RunStatus::Succeeded && !record.outputs.is_empty())
-    };
-
-    let graph = ScenarioGraph::new(
-        pipelines
-            .iter()
-            .map(|pipeline| (pipeline.inputs(), pipeline.outputs())),
-    );
-
-    let (mut found, mut refusals, mut newer) = (Vec::new(), Vec::new(), BTreeSet::new());
-    for (at, pipeline) in pipelines.iter().enumerate() {
-        let Some(run) = last(pipeline, &place.environment) else {
-            continue;
-        };
-        let current = last(pipeline, &pipeline.environment);
-        let scenario =
-            |record: &RunRecord| record.batch.as_ref().map(|batch| batch.scenario.clone());
-
-        // Newer rows of the same scenario must not be replaced by older ones.
-        let has_same = |current: &RunRecord| {
-            current.batch.is_some()
-                && (current.batch == run.batch
-                    || scenario(current) == scenario(run) && current.started_at > run.started_at)
-        };
-        if current.is_some_and(has_same) {
-            if current.is_some_and(|current| current.batch != run.batch) {
-                newer.insert(at);
+impl From<PromotionError> for CommandError {
+    fn from(error: PromotionError) -> Self {
+        let problems = Self::problems(error.to_string());
+        match error {
+            PromotionError::DifferentKeys {
+                target_environment: to,
+                ..
+            } => problems.hint(format!(
+                "run the scenarios in `{to}`: `runi run --env {to}`"
+            )),
+            PromotionError::Conflicts(_) => {
+                problems.hint("to publish only some scenarios, name them: `runi promote SCENARIO`")
             }
-            continue;
+            PromotionError::Engine(error) => error.into(),
         }
-
-        if let Some(upstream) = graph
-            .upstream(at)
-            .iter()
-            .find(|upstream| newer.contains(*upstream))
-            .and_then(|at| pipelines.get(*at))
-        {
-            let (slug, here, there) = (&pipeline.slug, &place.environment, &pipeline.environment);
-            refusals.push(format!(
-                "`{slug}` has read `{}` in `{here}`, but `{there}` has newer rows of it; run \
-                 both again: `runi run +{slug} --env {here}`",
-                upstream.slug
-            ));
-        }
-
-        found.push(Promotion {
-            pipeline,
-            run,
-            current,
-            place,
-        });
     }
+}
 
-    (found, refusals)
+/// The keys that `pipelines` would use in the workspace's environment.
+fn environment_keys(
+    global: &GlobalArgs,
+    workspace: &Workspace,
+    pipelines: &[Pipeline],
+) -> EnvironmentKeys {
+    let environment = workspace.environment();
+    let references = [&environment.mask_key, &environment.encryption_key]
+        .into_iter()
+        .chain(pipelines.iter().flat_map(Pipeline::secrets));
+
+    EnvironmentKeys {
+        mask_key: environment.mask_key.clone(),
+        encryption_key: environment.encryption_key.clone(),
+        origins: workspace::secrets(global, workspace, references),
+    }
 }
 
 fn list(promotions: &[Promotion<'_>]) -> String {
@@ -266,7 +173,7 @@ fn list(promotions: &[Promotion<'_>]) -> String {
             .map(move |output| (promotion, output))
     });
 
-    let row = |(promotion, output): (&Promotion<'_>, &runi_model::record::FileRecord)| {
+    let row = |(promotion, output): (&Promotion<'_>, &FileRecord)| {
         let to = promotion
             .pipeline
             .sinks

@@ -1,6 +1,6 @@
 //! `runi publish`: copies the verified artifact of the workspace to a registry.
 
-use crate::artifact::{self, describe, in_directory, name, refuse};
+use crate::artifact::{self, describe, in_directory, name, print_rejection};
 use crate::baseline;
 use crate::cli::{DataFormat, GlobalArgs};
 use crate::commands::artifact::inspect::compare;
@@ -66,12 +66,12 @@ pub(super) fn exec(
     };
 
     let artifact = artifact::current(global, shell)?;
-    // All reasons at once: who has to change the version also has to sign again.
+    // Report all problems at once, since changing the version also requires signing again.
     let trust = artifact::trust(None, global)?;
     let verification = verify(&artifact, &trust);
     let previous = match &args.against {
         Some(earlier) => {
-            baseline::named(&in_directory(earlier, global), &artifact, &trust).map(Some)
+            baseline::require(&in_directory(earlier, global), &artifact, &trust).map(Some)
         }
         None => baseline::open(
             &ArtifactReference {
@@ -83,26 +83,26 @@ pub(super) fn exec(
         ),
     };
 
-    let objection = match previous {
+    let rejection = match previous {
         Ok(Some(previous)) => check_changes(&previous, &artifact, version, &trust)?,
         Ok(None) => None,
         Err(error) if verification.passed() => return Err(error),
         Err(error) => Some(error),
     };
 
-    if let Some(error) = &objection {
+    if let Some(error) = &rejection {
         shell.error(error);
     }
     if !verification.passed() {
-        return Ok(refuse(&verification, shell));
+        return Ok(print_rejection(&verification, shell));
     }
-    if objection.is_some() {
+    if rejection.is_some() {
         return Ok(Exit::Problems);
     }
 
     let mut missing = Vec::new();
-    let word = if let Some(published) = twin(&target, &artifact, version, &trust)? {
-        // The commit is a part of an artifact, and may only have changed the documentation.
+    let word = if let Some(published) = published_equivalent(&target, &artifact, version, &trust)? {
+        // An artifact includes its commit ID, but the commit may have changed only documentation.
         let text = format!(
             "the files of {version} have not changed since it was published from another commit: \
              {}",
@@ -111,7 +111,7 @@ pub(super) fn exec(
         shell.note(&text);
         "Unchanged"
     } else if args.dry_run {
-        missing = target.missing(&artifact)?;
+        missing = target.pending_uploads(&artifact)?;
         if missing.is_empty() {
             "Unchanged"
         } else {
@@ -125,7 +125,7 @@ pub(super) fn exec(
 
     // The artifact is published, so this is not a failure.
     if !args.dry_run
-        && let Err(error) = registry.list(&artifact)
+        && let Err(error) = registry.add_to_catalog(&artifact)
     {
         shell.warn(&format!(
             "`runi artifact search` will not find the artifact: {error}"
@@ -134,7 +134,7 @@ pub(super) fn exec(
 
     if args.format == DataFormat::Json {
         let mut result = describe(&artifact, &target);
-        result["result"] = word.to_lowercase().into();
+        result["result"] = word.to_lowercase().replace(' ', "_").into();
         if args.dry_run {
             result["missing"] = serde_json::to_value(&missing)?;
         }
@@ -152,7 +152,7 @@ pub(super) fn exec(
 }
 
 /// The published artifact with the same version and the same files, but another digest.
-fn twin(
+fn published_equivalent(
     target: &ArtifactLocation,
     artifact: &Artifact,
     version: SemanticVersion,
@@ -164,7 +164,8 @@ fn twin(
     };
     let published = match Artifact::open(&reference) {
         Ok(published)
-            if published.digest() != artifact.digest() && published.runs_like(artifact) =>
+            if published.digest() != artifact.digest()
+                && published.has_same_workspace(artifact) =>
         {
             published
         }
@@ -172,7 +173,7 @@ fn twin(
         Err(error) => return Err(error.into()),
     };
 
-    // It stands in for the own artifact, so it has to fulfil the same policy.
+    // It substitutes for the local artifact, so it must satisfy the same policy.
     if let Some(check) = verify(&published, trust).failed().next() {
         return Err(CommandError::problems(format!(
             "`{reference}` is another artifact, which is not verified: {}",
@@ -187,8 +188,8 @@ fn twin(
     Ok(Some(published))
 }
 
-/// An error if the version does not say how much has changed, or if the policy does not allow a
-/// change.
+/// Returns a rejection if the version bump is too small for the changes, or the policy denies one
+/// of them.
 fn check_changes(
     previous: &Artifact,
     artifact: &Artifact,
@@ -218,7 +219,7 @@ fn check_changes(
         return Ok(Some(error.explained(VERSION_TOO_LOW.id)));
     }
 
-    // The signed comparison may be with an older version, which did not have what is now broken.
+    // The attested comparison may be against an older version that lacked what is now broken.
     let is_denied = trust.policy.require.contains(&TrustRequirement::Changes) && diff.is_denied();
     let error = CommandError::problems(format!("a change since {before} is denied"))
         .hint("`runi diff` shows which one, and who can approve it");

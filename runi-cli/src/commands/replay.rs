@@ -1,6 +1,6 @@
-//! `runi replay`: lets quarantined records go through their scenario again.
+//! `runi replay`: reprocesses quarantined records.
 
-use super::job::{self, JobContext, RemoteJobArgs};
+use super::job::{self, JobAccess, JobContext, RemoteJobArgs};
 use super::run::print_outcome;
 use crate::cli::{DataFormat, GlobalArgs};
 use crate::error::{CommandError, Exit};
@@ -10,14 +10,14 @@ use clap::Args;
 use runi_api::MAX_JOB;
 use runi_api::v1::replay::Action;
 use runi_api::v1::{self as api, StartJobRequest};
-use runi_engine::replay::{PendingRecord, QuarantineReplay, ReplayOutcome};
-use runi_formats::plain::{JsonRecord, json_records};
+use runi_engine::replay::{
+    CorrectionError, CorrectionErrorKind, PendingRecord, QuarantineReplay, ReplayOutcome,
+};
 use runi_model::ir::Pipeline;
 use runi_model::record::RunRecord;
 use runi_model::slice_report::JobReport;
 use serde_json::json;
 use std::borrow::Cow;
-use std::collections::HashMap;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
@@ -44,32 +44,26 @@ pub(crate) struct ReplayArgs {
     #[arg(long)]
     pub unchanged: bool,
     #[command(flatten)]
-    pub place: RemoteJobArgs,
+    pub remote: RemoteJobArgs,
     /// Output format
     #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT")]
     pub format: DataFormat,
 }
 
-/// How many records are listed for people.
-const SHOWN: usize = 20;
+/// The maximum number of records in human-readable output.
+const MAX_LISTED: usize = 20;
 
-/// How many bytes of records a cluster lists or exports at once. Their text grows as JSON, and when
-/// somebody corrects them.
-const PAGE: usize = MAX_JOB / 3;
+/// The maximum size of the records that a cluster lists or exports at once, in bytes. Leaves room
+/// for JSON escaping and corrections.
+const MAX_PAGE_BYTES: usize = MAX_JOB / 3;
 
 pub(super) fn exec(
     args: &ReplayArgs,
     global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
-    let (is_json, file) = (
-        args.format == DataFormat::Json,
-        args.export
-            .as_ref()
-            .or(args.from.as_ref())
-            .cloned()
-            .unwrap_or_default(),
-    );
+    let file = args.export.as_ref().or(args.from.as_ref());
+    let file = file.cloned().unwrap_or_default();
     let path = global.directory().join(&file);
 
     let (action, records) = match (&args.export, &args.from) {
@@ -78,14 +72,8 @@ pub(super) fn exec(
             Action::Corrected,
             std::fs::read_to_string(&path).map_err(CommandError::io("read", &path))?,
         ),
-        (None, None) => (
-            if args.unchanged {
-                Action::Unchanged
-            } else {
-                Action::List
-            },
-            String::new(),
-        ),
+        (None, None) if args.unchanged => (Action::Unchanged, String::new()),
+        (None, None) => (Action::List, String::new()),
     };
 
     let request = api::Replay {
@@ -95,13 +83,13 @@ pub(super) fn exec(
         records,
     };
 
-    if !args.place.cluster {
-        return work(
+    if !args.remote.cluster {
+        return run_job(
             &request,
             &JobContext {
                 global,
                 shell,
-                is_json,
+                format: args.format,
                 job: None,
             },
             &mut JobReport::default(),
@@ -109,32 +97,32 @@ pub(super) fn exec(
     }
 
     if action == Action::Export && path.exists() {
-        return Err(exists(&path));
+        return Err(already_exists(&path));
     }
     let request = StartJobRequest {
         replay: Some(request),
-        json: is_json,
+        json: args.format == DataFormat::Json,
         ..StartJobRequest::default()
     };
 
-    let output = job::start(request, &args.place, global, shell)?;
-    output
-        .exported
-        .iter()
-        .filter(|_| action == Action::Export)
-        .try_for_each(|lines| export(lines, &path))?;
+    let output = job::start(request, &args.remote, global, shell)?;
+    if action == Action::Export
+        && let Some(lines) = &output.exported
+    {
+        export(lines, &path)?;
+    }
     Ok(job::print(&output, shell))
 }
 
-/// Replays here, which may be a slice. `done` gets what the cluster records, and the text that it
-/// exports.
-pub(super) fn work(
+/// Runs the replay in this process, which may be a slice. Fills `job_report` for the audit log, and
+/// with any exported records.
+pub(super) fn run_job(
     request: &api::Replay,
-    site: &JobContext<'_>,
-    done: &mut JobReport,
+    context: &JobContext<'_>,
+    job_report: &mut JobReport,
 ) -> Result<Exit, CommandError> {
-    let (shell, action) = (site.shell, request.action());
-    let (workspace, pipelines) = site.select(std::slice::from_ref(&request.scenario))?;
+    let action = request.action();
+    let (workspace, pipelines) = context.select(std::slice::from_ref(&request.scenario))?;
     let [pipeline] = pipelines.as_slice() else {
         let selected = plural(pipelines.len() as u64, "scenario");
         return Err(
@@ -143,84 +131,50 @@ pub(super) fn work(
         );
     };
 
-    // Only the whole state tells which records wait, and which ones were replayed.
-    if let Some(job) = site.job.filter(|job| !job.not_reached.is_empty()) {
-        let refusal = CommandError::problems(format!(
-            "a part of the quarantine of `{}` is out of reach",
+    // Pending and replayed records can only be told apart with the complete state.
+    if let Some(job) = context.job.filter(|job| !job.not_reached.is_empty()) {
+        let error = CommandError::problems(format!(
+            "a part of the quarantine of `{}` is unreachable",
             pipeline.slug
         ));
         return Err(job
             .not_reached
             .iter()
-            .fold(refusal, |refusal, why| refusal.hint(why.clone())));
+            .fold(error, |error, why| error.hint(why.clone())));
     }
 
-    let options = crate::commands::privacy::erase::options(
-        &workspace,
-        &pipelines,
-        matches!(action, Action::Corrected | Action::Unchanged),
-        site,
-    )?;
+    let access = match action {
+        Action::Corrected | Action::Unchanged => JobAccess::Write,
+        Action::List | Action::Export => JobAccess::Read,
+    };
+    let options = context.run_options(&workspace, &pipelines, access)?;
     let replay = QuarantineReplay::open(pipeline, &options)?;
 
-    let (slug, place) = (&pipeline.slug, site.job.map(|_| job::place(&workspace)));
-    let command = place.as_ref().map_or_else(
+    let slug = &pipeline.slug;
+    let cluster_flags = context.job.map(|_| job::deployment_flags(&workspace));
+    let command = cluster_flags.as_ref().map_or_else(
         || format!("runi replay {slug}"),
-        |place| format!("runi replay {slug} --cluster {place}"),
+        |cluster_flags| format!("runi replay {slug} --cluster {cluster_flags}"),
     );
-    let refusal = replay
-        .refusal()
-        .map(|why| refuse(pipeline, &why, place.as_deref()));
-    done.outcome = format!(
+    let error = replay
+        .unsupported_reason()
+        .map(|why| not_replayable(pipeline, &why, cluster_flags.as_deref()));
+    job_report.outcome = format!(
         "found {} in the quarantine",
-        plural(replay.waiting.len() as u64, "record")
+        plural(replay.pending.len() as u64, "record")
     );
 
-    let cells = match (action, refusal) {
-        (Action::List, refusal) => {
-            list(&shown(&replay, site)?, site.is_json, shell)?;
-            shell.status(
-                StatusTone::Note,
-                "Found",
-                &format!(
-                    "{} in the quarantine",
-                    plural(replay.waiting.len() as u64, "record")
-                ),
-            );
-            if !replay.waiting.is_empty() {
-                let export = format!(
-                    "`{command} --export corrected.jsonl` writes them to a file that you can edit"
-                );
-                shell.help(&refusal.map_or(export, |refusal| refusal.hints.join("; ")));
-            }
-            return Ok(Exit::Ok);
-        }
-        (_, Some(refusal)) => return Err(refusal),
+    let cells = match (action, error) {
+        (Action::List, error) => return list_pending(&replay, &command, error, context),
+        (_, Some(error)) => return Err(error),
         (Action::Export, None) => {
-            let records = shown(&replay, site)?;
-            let lines = records
-                .iter()
-                .map(|record| Ok(serde_json::to_string(record)? + "\n"))
-                .collect::<Result<String, CommandError>>()?;
-            match site.job {
-                Some(_) => done.exported = Some(lines),
-                None => export(&lines, &site.global.directory().join(&request.file))?,
-            }
-
-            shell.status(
-                StatusTone::Good,
-                "Exported",
-                &plural(records.len() as u64, "record"),
-            );
-            shell.help(&format!(
-                "correct each `record`, and run `{command} --from {}`",
-                request.file
-            ));
-            return Ok(Exit::Ok);
+            return export_pending(&replay, &request.file, &command, context, job_report);
         }
-        (Action::Corrected, None) => corrected(request, &replay)?,
+        (Action::Corrected, None) => replay
+            .parse_corrections(&request.records)
+            .map_err(|error| correction_error(&request.file, error))?,
         (Action::Unchanged, None) => replay
-            .waiting
+            .pending
             .iter()
             .map(|record| (record.id.clone(), record.record.clone()))
             .collect(),
@@ -228,56 +182,110 @@ pub(super) fn work(
 
     let before = cells.len()
         - replay
-            .waiting
+            .pending
             .iter()
             .filter(|record| cells.contains_key(&record.id))
             .count();
     let replayed = replay.run(&cells)?;
-    record_outcome(&replayed, before, done);
-    report(&replayed, before, site.is_json, shell)
+    record_outcome(&replayed, before, job_report);
+    report(&replayed, before, context.format, context.shell)
 }
 
-/// `place` has the options that name the workspace in a cluster.
-fn refuse(pipeline: &Pipeline, why: &str, place: Option<&str>) -> CommandError {
-    let (slug, again) = (
-        &pipeline.slug,
-        match pipeline.interval {
-            Some(_) => " --start INTERVAL --end INTERVAL --rerun",
-            // Without it, the run would find nothing new.
-            None if place.is_none()
-                && pipeline
-                    .sources()
-                    .any(|(_, source)| source.reads_only_new()) =>
-            {
-                " --rerun"
-            }
-            None => "",
-        },
+/// Lists the pending records. The hint suggests `command`, unless the scenario is `unsupported`.
+fn list_pending(
+    replay: &QuarantineReplay<'_>,
+    command: &str,
+    unsupported: Option<CommandError>,
+    context: &JobContext<'_>,
+) -> Result<Exit, CommandError> {
+    let shell = context.shell;
+    list(&visible_records(replay, context)?, context.format, shell)?;
+
+    let count = plural(replay.pending.len() as u64, "record");
+    shell.status(
+        StatusTone::Note,
+        "Found",
+        &format!("{count} in the quarantine"),
     );
-    let command = place.map_or_else(
+    if !replay.pending.is_empty() {
+        let export =
+            format!("`{command} --export corrected.jsonl` writes them to a file that you can edit");
+        shell.help(&unsupported.map_or(export, |error| error.hints.join("; ")));
+    }
+    Ok(Exit::Ok)
+}
+
+/// Exports the pending records to `file`. In a cluster, they go into `job_report` instead, and the
+/// client writes the file.
+fn export_pending(
+    replay: &QuarantineReplay<'_>,
+    file: &str,
+    command: &str,
+    context: &JobContext<'_>,
+    job_report: &mut JobReport,
+) -> Result<Exit, CommandError> {
+    let records = visible_records(replay, context)?;
+    let lines = records
+        .iter()
+        .map(|record| Ok(serde_json::to_string(record)? + "\n"))
+        .collect::<Result<String, CommandError>>()?;
+    match context.job {
+        Some(_) => job_report.exported = Some(lines),
+        None => export(&lines, &context.global.directory().join(file))?,
+    }
+
+    let shell = context.shell;
+    shell.status(
+        StatusTone::Good,
+        "Exported",
+        &plural(records.len() as u64, "record"),
+    );
+    shell.help(&format!(
+        "correct each `record`, and run `{command} --from {file}`"
+    ));
+    Ok(Exit::Ok)
+}
+
+/// The error for a scenario that does not support replays. `cluster_flags` select the deployment in
+/// a cluster.
+fn not_replayable(pipeline: &Pipeline, why: &str, cluster_flags: Option<&str>) -> CommandError {
+    let slug = &pipeline.slug;
+    let is_incremental = pipeline
+        .sources()
+        .any(|(_, source)| source.reads_only_new());
+    let rerun_flags = if pipeline.interval.is_some() {
+        " --start INTERVAL --end INTERVAL --rerun"
+    } else if is_incremental && cluster_flags.is_none() {
+        // Without `--rerun`, an incremental source would find nothing new.
+        " --rerun"
+    } else {
+        ""
+    };
+
+    let command = cluster_flags.map_or_else(
         || format!("runi run {slug}"),
-        |place| format!("runi runs trigger {slug} {place}"),
+        |cluster_flags| format!("runi runs trigger {slug} {cluster_flags}"),
     );
     CommandError::problems(format!("`{slug}` cannot replay records: {why}")).hint(format!(
-        "correct the source or the contract, and run `{command}{again}`"
+        "correct the source or the contract, and run `{command}{rerun_flags}`"
     ))
 }
 
-/// The records that wait. A cluster shows no sensitive cells, and only as many records as one
-/// replay can take.
-fn shown<'r>(
+/// The pending records to list or export. In a cluster, sensitive cells are masked, and the records
+/// are limited to what one replay accepts.
+fn visible_records<'r>(
     replay: &'r QuarantineReplay<'_>,
-    site: &JobContext<'_>,
+    context: &JobContext<'_>,
 ) -> Result<Cow<'r, [PendingRecord]>, CommandError> {
-    if site.job.is_none() {
-        return Ok(Cow::Borrowed(&replay.waiting));
+    if context.job.is_none() {
+        return Ok(Cow::Borrowed(&replay.pending));
     }
     let (mut shown, mut size) = (Vec::new(), 0);
-    for record in replay.waiting.iter().map(|record| replay.masked(record)) {
+    for record in replay.pending.iter().map(|record| replay.masked(record)) {
         size += serde_json::to_string(&record)?.len();
-        if size > PAGE && !shown.is_empty() {
-            let left = plural((replay.waiting.len() - shown.len()) as u64, "record");
-            site.shell.status(
+        if size > MAX_PAGE_BYTES && !shown.is_empty() {
+            let left = plural((replay.pending.len() - shown.len()) as u64, "record");
+            context.shell.status(
                 StatusTone::Warn,
                 "Skipped",
                 &format!("{left}; they follow when the first ones are replayed"),
@@ -289,8 +297,8 @@ fn shown<'r>(
     Ok(Cow::Owned(shown))
 }
 
-fn list(waiting: &[PendingRecord], is_json: bool, shell: &Shell) -> Result<(), CommandError> {
-    if is_json {
+fn list(waiting: &[PendingRecord], format: DataFormat, shell: &Shell) -> Result<(), CommandError> {
+    if format == DataFormat::Json {
         return shell.print_json(&json!({ "waiting": waiting }));
     }
     let row = |record: &PendingRecord| {
@@ -301,7 +309,7 @@ fn list(waiting: &[PendingRecord], is_json: bool, shell: &Shell) -> Result<(), C
             record.errors.join("; "),
         ]
     };
-    let rows: Vec<_> = waiting.iter().take(SHOWN).map(row).collect();
+    let rows: Vec<_> = waiting.iter().take(MAX_LISTED).map(row).collect();
     if !rows.is_empty() {
         shell.print(&table(
             &["id", "file", "row", "errors"],
@@ -312,12 +320,12 @@ fn list(waiting: &[PendingRecord], is_json: bool, shell: &Shell) -> Result<(), C
     Ok(())
 }
 
-fn exists(path: &Path) -> CommandError {
+fn already_exists(path: &Path) -> CommandError {
     CommandError::usage(format!("`{}` already exists", path.display()))
         .hint("delete it, or name another file")
 }
 
-/// An existing file may have somebody's work.
+/// Writes a new file. Never overwrites an existing one, which may contain corrections.
 fn export(lines: &str, path: &Path) -> Result<(), CommandError> {
     let mut options = std::fs::OpenOptions::new();
     // A herd can allow raw rows in the quarantine.
@@ -329,88 +337,59 @@ fn export(lines: &str, path: &Path) -> Result<(), CommandError> {
         .open(path)
         .and_then(|mut file| file.write_all(lines.as_bytes()))
     {
-        Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => Err(exists(path)),
+        Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {
+            Err(already_exists(path))
+        }
         written => written.map_err(CommandError::io("write", path)),
     }
 }
 
-/// The cells of the records in a file, by their IDs.
-fn corrected(
-    api::Replay { file, records, .. }: &api::Replay,
-    replay: &QuarantineReplay<'_>,
-) -> Result<HashMap<String, JsonRecord>, CommandError> {
-    let object = |text: &str| json_records(text).ok()?.into_iter().next();
-
-    let mut found = HashMap::new();
-    for (at, line) in records
-        .trim_start_matches('\u{feff}')
-        .lines()
-        .enumerate()
-        .filter(|(_, line)| !line.trim().is_empty())
-    {
-        let bad = |why: &str| {
-            CommandError::problems(format!(
-                "`{file}`, line {}: {why}; nothing was replayed",
-                at + 1
-            ))
-        };
-
-        let entries = object(line).ok_or_else(|| {
-            bad("this is not a JSON object").hint("each record needs a line of its own")
-        })?;
-        let entry = |name: &str| entries.iter().find(|(own, _)| own == name)?.1.clone();
-        let (Some(id), Some(cells)) = (
-            entry("id"),
-            entry("record").and_then(|record| object(&record)),
-        ) else {
-            return Err(bad("the object needs an `id` and a `record`")
-                .hint("start from a file that `--export` has written"));
-        };
-
-        if !replay.waiting.iter().any(|record| record.id == id) && !replay.has_replayed(&id) {
-            return Err(
-                bad("the quarantine has no record with this `id`").hint("export the records again")
-            );
-        }
-        if found.insert(id, cells).is_some() {
-            return Err(bad("an earlier line has the same `id`").hint("delete one of them"));
-        }
-    }
-
-    Ok(found)
+fn correction_error(file: &str, error: CorrectionError) -> CommandError {
+    let hint = match error.kind {
+        CorrectionErrorKind::NotAnObject => "each record needs a line of its own",
+        CorrectionErrorKind::MissingKey => "start from a file that `--export` has written",
+        CorrectionErrorKind::UnknownId => "export the records again",
+        CorrectionErrorKind::DuplicateId => "delete one of them",
+    };
+    CommandError::problems(format!("`{file}`, {error}; nothing was replayed")).hint(hint)
 }
 
-/// `before` is the number of records that earlier replays have brought to the outputs.
+/// Prints the outcome of a replay. `before` counts the records that were already replayed.
 fn report(
-    ReplayOutcome { runs, refused }: &ReplayOutcome,
+    ReplayOutcome { runs, rejected }: &ReplayOutcome,
     before: usize,
-    is_json: bool,
+    format: DataFormat,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
+    let is_json = format == DataFormat::Json;
     runs.iter()
         .for_each(|outcome| print_outcome(outcome, is_json, shell));
     if is_json {
         let runs: Vec<_> = runs.iter().map(|outcome| &outcome.record).collect();
-        shell
-            .print_json(&json!({ "runs": runs, "refused": refused, "replayed_before": before }))?;
+        shell.print_json(
+            &json!({ "runs": runs, "rejected": rejected, "replayed_before": before }),
+        )?;
     }
 
-    for record in refused.iter().take(SHOWN) {
+    for record in rejected.iter().take(MAX_LISTED) {
         shell.status(
             StatusTone::Warn,
-            "Refused",
+            "Rejected",
             &format!("the record {} {}", record.id, record.why),
         );
     }
-    if refused.len() > SHOWN {
+    if rejected.len() > MAX_LISTED {
         shell.status(
             StatusTone::Warn,
-            "Refused",
-            &format!("{} more; `--format json` lists all", refused.len() - SHOWN),
+            "Rejected",
+            &format!(
+                "{} more; `--format json` lists all",
+                rejected.len() - MAX_LISTED
+            ),
         );
     }
 
-    if before > 0 || runs.is_empty() && refused.is_empty() {
+    if before > 0 || runs.is_empty() && rejected.is_empty() {
         shell.status(
             StatusTone::Note,
             "Skipped",
@@ -424,30 +403,42 @@ fn report(
     {
         return Ok(error.category().into());
     }
-    let stays = !refused.is_empty()
+    let rows_remain = !rejected.is_empty()
         || runs
             .iter()
             .any(|outcome| outcome.record.rows_quarantined() > 0);
-    Ok(if stays { Exit::Problems } else { Exit::Ok })
+    Ok(if rows_remain {
+        Exit::Problems
+    } else {
+        Exit::Ok
+    })
 }
 
 /// Summarizes a replay for the audit log. `before` counts the records that were already replayed.
-fn record_outcome(replayed: &ReplayOutcome, before: usize, done: &mut JobReport) {
-    done.runs = replayed
+fn record_outcome(replayed: &ReplayOutcome, before: usize, job_report: &mut JobReport) {
+    job_report.runs = replayed
         .runs
         .iter()
         .map(|outcome| outcome.record.clone())
         .collect();
     let read = plural(
-        done.runs.iter().map(|run| run.replayed.len() as u64).sum(),
+        job_report
+            .runs
+            .iter()
+            .map(|run| run.replayed.len() as u64)
+            .sum(),
         "record",
     );
-    let again: u64 = done.runs.iter().map(RunRecord::rows_quarantined).sum();
-    done.outcome = match done.runs.iter().find_map(|run| run.error.as_ref()) {
+    let requarantined: u64 = job_report
+        .runs
+        .iter()
+        .map(RunRecord::rows_quarantined)
+        .sum();
+    job_report.outcome = match job_report.runs.iter().find_map(|run| run.error.as_ref()) {
         Some(error) => format!("it has stopped with the error {}", error.code),
         None => format!(
-            "replayed {read}, quarantined {again} again, refused {}, and skipped {before}",
-            replayed.refused.len()
+            "replayed {read}, quarantined {requarantined} again, rejected {}, and skipped {before}",
+            replayed.rejected.len()
         ),
     };
 }

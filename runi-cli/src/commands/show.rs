@@ -1,7 +1,7 @@
 //! `runi show`: prints the rows of a source, a step or an output.
 
-use super::run::{exit_when_overdue, interrupt_flag};
-use crate::cli::GlobalArgs;
+use super::run::{enforce_shutdown_timeout, interrupt_flag};
+use crate::cli::{DataFormat, GlobalArgs};
 use crate::comparison;
 use crate::error::{CommandError, Exit};
 use crate::render::text::{data_table, plural};
@@ -60,7 +60,10 @@ pub(super) fn exec(
     global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
-    let is_json = args.format == RowFormat::Json;
+    let error_format = match args.format {
+        RowFormat::Json => DataFormat::Json,
+        _ => DataFormat::Human,
+    };
     let (scenario, step) = args
         .step
         .rsplit_once('.')
@@ -68,7 +71,8 @@ pub(super) fn exec(
             (Some(scenario), step)
         });
     let selectors: Vec<String> = scenario.map(str::to_owned).into_iter().collect();
-    let (workspace, pipelines) = workspace::select_pipelines(global, &selectors, is_json, shell)?;
+    let (workspace, pipelines) =
+        workspace::select_pipelines(global, &selectors, error_format, shell)?;
     let (pipeline, at) = find(&pipelines, step, args.output)?;
 
     let interval = IntervalRange {
@@ -99,18 +103,18 @@ pub(super) fn exec(
         return Ok(Exit::Usage);
     };
 
-    let mut options = workspace::run_options(global, &workspace, &workspace::root(global)?);
+    let mut options = workspace::run_options(global, &workspace, &workspace::root(global)?, &[]);
     let limit = (!args.all).then_some(args.limit as usize);
-    // After a signal, the temporary file with the rows has to be removed.
+    // Handle signals, so that the temporary file with the rows is removed.
     options.interrupt = interrupt_flag();
-    exit_when_overdue(Arc::clone(&options.interrupt));
+    enforce_shutdown_timeout(Arc::clone(&options.interrupt));
 
     if args.format == RowFormat::Arrow {
         view::write_arrow(pipeline, node, limit, &options, shell.binary_stdout()?)?;
         return Ok(Exit::Ok);
     }
 
-    // Far fewer rows than this are already too large for text.
+    // Text output reaches its size limit long before `u32::MAX` rows.
     let rows = view::rows(pipeline, node, limit.unwrap_or(u32::MAX as usize), &options).map_err(
         |error| match &error {
             CaptureError::Run { source } => CommandError::from(source),
@@ -118,7 +122,7 @@ pub(super) fn exec(
                 .hint("use a smaller `--limit`, or `--format arrow`"),
         },
     )?;
-    if is_json {
+    if args.format == RowFormat::Json {
         shell.print(&rows.to_json());
         return Ok(Exit::Ok);
     }
@@ -152,8 +156,8 @@ pub(super) fn exec(
     Ok(Exit::Ok)
 }
 
-/// The scenario with a source or a step of this name, or with such a sink, and its position among
-/// these.
+/// Finds the scenario with a source or step called `step`, or a sink if `is_output` is set, and its
+/// index in the pipeline.
 fn find<'p>(
     pipelines: &'p [Pipeline],
     step: &str,
@@ -233,7 +237,7 @@ fn output_reader(
             )))
         }
         Some(sink) if sink.location.format.is_log() => {
-            let error = CommandError::usage(format!("`{step}` is a topic, which has no end"));
+            let error = CommandError::usage(format!("`{step}` is a topic, which is unbounded"));
             Err(error.hint(format!(
                 "`runi show {}.{}` computes its rows",
                 pipeline.slug,

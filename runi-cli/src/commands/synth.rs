@@ -18,6 +18,7 @@ use runi_model::glob;
 use runi_model::ir::{DataLocation, WriteMode};
 use runi_test::synth::{
     DataProfile, LOCALES, Locale, RowGenerator, SynthError, SynthOptions, ViolatingRows,
+    referenced_contracts,
 };
 use serde_json::json;
 use std::path::{Component, Path, PathBuf};
@@ -43,7 +44,12 @@ pub(crate) struct SynthArgs {
     #[arg(long, value_name = "FILE")]
     pub out: String,
     /// Number of rows
-    #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u64).range(..=MAX_ROWS))]
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 1000,
+        value_parser = clap::value_parser!(u64).range(..=MAX_ROWS)
+    )]
     pub rows: u64,
     /// Random seed
     #[arg(long, value_name = "N", default_value_t = 0)]
@@ -106,7 +112,24 @@ pub(crate) fn exec(
             CommandError::usage(format!("the format of `{}` cannot be detected", args.out))
                 .hint("use a .csv, .tsv, .jsonl, .parquet or .arrow file")
         })?;
-    let (contracts, root) = (workspace.contracts(), workspace::root(global)?);
+    let contracts = workspace.contracts();
+    let root = workspace::root(global)?;
+
+    let referenced = referenced_contracts(&contracts, &args.contract);
+    let require_referenced = |flag: &str, name: &str| {
+        if referenced.contains(name) {
+            return Ok(());
+        }
+        let targets = format!("contracts that `{}` references", args.contract);
+        Err(CommandError::ignored_flag(
+            &format!("{flag} {name}=…"),
+            &targets,
+        ))
+    };
+    for (name, _) in &args.rows_of {
+        require_referenced("--rows-of", name)?;
+    }
+
     let mut options = SynthOptions {
         locale: args.locale,
         rows_of: args.rows_of.iter().cloned().collect(),
@@ -120,6 +143,10 @@ pub(crate) fn exec(
                 .any(|entry| entry.binding.contract.name == *name)
         });
         let (name, file) = named.unwrap_or((&args.contract, like));
+        if name != args.contract {
+            require_referenced("--like", name)?;
+        }
+
         let location = workspace::data_location(global, file, None)?;
         if is_part_of(
             &std::path::absolute(&out).map_err(CommandError::io("use", &out))?,
@@ -162,7 +189,7 @@ pub(crate) fn exec(
     Ok(Exit::Ok)
 }
 
-/// Prints a problem of a contract with its places.
+/// Converts an error. A problem in a contract is printed as a diagnostic.
 fn explain(error: SynthError, workspace: &Workspace, shell: &Shell) -> CommandError {
     match error {
         SynthError::Engine(error) => error.into(),
@@ -230,7 +257,7 @@ fn resolved(path: &Path) -> PathBuf {
     })
 }
 
-/// The file appears when it is complete.
+/// Writes the rows to a temporary file, and renames it once it is complete.
 fn write(
     generator: &RowGenerator<'_>,
     args: &SynthArgs,
@@ -261,7 +288,7 @@ fn write(
         partition: &[],
         deletion_vectors: false,
         time_travel: None,
-        again: false,
+        rerun: false,
         query_engine: None,
         root: folder,
         schema: generator.schema(),

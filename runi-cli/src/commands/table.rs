@@ -1,4 +1,4 @@
-//! `runi table …`: looks after Delta tables.
+//! `runi table`: inspects and maintains Delta tables.
 
 use super::contract;
 use crate::cli::{DataFormat, GlobalArgs};
@@ -8,7 +8,9 @@ use crate::shell::{Shell, StatusTone};
 use crate::workspace;
 use clap::{Args, Subcommand};
 use runi_connectors::delta::{ExistingTable, MaintenanceTask, TableChange, TableVersion};
-use runi_io::connector::OwnLocation;
+use runi_connectors::object::ObjectStores;
+use runi_io::connector::OutputRedirect;
+use runi_lang::workspace::WorkingCopy;
 use runi_model::diagnostics::quoted_list;
 use runi_model::ir::{DataLocation, StorageFormat, scheme};
 use runi_model::scalar::Duration;
@@ -145,18 +147,32 @@ impl TableCommand {
     }
 }
 
+/// Opens a table in the selected environment. Outside of a workspace, only the environment
+/// variables of the process configure the object stores.
 fn open(path: &str, global: &GlobalArgs) -> Result<ExistingTable, CommandError> {
-    let root = workspace::root(global)?;
     let given = if scheme(path).is_some() {
         PathBuf::from(path)
     } else {
         global.directory().join(path)
     };
 
-    // An environment must not change the tables of another one.
-    let table = match workspace::own_place(&workspace::open(global)?) {
-        Some(place) => own_table(&place, &given, &root),
-        None => given,
+    let is_standalone = global.env.is_none() && WorkingCopy::find(global.directory()).is_none();
+    let (root, stores, table) = if is_standalone {
+        (
+            global.directory().to_owned(),
+            ObjectStores::default(),
+            given,
+        )
+    } else {
+        let root = workspace::root(global)?;
+        let workspace = workspace::open(global)?;
+        let stores = workspace::connector_settings(global, &workspace, &root).object_stores();
+        // An environment must not change the tables of another one.
+        let table = match workspace::own_location(&workspace) {
+            Some(location) => redirect_table(&location, &given, &root),
+            None => given,
+        };
+        (root, stores, table)
     };
 
     let is_address = scheme(&table.to_string_lossy()).is_some();
@@ -172,25 +188,25 @@ fn open(path: &str, global: &GlobalArgs) -> Result<ExistingTable, CommandError> 
     }
 
     Ok(ExistingTable::open(
+        &stores,
         &root,
         &table,
         super::run::interrupt_flag(),
     )?)
 }
 
-/// The table in the place of an environment, for one that is given as scenarios name it, or by its
-/// own path.
-fn own_table(place: &OwnLocation, given: &Path, root: &Path) -> PathBuf {
+/// Redirects a table into an environment's output location, unless it is already there.
+fn redirect_table(location: &OutputRedirect, given: &Path, root: &Path) -> PathBuf {
     let real = given.canonicalize().unwrap_or_else(|_| given.to_owned());
     let inside = real
         .strip_prefix(root)
         .unwrap_or(given)
         .to_string_lossy()
         .replace('\\', "/");
-    if Path::new(&*inside).starts_with(&place.path) {
+    if Path::new(&*inside).starts_with(&location.path) {
         return given.to_owned();
     }
-    let own = place
+    let own = location
         .of(&DataLocation::new(
             inside.trim_start_matches("./"),
             StorageFormat::Delta,
@@ -249,7 +265,7 @@ fn change(
 ) -> Result<Exit, CommandError> {
     let table = open(&args.table, global)?;
     let change = if args.yes {
-        table.carry_out(task)?
+        table.execute(task)?
     } else {
         table.preview(task)?
     };
@@ -278,8 +294,8 @@ fn change(
     Ok(Exit::Ok)
 }
 
-/// The status words before and after a task, and their object. If there is nothing to do, the text
-/// is a sentence.
+/// The status words for a dry run and a real run, and the text that follows them. If there is
+/// nothing to do, the text is a full sentence.
 fn describe(
     path: &str,
     task: MaintenanceTask<'_>,
@@ -289,10 +305,8 @@ fn describe(
         .bytes_removed
         .map(|size| format!(" ({})", bytes(size)))
         .unwrap_or_default();
-    let (files, added) = (
-        plural(change.files_removed, "file"),
-        plural(change.files_added, "file"),
-    );
+    let files = plural(change.files_removed, "file");
+    let added = plural(change.files_added, "file");
     let is_empty = change.is_empty();
 
     let words = match task {

@@ -1,4 +1,4 @@
-//! `runi update`: fetches packages again.
+//! `runi update`: updates packages.
 
 use crate::cli::GlobalArgs;
 use crate::error::{CommandError, Exit};

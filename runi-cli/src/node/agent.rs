@@ -4,12 +4,13 @@ use crate::cli::GlobalArgs;
 use crate::commands::cluster::agent::{AgentArgs, NodeArgs, StateArgs};
 use crate::commands::run::interrupt_flag;
 use crate::error::{CommandError, Exit};
-use crate::machine::runtime;
+use crate::host::runtime;
 use crate::shell::{Shell, StatusTone};
 use runi_agent::{Agent, DataDirectory, ServerConnector};
 use runi_api::v1::{Certificate, Resources};
 use runi_cluster::{
-    NodeIdentity, has_left, is_leaving, join_as_agent, occupy, remember_servers, store_certificate,
+    NodeIdentity, has_left, is_leaving, join_as_agent, lock_state_directory, store_certificate,
+    store_server_addresses,
 };
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -18,7 +19,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tonic::transport::Channel;
 
-/// A directory for one herd must not lie in one that others can use.
+/// Checks that no herd's private data directory is inside one that other herds can access.
 fn check_separate(data: &[DataDirectory]) -> Result<(), CommandError> {
     let paths = data.iter().map(|data| {
         data.path
@@ -35,7 +36,7 @@ fn check_separate(data: &[DataDirectory]) -> Result<(), CommandError> {
             .find(|(outer, around)| outer.herd.as_ref() != Some(herd) && path.starts_with(around));
         if let Some((outer, _)) = outer {
             let message = format!(
-                "`{}` is only for the herd `{herd}`, but lies in `{}`",
+                "`{}` is only for the herd `{herd}`, but is inside `{}`",
                 inner.path.display(),
                 outer.path.display()
             );
@@ -60,7 +61,7 @@ impl StateArgs {
         }
     }
 
-    /// Creates the directory if it is missing.
+    /// Returns the state directory, creating it if necessary.
     pub(crate) fn directory(&self, global: &GlobalArgs) -> Result<PathBuf, CommandError> {
         let directory = match &self.state {
             Some(directory) => std::path::absolute(global.directory().join(directory))
@@ -96,7 +97,7 @@ impl NodeArgs {
         self.data.iter().map(resolve).collect()
     }
 
-    /// Starts the agent of this node, and says what it offers.
+    /// Starts this node's agent, and prints its data directories.
     pub(crate) fn start(
         &self,
         identity: Arc<NodeIdentity>,
@@ -152,7 +153,7 @@ impl NodeArgs {
     }
 }
 
-/// The servers of the cluster, as the files of this node know them.
+/// Connects the agent to servers with the identity and addresses in the state directory.
 struct StoredServers {
     identity: Mutex<Arc<NodeIdentity>>,
     directory: PathBuf,
@@ -170,8 +171,8 @@ impl ServerConnector for StoredServers {
         self.identity().channel(address)
     }
 
-    fn remember(&self, addresses: &[String]) {
-        if let Err(error) = remember_servers(&self.directory, addresses) {
+    fn store_addresses(&self, addresses: &[String]) {
+        if let Err(error) = store_server_addresses(&self.directory, addresses) {
             tracing::warn!(%error, "the addresses of the cluster cannot be stored");
         }
     }
@@ -200,7 +201,7 @@ fn capacity() -> Resources {
             .parse::<u64>()
             .ok()
     });
-    // Other systems do not tell it in a file.
+    // Assume 8 GiB on systems without `/proc/meminfo`.
     let memory = total.map_or(8 << 30, |kilobytes| kilobytes * 1024);
     Resources {
         cpu_milli: cores * 1000,
@@ -209,7 +210,7 @@ fn capacity() -> Resources {
     }
 }
 
-/// Servers and agents have secrets and keys in their memory.
+/// Keeps the secrets and keys in this process's memory out of core dumps.
 pub(crate) fn protect_memory() -> Result<(), CommandError> {
     runi_agent::protect_memory().map_err(|error| {
         CommandError::environment(format!("cannot keep secrets out of core dumps: {error}"))
@@ -217,7 +218,7 @@ pub(crate) fn protect_memory() -> Result<(), CommandError> {
     })
 }
 
-/// Serves the cluster until a signal ends this process, or the node has left.
+/// Runs the agent until a signal arrives or the node leaves the cluster.
 pub(crate) async fn serve(
     agent: Arc<Agent>,
     directory: &Path,
@@ -233,11 +234,11 @@ pub(crate) async fn serve(
             return Ok(());
         }
         if serving.is_finished() {
-            let refused = serving
+            let error = serving
                 .await
                 .map_err(|error| CommandError::environment(error.to_string()))?;
             if !is_leaving(directory) {
-                return Err(CommandError::environment(refused.message()));
+                return Err(CommandError::environment(error.message()));
             }
             shell.status(StatusTone::Good, "Left", "the cluster");
             return Ok(());
@@ -262,12 +263,13 @@ pub(crate) fn run_agent(
 ) -> Result<Exit, CommandError> {
     protect_memory()?;
     let node = &args.node;
-    let directory = node.own.directory(global)?;
-    let _occupied = occupy(&directory).map_err(CommandError::io("use", &directory))?;
+    let directory = node.local.directory(global)?;
+    let _state_lock =
+        lock_state_directory(&directory).map_err(CommandError::io("use", &directory))?;
 
     runtime()?.block_on(async {
         let (identity, servers) =
-            join_as_agent(&directory, &node.own.name(), node.join.as_ref()).await?;
+            join_as_agent(&directory, &node.local.name(), node.join.as_ref()).await?;
         let identity = Arc::new(identity);
         let agent = node.start(
             Arc::clone(&identity),

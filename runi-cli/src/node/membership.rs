@@ -4,7 +4,7 @@ use crate::cli::GlobalArgs;
 use crate::commands::cluster::agent::StateArgs;
 use crate::commands::cluster::nodes::{JoinArgs, LeaveArgs, RestoreArgs};
 use crate::error::{CommandError, Exit};
-use crate::machine::runtime;
+use crate::host::runtime;
 use crate::render::text::plural;
 use crate::shell::{Shell, StatusTone};
 
@@ -13,7 +13,8 @@ pub(crate) fn join(
     global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
-    let (directory, name) = (args.node.directory(global)?, args.node.name());
+    let directory = args.node.directory(global)?;
+    let name = args.node.name();
     runtime()?.block_on(runi_cluster::join(
         &directory,
         &name,

@@ -5,12 +5,14 @@ use crate::cli::GlobalArgs;
 use crate::commands::up::UpArgs;
 use crate::commands::up::autoscale::AutoscaleArgs;
 use crate::error::{CommandError, Exit};
+use crate::host::runtime;
 use crate::login::SavedCredentials;
-use crate::machine::runtime;
 use crate::shell::{Shell, StatusTone};
 use crate::{telemetry, workspace};
-use runi_agent::{Agent, DataDirectory, allow_many_files};
-use runi_cluster::{AutoscalerConfig, ClusterServer, CommitBuilder, NodeError, occupy};
+use runi_agent::{Agent, DataDirectory, raise_open_file_limit};
+use runi_cluster::{
+    AutoscalerConfig, ClusterServer, CommitBuilder, NodeError, lock_state_directory,
+};
 use runi_lang::workspace::WorkingCopy;
 use runi_sbom::SigningKey;
 use runi_telemetry::Telemetry;
@@ -38,7 +40,7 @@ pub(crate) fn run_server(
 
     let autoscaler = args.autoscale.autoscaler()?;
     let node = &args.node;
-    let directory = node.own.directory(global)?;
+    let directory = node.local.directory(global)?;
     let mut data = node.data_directories(global)?;
     if let Some(root) = WorkingCopy::find(global.directory()).filter(|_| data.is_empty()) {
         let path = std::path::absolute(&root).map_err(CommandError::io("use", &root))?;
@@ -46,14 +48,15 @@ pub(crate) fn run_server(
     }
 
     protect_memory()?;
-    allow_many_files();
-    let _occupied = occupy(&directory).map_err(CommandError::io("use", &directory))?;
+    raise_open_file_limit();
+    let _state_lock =
+        lock_state_directory(&directory).map_err(CommandError::io("use", &directory))?;
     let exports = Arc::new(Telemetry::new(telemetry::settings(shell)));
 
     runtime()?.block_on(async {
         let options = runi_cluster::ServerOptions {
             directory: directory.clone(),
-            name: node.own.name(),
+            name: node.local.name(),
             listen: args.listen,
             address: args.address.clone(),
             join: node.join.clone(),
@@ -98,7 +101,7 @@ pub(crate) fn run_server(
             data,
             shell,
         )?;
-        server.follow_branches(directory.join("builds"), builder(Arc::clone(&agent)));
+        server.start_gitops(directory.join("builds"), builder(Arc::clone(&agent)));
         if server.is_bootstrap_node() {
             shell.help("run `runi apply` in a workspace, in another terminal");
         }
@@ -119,7 +122,7 @@ pub(crate) fn run_server(
     })
 }
 
-/// The agent of this node isolates the builds of its server.
+/// Runs the server's GitOps builds in slices of the local agent.
 fn builder(agent: Arc<Agent>) -> CommitBuilder {
     Box::new(move |directory, arguments| {
         let agent = Arc::clone(&agent);
@@ -127,7 +130,7 @@ fn builder(agent: Arc<Agent>) -> CommitBuilder {
     })
 }
 
-/// Says when the disk becomes full, and when it has room again.
+/// Reports when the disk fills up, and when it has free space again.
 async fn report_disk(server: &ClusterServer, shell: &Shell) {
     let mut is_full = server.is_full();
     while is_full.wait_for(|is_full| *is_full).await.is_ok() {
@@ -138,8 +141,8 @@ async fn report_disk(server: &ClusterServer, shell: &Shell) {
     }
 }
 
-/// Makes sure that the user has credentials for this cluster, and a key whose signatures it
-/// accepts. The cluster works without them, so an error is only reported.
+/// Ensures that the user has credentials and a trusted signing key for this cluster. The cluster
+/// works without them, so a failure is only a warning.
 async fn login(server: &ClusterServer, shell: &Shell) {
     if let Err(error) = try_login(server, shell).await {
         shell.warn(&format!(
@@ -151,19 +154,19 @@ async fn login(server: &ClusterServer, shell: &Shell) {
 
 async fn try_login(server: &ClusterServer, shell: &Shell) -> Result<(), CommandError> {
     match known_login(server)? {
-        Some(login) => login.at(server.local_address()).write(),
+        Some(login) => login.with_first_address(server.local_address()).write(),
         None => new_login(server, shell).await,
     }
 }
 
-/// Replaces credentials that were revoked. The cluster may have no leader yet, so nothing else
-/// waits for this. Never ends.
+/// Replaces revoked credentials. Runs in the background, because the cluster may have no leader
+/// yet. Never returns.
 async fn check_login(server: &ClusterServer, shell: &Shell) {
     let known = known_login(server)
         .ok()
         .flatten()
         .filter(|_| server.is_bootstrap_node());
-    if let Some(token) = known.as_ref().and_then(SavedCredentials::lasting_token)
+    if let Some(token) = known.as_ref().and_then(SavedCredentials::static_token)
         && server.rejects_token(token).await
     {
         match new_login(server, shell).await {
@@ -182,10 +185,8 @@ async fn check_login(server: &ClusterServer, shell: &Shell) {
 }
 
 fn known_login(server: &ClusterServer) -> Result<Option<SavedCredentials>, CommandError> {
-    Ok(
-        SavedCredentials::read()?
-            .filter(|login| login.authority() == server.identity().authority()),
-    )
+    Ok(SavedCredentials::read()?
+        .filter(|login| login.ca_certificate() == server.identity().ca_certificate()))
 }
 
 async fn new_login(server: &ClusterServer, shell: &Shell) -> Result<(), CommandError> {

@@ -1,5 +1,5 @@
-//! `runi slice`, which only agents start: isolates this process, and goes on as the command that
-//! the agent wants, or computes a step.
+//! `runi slice`, which only agents start: isolates this process, then runs the requested command or
+//! serves a step.
 
 use crate::shell::write_stderr;
 use crate::slice::SliceRequest;
@@ -18,7 +18,7 @@ pub(crate) fn enter_slice() -> Result<SliceRequest, ExitCode> {
         })?;
 
     #[cfg(unix)]
-    if slice.is_for_a_step() {
+    if slice.is_step() {
         return Err(step::serve());
     }
 
@@ -45,7 +45,7 @@ pub(crate) fn enter_slice() -> Result<SliceRequest, ExitCode> {
 
 #[cfg(unix)]
 mod step {
-    use crate::{STACK_SIZE, machine};
+    use crate::{STACK_SIZE, host};
     use runi_agent::slice::{SPILLS, StepSocket};
     use runi_engine::run::{StepSlice, serve_step};
     use std::convert::Infallible;
@@ -65,10 +65,10 @@ mod step {
         }
     }
 
-    /// Answers the run until the agent ends the slice.
+    /// Serves step requests until the agent terminates the slice.
     pub(super) fn serve() -> ExitCode {
-        machine::explain_panics();
-        machine::handle_signals();
+        host::explain_panics();
+        host::handle_signals();
         let serve = || -> io::Result<Infallible> {
             let listener = UnixListener::from(io::stdout().as_fd().try_clone_to_owned()?);
             loop {
@@ -80,6 +80,6 @@ mod step {
             }
         };
         let Err(error) = serve();
-        machine::refused(error)
+        host::resource_error(error)
     }
 }

@@ -12,11 +12,12 @@ use runi_model::diagnostic::render::{escape_github_property, escape_github_text}
 use runi_test::report::TestResult;
 use std::fmt::Write as _;
 
-/// How much of the comment the tables of failed tests may take.
+/// The maximum size of the failed tests' tables in the comment, in bytes.
 const DETAILS_BYTES: usize = 20_000;
-/// How many lines it has about a failed test whose table does not fit.
+/// The number of lines shown for a failed test whose table does not fit.
 const FIRST_DIFFERENCES: usize = 3;
-/// How many lines of a plan it has. With the longest diff, GitHub still accepts it.
+/// The maximum number of plan lines. Even with the longest diff, the comment stays within GitHub's
+/// limit.
 const PLAN_LINES: usize = 30;
 
 /// One line each for check, test and diff.
@@ -93,7 +94,7 @@ pub(crate) fn failures(report: &CheckReport, tests: &[TestResult]) -> Vec<Failed
             let _ = writeln!(details, "{markdown}");
         } else {
             items.push((
-                test.place.clone(),
+                test.location.clone(),
                 format!(
                     "{} {} failed: {:.200}",
                     test.kind,
@@ -156,8 +157,8 @@ pub(crate) fn plan_summary(plan: &Result<Plan, CommandError>) -> String {
     }
 }
 
-/// The plan for the end of the comment. People without a role can read it there, so it has no
-/// values of overrides.
+/// Renders the plan for the end of the comment. Override values are redacted, because readers need
+/// no cluster role.
 pub(crate) fn plan_section(plan: &Plan) -> String {
     let mut plan = plan.clone();
     plan.overrides
@@ -168,7 +169,7 @@ pub(crate) fn plan_section(plan: &Plan) -> String {
     if lines.is_empty() {
         return String::new();
     }
-    // Each line begins with a sign, so no name can end the block of code.
+    // Each line starts with a sign, so no name can close the code block.
     let mut out = "\n#### The plan of the cluster\n\n```text\n".to_owned();
     for line in lines.iter().take(PLAN_LINES) {
         let _ = writeln!(out, "{:.120}", console::strip_ansi_codes(line));
@@ -188,7 +189,10 @@ pub(crate) fn plan_section(plan: &Plan) -> String {
 pub(crate) fn annotations(tests: &[TestResult], prefix: &str) -> String {
     let mut out = String::new();
     for test in tests.iter().filter(|test| !test.is_ok()) {
-        let (file, line) = test.place.rsplit_once(':').unwrap_or((&test.place, "1"));
+        let (file, line) = test
+            .location
+            .rsplit_once(':')
+            .unwrap_or((&test.location, "1"));
         let message = escape_github_text(test.to_text().trim());
         let _ = writeln!(
             out,

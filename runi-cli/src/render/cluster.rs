@@ -1,6 +1,6 @@
-//! Runs and scenarios of a cluster as text.
+//! Renders a cluster's runs, scenarios, schedules and datasets.
 
-use super::run::lost_alert;
+use super::run::undelivered_alert;
 use super::text::{bytes, duration, number, plural, table};
 use crate::shell::{Shell, StatusTone};
 use runi_api::v1::action::Kind;
@@ -11,7 +11,7 @@ use runi_api::v1::{
 };
 use std::time::{Duration, SystemTime};
 
-/// Such as `running`.
+/// The state of a run in lower case, such as `running`.
 pub(crate) fn state(run: &Run) -> String {
     run.state().as_str_name().to_lowercase()
 }
@@ -38,14 +38,14 @@ fn reason(run: &Run) -> String {
     let reason = match run.state() {
         State::Running if let Some(following) = &run.following => progress(following),
         State::Running if !run.executors.is_empty() => run.reason.clone(),
-        // A job can succeed although rows stay.
+        // A job can succeed even though rows remain.
         State::Succeeded if run.job().is_some() => run.reason.clone(),
         State::Succeeded | State::Running => String::new(),
         _ => run.reason.lines().next().unwrap_or_default().to_owned(),
     };
     match serde_json::from_str(&run.record)
         .ok()
-        .and_then(|record| lost_alert(&record))
+        .and_then(|record| undelivered_alert(&record))
     {
         Some(lost) if reason.is_empty() => lost.to_owned(),
         Some(lost) => format!("{reason}; {lost}"),
@@ -53,7 +53,7 @@ fn reason(run: &Run) -> String {
     }
 }
 
-/// How a stream is doing.
+/// Summarizes a stream's backlog and its last failure.
 fn progress(following: &Following) -> String {
     let mut text = match following.backlog.filter(|_| following.reported.is_some()) {
         Some(backlog) => {
@@ -68,7 +68,7 @@ fn progress(following: &Following) -> String {
                 number(backlog.late)
             )
         }
-        None => "starts to follow".to_owned(),
+        None => "starting the stream".to_owned(),
     };
 
     if following.failures > 0 {
@@ -200,7 +200,7 @@ pub(crate) fn datasets(datasets: &[Dataset]) -> String {
             herd,
             environment,
             scenario,
-            place,
+            location,
             contract,
             contract_version,
             last_success,
@@ -220,7 +220,7 @@ pub(crate) fn datasets(datasets: &[Dataset]) -> String {
                 last.quarantined.to_string(),
             ]
         });
-        [herd, environment, place, contract, scenario]
+        [herd, environment, location, contract, scenario]
             .into_iter()
             .chain(last.unwrap_or_else(|| ["-"; 3].map(str::to_owned)))
             .collect()
@@ -231,7 +231,7 @@ pub(crate) fn datasets(datasets: &[Dataset]) -> String {
         &[
             "herd",
             "env",
-            "place",
+            "location",
             "contract",
             "scenario",
             "age",
@@ -243,7 +243,7 @@ pub(crate) fn datasets(datasets: &[Dataset]) -> String {
     )
 }
 
-/// One table for each thing that is known about a dataset.
+/// Renders a dataset's columns, versions, annotations and runs as tables.
 pub(crate) fn dataset(details: &DatasetDetails, runs: &[RunSummary]) -> String {
     let columns = details.columns.iter().map(|column| {
         vec![
@@ -354,7 +354,7 @@ pub(crate) fn plan(plan: &Plan) -> String {
         let (color, sign, note) = match action.kind() {
             Kind::Add => (32, '+', "new"),
             Kind::Change => (33, '~', "changed"),
-            Kind::Reschedule => (33, '~', "another schedule, does not run"),
+            Kind::Reschedule => (33, '~', "new schedule, does not run"),
             Kind::Remove => (31, '-', "not declared any more"),
             Kind::Heal => (35, '!', "no run of this version has succeeded"),
             Kind::Run | Kind::Unspecified => (36, '>', "downstream of a scenario that reruns"),
@@ -377,7 +377,7 @@ pub(crate) fn plan(plan: &Plan) -> String {
         .map(|one| format!("\x1b[34m*\x1b[0m {one}  (set by `{}`)\n", one.by));
     let demand = |demand: &Demand| {
         format!(
-            "\x1b[33m?\x1b[0m herd `{}` demands {}\n",
+            "\x1b[33m?\x1b[0m herd `{}` requires {}\n",
             demand.herd,
             plural(demand.required.into(), "approval")
         )
@@ -391,7 +391,7 @@ pub(crate) fn plan(plan: &Plan) -> String {
         .collect()
 }
 
-/// What an attempt has used. `None` if nobody has measured it.
+/// Summarizes an attempt's resource usage. `None` if it was not measured.
 pub(crate) fn usage(usage: &Usage) -> Option<String> {
     let sum = |amount: fn(&SliceUsage) -> u64| {
         usage.slices.iter().map(amount).reduce(u64::saturating_add)
@@ -419,7 +419,7 @@ pub(crate) fn usage(usage: &Usage) -> Option<String> {
     ))
 }
 
-/// A time in seconds.
+/// Formats a timestamp with second precision.
 pub(crate) fn time(time: Option<prost_types::Timestamp>) -> String {
     time.map_or_else(String::new, |time| {
         prost_types::Timestamp { nanos: 0, ..time }.to_string()

@@ -1,5 +1,4 @@
-//! What runs have used and cost: as a table, and as CSV in the format [FOCUS
-//! 1.0](https://focus.finops.org).
+//! Renders usage and cost as a table, or as [FOCUS 1.0](https://focus.finops.org) CSV.
 
 use super::text::{bytes, table};
 use runi_api::v1::get_cost_request::Level;
@@ -8,12 +7,12 @@ use runi_model::interval::{Interval, IntervalUnit};
 use runi_model::scalar::Date;
 use serde_json::Value;
 
-/// Many runs cost less than a cent.
+/// Formats an amount with four decimals, since many runs cost less than a cent.
 pub(crate) fn money(amount: f64) -> String {
     format!("{amount:.4}")
 }
 
-/// The most expensive lines come first.
+/// Renders the report as a table, most expensive first.
 pub(crate) fn to_text(report: &CostReport, by: Level) -> String {
     let names = match by {
         Level::Herd => 1,
@@ -83,13 +82,13 @@ pub(crate) fn to_text(report: &CostReport, by: Level) -> String {
     )
 }
 
-/// One of the four things that have a price.
+/// The charge for one of the four priced resources.
 struct FocusCharge {
     sku: &'static str,
     description: &'static str,
     /// The amount and its unit.
     consumed: (f64, &'static str),
-    /// The same in the unit of the price.
+    /// The same amount in the pricing unit.
     priced: (f64, &'static str),
     price: f64,
 }
@@ -136,7 +135,7 @@ fn charges(line: &CostLine, prices: &Prices) -> [FocusCharge; 4] {
     ]
 }
 
-/// With a point, because readers take a column without one for whole numbers.
+/// Formats a number with a decimal point, so that CSV readers do not infer an integer column.
 fn decimal(number: f64) -> String {
     if number.fract() == 0.0 {
         format!("{number:.1}")
@@ -146,7 +145,6 @@ fn decimal(number: f64) -> String {
 }
 
 /// The columns of a row with their values. Empty ones are null.
-#[expect(clippy::too_many_lines, reason = "one table of the FOCUS columns")]
 fn focus_row(
     report: &CostReport,
     line: &CostLine,
@@ -154,15 +152,11 @@ fn focus_row(
     charge: &FocusCharge,
 ) -> Vec<(&'static str, String)> {
     let time = line.day.parse().map(Date::to_unix).unwrap_or_default();
-    let (day, month) = (
-        IntervalUnit::Day.containing(time),
-        IntervalUnit::Month.containing(time),
-    );
+    let day = IntervalUnit::Day.containing(time);
+    let month = IntervalUnit::Month.containing(time);
     let start = |interval: Interval| format!("{}T00:00:00Z", Date::from_unix(interval.start()));
-    let (cost, price) = (
-        decimal(charge.priced.0 * charge.price),
-        decimal(charge.price),
-    );
+    let cost = decimal(charge.priced.0 * charge.price);
+    let price = decimal(charge.price);
 
     let tags = [
         ("herd", &line.herd),
@@ -263,7 +257,7 @@ fn focus_row(
         .collect()
 }
 
-/// The report must have lines for each day.
+/// Renders the report as FOCUS CSV. The report must have daily lines.
 pub(crate) fn to_focus(report: &CostReport) -> String {
     let quoted = |cell: String| {
         if cell.contains([',', '"', '\n', '\r']) {

@@ -2,33 +2,8 @@
 
 use crate::shell::{Shell, StatusTone};
 use runi_interop::ImportedContracts;
-use serde::Serialize;
+use runi_interop::generate::{FileState, GeneratedFileOutcome};
 use serde_json::{Value, json};
-
-/// A file compared with the contract that a source gives.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum FileState {
-    New,
-    Same,
-    Changed,
-}
-
-/// The outcome of a contract and its file.
-#[derive(Serialize)]
-pub(crate) struct GeneratedFileOutcome {
-    pub name: String,
-    pub path: String,
-    pub source: String,
-    pub state: FileState,
-    pub kept: Vec<String>,
-    pub removed: Vec<String>,
-    /// Empty unless the state is `Changed`.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub diff: String,
-    #[serde(skip)]
-    pub comments_lost: bool,
-}
 
 /// Prints whether each contract matches its source.
 pub(crate) fn print_drift(outcomes: &[GeneratedFileOutcome], shell: &Shell) {

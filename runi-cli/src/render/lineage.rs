@@ -40,7 +40,7 @@ pub(crate) fn to_text(pipelines: &[Pipeline]) -> String {
     out
 }
 
-/// The places that use a column.
+/// Renders the uses of a column as a table.
 pub(crate) fn impact(hits: &[ImpactHit]) -> String {
     let row = |hit: &ImpactHit| {
         let effect = match (&hit.output, hit.influence) {

@@ -6,6 +6,7 @@ pub(crate) mod cost;
 pub(crate) mod diagnostic;
 pub(crate) mod diff;
 pub(crate) mod dot;
+pub(crate) mod erasure;
 pub(crate) mod evidence;
 pub(crate) mod generate;
 pub(crate) mod graph;

@@ -8,8 +8,8 @@ use runi_model::record::{
 use std::cmp::Reverse;
 use std::fmt::Write;
 
-/// What a list of runs adds to the state of a run whose alert has reached nobody.
-pub(crate) fn lost_alert(record: &RunRecord) -> Option<&'static str> {
+/// The status note for a run with an undelivered alert.
+pub(crate) fn undelivered_alert(record: &RunRecord) -> Option<&'static str> {
     record
         .alerts
         .iter()
@@ -86,7 +86,7 @@ pub(crate) fn to_text(record: &RunRecord) -> String {
     {
         // With `since=`, the last run had other inputs, and `--rerun` would read all of them.
         let is_repeated = record.stream.is_none()
-            && record.positions.is_empty()
+            && record.checkpoints.is_empty()
             && record
                 .stages
                 .iter()
@@ -109,7 +109,10 @@ pub(crate) fn to_text(record: &RunRecord) -> String {
         .iter()
         .any(|stage| stage.kind == StageKind::Sink);
     if record.status == RunStatus::Failed && record.error.is_none() && has_sinks {
-        out.push_str("  no output was published, because a threshold or an assertion failed; earlier outputs are unchanged\n");
+        out.push_str(
+            "  no output was published, because a threshold or an assertion failed; earlier \
+             outputs are unchanged\n",
+        );
     }
 
     for alert in &record.alerts {
@@ -125,7 +128,7 @@ pub(crate) fn to_text(record: &RunRecord) -> String {
     out
 }
 
-/// A line for each drift, and for each note of a stream that follows a table.
+/// A line for each drift record, and for each note of a CDC stream.
 fn notes(record: &RunRecord) -> String {
     let line = |DriftRecord { source, message }: &DriftRecord| match (
         source.strip_suffix("#stream"),
@@ -145,12 +148,11 @@ pub(crate) fn batch_line(record: &RunRecord) -> String {
     let Some(stream) = &record.stream else {
         return String::new();
     };
-    let (written, quarantined) = (
-        plural(record.rows_written(), "row"),
-        number(record.rows_quarantined()),
-    );
+    let written = plural(record.rows_written(), "row");
+    let quarantined = number(record.rows_quarantined());
     let notes = notes(record);
-    let (slug, took) = (&record.slug, duration(record.duration_ms));
+    let slug = &record.slug;
+    let took = duration(record.duration_ms);
     format!(
         "\x1b[1m{slug}\x1b[0m batch {} in {took}: wrote {written}, quarantined {quarantined}; {}\n{notes}",
         stream.batches,

@@ -1,4 +1,4 @@
-//! Tables without borders, so that they are easy to copy, and numbers and durations for people.
+//! Borderless tables, which are easy to copy, and human-readable numbers and durations.
 
 use std::time::Instant;
 

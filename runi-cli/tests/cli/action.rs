@@ -515,7 +515,7 @@ fn reports_of_two_workspaces_are_separate() {
         one.log
     );
     let log: Value = serde_json::from_str(&one.report("diff.sarif")).unwrap();
-    let place = &log["runs"][0]["results"][0]["locations"][0]["physicalLocation"]["artifactLocation"]
+    let location = &log["runs"][0]["results"][0]["locations"][0]["physicalLocation"]["artifactLocation"]
         ["uri"];
-    assert_eq!(place, "one/contracts/row.contract");
+    assert_eq!(location, "one/contracts/row.contract");
 }

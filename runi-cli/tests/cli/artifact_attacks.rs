@@ -36,7 +36,7 @@ fn a_signed_artifact_of_another_workspace_does_not_run() {
 }
 
 #[test]
-fn a_plan_that_no_compiler_has_written_is_refused() {
+fn a_plan_that_no_compiler_has_written_is_rejected() {
     let space = Space::orders().committed();
     space.runi(&["build"]).exits(0);
     let check = || {
@@ -49,16 +49,16 @@ fn a_plan_that_no_compiler_has_written_is_refused() {
     };
     assert_eq!(check(), Ok(()));
 
-    let store = |value: &[u8], place: &mut Value| {
+    let store = |value: &[u8], descriptor: &mut Value| {
         let digest = sha256(value);
         space.write(&format!(".runi/artifact/blobs/sha256/{digest}"), value);
-        place["digest"] = format!("sha256:{digest}").into();
-        place["size"] = value.len().into();
+        descriptor["digest"] = format!("sha256:{digest}").into();
+        descriptor["size"] = value.len().into();
     };
-    let blob = |place: &Value| {
+    let blob = |descriptor: &Value| {
         space.bytes(&format!(
             ".runi/artifact/blobs/{}",
-            place["digest"].as_str().unwrap().replace(':', "/")
+            descriptor["digest"].as_str().unwrap().replace(':', "/")
         ))
     };
     let mut index = index(&space, ".runi/artifact");

@@ -134,12 +134,12 @@ fn a_key_for_outputs_does_not_sign_artifacts() {
 fn an_unsigned_earlier_version_does_not_decide_the_next_one() {
     let user = User::new();
     let (space, registry) = published(&user);
-    let place = format!("{}/orders", text(registry.root()));
+    let location = format!("{}/orders", text(registry.root()));
     break_contract(&space);
     bump(&space, "1.0.0", "1.0.1");
     plant(&user, &space, &registry);
     bump(&space, "1.0.1", "1.0.2");
-    user.runi(&space, &["artifact", "sign", "--against", &place])
+    user.runi(&space, &["artifact", "sign", "--against", &location])
         .exits(1)
         .stderr_has(&["E1103", "1.0.1` is not verified"]);
     user.runi(&space, &["artifact", "sign"]).exits(0);
@@ -152,7 +152,7 @@ fn an_unsigned_earlier_version_does_not_decide_the_next_one() {
     publish(&[])
         .exits(1)
         .stderr_has(&["E1103", "1.0.1` is not verified: nobody has signed it"]);
-    publish(&["--against", &format!("{place}:1.0.0")])
+    publish(&["--against", &format!("{location}:1.0.0")])
         .exits(1)
         .stderr_has(&["E1106", "2.0.0"]);
 }
@@ -176,10 +176,10 @@ fn an_earlier_version_whose_key_has_ended_can_be_named_or_signed_again() {
             &[&["publish", "--to", text(registry.root())], more].concat(),
         )
     };
-    let place = format!("{}/orders", text(registry.root()));
+    let location = format!("{}/orders", text(registry.root()));
     publish(&[]).exits(1).stderr_has(&["expired", &digest]);
-    publish(&["--dry-run", "--against", &format!("{place}@{digest}")]).exits(0);
-    user.runi(&space, &["artifact", "sign", &format!("{place}:1.0.0")])
+    publish(&["--dry-run", "--against", &format!("{location}@{digest}")]).exits(0);
+    user.runi(&space, &["artifact", "sign", &format!("{location}:1.0.0")])
         .exits(0);
     publish(&[]).exits(0);
 }
@@ -198,7 +198,7 @@ fn an_unsigned_artifact_with_the_same_files_is_not_the_same() {
 }
 
 #[test]
-fn a_clock_before_the_artifact_is_refused() {
+fn a_clock_before_the_artifact_is_rejected() {
     let user = User::new();
     let space = workspace(&user);
     let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
@@ -300,7 +300,7 @@ fn no_command_goes_back_unless_the_version_is_named() {
 }
 
 #[test]
-fn two_manifests_with_one_version_are_refused() {
+fn two_manifests_with_one_version_are_rejected() {
     let user = User::new();
     let (space, registry) = published(&user);
     break_contract(&space);
@@ -353,7 +353,7 @@ fn an_artifact_is_read_once_to_verify_it() {
 }
 
 #[test]
-fn uncommitted_files_are_refused_whatever_is_required() {
+fn uncommitted_files_are_rejected_whatever_is_required() {
     let user = User::new();
     let space = workspace(&user);
     space.write(

@@ -256,7 +256,7 @@ fn without_git_an_artifact_has_only_the_data_that_goldens_name() {
 
 /// Changes each file of an artifact in turn.
 #[test]
-fn a_changed_byte_anywhere_is_refused() {
+fn a_changed_byte_anywhere_is_rejected() {
     let user = User::new();
     let (space, registry) = published(&user);
     let production = production(&space);

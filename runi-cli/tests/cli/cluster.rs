@@ -5,6 +5,8 @@ mod approvals;
 mod audit;
 #[cfg(target_os = "linux")]
 mod autoscaler;
+#[cfg(target_os = "linux")]
+mod blocking_server;
 mod caller;
 mod catalog;
 #[cfg(target_os = "linux")]
@@ -14,8 +16,6 @@ mod disks;
 mod drift;
 #[cfg(target_os = "linux")]
 mod ends;
-#[cfg(target_os = "linux")]
-mod gate;
 mod gitops;
 #[cfg(target_os = "linux")]
 mod jobs;
@@ -112,7 +112,7 @@ impl Cluster {
         let text = |value: &Value| value.as_str().unwrap().to_owned();
         Credentials {
             address: text(&login["addresses"][0]),
-            authority: text(&login["authority"]),
+            ca_certificate: text(&login["ca_certificate"]),
             token: text(&login["token"]),
         }
     }
@@ -138,7 +138,7 @@ impl Cluster {
             self.add(name, data, &[SERVER, &["--join", token.trim()]].concat());
         }
         self.wait_for(data, &["cluster", "status"], |status| {
-            !status.contains("does not answer")
+            !status.contains("server, unreachable")
         });
     }
 

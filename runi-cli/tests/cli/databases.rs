@@ -42,7 +42,7 @@ fn scenarios_pass_rows_through_the_tables_of_one_file() {
 
 #[test]
 #[cfg(unix)]
-fn two_sinks_that_a_link_leads_to_one_table_are_refused() {
+fn two_sinks_that_a_link_leads_to_one_table_are_rejected() {
     for sink in [
         r#"type=delta, path="out/real/table""#,
         r#"type=sqlite, path="out/real/shop.db", table=people"#,
@@ -57,7 +57,7 @@ fn two_sinks_that_a_link_leads_to_one_table_are_refused() {
         space
             .runi(&["run"])
             .exits(1)
-            .stderr_has(&["E0811", "`first`", "`second`"]);
+            .stderr_has(&["E0822", "`first`", "`second`"]);
     }
 }
 
@@ -100,7 +100,7 @@ fn a_truncated_file_is_not_read() {
 }
 
 #[test]
-fn check_refuses_what_a_database_cannot_hold() {
+fn check_rejects_what_a_database_cannot_hold() {
     let cases = [
         (
             r#"type=sqlite, path="a.db", table=t, mode=history"#,
@@ -254,7 +254,7 @@ fn a_server_that_accepts_but_never_answers_ends_the_run() {
     space
         .runi(&["run"])
         .exits(4)
-        .stderr_has(&["has not answered within 2 s"]);
+        .stderr_has(&["did not respond within 2 s"]);
 }
 
 #[test]

@@ -679,7 +679,7 @@ fn files_with_errors_are_reported_and_others_compared() {
             .as_array()
             .unwrap()
             .iter()
-            .any(|problem| problem["place"]["path"] == "contracts/bad.contract"),
+            .any(|problem| problem["span"]["path"] == "contracts/bad.contract"),
         "{diff:#}"
     );
     assert!(
@@ -871,4 +871,12 @@ fn a_file_that_enters_the_workspace_is_new_although_it_was_committed_before() {
             .exits(3)
             .stdout_has(&["More", "the herd `team` changed: `isolation`"]);
     }
+}
+
+#[test]
+fn a_history_for_two_paths_is_a_usage_error() {
+    Space::empty()
+        .runi(&["diff", "old", "new", "--history", "transitive"])
+        .exits(2)
+        .stderr_has(&["`--history` only applies to git revisions"]);
 }

@@ -8,7 +8,7 @@ const DUCKDB: [&str; 5] = ["compile", "--emit", "sql", "--dialect", "duckdb"];
 const POSTGRES: [&str; 5] = ["compile", "--emit", "sql", "--dialect", "postgres"];
 
 #[test]
-fn a_scenario_with_an_unknown_function_is_refused_with_its_readers() {
+fn a_scenario_with_an_unknown_function_is_rejected_with_its_readers() {
     let step = format!("  @step(name=Near)\n    @do distance = levenshtein(name, 'a')\n{THEN}");
     let space = Space::rows_with(ROWS, &[(THEN, &step)]);
     let reader = "Feature: Readers\n\nScenario: Read\n  @source(type=csv, path=\"out/rows.csv\", contract=Row) as rows\n  \
@@ -28,7 +28,7 @@ fn a_scenario_with_an_unknown_function_is_refused_with_its_readers() {
 }
 
 #[test]
-fn a_mask_that_cannot_be_expressed_refuses_the_scenario() {
+fn a_mask_that_cannot_be_expressed_rejects_the_scenario() {
     let sink = (
         "path=\"out/rows.csv\"",
         "path=\"out/rows.csv\", contract=Row",
@@ -133,7 +133,7 @@ fn a_path_that_psql_would_split_is_not_given_to_it() {
 }
 
 #[test]
-fn an_output_that_is_read_with_other_nulls_is_refused() {
+fn an_output_that_is_read_with_other_nulls_is_rejected() {
     let space = Space::rows(ROWS);
     let reader = "Feature: Readers\n\nScenario: Read\n  @source(type=csv, path=\"out/rows.csv\", contract=Row, nulls=\"Ann\") as rows\n  \
                   @sink(type=csv, path=\"out/again.csv\")\n";
@@ -141,5 +141,5 @@ fn an_output_that_is_read_with_other_nulls_is_refused() {
     space
         .runi(&DUCKDB)
         .exits(1)
-        .stderr_has(&["error[E1701]: features/read.dsl:4", "other settings"]);
+        .stderr_has(&["error[E1701]: features/read.dsl:4", "different settings"]);
 }

@@ -7,7 +7,7 @@ const EMIT: [&str; 5] = ["compile", "--emit", "rust", "--out", "crate"];
 const MODULE: &str = "crate/src/scenarios/copy_rows.rs";
 
 #[test]
-fn a_scenario_whose_mask_cannot_be_expressed_is_refused_and_listed() {
+fn a_scenario_whose_mask_cannot_be_expressed_is_rejected_and_listed() {
     let space = Space::rows(ROWS);
     space.runi(&EMIT).exits(0);
     assert!(space.text(MODULE).contains("out/rows.csv"));
@@ -42,7 +42,7 @@ fn files_of_others_are_never_replaced() {
     space
         .runi(&["compile", "--emit", "rust", "--out", "data"])
         .exits(2)
-        .stderr_has(&["files that Runi has not written"]);
+        .stderr_has(&["files that Runi did not generate"]);
     assert!(!space.exists("data/Cargo.toml"));
     space
         .runi(&["compile", "--emit", "rust", "--out", "Runi.toml"])
@@ -55,7 +55,7 @@ fn files_of_others_are_never_replaced() {
     space
         .runi(&EMIT)
         .exits(2)
-        .stderr_has(&["somebody has changed `src/scenarios/copy_rows.rs`"]);
+        .stderr_has(&["`src/scenarios/copy_rows.rs` was modified"]);
     assert_eq!(space.text(MODULE), "// mine");
 }
 

@@ -114,13 +114,13 @@ fn column(space: &Space, path: &str, name: &str) -> Vec<String> {
 }
 
 #[track_caller]
-fn place(done: &CommandResult, path: &str) -> Value {
+fn location(done: &CommandResult, path: &str) -> Value {
     let report = done.json();
-    report["places"]
+    report["locations"]
         .as_array()
         .unwrap()
         .iter()
-        .find(|place| place["path"] == path)
+        .find(|location| location["path"] == path)
         .unwrap_or_else(|| panic!("{path}: {report}"))
         .clone()
 }
@@ -140,7 +140,7 @@ fn files_with(space: &Space, directory: &str, text: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_person_is_removed_under_masks_and_through_keys_and_nobody_else() {
+fn only_the_data_subject_is_removed_under_masks_and_through_keys() {
     let space = shop("");
     // The table gets an old version.
     space.runi(&["run", "customers"]).exits(0);
@@ -169,10 +169,10 @@ fn a_person_is_removed_under_masks_and_through_keys_and_nobody_else() {
         ("out/invalid-*.jsonl", 1),
     ];
     for (path, rows) in removed {
-        let place = place(&done, path);
+        let location = location(&done, path);
         assert!(
-            place["removed"] == rows && place["problems"] == serde_json::json!([]),
-            "{place}"
+            location["removed"] == rows && location["problems"] == serde_json::json!([]),
+            "{location}"
         );
     }
     assert_eq!(
@@ -336,7 +336,7 @@ fn readers_of_a_changed_output_add_no_row_twice() {
 }
 
 #[test]
-fn rows_that_may_be_of_other_people_stay() {
+fn rows_that_may_belong_to_other_subjects_stay() {
     let space = shop(
         "\nScenario: All\n  @source(type=csv, path=\"in/customers.csv\", contract=Customer) as customers\n  @sink(type=csv, path=\"out/all.csv\", contract=Customer)\n",
     );
@@ -366,9 +366,9 @@ fn rows_that_may_be_of_other_people_stay() {
         ])
         .exits(1);
     assert_eq!(column(&space, "out/all.csv", "id"), ["6"]);
-    assert_eq!(place(&done, "out/all.csv")["found"]["shared_rows"], 1);
+    assert_eq!(location(&done, "out/all.csv")["found"]["shared_rows"], 1);
     assert!(
-        place(&done, "out/orders")["problems"][0]
+        location(&done, "out/orders")["problems"][0]
             .as_str()
             .unwrap()
             .contains("--with Order")
@@ -431,7 +431,7 @@ fn joins_and_windows_do_not_make_rows_of_others_the_persons() {
     assert_eq!(column(&space, "out/bought.csv", "number"), ["20"]);
     assert_eq!(column(&space, "out/elder.csv", "number"), ["30", "40"]);
     assert!(
-        place(&done, "out/elder.csv")["problems"][0]
+        location(&done, "out/elder.csv")["problems"][0]
             .as_str()
             .unwrap()
             .contains("--with Customer")
@@ -441,7 +441,7 @@ fn joins_and_windows_do_not_make_rows_of_others_the_persons() {
         ["30", "40", "50"]
     );
     assert_ne!(
-        place(&done, "out/before.csv")["problems"],
+        location(&done, "out/before.csv")["problems"],
         serde_json::json!([])
     );
 }
@@ -455,13 +455,13 @@ fn a_missing_key_is_reported_and_no_message_has_the_value() {
         .exits(1);
     for path in ["out/hashed.csv", "out/secret.jsonl"] {
         assert!(
-            place(&done, path)["problems"][0]
+            location(&done, path)["problems"][0]
                 .as_str()
                 .unwrap()
                 .starts_with("E0808")
         );
     }
-    assert_eq!(place(&done, "out/customers")["removed"], 1);
+    assert_eq!(location(&done, "out/customers")["removed"], 1);
     for arguments in [
         ["Customer.email", "4711@x.org"],
         ["Customer.id", "-4711"],
@@ -524,7 +524,7 @@ fn an_erasure_is_complete_when_the_source_has_forgotten_the_person() {
     };
     erase(format!("{email}\nzed@example.com\n"))
         .exits(2)
-        .stderr_has(&["one person at a time"]);
+        .stderr_has(&["one data subject at a time"]);
     erase(format!("\u{feff}{email}\r\n"))
         .exits(0)
         .stdout_has(&["Order.order_id"]);
@@ -532,7 +532,7 @@ fn an_erasure_is_complete_when_the_source_has_forgotten_the_person() {
 }
 
 #[test]
-fn a_key_that_somebody_else_has_too_removes_nothing() {
+fn a_key_shared_with_another_subject_removes_nothing() {
     let space = shop("");
     // Order 1 was Ann's.
     space.write(
@@ -556,7 +556,7 @@ fn a_key_that_somebody_else_has_too_removes_nothing() {
         .exits(1);
     for path in ["out/orders", "out/lines.parquet"] {
         assert_eq!(column(&space, path, "order_id"), ["1"], "{path}");
-        assert_eq!(place(&done, path)["found"]["shared_rows"], 1, "{path}");
+        assert_eq!(location(&done, path)["found"]["shared_rows"], 1, "{path}");
     }
 }
 
@@ -580,7 +580,7 @@ fn a_key_beside_no_address_may_be_that_of_a_stranger() {
 }
 
 #[test]
-fn a_joined_row_with_a_key_of_somebody_else_stays() {
+fn a_joined_row_with_the_key_of_another_subject_stays() {
     let space = shop("");
     space.write(
         "contracts/pair.contract",
@@ -608,7 +608,7 @@ fn a_joined_row_with_a_key_of_somebody_else_stays() {
         .exits(1);
     for (path, left) in [("out/customer_id.csv", "8"), ("out/order_id.csv", "7")] {
         assert_eq!(column(&space, path, "number"), [left]);
-        assert_eq!(place(&done, path)["found"]["shared_rows"], 1);
+        assert_eq!(location(&done, path)["found"]["shared_rows"], 1);
     }
 }
 

@@ -38,7 +38,7 @@ fn start(space: &Space, args: &[&str]) -> Child {
 /// Waits until the temporary file of the output contains rows.
 fn wait_until_writing(space: &Space, child: &mut Child) {
     let end = Instant::now() + Duration::from_secs(60);
-    // Claims are smaller.
+    // Lock files are smaller.
     let is_writing = || {
         let entries = std::fs::read_dir(space.path("out/.runi-tmp"))
             .into_iter()
@@ -194,7 +194,7 @@ fn killed_with(rows: &str, more: &str) -> Space {
         let there = (0..SINKS)
             .filter(|n| space.exists(&format!("many/{n:03}.csv")))
             .count();
-        let noted = std::fs::read_dir(space.path(".runi/publish"))
+        let noted = std::fs::read_dir(space.path(".runi/commits"))
             .is_ok_and(|mut entries| entries.next().is_some());
         if noted && there > 0 && there < SINKS {
             return space;
@@ -539,7 +539,7 @@ fn a_run_killed_during_an_alert_is_logged() {
 /// Libraries panic if they cannot open a file.
 #[test]
 #[cfg(target_os = "linux")]
-fn too_many_open_files_are_a_fault_of_the_machine() {
+fn too_many_open_files_are_an_environment_error() {
     let space = Space::rows("id,name\n1,a\n");
     for limit in 8..24 {
         let script = format!(
@@ -561,7 +561,7 @@ fn too_many_open_files_are_a_fault_of_the_machine() {
 /// The standard library aborts if it gets no memory, and libraries panic if they get no thread.
 #[test]
 #[cfg(target_os = "linux")]
-fn too_little_memory_is_a_fault_of_the_machine() {
+fn too_little_memory_is_an_environment_error() {
     let space = slow();
     for kilobytes in (500_000..1_400_000).step_by(150_000) {
         let script = format!(
@@ -582,7 +582,7 @@ fn too_little_memory_is_a_fault_of_the_machine() {
 
 #[test]
 #[cfg(target_os = "linux")]
-fn a_file_that_the_process_may_not_write_is_a_fault_of_the_machine() {
+fn an_unwritable_file_is_an_environment_error() {
     let rows: String = (0..1000).map(|id| format!("{id},a\n")).collect();
     let space = Space::rows(format!("id,name\n{rows}"));
     let script = format!("ulimit -f 1; exec {:?} run", env!("CARGO_BIN_EXE_runi"));
@@ -596,7 +596,7 @@ fn a_file_that_the_process_may_not_write_is_a_fault_of_the_machine() {
 }
 
 #[test]
-fn an_output_that_somebody_changed_is_not_overwritten() {
+fn an_externally_modified_output_is_not_overwritten() {
     let space = killed_between_renames();
     // The run was killed before it replaced this output.
     let last = (0..SINKS)
@@ -606,7 +606,7 @@ fn an_output_that_somebody_changed_is_not_overwritten() {
     space.write(&last, "newer");
     space.runi(&["run", "-q"]).exits(5).stderr_has(&[
         "error[E0816]",
-        &format!("`{last}` was not written: somebody else changed it"),
+        &format!("`{last}` was not written: another writer changed it"),
         "runi run copy-rows",
     ]);
     assert_eq!(space.text(&last), "newer");
@@ -617,12 +617,32 @@ fn an_output_that_somebody_changed_is_not_overwritten() {
             records[0]["error"]["code"].as_str(),
             records[0]["unwritten"][0]["reason"].as_str()
         ),
-        (1, Some("E0816"), Some("refused"))
+        (1, Some("E0816"), Some("conflict"))
     );
     assert_eq!(space.leftovers(), Vec::<String>::new());
     // Whoever runs it again wants to replace the change.
     space.runi(&["run", "-q"]).exits(0);
     assert_ne!(space.text(&last), "newer");
+}
+
+#[test]
+fn a_conflict_of_a_killed_run_stops_a_promotion() {
+    let space = killed_between_renames();
+    space.write(
+        "Runi.toml",
+        "[workspace]\nname = \"rows\"\n\n[env.prod]\n\n[env.alice]\nbase = \"prod\"\noutputs = \"dev/alice\"\n",
+    );
+    let changed = (0..SINKS)
+        .map(|n| format!("many/{n:03}.csv"))
+        .find(|path| !space.exists(path))
+        .unwrap();
+    space.write(&changed, "newer");
+
+    space
+        .runi(&["promote", "--env", "alice", "--yes"])
+        .exits(5)
+        .stderr_has(&["error[E0816]", "review them"]);
+    assert_eq!(space.text(&changed), "newer");
 }
 
 #[test]
@@ -638,7 +658,7 @@ fn deleted_outputs_do_not_stop_the_next_run() {
 
 #[test]
 #[cfg(unix)]
-fn an_output_that_is_a_link_to_its_source_is_refused() {
+fn an_output_that_is_a_link_to_its_source_is_rejected() {
     let space = Space::rows("id,name\n1,a\n");
     std::fs::create_dir_all(space.path("out")).unwrap();
     std::os::unix::fs::symlink("../data/rows.csv", space.path("out/rows.csv")).unwrap();
@@ -651,7 +671,7 @@ fn an_output_that_is_a_link_to_its_source_is_refused() {
 
 #[test]
 #[cfg(unix)]
-fn an_output_that_is_a_link_to_its_source_table_is_refused() {
+fn an_output_that_is_a_link_to_its_source_table_is_rejected() {
     let space = Space::rows_with(
         "id,name\n1,a\n",
         &[(

@@ -47,7 +47,7 @@ fn problems_as_json() {
     for problem in &problems {
         for key in ["code", "severity", "message", "path"] {
             assert!(
-                problem.get(key).is_some() || problem["place"].get(key).is_some(),
+                problem.get(key).is_some() || problem["span"].get(key).is_some(),
                 "{key}: {problem}"
             );
         }
@@ -79,14 +79,14 @@ fn problems_as_sarif_have_the_required_structure() {
         }
         assert!(["error", "warning", "note"].contains(&result["level"].as_str().unwrap()));
         assert!(!result["message"]["text"].as_str().unwrap().is_empty());
-        let place = &result["locations"][0]["physicalLocation"];
+        let location = &result["locations"][0]["physicalLocation"];
         assert!(
-            !place["artifactLocation"]["uri"]
+            !location["artifactLocation"]["uri"]
                 .as_str()
                 .unwrap()
                 .starts_with('/')
         );
-        let region = &place["region"];
+        let region = &location["region"];
         let number = |key: &str| region[key].as_u64().unwrap();
         assert!(number("startLine") >= 1 && number("startColumn") >= 1);
         assert!(

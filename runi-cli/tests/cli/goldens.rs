@@ -139,7 +139,7 @@ fn each_mode_accepts_only_its_own_differences() {
 }
 
 #[test]
-fn the_compiler_refuses_modes_that_cannot_work() {
+fn the_compiler_rejects_modes_that_cannot_work() {
     let cases = [
         ("key=idd", "unknown column `idd`"),
         ("order=sorted", "unknown order `sorted`"),

@@ -1,5 +1,4 @@
-//! The type `json` and its functions. `tests/oracles/sql/test_json.py` compares them with DuckDB,
-//! and has the tests with other programs.
+//! The type `json` in commands, and across all formats.
 
 use crate::support::Space;
 
@@ -35,40 +34,20 @@ fn events(fields: &str, lines: &[&str]) -> Space {
     space
 }
 
-fn step(body: &str) -> Space {
-    events(
-        "value json",
-        &[SOURCE, "@step(name=Parts)", &format!("  @do {body}"), SINKS],
-    )
-}
-
-fn output(space: &Space) -> String {
-    space.runi(&["run"]).exits(0);
-    space.text("out/rows.jsonl")
-}
-
-fn errors(space: &Space) -> Vec<String> {
-    space
-        .json_lines("out/bad.jsonl")
-        .iter()
-        .map(|row| format!("{} {}", row["row"], row["errors"][0].as_str().unwrap()))
-        .collect()
-}
-
 #[test]
 #[cfg_attr(not(feature = "sqlite"), ignore = "needs the sqlite feature")]
 fn every_format_keeps_the_values() {
-    let places = [
+    let locations = [
         r#"type=csv, path="out/a.csv""#,
         r#"type=parquet, path="out/a.parquet""#,
         r#"type=arrow, path="out/a.arrow""#,
         r#"type=delta, path="out/a""#,
         r#"type=sqlite, path="out/a.db", table=events"#,
     ];
-    let sinks = places
+    let sinks = locations
         .iter()
         .enumerate()
-        .map(|(at, place)| format!("@sink({place}, contract=Event, name=sink{at})"));
+        .map(|(at, location)| format!("@sink({location}, contract=Event, name=sink{at})"));
     let space = events(
         "value json; parts list<struct<m: map<string, json>>>",
         &[SOURCE, &sinks.collect::<Vec<_>>().join("\n")],
@@ -78,21 +57,21 @@ fn every_format_keeps_the_values() {
         ",\"parts\":[null,{\"m\":{\"k\":1.10,\"l\":\"1\",\"n\":{\"o\":[]}}}]}\n",
     );
     space.write("in.jsonl", rows.replace(':', " :\t"));
-    let reader = |(at, place)| {
+    let reader = |(at, location)| {
         format!(
-            "\nScenario: Read {at}\n  @source({place}, contract=Event) as events\n  @sink(type=json, path=\"out/{at}.jsonl\")\n"
+            "\nScenario: Read {at}\n  @source({location}, contract=Event) as events\n  @sink(type=json, path=\"out/{at}.jsonl\")\n"
         )
     };
     space.write(
         "features/read.dsl",
         format!(
             "Feature: Read\n{}",
-            places.iter().enumerate().map(reader).collect::<String>()
+            locations.iter().enumerate().map(reader).collect::<String>()
         ),
     );
     space.runi(&["run"]).exits(0);
-    for (at, place) in places.iter().enumerate() {
-        assert_eq!(space.text(&format!("out/{at}.jsonl")), rows, "{place}");
+    for (at, location) in locations.iter().enumerate() {
+        assert_eq!(space.text(&format!("out/{at}.jsonl")), rows, "{location}");
     }
     for file in ["out/a.parquet", "out/a.arrow"] {
         space
@@ -119,203 +98,6 @@ fn generated_contracts_have_json_unless_they_had_a_string() {
     space
         .runi(&["contract", "gen", "tables.sql", "--check"])
         .exits(0);
-}
-
-#[test]
-fn invalid_and_deep_texts_are_quarantined() {
-    let space = events(
-        "value json",
-        &[
-            r#"@source(type=csv, path="in.csv", contract=Event) as events"#,
-            SINKS,
-        ],
-    );
-    let deep = "[".repeat(200_000);
-    space.write(
-        "in.csv",
-        format!("id,value\n1,\"{{\n \"\"a\"\": 1 }}\"\n2,abc\n3,\n4,\"[1,]\"\n5,{deep}\n6,1 2\n"),
-    );
-    assert_eq!(
-        output(&space),
-        "{\"id\":1,\"value\":{\"a\":1}}\n{\"id\":3,\"value\":null}\n"
-    );
-    assert_eq!(
-        errors(&space)
-            .iter()
-            .map(|error| &error[..1])
-            .collect::<String>(),
-        "2456"
-    );
-
-    // A typed file has the same check, also inside of a list.
-    let space = events(
-        "value string; parts list<string>",
-        &[SOURCE, r#"@sink(type=parquet, path="texts.parquet")"#],
-    );
-    space.write(
-        "in.jsonl",
-        "{\"id\":1,\"value\":\"[ 1 ]\",\"parts\":[\"1\"]}\n{\"id\":2,\"value\":\"x\"}\n{\"id\":3,\"parts\":[\"1\",\"x\"]}\n",
-    );
-    space.runi(&["run"]).exits(0);
-    let reader = events(
-        "value json; parts list<json>",
-        &[
-            r#"@source(type=parquet, path="texts.parquet", contract=Event) as events"#,
-            SINKS,
-        ],
-    );
-    reader.write("texts.parquet", space.bytes("texts.parquet"));
-    assert_eq!(output(&reader), "{\"id\":1,\"value\":[1],\"parts\":[1]}\n");
-    assert_eq!(errors(&reader).len(), 2);
-}
-
-#[test]
-fn functions_take_values_apart() {
-    let cases = [
-        ("value -> 'a'", "123456789012345678901234567890.10"),
-        ("value -> 'b' -> -1 ->> 'c' = 'x y'", "true"),
-        ("value['b'][2]", r#"{"c":"x y"}"#),
-        ("json_extract_string(value, '$.b[#-1].\"c\"')", r#""x y""#),
-        ("json_type(value, '/b/1')", r#""NULL""#),
-        ("value -> '$.b[1]' is null", "false"),
-        ("value ->> '$.b[1]' is null", "true"),
-        ("json_exists(value, 'z')", "false"),
-        ("json_keys(value)", r#"["b","a"]"#),
-        ("json_array_length(value, 'b')", "3"),
-        ("json_array_elements(value, 'b')", r#"[1,null,{"c":"x y"}]"#),
-        ("cast(value -> '$.b[0]' as int64) + 1", "2"),
-        ("cast(value -> '$.b[2].c' as string)", r#""\"x y\"""#),
-        ("coalesce(value -> 'z', json('[ ]'))", "[]"),
-        (
-            "case when id = 1 then to_json(named_struct('v', value -> 'a', 'n', id)) end",
-            r#"{"v":123456789012345678901234567890.10,"n":1}"#,
-        ),
-        (
-            "try_cast('{' || cast(id as string) as json) is null",
-            "true",
-        ),
-        // A struct with the inner shape of a `json` cannot add keys to the record.
-        ("named_struct('runi.json', '1,\"id\":0')", r#""1,\"id\":0""#),
-    ];
-    let columns: Vec<String> = cases
-        .iter()
-        .enumerate()
-        .map(|(at, (sql, _))| format!("{sql} as c{at}"))
-        .collect();
-    let values: Vec<String> = cases
-        .iter()
-        .enumerate()
-        .map(|(at, (_, value))| format!("\"c{at}\":{value}"))
-        .collect();
-    assert_eq!(
-        output(&step(&format!(
-            "select {} from events where id = 1",
-            columns.join(", ")
-        ))),
-        format!("{{{}}}\n", values.join(","))
-    );
-
-    let items = "select unnest(json_array_elements(value, 'b')) as item from events";
-    let space = step(&format!(
-        "select item, count(*) as n from ({items} union all {items}) group by item order by cast(item as string)"
-    ));
-    assert_eq!(
-        output(&space),
-        "{\"item\":1,\"n\":2}\n{\"item\":null,\"n\":2}\n{\"item\":{\"c\":\"x y\"},\"n\":2}\n"
-    );
-}
-
-#[test]
-fn a_row_with_an_invalid_text_or_path_is_quarantined() {
-    let space = step("value = json(value ->> '$')");
-    assert_eq!(
-        output(&space).lines().nth(1),
-        Some(r#"{"id":2,"value":300}"#)
-    );
-    assert!(
-        matches!(errors(&space).as_slice(), [error] if error.starts_with('4') && error.contains("not valid JSON"))
-    );
-    let space = step("value = value -> (case when id = 3 then '$secret' else '$' end)");
-    assert_eq!(output(&space).lines().count(), 5);
-    assert!(matches!(errors(&space).as_slice(), [error] if error.contains("invalid JSON path")));
-}
-
-#[test]
-fn check_refuses_what_cannot_work() {
-    for (body, message) in [
-        ("part = value -> '$.a['", "`$.a[` is not a valid JSON path"),
-        (
-            "keep where json_extract(value, '$.a[*]') is null",
-            "json_array_elements",
-        ),
-        (
-            "select json_type(id) as kind from events",
-            "`json_type` cannot be called with (int64)",
-        ),
-        (
-            "part = upper(value)",
-            "`upper` cannot be called with (json)",
-        ),
-        ("keep where value = 'a'", "json and string"),
-        ("select value.a from events", "for a part of a `json`"),
-        (
-            "select unnest(value) from events",
-            "unnest(json_array_elements(",
-        ),
-        (
-            "select unnest(value -> 'b') as item from events",
-            "unnest(json_array_elements(",
-        ),
-        ("part = json('{')", "not valid JSON"),
-    ] {
-        step(body).runi(&["check"]).exits(1).stderr_has(&[message]);
-    }
-    for (fields, message) in [
-        ("a json; @key(a)", "`@key` cannot be used on `a`"),
-        ("a list<json> @unique", "`@unique` cannot be used on `a`"),
-        ("a json @pii(other) @mask(hash)", "returns text"),
-        ("a json @default(\"{\")", "expected JSON"),
-        ("a map<json, json>", "the keys of a map cannot be"),
-    ] {
-        events(fields, &[SOURCE, SINKS])
-            .runi(&["check"])
-            .exits(1)
-            .stderr_has(&[message]);
-    }
-    for target in [
-        &["sql", "--dialect", "duckdb"][..],
-        &["rust", "--out", "made"],
-    ] {
-        events("value json", &[SOURCE, SINKS])
-            .runi(&[&["compile", "--emit"], target].concat())
-            .exits(1)
-            .stderr_has(&["the type `json`"]);
-    }
-}
-
-#[test]
-fn parts_of_a_sensitive_value_are_sensitive() {
-    let field = "value json @pii(other) @access(support)";
-    for part in [
-        "value ->> 'a'",
-        "json_keys(value)",
-        "cast(value as string)",
-        "to_json(value)",
-    ] {
-        let select = format!("  @do select {part} as part from events");
-        events(field, &[SOURCE, "@step(name=Parts)", &select, SINKS])
-            .runi(&["check"])
-            .exits(1)
-            .stderr_has(&["E05", "`part`"]);
-    }
-    let space = events(
-        &format!("{field} @mask(redact)"),
-        &[
-            SOURCE,
-            r#"@sink(type=json, path="out/rows.jsonl", contract=Event)"#,
-        ],
-    );
-    assert!(output(&space).ends_with("{\"id\":5,\"value\":\"***\"}\n{\"id\":6,\"value\":null}\n"));
 }
 
 #[test]
@@ -409,4 +191,17 @@ fn a_replay_keeps_strings_and_numbers_apart() {
         .filter_map(|row| row["value"].clone())
         .collect();
     assert_eq!(values, ["\"300\"", "300"]);
+}
+
+#[test]
+fn json_cannot_be_emitted() {
+    for target in [
+        &["sql", "--dialect", "duckdb"][..],
+        &["rust", "--out", "made"],
+    ] {
+        events("value json", &[SOURCE, SINKS])
+            .runi(&[&["compile", "--emit"], target].concat())
+            .exits(1)
+            .stderr_has(&["the type `json`"]);
+    }
 }

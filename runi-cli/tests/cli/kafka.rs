@@ -150,7 +150,7 @@ fn all_parts_of_a_message_are_columns_and_poison_is_quarantined() {
     let topic = format!("kafka://{}/orders", broker.0.bootstrap_servers());
     assert_eq!(
         lines(&space, "out/bad", &["file", "row"]),
-        ["0 1", "1 0", "1 1", "1 3"].map(|place| format!("{topic}/{place}"))
+        ["0 1", "1 0", "1 1", "1 3"].map(|location| format!("{topic}/{location}"))
     );
 
     space
@@ -414,7 +414,7 @@ fn read_offsets(
 }
 
 #[test]
-fn the_next_run_produces_what_the_brokers_have_refused() {
+fn the_next_run_produces_what_the_brokers_have_rejected() {
     let broker = Broker::new();
     let space = broker.workspace(&produce("key=id"));
     broker.0.request_errors(
@@ -446,7 +446,7 @@ fn the_next_run_produces_what_the_brokers_have_refused() {
 }
 
 #[test]
-fn no_table_gets_rows_that_a_topic_has_refused() {
+fn no_table_gets_rows_that_a_topic_has_rejected() {
     let broker = Broker::new();
     let space = broker.workspace(&format!(
         "{}\n@sink(type=delta, path=\"out/copy\", mode=append)",
@@ -511,7 +511,7 @@ fn problems_of_the_environment_have_codes_and_quarantine_nothing() {
 }
 
 #[test]
-fn check_refuses_what_a_topic_cannot_hold() {
+fn check_rejects_what_a_topic_cannot_hold() {
     let plain = "url = \"kafka://one,two:9093\"";
     let with_registry = "url = \"kafka://one\"\nregistry = \"http://one:8081\"";
     let secret = "Contract: Person\n  id  int64 @required\n  name  string @pii(name)\n  _key  string\n\n\
@@ -537,7 +537,7 @@ fn check_refuses_what_a_topic_cannot_hold() {
         (
             plain,
             produce("key=name").replace("contract=Order", "contract=Person"),
-            "the key of a message would show it",
+            "the message key would reveal it",
         ),
         (
             plain,

@@ -131,7 +131,7 @@ fn the_site_has_lineage_and_runs_and_replaces_only_its_own_pages() {
     assert!(
         ["data/orders.csv", "out/clean", "out/top.csv"]
             .iter()
-            .all(|place| sums.contains(&format!("<title>{place}: "))),
+            .all(|location| sums.contains(&format!("<title>{location}: "))),
         "{sums}"
     );
     let best = pages("<h1>Columns of out/top.csv").remove(0);

@@ -161,13 +161,13 @@ fn only_what_a_trusted_provider_confirms_is_accepted() {
     let set = |name: &'static str, value: Value| provider.token(|claims| claims[name] = value);
     let crafted = [
         (set("aud", "other".into()), "InvalidAudience"),
-        (set("aud", json!(["runi", "other"])), "another program"),
-        (set("azp", "other".into()), "another program"),
+        (set("aud", json!(["runi", "other"])), "another client"),
+        (set("azp", "other".into()), "another client"),
         (set("nonce", "other".into()), "another cluster"),
         (set("iat", (now() - 700).into()), "too old"),
         (
             set("repository", "acme/a\"\n[policy]".into()),
-            "has characters",
+            "contains characters",
         ),
         (set("exp", (now() - 120).into()), "ExpiredSignature"),
         (set("nbf", (now() + 600).into()), "ImmatureSignature"),
@@ -197,10 +197,10 @@ fn only_what_a_trusted_provider_confirms_is_accepted() {
         ),
         (
             sign(Algorithm::HS256, &claims(&provider.address), &shared),
-            "`HS256` is not accepted",
+            "`HS256` is not allowed",
         ),
         (format!("{}.", unsigned.join(".")), "none"),
-        ("x".repeat(100_000), "not a JSON Web Token"),
+        ("x".repeat(100_000), "not a JWT"),
     ];
     for (token, reason) in crafted {
         let (code, text) = log_in(&token);
@@ -223,11 +223,11 @@ fn only_what_a_trusted_provider_confirms_is_accepted() {
         ],
     );
     let (code, text) = log_in(&set("repository", "acme/admin".into()));
-    assert!(code == 1 && text.contains("exists already"), "{text}");
+    assert!(code == 1 && text.contains("already exists"), "{text}");
     // And the other way round: nobody becomes an administrator because an account gets the same
     // name later.
     let out = space.path("other.json");
-    let refused = cluster
+    let rejected = cluster
         .command(
             root,
             &[
@@ -243,8 +243,8 @@ fn only_what_a_trusted_provider_confirms_is_accepted() {
         .output()
         .unwrap();
     assert!(
-        refused.status.code() == Some(1) && !out.exists(),
-        "{refused:?}"
+        rejected.status.code() == Some(1) && !out.exists(),
+        "{rejected:?}"
     );
     // The provider would confirm it again, so the account stays blocked.
     let old = provider.token(|_| {});
@@ -336,7 +336,7 @@ fn a_job_logs_in_by_itself_and_again() {
     let said: Value = serde_json::from_slice(&URL_SAFE_NO_PAD.decode(payload).unwrap()).unwrap();
     assert_eq!(
         said["aud"],
-        runi_api::audience(known["authority"].as_str().unwrap())
+        runi_api::audience(known["ca_certificate"].as_str().unwrap())
     );
     assert_eq!(said["sub"], "account:acme/pipelines");
     assert_log_outlives_token(&cluster, root, said["jti"].as_str().unwrap(), |args| {
@@ -411,10 +411,13 @@ fn a_server_that_never_answers_the_handshake_is_given_up() {
     let cluster = Cluster::at("127.0.0.1:0", space.root());
     // The system accepts connections for it.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-    let authority = cluster.login()["authority"].as_str().unwrap().to_owned();
+    let ca_certificate = cluster.login()["ca_certificate"]
+        .as_str()
+        .unwrap()
+        .to_owned();
     let location = runi_api::Location {
         addresses: vec![silent.local_addr().unwrap().to_string()],
-        authority,
+        ca_certificate,
     };
     let mut login = cluster.command(space.root(), &["login", &location.to_text()]);
     let (sender, ended) = std::sync::mpsc::channel();
@@ -424,7 +427,18 @@ fn a_server_that_never_answers_the_handshake_is_given_up() {
         .unwrap();
     assert!(
         output.status.code() == Some(4)
-            && String::from_utf8_lossy(&output.stderr).contains("does not answer"),
+            && String::from_utf8_lossy(&output.stderr).contains("is unreachable"),
         "{output:?}"
     );
+}
+
+#[test]
+fn a_browser_login_in_a_github_job_is_a_usage_error() {
+    let output = Space::empty()
+        .command(&["login", "--browser"])
+        .env("ACTIONS_ID_TOKEN_REQUEST_URL", "http://localhost/")
+        .output()
+        .unwrap();
+    assert_eq!(output.status.code(), Some(2));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("`--browser` only applies to"));
 }

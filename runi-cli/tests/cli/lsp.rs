@@ -104,7 +104,7 @@ impl<'s> Editor<'s> {
             let message = self
                 .output
                 .recv_timeout(std::time::Duration::from_secs(180))
-                .expect("the server does not answer");
+                .expect("the server does not respond");
             if is_wanted(&message) {
                 return message;
             }

@@ -9,12 +9,11 @@
 )]
 
 mod action;
-mod arrows;
 mod artifact_attacks;
 mod artifact_policies;
 mod artifacts;
 mod bad_input;
-mod beside;
+mod cdc_streams;
 #[cfg(feature = "cluster")]
 mod cluster;
 mod comment;
@@ -24,22 +23,20 @@ mod coverage;
 #[cfg(all(feature = "mysql", feature = "sqlite"))]
 mod databases;
 mod dbt;
-mod deletion_vectors;
 mod diff;
 mod documents;
 mod emit;
 mod emit_rust;
 mod encrypted_files;
 mod encryption;
+mod environment_outputs;
 mod environments;
 mod erase;
 mod examples;
 mod exit_codes;
 mod faults;
 mod flights;
-mod followers;
 mod formats;
-mod gate;
 #[cfg(feature = "import-go")]
 mod generate;
 mod goldens;
@@ -51,7 +48,7 @@ mod jobs;
 mod json_values;
 #[cfg(feature = "kafka")]
 mod kafka;
-mod kept_rows;
+mod layering;
 mod lineage;
 #[cfg(feature = "cluster")]
 mod login;
@@ -65,7 +62,6 @@ mod packaging;
 mod partitions;
 #[cfg(feature = "wasm")]
 mod plugins;
-mod positions;
 mod privacy;
 mod properties;
 mod publish;
@@ -73,6 +69,7 @@ mod registry;
 mod repl;
 mod replay;
 mod repository_files;
+mod rule_weakening;
 mod running;
 mod sampled_contracts;
 mod secure;
@@ -81,8 +78,7 @@ mod show;
 mod since;
 mod snowflake;
 mod source_reads;
-mod sql_logic;
-mod strangers;
+mod spark_timestamps;
 mod streams;
 mod support;
 mod synth;
@@ -93,6 +89,7 @@ mod telemetry;
 mod tests_in_ci;
 mod trades;
 mod trust;
+mod untrusted_workspaces;
 mod upgrades;
 mod variables;
 mod watch;

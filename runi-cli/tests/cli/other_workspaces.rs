@@ -73,7 +73,7 @@ fn problems(diff: &Value) -> Vec<String> {
         format!(
             "{} {}",
             problem["code"].as_str().unwrap(),
-            problem["place"]["path"].as_str().unwrap()
+            problem["span"]["path"].as_str().unwrap()
         )
     };
     diff["problems"]
@@ -619,7 +619,7 @@ fn every_format_names_the_package() {
         "{result:#}"
     );
     let related = result["relatedLocations"].as_array().unwrap();
-    let places: Vec<(&str, &str)> = related
+    let locations: Vec<(&str, &str)> = related
         .iter()
         .map(|location| {
             let uri = location["physicalLocation"]["artifactLocation"]["uri"]
@@ -629,12 +629,12 @@ fn every_format_names_the_package() {
         })
         .collect();
     assert!(
-        places.contains(&("a/features/copy.dsl", "`Copy rows` reads `name`")),
-        "{places:?}"
+        locations.contains(&("a/features/copy.dsl", "`Copy rows` reads `name`")),
+        "{locations:?}"
     );
     assert!(
-        places.contains(&("features/copy.dsl", "`Report` in `platform` reads `name`")),
-        "{places:?}"
+        locations.contains(&("features/copy.dsl", "`Report` in `platform` reads `name`")),
+        "{locations:?}"
     );
 }
 

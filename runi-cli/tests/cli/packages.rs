@@ -269,7 +269,7 @@ fn an_artifact_is_a_package_too() {
 }
 
 #[test]
-fn a_moved_tag_is_refused() {
+fn a_moved_tag_is_rejected() {
     let (base, user) = (Space::orders().committed(), Space::empty());
     user.write("Runi.toml", "[workspace]\nname = \"user\"\n");
     git(base.root(), &["tag", "v1"]);

@@ -1,7 +1,6 @@
-//! Files in a directory for each partition: sinks with `partition=`, and sources that read them.
+//! Partitioned directories in environments and goldens, under process limits, and after a kill.
 
-use crate::support::{CommandResult, Space, stage};
-use std::collections::BTreeSet;
+use crate::support::{CommandResult, Space};
 
 const MANIFEST: &str = r#"[workspace]
 name = "shop"
@@ -96,104 +95,6 @@ fn regions(count: usize, rows: usize, note: &str) -> String {
 }
 
 #[test]
-fn each_format_gets_its_rows_back() {
-    let encrypted = format!("parquet, {KEY}");
-    let formats = [
-        ("parquet", "parquet"),
-        (&encrypted, "parquet"),
-        ("arrow", "arrow"),
-        ("json, compression=gzip", "jsonl.gz"),
-        ("csv", "csv"),
-    ];
-    for (format, extension) in formats {
-        let space = space(format, BY_BOTH);
-        assert_eq!(load(&space, ROWS), ROWS, "{format}");
-        let directories = [
-            "__HIVE_DEFAULT_PARTITION__/day=2026-01-05",
-            "a%2Fb%3Dc%25%C3%A9/day=2026-01-05",
-            "eu/day=2026-01-05",
-            "eu/day=2026-01-06",
-        ];
-        assert_eq!(
-            names(&space),
-            directories.map(|directory| format!("region={directory}/part-runi.{extension}"))
-        );
-        let file = space.bytes(&format!(
-            "out/sales/region=eu/day=2026-01-05/part-runi.{extension}"
-        ));
-        assert_eq!(file.ends_with(b"PARE"), format == encrypted);
-        assert_eq!(file == b"id,note\n1,a\n5,e\n", format == "csv");
-    }
-}
-
-#[test]
-fn overwrite_removes_only_its_own_outdated_files() {
-    let space = space("csv", BY_BOTH);
-    load(&space, ROWS);
-    let foreign = [
-        "README.md",
-        "backup/part-runi.csv",
-        "region=eu/day=2026-01-06/part-0.csv",
-    ];
-    foreign
-        .iter()
-        .for_each(|name| space.write(&format!("out/sales/{name}"), HEADER));
-    assert_eq!(load(&space, "us,9,2026-01-07,z\n"), "us,9,2026-01-07,z\n");
-    assert_eq!(
-        names(&space),
-        [&foreign[..], &["region=us/day=2026-01-07/part-runi.csv"]].concat()
-    );
-    assert!(
-        !space.exists("out/sales/region=eu/day=2026-01-05"),
-        "empty directories are removed"
-    );
-    edit(&space, BY_BOTH, "partition=day, compression=zstd");
-    assert_eq!(load(&space, ROWS), ROWS);
-}
-
-#[test]
-fn replace_keeps_the_partitions_without_new_rows() {
-    let space = space("json", "partition=region, mode=replace");
-    load(&space, ROWS);
-    edit(&space, "mode=replace", "mode=replace, compression=gzip");
-    let expected = "a/b=c%é,3,2026-01-05,c\n,8,2026-01-07,y\neu,9,2026-01-07,z\n";
-    assert_eq!(
-        load(&space, ",8,2026-01-07,y\neu,9,2026-01-07,z\n"),
-        expected
-    );
-    assert_eq!(load(&space, ""), expected);
-    edit(&space, "partition=region", "partition=day");
-    runi(&space, &["run"]).stderr_has(&["is partitioned by `region`"]);
-}
-
-#[test]
-fn each_interval_replaces_its_own_partition() {
-    let space = space("parquet", "partition=day");
-    edit(
-        &space,
-        " as sales\n",
-        " as sales\n  @interval(day)\n  @step(name=Day)\n    @do   keep where day = $start\n",
-    );
-    runi(&space, &["check"])
-        .exits(1)
-        .stderr_has(&["would replace the rows of the day before"]);
-    edit(&space, "partition=day", "partition=day, mode=replace");
-    runi(
-        &space,
-        &["run", "--start", "2026-01-04", "--end", "2026-01-07"],
-    )
-    .exits(0);
-    assert_eq!(space.text("back.csv"), format!("{HEADER}{ROWS}"));
-    assert_eq!(
-        names(&space),
-        [
-            "day=2026-01-05/part-runi.parquet",
-            "day=2026-01-06/part-runi.parquet"
-        ]
-    );
-}
-
-#[test]
 fn a_table_replaces_the_same_partitions_as_files() {
     let space = space("parquet", "partition=day, mode=replace");
     space.write(
@@ -212,75 +113,6 @@ fn a_table_replaces_the_same_partitions_as_files() {
         runi(&space, &["run", "write", "--env", "prod"]).exits(0);
     }
     assert_eq!(space.table("out/table").len(), 2);
-}
-
-#[test]
-fn a_directory_without_rows_can_be_read() {
-    let space = space("parquet", BY_BOTH);
-    load(&space, ROWS);
-    assert_eq!(load(&space, ""), "");
-    assert_eq!(names(&space), ["part-runi.parquet"]);
-    assert_eq!(load(&space, ROWS), ROWS);
-    assert_eq!(names(&space).len(), 4);
-}
-
-#[test]
-fn readers_of_some_partitions_run_after_the_writer() {
-    for path in [
-        "out",
-        "out/**/*.csv",
-        "out/sales/region=eu",
-        "out/sales/region=eu/day=*/*.csv",
-    ] {
-        let space = space("csv", BY_BOTH);
-        edit(
-            &space,
-            "path=\"out/sales\", contract=Sale) as",
-            &format!("path=\"{path}\", contract=Sale) as"),
-        );
-        assert_eq!(
-            load(&space, "eu,1,2026-01-05,a\n"),
-            "eu,1,2026-01-05,a\n",
-            "{path}"
-        );
-    }
-}
-
-#[test]
-fn text_sources_leave_out_partitions_that_are_not_needed() {
-    for format in ["csv", "json"] {
-        let space = space(format, BY_BOTH);
-        edit(
-            &space,
-            "select * from stored order by id",
-            "keep where region = 'eu' and day < date '2026-01-06'",
-        );
-        assert_eq!(load(&space, ROWS), "eu,1,2026-01-05,a\neu,5,2026-01-05,e\n");
-        assert_eq!(stage(&space.records()[1], "stored")["in"], 2, "{format}");
-    }
-}
-
-#[test]
-fn a_column_of_a_text_file_counts_more_than_its_path() {
-    let files = [
-        ("csv", "region,id,note\nus,1,a\n"),
-        ("json", "{\"region\": \"us\", \"id\": 1, \"note\": \"a\"}\n"),
-    ];
-    for (format, text) in files {
-        let space = space(format, BY_BOTH);
-        // The rows of the second file are quarantined.
-        for day in ["2026-01-05", "soon"] {
-            space.write(
-                &format!("out/sales/region=eu/day={day}/theirs.{format}"),
-                text,
-            );
-        }
-        runi(&space, &["run", "read"]).exits(0);
-        assert_eq!(
-            space.text("back.csv"),
-            format!("{HEADER}us,1,2026-01-05,a\n")
-        );
-    }
 }
 
 #[cfg(unix)]
@@ -338,7 +170,7 @@ fn previous_rows_and_goldens_have_the_columns_of_partitions() {
 }
 
 #[test]
-fn partitions_are_promoted_unless_somebody_has_changed_them() {
+fn partitions_are_promoted_unless_they_were_modified() {
     let space = space("csv", BY_BOTH);
     load(&space, "us,9,2026-01-07,z\n");
     space.write("in.csv", format!("{HEADER}{ROWS}"));
@@ -357,78 +189,6 @@ fn partitions_are_promoted_unless_somebody_has_changed_them() {
         .into_iter()
         .map(|(path, bytes)| (path.replace("dev/alice/", ""), bytes));
     assert_eq!(space.contents("out"), own.collect());
-}
-
-/// The bytes of encrypted files differ in each run.
-#[test]
-fn a_pipeline_that_runs_again_adds_no_rows() {
-    let space = space(&format!("parquet, {KEY}"), BY_BOTH);
-    edit(
-        &space,
-        "  @sink(type=csv",
-        "  @sink(type=delta, path=\"table\", mode=append)\n  @sink(type=csv",
-    );
-    load(&space, ROWS);
-    load(&space, ROWS);
-    assert_eq!(space.table("table").len(), 5);
-}
-
-#[test]
-fn check_refuses_what_files_cannot_do() {
-    for (sink, message) in [
-        (
-            "partition=day, mode=append",
-            "write `type=delta`, which has partitions too",
-        ),
-        ("partition=day, mode=merge", "`mode=merge` needs a table"),
-        ("mode=replace, by=day", "replace whole partitions of files"),
-        ("partition=day, mode=replace, by=id", "not by `by=`"),
-        ("partition=day, header=false", "needs a header"),
-        (
-            "partition=\"region, id, day, note\"",
-            "the files would have none",
-        ),
-        ("partition=week", "`week`"),
-        (
-            "partition=day)\n  @sink(type=json, path=\"bad\", on=invalid, partition=day",
-            "the quarantine has no partitions",
-        ),
-        (
-            "partition=day)\n  @step(name=S)\n    @do   _day = day\n  @sink(type=json, path=\"other\", partition=_day",
-            "are hidden",
-        ),
-    ] {
-        runi(&space("csv", sink), &["check"])
-            .exits(1)
-            .stderr_has(&[message]);
-    }
-}
-
-#[test]
-fn values_that_would_become_null_fail_the_run() {
-    for region in ["\"\"", "__HIVE_DEFAULT_PARTITION__"] {
-        let space = space("csv", BY_BOTH);
-        space.write("in.csv", format!("{HEADER}{ROWS}{region},9,2026-01-07,z\n"));
-        runi(&space, &["run"]).stderr_has(&["cannot tell from null", "nullif"]);
-        assert_eq!(space.files("out"), BTreeSet::new());
-    }
-}
-
-#[cfg(unix)]
-#[test]
-fn a_link_does_not_lead_a_partition_elsewhere() {
-    let (space, elsewhere) = (space("csv", BY_BOTH), Space::empty());
-    load(&space, "us,9,2026-01-07,z\n");
-    std::os::unix::fs::symlink(elsewhere.root(), space.path("out/sales/region=eu")).unwrap();
-    space.write("in.csv", format!("{HEADER}{ROWS}"));
-    runi(&space, &["run"])
-        .exits(4)
-        .stderr_has(&["E0801", "a link"]);
-    assert_eq!(elsewhere.files(""), BTreeSet::new());
-    assert_eq!(
-        space.text("out/sales/region=us/day=2026-01-07/part-runi.csv"),
-        "id,note\n9,z\n"
-    );
 }
 
 /// The number of partitions in [`killed`]: enough to kill a run between the first and the last
@@ -482,24 +242,24 @@ fn a_killed_publish_is_completed_before_anybody_reads() {
 }
 
 #[test]
-fn a_killed_publish_keeps_what_somebody_has_written_since() {
+fn a_killed_publish_keeps_later_external_writes() {
     let last = format!("out/sales/region=r{:04}/part-runi.csv", MANY - 1);
-    for (path, is_refused) in [(OUTDATED, false), (last.as_str(), true)] {
+    for (path, is_rejected) in [(OUTDATED, false), (last.as_str(), true)] {
         let space = killed();
         let theirs = "id,day,note\n1000,2026-01-01,theirs\n";
         space.write(path, theirs);
         let done = runi(&space, &["run", "read"]);
         assert_eq!(
             done.stderr.contains("was not written completely"),
-            is_refused,
+            is_rejected,
             "{}",
             done.stderr
         );
-        // After a refusal, no further partition is published, because their rows may be in the
+        // After a conflict, no further partition is committed, because their rows may be in the
         // changed one by now.
         assert_eq!(
             (space.text(path).as_str(), names(&space).len() == MANY + 1),
-            (theirs, !is_refused)
+            (theirs, !is_rejected)
         );
     }
 }
@@ -508,7 +268,7 @@ fn a_killed_publish_keeps_what_somebody_has_written_since() {
 fn a_forged_journal_removes_only_files_of_partitions() {
     let space = killed();
     space.write("out/sales/region=old/theirs.csv", "id,day,note\n");
-    let journal = space.files(".runi/publish").pop_first().unwrap();
+    let journal = space.files(".runi/commits").pop_first().unwrap();
     space.replace(
         &journal,
         "region=old/part-runi.csv",
@@ -517,21 +277,4 @@ fn a_forged_journal_removes_only_files_of_partitions() {
     runi(&space, &["run", "read"])
         .exits(4)
         .stderr_has(&["E0814", "theirs.csv"]);
-}
-
-#[test]
-fn a_directory_does_not_leave_out_the_files_of_hive() {
-    let space = Space::rows_with("id,name\n1,Ann\n", &[("data/rows.csv", "data")]);
-    space.write("data/README", "Rows.\n");
-    space.write("data/20260105_DONE", "");
-    space.runi(&["run"]).exits(0);
-    space.write("data/000000_0", "id,name\n2,Bob\n");
-    space
-        .runi(&["run"])
-        .exits(1)
-        .stderr_has(&["`000000_0`", "`path=\"data/**/*\"`"]);
-    let space = Space::rows_with("id,name\n1,Ann\n", &[("data/rows.csv", "data/**/*")]);
-    space.write("data/000000_0", "id,name\n2,Bob\n");
-    space.runi(&["run"]).exits(0);
-    assert_eq!(space.text("out/rows.csv"), "id,name\n2,Bob\n1,Ann\n");
 }

@@ -34,7 +34,7 @@ secrets = ["token"]
 const THEN: &str = "Then all are written";
 
 /// Returns an error that quotes the input, if this contains `Evil`.
-const REFUSE_EVIL: &str = "(local.set $at (local.get $input))
+const REJECT_EVIL: &str = "(local.set $at (local.get $input))
     (loop $next
       (if (i32.eq (i32.load (local.get $at)) (i32.const 0x6c697645)) (then (return (call $answer (i32.const 1) (local.get $at) (i32.const 4)))))
       (local.set $at (i32.add (local.get $at) (i32.const 1)))
@@ -158,7 +158,7 @@ fn an_erasure_says_that_it_does_not_reach_a_connector() {
         .unwrap();
     let all = String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned();
     assert!(
-        !output.status.success() && all.contains("a plugin has passed its rows on"),
+        !output.status.success() && all.contains("a plugin has forwarded its rows"),
         "{all}"
     );
 }
@@ -293,9 +293,9 @@ fn mistakes_in_the_settings_are_found() {
 }
 
 #[test]
-fn rows_that_a_function_refuses_are_quarantined() {
+fn rows_that_a_function_rejects_are_quarantined() {
     let space = with_steps(FUNCTION);
-    space.write(CODE, component(REFUSE_EVIL, &[]));
+    space.write(CODE, component(REJECT_EVIL, &[]));
     let runs = space.runi(&["run", "--format", "json"]).exits(0).runs();
     assert_eq!(
         (
@@ -314,7 +314,7 @@ fn rows_that_a_function_refuses_are_quarantined() {
     space.write(
         CODE,
         component(
-            &REFUSE_EVIL.replace("(return (call", "unreachable (return (call"),
+            &REJECT_EVIL.replace("(return (call", "unreachable (return (call"),
             &[],
         ),
     );
@@ -339,7 +339,7 @@ fn sensitive_values_stay_sensitive() {
             "\n\n  Then",
             "\n  @step(name=Count)\n    @do select 1 as one from input\n\n  Then",
         );
-        space.write(CODE, component(REFUSE_EVIL, &[]));
+        space.write(CODE, component(REJECT_EVIL, &[]));
         let output = space.command(&["run"]).output().unwrap();
         let files = ["out", ".runi/runs"].map(|directory| {
             space

@@ -175,12 +175,12 @@ fn assert_silent(space: &Space, code: i32) {
     let done = space.runi(&["run"]).exits(code);
     let log = space.text(".runi/runs/log.jsonl");
     for value in ["Xanthe", "Bo,", "1988", "9999", "1961", "s old)"] {
-        for (place, text) in [
+        for (location, text) in [
             ("stdout", &done.stdout),
             ("stderr", &done.stderr),
             ("the log", &log),
         ] {
-            assert!(!text.contains(value), "`{value}` is in {place}:\n{text}");
+            assert!(!text.contains(value), "`{value}` is in {location}:\n{text}");
         }
     }
 }

@@ -88,7 +88,7 @@ fn an_interrupted_push_shows_nothing_and_continues() {
 }
 
 #[test]
-fn a_version_that_somebody_else_publishes_meanwhile_stays() {
+fn a_concurrently_published_version_stays() {
     let user = User::new();
     let (registry, space, address) = signed(&user);
     let other = b"{}".to_vec();
@@ -114,7 +114,7 @@ fn a_version_that_somebody_else_publishes_meanwhile_stays() {
 }
 
 #[test]
-fn endless_answers_are_refused() {
+fn endless_responses_are_rejected() {
     let user = User::new();
     let (registry, space, address) = signed(&user);
     user.runi(&space, &["publish", "--to", &address]).exits(0);
@@ -224,7 +224,7 @@ fn a_registry_cannot_send_something_else() {
 }
 
 #[test]
-fn only_this_machine_gets_a_password_in_clear_text() {
+fn only_localhost_gets_a_password_in_clear_text() {
     let user = User::new();
     let (proxy, space) = (Registry::start(), Space::empty());
     let args = ["artifact", "pull", "oci://127.evil.example/acme/orders"];

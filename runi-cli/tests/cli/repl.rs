@@ -243,7 +243,7 @@ fn an_explored_file_becomes_a_workspace() {
         &["n = trades | derive x = random()", ":export luck"],
     )
     .exits(1)
-    .stderr_has(&["other rows"]);
+    .stderr_has(&["different rows"]);
     let after = space.contents("");
     assert!(
         before

@@ -261,7 +261,7 @@ fn a_day_stays_done_and_keeps_its_quarantine() {
 }
 
 #[test]
-fn overwritten_sinks_and_aggregates_are_refused() {
+fn overwritten_sinks_and_aggregates_are_rejected() {
     let space = Space::orders();
     space.runi(&["run"]).exits(0);
     let before = space.contents("out");
@@ -300,7 +300,7 @@ fn a_hidden_value_in_a_path_has_to_be_written_into_the_record() {
 }
 
 #[test]
-fn a_record_whose_file_was_read_again_is_refused() {
+fn a_record_whose_file_was_read_again_is_rejected() {
     let space = shop(NEW_FILES);
     space.write("in/2026-01-01.csv", "id,email,amount\n1,,300\n");
     space.write("in/2026-01-02.csv", "id,email,amount\n2,,300\n");

@@ -1,6 +1,7 @@
 //! Rules for the files of the repository that no lint checks.
 
 use globset::Glob;
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -124,12 +125,32 @@ fn ignored_tests_are_in_the_allowlist() {
 #[test]
 fn the_allowlist_names_only_existing_tests() {
     let allowlist = fs::read_to_string(root().join("tests/allowed-skips.txt")).unwrap();
+    let function = regex::Regex::new(r"\bfn (\w+)\(").unwrap();
+    // Pytest fixtures, such as `def mysql(`, do not count.
+    let python_test = regex::Regex::new(r"\bdef (test_\w+)\(").unwrap();
+    let conformance_entry = regex::Regex::new(r"(?m)^ *(\w+): .*;$").unwrap();
+
     let sources = texts(&["rs", "py"]);
+    let mut declared = BTreeSet::new();
+    for (path, text) in &sources {
+        let declaration = if path.ends_with(".py") {
+            &python_test
+        } else if path.ends_with("conformance/mod.rs") {
+            &conformance_entry
+        } else {
+            &function
+        };
+        declared.extend(
+            declaration
+                .captures_iter(text)
+                .map(|found| found[1].to_owned()),
+        );
+    }
 
     let stale: Vec<String> = allowlist
         .lines()
         .filter(|line| line.starts_with(char::is_alphabetic))
-        .filter(|name| !sources.iter().any(|(_, text)| text.contains(*name)))
+        .filter(|name| !declared.contains(*name))
         .map(|name| format!("there is no test `{name}`"))
         .collect();
     assert_none(&stale);

@@ -169,3 +169,13 @@ fn a_directory_is_read_after_its_files_are_written() {
     space.runi(&["run"]).exits(0);
     assert_eq!(space.text("all.csv"), "id\n1\n2\n");
 }
+
+#[test]
+fn accepting_gaps_without_a_checkpoint_is_a_usage_error() {
+    let space = Space::rows("id,name\n1,a\n");
+    space
+        .runi(&["run", "--accept-gaps"])
+        .exits(2)
+        .stderr_has(&["`--accept-gaps` only applies to streams and incremental sources"]);
+    assert!(!space.exists("out/rows.csv"));
+}

@@ -31,7 +31,7 @@ fn today() -> String {
 }
 
 #[test]
-fn known_vulnerabilities_fail_until_somebody_has_judged_them() {
+fn known_vulnerabilities_fail_until_they_are_triaged() {
     let user = User::new();
     let space = workspace(&user);
     let secure = |args: &[&str]| {
@@ -155,7 +155,7 @@ fn secrets_licences_packages_and_keys_are_reported() {
 }
 
 #[test]
-fn outputs_that_tell_something_about_people_are_reported() {
+fn outputs_that_reveal_personal_data_are_reported() {
     let user = User::new();
     let space = Space::empty();
     space.write("Runi.toml", "[workspace]\nname = \"people\"\n");

@@ -3,7 +3,6 @@
 
 #[cfg(feature = "xlsx")]
 mod sheets;
-mod text;
 mod tools;
 
 use crate::support::Space;
@@ -37,38 +36,4 @@ fn copy(name: &str, data: impl AsRef<[u8]>, source: &str, fields: &str) -> Space
     }
     space.write(&format!("data/{name}"), data);
     space
-}
-
-/// Runs the scenario. Returns its output without the header, and the line and the errors of each
-/// quarantined record.
-fn run(space: &Space) -> (String, Vec<String>) {
-    space.runi(&["run"]).exits(0);
-    let errors = |row: &serde_json::Map<String, serde_json::Value>| {
-        let errors: Vec<&str> = row["errors"]
-            .as_array()
-            .unwrap()
-            .iter()
-            .map(|error| error.as_str().unwrap())
-            .collect();
-        format!(
-            "{}: {}",
-            row["line"],
-            errors
-                .join(" & ")
-                .replace(" cannot be converted to its type", "")
-        )
-    };
-    (
-        space
-            .text("out/rows.csv")
-            .split_once('\n')
-            .unwrap()
-            .1
-            .to_owned(),
-        space
-            .json_lines("out/bad.jsonl")
-            .iter()
-            .map(errors)
-            .collect(),
-    )
 }

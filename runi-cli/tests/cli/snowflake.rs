@@ -19,7 +19,7 @@ fn space(sink: &str, url: &str) -> Space {
 }
 
 #[test]
-fn check_refuses_what_snowflake_cannot_hold() {
+fn check_rejects_what_snowflake_cannot_hold() {
     let cases = [
         (
             "type=snowflake, connection=dwh, table=t, mode=history",

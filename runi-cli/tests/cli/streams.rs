@@ -1,21 +1,9 @@
-//! Streams: their rows equal those of a batch, whatever happens in between.
+//! Streams through the command line.
 
 mod commands;
-mod equal;
-mod log;
-mod refused;
-mod tables;
-mod updates;
-mod upkeep;
-mod watermarks;
+mod sqlite;
 
 use crate::support::Space;
-use log::Topic;
-use runi_connectors::file_connectors;
-use runi_engine::run::RunOptions;
-use runi_lang::workspace::Workspace;
-use runi_model::ir::{NodeKind, Pipeline};
-use runi_sql::DataFusionEngine;
 
 const EVENT: &str = "Contract: Event
   id      int64           @required
@@ -26,8 +14,6 @@ const EVENT: &str = "Contract: Event
 
 const EVENTS: &str =
     r#"@source(type=json, path="events/*.jsonl", contract=Event, stream=true) as events"#;
-const OTHERS: &str =
-    r#"@source(type=json, path="others/*.jsonl", contract=Event, stream=true) as others"#;
 const SINKS: &str = "@sink(type=json, path=\"out/rows\", mode=append)\n@sink(type=json, path=\"out/invalid\", mode=append, on=invalid)";
 const INVALID: &str = r#"@sink(type=json, path="out/invalid", mode=append, on=invalid)"#;
 const COUNT: &str =
@@ -67,41 +53,6 @@ fn event(id: u64, who: &str, second: u64, amount: i64) -> String {
         second / 60,
         second % 60
     )
-}
-
-fn pipeline(space: &Space) -> Pipeline {
-    let mut workspace = Workspace::open(space.root(), None).unwrap();
-    let report = workspace
-        .check(|| DataFusionEngine::shared().clone())
-        .unwrap();
-    assert!(!report.has_errors(), "{:#?}", report.diagnostics);
-    workspace
-        .pipelines(&**DataFusionEngine::shared(), &[])
-        .unwrap()
-        .remove(0)
-}
-
-/// The pipeline, with a log instead of each directory. Its scheme is the name of the source.
-fn with_logs(space: &Space) -> Pipeline {
-    let mut pipeline = pipeline(space);
-    for node in &mut pipeline.nodes {
-        if let NodeKind::Source(source) = &mut node.kind
-            && source.only_new
-        {
-            source.location.path = format!("{}://topic", node.name);
-        }
-    }
-    pipeline
-}
-
-fn options(space: &Space, events: &Topic, others: &Topic) -> RunOptions {
-    let connectors = file_connectors()
-        .with(events.connector("events", |location| location.scheme() == Some("events")))
-        .with(others.connector("others", |location| location.scheme() == Some("others")));
-    RunOptions {
-        connectors,
-        ..RunOptions::new(space.root(), file_connectors())
-    }
 }
 
 /// The sorted lines of all files that the batches have added to a directory.
@@ -150,4 +101,19 @@ fn counts(space: &Space) -> Vec<u64> {
                 .unwrap()
         })
         .collect()
+}
+
+fn arrive(space: &Space, name: &str, seconds: &[u64]) {
+    space.write(
+        "events/.new",
+        seconds
+            .iter()
+            .map(|second| event(*second, "ann", *second, 1) + "\n")
+            .collect::<String>(),
+    );
+    std::fs::rename(
+        space.path("events/.new"),
+        space.path(&format!("events/{name}.jsonl")),
+    )
+    .unwrap();
 }

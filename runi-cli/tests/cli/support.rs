@@ -1,14 +1,13 @@
 //! Temporary workspaces, the `runi` binary, and readers for its output.
 
-use arrow::array::{Array, RecordBatch};
-use arrow::util::display::{ArrayFormatter, FormatOptions};
-use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
-use serde_json::{Map, Value};
-use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
-use std::path::{Path, PathBuf};
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::ops::Deref;
+use std::path::Path;
 use std::process::{Command, Output, Stdio};
-use tempfile::TempDir;
+use test_support::TestDirectory;
+
+pub use test_support::{Row, as_root, number, skip};
 
 /// The contract of [`Space::rows`].
 pub const ROW: &str = r#"Contract: Row
@@ -35,14 +34,22 @@ Scenario: Copy rows
 
 /// A temporary workspace.
 pub struct Space {
-    dir: TempDir,
+    dir: TestDirectory,
+}
+
+impl Deref for Space {
+    type Target = TestDirectory;
+
+    fn deref(&self) -> &TestDirectory {
+        &self.dir
+    }
 }
 
 impl Space {
     /// An empty directory.
     pub fn empty() -> Self {
         Self {
-            dir: tempfile::tempdir().unwrap(),
+            dir: TestDirectory::empty(),
         }
     }
 
@@ -58,18 +65,16 @@ impl Space {
 
     /// A copy of this workspace, including its git history.
     pub fn copied(&self) -> Self {
-        let space = Self::empty();
-        copy(self.root(), space.root());
-        space
+        Self {
+            dir: TestDirectory::copy_of(self.root()),
+        }
     }
 
     fn copy_of(folder: &str) -> Self {
-        let space = Self::empty();
-        copy(
-            &Path::new(env!("CARGO_MANIFEST_DIR")).join(folder),
-            space.root(),
-        );
-        space
+        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
+        Self {
+            dir: TestDirectory::copy_of(&source),
+        }
     }
 
     /// A workspace with one contract, and one scenario that copies `data/rows.csv` to
@@ -95,76 +100,6 @@ impl Space {
             space.replace(path, from, to);
         }
         space
-    }
-
-    pub fn root(&self) -> &Path {
-        self.dir.path()
-    }
-
-    pub fn path(&self, relative: &str) -> PathBuf {
-        self.root().join(relative)
-    }
-
-    pub fn write(&self, relative: &str, bytes: impl AsRef<[u8]>) {
-        let path = self.path(relative);
-        fs::create_dir_all(path.parent().unwrap()).unwrap();
-        fs::write(path, bytes).unwrap();
-    }
-
-    /// Replaces text that must exist.
-    pub fn replace(&self, relative: &str, from: &str, to: &str) {
-        let text = self.text(relative);
-        assert!(text.contains(from), "{relative} has no {from:?}");
-        self.write(relative, text.replace(from, to));
-    }
-
-    pub fn bytes(&self, relative: &str) -> Vec<u8> {
-        fs::read(self.path(relative)).unwrap_or_else(|error| panic!("{relative}: {error}"))
-    }
-
-    pub fn text(&self, relative: &str) -> String {
-        String::from_utf8(self.bytes(relative)).unwrap()
-    }
-
-    pub fn exists(&self, relative: &str) -> bool {
-        self.path(relative).exists()
-    }
-
-    /// All files below `relative`, as paths relative to the root.
-    pub fn files(&self, relative: &str) -> BTreeSet<String> {
-        let mut found = BTreeSet::new();
-        walk(&self.path(relative), &mut |path| {
-            found.insert(
-                path.strip_prefix(self.root())
-                    .unwrap()
-                    .to_string_lossy()
-                    .replace('\\', "/"),
-            );
-        });
-        found
-    }
-
-    /// All files below `relative` with their bytes.
-    pub fn contents(&self, relative: &str) -> BTreeMap<String, Vec<u8>> {
-        self.files(relative)
-            .into_iter()
-            .map(|path| (path.clone(), self.bytes(&path)))
-            .collect()
-    }
-
-    /// Temporary files of runs.
-    pub fn leftovers(&self) -> Vec<String> {
-        let mut found: Vec<String> = self
-            .files("")
-            .into_iter()
-            .filter(|path| path.contains(".runi-tmp"))
-            .collect();
-        if let Ok(entries) = fs::read_dir(self.path(".runi/tmp")) {
-            found.extend(entries.map(|entry| {
-                format!(".runi/tmp/{}", entry.unwrap().file_name().to_string_lossy())
-            }));
-        }
-        found
     }
 
     /// A command in this workspace, without environment variables that change its output.
@@ -200,75 +135,6 @@ impl Space {
         records.reverse();
         records
     }
-
-    /// The rows of a Parquet file, a Delta table, a CSV or a JSON lines file; cells as text, null
-    /// as `None`.
-    pub fn table(&self, relative: &str) -> Vec<Row> {
-        let path = self.path(relative);
-        match path.extension().and_then(|extension| extension.to_str()) {
-            Some("parquet") => parquet_rows(&path),
-            Some("csv") => {
-                let mut reader = csv::Reader::from_path(&path).unwrap();
-                let names: Vec<String> = reader
-                    .headers()
-                    .unwrap()
-                    .iter()
-                    .map(str::to_owned)
-                    .collect();
-                let cell = |text: &str| {
-                    if text.is_empty() {
-                        None
-                    } else {
-                        Some(text.to_owned())
-                    }
-                };
-                reader
-                    .records()
-                    .map(|record| {
-                        names
-                            .iter()
-                            .cloned()
-                            .zip(record.unwrap().iter().map(cell))
-                            .collect()
-                    })
-                    .collect()
-            }
-            Some("jsonl") => self
-                .json_lines(relative)
-                .into_iter()
-                .map(|row| {
-                    row.into_iter()
-                        .map(|(name, value)| (name, text_of(&value)))
-                        .collect()
-                })
-                .collect(),
-            _ => delta_files(&path)
-                .iter()
-                .flat_map(|file| parquet_rows(file))
-                .collect(),
-        }
-    }
-
-    /// The objects of a JSON lines file.
-    pub fn json_lines(&self, relative: &str) -> Vec<Map<String, Value>> {
-        self.text(relative)
-            .lines()
-            .map(|line| {
-                serde_json::from_str(line)
-                    .unwrap_or_else(|error| panic!("{relative}: {error}: {line}"))
-            })
-            .collect()
-    }
-}
-
-pub use test_support::{as_root, skip};
-
-/// One row: column → text.
-pub type Row = BTreeMap<String, Option<String>>;
-
-/// The number in a cell.
-pub fn number(row: &Row, column: &str) -> Option<f64> {
-    row[column].as_ref().map(|text| text.parse().unwrap())
 }
 
 /// The result of a command.
@@ -429,98 +295,6 @@ pub fn stable(text: &str) -> String {
             .into_owned();
     }
     text
-}
-
-fn text_of(value: &Value) -> Option<String> {
-    match value {
-        Value::Null => None,
-        Value::String(text) => Some(text.clone()),
-        other => Some(other.to_string()),
-    }
-}
-
-fn parquet_rows(path: &Path) -> Vec<Row> {
-    let file = fs::File::open(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-    let reader = ParquetRecordBatchReaderBuilder::try_new(file)
-        .unwrap()
-        .build()
-        .unwrap();
-    reader.flat_map(|batch| rows_of(&batch.unwrap())).collect()
-}
-
-fn rows_of(batch: &RecordBatch) -> Vec<Row> {
-    let options = FormatOptions::default();
-    let mut rows = vec![Row::new(); batch.num_rows()];
-    for (field, column) in batch.schema().fields().iter().zip(batch.columns()) {
-        let formatter = ArrayFormatter::try_new(column, &options).unwrap();
-        for (at, row) in rows.iter_mut().enumerate() {
-            let cell = if column.is_null(at) {
-                None
-            } else {
-                Some(formatter.value(at).to_string())
-            };
-            row.insert(field.name().clone(), cell);
-        }
-    }
-    rows
-}
-
-/// The current files of a Delta table, from its log.
-fn delta_files(table: &Path) -> Vec<PathBuf> {
-    let mut commits: Vec<PathBuf> = fs::read_dir(table.join("_delta_log"))
-        .unwrap()
-        .map(|entry| entry.unwrap().path())
-        .collect();
-    commits.retain(|path| {
-        path.extension()
-            .is_some_and(|extension| extension == "json")
-    });
-    commits.sort();
-    let mut live = BTreeSet::new();
-    for commit in commits {
-        for line in fs::read_to_string(commit).unwrap().lines() {
-            let action: Value = serde_json::from_str(line).unwrap();
-            if let Some(path) = action["remove"]["path"].as_str() {
-                live.remove(&table.join(path));
-            }
-            if let Some(path) = action["add"]["path"].as_str() {
-                live.insert(table.join(path));
-            }
-        }
-    }
-    live.into_iter().collect()
-}
-
-fn copy(from: &Path, to: &Path) {
-    for entry in fs::read_dir(from).unwrap() {
-        let entry = entry.unwrap();
-        let name = entry.file_name();
-        // Manual runs may have left these in the checkout.
-        if name == "out" || name == ".runi" {
-            continue;
-        }
-        let target = to.join(&name);
-        if entry.file_type().unwrap().is_dir() {
-            fs::create_dir_all(&target).unwrap();
-            copy(&entry.path(), &target);
-        } else {
-            fs::copy(entry.path(), target).unwrap();
-        }
-    }
-}
-
-fn walk(folder: &Path, visit: &mut dyn FnMut(&Path)) {
-    let Ok(entries) = fs::read_dir(folder) else {
-        return;
-    };
-    for entry in entries {
-        let path = entry.unwrap().path();
-        if path.is_dir() {
-            walk(&path, visit)
-        } else {
-            visit(&path)
-        }
-    }
 }
 
 /// Runs git in a directory, without the user's configuration and at a fixed time.

@@ -186,7 +186,7 @@ fn rules_that_chance_would_not_keep_are_solved() {
 }
 
 #[test]
-fn impossible_contracts_are_explained_at_their_place() {
+fn impossible_contracts_are_explained_at_their_span() {
     let cases: [(&str, &[&str]); 8] = [
         (
             "a int32 @required @range(min=500)\n  @references(a, D.id)\n\nContract: D\n  id int32\n  @key(id)",
@@ -362,4 +362,22 @@ fn references_unique_fields_and_pay_grades_follow_the_real_rows() {
     .stderr_has(&["at least 3 rows", "more `--rows`"]);
     space.write("real.csv", "d,u,pay\n1\n2\n");
     synth(&space, "C --like real.csv --out c.csv").stderr_has(&["malformed (2)"]);
+}
+
+#[test]
+fn flags_for_an_unreferenced_contract_are_usage_errors() {
+    let space = with_contracts(
+        "Contract: C\n  d int32 @required\n  @references(d, D.id)\n\n\
+         Contract: D\n  id int32\n  f int32\n  @key(id)\n  @references(id, E.id)\n  @references(f, F.id)\n\n\
+         Contract: E\n  id int32\n  @key(id)\n\n\
+         Contract: F\n  id int32\n  @key(id)\n",
+    );
+    space.write("f.csv", "id\n1\n");
+
+    for flag in ["--rows-of C=5", "--rows-of F=5", "--like F=f.csv"] {
+        synth(&space, &format!("C --rows 3 --out c.csv {flag}"))
+            .exits(2)
+            .stderr_has(&["only applies to contracts that `C` references"]);
+    }
+    synth(&space, "C --rows 3 --out c.csv --rows-of D=5 --rows-of E=9").exits(0);
 }

@@ -168,7 +168,7 @@ fn changes_of_the_rows_select_tests_and_are_reviewed() {
 }
 
 #[test]
-fn mistakes_are_reported_at_their_place() {
+fn mistakes_are_reported_at_their_span() {
     let cases: [(&str, &str, &str, &[&str]); 5] = [
         (
             "features/sales.dsl",
@@ -332,7 +332,7 @@ fn many_texts_at_a_time_are_the_same_as_few() {
 }
 
 #[test]
-fn a_json_schema_refuses_null_in_a_key() {
+fn a_json_schema_rejects_null_in_a_key() {
     let space = space(CONTRACTS);
     let schema = space
         .runi(&["contract", "export", "Sale", "--to", "json-schema"])

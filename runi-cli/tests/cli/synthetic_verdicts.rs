@@ -147,7 +147,7 @@ fn a_golden_that_can_never_pass_is_not_written() {
     space
         .runi(&UPDATE)
         .exits(1)
-        .stdout_has(&["a second run has another output", "ignore="]);
+        .stdout_has(&["a rerun gives different output", "ignore="]);
     assert!(!space.root().join("o.csv").exists());
 }
 

@@ -1,6 +1,8 @@
-//! `runi table`: the upkeep of Delta tables.
+//! `runi table`: the maintenance of Delta tables.
 
 use crate::support::{CommandResult, Space};
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
 
 const FEATURE: &str = r#"Feature: Sales
 
@@ -221,7 +223,7 @@ fn days_that_another_program_has_undone_are_not_taken_for_done() {
             "2026-01-05",
         ])
         .exits(1)
-        .stderr_has(&["error[E0811]"]);
+        .stderr_has(&["error[E0822]"]);
     assert_eq!(space.files("out/sales/_delta_log").len(), versions);
     runi(
         &space,
@@ -272,13 +274,13 @@ fn a_run_that_another_program_has_undone_is_not_taken_for_done() {
     ];
     // Without the notes, only the log of the table knows what was done.
     std::fs::remove_dir_all(space.path("out/sales/_runi")).unwrap();
-    let refused = space.runi(&day);
+    let rejected = space.runi(&day);
     assert!(
-        refused
+        rejected
             .stderr
             .contains("another program has restored an earlier version of the table"),
         "{}",
-        refused.stderr
+        rejected.stderr
     );
     runi(&space, &[&day[..], &["--rerun=sale"]].concat());
     assert_eq!(total(&space), TOTAL);
@@ -323,7 +325,7 @@ fn a_directory_without_a_table_is_a_usage_error() {
 
 /// The library that reads the tables would take `%20` for a blank, and find another table.
 #[test]
-fn a_path_with_an_escape_is_refused() {
+fn a_path_with_an_escape_is_rejected() {
     let space = space();
     let sink = "@source(type=csv, path=\"in/2026-01-01.csv\", contract=Sale) as sales\n  @sink(type=delta, path=\"out/a%20b\", contract=Sale)";
     space.write(
@@ -374,15 +376,19 @@ fn a_table_gets_the_wider_types_of_a_contract() {
         "in/3.csv",
         "n,share,price,name\n3000000000,0.1,123456789.1234,b\n",
     );
-    let refused = space.runi(&["run", "load-sales"]);
-    assert_eq!(refused.code, Some(1));
+    let rejected = space.runi(&["run", "load-sales"]);
+    assert_eq!(rejected.code, Some(1));
     let command = "runi table widen 'out/all sales' Sale --yes";
     for part in [
         "`n` is int32 in the table, but int64 in the sink",
         "`price` is decimal(4, 2)",
         command,
     ] {
-        assert!(refused.stderr.contains(part), "{part}: {}", refused.stderr);
+        assert!(
+            rejected.stderr.contains(part),
+            "{part}: {}",
+            rejected.stderr
+        );
     }
     let shown = runi(&space, &["table", "widen", "out/all sales", "Sale"]).stderr;
     assert!(
@@ -446,4 +452,49 @@ fn files_that_cannot_have_the_wanted_rows_are_not_read() {
     runi(&space, &["run", "day", "--rerun"]);
     assert_eq!(space.text("out/day.csv"), expected);
     assert_eq!(space.runi(&["run", "total", "--rerun"]).code, Some(1));
+}
+
+/// Starts an S3 endpoint that denies every request with this message, and returns its URL.
+fn denying_store(message: &str) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let endpoint = format!("http://{}", listener.local_addr().unwrap());
+    let response =
+        format!("HTTP/1.0 403 Forbidden\r\n\r\n<Error><Message>{message}</Message></Error>");
+
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().map(Result::unwrap) {
+            let lines = BufReader::new(&stream).lines().map(Result::unwrap);
+            lines.take_while(|line| !line.is_empty()).for_each(drop);
+            stream.write_all(response.as_bytes()).unwrap();
+        }
+    });
+    endpoint
+}
+
+#[test]
+fn commands_use_the_object_stores_of_the_selected_environment() {
+    let space = Space::empty();
+    let history = |args: &[&str]| {
+        let args = [&["table", "history", "s3://lake/t"][..], args].concat();
+        let mut command = space.command(&args);
+        command.envs([
+            ("AWS_ENDPOINT_URL", denying_store("from-process").as_str()),
+            ("AWS_ALLOW_HTTP", "true"),
+            ("AWS_SKIP_SIGNATURE", "true"),
+        ]);
+        CommandResult::new(command.output().unwrap(), &args)
+    };
+    history(&[]).exits(4).stderr_has(&["from-process"]);
+    history(&["--env", "prod"]).exits(2);
+
+    let mut manifest = "[workspace]\nname = \"shop\"\n".to_owned();
+    for name in ["dev", "prod"] {
+        let endpoint = denying_store(&format!("from-{name}"));
+        manifest += &format!("[env.{name}.stores]\nAWS_ENDPOINT_URL = \"{endpoint}\"\n");
+    }
+    space.write("Runi.toml", manifest);
+    history(&[]).exits(4).stderr_has(&["from-dev"]);
+    history(&["--env", "prod"])
+        .exits(4)
+        .stderr_has(&["from-prod"]);
 }

@@ -358,7 +358,7 @@ fn the_last_messages_are_sent_again_if_the_receiver_allows_it() {
         .concat(),
     );
     done.exits(0).stderr_has(&[
-        "1 message (traces): the answer is 500",
+        "1 message (traces): the response status is 500",
         "(logs): the receiver has rejected 3",
     ]);
     let pushed = String::from_utf8(receiver.bodies("PUT /metrics/")).unwrap();
@@ -383,7 +383,7 @@ fn a_run_succeeds_whatever_its_receivers_do() {
     ];
     let said = [
         &format!(
-            "`http://{}/` has missed 1 message (traces): the receiver has not answered in time",
+            "`http://{}/` has missed 1 message (traces): the receiver did not respond in time",
             silent.local_addr().unwrap()
         ),
         "`127.0.0.1:1` has missed 2 messages (fluent)",

@@ -301,7 +301,7 @@ fn alerts_contain_counts_but_no_rows() {
 }
 
 #[test]
-fn an_alert_that_has_reached_nobody_shows_in_the_list_of_runs_and_in_the_dashboard() {
+fn an_undelivered_alert_shows_in_the_run_list_and_the_dashboard() {
     let (space, _) = run_trades();
     space.replace(
         "Runi.toml",

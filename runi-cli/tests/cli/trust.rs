@@ -8,7 +8,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::Path;
 use std::process::Stdio;
 
-/// Writes a forged publish journal that moves `staged` to `target`.
+/// Writes a forged commit journal that moves `staged` to `target`.
 fn forge_journal(space: &Space, staged: &Path, target: &Path) {
     let id = |path: &Path| {
         let found = path.metadata().ok()?;
@@ -19,7 +19,7 @@ fn forge_journal(space: &Space, staged: &Path, target: &Path) {
     let file = serde_json::json!({ "staged": staged, "target": target, "new": id(staged), "before": id(target) });
     let output = serde_json::json!({ "name": "x", "path": target, "bytes": 1, "digest": "blake3:0", "rows": 1 });
     let journal = serde_json::json!({ "steps": [{ "output": output, "connector": "local", "plan": { "file": file } }], "record": null });
-    space.write(".runi/publish/0", journal.to_string());
+    space.write(".runi/commits/0", journal.to_string());
 }
 
 #[test]
@@ -65,7 +65,7 @@ fn a_forged_journal_cannot_replace_outside_or_hidden_files() {
         let name = target.to_str().unwrap();
         space.runi(&["run"]).exits(4).stderr_has(&[
             "E0814",
-            ".runi/publish/0",
+            ".runi/commits/0",
             name,
             "nothing was done",
             "delete it",
@@ -74,7 +74,7 @@ fn a_forged_journal_cannot_replace_outside_or_hidden_files() {
         space.runi(&["test"]).exits(0);
         space.runi(&["ci"]);
         assert_eq!(fs::read(&target).unwrap(), before, "{name}");
-        fs::remove_file(space.path(".runi/publish/0")).unwrap();
+        fs::remove_file(space.path(".runi/commits/0")).unwrap();
         fs::remove_dir_all(temp.parent().unwrap()).unwrap();
         space.runi(&["run"]).exits(0);
     }
@@ -102,7 +102,7 @@ fn a_forged_journal_moves_only_temporary_files() {
 #[test]
 fn links_under_runi_are_not_followed() {
     let elsewhere = tempfile::tempdir().unwrap();
-    for linked in [".runi", ".runi/runs", ".runi/tmp", ".runi/publish"] {
+    for linked in [".runi", ".runi/runs", ".runi/tmp", ".runi/commits"] {
         let space = Space::rows("id,name\n1,a\n");
         fs::create_dir_all(space.path(linked).parent().unwrap()).unwrap();
         symlink(elsewhere.path(), space.path(linked)).unwrap();

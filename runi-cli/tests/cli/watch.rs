@@ -257,16 +257,16 @@ fn its_own_log_is_not_an_edit_but_a_named_backup_is() {
 }
 
 #[test]
-fn an_edit_writes_no_shared_place_by_surprise() {
+fn an_edit_writes_no_shared_location_by_surprise() {
     let space = space();
-    let refused = space
+    let rejected = space
         .command(&["watch", "--run"])
         .env("RUNI_ENV", "prod")
         .output()
         .unwrap();
     assert!(
-        refused.status.code() == Some(2)
-            && String::from_utf8_lossy(&refused.stderr).contains("`--yes`")
+        rejected.status.code() == Some(2)
+            && String::from_utf8_lossy(&rejected.stderr).contains("`--yes`")
     );
     space
         .runi(&["watch", "frist"])

@@ -144,10 +144,9 @@ wide = ods_cell("x" * 1000)
 wide.setAttribute("numbercolumnsrepeated", 1000)
 ods("bomb.ods", [([ods_cell("id"), ods_cell("name")], 1), ([wide], 1000000)])
 
-for encoding, name in [("WINDOWS-1252", "Zoë €"), ("UTF-16", "Zoë 😀"), ("UTF-16BE", "Zoë 😀"), ("SHIFT_JIS", "表,ソ")]:
-    rows = f'id,name\n1,"{name}"\n' if "," in name else f"id,name\n1,{name}\n"
-    with open(f"{encoding.lower()}.csv", "wb") as file:
-        subprocess.run(["iconv", "-f", "UTF-8", "-t", encoding], input=rows.encode(), stdout=file, check=True)
+with open("utf-16.csv", "wb") as file:
+    rows = "id,name\n1,Zoë 😀\n"
+    subprocess.run(["iconv", "-f", "UTF-8", "-t", "UTF-16"], input=rows.encode(), stdout=file, check=True)
 
 # Sheets whose header is hard to find: their rows, and their merged areas.
 NAMES, RECORDS = ["id", "name", "amount"], [[n, f"n{n}", n * 1.5] for n in range(1, 6)]

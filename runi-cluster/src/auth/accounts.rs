@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use std::time::{Duration, SystemTime};
 use tonic::Status;
 
-pub(crate) const ACCOUNTS: Table<AccountRecord> = Table::new("accounts/");
+pub(crate) const ACCOUNTS: Table<str, AccountRecord> = Table::new("accounts/");
 pub(crate) const POLICY: Key<String, Plain> = Key::new("policy");
 
 /// The maximum length of a name, in bytes.
@@ -28,13 +28,13 @@ pub(crate) struct AccountRecord {
     /// created.
     #[serde(default)]
     pub provider: String,
-    /// Whether its owner may not log in any more.
+    /// Whether logins are blocked.
     #[serde(default)]
     pub is_blocked: bool,
 }
 
 impl AccountRecord {
-    pub(crate) fn described(&self, name: &str) -> api::Account {
+    pub(crate) fn to_api(&self, name: &str) -> api::Account {
         api::Account {
             name: name.to_owned(),
             groups: self.groups.clone(),
@@ -46,38 +46,39 @@ impl AccountRecord {
 }
 
 impl Auth {
-    /// Creates an account, or adds to an existing one, and returns it with a new token.
+    /// Creates or updates an account, and returns it with a new token.
     pub(crate) async fn create_account(
         &self,
         name: &str,
-        wanted: AccountRecord,
+        requested: AccountRecord,
         days: u32,
         signing_key: String,
         by: &str,
     ) -> Result<(AccountRecord, String), Status> {
         let key = ACCOUNTS.key(name);
-        let known = key.get(&self.barn)?;
-        let (known, revision) =
-            known.map_or((None, 0), |(known, revision)| (Some(known), revision));
+        let existing = key.get(&self.barn)?;
+        let (existing, revision) =
+            existing.map_or((None, 0), |(existing, revision)| (Some(existing), revision));
 
-        let account = match known {
-            Some(known) if !known.provider.is_empty() => {
+        let account = match existing {
+            Some(existing) if !existing.provider.is_empty() => {
                 let message = format!(
-                    "the account `{name}` belongs to whoever `{}` confirms; choose another name",
-                    known.provider
+                    "the account `{name}` is managed by the identity provider `{}`; choose \
+                     another name",
+                    existing.provider
                 );
                 return Err(Status::failed_precondition(message));
             }
-            Some(known) => AccountRecord {
-                groups: if wanted.groups.is_empty() {
-                    known.groups
+            Some(existing) => AccountRecord {
+                groups: if requested.groups.is_empty() {
+                    existing.groups
                 } else {
-                    wanted.groups
+                    requested.groups
                 },
-                is_admin: known.is_admin || wanted.is_admin,
-                ..known
+                is_admin: existing.is_admin || requested.is_admin,
+                ..existing
             },
-            None => wanted,
+            None => requested,
         };
 
         let unchanged = Transaction::default().require(key, revision);
@@ -86,7 +87,7 @@ impl Auth {
             .await?;
         let token = token.ok_or_else(|| {
             Status::failed_precondition(format!(
-                "the account `{name}` was changed at the same time; try again"
+                "the account `{name}` was modified concurrently; try again"
             ))
         })?;
         Ok((account, token))
@@ -132,7 +133,8 @@ impl Auth {
         let Some((account, _)) = account.filter(|(account, _)| !account.is_blocked) else {
             return Ok(None);
         };
-        // A role that names an account does not mean a group with the same name.
+        // Ignore a group that has the name of an account, so that it does not inherit the account's
+        // roles.
         let mut groups = Vec::new();
         for group in account.groups {
             if ACCOUNTS.key(&group).row(&self.barn)?.is_none() {
@@ -152,7 +154,7 @@ impl Auth {
         Ok(self
             .stored_accounts()?
             .into_iter()
-            .map(|(name, account)| account.described(&name))
+            .map(|(name, account)| account.to_api(&name))
             .collect())
     }
 
@@ -194,7 +196,7 @@ impl Auth {
         };
 
         let mut removal =
-            self.without_accounts(Transaction::default(), |known, _| known == name)?;
+            self.without_accounts(Transaction::default(), |existing, _| existing == name)?;
         if !account.provider.is_empty() && !forget {
             let blocked = AccountRecord {
                 is_blocked: true,
@@ -208,7 +210,7 @@ impl Auth {
                     format!("blocked the account `{name}`"),
                 )?)
                 .await?;
-            return Ok(Some(blocked.described(name)));
+            return Ok(Some(blocked.to_api(name)));
         }
 
         self.barn
@@ -218,7 +220,7 @@ impl Auth {
                 format!("removed the account `{name}`"),
             )?)
             .await?;
-        Ok(Some(account.described(name)))
+        Ok(Some(account.to_api(name)))
     }
 
     /// The signature policy in `Runi.toml` syntax, with the signing keys of all valid tokens.
@@ -261,14 +263,14 @@ impl Auth {
         ))
     }
 
-    /// Whether a caller may see the runs of any herd, as it has to for a plan.
+    /// Whether the caller can read the runs of at least one herd, which planning requires.
     pub(crate) fn has_any_role(&self, caller: &Caller) -> Result<bool, BarnError> {
         let herds = HERDS.values(&self.barn)?;
         let needs_none = caller.has_all_roles
             && caller
                 .scope
                 .as_ref()
-                .is_none_or(|scope| Permission::ReadRuns.follows_from(&scope.can));
+                .is_none_or(|scope| Permission::ReadRuns.is_granted_by(&scope.can));
         Ok(needs_none
             || herds.iter().any(|stored| {
                 decide(

@@ -4,6 +4,7 @@
 use super::Auth;
 use crate::store::table::{Plain, Table, to_json};
 use crate::store::{AUDIT, BarnError, Transaction, audit_hash};
+use runi_api::v1::audit_record::Category;
 use runi_api::v1::{AuditRecord, AuditReport};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
@@ -12,7 +13,7 @@ use std::time::{Duration, Instant, SystemTime};
 use tonic::Status;
 
 /// Each value is a 32-byte chain hash, followed by the record as JSON.
-const AUDIT_LOG: Table<Vec<u8>, Plain> = Table::new(AUDIT);
+const AUDIT_LOG: Table<str, Vec<u8>, Plain> = Table::new(AUDIT);
 
 #[derive(Debug, Serialize, Deserialize)]
 struct AuditEntry {
@@ -21,63 +22,69 @@ struct AuditEntry {
     action: String,
     /// `None` if it was allowed.
     #[serde(skip_serializing_if = "Option::is_none")]
-    refused: Option<String>,
+    denial_reason: Option<String>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     herds: AuditReaders,
+    /// The number of a [`Category`].
+    #[serde(default)]
+    category: i32,
 }
 
 /// The herds that may read a record, each with an optional redacted version of the action.
 pub(crate) type AuditReaders = BTreeMap<String, Option<String>>;
 
-/// For a record that is about one herd.
+/// Makes a record visible to one herd.
 pub(crate) fn only(herd: &str) -> AuditReaders {
     AuditReaders::from([(herd.to_owned(), None)])
 }
 
 impl AuditEntry {
-    fn new(who: &str, action: &str, refused: Option<&str>, herds: AuditReaders) -> Self {
+    fn new(who: &str, action: &str, denial_reason: Option<&str>, herds: AuditReaders) -> Self {
         let herds = herds
             .iter()
-            .map(|(herd, action)| (line(herd), action.as_deref().map(line)))
+            .map(|(herd, action)| (sanitize(herd), action.as_deref().map(sanitize)))
             .collect();
         Self {
             time: SystemTime::now(),
-            who: line(who),
-            action: line(action),
-            refused: refused.map(line),
+            who: sanitize(who),
+            action: sanitize(action),
+            denial_reason: denial_reason.map(sanitize),
             herds,
+            category: Category::General.into(),
         }
     }
 
-    /// What a herd reads, or an administrator without one. `None` if the record is not about the
-    /// herd.
-    fn read_by(mut self, herd: Option<&str>) -> Option<AuditRecord> {
+    /// The record as a herd sees it, or as an administrator does if `herd` is `None`. Returns
+    /// `None` if it is not visible to the herd.
+    fn visible_to(mut self, herd: Option<&str>) -> Option<AuditRecord> {
         let own = match herd {
             Some(herd) => self.herds.remove(herd)?,
             None => None,
         };
-        let (action, refused) = (own.unwrap_or(self.action), self.refused.unwrap_or_default());
+        let action = own.unwrap_or(self.action);
+        let denial_reason = self.denial_reason.unwrap_or_default();
         Some(AuditRecord {
             time: Some(self.time.into()),
             who: self.who,
             action,
-            refused,
+            denial_reason,
+            category: self.category,
         })
     }
 }
 
-/// The maximum length of a text in a record, in characters.
+/// The maximum length of a string in a record, in characters.
 const MAX_TEXT: usize = 1000;
 
 /// Sanitizes caller-supplied text against log injection and unbounded size.
-fn line(text: &str) -> String {
+fn sanitize(text: &str) -> String {
     text.chars()
         .filter(|c| !c.is_control())
         .take(MAX_TEXT)
         .collect()
 }
 
-/// How many records are read at once.
+/// The number of records read per page.
 const PAGE: usize = 1000;
 /// The per-caller limit on denials and scoped tokens in the log, so that an unprivileged caller
 /// cannot fill the disks.
@@ -100,7 +107,22 @@ pub(crate) fn record_for(
     who: &str,
     action: impl Into<String>,
 ) -> Result<Transaction, BarnError> {
-    Ok(transaction.audited(to_json(&AuditEntry::new(who, &action.into(), None, herds))?))
+    record_as(Category::General, herds, transaction, who, action)
+}
+
+/// Like [`record_for`], with a category that decides where evidence exports list the record.
+pub(crate) fn record_as(
+    category: Category,
+    herds: AuditReaders,
+    transaction: Transaction,
+    who: &str,
+    action: impl Into<String>,
+) -> Result<Transaction, BarnError> {
+    let entry = AuditEntry {
+        category: category.into(),
+        ..AuditEntry::new(who, &action.into(), None, herds)
+    };
+    Ok(transaction.audited(to_json(&entry)?))
 }
 
 impl Auth {
@@ -133,7 +155,7 @@ impl Auth {
         let reason = reason.into();
         if let Some(left) = self.count_record(who) {
             let stored = if left == 0 {
-                format!("further refusals in this minute are not stored; {reason}")
+                format!("further denials in this minute are not recorded; {reason}")
             } else {
                 reason.clone()
             };
@@ -161,12 +183,15 @@ impl Auth {
         period: Option<&Range<SystemTime>>,
     ) -> Result<AuditReport, BarnError> {
         let (total, newest) = self.barn.audited()?;
-        let (mut last, mut records, mut damaged, mut number, mut after) =
-            ([0; 32], VecDeque::new(), 0, 0, String::new());
+        let mut last = [0; 32];
+        let mut records = VecDeque::new();
+        let mut damaged = 0;
+        let mut number = 0;
+        let mut after = String::new();
 
         loop {
             let entries = AUDIT_LOG.rows_after(&self.barn, &after, PAGE)?;
-            // Records that were added in the meantime are left to the next report.
+            // Ignore records that were appended during the scan.
             for entry in entries
                 .iter()
                 .take(usize::try_from(total - number).unwrap_or(usize::MAX))
@@ -183,13 +208,13 @@ impl Auth {
                 }
                 last = *hash;
 
-                // Nobody knows in advance where the newest records of a herd are.
+                // With a filter, any record may be among the newest matches.
                 if herd.is_some() || period.is_some() || total.saturating_sub(number) < limit as u64
                 {
                     let stored: AuditEntry =
                         serde_json::from_slice(text).map_err(std::io::Error::other)?;
                     if period.is_none_or(|period| period.contains(&stored.time)) {
-                        records.extend(stored.read_by(herd));
+                        records.extend(stored.visible_to(herd));
                     }
                     if records.len() > limit {
                         records.pop_front();

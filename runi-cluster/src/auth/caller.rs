@@ -18,9 +18,9 @@ pub(crate) struct Caller {
     pub token: String,
     /// The limits of a scoped token.
     pub scope: Option<TokenScope>,
-    /// Whether its account is that of an administrator, which needs no role in a herd.
+    /// Whether the account is an administrator, and so needs no herd roles.
     pub has_all_roles: bool,
-    /// The agent's name, if it is one.
+    /// The agent name, if the caller is an agent.
     pub agent: Option<String>,
 }
 

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 use tonic::Status;
 
-const PROVIDERS: Table<api::Provider, Protobuf> = Table::new("providers/");
+const PROVIDERS: Table<str, api::Provider, Protobuf> = Table::new("providers/");
 
 /// The lifetime of a token issued at login.
 const LOGIN_TTL: Duration = Duration::from_secs(3600);
@@ -48,7 +48,7 @@ impl Auth {
     ) -> Result<(), Status> {
         let issuer = provider.issuer.clone();
         blocking(move || {
-            OidcEndpoints::of(&issuer)
+            OidcEndpoints::discover(&issuer)
                 .map_err(|error| Status::failed_precondition(error.to_string()))
         })
         .await?;
@@ -57,7 +57,7 @@ impl Auth {
             account.provider == provider.issuer && !account.is_blocked
         });
         let transaction = transaction?.put(&key(&provider.issuer), provider);
-        let action = format!("trusts the identity provider `{}`", provider.issuer);
+        let action = format!("added the identity provider `{}`", provider.issuer);
         self.barn.commit(record(transaction, by, action)?).await?;
         self.remove_late_logins(&provider.issuer)
             .await
@@ -80,15 +80,15 @@ impl Auth {
             .commit(record(
                 removal,
                 by,
-                format!("does not trust the identity provider `{issuer}` any more"),
+                format!("removed the identity provider `{issuer}`"),
             )?)
             .await?;
         self.remove_late_logins(issuer).await?;
         Ok(Some(provider))
     }
 
-    /// Removes accounts that have logged in while the provider was changed. No login that has seen
-    /// the old rules succeeds after the change.
+    /// Removes accounts that logged in concurrently with a provider change. After the change, no
+    /// login under the old rules can commit.
     async fn remove_late_logins(&self, issuer: &str) -> Result<(), BarnError> {
         let removal = self.without_accounts(Transaction::default(), |_, account| {
             account.provider == issuer && !account.is_blocked
@@ -101,24 +101,25 @@ impl Auth {
 
     /// Returns a provider's JWKS. Fetches are serialized, and failures are cached briefly.
     async fn keys(&self, issuer: &str, token: &str) -> Result<JwkSet, IdTokenError> {
-        let mut known = self.provider_keys.lock().await;
-        let is_known = |(since, keys): &&(Instant, Option<JwkSet>)| {
+        let mut cache = self.provider_keys.lock().await;
+        let is_fresh = |(since, keys): &&(Instant, Option<JwkSet>)| {
             let has_key = keys
                 .as_ref()
                 .is_some_and(|keys| oidc::key(token, keys).is_some());
             since.elapsed() < if has_key { JWKS_TTL } else { JWKS_RETRY_DELAY }
         };
 
-        let keys = match known.get(issuer).filter(is_known) {
+        let keys = match cache.get(issuer).filter(is_fresh) {
             Some((_, keys)) => keys.clone(),
             None => {
-                // If the caller does not wait for the response, others must not ask again at once.
-                let old = known.get(issuer).and_then(|(_, keys)| keys.clone());
-                known.insert(issuer.to_owned(), (Instant::now(), old.clone()));
+                // Record the attempt first, so that a cancelled request does not trigger an
+                // immediate refetch.
+                let old = cache.get(issuer).and_then(|(_, keys)| keys.clone());
+                cache.insert(issuer.to_owned(), (Instant::now(), old.clone()));
 
-                let asked = issuer.to_owned();
+                let issuer_url = issuer.to_owned();
                 let response = tokio::task::spawn_blocking(move || {
-                    OidcEndpoints::of(&asked)?.keys::<JwkSet>()
+                    OidcEndpoints::discover(&issuer_url)?.keys::<JwkSet>()
                 })
                 .await;
                 // The caller is unauthenticated, so network errors are only logged.
@@ -129,7 +130,7 @@ impl Auth {
                         old
                     }
                 };
-                known.insert(issuer.to_owned(), (Instant::now(), keys.clone()));
+                cache.insert(issuer.to_owned(), (Instant::now(), keys.clone()));
                 keys
             }
         };
@@ -138,45 +139,53 @@ impl Auth {
     }
 
     /// Verifies an ID token against its provider's keys.
-    async fn confirm(
+    async fn verify(
         &self,
         token: &str,
         provider: &api::Provider,
     ) -> Result<VerifiedIdentity, IdTokenError> {
         let keys = self.keys(&provider.issuer, token).await?;
         let key = oidc::key(token, &keys).ok_or(IdTokenError::UnknownKey)?;
-        oidc::confirm(token, key, provider, &audience(self.identity.authority()))
+        oidc::verify(
+            token,
+            key,
+            provider,
+            &audience(self.identity.ca_certificate()),
+        )
     }
 
-    /// Returns a token for the owner of an ID token.
+    /// Exchanges an ID token for a cluster token.
     pub(crate) async fn log_in(
         &self,
         request: api::LogInRequest,
     ) -> Result<api::NewAccount, Status> {
-        let refused = |reason: IdTokenError| {
-            Status::permission_denied(format!("the identity is not accepted: {reason}"))
+        let rejected = |reason: IdTokenError| {
+            Status::permission_denied(format!("authentication failed: {reason}"))
         };
 
-        let issuer = oidc::issuer(&request.id_token).map_err(refused)?;
+        let issuer = oidc::issuer(&request.id_token).map_err(rejected)?;
         let stored = key(&issuer).row(&self.barn)?;
         let stored =
-            stored.ok_or_else(|| refused(IdTokenError::UntrustedIssuer(issuer.clone())))?;
+            stored.ok_or_else(|| rejected(IdTokenError::UntrustedIssuer(issuer.clone())))?;
         let provider = stored.decode()?;
         let VerifiedIdentity { name, groups } = self
-            .confirm(&request.id_token, &provider)
+            .verify(&request.id_token, &provider)
             .await
-            .map_err(refused)?;
+            .map_err(rejected)?;
 
         let account_key = ACCOUNTS.key(&name);
-        let known = account_key.get(&self.barn)?;
-        let (known, revision) =
-            known.map_or((None, 0), |(known, revision)| (Some(known), revision));
-        if known.as_ref().is_some_and(|known| known.provider != issuer) {
+        let existing = account_key.get(&self.barn)?;
+        let (existing, revision) =
+            existing.map_or((None, 0), |(existing, revision)| (Some(existing), revision));
+        if existing
+            .as_ref()
+            .is_some_and(|existing| existing.provider != issuer)
+        {
             return Err(Status::permission_denied(format!(
-                "the account `{name}` exists already, and does not belong to `{issuer}`"
+                "the account `{name}` already exists, and does not belong to `{issuer}`"
             )));
         }
-        if known.is_some_and(|known| known.is_blocked) {
+        if existing.is_some_and(|existing| existing.is_blocked) {
             return Err(Status::permission_denied(format!(
                 "an administrator has blocked the account `{name}`"
             )));
@@ -188,7 +197,7 @@ impl Auth {
             provider: issuer.clone(),
             is_blocked: false,
         };
-        // An administrator may have changed something in the meantime.
+        // An administrator may have changed the provider or the account concurrently.
         let unchanged = Transaction::default()
             .require(key(&issuer), stored.revision)
             .require(&account_key, revision);
@@ -204,10 +213,10 @@ impl Auth {
             )
             .await?;
         let token = token.ok_or_else(|| {
-            Status::aborted(format!("`{name}` was changed at the same time; try again"))
+            Status::aborted(format!("`{name}` was modified concurrently; try again"))
         })?;
         Ok(api::NewAccount {
-            account: Some(account.described(&name)),
+            account: Some(account.to_api(&name)),
             token,
         })
     }

@@ -17,7 +17,7 @@ use url::Url;
 const MAX_TOKEN: usize = 64 << 10;
 /// The maximum age of a token, in seconds.
 const MAX_AGE: u64 = 600;
-/// How many groups of a token count.
+/// The maximum number of groups taken from a token.
 const MAX_GROUPS: usize = 500;
 /// Only asymmetric algorithms are accepted.
 const ALGORITHMS: [Algorithm; 9] = [
@@ -35,40 +35,42 @@ const ALGORITHMS: [Algorithm; 9] = [
 /// Why an ID token is rejected.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum IdTokenError {
-    #[error("it is not a JSON Web Token that a provider signs: {0}")]
+    #[error("the token is not a JWT signed by a provider: {0}")]
     Malformed(String),
     #[error("the cluster does not trust `{0}`")]
     UntrustedIssuer(String),
-    #[error("the cluster cannot read the keys of the provider")]
+    #[error("cannot fetch the provider's signing keys")]
     KeysUnavailable,
-    #[error("the provider has no key with which it could have been signed")]
+    #[error("none of the provider's signing keys matches the token")]
     UnknownKey,
-    #[error("its algorithm `{0:?}` is not accepted")]
+    #[error("the signature algorithm `{0:?}` is not allowed")]
     Algorithm(Algorithm),
     #[error(transparent)]
     Validation(#[from] jsonwebtoken::errors::Error),
-    #[error("another program has asked for it")]
+    #[error("the token was issued to another client")]
     OtherClient,
-    #[error("it is for another cluster")]
+    #[error("the token was issued for another cluster")]
     OtherCluster,
-    #[error("it is too old")]
+    #[error("the token is too old")]
     TooOld,
-    #[error("its claim `{claim}` is `{found}`, but must be `{expected}`")]
+    #[error("the claim `{claim}` is `{found}`, but must be `{expected}`")]
     ClaimMismatch {
         claim: String,
         found: String,
         expected: String,
     },
     #[error(
-        "the provider has not verified the email address; `--name-claim` chooses another claim \
-         for the name"
+        "the provider has not verified the email address; use `--name-claim` to choose another \
+         claim for the name"
     )]
     UnverifiedEmail,
-    #[error("it has no claim `{0}`; `--name-claim` chooses another one for the name")]
+    #[error(
+        "the token has no claim `{0}`; use `--name-claim` to choose another claim for the name"
+    )]
     MissingName(String),
     #[error(
-        "the name has characters that accounts cannot have; `--name-claim` chooses another claim \
-         for the name"
+        "the name contains characters that are not allowed in account names; use `--name-claim` \
+         to choose another claim"
     )]
     InvalidName,
 }
@@ -104,8 +106,8 @@ pub(crate) struct VerifiedIdentity {
     pub groups: Vec<String>,
 }
 
-/// Verifies a token, or explains why it is rejected. `audience` is that of this cluster.
-pub(crate) fn confirm(
+/// Verifies an ID token. `audience` is this cluster's audience.
+pub(crate) fn verify(
     token: &str,
     key: &Jwk,
     provider: &Provider,
@@ -141,7 +143,7 @@ pub(crate) fn confirm(
         return Err(IdTokenError::OtherCluster);
     }
 
-    // An old one could bring back groups that its owner has lost.
+    // A stale token could restore groups that the user has lost.
     let age = claims
         .get("iat")
         .and_then(Value::as_u64)
@@ -150,23 +152,23 @@ pub(crate) fn confirm(
         return Err(IdTokenError::TooOld);
     }
 
-    for (claim, wanted) in &provider.require {
+    for (claim, required) in &provider.require {
         let found = text(claim);
-        let is_met = wanted
+        let is_met = required
             .strip_suffix('*')
-            .map_or(found == *wanted, |start| found.starts_with(start));
+            .map_or(found == *required, |start| found.starts_with(start));
         if !is_met {
             return Err(IdTokenError::ClaimMismatch {
                 claim: claim.clone(),
                 found,
-                expected: wanted.clone(),
+                expected: required.clone(),
             });
         }
     }
 
     let name = account_name(provider, text)?;
 
-    let claimed = match claims.get(or(&provider.groups_claim, "groups")) {
+    let claimed = match claims.get(or_default(&provider.groups_claim, "groups")) {
         Some(Value::Array(groups)) => groups
             .iter()
             .filter_map(|group| Some(group.as_str()?.to_owned()))
@@ -174,7 +176,7 @@ pub(crate) fn confirm(
         Some(Value::String(group)) => vec![group.clone()],
         _ => Vec::new(),
     };
-    // Roles cannot name other groups.
+    // Roles can only refer to groups with valid names.
     let claimed = claimed
         .into_iter()
         .filter(|group| is_name(group))
@@ -190,7 +192,7 @@ fn account_name(
     provider: &Provider,
     text: impl Fn(&str) -> String,
 ) -> Result<String, IdTokenError> {
-    let name_claim = or(
+    let name_claim = or_default(
         &provider.name_claim,
         if provider.issuer == KeylessIdentity::GITHUB {
             "repository"
@@ -206,7 +208,7 @@ fn account_name(
         return Err(IdTokenError::MissingName(name_claim.to_owned()));
     }
 
-    // Groups and the accounts of administrators have such names, too.
+    // Qualify bare names, which could collide with groups and administrator-created accounts.
     if !name.contains(['@', '/', ':']) {
         let host = Url::parse(&provider.issuer)
             .ok()
@@ -219,6 +221,6 @@ fn account_name(
     Ok(name)
 }
 
-fn or<'t>(text: &'t str, default: &'t str) -> &'t str {
+fn or_default<'t>(text: &'t str, default: &'t str) -> &'t str {
     if text.is_empty() { default } else { text }
 }

@@ -8,7 +8,7 @@ use runi_lang::workspace::{Herd, Permission};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-pub(crate) const HERDS: Table<StoredHerd> = Table::new("herds/");
+pub(crate) const HERDS: Table<str, StoredHerd> = Table::new("herds/");
 
 /// A herd, and the workspace that declares it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,10 +25,14 @@ pub(crate) fn find_herd(barn: &Barn, name: &str) -> Result<Option<StoredHerd>, B
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AccessDenied {
     #[error(
-        "this token is not for the herd `{0}`; `runi cluster auth token --herd {0}` creates one"
+        "this token is not valid for the herd `{0}`; create one with `runi cluster auth token \
+         --herd {0}`"
     )]
     HerdOutOfScope(String),
-    #[error("this token cannot `{0}`; `runi cluster auth token --can {0}` creates one that can")]
+    #[error(
+        "this token lacks the permission `{0}`; create one with `runi cluster auth token --can \
+         {0}`"
+    )]
     PermissionOutOfScope(Permission),
     #[error(
         "the herd `{0}` has no roles, so only administrators can change it, and not with a \
@@ -38,8 +42,8 @@ pub(crate) enum AccessDenied {
     #[error("no workspace declares the herd `{0}`, so only administrators can use it")]
     UndeclaredHerd(String),
     #[error(
-        "`{account}` has no role of the herd `{herd}` that can `{permission}`{}; `[roles]` in \
-         its file can change this",
+        "`{account}` has no role in the herd `{herd}` that can `{permission}`{}; grant one under \
+         `[roles]` in the herd's file",
         held_roles(roles)
     )]
     MissingRole {
@@ -64,8 +68,8 @@ impl From<AccessDenied> for String {
     }
 }
 
-/// Explains why a caller may do something, or why not. `name` is that of the herd, which may not be
-/// declared.
+/// Evaluates a permission in the herd `name`, and explains the result. `herd` is `None` if no
+/// workspace declares it.
 pub(crate) fn decide(
     caller: &Caller,
     permission: Permission,
@@ -77,7 +81,7 @@ pub(crate) fn decide(
         scope.check(permission, name)?;
     }
 
-    // Otherwise, the scoped token of an administrator could create herds, or bring them back.
+    // Otherwise an administrator's scoped token could create or recreate herds.
     if permission == Permission::ApplyHerd
         && caller.scope.is_some()
         && herd.is_none_or(|herd| herd.roles.is_empty())
@@ -103,10 +107,10 @@ pub(crate) fn decide(
         .collect();
     if let Some((role, _)) = own
         .iter()
-        .find(|(_, role)| permission.follows_from(&role.can))
+        .find(|(_, role)| permission.is_granted_by(&role.can))
     {
         return Ok(format!(
-            "`{who}` has the role `{role}` of the herd `{name}`, which can `{permission}`"
+            "`{who}` has the role `{role}` in the herd `{name}`, which can `{permission}`"
         ));
     }
 
@@ -148,11 +152,9 @@ mod tests {
                 .all(|one| decide(caller, *one, "finance", Some(&herd)).is_ok())
         };
 
-        let (ada, bob, eve) = (
-            caller("ada", "x"),
-            caller("bob", "desk"),
-            caller("eve", "owner"),
-        );
+        let ada = caller("ada", "x");
+        let bob = caller("bob", "desk");
+        let eve = caller("eve", "owner");
 
         assert_eq!(
             ["read", "run", "approve", "secrets"].map(|word| may(&ada, word)),

@@ -14,13 +14,13 @@ use std::io;
 
 pub(crate) const ISSUER: Key<String, Plain> = Key::new("issuer");
 
-/// Where other systems find [`discovery`].
+/// The path of the [`discovery`] document.
 pub(crate) const DISCOVERY: &str = "/.well-known/openid-configuration";
-/// Where they find [`TokenSigner::keys`].
+/// The path of the JWKS from [`TokenSigner::keys`].
 pub(crate) const KEYS: &str = "/.well-known/jwks.json";
 /// The `aud` claim that relying parties must expect.
 const AUDIENCE: &str = "runi";
-/// In seconds. A run gets its token once, when it starts.
+/// The token lifetime in seconds. A run's token is issued at its start and never refreshed.
 const VALIDITY: u64 = 12 * 3600;
 
 #[derive(Serialize)]
@@ -38,7 +38,7 @@ struct RunClaims<'r> {
     scenario: &'r str,
 }
 
-/// Signs the tokens of runs, and those of accounts.
+/// Signs run tokens and account tokens.
 pub(crate) struct TokenSigner {
     /// The issuer URL, if one is configured.
     address: Option<String>,
@@ -60,7 +60,7 @@ impl TokenSigner {
         })
     }
 
-    /// The token of a run that starts. `issuer` is the result of [`Auth::issuer`].
+    /// Issues the token for a run. `issuer` comes from [`Auth::issuer`].
     pub(crate) fn token(&self, run: &Run, issuer: &str) -> io::Result<String> {
         let Run {
             herd,
@@ -89,7 +89,7 @@ impl TokenSigner {
         self.sign(&claims)
     }
 
-    /// A JSON Web Token with these claims.
+    /// Signs claims as a JSON Web Token.
     pub(crate) fn sign(&self, claims: &impl Serialize) -> io::Result<String> {
         let header = Header {
             kid: self.public.common.key_id.clone(),
@@ -105,7 +105,7 @@ impl TokenSigner {
 }
 
 impl Auth {
-    /// The address of the issuer, which is the same for all servers.
+    /// The issuer URL, which is the same on all servers.
     pub(crate) fn issuer(&self) -> Result<String, BarnError> {
         if let Some(chosen) = &self.signer.address {
             return Ok(chosen.clone());

@@ -2,7 +2,7 @@
 
 use super::audit::{only, record_for};
 use super::vault::{SecretLabel, Vault, random};
-use crate::store::table::{Key, Table, TableRow};
+use crate::store::table::{Key, Nested, Table, TableRow};
 use crate::store::{Barn, BarnError, Transaction};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
@@ -16,15 +16,15 @@ use std::time::SystemTime;
 use tonic::Status;
 use zeroize::Zeroizing;
 
-const SECRETS: Table<StoredSecret> = Table::new("secrets/");
+const SECRETS: Table<Nested<str, str>, StoredSecret> = Table::new("secrets/");
 
 pub(crate) fn secret_key(herd: &str, name: &str) -> Key<StoredSecret> {
-    SECRETS.key(&format!("{herd}/{name}"))
+    SECRETS.under(herd).key(name)
 }
 
 /// The `changed_by` value of generated keys. It is not a valid account name.
 const GENERATED: &str = "the cluster";
-/// How a reference to a secret begins.
+/// The prefix of a secret reference.
 const SCHEME: &str = "secret://";
 /// The scope that stands for the scenario's herd.
 const OWN_SCOPE: &str = "workspace";
@@ -34,11 +34,11 @@ pub(crate) struct StoredSecret {
     version: u32,
     changed: SystemTime,
     changed_by: String,
-    /// In Base64.
+    /// The ciphertext, in Base64.
     sealed: String,
 }
 
-/// The herd and the name in a reference. `own` is the herd of the scenario that has it.
+/// Parses a reference into herd and name. `own` is the herd of the referring scenario.
 pub(crate) fn secret_scope<'r>(reference: &'r str, own: &'r str) -> Option<(&'r str, &'r str)> {
     let (scope, name) = reference.strip_prefix(SCHEME)?.split_once('/')?;
     Some((if scope == OWN_SCOPE { own } else { scope }, name))
@@ -74,14 +74,13 @@ fn check_change(
             "the secret `{path}` already exists"
         ))),
         (_, Some(GENERATED)) if !force => Err(Status::failed_precondition(format!(
-            "`{path}` is a generated key: without it, nobody can decrypt the earlier rows that \
-             were encrypted with it, and masked values differ from earlier ones; use `--force` \
-             if you want this"
+            "`{path}` is a generated key: without it, existing encrypted rows cannot be \
+             decrypted, and masked values will change; use `--force` to continue"
         ))),
         (SecretChange::Rotate, Some(owner)) if owner != GENERATED => {
             Err(Status::failed_precondition(format!(
-                "`{owner}` has set `{path}`, so the cluster cannot rotate it; use \
-                 `runi cluster secret set {path}`"
+                "`{path}` was set by `{owner}`, so the cluster cannot rotate it; use `runi \
+                 cluster secret set {path}`"
             )))
         }
         _ => Ok(()),
@@ -91,9 +90,9 @@ fn check_change(
 /// Why a run cannot get its secrets.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SecretError {
-    #[error("`{reference}` belongs to another herd than the scenario, which is in `{herd}`")]
+    #[error("`{reference}` does not belong to the scenario's herd `{herd}`")]
     ForeignHerd { reference: String, herd: String },
-    #[error("the secret `{reference}` is missing; `runi cluster secret set {path}` stores it")]
+    #[error("the secret `{reference}` is missing; create it with `runi cluster secret set {path}`")]
     Missing { reference: String, path: String },
     #[error(transparent)]
     Store(#[from] BarnError),
@@ -123,7 +122,8 @@ impl SecretStore {
         force: bool,
         by: &str,
     ) -> Result<Secret, Status> {
-        let (key, path) = (secret_key(herd, name), format!("{herd}/{name}"));
+        let key = secret_key(herd, name);
+        let path = format!("{herd}/{name}");
         let (current, revision) = key.get(&self.barn)?.unzip();
         check_change(&path, current.as_ref(), change, force)?;
 
@@ -152,9 +152,9 @@ impl SecretStore {
         let outcome = self.barn.commit(transaction).await?;
 
         match next.or(current) {
-            Some(secret) if outcome.committed => Ok(described(herd, name, secret)),
+            Some(secret) if outcome.committed => Ok(to_api(herd, name, secret)),
             _ => Err(Status::aborted(format!(
-                "`{path}` was changed at the same time; try again"
+                "`{path}` was modified concurrently; try again"
             ))),
         }
     }
@@ -172,7 +172,7 @@ impl SecretStore {
     pub(crate) fn list(&self, herd: &str) -> Result<Vec<Secret>, BarnError> {
         let secret = |row: &TableRow<StoredSecret>| {
             let (owner, name) = row.id().split_once('/')?;
-            (herd.is_empty() || owner == herd).then(|| Ok(described(owner, name, row.decode()?)))
+            (herd.is_empty() || owner == herd).then(|| Ok(to_api(owner, name, row.decode()?)))
         };
         SECRETS
             .rows(&self.barn)?
@@ -200,15 +200,15 @@ impl SecretStore {
         )?))
     }
 
-    /// The values of the secrets that a run needs, or why it cannot have them. `references` says
-    /// which ones are created if they are missing.
+    /// Resolves the secrets that a run needs. `references` maps each one to whether it is generated
+    /// if missing.
     pub(crate) async fn resolve_for_run(
         &self,
         run: &Run,
         references: &BTreeMap<String, bool>,
     ) -> Result<HashMap<String, Bytes>, SecretError> {
         let mut values = HashMap::new();
-        for (reference, is_created) in references {
+        for (reference, generate_if_missing) in references {
             let Some((herd, name)) = secret_scope(reference, &run.herd) else {
                 continue;
             };
@@ -220,7 +220,7 @@ impl SecretStore {
             }
 
             let mut value = self.value(herd, name)?;
-            if value.is_none() && *is_created {
+            if value.is_none() && *generate_if_missing {
                 // If the secret was created concurrently, that value wins.
                 let _ = self
                     .change(
@@ -247,7 +247,7 @@ impl SecretStore {
     }
 }
 
-fn described(herd: &str, name: &str, stored: StoredSecret) -> Secret {
+fn to_api(herd: &str, name: &str, stored: StoredSecret) -> Secret {
     Secret {
         herd: herd.to_owned(),
         name: name.to_owned(),

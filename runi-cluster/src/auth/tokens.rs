@@ -18,7 +18,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tonic::Status;
 use uuid::Uuid;
 
-const TOKENS: Table<StoredToken> = Table::new("tokens/");
+const TOKENS: Table<str, StoredToken> = Table::new("tokens/");
 
 /// The upper bound on the permissions of a scoped token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,7 +35,7 @@ impl TokenScope {
         if !self.herds.is_empty() && !self.herds.contains(herd) {
             return Err(AccessDenied::HerdOutOfScope(herd.to_owned()));
         }
-        if !permission.follows_from(&self.can) {
+        if !permission.is_granted_by(&self.can) {
             return Err(AccessDenied::PermissionOutOfScope(permission));
         }
         Ok(())
@@ -44,13 +44,12 @@ impl TokenScope {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct StoredToken {
-    /// Also the id of its lease.
+    /// The token id, which is also its lease id.
     pub id: String,
     pub account: String,
-    /// The public key whose signatures count for artifacts as long as the token is valid. Empty if
-    /// there is none.
+    /// A public key that is trusted to sign artifacts while the token is valid. May be empty.
     pub signing_key: String,
-    /// `None` if it can do all that its account can.
+    /// `None` for a token with all permissions of its account.
     scope: Option<TokenScope>,
     /// The hash of the token that created this one. Revoking the parent revokes this token too.
     parent: Option<String>,
@@ -67,7 +66,7 @@ impl StoredToken {
         }
     }
 
-    pub(crate) fn described(&self, until: SystemTime) -> api::Token {
+    pub(crate) fn to_api(&self, until: SystemTime) -> api::Token {
         api::Token {
             id: self.id.clone(),
             account: self.account.clone(),
@@ -91,7 +90,7 @@ impl StoredToken {
 #[derive(Serialize)]
 struct AccountClaims<'t> {
     iss: String,
-    /// Its prefix keeps an account from looking like a run, whose tokens have the same key.
+    /// The prefix distinguishes accounts from runs, whose tokens are signed with the same key.
     sub: String,
     aud: String,
     iat: u64,
@@ -125,7 +124,7 @@ impl Auth {
         let token = self.signer.sign(&AccountClaims {
             iss: self.issuer()?,
             sub: format!("account:{}", stored.account),
-            aud: audience(self.identity.authority()),
+            aud: audience(self.identity.ca_certificate()),
             iat: seconds(SystemTime::now()),
             exp: seconds(until),
             jti: &stored.id,
@@ -200,7 +199,7 @@ impl Auth {
         tokens.sort_by_cached_key(|(token, until)| (token.account.clone(), *until));
         Ok(tokens
             .iter()
-            .map(|(token, until)| token.described(*until))
+            .map(|(token, until)| token.to_api(*until))
             .collect())
     }
 
@@ -223,7 +222,7 @@ impl Auth {
         };
         let (transaction, token) = self.with_token(Transaction::default(), &stored, until)?;
 
-        let description = stored.described(until);
+        let description = stored.to_api(until);
         let herds = if description.herds.is_empty() {
             "all herds".to_owned()
         } else {
@@ -262,8 +261,8 @@ impl Auth {
                 .is_some_and(|(own, _)| own.id == id)
         {
             return Err(Status::failed_precondition(
-                "you use this token; get another one with `runi cluster auth add`, and revoke it \
-                 with that",
+                "cannot revoke the token in use; create another one with `runi cluster auth \
+                 add`, and use that to revoke it",
             ));
         }
 

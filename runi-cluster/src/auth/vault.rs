@@ -49,20 +49,20 @@ pub(crate) fn random<const N: usize>() -> io::Result<Zeroizing<[u8; N]>> {
     let mut bytes = Zeroizing::new([0; N]);
     SystemRandom::new()
         .fill(&mut *bytes)
-        .map_err(|_| io::Error::other("the system has no random numbers"))?;
+        .map_err(|_| io::Error::other("the system's random number generator failed"))?;
     Ok(bytes)
 }
 
-/// The key that signs artifacts which the cluster has accepted.
+/// The derivation context of the key that signs accepted artifacts.
 pub(crate) const ARTIFACTS: &str = "runi 2026-12-21 key that signs artifacts";
-/// The key that signs the tokens of runs.
+/// The derivation context of the key that signs run tokens.
 pub(crate) const RUN_TOKENS: &str = "runi 2026-12-22 key that signs the tokens of runs";
 
 /// The file with the root key.
 pub(crate) const FILE: &str = "secrets.key";
 
 impl Vault {
-    /// Reads the root key. A new cluster creates it.
+    /// Loads the root key, creating it first for a new cluster.
     pub(crate) fn open(directory: &Path, is_new: bool) -> io::Result<Self> {
         let path = directory.join(FILE);
         if is_new && !path.try_exists()? {
@@ -78,7 +78,7 @@ impl Vault {
         Ok(Self(Zeroizing::new(key)))
     }
 
-    /// Only for other servers.
+    /// The root key. Only joining servers and backups may receive it.
     pub(crate) fn root_key(&self) -> &[u8] {
         self.0.as_slice()
     }
@@ -97,25 +97,25 @@ impl Vault {
 
     /// A fingerprint that detects corruption of the root key or the CA key without revealing
     /// either.
-    pub(crate) fn fingerprint(&self, authority_key: &str) -> String {
+    pub(crate) fn fingerprint(&self, ca_key: &str) -> String {
         blake3::Hash::from(*self.derive(
             "runi 2026-12-21 fingerprint of the keys of a cluster",
-            authority_key,
+            ca_key,
         ))
         .to_hex()
         .to_string()
     }
 
-    /// The key that signs for a purpose, such as [`ARTIFACTS`].
+    /// Derives the signing key for a purpose, such as [`ARTIFACTS`].
     pub(crate) fn signing_key(&self, purpose: &str) -> io::Result<SigningKey> {
-        // Nearly every number is a valid key.
+        // Almost every 256-bit value is a valid key.
         let key = (0..u8::MAX).find_map(|attempt| {
             SigningKey::from_secret(&self.derive(purpose, &attempt.to_string()))
         });
-        key.ok_or_else(|| io::Error::other("the cluster has no key for signatures"))
+        key.ok_or_else(|| io::Error::other("the cluster has no signing key"))
     }
 
-    /// The key with which Runi seals its own files in the directories of a herd. See
+    /// The key that authenticates Runi's state files in a herd's directories. See
     /// [`runi_state::UserKey`].
     pub(crate) fn file_key(&self, herd: &str) -> Zeroizing<[u8; KEY_LENGTH]> {
         self.derive("runi 2026-12-21 key for the files of a herd", herd)
@@ -131,7 +131,7 @@ impl Vault {
         .to_string()
     }
 
-    /// Encrypts a value. The nonce comes first.
+    /// Encrypts a value, and prepends the nonce.
     pub(crate) fn seal(&self, label: SecretLabel<'_>, value: &[u8]) -> io::Result<Vec<u8>> {
         let nonce = *random::<NONCE_LEN>()?;
         let mut sealed = value.to_vec();
@@ -153,7 +153,7 @@ impl Vault {
     ) -> io::Result<Zeroizing<Vec<u8>>> {
         let damaged = || {
             io::Error::other(format!(
-                "the secret `{}/{}` is damaged, or of another cluster",
+                "the secret `{}/{}` is damaged, or belongs to another cluster",
                 label.herd, label.name
             ))
         };
@@ -177,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_can_be_read_only_in_its_place() {
+    fn decryption_requires_the_same_label_and_root_key() {
         let directory = tempfile::tempdir().unwrap();
         let vault = Vault::open(directory.path(), true).unwrap();
         let label = SecretLabel {

@@ -11,13 +11,12 @@ pub(crate) fn budgets<'h>(
     barn: &Barn,
     herds: impl Iterator<Item = &'h Herd>,
 ) -> Result<BTreeMap<String, Budget>, BarnError> {
-    let ((prices, _), today) = (PriceList::read(barn)?, today());
+    let (prices, _) = PriceList::read(barn)?;
+    let today = today();
     let amount = |hundredths: Option<u64>| hundredths.unwrap_or_default() as f64 / 100.0;
     let budget = |Herd { name, budget, .. }: &Herd| {
-        let (month, spent) = (
-            month_of(&today).to_owned(),
-            spent(barn, &prices, name, &today)?,
-        );
+        let month = month_of(&today).to_owned();
+        let spent = spent(barn, &prices, name, &today)?;
         Ok((
             name.clone(),
             Budget {
@@ -37,7 +36,7 @@ pub(crate) fn budgets<'h>(
 }
 
 /// The reason why runs are blocked, if they are. It omits amounts, which need `read:cost`.
-pub(crate) fn stop(
+pub(crate) fn stop_reason(
     Budget {
         herd,
         month,
@@ -46,9 +45,9 @@ pub(crate) fn stop(
         ..
     }: &Budget,
 ) -> Option<String> {
-    let next = "raise `stop` in `[budget]` of its file, or wait for the next month";
+    let next = "raise `stop` under `[budget]` in the herd's file, or wait for the next month";
     (*stop > 0.0 && spent >= stop).then(|| {
-        format!("waits because the herd `{herd}` has used up its budget for {month}; {next}")
+        format!("waiting because the herd `{herd}` has used up its budget for {month}; {next}")
     })
 }
 
@@ -64,8 +63,8 @@ pub(crate) fn warning(
 ) -> Option<String> {
     (*warn > 0.0 && spent >= warn).then(|| {
         format!(
-            "the herd `{herd}` has reached `warn` of its budget for {month}; `runi cluster cost` \
-             shows more"
+            "the herd `{herd}` has reached the `warn` threshold of its budget for {month}; see \
+             `runi cluster cost`"
         )
     })
 }

@@ -24,14 +24,14 @@ use std::time::{Duration, Instant};
 use tokio::sync::OnceCell;
 use tonic::Status;
 
-/// How often a server looks for changes.
+/// The polling interval for changes.
 const TICK: Duration = Duration::from_millis(250);
 /// The refresh interval without changes, which catches expired overrides.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
-/// How long a catalog stays after its last use.
+/// How long an unused catalog stays cached.
 const IDLE_TTL: Duration = Duration::from_secs(30);
 
-/// The part of a deployment that names its catalog.
+/// The fields of a deployment that identify its catalog.
 #[derive(Clone, Deserialize)]
 struct CatalogSource {
     artifact: String,
@@ -39,7 +39,7 @@ struct CatalogSource {
     environment: String,
 }
 
-/// All that a catalog depends on.
+/// Everything that a catalog depends on.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct CatalogKey {
     artifact: String,
@@ -48,7 +48,7 @@ struct CatalogKey {
 }
 
 impl CatalogKey {
-    /// Whether a run's herd has the locations here that these variables give it.
+    /// Whether this catalog has the locations that the run's herd uses with `variables`.
     fn fits(&self, run: &Run, variables: &[(String, String)]) -> bool {
         let own = self
             .variables
@@ -67,14 +67,14 @@ pub(crate) struct CurrentCatalogs {
     pub failed: Vec<(TableRow<Deployment>, Status)>,
 }
 
-/// A catalog that is built once, however many wait for it.
+/// A catalog that is built at most once, even with concurrent requests.
 type CatalogSlot = Arc<OnceCell<Arc<Catalog>>>;
 
 #[derive(Default)]
 struct CacheEntries {
-    /// With their revisions, by key. Deployments are large, and rarely change.
+    /// The sources and their revisions, by deployment key. Deployments are large and rarely change.
     sources: BTreeMap<String, (u64, CatalogSource)>,
-    /// With the time of their last use.
+    /// The catalogs and the time of their last use.
     slots: BTreeMap<CatalogKey, (CatalogSlot, Instant)>,
 }
 
@@ -95,13 +95,13 @@ impl CatalogCache {
         }
     }
 
-    fn known(&self) -> MutexGuard<'_, CacheEntries> {
+    fn lock_entries(&self) -> MutexGuard<'_, CacheEntries> {
         runi_model::lock(&self.entries)
     }
 
     fn slot(&self, key: CatalogKey) -> CatalogSlot {
-        let mut known = self.known();
-        let (slot, used) = known
+        let mut cached = self.lock_entries();
+        let (slot, used) = cached
             .slots
             .entry(key)
             .or_insert_with(|| (CatalogSlot::default(), Instant::now()));
@@ -110,8 +110,8 @@ impl CatalogCache {
     }
 
     fn source(&self, deployment: &TableRow<Deployment>) -> Result<CatalogSource, BarnError> {
-        let mut known = self.known();
-        if let Some((_, source)) = known
+        let mut cached = self.lock_entries();
+        if let Some((_, source)) = cached
             .sources
             .get(&deployment.key)
             .filter(|(revision, _)| *revision == deployment.revision)
@@ -119,20 +119,20 @@ impl CatalogCache {
             return Ok(source.clone());
         }
         let source: CatalogSource = deployment.project()?;
-        known.sources.insert(
+        cached.sources.insert(
             deployment.key.clone(),
             (deployment.revision, source.clone()),
         );
         Ok(source)
     }
 
-    /// What [`Self::catalog_for`] gives, if it is built already.
+    /// Like [`Self::catalog_for`], but returns `None` instead of building the catalog.
     pub(crate) fn ready_for(
         &self,
         run: &Run,
         variables: &[(String, String)],
     ) -> Option<Arc<Catalog>> {
-        self.known()
+        self.lock_entries()
             .slots
             .iter()
             .filter(|(key, _)| key.fits(run, variables))
@@ -146,12 +146,12 @@ impl CatalogCache {
             environment: catalog.environment.clone(),
             variables: HerdVariables::new(),
         };
-        // If it is there already, it is the same.
+        // An existing entry is identical.
         drop(self.slot(key).set(Arc::new(catalog)));
     }
 }
 
-/// The background loop. It never returns.
+/// Builds catalogs ahead of requests, and evicts idle ones. Never returns.
 pub(crate) async fn keep_warm(cache: CatalogCache) {
     let barn = &cache.barn;
     let is_same = |seen| {
@@ -160,11 +160,11 @@ pub(crate) async fn keep_warm(cache: CatalogCache) {
             && !UNCREDITED.changed_since(barn, seen)
     };
 
-    let (mut seen, mut looked) = (None, Instant::now());
+    let (mut seen, mut last_refresh) = (None, Instant::now());
     loop {
         let revision = *barn.revisions().borrow();
-        if !seen.is_some_and(is_same) || looked.elapsed() > REFRESH_INTERVAL {
-            looked = Instant::now();
+        if !seen.is_some_and(is_same) || last_refresh.elapsed() > REFRESH_INTERVAL {
+            last_refresh = Instant::now();
             if let Err(error) = cache.current().await {
                 tracing::debug!(error = error.message(), "the catalogs are not ready");
             }
@@ -174,9 +174,9 @@ pub(crate) async fn keep_warm(cache: CatalogCache) {
                 tracing::debug!(%error, "some results are not stored yet");
             }
             cache
-                .known()
+                .lock_entries()
                 .slots
-                .retain(|_, (_, used)| *used + IDLE_TTL > looked);
+                .retain(|_, (_, used)| *used + IDLE_TTL > last_refresh);
         }
 
         seen = Some(revision);
@@ -185,7 +185,7 @@ pub(crate) async fn keep_warm(cache: CatalogCache) {
 }
 
 impl CatalogCache {
-    /// Waits for the catalogs that are not ready yet.
+    /// Returns the catalogs of all deployments, building them if necessary.
     pub(crate) async fn current(&self) -> Result<CurrentCatalogs, Status> {
         let mut catalogs = CurrentCatalogs::default();
         for entry in DEPLOYMENTS.rows(&self.barn)? {
@@ -211,7 +211,7 @@ impl CatalogCache {
                     tracing::warn!(
                         deployment = entry.key,
                         error = error.message(),
-                        "the catalog lacks a deployment"
+                        "a deployment is missing from the catalog"
                     );
                     catalogs.failed.push((entry, error));
                 }
@@ -221,14 +221,14 @@ impl CatalogCache {
         Ok(catalogs)
     }
 
-    /// A catalog in which a run's herd has the locations that these variables give it.
+    /// Returns a catalog with the locations that the run's herd uses with `variables`.
     pub(crate) async fn catalog_for(
         &self,
         run: &Run,
         variables: Vec<(String, String)>,
     ) -> Result<Arc<Catalog>, Status> {
-        let known = self
-            .known()
+        let cached = self
+            .lock_entries()
             .slots
             .keys()
             .find(|key| key.fits(run, &variables))
@@ -237,7 +237,7 @@ impl CatalogCache {
             .then(|| (run.herd.clone(), variables))
             .into_iter()
             .collect();
-        self.catalog(known.unwrap_or_else(|| CatalogKey {
+        self.catalog(cached.unwrap_or_else(|| CatalogKey {
             artifact: run.artifact.clone(),
             environment: run.environment.clone(),
             variables,
@@ -247,7 +247,7 @@ impl CatalogCache {
 
     async fn catalog(&self, key: CatalogKey) -> Result<Arc<Catalog>, Status> {
         let declared = self
-            .once(
+            .get_or_build(
                 CatalogKey {
                     variables: HerdVariables::new(),
                     ..key.clone()
@@ -258,16 +258,17 @@ impl CatalogCache {
         if key.variables.is_empty() {
             Ok(declared)
         } else {
-            self.once(key, Some(declared)).await
+            self.get_or_build(key, Some(declared)).await
         }
     }
 
-    async fn once(
+    async fn get_or_build(
         &self,
         key: CatalogKey,
         declared: Option<Arc<Catalog>>,
     ) -> Result<Arc<Catalog>, Status> {
-        let (cache, slot) = (self.clone(), self.slot(key.clone()));
+        let cache = self.clone();
+        let slot = self.slot(key.clone());
         if let Some(catalog) = slot.get() {
             return Ok(Arc::clone(catalog));
         }
@@ -282,21 +283,20 @@ impl CatalogCache {
             .map_err(|error| Status::internal(error.to_string()))?
     }
 
-    /// `declared` is the catalog without variables, unless that one is wanted.
+    /// Builds a catalog. `declared` is the catalog without overrides, or `None` when building that
+    /// one.
     async fn build_catalog(
         &self,
         key: CatalogKey,
         declared: Option<Arc<Catalog>>,
     ) -> Result<Arc<Catalog>, Status> {
         let (artifact, _directory) = self.artifacts.open(&key.artifact).await?;
-        let (
-            CatalogKey {
-                environment,
-                variables,
-                ..
-            },
-            engine,
-        ) = (key, self.artifacts.engine);
+        let CatalogKey {
+            environment,
+            variables,
+            ..
+        } = key;
+        let engine = self.artifacts.engine;
         let unreadable = |error: ArtifactError| Status::internal(error.to_string());
 
         let build = move || {
@@ -306,7 +306,7 @@ impl CatalogCache {
                 .unwrap_or_default();
             let own_herd = slug(artifact.name());
             for values in variables.values().collect::<BTreeSet<_>>() {
-                // With values that do not compile any more, runs fail before they use any location.
+                // If the values no longer compile, runs fail before they use any location.
                 let Ok(compiled) =
                     CompiledArtifact::of(&artifact, &environment, values.clone(), &engine)
                 else {
@@ -319,8 +319,8 @@ impl CatalogCache {
                 pipelines.extend(compiled.pipelines.into_iter().filter(gets_them));
             }
 
-            let changed =
-                DeclaredState::with(&artifact, &environment, &pipelines).map_err(unreadable)?;
+            let changed = DeclaredState::from_pipelines(&artifact, &environment, &pipelines)
+                .map_err(unreadable)?;
             let mut catalog = changed.map(|changed| changed.catalog).unwrap_or_default();
             if let Some(declared) = &declared {
                 catalog.note_moves(declared);

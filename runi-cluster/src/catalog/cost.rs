@@ -1,7 +1,7 @@
 //! Daily resource usage and its cost. Only usage is stored; prices are applied on read.
 
-use crate::store::keys::scenario_key;
-use crate::store::table::{Key, Table};
+use crate::store::keys::{BudgetId, UsageId};
+use crate::store::table::{Key, Nested, Table};
 use crate::store::{Barn, BarnError, Transaction};
 use runi_api::v1 as api;
 use runi_model::scalar::Date;
@@ -10,25 +10,25 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-pub(crate) const USED: Table<DailyUsage> = Table::new("used/");
-pub(crate) const SPENT: Table<UsageAmounts> = Table::new("spent/");
+pub(crate) const USED: Table<Nested<str, UsageId>, DailyUsage> = Table::new("used/");
+pub(crate) const SPENT: Table<Nested<BudgetId, Nested<str, str>>, UsageAmounts> =
+    Table::new("spent/");
 pub(crate) const PRICES: Key<PriceList> = Key::new("prices");
 
-/// In bytes.
+/// Bytes per GB.
 const GB: f64 = 1e9;
 /// A herd's total is sharded, so that concurrent runs rarely conflict.
 const SHARDS: u8 = 16;
 /// The limit on named datasets per scenario and day. The rest is aggregated without a name.
 const MAX_DATASETS: usize = 200;
 /// Longer locations are aggregated without a name too. In bytes.
-const MAX_PLACE: usize = 1024;
-/// How many days with runs are kept. This is enough to compare a month with that of the year
-/// before.
+const MAX_LOCATION: usize = 1024;
+/// The number of days with usage to retain, enough for a year-over-year comparison of a month.
 const KEPT_DAYS: usize = 400;
 /// Budgets need only the current month, but a clock may have been ahead.
 const KEPT_MONTHS: usize = 3;
 
-/// In UTC, such as `2026-01-05`.
+/// The current date in UTC, such as `2026-01-05`.
 pub(crate) fn today() -> String {
     Date::from_unix(
         SystemTime::now()
@@ -40,7 +40,7 @@ pub(crate) fn today() -> String {
     .to_string()
 }
 
-/// For example, `2026-01`.
+/// The month of a date, such as `2026-01`.
 pub(crate) fn month_of(day: &str) -> &str {
     day.rsplit_once('-').map_or(day, |(month, _)| month)
 }
@@ -62,16 +62,16 @@ impl UsageAmounts {
     }
 }
 
-/// What a scenario has used on a day.
+/// A scenario's usage on one day.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct DailyUsage {
     pub scenario: ScenarioLabels,
     pub domain: String,
-    /// By location.
+    /// The usage by dataset location.
     pub datasets: BTreeMap<String, UsageAmounts>,
 }
 
-/// As [`api::Prices`].
+/// Unit prices, in the units of [`api::Prices`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct UnitPrices {
     pub cpu: f64,
@@ -83,12 +83,12 @@ pub(crate) struct UnitPrices {
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct PriceList {
     pub currency: String,
-    /// By effective date.
+    /// The prices by effective date.
     pub since: BTreeMap<String, UnitPrices>,
 }
 
 impl PriceList {
-    /// The list, and its revision.
+    /// Reads the price list and its revision.
     pub(crate) fn read(barn: &Barn) -> Result<(Self, u64), BarnError> {
         Ok(PRICES.get(barn)?.unwrap_or_default())
     }
@@ -101,7 +101,7 @@ impl PriceList {
             + (used.read as f64 * prices.read + used.written as f64 * prices.written) / GB
     }
 
-    pub(crate) fn described(&self) -> Vec<api::Prices> {
+    pub(crate) fn to_api(&self) -> Vec<api::Prices> {
         let described = |(
             from,
             &UnitPrices {
@@ -122,8 +122,7 @@ impl PriceList {
     }
 }
 
-/// The outputs share the CPU time and the memory by their sizes, or in equal parts if nothing was
-/// written.
+/// Splits CPU time and memory among the outputs by size, or equally if nothing was written.
 fn shares(work: &WorkSummary, cpu_seconds: f64, gb_seconds: f64) -> Vec<(&str, UsageAmounts)> {
     let all: f64 = work.outputs.iter().map(|output| output.bytes as f64).sum();
     let written = work.outputs.iter().map(|output| {
@@ -138,12 +137,12 @@ fn shares(work: &WorkSummary, cpu_seconds: f64, gb_seconds: f64) -> Vec<(&str, U
             read: 0,
             written: output.bytes,
         };
-        (output.place.as_str(), amounts)
+        (output.location.as_str(), amounts)
     });
 
     let read = work.inputs.iter().map(|input| {
         (
-            input.place.as_str(),
+            input.location.as_str(),
             UsageAmounts {
                 read: input.bytes,
                 ..UsageAmounts::default()
@@ -167,7 +166,7 @@ fn shares(work: &WorkSummary, cpu_seconds: f64, gb_seconds: f64) -> Vec<(&str, U
         .collect()
 }
 
-/// Adds an attempt to the sums of today. `memory` was reserved for it, in bytes.
+/// Adds an attempt to today's totals. `memory` is its reservation in bytes.
 pub(crate) fn charge(
     barn: &Barn,
     transaction: Transaction,
@@ -175,15 +174,16 @@ pub(crate) fn charge(
     attempt: &AttemptTelemetry,
     memory: u64,
 ) -> Result<Transaction, BarnError> {
-    let (day, scenario) = (today(), scenario_key(&run.scenario));
-    let part = blake3::hash(scenario.as_bytes())
+    let day = today();
+    let scenario = UsageId::new(&run.scenario);
+    let part = blake3::hash(scenario.as_ref().as_bytes())
         .as_bytes()
         .first()
         .map_or(0, |byte| byte % SHARDS);
-    let (used_key, spent_key) = (
-        USED.key(&format!("{day}/{scenario}")),
-        spent_table(&day, &run.scenario.herd).key(&format!("{day}/{part}")),
-    );
+    let used_key = USED.under(&day).key(&scenario);
+    let spent_key = spent_table(&day, &run.scenario.herd)
+        .under(&day)
+        .key(&part.to_string());
 
     let new = || {
         (
@@ -206,15 +206,15 @@ pub(crate) fn charge(
         .iter()
         .map(|slice| slice.cpu_ms as f64 / 1000.0)
         .sum();
-    for (place, amounts) in shares(
+    for (location, amounts) in shares(
         &run.work,
         cpu_seconds,
         memory as f64 / GB * attempt.duration.as_secs_f64(),
     ) {
-        let has_room = place.len() <= MAX_PLACE
-            && (used.datasets.len() < MAX_DATASETS || used.datasets.contains_key(place));
+        let has_room = location.len() <= MAX_LOCATION
+            && (used.datasets.len() < MAX_DATASETS || used.datasets.contains_key(location));
         used.datasets
-            .entry(if has_room { place } else { "" }.to_owned())
+            .entry(if has_room { location } else { "" }.to_owned())
             .or_default()
             .add(amounts);
         spent.add(amounts);
@@ -228,11 +228,12 @@ pub(crate) fn charge(
         .try_put(&spent_key, &spent)
 }
 
-fn spent_table(day: &str, herd: &str) -> Table<UsageAmounts> {
-    SPENT.with_prefix(&format!("{}/{herd}/", month_of(day)))
+/// A herd's usage in the month that contains `day`, by day and shard.
+fn spent_table(day: &str, herd: &str) -> Table<Nested<str, str>, UsageAmounts> {
+    SPENT.under(&BudgetId::new(month_of(day), herd))
 }
 
-/// What a herd has spent in the month of a day.
+/// A herd's spending in the month that contains `today`.
 pub(crate) fn spent(
     barn: &Barn,
     prices: &PriceList,
@@ -242,7 +243,7 @@ pub(crate) fn spent(
     let table = spent_table(today, herd);
     let mut spent = 0.0;
     for entry in table.rows(barn)? {
-        // The name of another herd may begin with this one and a slash.
+        // Skip herds whose name is this one followed by a slash.
         let day = entry
             .id()
             .rsplit_once('/')
@@ -254,8 +255,8 @@ pub(crate) fn spent(
     Ok(spent)
 }
 
-/// The keys of old sums.
-pub(crate) fn unused(barn: &Barn) -> Result<Vec<String>, BarnError> {
+/// The keys of expired usage totals.
+pub(crate) fn expired_keys(barn: &Barn) -> Result<Vec<String>, BarnError> {
     Ok([
         older(barn, &USED, KEPT_DAYS)?,
         older(barn, &SPENT, KEPT_MONTHS)?,
@@ -263,9 +264,9 @@ pub(crate) fn unused(barn: &Barn) -> Result<Vec<String>, BarnError> {
     .concat())
 }
 
-/// The keys before the newest periods. They are counted, because a clock that jumps ahead must not
-/// remove anything.
-fn older<T>(barn: &Barn, table: &Table<T>, kept: usize) -> Result<Vec<String>, BarnError> {
+/// The keys older than the newest `kept` periods. Periods are counted rather than dated, so that a
+/// forward clock jump deletes nothing.
+fn older<K, T>(barn: &Barn, table: &Table<K, T>, kept: usize) -> Result<Vec<String>, BarnError> {
     let mut before = String::new();
     for _ in 0..kept {
         let last = table.rows_before(barn, &before, 1)?;
@@ -307,9 +308,11 @@ mod tests {
             let keys = days
                 .iter()
                 .enumerate()
-                .map(|(part, day)| spent_table(day, "a").key(&format!("{day}/{part}")));
+                .map(|(part, day)| spent_table(day, "a").under(day).key(&part.to_string()));
             let keys: Vec<_> = keys
-                .chain([spent_table("2026-01-03", "a/b").key("2026-01-03/0")])
+                .chain([spent_table("2026-01-03", "a/b")
+                    .under("2026-01-03")
+                    .key("0")])
                 .collect();
             barn.commit(
                 keys.iter()
@@ -348,7 +351,7 @@ mod tests {
                 .unwrap(),
                 12.0
             );
-            assert_eq!(unused(&barn).unwrap(), [keys[0].to_string()]);
+            assert_eq!(expired_keys(&barn).unwrap(), [keys[0].to_string()]);
             barn.close().await;
         });
     }

@@ -2,7 +2,7 @@
 
 use super::tracks;
 use crate::deploy::deployment::{DeployedScenario, Deployment};
-use crate::store::keys::scenario_path;
+use crate::store::keys::{ScenarioPath, TrackId};
 use crate::store::table::{Protobuf, Table, TableRow};
 use crate::store::{Barn, BarnError, Transaction};
 use runi_api::v1::{self as api, Run, RunSummary};
@@ -13,28 +13,28 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-pub(crate) const DELIVERED: Table<DeliveryRecord> = Table::new("delivered/");
-pub(crate) const RESULTS: Table<RunSummary, Protobuf> = Table::new("results/");
-const WRITTEN: Table<Vec<WrittenOutput>> = Table::new("written/");
+pub(crate) const DELIVERED: Table<TrackId, DeliveryRecord> = Table::new("delivered/");
+pub(crate) const RESULTS: Table<TrackId, RunSummary, Protobuf> = Table::new("results/");
+const WRITTEN: Table<ScenarioPath, Vec<WrittenOutput>> = Table::new("written/");
 
-/// How many outputs of a scenario its readers learn of. A scenario with intervals can have a new
+/// The number of recent outputs to remember per scenario. A scenario with intervals can write a new
 /// path in each run.
 const KNOWN_OUTPUTS: usize = 100;
 
-/// The last successful run of a scenario. It stays when the run itself is removed.
+/// The last successful run of a scenario. It outlives the run record.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct DeliveryRecord {
     run: String,
     time: SystemTime,
-    /// By sink.
+    /// The number of rows written, by sink.
     rows: BTreeMap<String, u64>,
     quarantined: u64,
 }
 
-/// Stores what a successful run has delivered.
+/// Records a successful run as the latest delivery of its tracks.
 pub(crate) fn deliver(
     transaction: Transaction,
-    tracks: &[String],
+    tracks: &[TrackId],
     run: &RunSummary,
 ) -> Result<Transaction, BarnError> {
     let time = run
@@ -53,8 +53,8 @@ pub(crate) fn deliver(
     })
 }
 
-/// Stores what a run has written. Readers cannot see its record, and would take the same rows in
-/// another order for new ones.
+/// Records a run's outputs for downstream runs, which cannot read its record and would otherwise
+/// mistake reordered rows for new ones.
 pub(crate) fn record_outputs(
     barn: &Barn,
     transaction: Transaction,
@@ -72,12 +72,7 @@ pub(crate) fn record_outputs(
         return Ok(transaction);
     };
 
-    let key = WRITTEN.key(&scenario_path(
-        &run.workspace,
-        &run.environment,
-        &run.herd,
-        &run.scenario,
-    ));
+    let key = WRITTEN.key(&ScenarioPath::of(run));
     let (mut all, _) = key.get(barn)?.unwrap_or_default();
 
     all.retain(|(path, ..)| outputs.iter().all(|output| output.path != *path));
@@ -102,7 +97,7 @@ pub(crate) fn written_for(
         .iter()
         .filter_map(|name| deployment.scenarios.get_key_value(name))
     {
-        let path = scenario_path(
+        let path = ScenarioPath::new(
             &deployment.workspace,
             &deployment.environment,
             &writer.herd,
@@ -119,7 +114,7 @@ pub(crate) fn written_for(
 }
 
 impl DeliveryRecord {
-    fn of_sink(&self, sink: &str) -> api::Delivery {
+    fn for_sink(&self, sink: &str) -> api::Delivery {
         let rows = self.rows.get(sink).copied().unwrap_or_default();
         api::Delivery {
             run: self.run.clone(),
@@ -130,38 +125,40 @@ impl DeliveryRecord {
     }
 }
 
-/// Forgets the runs of scenarios that are removed, or write other locations from now on.
+/// Deletes the deliveries and results of scenarios that were removed, or whose herd or output
+/// locations changed.
 pub(crate) fn forget(
     barn: &Barn,
     mut transaction: Transaction,
-    known: &Deployment,
-    wanted: &Deployment,
+    current: &Deployment,
+    desired: &Deployment,
 ) -> Result<Transaction, BarnError> {
-    let places = |deployed: &DeployedScenario| {
+    let locations = |deployed: &DeployedScenario| {
         deployed
             .outputs
             .iter()
-            .map(|output| (output.sink.clone(), output.place.clone()))
+            .map(|output| (output.sink.clone(), output.location.clone()))
             .collect::<Vec<_>>()
     };
 
-    for (name, before) in &known.scenarios {
-        if wanted
+    for (name, before) in &current.scenarios {
+        if desired
             .scenarios
             .get(name)
-            .is_none_or(|after| after.herd != before.herd || places(after) != places(before))
+            .is_none_or(|after| after.herd != before.herd || locations(after) != locations(before))
         {
-            let path = scenario_path(&known.workspace, &known.environment, &before.herd, name);
+            let path =
+                ScenarioPath::new(&current.workspace, &current.environment, &before.herd, name);
             transaction = remove_tracks(barn, transaction, &DELIVERED, &path)?;
             transaction = remove_tracks(barn, transaction, &RESULTS, &path)?;
-            transaction = remove_tracks(barn, transaction, &WRITTEN, &path)?;
+            transaction = transaction.remove(WRITTEN.key(&path));
         }
     }
     Ok(transaction)
 }
 
-/// A dataset or an input, with its last successful run.
-pub(crate) fn described(
+/// Converts a dataset to its API form, with its last successful run.
+pub(crate) fn dataset_to_api(
     barn: &Barn,
     catalog: &Catalog,
     dataset: &Dataset,
@@ -171,7 +168,7 @@ pub(crate) fn described(
         herd: dataset.herd.clone(),
         workspace: catalog.workspace.clone(),
         environment: catalog.environment.clone(),
-        place: dataset.place.clone(),
+        location: dataset.location.clone(),
         contract: dataset
             .contract()
             .map(|contract| contract.name.clone())
@@ -185,7 +182,7 @@ pub(crate) fn described(
     };
 
     if let Some(writer) = &dataset.writer {
-        let stored = tracks::of_writer(catalog, dataset)
+        let stored = tracks::for_writer(catalog, dataset)
             .into_iter()
             .map(|track| DELIVERED.get(barn, &track));
         let last = stored
@@ -194,18 +191,19 @@ pub(crate) fn described(
             .flatten()
             .max_by_key(|(_, revision)| *revision);
         described.scenario.clone_from(&writer.scenario);
-        described.last_success = last.map(|(last, _)| last.of_sink(&writer.sink));
+        described.last_success = last.map(|(last, _)| last.for_sink(&writer.sink));
     }
 
     Ok(described)
 }
 
-/// What is known about the runs that have written each dataset, by its id.
+/// The latest run outcomes, by dataset id.
 pub(crate) fn outcomes<'c>(
     barn: &Barn,
     catalogs: &'c [Arc<Catalog>],
 ) -> Result<HashMap<&'c str, RunOutcomes>, BarnError> {
-    let (delivered, results) = (DELIVERED.rows(barn)?, RESULTS.rows(barn)?);
+    let delivered = DELIVERED.rows(barn)?;
+    let results = RESULTS.rows(barn)?;
     let (delivered, results) = (by_track(&delivered), by_track(&results));
     let mut outcomes =
         HashMap::with_capacity(catalogs.iter().map(|catalog| catalog.datasets.len()).sum());
@@ -216,7 +214,7 @@ pub(crate) fn outcomes<'c>(
             .iter()
             .filter(|dataset| dataset.writer.is_some())
         {
-            let tracks = tracks::of_writer(catalog, dataset);
+            let tracks = tracks::for_writer(catalog, dataset);
             let published = newest(&delivered, &tracks)
                 .map(TableRow::decode)
                 .transpose()?
@@ -242,14 +240,14 @@ fn by_track<T, E>(entries: &[TableRow<T, E>]) -> HashMap<&str, &TableRow<T, E>> 
     entries.iter().map(|entry| (entry.id(), entry)).collect()
 }
 
-/// The entry of these tracks that was stored last.
+/// The most recently written entry among these tracks.
 fn newest<'e, T, E>(
     entries: &HashMap<&str, &'e TableRow<T, E>>,
-    tracks: &[String],
+    tracks: &[TrackId],
 ) -> Option<&'e TableRow<T, E>> {
     tracks
         .iter()
-        .filter_map(|track| entries.get(track.as_str()).copied())
+        .filter_map(|track| entries.get(track.as_ref()).copied())
         .max_by_key(|entry| entry.revision)
 }
 
@@ -257,14 +255,11 @@ fn newest<'e, T, E>(
 fn remove_tracks<T, E>(
     barn: &Barn,
     mut transaction: Transaction,
-    table: &Table<T, E>,
-    scenario_path: &str,
+    table: &Table<TrackId, T, E>,
+    scenario: &ScenarioPath,
 ) -> Result<Transaction, BarnError> {
-    for row in table
-        .with_prefix(&tracks::moved_prefix(scenario_path))
-        .rows(barn)?
-    {
+    for row in table.dataset_tracks(scenario).rows(barn)? {
         transaction = transaction.remove(row.key);
     }
-    Ok(transaction.remove(table.key(scenario_path)))
+    Ok(transaction.remove(table.key(&scenario.shared_track())))
 }

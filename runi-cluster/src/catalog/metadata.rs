@@ -4,9 +4,8 @@
 use super::deliveries::{DELIVERED, RESULTS};
 use super::tracks;
 use crate::deploy::deployment::{DEPLOYMENTS, DeclaredState, Deployment};
-use crate::store::keys::scenario_path;
-use crate::store::runs::UPSTREAM_PHRASE;
-use crate::store::table::{Key, Protobuf, Table, TableRow};
+use crate::store::keys::{HerdPath, ScenarioPath, TrackId};
+use crate::store::table::{Key, Nested, Protobuf, Table, TableRow};
 use crate::store::{Barn, BarnError, Transaction};
 use crate::util::now;
 use prost::Message;
@@ -17,17 +16,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 use tonic::Status;
 
-const HISTORY: Table<RunSummary, Protobuf> = Table::new("history/");
-const CONTRACTS: Table<ContractVersion, Protobuf> = Table::new("contracts/");
-const ANNOTATIONS: Table<AnnotationList, Protobuf> = Table::new("annotations/");
-const EXAMPLES: Table<QuarantineSample, Protobuf> = Table::new("examples/");
+const HISTORY: Table<Nested<TrackId, str>, RunSummary, Protobuf> = Table::new("history/");
+const CONTRACTS: Table<Nested<str, str>, ContractVersion, Protobuf> = Table::new("contracts/");
+const ANNOTATIONS: Table<str, AnnotationList, Protobuf> = Table::new("annotations/");
+const EXAMPLES: Table<Nested<HerdPath, str>, QuarantineSample, Protobuf> = Table::new("examples/");
 
-/// How long a scenario's runs are kept after its removal.
+/// How long the history of a removed scenario is retained.
 const KEPT_TIME: Duration = Duration::from_secs(90 * 24 * 3600);
-/// How many runs of a scenario are kept, and how many contracts of a dataset.
+/// The number of runs retained per scenario, and of contract versions per dataset.
 const KEPT_RUNS: usize = 1000;
 const KEPT_CONTRACTS: usize = 100;
-/// The maximum number of annotations of a dataset, and of characters in their names and strings.
+/// The maximum number of annotations per dataset, and the maximum lengths of their names and
+/// values.
 const MAX_ANNOTATIONS: usize = 50;
 const MAX_NAME: usize = 64;
 const MAX_TEXT: usize = 2000;
@@ -45,32 +45,25 @@ struct QuarantineSample {
     rows: Vec<QuarantinedRow>,
 }
 
-/// Sorted by name.
+/// A dataset's annotations, sorted by name.
 #[derive(Clone, PartialEq, Message)]
 struct AnnotationList {
     #[prost(message, repeated, tag = "1")]
     annotations: Vec<Annotation>,
 }
 
-fn history_table(track: &str) -> Table<RunSummary, Protobuf> {
-    HISTORY.with_prefix(&format!("{track}/"))
-}
-
-fn contracts_table(dataset: &str) -> Table<ContractVersion, Protobuf> {
-    CONTRACTS.with_prefix(&format!("{dataset}/"))
-}
-
-/// Adds a run that has ended to one of its tracks, and removes the oldest ones. `last` is the
-/// result that it would replace or hide.
+/// Appends a finished run to a track, and trims the history. `last` is the result that the run
+/// would supersede.
 pub(crate) fn record_run(
     barn: &Barn,
     mut transaction: Transaction,
-    track: &str,
+    track: &TrackId,
     run: &RunSummary,
     last: Option<TableRow<RunSummary, Protobuf>>,
 ) -> Result<Transaction, BarnError> {
-    let (table, result) = (history_table(track), RESULTS.key(track));
-    // Runs that end at the same time remove the same one, so there may be several too many.
+    let table = HISTORY.under(track);
+    let result = RESULTS.key(track);
+    // Concurrent runs delete the same entry, so the history may exceed the limit by several.
     for old in table
         .rows_before(barn, "", KEPT_RUNS + 10)?
         .into_iter()
@@ -79,10 +72,8 @@ pub(crate) fn record_run(
         transaction = transaction.remove(old.key);
     }
 
-    // A job, or a run that was cancelled or that another one has replaced, says nothing about the
-    // data.
-    let is_result = matches!(run.state(), State::Succeeded | State::Failed)
-        || run.reason.contains(UPSTREAM_PHRASE);
+    // Jobs, cancelled runs and superseded runs say nothing about data quality.
+    let is_result = matches!(run.state(), State::Succeeded | State::Failed) || run.upstream_failed;
     if is_result && !run.job().is_some() && !is_idle(run, last)? {
         transaction = transaction.put(&result, run);
     }
@@ -90,8 +81,8 @@ pub(crate) fn record_run(
     Ok(transaction.put(&table.key(&run.id), run))
 }
 
-/// Whether a run has found nothing new after the `last` result, a success. It must not hide the
-/// rows that this one has quarantined.
+/// Whether a run read no new rows after a successful `last` run that quarantined some. Such a run
+/// must not replace that result.
 fn is_idle(
     run: &RunSummary,
     last: Option<TableRow<RunSummary, Protobuf>>,
@@ -109,25 +100,20 @@ fn is_idle(
 }
 
 fn examples_key(run: &Run) -> Key<QuarantineSample, Protobuf> {
-    EXAMPLES.key(&scenario_path(
-        &run.workspace,
-        &run.environment,
-        &run.herd,
-        &run.scenario,
-    ))
+    EXAMPLES.under(&HerdPath::of(run)).key(&run.scenario)
 }
 
-/// Replaces the examples of the quarantined rows of a scenario with those of a run.
+/// Replaces a scenario's sample of quarantined rows with this run's.
 pub(crate) async fn record_examples(
     barn: &Barn,
     run: &Run,
     rows: Vec<QuarantinedRow>,
 ) -> Result<(), BarnError> {
-    let path = scenario_path(&run.workspace, &run.environment, &run.herd, &run.scenario);
-    let moved = RESULTS
-        .with_prefix(&tracks::moved_prefix(&path))
-        .rows(barn)?;
-    let results = moved.into_iter().chain(RESULTS.key(&path).row(barn)?);
+    let path = ScenarioPath::of(run);
+    let moved = RESULTS.dataset_tracks(&path).rows(barn)?;
+    let results = moved
+        .into_iter()
+        .chain(RESULTS.key(&path.shared_track()).row(barn)?);
     if run.job().is_some()
         || is_idle(
             &runi_catalog::summarize(run),
@@ -137,13 +123,11 @@ pub(crate) async fn record_examples(
         return Ok(());
     }
 
-    let (key, examples) = (
-        examples_key(run),
-        QuarantineSample {
-            run: run.id.clone(),
-            rows,
-        },
-    );
+    let key = examples_key(run);
+    let examples = QuarantineSample {
+        run: run.id.clone(),
+        rows,
+    };
     let mut transaction = Transaction::default();
     if !examples.rows.is_empty() && examples.encoded_len() <= MAX_EXAMPLES {
         transaction = transaction.put(&key, &examples).grant(
@@ -153,7 +137,7 @@ pub(crate) async fn record_examples(
         );
     }
 
-    // A lease has its run's id.
+    // The lease id is the run id.
     if let Some(earlier) = key.row(barn)? {
         transaction = transaction.revoke(&earlier.decode()?.run);
     }
@@ -164,26 +148,19 @@ pub(crate) async fn record_examples(
     barn.commit(transaction).await.map(drop)
 }
 
-/// Removes the examples of all scenarios in the herd and the environment of a run.
+/// Deletes the quarantine samples of all scenarios in a run's herd and environment.
 pub(crate) fn forget_examples(
     barn: &Barn,
     transaction: Transaction,
     run: &Run,
 ) -> Result<Transaction, BarnError> {
-    let stored = EXAMPLES
-        .with_prefix(&scenario_path(
-            &run.workspace,
-            &run.environment,
-            &run.herd,
-            "",
-        ))
-        .rows(barn)?;
+    let stored = EXAMPLES.under(&HerdPath::of(run)).rows(barn)?;
     stored.iter().try_fold(transaction, |transaction, entry| {
         Ok(transaction.revoke(&entry.decode()?.run))
     })
 }
 
-/// Only the last run of a scenario has examples.
+/// A run's sample of quarantined rows. Only the last run of a scenario has one.
 pub(crate) fn examples(barn: &Barn, run: &Run) -> Result<Vec<QuarantinedRow>, BarnError> {
     let stored = examples_key(run)
         .leased_row(barn)?
@@ -195,7 +172,7 @@ pub(crate) fn examples(barn: &Barn, run: &Run) -> Result<Vec<QuarantinedRow>, Ba
         .rows)
 }
 
-/// The runs that have used a dataset, newest first. `before` is a run's id, or empty.
+/// The runs that used a dataset, newest first. `before` is a run id, or empty for the first page.
 pub(crate) fn runs(
     barn: &Barn,
     catalog: &Catalog,
@@ -206,9 +183,9 @@ pub(crate) fn runs(
     let mut newest = BTreeMap::new();
     for track in dataset
         .scenarios()
-        .flat_map(|scenario| tracks::of_dataset(catalog, dataset, scenario))
+        .flat_map(|scenario| tracks::for_dataset(catalog, dataset, scenario))
     {
-        let table = history_table(&track);
+        let table = HISTORY.under(&track);
 
         for entry in table.rows_before(barn, before, limit)? {
             newest.insert(entry.id().to_owned(), entry);
@@ -220,8 +197,8 @@ pub(crate) fn runs(
     newest.values().rev().map(TableRow::decode).collect()
 }
 
-/// Adds the contracts that differ from the last ones of their datasets. The transaction has to
-/// depend on the deployment's revision.
+/// Records a new version for each changed contract. The transaction must be conditional on the
+/// deployment's revision.
 pub(crate) fn record_contracts(
     barn: &Barn,
     mut transaction: Transaction,
@@ -245,7 +222,7 @@ pub(crate) fn record_contracts(
             by: by.to_owned(),
         };
 
-        let table = contracts_table(&dataset.id);
+        let table = CONTRACTS.under(&dataset.id);
         let last = table
             .rows_before(barn, "", 1)?
             .first()
@@ -271,16 +248,16 @@ pub(crate) fn record_contracts(
 
 /// A dataset's contracts, newest first.
 pub(crate) fn contracts(barn: &Barn, dataset: &str) -> Result<Vec<ContractVersion>, BarnError> {
-    contracts_table(dataset)
+    CONTRACTS
+        .under(dataset)
         .rows_before(barn, "", KEPT_CONTRACTS)?
         .iter()
         .map(TableRow::decode)
         .collect()
 }
 
-/// The keys of the runs of tracks that have had no run for long, except those of deployed
-/// scenarios.
-pub(crate) fn unused(barn: &Barn, now: SystemTime) -> Result<Vec<String>, BarnError> {
+/// The keys of expired history: tracks without recent runs, except those of deployed scenarios.
+pub(crate) fn expired_keys(barn: &Barn, now: SystemTime) -> Result<Vec<String>, BarnError> {
     let mut deployed = BTreeSet::new();
     for Deployment {
         workspace,
@@ -289,11 +266,9 @@ pub(crate) fn unused(barn: &Barn, now: SystemTime) -> Result<Vec<String>, BarnEr
         ..
     } in DEPLOYMENTS.values(barn)?
     {
-        deployed.extend(
-            scenarios.iter().map(|(name, scenario)| {
-                scenario_path(&workspace, &environment, &scenario.herd, name)
-            }),
-        );
+        deployed.extend(scenarios.iter().map(|(name, scenario)| {
+            ScenarioPath::new(&workspace, &environment, &scenario.herd, name).shared_track()
+        }));
     }
 
     let (mut unused, mut before) = (Vec::new(), String::new());
@@ -302,19 +277,22 @@ pub(crate) fn unused(barn: &Barn, now: SystemTime) -> Result<Vec<String>, BarnEr
         let run: RunSummary = newest.decode()?;
         let (track, _) = newest.id().rsplit_once('/').unwrap_or_default();
         before = format!("{track}/");
-        if !deployed.contains(track)
+
+        let track = TrackId::from_stored(track);
+        if !deployed.contains(&track)
             && run
                 .time
                 .and_then(|time| SystemTime::try_from(time).ok())
                 .is_none_or(|time| time + KEPT_TIME < now)
         {
             unused.extend(
-                history_table(track)
+                HISTORY
+                    .under(&track)
                     .rows(barn)?
                     .into_iter()
                     .map(|entry| entry.key),
             );
-            unused.extend([RESULTS.key(track).into(), DELIVERED.key(track).into()]);
+            unused.extend([RESULTS.key(&track).into(), DELIVERED.key(&track).into()]);
         }
     }
 
@@ -337,23 +315,24 @@ pub(crate) fn check_annotation(name: &str, text: &str) -> Result<(), Status> {
         || !name.chars().all(is_allowed)
     {
         return Err(Status::invalid_argument(format!(
-            "the name of an annotation has up to {MAX_NAME} letters, digits, `-`, `_` and `.`, \
-             such as `known-issue`"
+            "an annotation name must consist of at most {MAX_NAME} letters, digits, `-`, `_` and \
+             `.`, such as `known-issue`"
         )));
     }
-    // Terminals would obey control characters.
+    // Terminals would interpret control characters.
     if text.trim().is_empty()
         || text.chars().count() > MAX_TEXT
         || text.chars().any(char::is_control)
     {
         return Err(Status::invalid_argument(format!(
-            "the text of an annotation is one line with 1 to {MAX_TEXT} characters"
+            "an annotation must be a single line of 1 to {MAX_TEXT} characters"
         )));
     }
     Ok(())
 }
 
-/// The transaction that sets an annotation, or removes it if there is no text, and this annotation.
+/// Builds the transaction that sets an annotation, or removes it if `text` is `None`. Also returns
+/// the annotation.
 pub(crate) fn annotate(
     barn: &Barn,
     dataset: &str,
@@ -374,7 +353,7 @@ pub(crate) fn annotate(
         }
         Some(_) if annotations.len() >= MAX_ANNOTATIONS => {
             return Err(Status::failed_precondition(format!(
-                "a dataset has at most {MAX_ANNOTATIONS} annotations; remove one first"
+                "a dataset can have at most {MAX_ANNOTATIONS} annotations; remove one first"
             )));
         }
         Some(text) => {

@@ -1,21 +1,21 @@
 //! Attributes runs to datasets. A *track* is the id under which run summaries and results are
 //! stored.
 //!
-//! Most runs use the locations that their scenario declares, so they share its track. If an
-//! override moves one of these locations, the run goes to a track of each dataset that it uses
-//! instead. So no location is credited with a run that has not used it, even after the override has
-//! ended.
+//! Most runs use the locations that their scenario declares, and share its track. If an override
+//! redirects one of them, the run is recorded in a separate track for each dataset that it uses. A
+//! location is therefore never credited with a run that did not use it, even after the override
+//! expires.
 //!
-//! Only a catalog knows these locations. If it is not ready when a run ends, the run waits in the
-//! state until the leader has built it.
+//! Resolving these locations requires a catalog. If none is cached when a run ends, the run is
+//! queued in the store until the leader has built it.
 
 use super::cache::CatalogCache;
 use super::deliveries::{self, RESULTS};
 use super::metadata;
 use crate::deploy::drift;
 use crate::deploy::overrides::variables_of;
-use crate::store::keys::scenario_path;
-use crate::store::table::{Protobuf, Table, TableRow};
+use crate::store::keys::{ScenarioPath, TrackId};
+use crate::store::table::{Nested, Protobuf, Table, TableRow};
 use crate::store::{Barn, BarnError, Transaction};
 use crate::util::{DAY, seconds_now};
 use prost::Message;
@@ -24,14 +24,15 @@ use runi_api::v1::{Run, RunSummary};
 use runi_catalog::{Catalog, Dataset, summarize};
 use std::collections::BTreeSet;
 
-pub(crate) const UNCREDITED: Table<UncreditedRun, Protobuf> = Table::new("uncredited/");
+pub(crate) const UNCREDITED: Table<Nested<ScenarioPath, str>, UncreditedRun, Protobuf> =
+    Table::new("uncredited/");
 
-/// A run that has ended, and is in no track yet.
+/// A finished run that is not in any track yet.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct UncreditedRun {
     #[prost(message, required, tag = "1")]
     run: Run,
-    /// Its variables. Those of a run that has never started are not stored elsewhere.
+    /// The run's variables, which are not stored elsewhere if it never started.
     #[prost(string, repeated, tag = "2")]
     names: Vec<String>,
     #[prost(string, repeated, tag = "3")]
@@ -41,48 +42,35 @@ pub(crate) struct UncreditedRun {
     since: u64,
 }
 
-/// The beginning of the tracks that the datasets of a scenario have for themselves.
-pub(crate) fn moved_prefix(scenario_path: &str) -> String {
-    format!("{scenario_path}@")
-}
-
-fn own_track(scenario_path: &str, dataset: &Dataset) -> String {
-    moved_prefix(scenario_path) + &dataset.id
-}
-
-/// The tracks with the runs of a scenario that have used a dataset.
-pub(crate) fn of_dataset(
+/// The tracks that hold a scenario's runs for a dataset.
+pub(crate) fn for_dataset(
     catalog: &Catalog,
     dataset: &Dataset,
     scenario: &str,
-) -> impl Iterator<Item = String> + use<> {
-    let path = scenario_path(
+) -> impl Iterator<Item = TrackId> + use<> {
+    let path = ScenarioPath::new(
         &catalog.workspace,
         &catalog.environment,
         &dataset.herd,
         scenario,
     );
-    std::iter::once(own_track(&path, dataset))
-        .chain((!dataset.moved.contains(scenario)).then_some(path))
+    std::iter::once(path.dataset_track(&dataset.id))
+        .chain((!dataset.moved.contains(scenario)).then(|| path.shared_track()))
 }
 
-/// The same for the scenario that writes it. An input has none.
-pub(crate) fn of_writer(catalog: &Catalog, dataset: &Dataset) -> Vec<String> {
+/// The tracks of the scenario that writes a dataset. Empty for an input.
+pub(crate) fn for_writer(catalog: &Catalog, dataset: &Dataset) -> Vec<TrackId> {
     dataset
         .writer
         .iter()
-        .flat_map(|writer| of_dataset(catalog, dataset, &writer.scenario))
+        .flat_map(|writer| for_dataset(catalog, dataset, &writer.scenario))
         .collect()
 }
 
-fn path_of(run: &Run) -> String {
-    scenario_path(&run.workspace, &run.environment, &run.herd, &run.scenario)
-}
-
-/// The result of these tracks that was stored last.
+/// The most recently written result among these tracks.
 fn last_result(
     barn: &Barn,
-    tracks: impl Iterator<Item = String>,
+    tracks: impl Iterator<Item = TrackId>,
 ) -> Result<Option<TableRow<RunSummary, Protobuf>>, BarnError> {
     let results = tracks
         .map(|track| RESULTS.key(&track).row(barn))
@@ -93,22 +81,26 @@ fn last_result(
         .max_by_key(|entry| entry.revision))
 }
 
-/// Whether a run has found nothing new while datasets may show other results than the shared one.
-/// Each of them then decides for itself whether the run replaces its result.
-fn is_idle_after_move(barn: &Barn, path: &str, run: &RunSummary) -> Result<bool, BarnError> {
+/// Whether a run read no new rows while per-dataset results are newer than the shared one. Whether
+/// it replaces a result is then decided per dataset.
+fn is_idle_after_move(
+    barn: &Barn,
+    path: &ScenarioPath,
+    run: &RunSummary,
+) -> Result<bool, BarnError> {
     if run.state() != State::Succeeded || run.rows_read > 0 {
         return Ok(false);
     }
-    let result = RESULTS.key(path);
+    let result = RESULTS.key(&path.shared_track());
     let shared = result.row(barn)?.map_or(0, |entry| entry.revision);
     Ok(RESULTS
-        .with_prefix(&moved_prefix(path))
+        .dataset_tracks(path)
         .rows(barn)?
         .iter()
         .any(|own| own.revision > shared))
 }
 
-/// Adds a run to its tracks. Without a catalog, this is the shared one.
+/// Adds a run to its tracks, or to the shared track if there is no catalog.
 fn add(
     barn: &Barn,
     mut transaction: Transaction,
@@ -116,7 +108,8 @@ fn add(
     summary: &RunSummary,
     catalog: Option<&Catalog>,
 ) -> Result<Transaction, BarnError> {
-    let (path, mut tracks) = (path_of(run), Vec::new());
+    let path = ScenarioPath::of(run);
+    let mut tracks = Vec::new();
     match catalog {
         Some(catalog)
             if catalog.moved.contains(&run.scenario)
@@ -127,23 +120,17 @@ fn add(
                     .scenarios()
                     .any(|scenario| *scenario == run.scenario)
             }) {
-                let (track, last) = (
-                    own_track(&path, dataset),
-                    last_result(barn, of_dataset(catalog, dataset, &run.scenario))?,
-                );
+                let track = path.dataset_track(&dataset.id);
+                let last = last_result(barn, for_dataset(catalog, dataset, &run.scenario))?;
                 transaction = metadata::record_run(barn, transaction, &track, summary, last)?;
                 tracks.push(track);
             }
         }
         _ => {
-            transaction = metadata::record_run(
-                barn,
-                transaction,
-                &path,
-                summary,
-                RESULTS.key(&path).row(barn)?,
-            )?;
-            tracks.push(path);
+            let track = path.shared_track();
+            let last = RESULTS.key(&track).row(barn)?;
+            transaction = metadata::record_run(barn, transaction, &track, summary, last)?;
+            tracks.push(track);
         }
     }
 
@@ -154,20 +141,20 @@ fn add(
 }
 
 impl CatalogCache {
-    /// Adds a run that has ended to its tracks, or leaves this to [`Self::credit_waiting`]. It
-    /// never waits for a catalog.
+    /// Adds a finished run to its tracks, or defers it to [`Self::credit_waiting`]. Never waits for
+    /// a catalog.
     pub(crate) fn credit(
         &self,
         transaction: Transaction,
         run: &Run,
     ) -> Result<Transaction, BarnError> {
-        let (barn, path, summary) = (&self.barn, path_of(run), summarize(run));
-        let (variables, waiting) = (
-            variables_of(barn, run)?,
-            UNCREDITED.with_prefix(&format!("{path}/")),
-        );
+        let barn = &self.barn;
+        let path = ScenarioPath::of(run);
+        let summary = summarize(run);
+        let variables = variables_of(barn, run)?;
+        let waiting = UNCREDITED.under(&path);
 
-        // It must not overtake an earlier run, whose result would then count as the last one.
+        // Preserve the order, or a deferred earlier run would become the latest result.
         if waiting.rows_after(barn, "", 1)?.is_empty() {
             if variables.is_empty() && !is_idle_after_move(barn, &path, &summary)? {
                 return add(barn, transaction, run, &summary, None);
@@ -187,8 +174,7 @@ impl CatalogCache {
         Ok(transaction.put(&waiting.key(&run.id), &uncredited))
     }
 
-    /// Adds the runs that have waited for a catalog, in the order of their ends. Only the leader
-    /// can.
+    /// Adds deferred runs to their tracks in completion order. Only the leader can do this.
     pub(crate) async fn credit_waiting(&self) -> Result<(), BarnError> {
         let mut entries = UNCREDITED.rows(&self.barn)?;
         entries.sort_by_key(|entry| entry.revision);
@@ -201,7 +187,7 @@ impl CatalogCache {
                 values,
                 since,
             } = entry.decode()?;
-            if held.contains(&path_of(&run)) {
+            if held.contains(&ScenarioPath::of(&run)) {
                 continue;
             }
 
@@ -216,9 +202,9 @@ impl CatalogCache {
                     tracing::warn!(
                         run = run.id,
                         error = error.message(),
-                        "the result of the run waits for its catalog"
+                        "deferring the run's result until its catalog is built"
                     );
-                    held.insert(path_of(&run));
+                    held.insert(ScenarioPath::of(&run));
                     continue;
                 }
                 // Later runs must not wait forever.
@@ -226,13 +212,13 @@ impl CatalogCache {
                     tracing::warn!(
                         run = run.id,
                         error = error.message(),
-                        "the run counts for the declared places, because its own are unknown"
+                        "attributing the run to the declared locations, because its catalog cannot be built"
                     );
                     None
                 }
             };
 
-            // If this is not committed, another call has done the same.
+            // A conflict means that a concurrent call has already credited the run.
             let transaction = Transaction::default()
                 .require(&entry.key, entry.revision)
                 .remove(entry.key);

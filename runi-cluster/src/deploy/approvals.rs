@@ -6,39 +6,38 @@
 
 use super::deployment::deployment_key;
 use crate::auth::Auth;
-use crate::auth::audit::{AuditReaders, record_for};
+use crate::auth::audit::{AuditReaders, record_as, record_for};
 use crate::auth::caller::Caller;
 use crate::auth::rbac::HERDS;
 use crate::store::table::{Key, Table, to_json};
 use crate::store::{Barn, BarnError, Transaction};
 use runi_api::v1 as api;
+use runi_api::v1::audit_record::Category;
 use runi_lang::workspace::Permission;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 use tonic::Status;
 
-pub(crate) const PROPOSALS: Table<ProposalRecord> = Table::new("proposals/");
+pub(crate) const PROPOSALS: Table<str, ProposalRecord> = Table::new("proposals/");
 
-/// How long a proposal waits.
+/// How long a proposal stays open.
 const PROPOSAL_TTL: Duration = Duration::from_secs(7 * 24 * 3600);
 /// The length of an id in hex digits, enough to be collision-resistant.
 const ID_LENGTH: usize = 40;
-/// How the records about proposals begin in the audit log.
-pub(crate) const VERBS: [&str; 3] = ["proposed", "approved", "took back the approval of"];
 
 /// A change that may need approval.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ChangeRequest {
     pub workspace: String,
     pub environment: String,
-    /// The revision of the deployment that it changes.
+    /// The deployment revision that the change is based on.
     pub revision: u64,
-    /// The name of an override, or that it comes from a branch. Empty for other plans.
+    /// The key of an override, or a marker for a GitOps commit. Empty for other plans.
     pub subject: String,
     /// An exact description of the desired state.
     pub title: String,
-    /// What it does to each herd.
+    /// Pairs of a herd and a description of an effect on it.
     pub effects: BTreeSet<(String, String)>,
 }
 
@@ -48,17 +47,18 @@ pub(crate) struct ProposalRecord {
     change: ChangeRequest,
     by: String,
     created: SystemTime,
-    /// Who must not approve it, in lowercase.
+    /// The lowercase names of the accounts that may not approve.
     authors: BTreeSet<String>,
-    /// Each with the herd for which it has approved. A scoped token may be only for one herd.
+    /// Pairs of an account and the herd that it approved for. A scoped token may cover only some
+    /// herds.
     approvers: BTreeSet<(String, String)>,
-    /// How many approvals the herds require.
+    /// The number of required approvals, by herd.
     required: BTreeMap<String, u32>,
 }
 
 pub(crate) enum ApprovalStatus {
     /// The transaction, now conditional on the approvals, and the requirements that were met.
-    Given(Transaction, Vec<api::Demand>),
+    Granted(Transaction, Vec<api::Demand>),
     /// A message that lists the missing approvals.
     Missing(String),
 }
@@ -67,7 +67,7 @@ fn key(id: &str) -> Key<ProposalRecord> {
     PROPOSALS.key(id)
 }
 
-/// Those who have approved for any herd.
+/// The accounts that approved for any herd.
 fn approvers(demands: &[api::Demand]) -> BTreeSet<String> {
     demands
         .iter()
@@ -75,10 +75,10 @@ fn approvers(demands: &[api::Demand]) -> BTreeSet<String> {
         .collect()
 }
 
-/// Adds the record of a change with its approvers. Each herd reads only its own ones.
+/// Adds the audit record for an approved change. Each herd sees only its own approvers.
 ///
-/// Free text belongs in `detail`, which follows the approvers. There it can neither pass for them
-/// nor push them out of the record.
+/// Free text belongs in `detail`, which follows the approvers, so that it can neither spoof nor
+/// truncate them.
 pub(crate) fn record_approved(
     transaction: Transaction,
     herds: impl IntoIterator<Item = String>,
@@ -164,7 +164,7 @@ impl Approvals {
             .collect::<BTreeSet<_>>()
         {
             let stored = HERDS.get(&self.barn, name)?;
-            // The herd could begin to require approvals just now.
+            // The herd could concurrently start to require approvals.
             transaction = transaction.require(
                 HERDS.key(name),
                 stored.as_ref().map_or(0, |(_, revision)| *revision),
@@ -175,7 +175,7 @@ impl Approvals {
             }
         }
         if required.is_empty() {
-            return Ok(ApprovalStatus::Given(transaction, Vec::new()));
+            return Ok(ApprovalStatus::Granted(transaction, Vec::new()));
         }
 
         let id: String = blake3::hash(&to_json(&(&change, &herds))?)
@@ -189,16 +189,18 @@ impl Approvals {
             .collect();
 
         let (proposal, revision) = match key(&id).get(&self.barn)? {
-            Some((known, revision)) if authors.is_subset(&known.authors) => (known, revision),
-            // Someone else has asked first, and did not know all authors.
-            Some((mut known, revision)) => {
-                known.authors.extend(authors);
+            Some((existing, revision)) if authors.is_subset(&existing.authors) => {
+                (existing, revision)
+            }
+            // An earlier request created the proposal with an incomplete list of authors.
+            Some((mut existing, revision)) => {
+                existing.authors.extend(authors);
                 let update = Transaction::default()
                     .require(key(&id), revision)
-                    .try_put(&key(&id), &known)?;
+                    .try_put(&key(&id), &existing)?;
                 let outcome = self.barn.commit(update).await?;
                 (
-                    known,
+                    existing,
                     if outcome.committed {
                         outcome.revision
                     } else {
@@ -239,19 +241,19 @@ impl Approvals {
             .collect();
 
         Ok(match missing.is_empty() {
-            true => ApprovalStatus::Given(
+            true => ApprovalStatus::Granted(
                 transaction.require(key(&id), revision).remove(key(&id)),
                 demands,
             ),
             false => ApprovalStatus::Missing(format!(
-                "the change waits for approvals: {}; others give them with \
-                 `runi cluster approve {id}`",
+                "the change is waiting for approvals: {}; reviewers can run `runi cluster \
+                 approve {id}`",
                 missing.join(", ")
             )),
         })
     }
 
-    /// Stores a proposal in place of the earlier ones of the same account about the same thing.
+    /// Stores a proposal, replacing earlier ones from the same account on the same subject.
     async fn propose(&self, new: &ProposalRecord) -> Result<(), BarnError> {
         let about = |ProposalRecord { by, change, .. }: &ProposalRecord| {
             [by, &change.workspace, &change.environment, &change.subject].map(String::clone)
@@ -274,11 +276,12 @@ impl Approvals {
             [key(&new.id)],
         );
         self.barn
-            .commit(record_for(
+            .commit(record_as(
+                Category::Approval,
                 new.readers(),
                 transaction,
                 &new.by,
-                new.action(VERBS[0]),
+                new.action("proposed"),
             )?)
             .await
             .map(drop)
@@ -313,8 +316,8 @@ impl Approvals {
         Ok(demands)
     }
 
-    /// What a caller may see of a proposal. `None` if this is nothing, or if another version was
-    /// applied since.
+    /// The parts of a proposal that the caller may see. `None` if there are none, or if the
+    /// proposal is stale.
     fn visible_proposal(
         &self,
         proposal: &ProposalRecord,
@@ -349,11 +352,9 @@ impl Approvals {
 
         let mut demands = self.demands(proposal)?;
         demands.retain(|demand| changes.iter().any(|change| change.herd == demand.herd));
-        let (id, by, created) = (
-            proposal.id.clone(),
-            proposal.by.clone(),
-            Some(proposal.created.into()),
-        );
+        let id = proposal.id.clone();
+        let by = proposal.by.clone();
+        let created = Some(proposal.created.into());
         Ok((!changes.is_empty()).then_some(api::Proposal {
             id,
             workspace,
@@ -383,25 +384,23 @@ impl Approvals {
     ) -> Result<api::Proposal, Status> {
         let missing = || {
             Status::not_found(format!(
-                "no change `{id}` waits for approvals; `runi cluster approve` lists those that do"
+                "there is no pending change `{id}`; `runi cluster approve` lists them"
             ))
         };
 
         loop {
             let (mut proposal, revision) = key(id).get(&self.barn)?.ok_or_else(missing)?;
-            let shown = self
+            let visible = self
                 .visible_proposal(&proposal, caller)?
                 .ok_or_else(missing)?;
 
-            // A herd reads only the approvals that count for it.
-            let (mut readers, mut reason) = (
-                AuditReaders::new(),
-                format!(
-                    "`{}` has no role in a herd that demands approvals",
-                    caller.name
-                ),
+            // A herd sees only the approvals that apply to it.
+            let mut readers = AuditReaders::new();
+            let mut reason = format!(
+                "`{}` has no role in a herd that requires approvals",
+                caller.name
             );
-            for demand in &shown.demands {
+            for demand in &visible.demands {
                 match self
                     .auth
                     .decide(caller, Permission::ApprovePlans, &demand.herd)?
@@ -415,12 +414,12 @@ impl Approvals {
             if is_own || readers.is_empty() {
                 if is_own {
                     reason = format!(
-                        "`{}` has written, uploaded or proposed this change, so somebody else \
-                         has to approve it",
+                        "`{}` wrote, uploaded or proposed this change, so another account must \
+                         approve it",
                         caller.name
                     );
                 }
-                let herds = shown
+                let herds = visible
                     .demands
                     .into_iter()
                     .map(|demand| (demand.herd, None))
@@ -448,16 +447,26 @@ impl Approvals {
                 ),
             }
             if proposal.approvers.len() == before {
-                return Ok(shown);
+                return Ok(visible);
             }
 
             let transaction = Transaction::default()
                 .require(key(id), revision)
                 .try_put(&key(id), &proposal)?;
-            let action = proposal.action(if undo { VERBS[2] } else { VERBS[1] });
+            let action = proposal.action(if undo {
+                "withdrew the approval of"
+            } else {
+                "approved"
+            });
             if self
                 .barn
-                .commit(record_for(readers, transaction, &caller.name, action)?)
+                .commit(record_as(
+                    Category::Approval,
+                    readers,
+                    transaction,
+                    &caller.name,
+                    action,
+                )?)
                 .await?
                 .committed
             {

@@ -7,7 +7,7 @@
 use crate::auth::Auth;
 use crate::auth::audit::record;
 use crate::auth::vault::{self, Vault};
-use crate::store::table::{Plain, Table};
+use crate::store::table::{Nested, Plain, Table};
 use crate::store::{Barn, BarnError, Transaction};
 use crate::util::{DAY, blocking};
 use bytes::Bytes;
@@ -26,12 +26,12 @@ use std::time::SystemTime;
 use tempfile::TempDir;
 use tonic::Status;
 
-pub(crate) const ARTIFACTS: Table<StoredArtifact> = Table::new("artifacts/");
-pub(crate) const BLOBS: Table<Vec<u8>, Plain> = Table::new("blobs/");
+pub(crate) const ARTIFACTS: Table<str, StoredArtifact> = Table::new("artifacts/");
+pub(crate) const BLOBS: Table<Nested<str, str>, Vec<u8>, Plain> = Table::new("blobs/");
 
-/// Archives are stored in parts of this size, in bytes.
+/// The chunk size for stored archives, in bytes.
 const PART: usize = 1 << 20;
-/// How many parts an account can upload in a day.
+/// The daily upload quota per account, in chunks.
 const MAX_PARTS: usize = 1024;
 
 /// The name of the cluster's own key.
@@ -44,15 +44,15 @@ pub(crate) struct StoredArtifact {
     parts: usize,
     pub uploaded: SystemTime,
     pub by: String,
-    /// The commit that it names. Empty if it has none.
+    /// The commit that the artifact claims to be built from, if any.
     #[serde(default)]
     pub commit: String,
-    /// What the verification has found, by the name of the check.
+    /// The verification results, by check name.
     #[serde(default)]
     pub checks: BTreeMap<String, String>,
 }
 
-/// Writes an archive to a temporary directory, and opens it if it is verified.
+/// Writes an archive to a temporary directory, then opens and verifies it.
 fn open(archive: &[u8], trust: &TrustPolicy) -> Result<(Artifact, TempDir, Verification), Status> {
     let directory = tempfile::tempdir()?;
     let path = directory.path().join("artifact.tar");
@@ -69,7 +69,7 @@ fn open(archive: &[u8], trust: &TrustPolicy) -> Result<(Artifact, TempDir, Verif
             .map(|check| format!("{}: {}", check.name, check.detail))
             .collect();
         return Err(Status::permission_denied(format!(
-            "the artifact is not verified: {}",
+            "artifact verification failed: {}",
             reasons.join("; ")
         )));
     }
@@ -117,7 +117,8 @@ impl ArtifactStore {
         self.vault.signing_key(vault::ARTIFACTS)
     }
 
-    /// A file for `runi run --policy`: only artifacts that the cluster has accepted may run.
+    /// The policy for `runi run --policy`, which admits only artifacts that the cluster has
+    /// countersigned.
     pub(crate) fn run_policy(&self) -> io::Result<String> {
         let public = self.own_key()?.public().to_base64();
         Ok(format!(
@@ -125,8 +126,8 @@ impl ArtifactStore {
         ))
     }
 
-    /// Stores the archive of an artifact if its signatures fulfil the policy. `builder` is the
-    /// public key of the slice that has built it for a branch.
+    /// Stores an artifact if its signatures satisfy the policy. For a GitOps build, `builder` is
+    /// the public key of the build slice.
     pub(crate) async fn store(
         &self,
         archive: Bytes,
@@ -144,12 +145,12 @@ impl ArtifactStore {
         let (artifact, directory, verification) =
             blocking(move || open(&archive, &trust(settings.keys, settings.policy))).await?;
 
-        let described = api::Artifact {
+        let response = api::Artifact {
             digest: artifact.digest().to_string(),
             workspace: artifact.name().to_owned(),
             version: artifact.version().unwrap_or_default().to_owned(),
         };
-        let key = ARTIFACTS.key(&described.digest);
+        let key = ARTIFACTS.key(&response.digest);
         let checks = verification
             .checks
             .into_iter()
@@ -157,8 +158,9 @@ impl ArtifactStore {
             .collect();
 
         // Every plan uploads the artifact again. It was already checked the first time.
-        if let Some(stored) = self.find(&described.digest)? {
-            // The evidence shows these checks, and an account could have claimed anything in them.
+        if let Some(stored) = self.find(&response.digest)? {
+            // Evidence exports show these checks, so prefer the cluster's own results to an
+            // uploader's claims.
             if is_own_build {
                 self.barn
                     .commit(
@@ -167,7 +169,7 @@ impl ArtifactStore {
                     )
                     .await?;
             }
-            return Ok(described);
+            return Ok(response);
         }
 
         let changed = if artifact.has_uncommitted_files() {
@@ -180,7 +182,9 @@ impl ArtifactStore {
             .map(|revision| format!("{revision:.64}{changed}"))
             .unwrap_or_default();
 
-        let (own_key, accepted_by, engine) = (self.own_key()?, by.to_owned(), self.engine);
+        let own_key = self.own_key()?;
+        let accepted_by = by.to_owned();
+        let engine = self.engine;
         let accept = move || {
             let _directory = directory;
             let reject =
@@ -199,7 +203,7 @@ impl ArtifactStore {
 
         if self.recent_parts(by)? + archive.len() / PART > MAX_PARTS {
             return Err(Status::resource_exhausted(
-                "this account has uploaded 1 GB since yesterday, which is the limit",
+                "this account has reached the upload limit of 1 GB per day",
             ));
         }
 
@@ -213,10 +217,10 @@ impl ArtifactStore {
             commit,
             checks,
         };
-        let action = format!("uploaded {} of `{}`", described.digest, described.workspace);
+        let action = format!("uploaded {} of `{}`", response.digest, response.workspace);
         let transaction = record(Transaction::default().try_put(&key, &stored)?, by, action)?;
         self.barn.commit(transaction).await?;
-        Ok(described)
+        Ok(response)
     }
 
     /// Stores an archive in chunks. Returns its hash and the number of chunks.
@@ -225,18 +229,18 @@ impl ArtifactStore {
         let mut parts = 0;
         for part in archive.chunks(PART) {
             self.barn
-                .commit(
-                    Transaction::default()
-                        .put(&BLOBS.key(&format!("{blob}/{parts:06}")), &part.to_vec()),
-                )
+                .commit(Transaction::default().put(
+                    &BLOBS.under(&blob).key(&format!("{parts:06}")),
+                    &part.to_vec(),
+                ))
                 .await?;
             parts += 1;
         }
         Ok((blob, parts))
     }
 
-    /// How many parts an account has uploaded in the last day. Others are removed if nobody applies
-    /// them.
+    /// The number of chunks that an account uploaded in the last day. Older unused uploads are
+    /// garbage collected.
     fn recent_parts(&self, by: &str) -> Result<usize, BarnError> {
         let stored = ARTIFACTS.values(&self.barn)?;
         let is_recent =
@@ -260,7 +264,8 @@ impl ArtifactStore {
         let mut archive = Vec::with_capacity(stored.parts * PART);
         for part in 0..stored.parts {
             let Some(entry) = BLOBS
-                .key(&format!("{}/{part:06}", stored.blob))
+                .under(&stored.blob)
+                .key(&format!("{part:06}"))
                 .row(&self.barn)?
             else {
                 return Ok(None);

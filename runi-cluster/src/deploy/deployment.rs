@@ -2,11 +2,11 @@
 //! workspace.
 
 use crate::auth::secrets::secret_scope;
-use crate::store::keys::{environment_id, scenario_id};
-use crate::store::table::{Key, Table};
+use crate::store::keys::EnvironmentId;
+use crate::store::table::{Key, Nested, Table};
 use runi_api::v1::action::Kind;
 use runi_api::v1::{Action, Plan, Resources, Run, StepLimits};
-use runi_catalog::{Catalog, place};
+use runi_catalog::{Catalog, sink_location};
 use runi_lang::workspace::files::{FileRole, WorkspaceScope};
 use runi_lang::workspace::herd::{self, Herd};
 use runi_lang::workspace::manifest::{self, Environment, SecretSource, WorkspaceManifest};
@@ -23,15 +23,16 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
-pub(crate) const DEPLOYMENTS: Table<Deployment> = Table::new("deployments/");
-pub(crate) const RELEASES: Table<ReleaseRecord> = Table::new("releases/");
+pub(crate) const DEPLOYMENTS: Table<EnvironmentId, Deployment> = Table::new("deployments/");
+pub(crate) const RELEASES: Table<Nested<EnvironmentId, str>, ReleaseRecord> =
+    Table::new("releases/");
 
 pub(crate) fn deployment_key(workspace: &str, environment: &str) -> Key<Deployment> {
-    DEPLOYMENTS.key(&environment_id(workspace, environment))
+    DEPLOYMENTS.key(&EnvironmentId::new(workspace, environment))
 }
 
-pub(crate) fn release_table(workspace: &str, environment: &str) -> Table<ReleaseRecord> {
-    RELEASES.with_prefix(&scenario_id(workspace, environment, ""))
+pub(crate) fn release_table(workspace: &str, environment: &str) -> Table<str, ReleaseRecord> {
+    RELEASES.under(&EnvironmentId::new(workspace, environment))
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -52,7 +53,7 @@ pub(crate) struct DeclaredState {
     pub deployment: Deployment,
     pub herds: BTreeMap<String, Herd>,
     pub catalog: Catalog,
-    /// Why no agent could run one of its scenarios.
+    /// Why the cluster cannot run one of the scenarios, if so.
     pub obstacle: Option<String>,
 }
 
@@ -60,40 +61,43 @@ pub(crate) struct DeclaredState {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct DeployedScenario {
     pub herd: String,
-    /// Changes with everything but its schedule and the position in its file.
+    /// A hash of the scenario, excluding its schedule and source spans.
     digest: String,
     pub outputs: Vec<SinkOutput>,
     /// Its upstream scenarios.
     pub after: BTreeSet<String>,
-    /// The references of the secrets that it needs, and whether the cluster creates a missing one.
+    /// The required secret references, and whether each is generated if missing.
     pub secrets: BTreeMap<String, bool>,
     /// The resources that the scenario requests, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resources: Option<Needed>,
-    /// The same for each step with a slice of its own.
+    /// The resource requests of steps that run in their own slice.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     step_resources: BTreeMap<String, Needed>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interval: Option<IntervalUnit>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<Schedule>,
-    /// With `after=inputs`, the names of the sinks that it reads, by their scenario.
+    /// With `after=inputs`, the names of the sinks that it reads, by upstream scenario.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub follows: BTreeMap<String, BTreeSet<String>>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_stream: bool,
+    /// Whether a source is incremental, even though the scenario is not a stream.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_incremental: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub webhooks: Option<FailureWebhooks>,
 }
 
 impl DeployedScenario {
-    /// Whether the cluster keeps it running.
+    /// Whether this is a continuous stream, which the cluster keeps running.
     pub(crate) fn is_service(&self) -> bool {
         self.is_stream && self.schedule.is_none()
     }
 
-    /// Whether both differ only in when they run. The digest covers the interval.
-    fn runs_like(&self, other: &Self) -> bool {
+    /// Whether the two scenarios differ only in their schedules. The digest covers the interval.
+    fn differs_only_in_schedule(&self, other: &Self) -> bool {
         *self
             == Self {
                 interval: self.interval,
@@ -110,15 +114,15 @@ pub(crate) struct ReleaseRecord {
     pub artifact: String,
     pub time: SystemTime,
     pub by: String,
-    /// By herd.
+    /// The approvers, by herd.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub approved_by: BTreeMap<String, Vec<String>>,
-    /// `None` unless it comes from a branch that the cluster follows.
+    /// The source commit, for a GitOps release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fetched: Option<FetchedCommit>,
 }
 
-/// A commit that the cluster has downloaded and built itself.
+/// A commit that the cluster fetched and built itself.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct FetchedCommit {
     pub url: String,
@@ -126,9 +130,9 @@ pub(crate) struct FetchedCommit {
 }
 
 impl DeployedScenario {
-    /// What a job needs that uses these scenarios: all of their secrets, and the resources of the
-    /// largest. `None` if there are none.
-    pub(crate) fn in_one_slice<'d>(
+    /// The requirements of a job over these scenarios: all their secrets, and the resources of the
+    /// largest. `None` if there are no scenarios.
+    pub(crate) fn merged_for_job<'d>(
         scenarios: impl Iterator<Item = &'d Self> + Clone,
     ) -> Option<Self> {
         let largest = scenarios.clone().max_by_key(|deployed| {
@@ -149,7 +153,7 @@ impl DeployedScenario {
         })
     }
 
-    /// What the slices of its steps need, and then that of the run.
+    /// The resource requests of the step slices, followed by that of the main slice.
     pub(crate) fn slices(&self) -> Vec<Needed> {
         self.step_resources
             .values()
@@ -160,20 +164,20 @@ impl DeployedScenario {
 }
 
 impl DeclaredState {
-    /// Reads what an artifact declares for an environment. The artifact must be verified. `None` if
-    /// it does not have the environment.
-    pub(crate) fn of(
+    /// Reads what a verified artifact declares for an environment. `None` if it has no such
+    /// environment.
+    pub(crate) fn from_artifact(
         artifact: &Artifact,
         environment: &str,
     ) -> Result<Option<Self>, ArtifactError> {
         let Some(pipelines) = artifact.plan(environment)? else {
             return Ok(None);
         };
-        Self::with(artifact, environment, &pipelines)
+        Self::from_pipelines(artifact, environment, &pipelines)
     }
 
-    /// Like [`Self::of`], with recompiled pipelines.
-    pub(crate) fn with(
+    /// Like [`Self::from_artifact`], with recompiled pipelines.
+    pub(crate) fn from_pipelines(
         artifact: &Artifact,
         environment: &str,
         pipelines: &[Pipeline],
@@ -190,7 +194,7 @@ impl DeclaredState {
             return Ok(None);
         }
 
-        // An artifact also has the data of tests, which can have any name.
+        // An artifact also contains test data, which can have any file name.
         let scope = WorkspaceScope::of(&manifest);
         let read = files
             .keys()
@@ -204,9 +208,9 @@ impl DeclaredState {
                 .map(|pipeline| (pipeline.inputs(), pipeline.outputs())),
         );
         let mut followed = followed(pipelines);
-        let scenarios = pipelines.iter().enumerate().map(|(at, pipeline)| {
+        let scenarios = pipelines.iter().enumerate().map(|(index, pipeline)| {
             let after = graph
-                .upstream(at)
+                .upstream(index)
                 .iter()
                 .filter_map(|writer| Some(pipelines.get(*writer)?.slug.clone()))
                 .collect();
@@ -220,9 +224,10 @@ impl DeclaredState {
                 step_resources: pipeline.step_resources.clone(),
                 interval: pipeline.interval,
                 schedule: pipeline.schedule.clone(),
-                follows: followed.remove(&at).unwrap_or_default(),
+                follows: followed.remove(&index).unwrap_or_default(),
                 is_stream: pipeline.stream.is_some(),
-                webhooks: FailureWebhooks::of(pipeline),
+                is_incremental: pipeline.stream.is_none() && pipeline.has_checkpoints(),
+                webhooks: FailureWebhooks::from_pipeline(pipeline),
             };
             (pipeline.slug.clone(), deployed)
         });
@@ -249,8 +254,8 @@ impl DeclaredState {
             let plugin = pipeline.plugins().find(|plugin| {
                 matches!(plugin.program, runi_model::ir::PluginProgram::Command(_))
             })?;
-            let why = "is a program, and a cluster does not start programs; build it as a \
-                 WebAssembly component";
+            let why = "is a process plugin, which a cluster does not run; build it as a WebAssembly \
+                 component";
             Some(format!(
                 "`{}` uses the plugin `{}`, which {why}",
                 pipeline.slug, plugin.name
@@ -271,7 +276,7 @@ impl Deployment {
         let is_same = |name: &str, deployed: &DeployedScenario| {
             before
                 .and_then(|before| before.scenarios.get(name))
-                .is_some_and(|before| before.runs_like(deployed))
+                .is_some_and(|before| before.differs_only_in_schedule(deployed))
         };
         let changed = self
             .scenarios
@@ -282,7 +287,7 @@ impl Deployment {
         self.with_downstream(changed)
     }
 
-    /// The streams that the cluster keeps running.
+    /// The continuous streams.
     pub(crate) fn services(&self) -> impl Iterator<Item = (&String, &DeployedScenario)> {
         self.scenarios
             .iter()
@@ -311,7 +316,7 @@ impl Deployment {
         }
     }
 
-    /// Names a scenario that needs a secret of another herd.
+    /// An error message if a scenario refers to another herd's secret.
     pub(crate) fn foreign_secret(&self) -> Option<String> {
         self.scenarios.iter().find_map(|(name, deployed)| {
             let references = deployed.secrets.keys();
@@ -327,16 +332,16 @@ impl Deployment {
         })
     }
 
-    /// Names a new stream that shares an output with a removed one. Its run cannot notice this,
-    /// because it sees only its own state.
+    /// An error message if a new stream shares an output with a removed one. The run itself cannot
+    /// detect this, because it sees only its own state.
     pub(crate) fn renamed_stream(&self, before: &Self) -> Option<String> {
-        let gone = before
+        let removed_streams = before
             .scenarios
             .iter()
             .filter(|(name, old)| old.is_stream && !self.scenarios.contains_key(*name));
-        let places: BTreeSet<&String> = gone
+        let locations: BTreeSet<&String> = removed_streams
             .flat_map(|(_, old)| &old.outputs)
-            .map(|output| &output.place)
+            .map(|output| &output.location)
             .collect();
         let mut new = self
             .scenarios
@@ -345,12 +350,12 @@ impl Deployment {
         let (name, _) = new.find(|(_, new)| {
             new.outputs
                 .iter()
-                .any(|output| places.contains(&output.place))
+                .any(|output| locations.contains(&output.location))
         })?;
         Some(format!(
-            "the new stream `{name}` would start with its oldest records, and add them to the \
-             output of a stream that is gone; give it its old title, or, if it has other rows, \
-             first remove the old one alone with `runi apply --remove`"
+            "the new stream `{name}` would start from its oldest records, and append them to the \
+             output of a removed stream; restore the old title or, if the rows differ, first \
+             remove the old stream with a separate `runi apply --remove`"
         ))
     }
 
@@ -362,7 +367,7 @@ impl Deployment {
         drifted: &BTreeSet<String>,
     ) -> Plan {
         let affected = self.affected(before, drifted);
-        let known = |name: &str| before.and_then(|before| before.scenarios.get(name));
+        let previous = |name: &str| before.and_then(|before| before.scenarios.get(name));
         let action = |kind: Kind, scenario: &str, herd: &str| Action {
             kind: kind.into(),
             scenario: scenario.to_owned(),
@@ -373,7 +378,7 @@ impl Deployment {
             .scenarios
             .iter()
             .filter_map(|(name, deployed)| {
-                let kind = match known(name) {
+                let kind = match previous(name) {
                     None => Kind::Add,
                     Some(before) if !affected.contains(name) => {
                         (before != deployed).then_some(Kind::Reschedule)?
@@ -405,8 +410,8 @@ impl Deployment {
     }
 }
 
-/// [`DeployedScenario::follows`] of each pipeline with `after=inputs`, by its position. A reader of
-/// a table need not run when only the quarantine is written.
+/// Computes [`DeployedScenario::follows`] for each pipeline with `after=inputs`, by index. It is
+/// tracked per sink, so that writing only a quarantine does not trigger a table's readers.
 fn followed(pipelines: &[Pipeline]) -> BTreeMap<usize, BTreeMap<String, BTreeSet<String>>> {
     let sinks: Vec<_> = pipelines
         .iter()
@@ -442,14 +447,14 @@ fn followed(pipelines: &[Pipeline]) -> BTreeMap<usize, BTreeMap<String, BTreeSet
     let graph = ScenarioGraph::new(readers.chain(writers));
 
     let mut followed: BTreeMap<usize, BTreeMap<String, BTreeSet<String>>> = BTreeMap::new();
-    for at in 0..pipelines.len() {
+    for index in 0..pipelines.len() {
         for (writer, sink) in graph
-            .upstream(at)
+            .upstream(index)
             .iter()
             .filter_map(|node| sinks.get(node.checked_sub(pipelines.len())?))
         {
             followed
-                .entry(at)
+                .entry(index)
                 .or_default()
                 .entry((*writer).clone())
                 .or_default()
@@ -459,7 +464,7 @@ fn followed(pipelines: &[Pipeline]) -> BTreeMap<usize, BTreeMap<String, BTreeSet
     followed
 }
 
-/// Decides what a run of a scenario may use, and which parts of this are for its steps.
+/// Sets a run's resource limits, and divides them among its steps.
 pub(crate) fn set_limits(run: &mut Run, deployed: &DeployedScenario, herd: Option<&Herd>) {
     let quotas = herd.map(|herd| herd.quotas.clone()).unwrap_or_default();
     let slices = deployed.slices();
@@ -503,8 +508,8 @@ pub(crate) fn set_limits(run: &mut Run, deployed: &DeployedScenario, herd: Optio
         });
 }
 
-/// Covers everything that a run depends on. The pipeline does not contain the databases and the
-/// location for outputs of its environment.
+/// Hashes everything that a run depends on: the pipeline, and the connections, stores and output
+/// location of its environment.
 fn digest(pipeline: &Pipeline, environment: Option<&Environment>) -> String {
     // Writing these values to memory cannot fail.
     let mut value = serde_json::to_value(Pipeline {
@@ -513,15 +518,15 @@ fn digest(pipeline: &Pipeline, environment: Option<&Environment>) -> String {
     })
     .unwrap_or_default();
     remove_origins(&mut value);
-    let places = environment.map(|environment| {
+    let locations = environment.map(|environment| {
         (
             &environment.outputs,
             &environment.connections,
             &environment.stores,
         )
     });
-    let places = serde_json::to_string(&places).unwrap_or_default();
-    blake3::hash(format!("{value}{places}").as_bytes())
+    let locations = serde_json::to_string(&locations).unwrap_or_default();
+    blake3::hash(format!("{value}{locations}").as_bytes())
         .to_hex()
         .to_string()
 }
@@ -537,7 +542,8 @@ fn remove_origins(value: &mut Value) {
     }
 }
 
-/// The keys that a scenario needs, and what its databases and object stores require.
+/// The secrets that a scenario needs: its keys, and the credentials of its databases and object
+/// stores.
 fn secrets(
     pipeline: &Pipeline,
     manifest: &WorkspaceManifest,
@@ -590,7 +596,7 @@ pub(crate) struct FailureWebhooks {
 
 impl FailureWebhooks {
     /// Ignores file targets, which only agents can reach.
-    pub(crate) fn of(pipeline: &Pipeline) -> Option<Self> {
+    pub(crate) fn from_pipeline(pipeline: &Pipeline) -> Option<Self> {
         let targets = pipeline
             .alerts
             .iter()
@@ -610,7 +616,7 @@ impl FailureWebhooks {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SinkOutput {
     pub sink: String,
-    pub place: String,
+    pub location: String,
     contract: String,
     version: String,
 }
@@ -620,7 +626,7 @@ fn sink_outputs(pipeline: &Pipeline, environment: Option<&Environment>) -> Vec<S
         let contract = sink.contract.as_ref().map(|binding| &binding.contract);
         SinkOutput {
             sink: sink.name.clone(),
-            place: place(
+            location: sink_location(
                 sink,
                 &pipeline.environment,
                 environment.and_then(|environment| environment.outputs.as_deref()),

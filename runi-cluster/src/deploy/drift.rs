@@ -5,34 +5,36 @@
 
 use super::deployment::{DEPLOYMENTS, DeclaredState, Deployment};
 use crate::auth::rbac::{HERDS, StoredHerd};
-use crate::store::keys::scenario_id;
+use crate::store::keys::{EnvironmentId, ScenarioId};
 use crate::store::runs::{active_runs, has_ended, latest_key};
-use crate::store::table::{Key, Plain, Table, TableRow};
+use crate::store::table::{Key, Nested, Plain, Table, TableRow};
 use crate::store::{Barn, BarnError, Transaction};
 use runi_api::v1::Run;
 use runi_lang::workspace::herd::Herd;
 use std::collections::{BTreeMap, BTreeSet};
 
-const UNPROVEN: Table<String, Plain> = Table::new("unproven/");
-const PAUSED_STREAMS: Table<String, Plain> = Table::new("paused/");
+const UNPROVEN: Table<Nested<EnvironmentId, str>, String, Plain> = Table::new("unproven/");
+const PAUSED_STREAMS: Table<ScenarioId, String, Plain> = Table::new("paused/");
 
 pub(crate) fn paused_key(workspace: &str, environment: &str, scenario: &str) -> Key<String, Plain> {
-    PAUSED_STREAMS.key(&scenario_id(workspace, environment, scenario))
+    PAUSED_STREAMS.key(&ScenarioId::new(workspace, environment, scenario))
 }
 
 fn key(workspace: &str, environment: &str, scenario: &str) -> Key<String, Plain> {
-    UNPROVEN.key(&scenario_id(workspace, environment, scenario))
+    UNPROVEN
+        .under(&EnvironmentId::new(workspace, environment))
+        .key(scenario)
 }
 
-/// Stores that this is the first run of a new version of its scenario.
-pub(crate) fn expect(transaction: Transaction, run: &Run) -> Transaction {
+/// Marks a run as the first of a new scenario version that has not succeeded yet.
+pub(crate) fn mark_unproven(transaction: Transaction, run: &Run) -> Transaction {
     transaction.put(
         &key(&run.workspace, &run.environment, &run.scenario),
         &run.id,
     )
 }
 
-/// Forgets a scenario that is removed.
+/// Clears the marker of a removed scenario.
 pub(crate) fn forget(
     transaction: Transaction,
     deployment: &Deployment,
@@ -45,9 +47,13 @@ pub(crate) fn forget(
     ))
 }
 
-/// Whether a run is not older than the first run of the current version. IDs sort by time, unless a
-/// clock was set back.
-fn counts(barn: &Barn, run: &Run, first: &TableRow<String, Plain>) -> Result<bool, BarnError> {
+/// Whether a run is at least as new as the first run of the current version. Ids sort by time,
+/// unless a clock was set back.
+fn is_current_version(
+    barn: &Barn,
+    run: &Run,
+    first: &TableRow<String, Plain>,
+) -> Result<bool, BarnError> {
     let id = run.id.as_bytes();
     Ok(*id >= first.bytes[..]
         || latest_key(run)
@@ -55,32 +61,34 @@ fn counts(barn: &Barn, run: &Run, first: &TableRow<String, Plain>) -> Result<boo
             .is_some_and(|latest| latest.bytes == id))
 }
 
-/// Whether a newer version of its scenario waits for its first success.
+/// Whether a newer version of the run's scenario awaits its first success.
 pub(crate) fn is_outdated(barn: &Barn, run: &Run) -> Result<bool, BarnError> {
     let first = key(&run.workspace, &run.environment, &run.scenario).row(barn)?;
-    first.map_or(Ok(false), |first| Ok(!counts(barn, run, &first)?))
+    first.map_or(Ok(false), |first| {
+        Ok(!is_current_version(barn, run, &first)?)
+    })
 }
 
-/// Stores that a run has succeeded, unless it is outdated.
+/// Clears the marker after a successful run, unless the run is outdated.
 pub(crate) fn mark_succeeded(
     barn: &Barn,
     transaction: Transaction,
     run: &Run,
 ) -> Result<Transaction, BarnError> {
     let key = key(&run.workspace, &run.environment, &run.scenario);
-    // A run whose interval was done before has tried nothing, and has no record.
+    // A run whose interval was already processed did no work, and has no record.
     let has_tried = run.interval.is_empty() || !run.record.is_empty();
     let Some(first) = key.row(barn)?.filter(|_| has_tried) else {
         return Ok(transaction);
     };
-    Ok(if counts(barn, run, &first)? {
+    Ok(if is_current_version(barn, run, &first)? {
         transaction.require(&key, first.revision).remove(key)
     } else {
         transaction
     })
 }
 
-/// The scenarios whose current version has never succeeded, and has no run that could still do so.
+/// The scenarios whose current version has never succeeded, and has no pending run.
 pub(crate) fn drifted(barn: &Barn, deployment: &Deployment) -> Result<BTreeSet<String>, BarnError> {
     let Deployment {
         workspace,
@@ -88,7 +96,7 @@ pub(crate) fn drifted(barn: &Barn, deployment: &Deployment) -> Result<BTreeSet<S
         ..
     } = deployment;
 
-    let table = UNPROVEN.with_prefix(&scenario_id(workspace, environment, ""));
+    let table = UNPROVEN.under(&EnvironmentId::new(workspace, environment));
     let mut drifted = BTreeSet::new();
     let unproven = table.rows(barn)?;
     let queue = if unproven.is_empty() {
@@ -101,7 +109,7 @@ pub(crate) fn drifted(barn: &Barn, deployment: &Deployment) -> Result<BTreeSet<S
         .iter()
         .map(|(run, _)| run)
         .filter(|run| run.workspace == *workspace && run.environment == *environment);
-    // A schedule that keeps trying must not hide that nothing succeeds.
+    // Ignore scheduled runs, so that a schedule that keeps failing does not hide drift.
     let waiting: BTreeSet<&str> = waiting
         .filter(|run| !has_ended(run) && run.due.is_none() && !run.job().is_some())
         .map(|run| run.scenario.as_str())
@@ -110,7 +118,7 @@ pub(crate) fn drifted(barn: &Barn, deployment: &Deployment) -> Result<BTreeSet<S
     for entry in unproven {
         let scenario = entry.id().to_owned();
         let is_paused = stream_paused_by(barn, workspace, environment, &scenario)?.is_some();
-        // A run may have succeeded just now.
+        // A run may have succeeded since the scan.
         if !is_paused
             && !waiting.contains(scenario.as_str())
             && table.key(&scenario).row(barn)?.is_some()
@@ -133,18 +141,18 @@ pub(crate) fn retired(workspace: &str, name: &str) -> StoredHerd {
     }
 }
 
-/// The herds that a workspace does not declare any more, with their revisions. A herd stays while
-/// another environment has scenarios in it.
+/// The herds that a workspace no longer declares, with their revisions. A herd stays while another
+/// environment has scenarios in it.
 pub(crate) fn undeclared_herds(
     barn: &Barn,
     declared: &DeclaredState,
 ) -> Result<BTreeMap<String, u64>, BarnError> {
-    let wanted = &declared.deployment;
+    let desired = &declared.deployment;
     let mut undeclared = BTreeMap::new();
     for entry in HERDS.rows(barn)? {
         let stored: StoredHerd = entry.decode()?;
         let name = &stored.herd.name;
-        if stored.workspace == wanted.workspace
+        if stored.workspace == desired.workspace
             && !declared.herds.contains_key(name)
             && stored != retired(&stored.workspace, name)
         {
@@ -154,7 +162,7 @@ pub(crate) fn undeclared_herds(
 
     if !undeclared.is_empty() {
         for other in DEPLOYMENTS.values(barn)? {
-            if other.workspace == wanted.workspace && other.environment != wanted.environment {
+            if other.workspace == desired.workspace && other.environment != desired.environment {
                 undeclared.retain(|name, _| {
                     other
                         .scenarios

@@ -5,7 +5,7 @@
 //! the protocol of the address, and follows no redirect.
 
 use crate::auth::accounts::is_name;
-use crate::store::keys::environment_id;
+use crate::store::keys::EnvironmentId;
 use crate::store::table::{Key, Protobuf, Table};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -21,22 +21,23 @@ use tokio::process::Command;
 use url::Url;
 use zeroize::Zeroizing;
 
-pub(crate) const REPOSITORIES: Table<Repository, Protobuf> = Table::new("repositories/");
+pub(crate) const REPOSITORIES: Table<EnvironmentId, Repository, Protobuf> =
+    Table::new("repositories/");
 
 pub(crate) fn repository_key(workspace: &str, environment: &str) -> Key<Repository, Protobuf> {
-    REPOSITORIES.key(&environment_id(workspace, environment))
+    REPOSITORIES.key(&EnvironmentId::new(workspace, environment))
 }
 
-/// The directory of the objects, below that of a build.
+/// The Git directory, relative to the build directory.
 const OBJECTS: &str = "repository";
 /// The maximum size of a branch with its history, in bytes.
 const MAX_SIZE: u64 = 500_000_000;
 
-/// How long one command may take.
+/// The timeout for one Git command.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
-/// How much of what git prints is read, in bytes.
+/// The maximum size of Git's captured output, in bytes.
 const MAX_OUTPUT: u64 = 1 << 20;
-/// How many names of authors are kept, and the maximum length of each text.
+/// The maximum number of author names, and the maximum length of settings and messages.
 const MAX_TEXT: usize = 500;
 /// The limit on commits that are scanned for authors.
 const MAX_COMMITS: usize = 10_000;
@@ -52,7 +53,7 @@ const INHERITED: &[&str] = &[
     "GIT_SSL_CAPATH",
 ];
 const SETTINGS: &[(&str, &str)] = &[
-    // A redirect would take the credentials to another server.
+    // A redirect would leak the credentials to another server.
     ("http.followRedirects", "false"),
     ("http.lowSpeedLimit", "100"),
     ("http.lowSpeedTime", "60"),
@@ -66,23 +67,22 @@ const SETTINGS: &[(&str, &str)] = &[
 /// Why repository settings are invalid. No message repeats a URL that may contain a password.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RepositoryError {
-    #[error("each setting of a repository is one line of at most {MAX_TEXT} bytes")]
+    #[error("each repository setting must be a single line of at most {MAX_TEXT} bytes")]
     TooLong,
-    #[error("a repository needs the name of its workspace, and an environment")]
+    #[error("a repository needs a workspace name and an environment")]
     MissingTarget,
     #[error(
-        "the address of a repository looks like `https://github.com/acme/orders.git`; servers \
-         use no paths and no SSH"
+        "expected a repository URL such as `https://github.com/acme/orders.git`; local paths and \
+         SSH are not supported"
     )]
     UnsupportedUrl,
     #[error(
-        "the address must not contain credentials or a query; `--secret HERD/NAME` names a \
-         secret with a token"
+        "the URL must not contain credentials or a query; pass a token with `--secret HERD/NAME`"
     )]
     CredentialsInUrl,
-    #[error("write the address as `{0}`")]
+    #[error("write the URL as `{0}`")]
     NonCanonicalUrl(Url),
-    #[error("`{0}` is not the name of a branch, such as `main` or `release/2026`")]
+    #[error("`{0}` is not a valid branch name, such as `main` or `release/2026`")]
     InvalidBranch(String),
     #[error("`{0}` is not a directory in the repository, such as `pipelines/orders`")]
     InvalidDirectory(String),
@@ -93,17 +93,19 @@ pub(crate) enum RepositoryError {
 pub(crate) enum GitError {
     #[error("the leader cannot start `git`: {0}; install it on all servers")]
     Spawn(#[source] std::io::Error),
-    #[error("the Git server did not finish its response in {} minutes", COMMAND_TIMEOUT.as_secs() / 60)]
+    #[error("the Git server timed out after {} minutes", COMMAND_TIMEOUT.as_secs() / 60)]
     Timeout,
-    #[error("the branch has more than 500 MB with its history")]
+    #[error("the branch is larger than 500 MB, including its history")]
     TooLarge,
     #[error("the repository has no branch `{0}`")]
     MissingBranch(String),
-    #[error("the server wants credentials; add the repository again with `--secret HERD/NAME`")]
+    #[error(
+        "the Git server requires credentials; add the repository again with `--secret HERD/NAME`"
+    )]
     CredentialsRequired,
-    #[error("the server refuses the credentials; `runi cluster secret set` replaces them")]
+    #[error("the Git server rejected the credentials; update them with `runi cluster secret set`")]
     CredentialsRejected,
-    #[error("its secret was removed; `runi cluster secret set` stores it again")]
+    #[error("the repository's secret was removed; restore it with `runi cluster secret set`")]
     SecretRemoved,
     /// Git's own message, with credentials redacted.
     #[error("{0}")]
@@ -170,9 +172,9 @@ pub(crate) fn check_settings(repository: &Repository) -> Result<(), RepositoryEr
 
 pub(crate) struct GitRemote<'a> {
     repository: &'a Repository,
-    /// An empty directory, which gets the objects.
+    /// An empty directory for the fetched objects.
     directory: &'a Path,
-    /// The password alone, and with the user in Base64.
+    /// The plain password, and `USER:PASSWORD` in Base64.
     credentials: Option<[Zeroizing<String>; 2]>,
 }
 
@@ -221,7 +223,8 @@ impl<'a> GitRemote<'a> {
             .ok_or_else(|| GitError::MissingBranch(self.repository.branch.clone()))
     }
 
-    /// Downloads the branch after [`Self::head`], and returns its commit, which may be a newer one.
+    /// Fetches the branch and returns its commit, which may be newer than [`Self::head`] reported.
+    /// Call that method first.
     pub(crate) async fn fetch(&self) -> Result<String, GitError> {
         let wanted = format!("+{}:refs/heads/followed", self.reference());
         self.git(&[
@@ -241,21 +244,19 @@ impl<'a> GitRemote<'a> {
             .to_owned())
     }
 
-    /// Whether the history of `head` has the commit.
+    /// Whether `commit` is an ancestor of `head`.
     pub(crate) async fn contains(&self, head: &str, commit: &str) -> bool {
         self.git(&["merge-base", "--is-ancestor", commit, head])
             .await
             .is_ok()
     }
 
-    /// The names that the accounts of the authors after `since` may have. If the history does not
-    /// have this commit, all of it counts.
+    /// Candidate account names for the authors of the commits after `since`, or of all commits if
+    /// `since` is not an ancestor of `head`.
     pub(crate) async fn authors(&self, head: &str, since: &str) -> Result<Vec<String>, GitError> {
-        let (most, range) = (
-            format!("--max-count={MAX_COMMITS}"),
-            format!("{since}..{head}"),
-        );
-        // Whoever builds an artifact can name anything as its commit.
+        let most = format!("--max-count={MAX_COMMITS}");
+        let range = format!("{since}..{head}");
+        // `since` comes from an artifact, and is untrusted.
         let is_known = since.len() == 40
             && since.bytes().all(|byte| byte.is_ascii_hexdigit())
             && self.contains(head, since).await;
@@ -272,8 +273,8 @@ impl<'a> GitRemote<'a> {
             .await
         };
 
-        // A merge counts if it has lines that none of its parents has. If these are too many to
-        // read, each merge counts.
+        // A merge counts if it has lines that none of its parents has. If the diffs are too large
+        // to read, every merge counts.
         let listed = match log(&[
             "--merges",
             "--cc",
@@ -300,7 +301,7 @@ impl<'a> GitRemote<'a> {
         let mut seen = BTreeSet::new();
         let names = listed
             .lines()
-            .flat_map(names)
+            .flat_map(account_names)
             .filter(|name| is_name(name) && seen.insert(*name));
         Ok(names.take(MAX_TEXT).map(str::to_owned).collect())
     }
@@ -317,7 +318,7 @@ impl<'a> GitRemote<'a> {
                 .filter_map(|name| Some((name, std::env::var_os(name)?))),
         );
 
-        // Without a home of its own, curl would read `.netrc` of the user.
+        // Override `HOME`, so that curl does not read the user's `.netrc`.
         command
             .env("HOME", self.directory)
             .env("GIT_DIR", self.directory.join(OBJECTS));
@@ -385,7 +386,7 @@ impl<'a> GitRemote<'a> {
             line.strip_prefix("fatal: ")
                 .or_else(|| line.strip_prefix("error: "))
         });
-        let mut reason = line.unwrap_or("git has failed").to_owned();
+        let mut reason = line.unwrap_or("git failed").to_owned();
 
         if reason.contains("could not read Username") {
             return if self.repository.secret.is_empty() {
@@ -414,8 +415,9 @@ impl<'a> GitRemote<'a> {
     }
 }
 
-/// An address, its part before `@`, and this without the number that GitHub puts in front.
-fn names(address: &str) -> [&str; 3] {
+/// Candidate account names for an email address: the address, its local part, and the local part
+/// without GitHub's numeric prefix.
+fn account_names(address: &str) -> [&str; 3] {
     let local = address.split('@').next().unwrap_or_default();
     let numbered = local
         .split_once('+')
@@ -459,7 +461,7 @@ async fn grows_too_large(directory: &Path) {
     }
 }
 
-/// Each file takes a block at least.
+/// The disk usage of a directory in bytes, counting at least one block per file.
 fn size(directory: &Path) -> u64 {
     let of = |entry: std::fs::DirEntry| match entry.metadata() {
         Ok(metadata) if metadata.is_dir() => size(&entry.path()),

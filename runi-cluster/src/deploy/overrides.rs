@@ -6,7 +6,7 @@
 
 use super::artifacts::ArtifactStore;
 use super::deployment::{DeclaredState, DeployedScenario, Deployment, set_limits};
-use crate::store::keys::environment_id;
+use crate::store::keys::EnvironmentId;
 use crate::store::table::{Key, Protobuf, Table};
 use crate::store::{Barn, BarnError};
 use crate::util::{blocking, invalid_argument};
@@ -21,19 +21,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 use tonic::Status;
 
-pub(crate) const OVERRIDES: Table<Overrides, Protobuf> = Table::new("overrides/");
+pub(crate) const OVERRIDES: Table<EnvironmentId, Overrides, Protobuf> = Table::new("overrides/");
 
 pub(crate) fn overrides_key(workspace: &str, environment: &str) -> Key<Overrides, Protobuf> {
-    OVERRIDES.key(&environment_id(workspace, environment))
+    OVERRIDES.key(&EnvironmentId::new(workspace, environment))
 }
 
-/// With less, a run cannot start.
-const LEAST_CPU_MILLI: u64 = 10;
-const LEAST_MEMORY: u64 = 64 << 20;
-/// No node has more, and sums of such amounts do not overflow.
+/// The minimum limits with which a run can start.
+const MIN_CPU_MILLI: u64 = 10;
+const MIN_MEMORY: u64 = 64 << 20;
+/// An upper bound that exceeds any node, and keeps sums from overflowing.
 const MAX_LIMIT: u64 = 1 << 50;
 
-/// The overrides that have not ended, and the revision of their list.
+/// The unexpired overrides, and the revision of their list.
 pub(crate) fn active(
     barn: &Barn,
     workspace: &str,
@@ -48,7 +48,7 @@ pub(crate) fn active(
     Ok((overrides, entry.revision))
 }
 
-/// The names and values of the variables that runs get, by herd.
+/// The overridden variables as name-value pairs, by herd.
 pub(crate) type HerdVariables = BTreeMap<String, Vec<(String, String)>>;
 
 /// The variables for runs that start now.
@@ -83,14 +83,14 @@ pub(crate) fn variables_of(barn: &Barn, run: &Run) -> Result<Vec<(String, String
         .unwrap_or_default())
 }
 
-/// Gives a run its overrides and its limits.
+/// Sets a run's overrides and resource limits.
 pub(crate) fn prepare(
     barn: &Barn,
     run: &mut Run,
     deployed: &DeployedScenario,
     herd: Option<&Herd>,
 ) -> Result<(), BarnError> {
-    // With other values, a second attempt would add the rows of the first one again.
+    // Retries keep the first attempt's values. Otherwise they could write duplicate rows.
     if run.attempt == 0 {
         let own = |one: &Override| {
             one.herds.contains(&run.herd)
@@ -118,9 +118,9 @@ pub(crate) fn prepare(
 /// Why a resource limit override is invalid.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LimitError {
-    #[error("a scenario has no limit `{name}`; write `{scenario}.cpu` or `{scenario}.memory`")]
+    #[error("unknown limit `{name}`; use `{scenario}.cpu` or `{scenario}.memory`")]
     Unknown { name: String, scenario: String },
-    #[error("`{value}` is not a value for `{name}`; write {expected}")]
+    #[error("`{value}` is not a valid value for `{name}`; expected {expected}")]
     InvalidValue {
         name: String,
         value: String,
@@ -128,7 +128,7 @@ pub(crate) enum LimitError {
     },
 }
 
-/// A scenario with the limits of its overrides. `None` if it has none.
+/// Applies limit overrides to a scenario. `None` if there are none.
 pub(crate) fn with_limits(
     deployed: &DeployedScenario,
     scenario: &str,
@@ -144,14 +144,14 @@ pub(crate) fn with_limits(
             "cpu" => (
                 &mut resources.cpu_milli,
                 parse_cpu(value),
-                LEAST_CPU_MILLI,
-                "cores from `10m` on, such as `2` or `0.5`",
+                MIN_CPU_MILLI,
+                "at least `10m` cores, such as `2` or `0.5`",
             ),
             "memory" => (
                 &mut resources.memory,
                 parse_bytes(value),
-                LEAST_MEMORY,
-                "an amount from `64MiB` on, such as `4GiB`",
+                MIN_MEMORY,
+                "at least `64MiB`, such as `4GiB`",
             ),
             _ => {
                 return Err(LimitError::Unknown {
@@ -172,7 +172,7 @@ pub(crate) fn with_limits(
     Ok(limited)
 }
 
-/// Rejects limits that cannot be read, or that do not fit into the herd's quotas.
+/// Rejects limits that are malformed or exceed the herd's quotas.
 pub(crate) fn check_limits(
     deployed: &DeployedScenario,
     scenario: &str,
@@ -184,10 +184,8 @@ pub(crate) fn check_limits(
         return Ok(());
     };
 
-    let (slices, quotas) = (
-        limited.slices(),
-        herd.map(|herd| herd.quotas.clone()).unwrap_or_default(),
-    );
+    let slices = limited.slices();
+    let quotas = herd.map(|herd| herd.quotas.clone()).unwrap_or_default();
     let quota = match (
         ResourceRequest::divide_cpu(&slices, quotas.cpu_milli),
         ResourceRequest::divide_memory(&slices, quotas.memory_bytes),
@@ -200,15 +198,15 @@ pub(crate) fn check_limits(
         _ => return Ok(()),
     };
 
-    let next = "`[quotas]` in its file can change this";
+    let next = "raise `[quotas]` in the herd's file";
     Err(Status::failed_precondition(format!(
         "`{scenario}` would need more than the {quota} of the herd `{}`; {next}",
         deployed.herd
     )))
 }
 
-/// The sets of variables that can count together: those of each herd and of all herds, now and
-/// after each of them has ended.
+/// The sets of variable overrides that can be active together: per herd and across all herds, now
+/// and after each expiry.
 fn combinations(overrides: &[Override]) -> Vec<Vec<Override>> {
     let variables = || overrides.iter().filter(|one| one.scenario.is_empty());
     let end = |one: &Override| one.until.unwrap_or_default().seconds;
@@ -252,7 +250,7 @@ impl ArtifactStore {
                     Status::new(
                         error.code(),
                         format!(
-                            "a run could get only `{names}`, without the other overrides: {}",
+                            "a run could receive only `{names}`, without the other overrides: {}",
                             error.message()
                         ),
                     )
@@ -261,8 +259,8 @@ impl ArtifactStore {
         Ok(())
     }
 
-    /// What a deployment becomes with the variables of these overrides. Rejects values that only a
-    /// new version could bring.
+    /// Recompiles a deployment with overridden variables. Rejects values whose effect requires a
+    /// new release.
     pub(crate) async fn with_variables(
         &self,
         deployment: &Deployment,
@@ -277,17 +275,16 @@ impl ArtifactStore {
         let (environment, engine) = (deployment.environment.clone(), self.engine);
         let compile = move || {
             let compiled = CompiledArtifact::of(&artifact, &environment, variables, &engine)
-                .map_err(explained)?;
-            DeclaredState::with(&artifact, &environment, &compiled.pipelines)
+                .map_err(compile_error_status)?;
+            DeclaredState::from_pipelines(&artifact, &environment, &compiled.pipelines)
                 .map_err(|error| Status::internal(error.to_string()))
         };
         let changed = blocking(compile)
             .await?
-            .ok_or_else(|| Status::internal("the artifact has lost its environment"))?
+            .ok_or_else(|| Status::internal("the environment is missing from the artifact"))?
             .deployment;
 
-        // The cluster has checked the secrets, and starts and orders the runs, as the artifact
-        // declares them.
+        // Secret checks, schedules and run order are all based on the artifact's own declaration.
         let is_like = |(name, deployed): (&String, &DeployedScenario)| {
             changed.scenarios.get(name).is_some_and(|other| {
                 other.secrets == deployed.secrets
@@ -296,52 +293,52 @@ impl ArtifactStore {
             })
         };
         if !deployment.scenarios.iter().all(is_like) {
-            let message = "with this value, a scenario needs other secrets or another schedule, \
-                 or reads from other scenarios; change `Runi.toml` instead";
+            let message = "this value would change a scenario's secrets, schedule or upstream scenarios; \
+                 change `Runi.toml` instead";
             return Err(Status::failed_precondition(message));
         }
         Ok(changed)
     }
 
-    /// Rejects a new version with which the runs of an override would fail, or would change
-    /// although the plan does not say so. Returns the revision of the overrides.
+    /// Rejects a new version that would fail under an active override, or change in a way that the
+    /// plan does not show. Returns the revision of the overrides.
     pub(crate) async fn check_overrides(
         &self,
-        wanted: &Deployment,
-        known: Option<&Deployment>,
+        desired: &Deployment,
+        current: Option<&Deployment>,
     ) -> Result<u64, Status> {
-        let (overrides, revision) = active(&self.barn, &wanted.workspace, &wanted.environment)?;
-        let Some(known) = known else {
+        let (overrides, revision) = active(&self.barn, &desired.workspace, &desired.environment)?;
+        let Some(current) = current else {
             return Ok(revision);
         };
 
         let reject = |reason: &str| {
-            let next = "`runi cluster config list` shows the overrides, and \
-                 `runi cluster config unset` ends one";
+            let next = "`runi cluster config list` shows the overrides, and `runi cluster config unset` \
+                 removes one";
             Status::failed_precondition(format!(
-                "an override does not fit this version: {reason}; {next}"
+                "an override is incompatible with this version: {reason}; {next}"
             ))
         };
 
         for together in combinations(&overrides) {
             let after = self
-                .with_variables(wanted, &together)
+                .with_variables(desired, &together)
                 .await
                 .map_err(|error| reject(error.message()))?;
             let before = self
-                .with_variables(known, &together)
+                .with_variables(current, &together)
                 .await
                 .map_err(|error| reject(error.message()))?;
 
-            // Such a change would need neither a permission nor an approval.
+            // Such a change would bypass permissions and approvals.
             let is_hidden = |(name, deployed): (&String, &DeployedScenario)| {
-                known.scenarios.get(name) == Some(deployed)
+                current.scenarios.get(name) == Some(deployed)
                     && before.scenarios.get(name) != after.scenarios.get(name)
             };
-            if wanted.scenarios.iter().any(is_hidden) {
+            if desired.scenarios.iter().any(is_hidden) {
                 return Err(reject(
-                    "a scenario changes only while the override lasts, so the plan cannot show \
-                     this",
+                    "a scenario changes only while the override is active, so the plan cannot \
+                     show the change",
                 ));
             }
         }
@@ -349,7 +346,7 @@ impl ArtifactStore {
     }
 }
 
-fn explained(error: ContentsError) -> Status {
+fn compile_error_status(error: ContentsError) -> Status {
     match &error {
         ContentsError::Problems { errors, .. } => {
             let first = errors.first().map(|first| {

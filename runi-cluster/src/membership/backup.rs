@@ -23,8 +23,8 @@ use tonic::Status;
 #[derive(Serialize, Deserialize)]
 struct BackupHeader {
     version: DocumentVersion<FORMAT>,
-    authority: String,
-    authority_key: String,
+    ca_certificate: String,
+    ca_key: String,
     secrets_key: Vec<u8>,
     /// The Raft id for the bootstrap node of the restored cluster.
     next_raft_id: u64,
@@ -40,7 +40,7 @@ impl NodeRegistry {
             .commit(record(
                 Transaction::default(),
                 by,
-                "copied the state of the cluster, with all secrets",
+                "backed up the cluster state, including all secrets",
             )?)
             .await?;
 
@@ -52,8 +52,8 @@ impl NodeRegistry {
 
         let header = BackupHeader {
             version: DocumentVersion,
-            authority: self.authority.certificate.clone(),
-            authority_key: self.authority.key.clone(),
+            ca_certificate: self.ca.certificate.clone(),
+            ca_key: self.ca.key.clone(),
             secrets_key: self.vault.root_key().to_vec(),
             next_raft_id,
         };
@@ -76,7 +76,7 @@ impl NodeRegistry {
 /// When the directory is in use, or the file is not a backup that this version can read.
 pub fn restore(file: &Path, directory: &Path, name: &str) -> Result<(), NodeError> {
     prepare(file, directory, name).map_err(|error| match error.into() {
-        // This error would blame the cluster's state, which does not exist yet.
+        // Report a restore error, because the cluster state does not exist yet.
         BarnError::Storage(error) => NodeError::Restore(error),
         error => error.into(),
     })
@@ -85,7 +85,7 @@ pub fn restore(file: &Path, directory: &Path, name: &str) -> Result<(), NodeErro
 fn prepare(file: &Path, directory: &Path, name: &str) -> io::Result<()> {
     if LocalNode::read(directory)?.is_some() {
         return Err(io::Error::other(format!(
-            "`{}` already has the state of a cluster; use an empty directory",
+            "`{}` already contains cluster state; use an empty directory",
             directory.display()
         )));
     }
@@ -98,12 +98,10 @@ fn prepare(file: &Path, directory: &Path, name: &str) -> io::Result<()> {
     let mut line = Vec::new();
     (&mut reader).take(1 << 20).read_until(b'\n', &mut line)?;
     format::check_json(&line, &format!("`{}`", file.display()))?;
-    let header: BackupHeader = serde_json::from_slice(&line).map_err(|_| {
-        io::Error::other(format!("`{}` is not a backup of a cluster", file.display()))
-    })?;
+    let header: BackupHeader = serde_json::from_slice(&line)
+        .map_err(|_| io::Error::other(format!("`{}` is not a cluster backup", file.display())))?;
 
-    // The old servers are gone. Their agents are nodes of the new cluster as soon as they join
-    // again.
+    // Drop the old servers. Agent-only nodes stay registered, and can reconnect to the new cluster.
     let is_kept = |key: &str, value: &[u8]| {
         !key.starts_with(NODES.prefix())
             || serde_json::from_slice::<NodeRecord>(value).is_ok_and(|node| node.raft_id.is_none())
@@ -111,8 +109,8 @@ fn prepare(file: &Path, directory: &Path, name: &str) -> io::Result<()> {
     store::restore(&mut reader, &store_directory(directory)?, is_kept)?;
 
     CertificateAuthority {
-        certificate: header.authority,
-        key: header.authority_key,
+        certificate: header.ca_certificate,
+        key: header.ca_key,
     }
     .write(directory)?;
     create_private_file(

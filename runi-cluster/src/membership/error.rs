@@ -9,7 +9,7 @@ use std::path::PathBuf;
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
     /// The listen address is taken or cannot be bound.
-    #[error("cannot listen at `{address}`: {source}; `--listen` names another address")]
+    #[error("cannot listen on `{address}`: {source}; use `--listen` to choose another address")]
     Listen {
         address: SocketAddr,
         source: io::Error,
@@ -19,30 +19,29 @@ pub enum NodeError {
     #[error("other nodes cannot reach `{0}`; use `--listen 0.0.0.0:7411 --address HOST`")]
     UnreachableAddress(String),
 
-    #[error("the node with `{}` has left its cluster; `--join TOKEN` joins one again, and an \
-         empty directory bootstraps a new one", .0.display())]
+    #[error("the node in `{}` has left its cluster; use `--join TOKEN` to join one, or an empty \
+         directory to bootstrap a new one", .0.display())]
     HasLeft(PathBuf),
 
-    #[error("`{}` belongs to a cluster already; use `runi cluster leave` first, or another \
-         `--state`", .0.display())]
+    #[error("`{}` already belongs to a cluster; use `runi cluster leave` first, or another `--state`", .0.display())]
     AlreadyJoined(PathBuf),
 
-    #[error("`{}` belongs to no cluster; `--state` names another directory", .0.display())]
+    #[error("`{}` does not belong to a cluster; use `--state` to choose another directory", .0.display())]
     NotJoined(PathBuf),
 
     #[error("this node has not joined a cluster yet; use `--join TOKEN`")]
     JoinTokenRequired,
 
-    #[error("this node only runs scenarios; use `runi cluster agent`")]
+    #[error("this node is an agent; use `runi cluster agent`")]
     NotAServer,
 
-    #[error("this node stores the state of the cluster; use `runi up`")]
+    #[error("this node is a server; use `runi up`")]
     NotAnAgent,
 
     /// Files are missing or corrupt. A server that forgot votes or log entries would break Raft's
     /// safety guarantees, so it must not start.
     #[error(
-        "`{}` cannot be used: {reason}; if other servers are there, use `runi cluster remove`, \
+        "`{}` cannot be used: {reason}; if other servers are running, use `runi cluster remove`, \
          and join again with an empty directory; otherwise restore a backup",
         directory.display()
     )]
@@ -56,8 +55,8 @@ pub enum NodeError {
     #[error("cannot leave the cluster: {}", .0.message())]
     LeaveRejected(tonic::Status),
 
-    #[error("cannot leave the cluster: {}; try again when `runi cluster status` shows that it \
-         works", .0.message())]
+    #[error("cannot leave the cluster: {}; try again when `runi cluster status` shows that it is \
+         healthy", .0.message())]
     LeaveTimedOut(tonic::Status),
 
     /// The backup or the target directory cannot be used.

@@ -3,7 +3,7 @@
 
 use super::error::NodeError;
 use super::local_node::{self, LocalNode, RESPONSE_TIMEOUT, STORE_DIRECTORY};
-use crate::store::tls::{CertificateAuthority, NodeIdentity};
+use crate::store::tls::{CertificateAuthority, NodeIdentity, NodeRole};
 use runi_api::v1::LeaveRequest;
 use runi_api::v1::agents_client::AgentsClient;
 use std::fs::File;
@@ -49,7 +49,7 @@ fn lock_file(directory: &Path) -> io::Result<File> {
 ///
 /// # Errors
 /// When the directory cannot be used.
-pub fn occupy(directory: &Path) -> io::Result<File> {
+pub fn lock_state_directory(directory: &Path) -> io::Result<File> {
     let file = lock_file(directory)?;
     file.lock_shared()?;
     Ok(file)
@@ -67,54 +67,54 @@ pub async fn leave(directory: &Path, waiting: impl FnMut(u64)) -> Result<String,
         Some(_) => CertificateAuthority::open(directory, false)?.issue(
             &node.name,
             &node.serial,
-            true,
+            NodeRole::Server,
             &[],
         )?,
         None => local_node::agent_identity(directory, &node)?,
     };
     File::create(directory.join(LEAVE_MARKER))?.sync_all()?;
-    ask(&identity, directory, waiting).await?;
+    request_removal(&identity, directory, waiting).await?;
 
     // A removed server gets no more Raft messages, so the cluster may never tell its process.
     std::fs::write(directory.join(LEAVE_MARKER), REMOVED)?;
     let lock = lock_file(directory)?;
     tokio::task::block_in_place(|| lock.lock())?;
-    forget(directory)?;
+    delete_cluster_files(directory)?;
     Ok(node.name)
 }
 
-/// Asks the servers in turn, until the node is removed.
-async fn ask(
+/// Sends leave requests to the servers in rotation until the node is removed.
+async fn request_removal(
     identity: &NodeIdentity,
     directory: &Path,
     mut waiting: impl FnMut(u64),
 ) -> Result<(), NodeError> {
-    let (mut answered, mut told, mut failures) = (Instant::now(), 0, 0);
+    let (mut last_response, mut reported_runs, mut failures) = (Instant::now(), 0, 0);
     loop {
         // The servers may change while the runs continue.
         let addresses = LocalNode::read(directory)?
             .map(|node| node.addresses)
             .unwrap_or_default();
         let response = match addresses.get(failures % addresses.len().max(1)) {
-            Some(address) => call(identity, address).await,
-            None => Err(Status::unavailable("this node knows no servers")),
+            Some(address) => send_leave(identity, address).await,
+            None => Err(Status::unavailable("this node has no server addresses")),
         };
 
         match response {
             Ok(0) => return Ok(()),
             Ok(runs) => {
-                answered = Instant::now();
-                if std::mem::replace(&mut told, runs) != runs {
+                last_response = Instant::now();
+                if std::mem::replace(&mut reported_runs, runs) != runs {
                     waiting(runs);
                 }
             }
-            // It is removed already. Only the leader says this.
+            // The node was already removed. Only the leader returns this code.
             Err(status) if status.code() == Code::PermissionDenied => return Ok(()),
             Err(status) if status.code() == Code::FailedPrecondition => {
                 std::fs::remove_file(directory.join(LEAVE_MARKER))?;
                 return Err(NodeError::LeaveRejected(status));
             }
-            Err(status) if answered.elapsed() > LEAVE_TIMEOUT => {
+            Err(status) if last_response.elapsed() > LEAVE_TIMEOUT => {
                 return Err(NodeError::LeaveTimedOut(status));
             }
             Err(_) => failures += 1,
@@ -124,7 +124,7 @@ async fn ask(
     }
 }
 
-async fn call(identity: &NodeIdentity, address: &str) -> Result<u64, Status> {
+async fn send_leave(identity: &NodeIdentity, address: &str) -> Result<u64, Status> {
     let mut client = AgentsClient::new(
         identity
             .channel(address)
@@ -132,19 +132,19 @@ async fn call(identity: &NodeIdentity, address: &str) -> Result<u64, Status> {
     );
     let response = tokio::time::timeout(RESPONSE_TIMEOUT, client.leave(LeaveRequest {})).await;
     Ok(response
-        .map_err(|_| Status::unavailable(format!("`{address}` does not answer")))??
+        .map_err(|_| Status::unavailable(format!("`{address}` did not respond")))??
         .into_inner()
         .runs)
 }
 
 /// Deletes the files that came from the cluster, and nothing else.
-fn forget(directory: &Path) -> io::Result<()> {
-    // The file of the node is the first. Without it, the rest is never used again.
+fn delete_cluster_files(directory: &Path) -> io::Result<()> {
+    // Delete the node file first: without it, the remaining files are never used.
     for name in [
         local_node::FILE,
         local_node::AGENT_FILE,
-        "authority.key",
-        "authority.pem",
+        "ca.key",
+        "ca.pem",
         crate::auth::vault::FILE,
         STORE_DIRECTORY,
     ] {
@@ -164,8 +164,8 @@ fn forget(directory: &Path) -> io::Result<()> {
 /// Prepares the directory of a node that has left, after another cluster has accepted it.
 pub(crate) fn reset_after_leaving(directory: &Path) -> io::Result<()> {
     if is_leaving(directory) {
-        // It may have been stopped while it removed its files.
-        forget(directory)?;
+        // An earlier cleanup may have been interrupted.
+        delete_cluster_files(directory)?;
         std::fs::remove_file(directory.join(LEAVE_MARKER))?;
     }
     Ok(())

@@ -9,46 +9,47 @@ use crate::store::format::{self, FORMAT};
 use crate::store::tls::{CertificateAuthority, NodeIdentity};
 use runi_api::v1::nodes_client::NodesClient;
 use runi_api::v1::{Certificate, JoinRequest, JoinResponse, ServerKeys};
-use runi_api::{JoinToken, secure_channel};
+use runi_api::{JoinToken, is_leader_unavailable, secure_channel};
+use runi_http::RetryPolicy;
 use runi_model::document::DocumentVersion;
 use runi_state::create_private_file;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use tonic::Code;
+use tonic::{Code, Status};
 use uuid::Uuid;
 
 /// The subdirectory that holds a server's replica.
 pub(crate) const STORE_DIRECTORY: &str = "barn";
 
-/// How often a node asks each server to let it join.
-const JOIN_ATTEMPTS: usize = 5;
+/// Retries a join while the servers elect a leader. Each attempt tries every server.
+const JOIN_RETRY: RetryPolicy = RetryPolicy::constant(Duration::from_secs(1)).max_attempts(5);
 /// How long a server may take to respond.
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The file that stores the [`LocalNode`].
 pub(crate) const FILE: &str = "node.json";
 /// The certificate and private key of an agent-only node.
 pub(crate) const AGENT_FILE: &str = "node.pem";
-/// The file that a node has while it joins.
+/// The file that holds the join nonce until the join completes.
 const ATTEMPT_FILE: &str = "joining";
 
 /// The persistent identity of the local node.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct LocalNode {
-    /// The format of all files in its directory.
+    /// The format version of all files in the state directory.
     #[serde(default)]
     pub version: DocumentVersion<FORMAT>,
     pub name: String,
-    /// Tells it apart from other nodes that have had the same name.
+    /// Distinguishes this node from earlier nodes with the same name.
     pub serial: String,
     /// The Raft id. `None` for agent-only nodes.
     pub raft_id: Option<u64>,
-    /// The addresses of the servers, as far as it knows.
+    /// The last known server addresses.
     pub addresses: Vec<String>,
     /// Whether this node bootstrapped or restored the cluster.
     pub is_bootstrap_node: bool,
-    /// Whether it has taken part in the cluster.
+    /// Whether the node has started at least once.
     pub has_started: bool,
 }
 
@@ -66,7 +67,7 @@ impl LocalNode {
         }
     }
 
-    /// Reads the file of a node that was started before.
+    /// Reads the node file. `None` if the directory has none.
     pub(crate) fn read(directory: &Path) -> io::Result<Option<Self>> {
         let path = directory.join(FILE);
         match std::fs::read(&path) {
@@ -86,8 +87,8 @@ impl LocalNode {
     }
 }
 
-/// Joins a cluster, and stores what the node needs from then on. `own` is an address at which no
-/// server can answer yet.
+/// Joins a cluster and stores the node's credentials. `own` is this node's address, which is
+/// skipped because nothing listens there yet.
 pub(crate) async fn request_join(
     join_token: &JoinToken,
     directory: &Path,
@@ -99,7 +100,7 @@ pub(crate) async fn request_join(
         secret: join_token.secret.clone(),
         name: name.to_owned(),
         server: as_server,
-        attempt: attempt(directory)?,
+        attempt: join_nonce(directory)?,
     };
     let mut reason = "the join token has no addresses of other nodes".to_owned();
     let others: Vec<&String> = join_token
@@ -108,48 +109,40 @@ pub(crate) async fn request_join(
         .filter(|address| Some(address.as_str()) != own)
         .collect();
 
-    for (tried, address) in others
-        .iter()
-        .cycle()
-        .take(JOIN_ATTEMPTS * others.len())
-        .enumerate()
-    {
-        // The servers may be electing a leader.
-        if tried > 0 && tried % others.len() == 0 {
-            if !reason.contains("leader") {
-                break;
+    let mut backoff = JOIN_RETRY.backoff();
+    loop {
+        let mut is_electing = false;
+        for address in &others {
+            let channel =
+                secure_channel(address, &join_token.ca_certificate).map_err(io::Error::other)?;
+            let mut client = NodesClient::new(channel);
+            let status =
+                match tokio::time::timeout(RESPONSE_TIMEOUT, client.join(request.clone())).await {
+                    Ok(Ok(response)) => {
+                        return Ok(accept(response.into_inner(), join_token, directory, name)?);
+                    }
+                    Ok(Err(status)) => status,
+                    Err(_) => Status::unavailable("the request timed out"),
+                };
+
+            reason = format!("`{address}`: {}", status.message());
+            // The other servers would return the same error.
+            if !matches!(status.code(), Code::Unavailable | Code::Unknown) {
+                return Err(NodeError::JoinFailed(reason));
             }
-            tokio::time::sleep(Duration::from_secs(1)).await;
+            is_electing = is_leader_unavailable(&status);
         }
 
-        let channel = secure_channel(address, &join_token.authority).map_err(io::Error::other)?;
-        let mut client = NodesClient::new(channel);
-        let is_final =
-            match tokio::time::timeout(RESPONSE_TIMEOUT, client.join(request.clone())).await {
-                Ok(Ok(response)) => {
-                    return Ok(accept(response.into_inner(), join_token, directory, name)?);
-                }
-                Ok(Err(status)) => {
-                    reason = format!("`{address}`: {}", status.message());
-                    !matches!(status.code(), Code::Unavailable | Code::Unknown)
-                }
-                Err(_) => {
-                    reason = format!("`{address}` does not answer");
-                    false
-                }
-            };
-        // Other servers would say the same.
-        if is_final {
-            break;
-        }
+        let Some(delay) = backoff.next().filter(|_| is_electing) else {
+            return Err(NodeError::JoinFailed(reason));
+        };
+        tokio::time::sleep(delay).await;
     }
-
-    Err(NodeError::JoinFailed(reason))
 }
 
 /// A nonce that makes joining idempotent. The join token and the name cannot identify a retry,
 /// because other agents know both.
-fn attempt(directory: &Path) -> io::Result<String> {
+fn join_nonce(directory: &Path) -> io::Result<String> {
     let path = directory.join(ATTEMPT_FILE);
     if !path.exists() {
         std::fs::create_dir_all(directory)?;
@@ -177,21 +170,21 @@ fn accept(
         |file: &str, bytes: &[u8]| create_private_file(directory, &directory.join(file), bytes);
     match &server {
         Some(ServerKeys {
-            authority_key,
+            ca_key,
             secrets_key,
             ..
         }) => {
             CertificateAuthority {
-                certificate: join_token.authority.clone(),
-                key: authority_key.clone(),
+                certificate: join_token.ca_certificate.clone(),
+                key: ca_key.clone(),
             }
             .write(directory)?;
             write(crate::auth::vault::FILE, secrets_key)?;
         }
         None => {
             runi_state::write_file(
-                &directory.join("authority.pem"),
-                join_token.authority.as_bytes(),
+                &directory.join("ca.pem"),
+                join_token.ca_certificate.as_bytes(),
             )?;
             store_certificate(directory, &Certificate { certificate, key })?;
         }
@@ -209,7 +202,7 @@ fn accept(
     };
     node.write(directory)?;
 
-    // What is left is harmless.
+    // A leftover nonce is harmless.
     let _ = std::fs::remove_file(directory.join(ATTEMPT_FILE));
     Ok(node)
 }
@@ -219,7 +212,7 @@ fn accept(
 /// # Errors
 /// When the directory cannot be written.
 pub fn store_certificate(directory: &Path, certificate: &Certificate) -> io::Result<()> {
-    // A new key without its certificate would be useless, so both are in one file.
+    // The key and the certificate share one file, so that they are replaced together.
     let path = directory.join(AGENT_FILE);
     let text = format!("{}{}", certificate.certificate, certificate.key);
     let temporary = directory.join("node.new");
@@ -232,7 +225,7 @@ pub fn store_certificate(directory: &Path, certificate: &Certificate) -> io::Res
 ///
 /// # Errors
 /// When the directory cannot be written.
-pub fn remember_servers(directory: &Path, addresses: &[String]) -> io::Result<()> {
+pub fn store_server_addresses(directory: &Path, addresses: &[String]) -> io::Result<()> {
     match LocalNode::read(directory)? {
         Some(node) if node.addresses != addresses => LocalNode {
             addresses: addresses.to_vec(),
@@ -247,11 +240,10 @@ pub fn remember_servers(directory: &Path, addresses: &[String]) -> io::Result<()
 pub(crate) fn agent_identity(directory: &Path, node: &LocalNode) -> io::Result<NodeIdentity> {
     let read = |file: &str| std::fs::read_to_string(directory.join(file));
     let own = read(AGENT_FILE)?;
-    // PEM allows other strings around the wanted one, so both parts can be read from the whole
-    // file.
+    // PEM parsers skip other sections, so the same text serves as certificate and key.
     Ok(NodeIdentity::new(
         &node.name,
-        &read("authority.pem")?,
+        &read("ca.pem")?,
         own.clone(),
         own,
     ))
@@ -309,7 +301,7 @@ pub async fn join_as_agent(
 /// Creates the directory of the replicated store inside a state directory.
 pub(crate) fn store_directory(directory: &Path) -> io::Result<PathBuf> {
     let state = directory.join(STORE_DIRECTORY);
-    // Others may be able to read the directory around it.
+    // The parent directory may be world-readable.
     runi_state::create_private_directory(&state)?;
     Ok(state)
 }

@@ -6,7 +6,7 @@
 use crate::auth::audit::record;
 use crate::auth::vault::{Vault, random};
 use crate::store::table::{Key, Table, TableRow};
-use crate::store::tls::{CertificateAuthority, PeerIdentity};
+use crate::store::tls::{CertificateAuthority, NodeRole, PeerIdentity};
 use crate::store::{Barn, BarnError, Transaction};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -20,8 +20,8 @@ use std::time::{Duration, SystemTime};
 use tonic::Status;
 use uuid::Uuid;
 
-pub(crate) const NODES: Table<NodeRecord> = Table::new("nodes/");
-const JOIN_TOKENS: Table<JoinTokenRecord> = Table::new("join_tokens/");
+pub(crate) const NODES: Table<str, NodeRecord> = Table::new("nodes/");
+const JOIN_TOKENS: Table<str, JoinTokenRecord> = Table::new("join_tokens/");
 
 /// How long a join token is valid.
 const JOIN_TOKEN_TTL: Duration = Duration::from_secs(24 * 3600);
@@ -29,17 +29,17 @@ const JOIN_TOKEN_TTL: Duration = Duration::from_secs(24 * 3600);
 /// The next Raft id. Ids are never reused.
 const NEXT_RAFT_ID: Key<u64> = Key::new("next-raft-id");
 
-/// A node as the cluster knows it.
+/// A registered node.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct NodeRecord {
     /// The Raft id. `None` for agent-only nodes.
     pub raft_id: Option<u64>,
     pub serial: String,
-    /// The key of the join token with which it has joined, and the hash of its attempt.
+    /// The key of the node's join token, and the hash of its join nonce.
     pub join_token: String,
-    /// Whose scenarios it may run. Empty means all herds.
+    /// The herds whose scenarios it may run. Empty means all.
     pub herds: BTreeSet<String>,
-    /// Whether it starts no more runs.
+    /// Whether the node accepts no new runs.
     #[serde(default)]
     pub is_drained: bool,
 }
@@ -48,10 +48,10 @@ pub(crate) struct NodeRecord {
 struct JoinTokenRecord {
     only_agent: bool,
     herds: BTreeSet<String>,
-    /// The server that has joined with it. No other one can, because servers get the cluster's
-    /// keys.
+    /// The server that used the token. Server tokens are single-use, because they grant the
+    /// cluster's keys.
     used_by: Option<String>,
-    /// The only node that can join with it.
+    /// Restricts the token to one node name.
     #[serde(default)]
     only_for: Option<String>,
 }
@@ -64,17 +64,13 @@ fn join_token_key(secret: &str) -> Key<JoinTokenRecord> {
 #[derive(Clone)]
 pub(crate) struct NodeRegistry {
     pub(super) barn: Barn,
-    pub(super) authority: Arc<CertificateAuthority>,
+    pub(super) ca: Arc<CertificateAuthority>,
     pub(super) vault: Arc<Vault>,
 }
 
 impl NodeRegistry {
-    pub(crate) fn new(barn: Barn, authority: Arc<CertificateAuthority>, vault: Arc<Vault>) -> Self {
-        Self {
-            barn,
-            authority,
-            vault,
-        }
+    pub(crate) fn new(barn: Barn, ca: Arc<CertificateAuthority>, vault: Arc<Vault>) -> Self {
+        Self { barn, ca, vault }
     }
 
     /// Creates a join token.
@@ -99,7 +95,8 @@ impl NodeRegistry {
         Ok(join_token)
     }
 
-    /// A join token for the agent with this name, the transaction that stores it, and its key.
+    /// Creates a join token for one named agent. Returns the transaction that stores it, the token,
+    /// and its key.
     pub(crate) fn join_token_for(
         &self,
         name: &str,
@@ -120,7 +117,8 @@ impl NodeRegistry {
         valid: Duration,
     ) -> Result<(Transaction, JoinToken, String), BarnError> {
         let secret = URL_SAFE_NO_PAD.encode(*random::<24>()?);
-        let (key, lease) = (join_token_key(&secret), Uuid::new_v4().to_string());
+        let key = join_token_key(&secret);
+        let lease = Uuid::new_v4().to_string();
         let transaction = Transaction::default().try_put(&key, stored)?.grant(
             &lease,
             SystemTime::now() + valid,
@@ -131,7 +129,7 @@ impl NodeRegistry {
             transaction,
             JoinToken {
                 addresses,
-                authority: self.authority.certificate.clone(),
+                ca_certificate: self.ca.certificate.clone(),
                 secret,
             },
             key.into(),
@@ -147,7 +145,7 @@ impl NodeRegistry {
                 removal.remove(join_token.key)
             });
         self.barn
-            .commit(record(removal, by, "revoked all join tokens for nodes")?)
+            .commit(record(removal, by, "revoked all join tokens")?)
             .await
             .map(drop)
     }
@@ -157,16 +155,16 @@ impl NodeRegistry {
         self.barn.catch_up().await?;
         let join_token_key = join_token_key(&request.secret);
         let found = join_token_key.get_leased(&self.barn)?;
-        let (join_token, invited, _) = found.ok_or_else(|| {
+        let (join_token, token_revision, _) = found.ok_or_else(|| {
             Status::permission_denied(
-                "the join token has expired, or was revoked; \
-                 `runi cluster join-token` creates another one",
+                "the join token has expired, or was revoked; create a new one with `runi cluster \
+                 join-token`",
             )
         })?;
         check_join_request(request, &join_token)?;
 
         let key = NODES.key(&request.name);
-        let known = key.get(&self.barn)?.map(|(known, _)| known);
+        let existing = key.get(&self.barn)?.map(|(existing, _)| existing);
         let taken = || {
             let message = format!(
                 "the cluster already has a node `{0}`; use `--name`, or first \
@@ -175,8 +173,8 @@ impl NodeRegistry {
             );
             Status::already_exists(message)
         };
-        let takes_part = |known: &NodeRecord| {
-            known
+        let is_raft_member = |existing: &NodeRecord| {
+            existing
                 .raft_id
                 .is_some_and(|id| self.barn.servers().addresses.contains_key(&id))
         };
@@ -185,21 +183,21 @@ impl NodeRegistry {
             "{join_token_key}/{}",
             blake3::hash(request.attempt.as_bytes())
         );
-        let node = match known {
+        let node = match existing {
             // This is a retry after a lost response.
-            Some(known)
-                if known.join_token == attempt
+            Some(existing)
+                if existing.join_token == attempt
                     && !request.attempt.is_empty()
-                    && !takes_part(&known) =>
+                    && !is_raft_member(&existing) =>
             {
-                known
+                existing
             }
             Some(_) => return Err(taken()),
             None => {
                 if let Some(other) = &join_token.used_by {
                     let message = format!(
-                        "`{other}` has used this token; `runi cluster join-token` creates one \
-                         for each server"
+                        "this token was already used by `{other}`; create one for each server \
+                         with `runi cluster join-token`"
                     );
                     return Err(Status::permission_denied(message));
                 }
@@ -220,8 +218,8 @@ impl NodeRegistry {
                     .require(&key, 0)
                     .try_put(&key, &node)?;
                 if join_token.only_for.is_some() {
-                    // The cluster may give up on it at this moment.
-                    transaction = transaction.require(&join_token_key, invited);
+                    // The autoscaler may revoke the token concurrently.
+                    transaction = transaction.require(&join_token_key, token_revision);
                 }
                 if raft_id.is_some() {
                     let used = JoinTokenRecord {
@@ -229,7 +227,7 @@ impl NodeRegistry {
                         ..join_token
                     };
                     transaction = transaction
-                        .require(&join_token_key, invited)
+                        .require(&join_token_key, token_revision)
                         .try_put(&join_token_key, &used)?;
                 }
 
@@ -249,10 +247,11 @@ impl NodeRegistry {
         let NodeRecord {
             raft_id, serial, ..
         } = node;
-        let certificate = self
-            .authority
-            .issue(name, &serial, raft_id.is_some(), &[])?
-            .to_certificate();
+        let role = match raft_id {
+            Some(_) => NodeRole::Server,
+            None => NodeRole::Agent,
+        };
+        let certificate = self.ca.issue(name, &serial, role, &[])?.to_certificate();
         Ok(JoinResponse {
             serial,
             certificate: certificate.certificate,
@@ -260,13 +259,13 @@ impl NodeRegistry {
             addresses: self.barn.servers().addresses.into_values().collect(),
             server: raft_id.map(|id| ServerKeys {
                 id,
-                authority_key: self.authority.key.clone(),
+                ca_key: self.ca.key.clone(),
                 secrets_key: self.vault.root_key().to_vec().into(),
             }),
         })
     }
 
-    /// The names of the nodes that start no more runs.
+    /// The names of the drained nodes.
     pub(crate) fn drained(&self) -> Result<BTreeSet<String>, BarnError> {
         let nodes = NODES.rows(&self.barn)?;
         let is_drained =
@@ -304,16 +303,12 @@ impl NodeRegistry {
     /// Drains a node, or makes it schedulable again.
     pub(crate) async fn drain(&self, name: &str, is_drained: bool, by: &str) -> Result<(), Status> {
         let key = NODES.key(name);
-        let (node, revision) = self.known_node(name)?;
+        let (node, revision) = self.registered_node(name)?;
         let node = NodeRecord { is_drained, ..node };
 
         let action = format!(
             "{} `{name}`",
-            if is_drained {
-                "drained"
-            } else {
-                "ended the drain of"
-            }
+            if is_drained { "drained" } else { "undrained" }
         );
         let change = record(
             Transaction::default()
@@ -326,29 +321,31 @@ impl NodeRegistry {
         match self.barn.commit(change).await?.committed {
             true => Ok(()),
             false => Err(Status::aborted(format!(
-                "`{name}` was changed at the same time; try again"
+                "`{name}` was modified concurrently; try again"
             ))),
         }
     }
 
-    /// Whether the owner of a certificate is still a part of the cluster.
+    /// Whether a certificate belongs to a registered node.
     pub(crate) fn is_known(&self, owner: &PeerIdentity) -> bool {
         let Some(name) = &owner.node else {
             return false;
         };
-        NODES
-            .get(&self.barn, name)
-            .is_ok_and(|known| known.is_some_and(|(known, _)| known.serial == owner.serial))
+        NODES.get(&self.barn, name).is_ok_and(|existing| {
+            existing.is_some_and(|(existing, _)| existing.serial == owner.serial)
+        })
     }
 
-    /// The herds whose scenarios an agent runs: those that it offers, as far as it may run them.
+    /// The herds that an agent offers, restricted to those that its join token allowed.
     pub(crate) fn herds_of(
         &self,
         agent: &str,
         offered: Vec<String>,
     ) -> Result<Vec<String>, BarnError> {
-        let known = NODES.get(&self.barn, agent)?;
-        let allowed = known.map(|(known, _)| known.herds).unwrap_or_default();
+        let existing = NODES.get(&self.barn, agent)?;
+        let allowed = existing
+            .map(|(existing, _)| existing.herds)
+            .unwrap_or_default();
         let is_offered = |herd: &String| {
             offered
                 .iter()
@@ -361,13 +358,14 @@ impl NodeRegistry {
         })
     }
 
-    /// A new certificate for an agent.
+    /// Issues a new certificate for an agent.
     pub(crate) fn renew(&self, agent: &str) -> Result<Certificate, Status> {
-        let known = NODES.get(&self.barn, agent)?;
-        let (known, _) = known.ok_or_else(|| Status::permission_denied("the node was removed"))?;
+        let existing = NODES.get(&self.barn, agent)?;
+        let (existing, _) =
+            existing.ok_or_else(|| Status::permission_denied("the node was removed"))?;
         Ok(self
-            .authority
-            .issue(agent, &known.serial, false, &[])?
+            .ca
+            .issue(agent, &existing.serial, NodeRole::Agent, &[])?
             .to_certificate())
     }
 
@@ -399,7 +397,7 @@ impl NodeRegistry {
 fn check_join_request(request: &JoinRequest, join_token: &JoinTokenRecord) -> Result<(), Status> {
     if request.server == join_token.only_agent {
         let (made, command) = if request.server {
-            ("nodes that only run scenarios", "cluster agent")
+            ("agents", "cluster agent")
         } else {
             ("servers", "up")
         };
@@ -415,7 +413,7 @@ fn check_join_request(request: &JoinRequest, join_token: &JoinTokenRecord) -> Re
 
     if slug(&request.name) != request.name || request.name.is_empty() {
         return Err(Status::invalid_argument(
-            "the name of a node has small letters, digits and `-`",
+            "a node name must consist of lowercase letters, digits and `-`",
         ));
     }
 

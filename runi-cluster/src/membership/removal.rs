@@ -4,6 +4,7 @@ use super::registry::{NODES, NodeRecord, NodeRegistry};
 use crate::auth::audit::record;
 use crate::store::Transaction;
 use crate::store::runs::{active_runs, reserved};
+use runi_api::leader_unavailable;
 use runi_api::v1::run::State;
 use std::time::{Duration, Instant};
 use tonic::Status;
@@ -12,7 +13,7 @@ use tonic::Status;
 const QUORUM_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl NodeRegistry {
-    pub(crate) fn known_node(&self, name: &str) -> Result<(NodeRecord, u64), Status> {
+    pub(crate) fn registered_node(&self, name: &str) -> Result<(NodeRecord, u64), Status> {
         NODES
             .get(&self.barn, name)?
             .ok_or_else(|| Status::not_found(format!("the cluster has no node `{name}`")))
@@ -20,7 +21,7 @@ impl NodeRegistry {
 
     /// The Raft id of a server, after checking that a quorum remains without it.
     async fn removable_server(&self, name: &str, node: &NodeRecord) -> Result<Option<u64>, Status> {
-        // A server that has joined but never started is not there yet.
+        // A server that joined but never started is not in the Raft group.
         let Some(id) = node
             .raft_id
             .filter(|id| self.barn.servers().addresses.contains_key(id))
@@ -29,7 +30,7 @@ impl NodeRegistry {
         };
         if self.barn.servers().addresses.len() < 2 {
             return Err(Status::failed_precondition(
-                "this is the only server, so the state of the cluster would be lost",
+                "this is the only server, so the cluster state would be lost",
             ));
         }
 
@@ -38,9 +39,9 @@ impl NodeRegistry {
         while !self.barn.has_quorum_without(id).await? {
             self.barn.catch_up().await?;
             if start.elapsed() > QUORUM_CHECK_TIMEOUT {
-                let next = "first start or remove those that `runi cluster status` marks";
+                let next = "first start or remove the servers that `runi cluster status` marks";
                 return Err(Status::failed_precondition(format!(
-                    "without `{name}`, too few servers could store changes; {next}"
+                    "removing `{name}` would lose the quorum; {next}"
                 )));
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -52,14 +53,14 @@ impl NodeRegistry {
     pub(crate) async fn remove_node(&self, name: &str, by: &str) -> Result<(), Status> {
         self.barn.catch_up().await?;
         if let Some(id) = self
-            .removable_server(name, &self.known_node(name)?.0)
+            .removable_server(name, &self.registered_node(name)?.0)
             .await?
         {
             // A leader that removed itself could not update the registry afterwards.
             if id == self.barn.servers().own {
                 self.barn.transfer_leadership().await;
-                return Err(Status::unavailable(
-                    "another server has to become the leader first; try again",
+                return Err(leader_unavailable(
+                    "transferring leadership to another server; try again",
                 ));
             }
             self.barn.remove(id).await?;
@@ -72,12 +73,12 @@ impl NodeRegistry {
         Ok(())
     }
 
-    /// Drains a node, and removes it if its runs have ended. Returns how many have not.
+    /// Drains a node, and removes it if it is idle. Returns the number of active runs.
     pub(crate) async fn release(&self, name: &str) -> Result<usize, Status> {
         self.barn.catch_up().await?;
-        let (node, _) = self.known_node(name)?;
+        let (node, _) = self.registered_node(name)?;
         if !node.is_drained {
-            // A node that has to stay continues its work.
+            // Check first, so that a server that cannot leave is not drained.
             self.removable_server(name, &node).await?;
             self.drain(name, true, name).await?;
         }

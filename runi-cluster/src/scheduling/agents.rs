@@ -10,29 +10,29 @@ use std::time::Instant;
 use tokio::sync::{Notify, mpsc};
 use tonic::Status;
 
-/// Orders that an agent has not received yet.
+/// The capacity of an agent's order queue.
 const MAX_PENDING_ORDERS: usize = 1024;
 
 struct AgentConnection {
     offer: RegisterRequest,
     orders: mpsc::Sender<Result<Order, Status>>,
-    /// The runs that it has, as far as this server knows, with the number of the attempt.
+    /// The ids and attempt numbers of the runs that the agent is known to have.
     runs: BTreeSet<(String, u32)>,
 }
 
 #[derive(Default)]
 pub(crate) struct AgentPool {
     connected: Mutex<BTreeMap<String, AgentConnection>>,
-    /// Since when agents with runs are missing.
+    /// When each disconnected agent with active runs was first seen missing.
     missing: Mutex<BTreeMap<String, Instant>>,
-    /// The runs for which the last round has looked for an agent.
+    /// The placement requests of the last round.
     ready: Mutex<Vec<PlacementRequest>>,
     /// Wakes the controller.
     pub changed: Arc<Notify>,
 }
 
 impl AgentPool {
-    /// Adds an agent, and returns its orders.
+    /// Registers an agent, and returns the receiver for its orders.
     pub(crate) fn connect(&self, offer: RegisterRequest) -> mpsc::Receiver<Result<Order, Status>> {
         let (orders, receiver) = mpsc::channel(MAX_PENDING_ORDERS);
         lock(&self.missing).remove(&offer.name);
@@ -53,7 +53,7 @@ impl AgentPool {
         receiver
     }
 
-    /// The id of the data directory that an agent has for a herd.
+    /// The id of an agent's data directory for a herd.
     pub(crate) fn directory(&self, name: &str, herd: &str) -> Option<String> {
         let connected = lock(&self.connected);
         let directories = &connected.get(name)?.offer.directories;
@@ -67,7 +67,7 @@ impl AgentPool {
         lock(&self.connected).remove(name);
     }
 
-    /// Closes all connections, because another server leads now.
+    /// Closes all connections after a loss of leadership.
     pub(crate) fn disconnect_all(&self) {
         lock(&self.connected).clear();
         lock(&self.missing).clear();
@@ -100,13 +100,13 @@ impl AgentPool {
     }
 
     /// Whether the assigned agent received the run. Assumed true while the agent is disconnected.
-    pub(crate) fn knows(&self, run: &Run) -> bool {
+    pub(crate) fn has_received(&self, run: &Run) -> bool {
         lock(&self.connected)
             .get(&run.agent)
             .is_none_or(|agent| agent.runs.contains(&(run.id.clone(), run.attempt)))
     }
 
-    /// Forgets a run that has ended.
+    /// Stops tracking a finished attempt.
     pub(crate) fn forget(&self, agent: &str, attempt: &Attempt) {
         if let Some(agent) = lock(&self.connected).get_mut(agent) {
             agent.runs.remove(&(attempt.run.clone(), attempt.number));
@@ -119,7 +119,7 @@ impl AgentPool {
         }
     }
 
-    /// For how long an agent has been missing. `None` if it is connected.
+    /// When an agent was first seen missing. `None` if it is connected.
     pub(crate) fn missing_since(&self, name: &str) -> Option<Instant> {
         if lock(&self.connected)
             .get(name)
@@ -154,7 +154,7 @@ impl AgentPool {
             .filter(|(_, agent)| !agent.orders.is_closed());
         let node = |(name, agent): (&String, &AgentConnection)| AgentNode {
             name: name.clone(),
-            capacity: ResourceAmount::of(agent.offer.capacity),
+            capacity: ResourceAmount::from_limits(agent.offer.capacity),
             taints: agent.offer.taints.iter().cloned().collect(),
             labels: agent.offer.labels.clone().into_iter().collect(),
             herds: agent.offer.herds.clone(),
@@ -166,7 +166,7 @@ impl AgentPool {
         open.map(node).collect()
     }
 
-    /// The agents that have connected since this server leads, and the others in `used`.
+    /// The agents that have connected to this leader, plus any others in `used`.
     pub(crate) fn list(
         &self,
         used: &BTreeMap<String, Resources>,

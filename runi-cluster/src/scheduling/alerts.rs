@@ -13,8 +13,8 @@ use runi_telemetry::EndCause;
 use url::Url;
 
 impl RunManager {
-    /// Call this once for a run that has ended. `attempt` is why its last attempt has ended, if it
-    /// had one. No run waits for the requests.
+    /// Sends failure webhooks in the background. Call it once per finished run. `attempt` is the
+    /// end cause of the last attempt, if any.
     pub(crate) fn alert(&self, run: &Run, attempt: Option<EndCause>) -> Result<(), BarnError> {
         let has_reported = || {
             serde_json::from_str::<RunRecord>(&run.record)
@@ -46,10 +46,8 @@ impl RunManager {
             .unwrap_or_default();
         addresses.retain(|address| allows(&network, address));
 
-        let (at, messages) = (
-            run.ended.unwrap_or_default().to_string(),
-            std::slice::from_ref(&run.reason),
-        );
+        let at = run.ended.unwrap_or_default().to_string();
+        let messages = std::slice::from_ref(&run.reason);
         let alert = AlertPayload {
             run_id: &run.id,
             scenario: &scenario,
@@ -58,10 +56,8 @@ impl RunManager {
             at: &at,
             messages,
         };
-        let (body, id) = (
-            serde_json::to_string(&alert).unwrap_or_default(),
-            run.id.clone(),
-        );
+        let body = serde_json::to_string(&alert).unwrap_or_default();
+        let id = run.id.clone();
 
         tokio::task::spawn_blocking(move || {
             for address in addresses {
@@ -82,7 +78,7 @@ fn allows(network: &NetworkPolicy, address: &str) -> bool {
         .host_str()
         .zip(url.port_or_known_default())
         .map(|(host, port)| format!("{host}:{port}"));
-    // Two parsers must not find different hosts in it.
+    // Reject URLs in which different parsers could find different hosts.
     let is_plain = !address.contains(['\\', '@']);
     match network {
         NetworkPolicy::Nothing => false,

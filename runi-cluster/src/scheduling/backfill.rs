@@ -10,8 +10,8 @@ use runi_model::interval::{Interval, IntervalUnit};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// How many runs a backfill or a schedule starts at once. Each round of the controller reads all
-/// that wait.
+/// The maximum number of runs that a backfill or a schedule creates at once. Every scheduling round
+/// reads all waiting runs.
 pub(crate) const MAX_RUNS: usize = 1000;
 
 /// Why a backfill request is invalid.
@@ -22,9 +22,9 @@ pub(crate) enum BackfillError {
         field: &'static str,
         expected: String,
     },
-    #[error("`end` and `again` need `start`")]
+    #[error("`end` and `rerun` require `start`")]
     MissingStart,
-    #[error("`{requested}` has not ended yet; the last complete {} is {complete}", complete.unit.as_str())]
+    #[error("`{requested}` is not complete yet; the last complete {} is {complete}", complete.unit.as_str())]
     Incomplete {
         requested: Interval,
         complete: Interval,
@@ -32,7 +32,7 @@ pub(crate) enum BackfillError {
     #[error("`--start` ({first}) is after `--end` ({last})")]
     Reversed { first: Interval, last: Interval },
     #[error(
-        "this would start more than {MAX_RUNS} runs; divide the time with `--start` and `--end`"
+        "this would start more than {MAX_RUNS} runs; split the range with `--start` and `--end`"
     )]
     TooManyRuns,
     #[error("no selected scenario has an `@interval`; remove `--start`, or add `@interval(day)`")]
@@ -43,12 +43,16 @@ pub(crate) enum BackfillError {
 pub(crate) struct Backfill {
     start: Interval,
     end: Option<Interval>,
-    again: bool,
+    rerun: bool,
 }
 
 impl Backfill {
-    /// `None` if the request names no intervals.
-    pub(crate) fn of(start: &str, end: &str, again: bool) -> Result<Option<Self>, BackfillError> {
+    /// Parses a request. `None` if it names no intervals.
+    pub(crate) fn parse(
+        start: &str,
+        end: &str,
+        rerun: bool,
+    ) -> Result<Option<Self>, BackfillError> {
         let read = |field: &'static str, text: &str| {
             (!text.is_empty())
                 .then(|| {
@@ -61,8 +65,8 @@ impl Backfill {
                 .transpose()
         };
         match (read("start", start)?, read("end", end)?) {
-            (Some(start), end) => Ok(Some(Self { start, end, again })),
-            (None, None) if !again => Ok(None),
+            (Some(start), end) => Ok(Some(Self { start, end, rerun })),
+            (None, None) if !rerun => Ok(None),
             (None, _) => Err(BackfillError::MissingStart),
         }
     }
@@ -73,11 +77,10 @@ impl Backfill {
         now: i64,
     ) -> Result<impl Iterator<Item = Interval>, BackfillError> {
         let complete = unit.containing(now).previous();
-        let (first, last) = (
-            unit.containing(self.start.start()),
-            self.end
-                .map_or(complete, |end| unit.containing(end.next().start() - 1)),
-        );
+        let first = unit.containing(self.start.start());
+        let last = self
+            .end
+            .map_or(complete, |end| unit.containing(end.next().start() - 1));
         if first.max(last) > complete {
             return Err(BackfillError::Incomplete {
                 requested: first.max(last),
@@ -100,39 +103,39 @@ impl Backfill {
         started_by: &str,
         now: i64,
     ) -> Result<Vec<Run>, BackfillError> {
-        let mut wanted: Vec<(Option<Interval>, &String, &DeployedScenario)> = Vec::new();
+        let mut planned: Vec<(Option<Interval>, &String, &DeployedScenario)> = Vec::new();
         for (name, deployed) in deployment
             .scenarios
             .iter()
             .filter(|(name, _)| scenarios.contains(*name))
         {
             match deployed.interval {
-                Some(unit) => wanted.extend(
+                Some(unit) => planned.extend(
                     self.intervals(unit, now)?
                         .take(MAX_RUNS + 1)
                         .map(|one| (Some(one), name, deployed)),
                 ),
-                None => wanted.push((None, name, deployed)),
+                None => planned.push((None, name, deployed)),
             }
-            if wanted.len() > MAX_RUNS {
+            if planned.len() > MAX_RUNS {
                 return Err(BackfillError::TooManyRuns);
             }
         }
-        if wanted.iter().all(|(interval, ..)| interval.is_none()) {
+        if planned.iter().all(|(interval, ..)| interval.is_none()) {
             return Err(BackfillError::NoIntervals);
         }
 
-        wanted.sort_by_key(|(interval, ..)| {
+        planned.sort_by_key(|(interval, ..)| {
             interval.map_or(i64::MAX, |interval| interval.next().start())
         });
-        let wanted: Vec<_> = wanted.into_iter().zip(ids).collect();
+        let planned: Vec<_> = planned.into_iter().zip(ids).collect();
 
         let mut by_scenario: BTreeMap<&String, Vec<(Option<Interval>, &String)>> = BTreeMap::new();
-        for ((interval, name, _), id) in &wanted {
+        for ((interval, name, _), id) in &planned {
             by_scenario.entry(name).or_default().push((*interval, id));
         }
 
-        let runs = wanted.iter().map(|((interval, name, deployed), id)| {
+        let runs = planned.iter().map(|((interval, name, deployed), id)| {
             let writers = deployed
                 .after
                 .iter()
@@ -144,7 +147,7 @@ impl Backfill {
                     .map(|(_, id)| (*id).clone())
                     .collect(),
                 interval: text(*interval),
-                again: self.again && interval.is_some(),
+                rerun: self.rerun && interval.is_some(),
                 ..new_run(id.clone(), deployment, name, deployed, started_by, None)
             }
         });
@@ -152,7 +155,7 @@ impl Backfill {
     }
 }
 
-/// For the audit log.
+/// Describes the backfill in the audit log.
 impl fmt::Display for Backfill {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let end = self.end.map(|end| format!(" to {end}")).unwrap_or_default();
@@ -160,7 +163,7 @@ impl fmt::Display for Backfill {
             f,
             "from {}{end}{}",
             self.start,
-            if self.again { " again" } else { "" }
+            if self.rerun { " again" } else { "" }
         )
     }
 }
@@ -177,14 +180,14 @@ pub(crate) fn overlap(one: Option<Interval>, other: Option<Interval>) -> bool {
         .is_none_or(|(one, other)| one.overlaps(other))
 }
 
-/// As a run stores it.
+/// Formats an interval as it is stored in a run. `None` becomes an empty string.
 pub(crate) fn text(interval: Option<Interval>) -> String {
     interval
         .map(|interval| interval.to_string())
         .unwrap_or_default()
 }
 
-/// Whether the current version of its scenario can process a run's interval.
+/// Whether the current version of the run's scenario can process its interval.
 pub(crate) fn fits(run: &Run, deployed: &DeployedScenario) -> bool {
     deployed.herd == run.herd
         && run
@@ -195,9 +198,10 @@ pub(crate) fn fits(run: &Run, deployed: &DeployedScenario) -> bool {
 
 /// Whether an upstream run has reprocessed an interval, which makes this run's interval stale even
 /// if it was complete.
-pub(crate) fn reads_new_rows(barn: &Barn, run: &Run) -> Result<bool, BarnError> {
+pub(crate) fn has_reprocessed_upstream(barn: &Barn, run: &Run) -> Result<bool, BarnError> {
     for id in &run.after {
-        // A run whose interval was done has no record. But its first attempt may have done it.
+        // A run whose interval was already processed has no record, but its own first attempt may
+        // have processed it.
         let has_worked = |(before, _): (Run, u64)| {
             !before.interval.is_empty() && (!before.record.is_empty() || before.attempt > 1)
         };

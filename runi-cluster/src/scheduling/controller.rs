@@ -20,9 +20,9 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-/// How long agents may take to find a new leader. Until then, nobody can say that one is missing.
+/// How long agents may take to reconnect to a new leader. Until then, none is considered missing.
 pub(crate) const RECONNECT_GRACE: Duration = Duration::from_secs(15);
-/// How often old records are removed.
+/// The garbage collection interval.
 const GC_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// The longest time between two rounds.
@@ -44,11 +44,11 @@ pub(crate) struct Controller {
     pub telemetry: Arc<Telemetry>,
 }
 
-/// The background loop. It never returns.
+/// Runs the control loop while this server is the leader. Never returns.
 pub(crate) async fn run(controller: Controller) {
     let mut revisions = controller.barn.revisions();
     let mut known = controller.barn.servers().addresses;
-    let (mut seen, mut is_due, mut tidied) = (0, true, Instant::now());
+    let (mut seen, mut is_due, mut last_gc) = (0, true, Instant::now());
     let (mut leads_since, mut deployments) = (None, DeploymentCache::default());
 
     // Unlike a sleep, an interval is not reset by unrelated changes.
@@ -56,7 +56,7 @@ pub(crate) async fn run(controller: Controller) {
     rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
 
     loop {
-        // Most changes are about other things, such as logs.
+        // Most changes, such as log appends, do not affect the queue.
         let revision = *revisions.borrow_and_update();
         is_due |= QUEUE.changed_since(&controller.barn, seen);
         seen = revision;
@@ -65,7 +65,7 @@ pub(crate) async fn run(controller: Controller) {
             let leads_since = *leads_since.get_or_insert_with(|| {
                 controller
                     .telemetry
-                    .note(&controller.name, "this server leads the cluster now");
+                    .log_node_event(&controller.name, "this server is now the leader");
                 Instant::now()
             });
 
@@ -92,10 +92,10 @@ pub(crate) async fn run(controller: Controller) {
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
 
-            if tidied.elapsed() > GC_INTERVAL {
-                tidied = Instant::now();
+            if last_gc.elapsed() > GC_INTERVAL {
+                last_gc = Instant::now();
                 if let Err(error) = collect_garbage(&controller.barn).await {
-                    tracing::warn!(%error, "cannot remove what nobody needs any more");
+                    tracing::warn!(%error, "garbage collection failed");
                 }
             }
         } else {
@@ -111,7 +111,7 @@ pub(crate) async fn run(controller: Controller) {
     }
 }
 
-/// The rounds of the scheduler since this process has started.
+/// Scheduling round counters since the process started.
 #[derive(Default)]
 pub(crate) struct RoundMetrics {
     pub count: AtomicU64,

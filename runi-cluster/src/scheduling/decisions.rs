@@ -1,9 +1,8 @@
 //! Records the inputs of each scheduling round, so that placement decisions can be replayed and
 //! explained.
 //!
-//! A round decides about many runs, and each run that starts leaves less room for the next one. So
-//! a record has a whole round. What the agents offer is large and rarely changes, so it has a
-//! record of its own, which rounds share.
+//! Each placement reduces the capacity for the next, so a record covers a whole round. The agent
+//! list is large and rarely changes, so it is stored separately and shared between rounds.
 
 use super::placement::{AgentNode, ClusterLoad, PlacementRequest, outcome};
 use crate::store::table::{Table, to_json};
@@ -14,24 +13,24 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use uuid::Uuid;
 
-const ROUNDS: Table<StoredRound> = Table::new("rounds/");
-const FLEETS: Table<Vec<AgentNode>> = Table::new("fleets/");
+const ROUNDS: Table<str, StoredRound> = Table::new("rounds/");
+const FLEETS: Table<str, Vec<AgentNode>> = Table::new("fleets/");
 
-/// The limit for the offers of all agents, in bytes. A change that does not fit into a message
-/// between servers would block all later ones.
+/// The maximum size of the stored agent list, in bytes. An entry that exceeds the Raft message size
+/// would block replication.
 const MAX_FLEET: usize = 16 << 20;
 
 #[derive(Serialize, Deserialize)]
 struct StoredRound {
     version: DocumentVersion<1>,
-    /// The key of the nodes.
+    /// The id of the agent list in `FLEETS`.
     fleet: String,
-    /// Before the first request.
+    /// The load before the first request.
     load: ClusterLoad,
     requests: Vec<PlacementRequest>,
 }
 
-/// The input of a round, while it continues.
+/// Collects the inputs of a round in progress.
 pub(crate) struct RoundRecorder {
     pub id: String,
     load: ClusterLoad,
@@ -52,8 +51,7 @@ impl RoundRecorder {
         self.requests.push(request);
     }
 
-    /// Must come before any run names the round. A round in which nothing new has happened is not
-    /// stored.
+    /// Stores the round, unless it has no new decisions. Call this before any run refers to it.
     pub(crate) async fn store(self, barn: &Barn, nodes: &[AgentNode]) -> Result<(), BarnError> {
         if self.requests.is_empty() {
             return Ok(());
@@ -64,7 +62,8 @@ impl RoundRecorder {
         if encoded.len() > MAX_FLEET {
             tracing::warn!(
                 bytes = encoded.len(),
-                "the agents offer too much, so `runi runs why` cannot repeat this decision"
+                "the agent list is too large to store, so `runi runs why` cannot replay this \
+                 decision"
             );
             return Ok(());
         }
@@ -126,8 +125,11 @@ pub(crate) fn replay(barn: &Barn, round: &str, run: &str) -> Result<Option<Decis
     Ok(None)
 }
 
-/// The keys that are not needed to repeat these rounds.
-pub(crate) fn unused(barn: &Barn, rounds: &BTreeSet<String>) -> Result<Vec<String>, BarnError> {
+/// The keys that are not needed to replay `rounds`.
+pub(crate) fn expired_keys(
+    barn: &Barn,
+    rounds: &BTreeSet<String>,
+) -> Result<Vec<String>, BarnError> {
     let (mut unused, mut fleets) = (Vec::new(), BTreeSet::new());
     for entry in ROUNDS.rows(barn)? {
         if rounds.contains(entry.id()) {
@@ -152,8 +154,7 @@ mod tests {
     use crate::scheduling::placement::ResourceAmount;
     use crate::store::tests::{open, runtime};
 
-    /// Stores a round with more runs than there is room for. Returns its id, and what it has
-    /// decided about each run.
+    /// Stores a round with more runs than capacity. Returns its id and the outcome for each run.
     async fn decide(barn: &Barn, agents: u64) -> (String, Vec<String>) {
         let node = |at| AgentNode {
             name: format!("n{at}"),
@@ -163,7 +164,8 @@ mod tests {
         };
         let nodes: Vec<AgentNode> = (0..agents).map(node).collect();
         let mut load = ClusterLoad::new(&nodes, [].iter(), [].iter());
-        let (mut round, mut outcomes) = (RoundRecorder::new(load.clone()), Vec::new());
+        let mut round = RoundRecorder::new(load.clone());
+        let mut outcomes = Vec::new();
         for run in 0..30 {
             let request = PlacementRequest {
                 run: run.to_string(),
@@ -180,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_round_can_be_repeated_until_no_run_names_it() {
+    fn a_round_can_be_replayed_while_a_run_refers_to_it() {
         let directory = tempfile::tempdir().unwrap();
         runtime().block_on(async {
             let barn = open(directory.path()).await;
@@ -189,8 +191,8 @@ mod tests {
             let (same_agents, _) = decide(&barn, 4).await;
             decide(&barn, 3).await;
 
-            // Two rounds, and the agents of one.
-            let unused = unused(&barn, &BTreeSet::from([kept.clone()])).unwrap();
+            // Two rounds and one agent list are unused.
+            let unused = expired_keys(&barn, &BTreeSet::from([kept.clone()])).unwrap();
             assert_eq!(unused.len(), 3);
             barn.commit(
                 unused

@@ -28,7 +28,7 @@ pub(crate) struct RunAssignment {
     pub written: Vec<String>,
 }
 
-/// Gives a run to its agent, unless it has changed in the meantime, or cannot start.
+/// Sends a run to its agent, unless it was changed concurrently or cannot start.
 pub(crate) async fn dispatch(
     controller: &Controller,
     assignment: RunAssignment,
@@ -55,7 +55,8 @@ pub(crate) async fn dispatch(
         }
     };
 
-    let (agent, job) = (run.agent.clone(), controller.runs.job_request(&run)?);
+    let agent = run.agent.clone();
+    let job = controller.runs.job_request(&run)?;
     let node = NODES.key(&agent);
     let Some((
         NodeRecord {
@@ -69,14 +70,17 @@ pub(crate) async fn dispatch(
 
     // Record who receives the secrets before they are sent.
     for reference in secrets.keys() {
-        add_event(&mut run, format!("`{agent}` gets `{reference}`"));
+        add_event(&mut run, format!("sending `{reference}` to `{agent}`"));
     }
     for one in run.overrides.clone() {
-        add_event(&mut run, format!("gets {one}, which `{}` has set", one.by));
+        add_event(
+            &mut run,
+            format!("using the override {one}, set by `{}`", one.by),
+        );
     }
 
-    let place = runs_on(&agent, run.executors.iter().map(|executor| &executor.agent));
-    change(&mut run, State::Running, place);
+    let reason = runs_on(&agent, run.executors.iter().map(|executor| &executor.agent));
+    change(&mut run, State::Running, reason);
     decided_in(&mut run, &round);
     let mut transaction = put_run(
         Transaction::default()
@@ -139,7 +143,7 @@ fn audit_secret_access<'s>(
         .map(|reference| format!("`{reference}`"))
         .collect();
     let action = format!(
-        "got {} for the run {} of `{}`",
+        "received {} for the run {} of `{}`",
         names.join(", "),
         run.id,
         run.scenario
@@ -164,12 +168,15 @@ async fn send_order(
             .key(&run.id)
             .row(&controller.barn)?
             .map_or(0, |entry| entry.revision);
-        mark_lost(&mut run, &format!("the agent `{agent}` did not get it"));
+        mark_lost(
+            &mut run,
+            &format!("the agent `{agent}` did not receive the run"),
+        );
         controller.runs.save(&run, revision).await?;
         return Ok(());
     }
 
-    // Someone may have cancelled it before the agent knew it.
+    // The run may have been cancelled before the agent received it.
     if RUNS
         .get(&controller.barn, &run.id)?
         .is_some_and(|(now, _)| !now.cancelled_by.is_empty())

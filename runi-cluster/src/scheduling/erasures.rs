@@ -3,8 +3,7 @@
 use super::placement::{AgentNode, ClusterLoad, PlacementRequest};
 use crate::deploy::deployment::{DeployedScenario, Deployment, deployment_key, set_limits};
 use crate::deploy::overrides;
-use crate::store::keys::scenario_id;
-use crate::store::runs::scenario_id_of;
+use crate::store::keys::ScenarioId;
 use crate::store::{Barn, BarnError};
 use runi_api::v1::run::State;
 use runi_api::v1::{Job, Run};
@@ -12,8 +11,8 @@ use runi_lang::workspace::herd::Herd;
 use runi_telemetry::EndCause;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Gives an erasure the limits of the largest scenario of its herd that an agent could run. Returns
-/// whether there is one.
+/// Sizes an erasure like the largest scenario of its herd that fits an agent. Returns whether any
+/// scenario fits.
 pub(crate) fn fit(
     barn: &Barn,
     run: &mut Run,
@@ -34,11 +33,11 @@ pub(crate) fn fit(
         };
         set_limits(
             &mut like,
-            &DeployedScenario::in_one_slice([limited.as_ref().unwrap_or(deployed)].into_iter())?,
+            &DeployedScenario::merged_for_job([limited.as_ref().unwrap_or(deployed)].into_iter())?,
             herd,
         );
         let fits = ClusterLoad::new(nodes, herd.into_iter(), std::iter::empty())
-            .place(&PlacementRequest::of(&like), nodes)
+            .place(&PlacementRequest::for_run(&like), nodes)
             .is_ok();
         Some((fits, like.limits?))
     };
@@ -60,29 +59,29 @@ pub(crate) fn fit(
 
 /// The runs that conflict with one erasure.
 struct ErasureHold {
-    /// The scenarios that must not run beside it, as [`scenario_id_of`] names them. A run of the
-    /// herd could publish rows that it has read before. A reader in another herd could take a
-    /// changed file for a new one.
-    scenarios: BTreeSet<String>,
-    /// Whether their runs wait, so that busy schedules cannot put it off. They do only while
-    /// nothing else keeps it from starting.
+    /// The conflicting scenarios. A run in the same herd could publish rows that it read before the
+    /// erasure. A reader in another herd could mistake a rewritten file for a new one.
+    scenarios: BTreeSet<ScenarioId>,
+    /// Whether conflicting runs are held back, so that busy schedules cannot starve the erasure.
+    /// True only when nothing else blocks it.
     is_due: bool,
-    /// An older replay, whose records may name the person.
+    /// An earlier replay, whose records may contain the data subject.
     replay: Option<String>,
     doubts: Vec<String>,
 }
 
-/// By the id of the erasure.
+/// The holds of all queued erasures, by run id.
 pub(crate) struct ErasureHolds(BTreeMap<String, ErasureHold>);
 
 impl ErasureHolds {
-    pub(crate) fn of(
+    pub(crate) fn load(
         barn: &Barn,
         queue: &[(Run, u64)],
         herds: &BTreeMap<String, Herd>,
         nodes: &[AgentNode],
     ) -> Result<Self, BarnError> {
-        let (mut holds, runs) = (BTreeMap::new(), || queue.iter().map(|(run, _)| run));
+        let mut holds = BTreeMap::new();
+        let runs = || queue.iter().map(|(run, _)| run);
         for run in runs().filter(|run| run.job() == Job::Erasure) {
             let (workspace, environment) = (&run.workspace, &run.environment);
             let Some((deployment, _)) = deployment_key(workspace, environment).get(barn)? else {
@@ -99,15 +98,15 @@ impl ErasureHolds {
                 .scenarios
                 .iter()
                 .filter(|(name, deployed)| is_own(name) || deployed.after.iter().any(is_own));
-            let scenarios: BTreeSet<String> = held
-                .map(|(name, _)| scenario_id(workspace, environment, name))
+            let scenarios: BTreeSet<ScenarioId> = held
+                .map(|(name, _)| ScenarioId::new(workspace, environment, name))
                 .collect();
 
             let own = || {
                 runs().filter(|other| {
                     other.herd == run.herd
                         && !other.job().is_preview()
-                        && scenarios.contains(&scenario_id_of(other))
+                        && scenarios.contains(&ScenarioId::of(other))
                 })
             };
             let replay = own()
@@ -137,27 +136,27 @@ impl ErasureHolds {
         Ok(Self(holds))
     }
 
-    /// Why a run has to wait.
-    pub(crate) fn reason(&self, run: &Run, active: &BTreeSet<String>) -> Option<String> {
+    /// Why a run must wait, if it conflicts with an erasure or is a blocked erasure.
+    pub(crate) fn reason(&self, run: &Run, active: &BTreeSet<ScenarioId>) -> Option<String> {
         if let Some(hold) = self.0.get(&run.id) {
             if let Some(replay) = &hold.replay {
                 return Some(format!(
-                    "waits for the replay {replay}, which could add the person; \
-                     `runi runs cancel {replay}` stops that one"
+                    "waiting for the replay {replay}, which could add the data subject; cancel \
+                     it with `runi runs cancel {replay}`"
                 ));
             }
-            return (!hold.scenarios.is_disjoint(active)).then(|| {
-                "waits until the runs have ended that could bring the person back".to_owned()
-            });
+            return (!hold.scenarios.is_disjoint(active))
+                .then(|| "waiting for runs that could restore the data subject's rows".to_owned());
         }
-        let scenario = scenario_id_of(run);
+        let scenario = ScenarioId::of(run);
         let (erasure, _) = self.0.iter().find(|(_, hold)| {
             hold.is_due && !run.job().is_preview() && hold.scenarios.contains(&scenario)
         })?;
-        Some(format!("waits for the erasure {erasure}"))
+        Some(format!("waiting for the erasure {erasure}"))
     }
 
-    /// Why the person may come back after an erasure. Empty for other runs.
+    /// Warnings about how the data subject's rows could reappear after an erasure. Empty for other
+    /// runs.
     pub(crate) fn doubts(&self, run: &Run) -> Vec<String> {
         self.0
             .get(&run.id)
@@ -173,7 +172,7 @@ fn doubt(run: &Run, nodes: &[AgentNode]) -> Option<String> {
     })?;
     let (agent, scenario) = (&lost.agent, &run.scenario);
     Some(format!(
-        "the lost agent `{agent}` may still publish rows of `{scenario}`; erase again when that \
-         node is off or back"
+        "the lost agent `{agent}` may still publish rows of `{scenario}`; repeat the erasure \
+         once that node has shut down or reconnected"
     ))
 }

@@ -7,7 +7,7 @@ use crate::catalog::{cost, metadata};
 use crate::deploy::artifacts::{ARTIFACTS, BLOBS, StoredArtifact};
 use crate::deploy::deployment::{DEPLOYMENTS, Deployment, RELEASES};
 use crate::deploy::git::REPOSITORIES;
-use crate::store::keys::scenario_path;
+use crate::store::keys::ScenarioPath;
 use crate::store::runs::{RUNS, active_runs, has_ended, log_table};
 use crate::store::table::TableRow;
 use crate::store::{Barn, BarnError, Transaction};
@@ -18,34 +18,29 @@ use std::time::SystemTime;
 
 /// How many runs are retained, including their logs.
 pub(crate) const KEPT_RUNS: usize = 10_000;
-/// How many runs of each declared scenario are kept beyond that, so that busy schedules do not
-/// erase the history of others.
-const KEPT_OF_SCENARIO: usize = 10;
-/// How many releases of a workspace are kept in an environment.
+/// The additional runs retained per deployed scenario, so that busy schedules do not evict the
+/// history of others.
+const KEPT_RUNS_PER_SCENARIO: usize = 10;
+/// The number of releases retained per environment.
 pub(crate) const KEPT_RELEASES: usize = 100;
 
-/// How many keys are removed at once.
+/// The number of keys deleted per transaction.
 const BATCH: usize = 500;
 
-/// Decides which runs are kept. It has to see the newest ones first.
+/// Decides which runs are retained. It must visit runs newest first.
 #[derive(Default)]
 struct RunRetention {
     seen: usize,
-    /// How many more runs each declared scenario keeps.
-    left: BTreeMap<String, usize>,
-    /// The runs whose result a waiting one still needs.
+    /// The remaining retention quota of each deployed scenario.
+    left: BTreeMap<ScenarioPath, usize>,
+    /// The runs whose results a waiting run still needs.
     awaited: BTreeSet<String>,
 }
 
 impl RunRetention {
     fn keeps(&mut self, run: &Run) -> bool {
         self.seen += 1;
-        let left = self.left.get_mut(&scenario_path(
-            &run.workspace,
-            &run.environment,
-            &run.herd,
-            &run.scenario,
-        ));
+        let left = self.left.get_mut(&ScenarioPath::of(run));
         let is_recent = left
             .filter(|left| **left > 0)
             .map(|left| *left -= 1)
@@ -68,12 +63,12 @@ pub(crate) async fn collect_garbage(barn: &Barn) -> Result<(), BarnError> {
         ..
     } in DEPLOYMENTS.values(barn)?
     {
-        let paths = scenarios
-            .iter()
-            .map(|(name, deployed)| scenario_path(&workspace, &environment, &deployed.herd, name));
+        let paths = scenarios.iter().map(|(name, deployed)| {
+            ScenarioPath::new(&workspace, &environment, &deployed.herd, name)
+        });
         history
             .left
-            .extend(paths.map(|path| (path, KEPT_OF_SCENARIO)));
+            .extend(paths.map(|path| (path, KEPT_RUNS_PER_SCENARIO)));
     }
     history.awaited.extend(
         active_runs(barn)?
@@ -96,10 +91,10 @@ pub(crate) async fn collect_garbage(barn: &Barn) -> Result<(), BarnError> {
         }
     }
 
-    // No round continues in the meantime, because the same task does both.
-    unused.extend(decisions::unused(barn, &rounds)?);
-    unused.extend(metadata::unused(barn, now)?);
-    unused.extend(cost::unused(barn)?);
+    // No round can run concurrently, because the same task does both.
+    unused.extend(decisions::expired_keys(barn, &rounds)?);
+    unused.extend(metadata::expired_keys(barn, now)?);
+    unused.extend(cost::expired_keys(barn)?);
     unused.extend(unused_totals(barn)?);
 
     unused.extend(unused_releases(barn, now)?);
@@ -115,7 +110,7 @@ pub(crate) async fn collect_garbage(barn: &Barn) -> Result<(), BarnError> {
     }
 
     if !unused.is_empty() {
-        tracing::debug!(keys = unused.len(), "removed what nobody needs any more");
+        tracing::debug!(keys = unused.len(), "garbage collection finished");
     }
     Ok(())
 }
@@ -160,7 +155,7 @@ fn unused_releases(barn: &Barn, now: SystemTime) -> Result<Vec<String>, BarnErro
         if !used.contains(digest) && stored.uploaded + DAY < now {
             unused.extend(
                 BLOBS
-                    .with_prefix(&format!("{}/", stored.blob))
+                    .under(&stored.blob)
                     .rows(barn)?
                     .into_iter()
                     .map(|entry| entry.key),
@@ -186,7 +181,7 @@ mod tests {
             ..Run::default()
         };
         let left = ["busy", "nightly"]
-            .map(|name| (scenario_path("", "", "", name), KEPT_OF_SCENARIO))
+            .map(|name| (ScenarioPath::new("", "", "", name), KEPT_RUNS_PER_SCENARIO))
             .into();
         let mut history = RunRetention {
             seen: 0,
@@ -204,7 +199,7 @@ mod tests {
                 kept("removed", 1),
                 kept("awaited", 1)
             ],
-            [KEPT_RUNS, KEPT_OF_SCENARIO, 0, 1]
+            [KEPT_RUNS, KEPT_RUNS_PER_SCENARIO, 0, 1]
         );
     }
 }

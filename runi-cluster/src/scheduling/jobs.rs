@@ -4,15 +4,16 @@
 //! when the run ends, and the output an hour later.
 
 use super::run_manager::RunManager;
-use crate::auth::audit::{only, record_for};
+use crate::auth::audit::{only, record_as};
 use crate::auth::vault::SecretLabel;
 use crate::catalog::metadata;
 use crate::deploy::deployment::{DeployedScenario, Deployment};
-use crate::store::keys::scenario_path;
+use crate::store::keys::HerdPath;
 use crate::store::runs::{JOB_PAYLOADS, job_request_key};
-use crate::store::table::{Key, Plain, Protobuf, Table};
+use crate::store::table::{Key, Nested, Plain, Protobuf, Table};
 use crate::store::{BarnError, Transaction};
 use prost::Message;
+use runi_api::v1::audit_record::Category;
 use runi_api::v1::run::State;
 use runi_api::v1::{Job, JobOutput, Run, StartJobRequest, UsedDirectory};
 use std::borrow::Cow;
@@ -20,39 +21,21 @@ use std::io;
 use std::time::{Duration, SystemTime};
 use zeroize::Zeroizing;
 
-const DIRECTORIES: Table<UsedDirectory, Protobuf> = Table::new("directories/");
+const DIRECTORIES: Table<Nested<HerdPath, Nested<str, str>>, UsedDirectory, Protobuf> =
+    Table::new("directories/");
 
 /// The placeholder scenario name of an erasure. No real scenario can have it.
 pub(crate) const ERASURE: &str = "(erasure)";
-/// How long the output waits for whoever has started the job.
+/// How long a job's output is retained.
 const OUTPUT_TIME: Duration = Duration::from_secs(3600);
-/// The exit code for wrong arguments.
-const USAGE: u32 = 2;
-
-/// How the records of the audit log begin.
-pub(crate) const ERASURE_VERBS: [&str; 2] = ["asked for the erasure ", "ended the erasure "];
-pub(crate) const REPLAY_VERBS: [&str; 2] = ["asked for the replay ", "ended the replay "];
+/// The exit code for usage errors.
+const USAGE_EXIT_CODE: u32 = 2;
 
 fn output_key(run: &Run) -> Key<Vec<u8>, Plain> {
-    JOB_PAYLOADS.key(&format!("{}/output", run.id))
+    JOB_PAYLOADS.under(&run.id).key("output")
 }
 
-/// The data directories of a scenario, or of the whole herd for an erasure.
-fn directories_table(run: &Run) -> Table<UsedDirectory, Protobuf> {
-    let scenario = if run.job().is_for_herd() {
-        String::new()
-    } else {
-        format!("{}/", run.scenario)
-    };
-    DIRECTORIES.with_prefix(&scenario_path(
-        &run.workspace,
-        &run.environment,
-        &run.herd,
-        &scenario,
-    ))
-}
-
-/// No secret has the version 0.
+/// The associated data for a job payload. Version 0 cannot collide with a secret.
 fn label<'a>(run: &'a Run, key: &'a str) -> SecretLabel<'a> {
     SecretLabel {
         herd: &run.herd,
@@ -61,18 +44,26 @@ fn label<'a>(run: &'a Run, key: &'a str) -> SecretLabel<'a> {
     }
 }
 
-/// For the audit log: how the records of the start and of the end begin.
+/// The prefixes of the audit records for the start and the end of a job.
 fn verbs(job: Job) -> [&'static str; 2] {
     match job {
-        Job::Erasure => ERASURE_VERBS,
-        Job::ErasurePreview => ["searched for a person with the run ", ""],
-        Job::Replay => REPLAY_VERBS,
-        Job::ReplayPreview | Job::NoJob => ["read the quarantine with the run ", ""],
+        Job::Erasure => ["requested the erasure ", "finished the erasure "],
+        Job::ErasurePreview => ["searched for a data subject in the run ", ""],
+        Job::Replay => ["requested the replay ", "finished the replay "],
+        Job::ReplayPreview | Job::NoJob => ["read the quarantine in the run ", ""],
     }
 }
 
-/// Continues one of the [`verbs`].
-fn described(
+fn audit_category(job: Job) -> Category {
+    match job {
+        Job::Erasure => Category::Erasure,
+        Job::Replay => Category::Replay,
+        Job::ErasurePreview | Job::ReplayPreview | Job::NoJob => Category::General,
+    }
+}
+
+/// The rest of an audit record that begins with one of the [`verbs`].
+fn audit_description(
     Run {
         id,
         workspace,
@@ -91,8 +82,8 @@ fn described(
     format!("{id} for {about} of `{workspace}` in `{environment}`")
 }
 
-/// What a run needs. `None` if the deployment does not have its scenario, or has a job's scenarios
-/// in another herd now.
+/// The requirements of a run. `None` if its scenario is no longer deployed or, for a job, has moved
+/// to another herd.
 pub(crate) fn needs<'d>(
     deployment: &'d Deployment,
     run: &Run,
@@ -103,7 +94,7 @@ pub(crate) fn needs<'d>(
     let is_used = |(name, deployed): &(&String, &DeployedScenario)| {
         deployed.herd == run.herd && (run.job().is_for_herd() || **name == run.scenario)
     };
-    DeployedScenario::in_one_slice(
+    DeployedScenario::merged_for_job(
         deployment
             .scenarios
             .iter()
@@ -114,23 +105,25 @@ pub(crate) fn needs<'d>(
 }
 
 impl RunManager {
-    /// Adds the request of a new job to a transaction, and its record for the audit log.
+    /// Adds a new job's encrypted request and audit record to a transaction.
     pub(crate) fn with_job(
         &self,
         transaction: Transaction,
         run: &Run,
         request: &StartJobRequest,
     ) -> Result<Transaction, BarnError> {
-        let (key, [verb, _]) = (job_request_key(run), verbs(run.job()));
+        let key = job_request_key(run);
+        let [verb, _] = verbs(run.job());
         let sealed = self.vault.seal(
             label(run, &key.to_string()),
             &Zeroizing::new(request.encode_to_vec()),
         )?;
-        record_for(
+        record_as(
+            audit_category(run.job()),
             only(&run.herd),
             transaction.put(&key, &sealed),
             &run.started_by,
-            format!("{verb}{}", described(run)),
+            format!("{verb}{}", audit_description(run)),
         )
     }
 
@@ -150,7 +143,10 @@ impl RunManager {
             return Ok(transaction);
         };
 
-        let key = directories_table(run).key(&id);
+        let key = DIRECTORIES
+            .under(&HerdPath::of(run))
+            .under(&run.scenario)
+            .key(&id);
         if key.row(&self.barn)?.is_some() {
             return Ok(transaction);
         }
@@ -164,30 +160,36 @@ impl RunManager {
         ))
     }
 
-    /// Where the scenarios of a job have run. Empty for other runs.
+    /// The data directories in which a job's scenarios have run. Empty for other runs.
     pub(crate) fn used_directories(&self, run: &Run) -> Result<Vec<UsedDirectory>, BarnError> {
         if !run.job().is_some() {
             return Ok(Vec::new());
         }
-        directories_table(run).values(&self.barn)
+
+        let directories = DIRECTORIES.under(&HerdPath::of(run));
+        if run.job().is_for_herd() {
+            directories.values(&self.barn)
+        } else {
+            directories.under(&run.scenario).values(&self.barn)
+        }
     }
 
-    /// `None` if the run is not a job, or has ended.
+    /// Decrypts a job's request. `None` if the run is not a job, or has ended.
     pub(crate) fn job_request(&self, run: &Run) -> Result<Option<StartJobRequest>, BarnError> {
         let key = job_request_key(run);
         key.row(&self.barn)?
-            .map(|entry| self.opened(run, &key.to_string(), &entry.bytes))
+            .map(|entry| self.decrypt(run, &key.to_string(), &entry.bytes))
             .transpose()
     }
 
     pub(crate) fn job_output(&self, run: &Run) -> Result<Option<JobOutput>, BarnError> {
         let key = output_key(run);
         key.leased_row(&self.barn)?
-            .map(|(entry, _)| self.opened(run, &key.to_string(), &entry.bytes))
+            .map(|(entry, _)| self.decrypt(run, &key.to_string(), &entry.bytes))
             .transpose()
     }
 
-    fn opened<T: Message + Default>(
+    fn decrypt<T: Message + Default>(
         &self,
         run: &Run,
         key: &str,
@@ -199,7 +201,7 @@ impl RunManager {
         )
     }
 
-    /// Adds what follows from the end of a job to the transaction that ends it.
+    /// Adds a job's output, catalog updates and audit record to the transaction that ends it.
     pub(crate) fn end_job(
         &self,
         mut transaction: Transaction,
@@ -220,10 +222,12 @@ impl RunManager {
 
         match run.job() {
             Job::Replay => transaction = self.catalogs.credit(transaction, run)?,
-            // It has not started, or its request was wrong.
+            // The erasure never started, or its request was invalid.
             Job::Erasure
-                if run.attempt == 0 || output.is_some_and(|output| output.exit_code == USAGE) => {}
-            // Nobody can tell whose rows they are, because their sensitive cells are hidden.
+                if run.attempt == 0
+                    || output.is_some_and(|output| output.exit_code == USAGE_EXIT_CODE) => {}
+            // Sensitive cells in samples are redacted, so the data subject's rows cannot be
+            // identified. Delete all samples.
             Job::Erasure => transaction = metadata::forget_examples(&self.barn, transaction, run)?,
             Job::NoJob | Job::ErasurePreview | Job::ReplayPreview => return Ok(transaction),
         }
@@ -232,19 +236,20 @@ impl RunManager {
         let failure = if run.state() == State::Succeeded {
             ""
         } else {
-            " without success"
+            " unsuccessfully"
         };
-        // A transaction has one record, so this one also stands for a cancellation.
+        // A transaction has only one audit record, so this one also covers a cancellation.
         let who = if run.state() == State::Cancelled {
             &run.cancelled_by
         } else {
             &run.started_by
         };
-        record_for(
+        record_as(
+            audit_category(run.job()),
             only(&run.herd),
             transaction,
             who,
-            format!("{verb}{}{failure}: {}", described(run), run.reason),
+            format!("{verb}{}{failure}: {}", audit_description(run), run.reason),
         )
     }
 }

@@ -17,8 +17,8 @@ use crate::catalog::budgets::{self, budgets};
 use crate::catalog::deliveries::written_for;
 use crate::deploy::deployment::{DEPLOYMENTS, DeployedScenario, Deployment};
 use crate::deploy::overrides;
-use crate::store::keys::environment_id;
-use crate::store::runs::{RUNS, UPSTREAM_PHRASE, active_runs, scenario_id_of};
+use crate::store::keys::{EnvironmentId, ScenarioId};
+use crate::store::runs::{RUNS, active_runs};
 use crate::store::{Barn, BarnError};
 use futures::{StreamExt, TryStreamExt, stream};
 use runi_api::v1::run::State;
@@ -68,10 +68,10 @@ async fn recover_if_lost(
 ) -> Result<(), BarnError> {
     let missing_since = controller.agents.missing_since(&run.agent);
     let reason = if missing_since.is_some_and(|since| since.elapsed() > agent_timeout()) {
-        format!("the agent `{}` is lost", run.agent)
-    } else if !controller.agents.knows(&run) {
+        format!("the agent `{}` was lost", run.agent)
+    } else if !controller.agents.has_received(&run) {
         // The assignment was committed, but the leader timed out before it sent the order.
-        format!("the agent `{}` did not get it", run.agent)
+        format!("the agent `{}` did not receive the run", run.agent)
     } else {
         return Ok(());
     };
@@ -85,6 +85,8 @@ enum Admission {
     Ready,
     Blocked(String),
     Skip(String),
+    /// Skipped because an upstream run did not succeed.
+    UpstreamFailed(String),
 }
 
 /// The snapshot that a round decides from, and the decisions made so far.
@@ -96,15 +98,15 @@ struct SchedulingRound<'c> {
     nodes: Arc<[AgentNode]>,
     holds: ErasureHolds,
     streams: StreamSupervision,
-    /// The artifact of the newest queued run, by scenario id.
-    newest_artifacts: BTreeMap<String, String>,
+    /// The artifact of each scenario's newest queued run.
+    newest_artifacts: BTreeMap<ScenarioId, String>,
     /// Read on first use. The cache may be older than the queue.
-    deployments: BTreeMap<String, Option<Arc<Deployment>>>,
+    deployments: BTreeMap<EnvironmentId, Option<Arc<Deployment>>>,
 
     load: ClusterLoad,
     record: RoundRecorder,
     /// The ids of the scenarios that are running or about to start.
-    active: BTreeSet<String>,
+    active: BTreeSet<ScenarioId>,
     /// The first run of each herd that waits for capacity.
     first_waiting: BTreeMap<String, Run>,
     /// Every admitted request, for the autoscaler.
@@ -139,18 +141,18 @@ impl<'c> SchedulingRound<'c> {
         let drained = membership.drained()?;
         let nodes = agents.nodes(&drained, &membership.full_nodes()?);
         let load = ClusterLoad::new(&nodes, herds.values(), running());
-        let holds = ErasureHolds::of(barn, queue, &herds, &nodes)?;
+        let holds = ErasureHolds::load(barn, queue, &herds, &nodes)?;
         let streams =
-            StreamSupervision::of(barn, &drained, cache, queue, &herds, &budgets, &holds)?;
+            StreamSupervision::evaluate(barn, &drained, cache, queue, &herds, &budgets, &holds)?;
 
         // The queue is ordered by age, so the last entry of a scenario wins.
         let newest_artifacts = runs()
-            .filter(|run| !takes_newest(run))
-            .map(|run| (scenario_id_of(run), run.artifact.clone()))
+            .filter(|run| !uses_latest_version(run))
+            .map(|run| (ScenarioId::of(run), run.artifact.clone()))
             .collect();
         let active = running()
             .filter(|run| !run.job().is_preview())
-            .map(scenario_id_of)
+            .map(ScenarioId::of)
             .collect();
 
         Ok(Self {
@@ -176,7 +178,7 @@ impl<'c> SchedulingRound<'c> {
     /// Skips, delays or places one waiting run.
     async fn schedule(&mut self, mut run: Run, revision: u64) -> Result<(), BarnError> {
         if self.is_superseded(&run) {
-            let reason = "a newer version of the scenario runs instead";
+            let reason = "superseded by a newer version of the scenario";
             return self.skip(run, revision, reason).await;
         }
 
@@ -185,13 +187,17 @@ impl<'c> SchedulingRound<'c> {
             .as_deref()
             .and_then(|deployment| Some((deployment, jobs::needs(deployment, &run)?)));
         let Some((deployment, deployed)) = declared else {
-            let reason = "the scenario is not declared any more";
+            let reason = "the scenario is no longer deployed";
             return self.skip(run, revision, reason).await;
         };
 
         match self.admit(&run, &deployed)? {
             Admission::Ready => self.place(run, revision, deployment, &deployed),
             Admission::Skip(reason) => self.skip(run, revision, &reason).await,
+            Admission::UpstreamFailed(reason) => {
+                run.upstream_failed = true;
+                self.skip(run, revision, &reason).await
+            }
             Admission::Blocked(reason) => {
                 if run.reason != reason {
                     run.reason.clone_from(&reason);
@@ -204,14 +210,14 @@ impl<'c> SchedulingRound<'c> {
     }
 
     fn is_superseded(&self, run: &Run) -> bool {
-        let newest = self.newest_artifacts.get(&scenario_id_of(run));
-        !takes_newest(run)
+        let newest = self.newest_artifacts.get(&ScenarioId::of(run));
+        !uses_latest_version(run)
             && run.following.is_none()
             && newest.is_some_and(|newest| *newest != run.artifact)
     }
 
     fn deployment_of(&mut self, run: &Run) -> Result<Option<Arc<Deployment>>, BarnError> {
-        let id = environment_id(&run.workspace, &run.environment);
+        let id = EnvironmentId::new(&run.workspace, &run.environment);
         if let Some(known) = self.deployments.get(&id) {
             return Ok(known.clone());
         }
@@ -232,7 +238,7 @@ impl<'c> SchedulingRound<'c> {
     /// Checks everything except capacity.
     fn admit(&self, run: &Run, deployed: &DeployedScenario) -> Result<Admission, BarnError> {
         if !run.interval.is_empty() && !backfill::fits(run, deployed) {
-            let reason = "the scenario has another interval or another herd now";
+            let reason = "the scenario's interval or herd has changed";
             return Ok(Admission::Skip(reason.to_owned()));
         }
         if let Some(reason) = self.holds.reason(run, &self.active) {
@@ -240,8 +246,8 @@ impl<'c> SchedulingRound<'c> {
         }
 
         // Both runs would write the same outputs.
-        if self.active.contains(&scenario_id_of(run)) && !run.job().is_preview() {
-            let reason = "waits for an earlier run of the same scenario";
+        if self.active.contains(&ScenarioId::of(run)) && !run.job().is_preview() {
+            let reason = "waiting for an earlier run of the same scenario";
             return Ok(Admission::Blocked(reason.to_owned()));
         }
 
@@ -252,7 +258,7 @@ impl<'c> SchedulingRound<'c> {
 
         // Erasures have legal deadlines, so budgets do not apply to them.
         if !run.job().is_for_herd()
-            && let Some(reason) = self.budgets.get(&run.herd).and_then(budgets::stop)
+            && let Some(reason) = self.budgets.get(&run.herd).and_then(budgets::stop_reason)
         {
             return Ok(Admission::Blocked(reason));
         }
@@ -262,7 +268,7 @@ impl<'c> SchedulingRound<'c> {
             && rank(first) > rank(run)
         {
             let reason = format!(
-                "waits for `{}`, which has a higher priority",
+                "waiting for `{}`, which has a higher priority",
                 first.scenario
             );
             return Ok(Admission::Blocked(reason));
@@ -279,7 +285,8 @@ impl<'c> SchedulingRound<'c> {
         deployment: &Deployment,
         deployed: &DeployedScenario,
     ) -> Result<(), BarnError> {
-        let (barn, nodes) = (&self.controller.barn, Arc::clone(&self.nodes));
+        let barn = &self.controller.barn;
+        let nodes = Arc::clone(&self.nodes);
 
         // Quotas and overrides may have changed since the run was created.
         let herd = self.herds.get(&run.herd);
@@ -288,7 +295,7 @@ impl<'c> SchedulingRound<'c> {
             erasures::fit(barn, &mut run, deployment, herd, &nodes)?;
         }
 
-        let request = PlacementRequest::of(&run);
+        let request = PlacementRequest::for_run(&run);
         self.admitted.push(request.clone());
         match self.load.place(&request, &nodes) {
             Ok(placement) => {
@@ -312,7 +319,7 @@ impl<'c> SchedulingRound<'c> {
         if matches!(wait, WaitReason::ForRuns(_)) {
             hint = self
                 .streams
-                .in_the_way(&run.herd, self.load.is_within_quotas(&request));
+                .capacity_hint(&run.herd, self.load.is_within_quotas(&request));
             self.first_waiting
                 .entry(run.herd.clone())
                 .or_insert_with(|| run.clone());
@@ -349,13 +356,13 @@ impl<'c> SchedulingRound<'c> {
         for (executor, node) in run.executors.iter_mut().zip(&placement.executors) {
             executor.agent.clone_from(&node.name);
         }
-        if takes_newest(&run) {
+        if uses_latest_version(&run) {
             run.artifact.clone_from(&deployment.artifact);
-            run.again |= backfill::reads_new_rows(barn, &run)?;
+            run.rerun |= backfill::has_reprocessed_upstream(barn, &run)?;
         }
 
         if !run.job().is_preview() {
-            self.active.insert(scenario_id_of(&run));
+            self.active.insert(ScenarioId::of(&run));
         }
         let herd = self.herds.get(&run.herd);
         self.assignments.push(RunAssignment {
@@ -379,7 +386,7 @@ impl<'c> SchedulingRound<'c> {
         controller.agents.set_ready(self.admitted);
         self.record.store(&controller.barn, &self.nodes).await?;
 
-        // Wait forevery dispatch even if one fails: some runs are already stored as running.
+        // Wait for every dispatch even if one fails: some runs are already stored as running.
         let policy = controller.artifacts.run_policy()?;
         let dispatched: Vec<_> = stream::iter(self.assignments)
             .map(|assignment| dispatch(controller, assignment, &policy))
@@ -388,7 +395,14 @@ impl<'c> SchedulingRound<'c> {
             .await;
         dispatched.into_iter().collect::<Result<(), _>>()?;
 
-        stream::iter(self.still_waiting).map(|(run, revision)| async move { controller.runs.save(&run, revision).await.map(drop) }).buffer_unordered(MAX_CONCURRENT_WRITES).try_collect().await
+        stream::iter(self.still_waiting)
+            .map(|(run, revision)| async move {
+                let saved = controller.runs.save(&run, revision).await;
+                saved.map(drop)
+            })
+            .buffer_unordered(MAX_CONCURRENT_WRITES)
+            .try_collect()
+            .await
     }
 }
 
@@ -399,9 +413,9 @@ fn agent_timeout() -> Duration {
     seconds.flatten().map_or(AGENT_TIMEOUT, Duration::from_secs)
 }
 
-/// Whether a run gets the newest version of its scenario, because no other run would process its
-/// interval or do its job.
-fn takes_newest(run: &Run) -> bool {
+/// Whether a run uses the newest version of its scenario instead of being superseded, because no
+/// other run would process its interval or job.
+fn uses_latest_version(run: &Run) -> bool {
     !run.interval.is_empty() || run.job().is_some()
 }
 
@@ -422,17 +436,17 @@ fn check_upstream(barn: &Barn, run: &Run) -> Result<Admission, BarnError> {
                     .as_ref()
                     .is_some_and(|following| following.caught_up) => {}
             State::Waiting | State::Running | State::Unspecified => {
-                waiting = Some(format!("waits for `{}`", before.scenario))
+                waiting = Some(format!("waiting for `{}`", before.scenario))
             }
             State::Failed => {
-                return Ok(Admission::Skip(format!(
-                    "`{}`, {UPSTREAM_PHRASE}, has failed",
+                return Ok(Admission::UpstreamFailed(format!(
+                    "upstream scenario `{}` failed",
                     before.scenario
                 )));
             }
             State::Cancelled | State::Skipped => {
-                return Ok(Admission::Skip(format!(
-                    "`{}`, {UPSTREAM_PHRASE}, did not run",
+                return Ok(Admission::UpstreamFailed(format!(
+                    "upstream scenario `{}` did not run",
                     before.scenario
                 )));
             }

@@ -17,7 +17,7 @@ use runi_model::ir;
 use runi_telemetry::EndCause;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How often a run is given to another agent before it fails.
+/// The maximum number of attempts for a run whose agents are lost.
 pub(crate) const MAX_ATTEMPTS: u32 = 5;
 
 /// Creates runs that wait for their upstream runs.
@@ -52,7 +52,7 @@ pub(crate) fn new_runs<'h>(
     ids.iter().filter_map(run).collect()
 }
 
-/// A run that waits for no other one. The controller fits its limits to the herd again before it
+/// Creates a run without upstream dependencies. The controller recomputes its limits before it
 /// starts.
 pub(crate) fn new_run(
     id: String,
@@ -78,7 +78,7 @@ pub(crate) fn new_run(
 
     set_limits(&mut run, deployed, herd);
     add_event(&mut run, format!("started by {by}"));
-    change(&mut run, State::Waiting, "waits for an agent");
+    change(&mut run, State::Waiting, "waiting for an agent");
     run
 }
 
@@ -99,14 +99,14 @@ pub(crate) fn add_event(run: &mut Run, message: impl Into<String>) {
     });
 }
 
-/// Says which round of the scheduler has caused the last event.
+/// Attributes the last event to a scheduling round.
 pub(crate) fn decided_in(run: &mut Run, round: &str) {
     if let Some(event) = run.events.last_mut() {
         round.clone_into(&mut event.round);
     }
 }
 
-/// Changes the state, and explains why.
+/// Transitions a run to `state`, and records the reason.
 pub(crate) fn change(run: &mut Run, state: State, reason: impl Into<String>) {
     run.set_state(state);
     run.reason = reason.into();
@@ -167,8 +167,8 @@ pub(crate) fn mark_lost(run: &mut Run, why: &str) {
         true if run.attempt >= MAX_ATTEMPTS => change(
             run,
             State::Failed,
-            format!("{why}, for the {MAX_ATTEMPTS}th time"),
+            format!("{why}; giving up after {MAX_ATTEMPTS} attempts"),
         ),
-        true => change(run, State::Waiting, format!("{why}; it will run again")),
+        true => change(run, State::Waiting, format!("{why}; retrying")),
     }
 }

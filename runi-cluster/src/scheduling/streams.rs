@@ -1,9 +1,9 @@
 //! Supervises streams: the leader keeps one run active for each stream that is neither scheduled
 //! nor paused.
 //!
-//! These are ordinary runs, one after the other. The agent ends each after an hour, and the
-//! controller asks one to stop when something has changed. A new run requires the revision of the
-//! key that names the last one, so two leaders cannot both start it.
+//! A stream is a sequence of ordinary runs. The agent ends each after an hour, and the controller
+//! stops one when its configuration changes. A new run is conditional on the revision of the
+//! latest-run key, so two leaders cannot both start it.
 
 use super::erasures::ErasureHolds;
 use super::run_manager::RunManager;
@@ -14,10 +14,8 @@ use crate::catalog::budgets;
 use crate::deploy::deployment::{DeployedScenario, Deployment, deployment_key};
 use crate::deploy::drift::{self, paused_key, stream_paused_by};
 use crate::deploy::overrides;
-use crate::store::keys::scenario_key;
-use crate::store::runs::{
-    RUNS, has_ended, latest_key, latest_run, put_run, reserved, scenario_id_of,
-};
+use crate::store::keys::{ScenarioId, UsageId};
+use crate::store::runs::{RUNS, has_ended, latest_key, latest_run, put_run, reserved};
 use crate::store::{Barn, BarnError, Transaction};
 use crate::util::now;
 use prost_types::Timestamp;
@@ -30,26 +28,30 @@ use runi_telemetry::ScenarioLabels;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 
-/// Who starts and stops the runs. No account has this name.
-const BY: &str = "the cluster";
+/// The actor that starts and stops stream runs. It is not a valid account name.
+const ACTOR: &str = "the cluster";
 /// The maximum restart backoff. A run that lasts this long resets the backoff.
 const MAX_BACKOFF_SECONDS: i64 = 300;
 const RESTART: RetryPolicy = RetryPolicy::exponential(Duration::from_secs(1))
     .max_delay(Duration::from_secs(MAX_BACKOFF_SECONDS.unsigned_abs()));
-/// The shortest time from the start of a run that ends by itself to the next one. A file that it
-/// reads may be replaced all the time.
+/// The minimum time between starts when runs end on their own, which happens continually if an
+/// input file keeps being replaced.
 const MIN_RESTART_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A stream that the cluster keeps running.
+/// The supervision state of a continuous stream.
 pub(crate) struct StreamService {
     pub paused_by: Option<String>,
-    /// Its newest run, and the revision of the key that names it.
+    /// The latest run. `revision` is that of the key that points to it.
     last: Option<Run>,
     revision: u64,
 }
 
 impl StreamService {
-    pub(crate) fn of(barn: &Barn, deployment: &Deployment, name: &str) -> Result<Self, BarnError> {
+    pub(crate) fn load(
+        barn: &Barn,
+        deployment: &Deployment,
+        name: &str,
+    ) -> Result<Self, BarnError> {
         let Deployment {
             workspace,
             environment,
@@ -64,10 +66,11 @@ impl StreamService {
         })
     }
 
-    /// When it starts again. `None` unless its last run has failed.
+    /// When the stream restarts. `None` unless its last run failed.
     pub(crate) fn restart(&self) -> Option<Timestamp> {
         let last = self.last.as_ref().filter(|_| self.paused_by.is_none())?;
-        let (ended, retries) = (last.ended?, failures(last).checked_sub(1)?);
+        let ended = last.ended?;
+        let retries = failures(last).checked_sub(1)?;
         Some(Timestamp {
             seconds: ended
                 .seconds
@@ -87,7 +90,7 @@ impl StreamService {
             .is_some_and(|run| run.state() == State::Running && has_reported(run))
     }
 
-    /// Whether its last run has ended, or has been asked to.
+    /// Whether the last run has ended or is stopping.
     pub(crate) fn is_stopped(&self) -> bool {
         self.last
             .as_ref()
@@ -101,40 +104,40 @@ impl StreamService {
                 .duration_since(SystemTime::now())
                 .ok()
         });
-        // If more is left, the clock of an earlier leader was ahead.
+        // A longer delay means that an earlier leader's clock was ahead.
         let is_delayed = left
             .is_some_and(|left| left <= Duration::from_secs(MAX_BACKOFF_SECONDS.unsigned_abs()));
         let finished = self
             .last
             .as_ref()
             .filter(|last| last.state() == State::Succeeded && last.cancelled_by.is_empty());
-        let turn =
+        let since_start =
             finished.and_then(|last| SystemTime::try_from(last.started?).ok()?.elapsed().ok());
-        let is_early = turn.is_some_and(|turn| turn < MIN_RESTART_INTERVAL);
+        let is_early = since_start.is_some_and(|since_start| since_start < MIN_RESTART_INTERVAL);
         self.paused_by.is_none()
             && self.last.as_ref().is_none_or(has_ended)
             && !is_delayed
             && !is_early
     }
 
-    /// What the next run knows from the last one. Another herd must not learn it.
+    /// The status that the next run inherits from the last one. It never crosses herds.
     fn inherited(&self, herd: &str) -> Following {
         let Some(last) = self.last.as_ref().filter(|last| last.herd == herd) else {
             return Following::default();
         };
-        let known = Following {
+        let status = Following {
             reported: None,
             caught_up: false,
             failures: failures(last),
             ..last.following.clone().unwrap_or_default()
         };
-        if known.failures == 0 {
-            known
+        if status.failures == 0 {
+            status
         } else {
             Following {
                 last_error: last.reason.clone(),
                 last_failed: last.ended,
-                ..known
+                ..status
             }
         }
     }
@@ -172,18 +175,18 @@ pub(crate) async fn start_due_runs(
     deployments.update(barn)?;
     for (key, (deployment, revision)) in &deployments.all {
         for (name, deployed) in deployment.services() {
-            let service = StreamService::of(barn, deployment, name)?;
+            let service = StreamService::load(barn, deployment, name)?;
             if !service.is_due() {
                 continue;
             }
 
             let id = RUNS.new_ids(barn)?.next().unwrap_or_default();
             let following = Some(service.inherited(&deployed.herd));
-            // As with a schedule, `due` says that nobody has asked for the run.
+            // As with a schedule, `due` marks the run as not manual.
             let run = Run {
                 following,
                 due: now(),
-                ..new_run(id, deployment, name, deployed, BY, None)
+                ..new_run(id, deployment, name, deployed, ACTOR, None)
             };
 
             let transaction = Transaction::default()
@@ -198,16 +201,16 @@ pub(crate) async fn start_due_runs(
     Ok(())
 }
 
-/// What a round of the controller knows about the runs of streams.
+/// The stream decisions of one scheduling round.
 pub(crate) struct StreamSupervision {
-    /// Why runs have to stop, by their ids.
+    /// The reasons to stop runs, by run id.
     pub stops: BTreeMap<String, String>,
-    /// The herds and the scenarios of those that continue running.
+    /// The herd and scenario of each stream that keeps running.
     running: BTreeSet<(String, String)>,
 }
 
 impl StreamSupervision {
-    pub(crate) fn of(
+    pub(crate) fn evaluate(
         barn: &Barn,
         drained: &BTreeSet<String>,
         deployments: &DeploymentCache,
@@ -223,15 +226,16 @@ impl StreamSupervision {
                 .filter(|run| !run.job().is_preview())
         };
         // The queue has the oldest runs first.
-        let newest: BTreeMap<String, &Run> = runs().map(|run| (scenario_id_of(run), run)).collect();
+        let newest: BTreeMap<ScenarioId, &Run> =
+            runs().map(|run| (ScenarioId::of(run), run)).collect();
         let mut streams = Self {
             stops: BTreeMap::new(),
             running: BTreeSet::new(),
         };
 
         for run in runs().filter(|run| run.following.is_some() && run.cancelled_by.is_empty()) {
-            // The order of the queue cannot tell this. A person may get the id of a run just before
-            // the leader does, and store it later.
+            // Queue order is not enough: a manual run may get its id just before the leader's run,
+            // and be stored after it.
             let is_replaced = latest_key(run)
                 .value(barn)?
                 .is_some_and(|latest| latest != run.id);
@@ -241,28 +245,32 @@ impl StreamSupervision {
                 stream_paused_by(barn, &run.workspace, &run.environment, &run.scenario)?,
             ) {
                 (None, _) => Some(
-                    "the scenario is removed, has a schedule now, or is not a stream any more"
+                    "the scenario was removed, now has a schedule, or is no longer a stream"
                         .to_owned(),
                 ),
                 (_, Some(by)) => Some(format!(
-                    "{by} has paused it; `runi runs resume {}` lets it go on",
+                    "paused by {by}; resume it with `runi runs resume {}`",
                     run.scenario
                 )),
-                _ if is_replaced => Some("a newer run replaces it".to_owned()),
+                _ if is_replaced => Some("superseded by a newer run".to_owned()),
                 _ if newest
-                    .get(&scenario_id_of(run))
+                    .get(&ScenarioId::of(run))
                     .is_some_and(|newest| newest.job().is_some()) =>
                 {
-                    Some("a replay waits for it".to_owned())
+                    Some("a replay is pending".to_owned())
                 }
                 _ if run.state() != State::Running => None,
                 _ if reserved(run).any(|(agent, _)| drained.contains(agent)) => {
-                    Some("its node is drained".to_owned())
+                    Some("its node is draining".to_owned())
                 }
                 _ if holds.reason(run, &BTreeSet::new()).is_some() => {
-                    Some("an erasure waits for it".to_owned())
+                    Some("an erasure is pending".to_owned())
                 }
-                _ if budgets.get(&run.herd).and_then(budgets::stop).is_some() => {
+                _ if budgets
+                    .get(&run.herd)
+                    .and_then(budgets::stop_reason)
+                    .is_some() =>
+                {
                     Some("its herd has used up its budget".to_owned())
                 }
                 (Some(deployed), None) => {
@@ -290,24 +298,24 @@ impl StreamSupervision {
         Ok(streams)
     }
 
-    /// Continues the reason why a run waits for room, if streams have this room. Otherwise people
-    /// would expect it to be free soon.
-    pub(crate) fn in_the_way(&self, herd: &str, is_within_quotas: bool) -> String {
-        const UNTIL: &str = "room for up to an hour";
+    /// A hint to append to a wait reason when streams hold the capacity, which users would
+    /// otherwise expect to be free soon.
+    pub(crate) fn capacity_hint(&self, herd: &str, is_within_quotas: bool) -> String {
+        const UNTIL: &str = "capacity for up to an hour";
         match self.running.iter().find(|(own, _)| own == herd) {
             _ if is_within_quotas && !self.running.is_empty() => {
-                format!("; streams keep their {UNTIL}, so add a node")
+                format!("; streams hold their {UNTIL}, so add a node")
             }
             Some((_, name)) => format!(
-                "; the stream `{name}` keeps its {UNTIL}, so raise `[quotas]`, or use \
-                 `runi runs pause {name}`"
+                "; the stream `{name}` holds its {UNTIL}, so raise `[quotas]`, or use `runi runs \
+                 pause {name}`"
             ),
             None => String::new(),
         }
     }
 }
 
-/// `None` if the cluster must not keep the scenario of a run running.
+/// The run's scenario, or `None` if it is no longer a continuous stream.
 fn declared(
     barn: &Barn,
     deployments: &DeploymentCache,
@@ -329,18 +337,19 @@ fn declared(
 }
 
 impl RunManager {
-    /// Cancels a run that waits. One that runs succeeds when its agent has stopped it.
+    /// Stops a stream's run. A waiting run is cancelled; a running one succeeds once its agent has
+    /// stopped it.
     pub(crate) async fn stop_stream(
         &self,
         mut run: Run,
         revision: u64,
         why: &str,
     ) -> Result<(), BarnError> {
-        BY.clone_into(&mut run.cancelled_by);
+        ACTOR.clone_into(&mut run.cancelled_by);
         if run.state() == State::Waiting {
             change(&mut run, State::Cancelled, why);
         } else {
-            add_event(&mut run, format!("stops, because {why}"));
+            add_event(&mut run, format!("stopping: {why}"));
         }
         if self.save(&run, revision).await? && !has_ended(&run) {
             self.agents.cancel(&run);
@@ -348,7 +357,7 @@ impl RunManager {
         Ok(())
     }
 
-    /// Stores what a run has done so far. `false` if the run has changed in the meantime.
+    /// Stores a run's progress. Returns `false` on a write conflict.
     pub(crate) async fn save_progress(
         &self,
         mut run: Run,
@@ -359,15 +368,16 @@ impl RunManager {
         (following.backlog, following.reported) = (progress.backlog, now());
         following.caught_up |= progress.caught_up;
         run.record.clone_from(&progress.record);
-        // Nobody has accepted the gaps that a later attempt may find.
+        // Accepting gaps does not extend to those that a later attempt finds.
         run.accept_gaps = false;
 
-        // The queue stays as it is, so this causes no round of the controller.
+        // The queue is unchanged, so this does not trigger a scheduling round.
         let mut transaction = Transaction::default()
             .require(RUNS.key(&run.id), revision)
             .put(&RUNS.key(&run.id), &run);
 
-        // Its batches are published, so datasets must not look stale or failed until it ends.
+        // The batches are already published, so datasets must not look stale or failed while the
+        // run continues.
         let so_far = Run {
             state: State::Succeeded.into(),
             reason: String::new(),
@@ -387,7 +397,7 @@ impl RunManager {
             scenario: name,
             ..
         } = so_far;
-        let key = TOTALS.key(&scenario_key(&ScenarioLabels {
+        let key = TOTALS.key(&UsageId::new(&ScenarioLabels {
             herd,
             workspace,
             environment,
@@ -422,14 +432,14 @@ impl RunManager {
     }
 }
 
-/// The streams of a deployment, as `runi runs ps --schedules` lists them. The caller has to hide
-/// those of other herds.
+/// The streams of a deployment, as `runi runs ps --schedules` lists them. The caller must filter
+/// them by permission.
 pub(crate) fn describe(
     barn: &Barn,
     deployment: &Deployment,
 ) -> Result<Vec<api::Schedule>, BarnError> {
     let describe = |(name, deployed): (&String, &DeployedScenario)| {
-        let service = StreamService::of(barn, deployment, name)?;
+        let service = StreamService::load(barn, deployment, name)?;
         let last = service
             .last
             .as_ref()

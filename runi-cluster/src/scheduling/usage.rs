@@ -6,7 +6,7 @@
 use super::run_manager::RunManager;
 use crate::catalog::cost;
 use crate::deploy::deployment::{DEPLOYMENTS, Deployment};
-use crate::store::keys::scenario_key;
+use crate::store::keys::UsageId;
 use crate::store::runs::{RUNS, has_ended, reserved};
 use crate::store::table::Table;
 use crate::store::{Barn, BarnError, Transaction};
@@ -21,9 +21,9 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 
-pub(crate) const TOTALS: Table<ScenarioTotals> = Table::new("totals/");
+pub(crate) const TOTALS: Table<UsageId, ScenarioTotals> = Table::new("totals/");
 
-/// Adds what the current attempt has used, unless the run has this already.
+/// Records the usage of the current attempt. Idempotent.
 pub(crate) fn end_attempt(run: &mut Run, usage: Usage) {
     if run
         .usage
@@ -60,8 +60,8 @@ fn attempt(usage: &Usage) -> AttemptTelemetry {
     }
 }
 
-fn described(run: &Run, work: WorkSummary) -> runi_telemetry::RunTelemetry {
-    // Other events can have the message of an error.
+fn to_telemetry(run: &Run, work: WorkSummary) -> runi_telemetry::RunTelemetry {
+    // Other events may contain error messages.
     let decisions = run.events.iter().filter(|event| !event.round.is_empty());
     runi_telemetry::RunTelemetry {
         id: run.id.parse().unwrap_or_default(),
@@ -81,7 +81,7 @@ fn described(run: &Run, work: WorkSummary) -> runi_telemetry::RunTelemetry {
     }
 }
 
-/// Why a run has ended. `attempt` is the one that has ended with it.
+/// The end cause of a run. `attempt` is the attempt that ended with it, if any.
 fn cause(run: &Run, attempt: Option<&AttemptTelemetry>) -> EndCause {
     match (run.state(), attempt.map(|attempt| attempt.cause)) {
         (State::Succeeded, _) => EndCause::Success,
@@ -92,10 +92,10 @@ fn cause(run: &Run, attempt: Option<&AttemptTelemetry>) -> EndCause {
     }
 }
 
-/// What a change of its state has done to a run.
+/// A state transition of a run, as telemetry sees it.
 struct RunTransition {
     run: runi_telemetry::RunTelemetry,
-    /// The attempt that has ended with it.
+    /// The attempt that ended with this transition.
     attempt: Option<AttemptTelemetry>,
     start: Option<SystemTime>,
     end: Option<(EndCause, SystemTime)>,
@@ -103,7 +103,7 @@ struct RunTransition {
 
 impl RunTransition {
     /// `None` if the stored run has the same state.
-    fn of(barn: &Barn, run: &Run, work: WorkSummary) -> Result<Option<Self>, BarnError> {
+    fn detect(barn: &Barn, run: &Run, work: WorkSummary) -> Result<Option<Self>, BarnError> {
         let before = RUNS
             .get(barn, &run.id)?
             .map(|(before, _)| before)
@@ -111,36 +111,36 @@ impl RunTransition {
         if before.state == run.state {
             return Ok(None);
         }
-        let told = described(run, work);
-        let attempt = told.attempts.get(before.usage.len()).cloned();
+        let run_telemetry = to_telemetry(run, work);
+        let attempt = run_telemetry.attempts.get(before.usage.len()).cloned();
         let end = has_ended(run).then(|| (cause(run, attempt.as_ref()), time(run.ended)));
-        // A run that ends without an attempt has to start for its receivers, too.
+        // Receivers need a start event even for a run that ends without an attempt.
         let start = (before.attempt == 0 && (run.attempt > 0 || end.is_some()))
             .then(|| time(run.started.or(run.ended)));
         Ok(Some(Self {
-            run: told,
+            run: run_telemetry,
             attempt,
             start,
             end,
         }))
     }
 
-    fn tell(&self, telemetry: &Telemetry) {
+    fn emit(&self, telemetry: &Telemetry) {
         if let Some(time) = self.start {
-            telemetry.started(&self.run, time);
+            telemetry.run_started(&self.run, time);
         }
         match self.end {
-            Some((cause, time)) => telemetry.ended(&self.run, cause, time),
-            None if self.attempt.is_some() => telemetry.repeated(&self.run, SystemTime::now()),
+            Some((cause, time)) => telemetry.run_ended(&self.run, cause, time),
+            None if self.attempt.is_some() => telemetry.run_retried(&self.run, SystemTime::now()),
             None => {}
         }
     }
 }
 
 impl RunManager {
-    /// Commits a transaction that changes a run, and requires its revision. `false` if its
-    /// conditions do not hold, or if another run has changed the same sums at the same time. `work`
-    /// is what the agent has reported.
+    /// Commits a transaction that changes a run and is conditional on its revision. `work` is the
+    /// agent's report. Returns `false` if a condition fails, including a concurrent update of the
+    /// same totals.
     pub(crate) async fn commit_run(
         &self,
         transaction: Transaction,
@@ -158,15 +158,15 @@ impl RunManager {
         runs: Vec<(&Run, WorkSummary)>,
     ) -> Result<bool, BarnError> {
         // The totals of scenarios with their revisions, and whether they have changed.
-        let mut sums: BTreeMap<String, ((ScenarioTotals, u64), bool)> = BTreeMap::new();
+        let mut sums: BTreeMap<UsageId, ((ScenarioTotals, u64), bool)> = BTreeMap::new();
         let mut transitions = Vec::new();
 
         for (run, work) in runs {
-            let Some(mut transition) = RunTransition::of(&self.barn, run, work)? else {
+            let Some(mut transition) = RunTransition::detect(&self.barn, run, work)? else {
                 continue;
             };
             let RunTransition {
-                run: told,
+                run: run_telemetry,
                 attempt,
                 end,
                 ..
@@ -176,7 +176,8 @@ impl RunManager {
                 let memory = reserved(run)
                     .map(|(_, limits)| limits.memory)
                     .fold(0, u64::saturating_add);
-                transaction = cost::charge(&self.barn, transaction, told, attempt, memory)?;
+                transaction =
+                    cost::charge(&self.barn, transaction, run_telemetry, attempt, memory)?;
             }
 
             // Jobs are billed, but must neither raise nor clear alerts for their scenario.
@@ -184,16 +185,17 @@ impl RunManager {
                 continue;
             }
 
-            let ((totals, _), has_changed) = match sums.entry(scenario_key(&told.scenario)) {
-                Entry::Occupied(known) => known.into_mut(),
-                Entry::Vacant(place) => {
-                    let stored = TOTALS.get(&self.barn, place.key())?.unwrap_or_default();
-                    place.insert((stored, false))
+            let ((totals, _), has_changed) = match sums.entry(UsageId::new(&run_telemetry.scenario))
+            {
+                Entry::Occupied(occupied) => occupied.into_mut(),
+                Entry::Vacant(vacant) => {
+                    let stored = TOTALS.get(&self.barn, vacant.key())?.unwrap_or_default();
+                    vacant.insert((stored, false))
                 }
             };
 
             if let Some(attempt) = attempt {
-                totals.add_attempt(attempt, &told.work);
+                totals.add_attempt(attempt, &run_telemetry.work);
             }
             if let Some((cause, time)) = *end {
                 totals.add_run(cause, time);
@@ -201,7 +203,7 @@ impl RunManager {
             *has_changed |= attempt.is_some() || end.is_some();
 
             // Only agents know the domain.
-            totals.domain().clone_into(&mut told.work.domain);
+            totals.domain().clone_into(&mut run_telemetry.work.domain);
             transitions.push((run, transition));
         }
 
@@ -218,7 +220,7 @@ impl RunManager {
         }
 
         for (run, transition) in transitions {
-            transition.tell(&self.telemetry);
+            transition.emit(&self.telemetry);
             if let Err(error) = self.alert(run, transition.attempt.map(|attempt| attempt.cause)) {
                 tracing::warn!(run = run.id, %error, "cannot send an alert");
             }
@@ -249,13 +251,13 @@ pub(crate) fn deployed_scenarios(barn: &Barn) -> Result<Vec<ScenarioLabels>, Bar
     Ok(all)
 }
 
-/// The keys with the totals of scenarios that are gone.
+/// The keys of the totals of removed scenarios.
 pub(crate) fn unused_totals(barn: &Barn) -> Result<Vec<String>, BarnError> {
-    // A scenario that is applied in the meantime must not lose its totals, so these come first.
+    // Read the totals first, so that a concurrently deployed scenario does not lose them.
     let keys = TOTALS.rows(barn)?.into_iter().map(|entry| entry.key);
     let used: BTreeSet<String> = deployed_scenarios(barn)?
         .iter()
-        .map(|scenario| TOTALS.key(&scenario_key(scenario)).into())
+        .map(|scenario| TOTALS.key(&UsageId::new(scenario)).into())
         .collect();
     Ok(keys.filter(|key| !used.contains(key)).collect())
 }

@@ -19,6 +19,7 @@ use crate::store::tls::PeerIdentity;
 use crate::store::{ADMIT, RAFT_PATH_PREFIX};
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
+use runi_api::leader_unavailable;
 use tonic::{Code, Status};
 
 /// The header that carries the original caller of a forwarded request. Only servers may set it.
@@ -28,10 +29,10 @@ const AGENTS: &str = "/runi.v1.Agents/";
 const NODES_SERVICE: &str = "/runi.v1.Nodes/";
 const LOGINS: &str = "/runi.v1.Logins/";
 /// The path prefixes that only the leader serves.
-pub(crate) const FOR_LEADER: [&str; 2] = ["/runi.v1.Cluster/", "/v1/"];
+pub(crate) const LEADER_PATHS: [&str; 2] = ["/runi.v1.Cluster/", "/v1/"];
 /// The paths of uploads.
 pub(crate) const UPLOAD: [&str; 2] = ["/runi.v1.Cluster/UploadArtifact", "/v1/artifacts"];
-const FOR_ALL: &[&str] = &[
+const PUBLIC_PATHS: &[&str] = &[
     "/health",
     "/openapi.json",
     "/v1/login",
@@ -43,10 +44,10 @@ const FOR_ALL: &[&str] = &[
 fn removed(cluster: &Cluster) -> Status {
     match cluster.barn.is_leader() {
         true => Status::permission_denied(
-            "this node was removed from the cluster; to join again, it needs a token and an \
+            "this node was removed from the cluster; to rejoin, it needs a join token and an \
              empty directory",
         ),
-        false => Status::unavailable("another server leads"),
+        false => leader_unavailable("this server is not the leader"),
     }
 }
 
@@ -58,13 +59,13 @@ pub(crate) fn check(
     owner: &PeerIdentity,
 ) -> Result<Caller, Status> {
     if path.starts_with(RAFT_PATH_PREFIX) {
-        // A server that was away does not know the others, so their certificates have to be enough.
-        // It knows enough to admit someone.
+        // A lagging server may not know its peers, so a server certificate must suffice. Only
+        // admission also checks the registry.
         return match owner.is_server {
             true if path != ADMIT || cluster.membership.is_known(owner) => Ok(Caller::default()),
             true => Err(removed(cluster)),
             false => Err(Status::permission_denied(
-                "only servers of the cluster can do this",
+                "only cluster servers can make this request",
             )),
         };
     }
@@ -72,21 +73,21 @@ pub(crate) fn check(
     // A stale replica would accept revoked tokens and removed nodes. Its metrics describe only
     // itself.
     if cluster.barn.is_stale_replica() && path != metrics::PATH {
-        return Err(Status::unavailable(
-            "the disk of this server is full, and it is not the leader; free some space, or call \
-             another one",
+        return Err(leader_unavailable(
+            "this server's disk is full, and it is not the leader; free some space, or use \
+             another server",
         ));
     }
 
     if let Some(forwarded) = headers.get(FORWARDED).filter(|_| owner.is_server) {
-        // The caller must not take this for its own removal.
+        // Return `UNAVAILABLE`, so that the original caller does not conclude that it was removed.
         if !cluster.membership.is_known(owner) {
-            return Err(Status::unavailable(
-                "the leader does not know the server that has passed the call on; call another one",
+            return Err(leader_unavailable(
+                "the request was forwarded by an unknown server; use another server",
             ));
         }
         let caller = Caller::from_header(forwarded)
-            .ok_or_else(|| Status::invalid_argument("a server has passed on a damaged call"))?;
+            .ok_or_else(|| Status::invalid_argument("the forwarded request is malformed"))?;
         // The other server may not know yet that the token was revoked.
         return if caller.token.is_empty() {
             Ok(caller)
@@ -95,7 +96,7 @@ pub(crate) fn check(
         };
     }
 
-    if path.starts_with(NODES_SERVICE) || path.starts_with(LOGINS) || FOR_ALL.contains(&path) {
+    if path.starts_with(NODES_SERVICE) || path.starts_with(LOGINS) || PUBLIC_PATHS.contains(&path) {
         return Ok(Caller::default());
     }
 
@@ -118,17 +119,17 @@ pub(crate) fn check(
         .get(AUTHORIZATION)
         .and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
     let token = token.ok_or_else(|| {
-        Status::unauthenticated("a token is missing: send the header `Authorization: Bearer TOKEN`")
+        Status::unauthenticated("missing token: send the header `Authorization: Bearer TOKEN`")
     })?;
     let token = token_hash(token);
 
-    let is_passed_on =
-        FOR_LEADER.iter().any(|start| path.starts_with(start)) && !UPLOAD.contains(&path);
+    let is_forwarded =
+        LEADER_PATHS.iter().any(|start| path.starts_with(start)) && !UPLOAD.contains(&path);
     match cluster.auth.authenticate(&token) {
         // The token may not have replicated yet. The leader checks it after forwarding.
-        Err(refused)
-            if refused.code() == Code::Unauthenticated
-                && is_passed_on
+        Err(rejection)
+            if rejection.code() == Code::Unauthenticated
+                && is_forwarded
                 && !cluster.barn.is_leader() =>
         {
             Ok(Caller {

@@ -9,11 +9,14 @@ use crate::membership::error::NodeError;
 use runi_api::v1::cluster_client::ClusterClient;
 use runi_api::v1::{CreateAccountRequest, GetStatusRequest};
 use runi_api::{Credentials, connect};
+use runi_http::RetryPolicy;
 use std::time::{Duration, Instant};
 use tonic::{Code, Request, Status};
 
-/// How long such credentials are valid.
+/// The lifetime of bootstrap credentials.
 const DAYS: u32 = 3650;
+/// Retries a token check while the cluster is unavailable, until [`STARTUP_TIMEOUT`].
+const TOKEN_CHECK_RETRY: RetryPolicy = RetryPolicy::constant(Duration::from_secs(1));
 
 impl ClusterServer {
     /// Issues administrator credentials. `signing_key` is a Base64 ECDSA P-256 public key that the
@@ -29,7 +32,7 @@ impl ClusterServer {
         self.cluster.barn.wait_for_leader(STARTUP_TIMEOUT).await?;
 
         let token = match transport::leader(&self.cluster, false).await? {
-            Some(leader) => self.ask_for_token(&leader, name, signing_key).await?,
+            Some(leader) => self.request_token(&leader, name, signing_key).await?,
             None => {
                 let account = AccountRecord {
                     groups: Vec::new(),
@@ -47,13 +50,15 @@ impl ClusterServer {
         Ok(self.credentials(token))
     }
 
-    /// Whether the cluster says that a token is not valid. `false` if it does not respond within a
-    /// minute.
+    /// Whether the cluster rejects a token as invalid. Returns `false` if it does not respond
+    /// within a minute.
     pub async fn rejects_token(&self, token: &str) -> bool {
         let Ok(mut client) = connect(&self.credentials(token.to_owned())) else {
             return false;
         };
+
         let start = Instant::now();
+        let mut backoff = TOKEN_CHECK_RETRY.backoff();
         while start.elapsed() < STARTUP_TIMEOUT {
             match client
                 .get_status(GetStatusRequest {})
@@ -61,7 +66,7 @@ impl ClusterServer {
                 .map_err(|status| status.code())
             {
                 Err(Code::Unavailable | Code::Unknown) => {
-                    tokio::time::sleep(Duration::from_secs(1)).await
+                    tokio::time::sleep(backoff.next_delay()).await
                 }
                 response => return response.is_err_and(|code| code == Code::Unauthenticated),
             }
@@ -72,12 +77,12 @@ impl ClusterServer {
     fn credentials(&self, token: String) -> Credentials {
         Credentials {
             address: self.local_address(),
-            authority: self.cluster.identity.authority().to_owned(),
+            ca_certificate: self.cluster.identity.ca_certificate().to_owned(),
             token,
         }
     }
 
-    async fn ask_for_token(
+    async fn request_token(
         &self,
         leader: &str,
         name: &str,

@@ -51,13 +51,13 @@ pub(crate) struct Cluster {
 /// abusive connections.
 #[derive(Default)]
 pub(crate) struct LeaderChannels {
-    /// The leader's address, and since when this server has its certificate.
-    made_for: Option<(String, SystemTime)>,
-    /// By account and agent.
+    /// The leader address and the certificate issue time for which the channels were created.
+    created_for: Option<(String, SystemTime)>,
+    /// The channels by account and agent.
     channels: BTreeMap<(String, Option<String>), Channel>,
 }
 
-/// How many connections to the leader stay open without a call.
+/// The maximum number of cached channels to the leader.
 const MAX_CHANNELS: usize = 2000;
 
 impl Cluster {
@@ -65,7 +65,7 @@ impl Cluster {
     pub(crate) fn new(
         barn: Barn,
         identity: Arc<NodeIdentity>,
-        authority: Arc<CertificateAuthority>,
+        ca: Arc<CertificateAuthority>,
         vault: Vault,
         address: &str,
         options: &ServerOptions,
@@ -79,7 +79,7 @@ impl Cluster {
             without_proposals,
         );
         let secrets = SecretStore::new(barn.clone(), Arc::clone(&vault));
-        let membership = NodeRegistry::new(barn.clone(), authority, Arc::clone(&vault));
+        let membership = NodeRegistry::new(barn.clone(), ca, Arc::clone(&vault));
 
         let artifacts = ArtifactStore::new(
             barn.clone(),
@@ -146,24 +146,24 @@ impl Cluster {
         }
     }
 
-    /// The connection to the leader at this address.
+    /// The caller's channel to the leader at `address`.
     pub(crate) fn leader_channel(&self, address: &str, caller: &Caller) -> Result<Channel, Status> {
-        let mut known = runi_model::lock(&self.leader);
-        let made_for = Some((address.to_owned(), self.identity.since()));
-        if known.made_for != made_for || known.channels.len() > MAX_CHANNELS {
-            *known = LeaderChannels {
-                made_for,
+        let mut cache = runi_model::lock(&self.leader);
+        let created_for = Some((address.to_owned(), self.identity.since()));
+        if cache.created_for != created_for || cache.channels.len() > MAX_CHANNELS {
+            *cache = LeaderChannels {
+                created_for,
                 channels: BTreeMap::new(),
             };
         }
 
         Ok(
-            match known
+            match cache
                 .channels
                 .entry((caller.name.clone(), caller.agent.clone()))
             {
                 Entry::Occupied(channel) => channel.get().clone(),
-                Entry::Vacant(place) => place
+                Entry::Vacant(vacant) => vacant
                     .insert(
                         self.identity
                             .channel(address)

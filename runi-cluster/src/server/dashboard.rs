@@ -25,10 +25,10 @@ const DIRECTORY: &str = "/dashboard/";
 /// Browsers accept a cookie with this prefix only from the host itself, and only over TLS.
 const TOKEN: &str = "__Host-runi=";
 const ATTRIBUTES: &str = "Path=/; Secure; HttpOnly; SameSite=Lax";
-/// The maximum size of the form with a token, in bytes.
+/// The maximum size of the sign-in form, in bytes.
 const MAX_FORM: usize = 16 << 10;
 
-/// The names under which browsers may reach a server with this address.
+/// The host names under which browsers may reach a server with this address.
 pub(crate) fn hosts(address: &str, further: &[String]) -> Arc<[String]> {
     let own = address.rsplit_once(':').map_or(address, |(host, _)| host);
     LOCAL_HOSTS
@@ -65,8 +65,10 @@ async fn respond(
         return html(
             StatusCode::FORBIDDEN,
             notice(
-                "Refused",
-                &format!("{reason} `runi up --dashboard-host HOST` adds the name of a proxy."),
+                "Forbidden",
+                &format!(
+                    "{reason} Use `runi up --dashboard-host HOST` to allow a proxy's host name."
+                ),
             ),
         );
     }
@@ -95,7 +97,7 @@ async fn respond(
         _ => {
             return html(
                 StatusCode::METHOD_NOT_ALLOWED,
-                notice("Refused", "The dashboard only shows things."),
+                notice("Method not allowed", "The dashboard is read-only."),
             );
         }
     }
@@ -133,13 +135,12 @@ async fn change_account(services: GrpcServices, address: IpAddr, form: Body) -> 
         return redirect(SIGN_IN, Some(format!("{TOKEN}; Max-Age=0; {ATTRIBUTES}")));
     }
 
-    // The cluster knows the whole token, so one that it accepts has nothing that would end the
-    // cookie.
+    // The cluster looks up the whole token, so an accepted one cannot inject cookie attributes.
     match page(services, address, token.trim(), GetPageRequest::default()).await {
-        Ok(_) if !only_reads(token.trim()) => html(
+        Ok(_) if !is_read_only(token.trim()) => html(
             StatusCode::FORBIDDEN,
             sign_in(
-                Some("This token can do more than read, so a browser should not keep it."),
+                Some("This token is not read-only, so a browser should not store it."),
                 false,
             ),
         ),
@@ -151,8 +152,9 @@ async fn change_account(services: GrpcServices, address: IpAddr, form: Body) -> 
     }
 }
 
-/// Browsers send a cookie to all ports of its host. The cluster must have accepted the token.
-fn only_reads(token: &str) -> bool {
+/// Whether an already authenticated token is read-only. This is required because browsers send a
+/// cookie to every port of its host.
+fn is_read_only(token: &str) -> bool {
     let claims = token
         .split('.')
         .nth(1)
@@ -197,7 +199,7 @@ fn failed(error: &Status) -> Response<String> {
         ),
         _ => html(
             StatusCode::SERVICE_UNAVAILABLE,
-            notice("The cluster cannot answer", error.message()),
+            notice("The cluster is unavailable", error.message()),
         ),
     }
 }

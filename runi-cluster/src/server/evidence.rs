@@ -1,17 +1,15 @@
-//! Collects what the cluster has recorded, as tables for auditors. Each table says what it does not
-//! show.
+//! Collects compliance evidence as tables for auditors. Each table lists its limitations.
 
 use super::cluster::Cluster;
 use crate::auth::rbac::{HERDS, StoredHerd};
-use crate::deploy::approvals::VERBS;
 use crate::deploy::deployment::{DEPLOYMENTS, Deployment, FetchedCommit, release_table};
 use crate::scheduling::gc::{KEPT_RELEASES, KEPT_RUNS};
-use crate::scheduling::jobs::{ERASURE_VERBS, REPLAY_VERBS};
 use crate::store::BarnError;
 use crate::store::runs::{RUNS, has_ended};
 use crate::store::table::TableRow;
 use crate::util::{blocking, now};
 use prost_types::Timestamp;
+use runi_api::v1::audit_record::Category;
 use runi_api::v1::{AuditRecord, Evidence, Exhibit, ExhibitRow};
 use runi_lang::privacy::{FieldExposure, FieldOutput, PrivacyReport};
 use runi_model::record::RunRecord;
@@ -22,7 +20,7 @@ use std::ops::Range;
 use std::time::SystemTime;
 use tonic::Status;
 
-/// How many records of the audit log fit into a response.
+/// The maximum number of audit records in a response.
 const MAX_RECORDS: usize = 20_000;
 const ONLY_NOW: &str =
     "This is the state at the time of the export. The audit log has the changes during the period.";
@@ -53,7 +51,7 @@ fn exhibit(topic: &str, title: &str, columns: &[&str], gap: &str) -> Exhibit {
     }
 }
 
-/// A name must not look like another row.
+/// Adds a row. Control characters are replaced, so that a value cannot forge another row.
 fn add(exhibit: &mut Exhibit, cells: &[&str]) {
     exhibit.rows.push(ExhibitRow {
         cells: cells
@@ -81,35 +79,34 @@ fn joined<T: ToString>(items: impl IntoIterator<Item = T>) -> String {
 
 pub(crate) async fn gather_evidence(
     cluster: &Cluster,
-    question: EvidenceQuery,
+    query: EvidenceQuery,
     by: &str,
 ) -> Result<Evidence, Status> {
     let mut deployments = DEPLOYMENTS.values(&cluster.barn)?;
     deployments.retain(|deployment| {
-        question.herd.is_none()
+        query.herd.is_none()
             || deployment
                 .scenarios
                 .values()
-                .any(|one| question.covers(&one.herd))
+                .any(|one| query.covers(&one.herd))
     });
-    let personal = if question.personal_data {
-        Some(personal_data(cluster, &question, &deployments).await?)
+    let personal = if query.personal_data {
+        Some(personal_data(cluster, &query, &deployments).await?)
     } else {
         None
     };
 
     let (cluster, collected_by) = (cluster.clone(), by.to_owned());
-    // The whole audit log is verified, which takes long.
+    // Verifying the whole audit log is slow.
     let collect = move || -> Result<Evidence, BarnError> {
-        let report = cluster.auth.audit_report(
-            question.herd.as_deref(),
-            MAX_RECORDS,
-            Some(&question.period),
-        )?;
+        let report =
+            cluster
+                .auth
+                .audit_report(query.herd.as_deref(), MAX_RECORDS, Some(&query.period))?;
 
-        let mut exhibits = Vec::from(access_exhibits(&cluster, &question)?);
-        exhibits.extend(release_exhibits(&cluster, &question, &deployments)?);
-        exhibits.push(quality_exhibit(&cluster, &question)?);
+        let mut exhibits = Vec::from(access_exhibits(&cluster, &query)?);
+        exhibits.extend(release_exhibits(&cluster, &query, &deployments)?);
+        exhibits.push(quality_exhibit(&cluster, &query)?);
         exhibits.extend(personal);
         exhibits.extend(audit(&report.records));
         Ok(Evidence {
@@ -124,7 +121,7 @@ pub(crate) async fn gather_evidence(
     blocking(move || collect().map_err(Status::from)).await
 }
 
-fn access_exhibits(cluster: &Cluster, question: &EvidenceQuery) -> Result<[Exhibit; 3], BarnError> {
+fn access_exhibits(cluster: &Cluster, query: &EvidenceQuery) -> Result<[Exhibit; 3], BarnError> {
     let mut accounts = exhibit(
         "accounts",
         "Accounts",
@@ -132,13 +129,14 @@ fn access_exhibits(cluster: &Cluster, question: &EvidenceQuery) -> Result<[Exhib
         ONLY_NOW,
     );
     accounts.gaps.push(
-        "People of an identity provider appear after their first login, with the \
-         groups of their last one."
+        "Users from an identity provider appear after their first login, with the groups from \
+         their latest login."
             .to_owned(),
     );
-    if question.herd.is_some() {
+    if query.herd.is_some() {
         accounts.gaps = vec![
-            "Accounts belong to the whole cluster, so only an export without `--herd` has them."
+            "Accounts belong to the whole cluster, so only an export without `--herd` includes \
+             them."
                 .to_owned(),
         ];
     } else {
@@ -169,12 +167,12 @@ fn access_exhibits(cluster: &Cluster, question: &EvidenceQuery) -> Result<[Exhib
 
     let mut rules = exhibit(
         "rules",
-        "Approvals that herds demand",
+        "Approvals that herds require",
         &["herd", "workspace", "approvals"],
         ONLY_NOW,
     );
     for StoredHerd { workspace, herd } in HERDS.values(&cluster.barn)? {
-        if question.covers(&herd.name) {
+        if query.covers(&herd.name) {
             add(
                 &mut rules,
                 &[&herd.name, &workspace, &herd.approvals.to_string()],
@@ -193,7 +191,7 @@ fn access_exhibits(cluster: &Cluster, question: &EvidenceQuery) -> Result<[Exhib
 
 fn release_exhibits(
     cluster: &Cluster,
-    question: &EvidenceQuery,
+    query: &EvidenceQuery,
     deployments: &[Deployment],
 ) -> Result<[Exhibit; 2], BarnError> {
     let columns = [
@@ -212,12 +210,12 @@ fn release_exhibits(
         "Runi does not see reviews in the repository, or runs outside of the cluster.",
     );
     releases.gaps.push(
-        "A commit that is marked as claimed is what the builder of the artifact says. \
-                 The cluster has not seen it."
+        "A commit that is marked as claimed was reported by the artifact's builder. The cluster \
+         has not verified it."
             .to_owned(),
     );
 
-    if question.herd.is_some() {
+    if query.herd.is_some() {
         releases.gaps.push(
             "These are all releases of the workspaces in which the herd has scenarios now."
                 .to_owned(),
@@ -234,7 +232,7 @@ fn release_exhibits(
         let kept = release_table(workspace, environment).values(&cluster.barn)?;
         if let Some(first) = kept
             .first()
-            .filter(|first| kept.len() >= KEPT_RELEASES && first.time > question.period.start)
+            .filter(|first| kept.len() >= KEPT_RELEASES && first.time > query.period.start)
         {
             let since = time(first.time);
             releases.gaps.push(format!(
@@ -245,7 +243,7 @@ fn release_exhibits(
 
         for release in kept
             .iter()
-            .filter(|release| question.period.contains(&release.time))
+            .filter(|release| query.period.contains(&release.time))
         {
             let stored = cluster.artifacts.find(&release.artifact)?;
             let claimed = stored
@@ -268,7 +266,7 @@ fn release_exhibits(
             let approvers = release
                 .approved_by
                 .iter()
-                .filter(|(herd, _)| question.covers(herd));
+                .filter(|(herd, _)| query.covers(herd));
             let approvers = joined(
                 approvers.map(|(herd, names)| format!("{} for {herd}", names.join(" and "))),
             );
@@ -321,8 +319,8 @@ fn test_exhibit(artifacts: &BTreeMap<String, BTreeMap<String, String>>) -> Exhib
     tests
 }
 
-/// How often each check of each scenario has held.
-fn quality_exhibit(cluster: &Cluster, question: &EvidenceQuery) -> Result<Exhibit, BarnError> {
+/// The pass and failure counts of each check of each scenario.
+fn quality_exhibit(cluster: &Cluster, query: &EvidenceQuery) -> Result<Exhibit, BarnError> {
     let columns = [
         "workspace",
         "environment",
@@ -340,12 +338,13 @@ fn quality_exhibit(cluster: &Cluster, question: &EvidenceQuery) -> Result<Exhibi
     );
 
     let mut counts: BTreeMap<[String; 4], (u64, u64, String)> = BTreeMap::new();
-    let (entries, mut without_record) = (RUNS.rows(&cluster.barn)?, 0);
+    let entries = RUNS.rows(&cluster.barn)?;
+    let mut without_record = 0;
     for (number, run) in entries.iter().map(TableRow::decode).enumerate() {
         let run = run?;
         let ended = run.ended.and_then(|ended| SystemTime::try_from(ended).ok());
-        if let Some(ended) = ended
-            .filter(|ended| number + KEPT_RUNS == entries.len() && *ended > question.period.start)
+        if let Some(ended) =
+            ended.filter(|ended| number + KEPT_RUNS == entries.len() && *ended > query.period.start)
         {
             quality.gaps.push(format!(
                 "The cluster keeps {KEPT_RUNS} runs, so those before {} are missing.",
@@ -356,8 +355,8 @@ fn quality_exhibit(cluster: &Cluster, question: &EvidenceQuery) -> Result<Exhibi
         if !has_ended(&run)
             || run.attempt == 0
             || run.job().is_some()
-            || !question.covers(&run.herd)
-            || !ended.is_some_and(|ended| question.period.contains(&ended))
+            || !query.covers(&run.herd)
+            || !ended.is_some_and(|ended| query.period.contains(&ended))
         {
             continue;
         }
@@ -392,7 +391,7 @@ fn quality_exhibit(cluster: &Cluster, question: &EvidenceQuery) -> Result<Exhibi
 
     if without_record > 0 {
         quality.gaps.push(format!(
-            "Runs that have left no record of their checks: {without_record}."
+            "Runs without a record of their checks: {without_record}."
         ));
     }
 
@@ -413,10 +412,10 @@ fn quality_exhibit(cluster: &Cluster, question: &EvidenceQuery) -> Result<Exhibi
     Ok(quality)
 }
 
-/// Where the sensitive fields of the applied workspaces go.
+/// The lineage of sensitive fields in the deployed workspaces.
 async fn personal_data(
     cluster: &Cluster,
-    question: &EvidenceQuery,
+    query: &EvidenceQuery,
     deployments: &[Deployment],
 ) -> Result<Exhibit, Status> {
     let columns = [
@@ -428,11 +427,11 @@ async fn personal_data(
         "output",
         "shows",
     ];
-    let gap = "Runi knows only the fields that contracts label, in the versions that run now and \
-         without overrides.";
+    let gap = "Runi knows only the fields that contracts label, in the deployed versions and without \
+         overrides.";
     let mut personal = exhibit("personal-data", "Personal fields", &columns, gap);
     personal.gaps.push(
-        "`runi privacy` in each workspace has the purposes, the recipients and the retention."
+        "`runi privacy` in each workspace lists the purposes, the recipients and the retention."
             .to_owned(),
     );
 
@@ -445,11 +444,9 @@ async fn personal_data(
         } = deployment;
 
         let (artifact, _directory) = cluster.artifacts.open(&deployment.artifact).await?;
-        let (name, engine, today) = (
-            environment.clone(),
-            cluster.artifacts.engine,
-            Date::from_unix(chrono::Utc::now().timestamp()),
-        );
+        let name = environment.clone();
+        let engine = cluster.artifacts.engine;
+        let today = Date::from_unix(chrono::Utc::now().timestamp());
         let compile = move || {
             let compiled = CompiledArtifact::of(&artifact, &name, Vec::new(), &engine).ok();
             Ok(compiled.map(|compiled| {
@@ -475,7 +472,7 @@ async fn personal_data(
             for scenario in field.scenarios.iter().filter(|name| {
                 scenarios
                     .get(*name)
-                    .is_some_and(|one| question.covers(&one.herd))
+                    .is_some_and(|one| query.covers(&one.herd))
             }) {
                 let outputs = field
                     .outputs
@@ -516,15 +513,15 @@ fn shows(output: &FieldOutput) -> String {
     match &output.exposure {
         FieldExposure::Masked { mask } => format!("the mask `{}`", mask.name()),
         FieldExposure::Readable { .. } => "the value".to_owned(),
-        FieldExposure::Released(_) => "what a step has released".to_owned(),
+        FieldExposure::Released(_) => "what a step released".to_owned(),
         FieldExposure::Presence => "whether it has a value".to_owned(),
         FieldExposure::Quarantine { raw: true } => "the value in invalid rows".to_owned(),
         FieldExposure::Quarantine { raw: false } => "`***` in invalid rows".to_owned(),
     }
 }
 
-/// Divides the records into those about approvals, rejections and all others. Erasures and replays
-/// are among the others, and have exhibits, too.
+/// Splits audit records into approvals, denials and all others. Erasures and replays also get their
+/// own exhibits.
 fn audit(records: &[AuditRecord]) -> [Exhibit; 5] {
     let columns = ["time", "who", "action", "reason"];
     let mut approvals = exhibit(
@@ -534,58 +531,48 @@ fn audit(records: &[AuditRecord]) -> [Exhibit; 5] {
         "Runi knows accounts, but not who uses them.",
     );
 
-    let gap = "Calls without a valid token are not recorded, and only 100 refusals of an account \
-         in a minute.";
-    let mut refusals = exhibit("refusals", "Refused calls", &columns, gap);
-    let gap = "Calls that only read are not recorded. The hash proves something only if you \
-         compare it with one that you keep elsewhere.";
-    let mut others = exhibit(
-        "audit",
-        "Other records of the audit log",
-        &columns[..3],
-        gap,
-    );
+    let gap = "Requests without a valid token are not recorded, and at most 100 denials per account \
+         per minute are.";
+    let mut denials = exhibit("denials", "Denied requests", &columns, gap);
+    let gap = "Read-only requests are not recorded. The hash detects tampering only if you compare it \
+         with a copy that you store elsewhere.";
+    let mut others = exhibit("audit", "Other audit records", &columns[..3], gap);
 
-    let gap =
-        "Only those with `--cluster` are recorded. One without an end has not ended in the period.";
-    let (mut erasures, mut replays) = (
-        exhibit("erasures", "Erasures", &columns[..3], gap),
-        exhibit("replays", "Replays", &columns[..3], gap),
-    );
+    let gap = "Only jobs started with `--cluster` are recorded. A job without an end record did not \
+         finish within the period.";
+    let mut erasures = exhibit("erasures", "Erasures", &columns[..3], gap);
+    let mut replays = exhibit("replays", "Replays", &columns[..3], gap);
     erasures.gaps.push(
-        "No record names the person. Keep the id of the erasure with the request, and its report \
-         with what was not searched."
+        "No record identifies the data subject. Keep the erasure's id with the request, along \
+         with its report of what was not searched."
             .to_owned(),
     );
 
-    for AuditRecord {
-        time: when,
-        who,
-        action,
-        refused,
-    } in records
-    {
-        let when = time(when.unwrap_or_default());
-        for (exhibit, verbs) in [(&mut erasures, ERASURE_VERBS), (&mut replays, REPLAY_VERBS)] {
-            if verbs.iter().any(|verb| action.starts_with(verb)) {
-                add(exhibit, &[&when, who, action]);
-            }
+    for record in records {
+        let when = time(record.time.unwrap_or_default());
+        let (who, action) = (&record.who, &record.action);
+        if !record.denial_reason.is_empty() {
+            add(&mut denials, &[&when, who, action, &record.denial_reason]);
+            continue;
         }
-        match refused.is_empty() {
-            false => add(&mut refusals, &[&when, who, action, refused]),
-            true if VERBS.iter().any(|verb| action.starts_with(verb)) => {
-                add(&mut approvals, &[&when, who, action])
-            }
-            true => add(&mut others, &[&when, who, action]),
+
+        match record.category() {
+            Category::Approval => add(&mut approvals, &[&when, who, action]),
+            Category::Erasure => add(&mut erasures, &[&when, who, action]),
+            Category::Replay => add(&mut replays, &[&when, who, action]),
+            Category::General => {}
+        }
+        if record.category() != Category::Approval {
+            add(&mut others, &[&when, who, action]);
         }
     }
 
-    let mut exhibits = [approvals, refusals, others, erasures, replays];
+    let mut exhibits = [approvals, denials, others, erasures, replays];
     if let Some(first) = records.first().filter(|_| records.len() == MAX_RECORDS) {
         let since = time(first.time.unwrap_or_default());
         let gap = format!(
-            "An export has {MAX_RECORDS} records, so those before {since} are missing. Export a \
-             shorter period for them."
+            "An export is limited to {MAX_RECORDS} records, so records before {since} are \
+             missing. Export a shorter period to include them."
         );
         exhibits
             .iter_mut()

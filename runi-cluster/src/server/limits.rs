@@ -10,12 +10,12 @@ use std::sync::{Arc, Mutex};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
 
-/// How many connections an address may have.
+/// The connection limit per IP address.
 const CONNECTIONS: u32 = 1000;
-/// How many uploads are accepted at the same time. Each is in memory until it is stored.
+/// The limit on concurrent uploads, each of which is buffered in memory.
 const UPLOADS: usize = 4;
-/// The calls that an address without a valid token may make each second.
-const UNKNOWN_CALLS: NonZeroU32 = NonZeroU32::new(100).unwrap();
+/// The rate limit per address for unauthenticated requests, per second.
+const ANONYMOUS_RATE: NonZeroU32 = NonZeroU32::new(100).unwrap();
 /// The burst allowance, in seconds of the sustained rate.
 const BURST: u32 = 10;
 /// The number of tracked callers above which idle ones are evicted.
@@ -30,7 +30,7 @@ pub(crate) struct RequestLimits {
     uploads_of: Mutex<HashMap<String, Arc<Semaphore>>>,
 }
 
-/// A connection that is counted until this is dropped.
+/// Counts toward the connection limit until it is dropped.
 pub(crate) struct ConnectionPermit {
     limits: Arc<RequestLimits>,
     network: IpAddr,
@@ -60,23 +60,25 @@ fn check<K: Hash + Eq + Clone>(
         limiter.retain_recent();
     }
     limiter.check_key(key).map_err(|_| {
-        Status::resource_exhausted(format!("{who} makes too many calls; try again in a second"))
+        Status::resource_exhausted(format!(
+            "too many requests from {who}; try again in a second"
+        ))
     })
 }
 
 impl RequestLimits {
-    /// `calls` is how many calls an account may make each second.
+    /// `calls` is the rate limit per account, in requests per second.
     pub(crate) fn new(calls: NonZeroU32) -> Arc<Self> {
         Arc::new(Self {
             connections: Mutex::default(),
             accounts: limiter(calls),
-            addresses: limiter(UNKNOWN_CALLS),
+            addresses: limiter(ANONYMOUS_RATE),
             uploads: Arc::new(Semaphore::new(UPLOADS)),
             uploads_of: Mutex::default(),
         })
     }
 
-    /// `None` if the address has too many connections.
+    /// Admits a connection. `None` if the address has too many.
     pub(crate) fn connect(self: &Arc<Self>, address: IpAddr) -> Option<ConnectionPermit> {
         let network = network(address);
         let mut connections = lock(&self.connections);
@@ -91,17 +93,17 @@ impl RequestLimits {
         })
     }
 
-    /// Counts a call of an account.
+    /// Applies the per-account rate limit.
     pub(crate) fn check_account(&self, name: &str) -> Result<(), Status> {
         check(&self.accounts, &name.to_owned(), &format!("`{name}`"))
     }
 
-    /// Counts a call without a valid token.
+    /// Applies the per-address rate limit for unauthenticated requests.
     pub(crate) fn check_address(&self, address: IpAddr) -> Result<(), Status> {
         check(&self.addresses, &network(address), "this address")
     }
 
-    /// Waits until the account may upload something.
+    /// Waits for an upload slot.
     pub(crate) async fn upload(
         &self,
         account: &str,
@@ -133,12 +135,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_caller_does_not_take_what_others_need() {
+    fn limits_apply_per_caller() {
         let limits = RequestLimits::new(NonZeroU32::MIN);
-        let refused = (0..20)
+        let rejected = (0..20)
             .filter(|_| limits.check_account("ada").is_err())
             .count();
-        assert!((9..=10).contains(&refused), "{refused}");
+        assert!((9..=10).contains(&rejected), "{rejected}");
         assert!(limits.check_account("bob").is_ok());
 
         let all: Vec<_> = (0..=CONNECTIONS)
@@ -161,7 +163,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_account_uploads_one_thing_after_another() {
+    async fn uploads_of_an_account_are_serialized() {
         let limits = RequestLimits::new(NonZeroU32::MIN);
         let first = limits.upload("ada").await.unwrap();
         assert!(

@@ -1,8 +1,8 @@
 //! The Prometheus endpoint. Each server responds locally, with series for the herds in which the
 //! caller has `read:metrics`.
 //!
-//! The series of herds come from the state, so all servers have the same ones, and they continue
-//! after a restart or an election.
+//! Herd series are derived from the replicated state, so they are identical on all servers and
+//! survive restarts and elections.
 
 use super::cluster::Cluster;
 use crate::auth::caller::Caller;
@@ -12,7 +12,7 @@ use crate::deploy::deployment::{DEPLOYMENTS, Deployment};
 use crate::scheduling::schedules;
 use crate::scheduling::streams::StreamService;
 use crate::scheduling::usage::{TOTALS, deployed_scenarios};
-use crate::store::keys::scenario_key;
+use crate::store::keys::UsageId;
 use crate::store::runs::{active_runs, reserved};
 use crate::store::{Barn, BarnError};
 use crate::util::seconds_now;
@@ -30,26 +30,29 @@ const INFO: Metric = Metric(
     "runi_server_info",
     "The name and the version of this server.",
 );
-const LEADS: Metric = Metric("runi_server_leads", "Whether this server leads a majority.");
+const LEADS: Metric = Metric(
+    "runi_server_leads",
+    "Whether this server is the leader of a quorum.",
+);
 const DISK_FULL: Metric = Metric(
     "runi_server_disk_full",
-    "Whether this server stores no changes, because its disk is full.",
+    "Whether this server rejects writes because its disk is full.",
 );
 const CHANGES: Metric = Metric(
     "runi_state_changes_total",
-    "Changes of the state that this server has applied.",
+    "State changes that this server has applied.",
 );
 const ROUNDS: Metric = Metric(
     "runi_scheduler_rounds_total",
-    "Rounds of the scheduler on this server.",
+    "Scheduling rounds on this server.",
 );
 const ROUND_SECONDS: Metric = Metric(
     "runi_scheduler_seconds_total",
-    "How long these rounds took.",
+    "The time spent in scheduling rounds.",
 );
 const MESSAGES: Metric = Metric(
     "runi_telemetry_messages_total",
-    "Messages that this server has sent to receivers, or has dropped.",
+    "Telemetry messages that this server has sent or dropped.",
 );
 const SERVERS: Metric = Metric("runi_servers", "Servers, as the leader sees them.");
 const AGENTS: Metric = Metric(
@@ -64,18 +67,18 @@ const MEMORY: Metric = Metric(
     "runi_capacity_memory_bytes",
     "The memory of all connected agents that are not drained.",
 );
-const ACTIVE: Metric = Metric("runi_active_runs", "Runs that have not ended.");
+const ACTIVE: Metric = Metric("runi_active_runs", "Runs that are waiting or running.");
 const WAIT: Metric = Metric(
     "runi_longest_wait_seconds",
-    "The age of the oldest run that waits.",
+    "The age of the oldest waiting run.",
 );
 const LATE: Metric = Metric(
     "runi_schedule_late_seconds",
-    "For how long a success of a scenario with a schedule is overdue.",
+    "How long a scheduled scenario's next successful run is overdue.",
 );
 const FOLLOWING: Metric = Metric(
     "runi_stream_following",
-    "Whether a stream follows its sources. A paused one has no series.",
+    "Whether a stream is reading its sources. A paused one has no series.",
 );
 const RESERVED_CORES: Metric = Metric(
     "runi_reserved_cores",
@@ -87,28 +90,27 @@ const RESERVED_MEMORY: Metric = Metric(
 );
 const BUDGET: Metric = Metric(
     "runi_budget_used_ratio",
-    "What a herd has spent in this month, as a share of `warn` or `stop` of its budget.",
+    "A herd's spending this month, as a fraction of its budget's `warn` or `stop` threshold.",
 );
 
 pub(crate) fn scrape(cluster: &Cluster, caller: &Caller) -> Result<String, BarnError> {
     let mut metrics = Metrics::default();
-    of_server(cluster, &mut metrics)?;
+    add_server_metrics(cluster, &mut metrics)?;
     let (servers, leads) = (cluster.barn.servers(), cluster.barn.is_leader());
     if leads {
-        of_nodes(cluster, &mut metrics)?;
+        add_node_metrics(cluster, &mut metrics)?;
     }
-    // Without a leader or with a full disk, its snapshot may be old, and so may be the roles of the
-    // caller.
+    // Without a leader or with a full disk, the local replica and the caller's roles may be stale.
     if leads
         || (servers.leader.is_some_and(|leader| leader != servers.own)
             && !cluster.barn.is_stale_replica())
     {
-        of_herds(&cluster.barn, caller, &mut metrics)?;
+        add_herd_metrics(&cluster.barn, caller, &mut metrics)?;
     }
     Ok(metrics.to_string())
 }
 
-fn of_server(cluster: &Cluster, metrics: &mut Metrics) -> Result<(), BarnError> {
+fn add_server_metrics(cluster: &Cluster, metrics: &mut Metrics) -> Result<(), BarnError> {
     metrics.add(
         INFO,
         &[
@@ -142,7 +144,7 @@ fn of_server(cluster: &Cluster, metrics: &mut Metrics) -> Result<(), BarnError> 
     Ok(())
 }
 
-fn of_nodes(cluster: &Cluster, metrics: &mut Metrics) -> Result<(), BarnError> {
+fn add_node_metrics(cluster: &Cluster, metrics: &mut Metrics) -> Result<(), BarnError> {
     let servers = cluster.barn.servers();
     let connected = servers
         .addresses
@@ -190,8 +192,9 @@ fn of_nodes(cluster: &Cluster, metrics: &mut Metrics) -> Result<(), BarnError> {
     Ok(())
 }
 
-fn of_herds(barn: &Barn, caller: &Caller, metrics: &mut Metrics) -> Result<(), BarnError> {
-    let (declared, scenarios) = (declared_herds(barn)?, deployed_scenarios(barn)?);
+fn add_herd_metrics(barn: &Barn, caller: &Caller, metrics: &mut Metrics) -> Result<(), BarnError> {
+    let declared = declared_herds(barn)?;
+    let scenarios = deployed_scenarios(barn)?;
     let names = scenarios
         .iter()
         .map(|scenario| &scenario.herd)
@@ -206,7 +209,7 @@ fn of_herds(barn: &Barn, caller: &Caller, metrics: &mut Metrics) -> Result<(), B
         .iter()
         .filter(|scenario| active.contains_key(&scenario.herd))
     {
-        if let Some((totals, _)) = TOTALS.get(barn, &scenario_key(scenario))? {
+        if let Some((totals, _)) = TOTALS.get(barn, &UsageId::new(scenario))? {
             totals.describe(scenario, metrics);
         }
     }
@@ -234,7 +237,7 @@ fn of_herds(barn: &Barn, caller: &Caller, metrics: &mut Metrics) -> Result<(), B
             .services()
             .filter(|(_, deployed)| active.contains_key(&deployed.herd))
         {
-            let service = StreamService::of(barn, &deployment, name)?;
+            let service = StreamService::load(barn, &deployment, name)?;
             let Deployment {
                 workspace,
                 environment,
@@ -282,25 +285,25 @@ fn of_herds(barn: &Barn, caller: &Caller, metrics: &mut Metrics) -> Result<(), B
     }
     active
         .iter()
-        .for_each(|(herd, runs)| of_queue(herd, runs, metrics));
+        .for_each(|(herd, runs)| add_queue_metrics(herd, runs, metrics));
     Ok(())
 }
 
-fn of_queue(herd: &str, runs: &[Run], metrics: &mut Metrics) {
+fn add_queue_metrics(herd: &str, runs: &[Run], metrics: &mut Metrics) {
     let herd = ("herd", herd);
-    let those = |state: State| runs.iter().filter(move |run| run.state() == state);
+    let in_state = |state: State| runs.iter().filter(move |run| run.state() == state);
     metrics.add(
         ACTIVE,
         &[herd, ("state", "waiting")],
-        those(State::Waiting).count() as f64,
+        in_state(State::Waiting).count() as f64,
     );
     metrics.add(
         ACTIVE,
         &[herd, ("state", "running")],
-        those(State::Running).count() as f64,
+        in_state(State::Running).count() as f64,
     );
 
-    let ages = those(State::Waiting)
+    let ages = in_state(State::Waiting)
         .filter_map(|run| SystemTime::try_from(run.created?).ok()?.elapsed().ok());
     metrics.add(
         WAIT,
@@ -309,7 +312,7 @@ fn of_queue(herd: &str, runs: &[Run], metrics: &mut Metrics) {
     );
 
     let limits = || {
-        those(State::Running)
+        in_state(State::Running)
             .flat_map(reserved)
             .map(|(_, limits)| limits)
     };

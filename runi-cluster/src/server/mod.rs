@@ -24,7 +24,7 @@ use crate::membership::local_node::{LocalNode, STORE_DIRECTORY, request_join, st
 use crate::membership::registry::{NODES, NodeRecord};
 use crate::scheduling::autoscaler::AutoscalerConfig;
 use crate::store::table::{Key, Plain};
-use crate::store::tls::{CertificateAuthority, NodeIdentity};
+use crate::store::tls::{CertificateAuthority, NodeIdentity, NodeRole};
 use crate::store::{Barn, BarnError, Transaction};
 use cluster::Cluster;
 use limits::RequestLimits;
@@ -71,12 +71,12 @@ pub struct ServerOptions {
     pub autoscaler: Option<AutoscalerConfig>,
     /// Creates the SQL engine that type-checks scenarios.
     pub engine: fn() -> Arc<dyn SqlEngine>,
-    /// Gets the starts and ends of runs while this server leads.
+    /// Receives run events while this server is the leader.
     pub telemetry: Arc<Telemetry>,
 }
 
 impl ServerOptions {
-    /// The host and the port for other nodes.
+    /// The advertised `host:port`.
     fn address(&self, bound: SocketAddr) -> String {
         match &self.address {
             Some(address)
@@ -121,9 +121,9 @@ impl ClusterServer {
 
         let (mut node, raft_id) = load_or_join(options, &address).await?;
         let bootstraps = node.is_bootstrap_node && !node.has_started;
-        let authority = Arc::new(CertificateAuthority::open(directory, bootstraps)?);
+        let ca = Arc::new(CertificateAuthority::open(directory, bootstraps)?);
         let vault = Vault::open(directory, bootstraps)?;
-        let certify = certificate_source(Arc::clone(&authority), &node, &address);
+        let certify = certificate_source(Arc::clone(&ca), &node, &address);
         let identity = Arc::new(certify()?);
 
         let barn = Barn::open(
@@ -140,12 +140,12 @@ impl ClusterServer {
             }
             error => error.into(),
         })?;
-        let fingerprint = vault.fingerprint(&authority.key);
+        let fingerprint = vault.fingerprint(&ca.key);
         if KEY_FINGERPRINT
             .value(&barn)?
             .is_some_and(|known| known != fingerprint)
         {
-            let reason = format!("`{}` or `authority.key` is damaged", vault::FILE);
+            let reason = format!("`{}` or `ca.key` is damaged", vault::FILE);
             return Err(corrupt_state(directory, &reason));
         }
 
@@ -155,7 +155,7 @@ impl ClusterServer {
             barn.compact().await?;
         }
 
-        let cluster = Cluster::new(barn.clone(), identity, authority, vault, &address, options)?;
+        let cluster = Cluster::new(barn.clone(), identity, ca, vault, &address, options)?;
         let limits = RequestLimits::new(options.max_calls);
         tokio::spawn(transport::serve(listener, cluster.clone(), limits, certify));
         tokio::spawn(barn.clone().monitor_disks());
@@ -183,9 +183,9 @@ impl ClusterServer {
         })
     }
 
-    /// Follows the branches of `runi cluster gitops add` whenever this server leads. It empties
-    /// `directory`, and uses it for downloads.
-    pub fn follow_branches(&self, directory: PathBuf, build: CommitBuilder) {
+    /// Starts the GitOps loop, which syncs repositories while this server is the leader.
+    /// `directory` is emptied and used for downloads.
+    pub fn start_gitops(&self, directory: PathBuf, build: CommitBuilder) {
         tokio::spawn(gitops::run(self.cluster.clone(), directory, build));
     }
 
@@ -206,8 +206,8 @@ impl ClusterServer {
         SocketAddr::new(ip, self.bound.port()).to_string()
     }
 
-    /// Where its agent reaches the cluster. This server alone is not enough: after its removal,
-    /// only the others can tell the agent so.
+    /// The server addresses for this node's agent. They include the other servers, because only
+    /// they can notify the agent of this node's removal.
     #[must_use]
     pub fn servers(&self) -> Vec<String> {
         let others = self
@@ -246,7 +246,7 @@ impl ClusterServer {
         self.is_new
     }
 
-    /// Whether this server's disk is full. It stores no changes in the meantime.
+    /// Watches whether this server's disk is full, in which case it rejects writes.
     #[must_use]
     pub fn is_full(&self) -> watch::Receiver<bool> {
         self.cluster.barn.is_full()
@@ -320,7 +320,7 @@ async fn load_or_join(
 
 /// Returns a function that issues a fresh certificate for this server.
 fn certificate_source(
-    authority: Arc<CertificateAuthority>,
+    ca: Arc<CertificateAuthority>,
     node: &LocalNode,
     address: &str,
 ) -> impl Fn() -> io::Result<NodeIdentity> + use<> {
@@ -334,7 +334,7 @@ fn certificate_source(
     .map(str::to_owned);
     let (name, serial) = (node.name.clone(), node.serial.clone());
 
-    move || authority.issue(&name, &serial, true, &hosts)
+    move || ca.issue(&name, &serial, NodeRole::Server, &hosts)
 }
 
 /// Registers the bootstrap node of a new or restored cluster.

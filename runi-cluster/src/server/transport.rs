@@ -6,8 +6,8 @@ use super::cluster::Cluster;
 use super::limits::{ConnectionPermit, RequestLimits};
 use super::{dashboard, rest};
 use crate::auth::caller::Caller;
-use crate::store::RAFT_PATH_PREFIX;
 use crate::store::tls::{NodeIdentity, PeerIdentity};
+use crate::store::{BarnError, RAFT_PATH_PREFIX};
 use http::header::CONNECTION;
 use http::{HeaderValue, Method, Request, Response, Version};
 use hyper::body::{Body as _, Incoming};
@@ -17,7 +17,7 @@ use runi_api::v1::agents_server::AgentsServer;
 use runi_api::v1::cluster_server::ClusterServer;
 use runi_api::v1::logins_server::LoginsServer;
 use runi_api::v1::nodes_server::NodesServer;
-use runi_api::{DESCRIPTORS, MAX_JOB, MAX_MESSAGE};
+use runi_api::{DESCRIPTORS, MAX_JOB, MAX_MESSAGE, leader_unavailable};
 use runi_model::error::with_causes;
 use std::convert::Infallible;
 use std::io;
@@ -33,7 +33,7 @@ use tower::ServiceExt;
 
 /// The HTTP/2 keep-alive interval and timeout for nodes.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
-/// Much longer for clients, because the CLI does not answer pings while it builds a workspace.
+/// Much longer for clients, because the CLI does not respond to pings while it builds a workspace.
 const CLIENT_KEEP_ALIVE: Duration = Duration::from_secs(1800);
 /// How long a call waits for a new leader. An election takes about a second.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(3);
@@ -50,7 +50,7 @@ pub(crate) struct GrpcServices {
     limits: Arc<RequestLimits>,
 }
 
-/// How long a call may take until its response begins.
+/// The timeout until a response begins.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Serves until the process ends.
@@ -79,7 +79,7 @@ pub(crate) async fn serve(
         match listener.accept().await {
             Ok((stream, peer)) => {
                 let Some(counted) = limits.connect(peer.ip()) else {
-                    tracing::debug!(address = %peer.ip(), "refused a connection, because this address has too many");
+                    tracing::debug!(address = %peer.ip(), "rejected a connection: too many from this address");
                     continue;
                 };
 
@@ -101,11 +101,11 @@ pub(crate) async fn serve(
                     if let Err(error) =
                         connection(stream, peer.ip(), counted, &acceptor, services).await
                     {
-                        tracing::debug!(%error, "a connection has ended");
+                        tracing::debug!(%error, "connection closed");
                     }
                 });
             }
-            // For example, too many open files. Others may close theirs.
+            // For example, the file descriptor limit was reached. Retry after a delay.
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection");
                 tokio::time::sleep(Duration::from_millis(100)).await;
@@ -128,7 +128,9 @@ async fn connection(
         .1
         .peer_certificates()
         .and_then(|chain| chain.first());
-    let owner = certificate.map(PeerIdentity::of).unwrap_or_default();
+    let owner = certificate
+        .map(PeerIdentity::from_certificate)
+        .unwrap_or_default();
 
     // Nodes are exempt from the connection limit.
     let _counted = Some(counted).filter(|_| owner.node.is_none());
@@ -170,11 +172,9 @@ async fn call(
     address: IpAddr,
     request: Request<Incoming>,
 ) -> Result<Response<Body>, Infallible> {
-    let (is_head, has_body) = (
-        request.method() == Method::HEAD,
-        !request.body().is_end_stream(),
-    );
-    let is_old = request.version() < Version::HTTP_2;
+    let is_head = request.method() == Method::HEAD;
+    let has_body = !request.body().is_end_stream();
+    let is_http1 = request.version() < Version::HTTP_2;
 
     let request = request.map(Body::new);
     let mut response = match dashboard::handles(&request) {
@@ -182,8 +182,8 @@ async fn call(
         false => handle(services, owner, address, request).await?,
     };
 
-    if is_old && has_body && !response.status().is_success() {
-        // Perhaps nobody has read the body, and then this connection cannot be used again.
+    if is_http1 && has_body && !response.status().is_success() {
+        // The request body may be unread, in which case the connection cannot be reused.
         response
             .headers_mut()
             .insert(CONNECTION, HeaderValue::from_static("close"));
@@ -207,17 +207,17 @@ pub(crate) async fn handle(
         .headers()
         .get(http::header::CONTENT_TYPE)
         .is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
-    let reject = |refused: &Status| {
+    let reject = |rejection: &Status| {
         if is_grpc {
-            refused.clone().into_http()
+            rejection.clone().into_http()
         } else {
-            rest::reject(refused)
+            rest::reject(rejection)
         }
     };
 
-    // Otherwise, it could reject a new token, or accept a revoked one.
+    // A new leader must catch up first, or it could reject a new token or accept a revoked one.
     if services.cluster.barn.is_new_leader()
-        && access::FOR_LEADER
+        && access::LEADER_PATHS
             .iter()
             .any(|start| path.starts_with(start))
         && let Err(error) = services.cluster.barn.catch_up().await
@@ -234,7 +234,7 @@ pub(crate) async fn handle(
     };
     let caller = match counted.and(checked) {
         Ok(caller) => caller,
-        Err(refused) => return Ok(reject(&refused)),
+        Err(rejection) => return Ok(reject(&rejection)),
     };
 
     if path.starts_with(RAFT_PATH_PREFIX) {
@@ -249,10 +249,10 @@ pub(crate) async fn handle(
         ))));
     }
 
-    let (is_known, uploader) = (!caller.name.is_empty(), caller.name.clone());
+    let (is_authenticated, uploader) = (!caller.name.is_empty(), caller.name.clone());
     request.extensions_mut().insert(caller);
     let response = async {
-        let _place = if is_upload {
+        let _upload_permit = if is_upload {
             services.limits.upload(&uploader).await
         } else {
             None
@@ -265,18 +265,14 @@ pub(crate) async fn handle(
     };
 
     // Slow clients must not hold resources indefinitely.
-    let limit = if is_known {
+    let limit = if is_authenticated {
         REQUEST_TIMEOUT
     } else {
         HANDSHAKE_TIMEOUT
     };
     tokio::time::timeout(limit, response)
         .await
-        .unwrap_or_else(|_| {
-            Ok(reject(&Status::deadline_exceeded(
-                "the call has taken too long",
-            )))
-        })
+        .unwrap_or_else(|_| Ok(reject(&Status::deadline_exceeded("the request timed out"))))
 }
 
 /// Passes a gRPC call to its service, on this server or on the leader.
@@ -300,10 +296,10 @@ pub(crate) async fn grpc(
                     .get::<Caller>()
                     .is_some_and(Caller::is_unchecked) =>
             {
-                return Ok(Status::unavailable(
-                    "this server has just become the leader; try again",
-                )
-                .into_http());
+                return Ok(
+                    leader_unavailable("this server has just become the leader; try again")
+                        .into_http(),
+                );
             }
             Ok(None) => {}
             Ok(Some(leader)) => {
@@ -311,7 +307,7 @@ pub(crate) async fn grpc(
                     .await
                     .unwrap_or_else(Status::into_http));
             }
-            Err(refused) => return Ok(refused.into_http()),
+            Err(rejection) => return Ok(rejection.into_http()),
         }
     }
 
@@ -321,7 +317,6 @@ pub(crate) async fn grpc(
         "runi.v1.Logins" => services.logins.oneshot(request).await,
         "runi.v1.Nodes" => services.nodes.oneshot(request).await,
         "grpc.reflection.v1.ServerReflection" => {
-            // Tells clients which calls there are.
             let builder = tonic_reflection::server::Builder::configure()
                 .register_encoded_file_descriptor_set(DESCRIPTORS);
             match builder.build_v1() {
@@ -333,7 +328,7 @@ pub(crate) async fn grpc(
     }
 }
 
-/// The leader's address. `None` if this server leads. Waits while the servers elect one.
+/// The leader's address, or `None` if this server is the leader. Waits for a pending election.
 pub(crate) async fn leader(
     cluster: &Cluster,
     was_forwarded: bool,
@@ -350,17 +345,14 @@ pub(crate) async fn leader(
             .filter(|leader| *leader != servers.own)
             .and_then(|leader| servers.addresses.get(&leader).cloned());
         match other {
-            // A call is passed on only once. The leader has changed in the meantime, and the caller
-            // tries again.
+            // A call is forwarded at most once. If the leader has changed since, the client
+            // retries.
             Some(other) if !was_forwarded => return Ok(Some(other)),
             _ if !was_forwarded && start.elapsed() < ELECTION_TIMEOUT => {
                 tokio::time::sleep(Duration::from_millis(20)).await
             }
             _ => {
-                return Err(Status::unavailable(
-                    "the cluster has no leader at the moment: more than half of its servers have \
-                     to be there",
-                ));
+                return Err(BarnError::Unavailable.into());
             }
         }
     }
@@ -378,12 +370,12 @@ async fn forward(
         .unwrap_or_default();
     let header = caller
         .to_header()
-        .ok_or_else(|| Status::internal("the name of the caller cannot be passed on"))?;
+        .ok_or_else(|| Status::internal("cannot forward the caller's identity"))?;
     request.headers_mut().insert(FORWARDED, header);
     let channel = cluster.leader_channel(leader, &caller)?;
     channel.oneshot(request).await.map_err(|error| {
-        Status::unavailable(format!(
-            "the leader cannot be reached: {}",
+        leader_unavailable(format!(
+            "the leader is unreachable: {}",
             with_causes(&error)
         ))
     })

@@ -14,20 +14,20 @@ use std::sync::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 const FILE: &str = "reserve";
-/// The size of the file, in bytes.
+/// The size of the reserve file, in bytes.
 const RESERVE: u64 = 32 << 20;
-/// With less free space beside the whole reserve, the disk counts as full.
-const LOW: u64 = 64 << 20;
-/// What a write may need beside its data, such as the pages of an index.
-const SLACK: u64 = 4 << 20;
+/// The disk counts as full when less than this is free in addition to the reserve.
+const MIN_FREE: u64 = 64 << 20;
+/// The overhead of a write beyond its payload, such as index pages.
+const WRITE_OVERHEAD: u64 = 4 << 20;
 
 pub(super) struct DiskReserve {
     directory: PathBuf,
-    /// The size that the file has now.
+    /// The current size of the reserve file.
     reserved: Mutex<u64>,
     /// The bytes needed for a rejected snapshot, without which the replica cannot catch up.
     needed: AtomicU64,
-    /// As it was measured last.
+    /// The result of the last measurement.
     pub(super) is_full: watch::Sender<bool>,
 }
 
@@ -42,7 +42,7 @@ impl DiskReserve {
             is_full: watch::Sender::new(false),
         };
         disk.refill();
-        // Opening the state writes to it.
+        // Opening the state machine writes to disk.
         disk.release_reserve(0);
         disk
     }
@@ -64,21 +64,21 @@ impl DiskReserve {
             .open(self.directory.join(FILE))
     }
 
-    /// Whether the disk is not full after this number of further bytes.
+    /// Whether `bytes` more can be written without filling the disk.
     pub(super) fn has_space_for(&self, bytes: u64) -> bool {
         let reserved = self.reserved();
         let free = self.free().saturating_add(*reserved);
-        let is_full = free.saturating_sub(self.needed.load(Relaxed)) < RESERVE + LOW;
+        let is_full = free.saturating_sub(self.needed.load(Relaxed)) < RESERVE + MIN_FREE;
         if !is_full {
             self.needed.store(0, Relaxed);
         }
         self.is_full
-            .send_if_modified(|known| std::mem::replace(known, is_full) != is_full);
-        !is_full && free.saturating_sub(bytes) >= RESERVE + LOW
+            .send_if_modified(|current| std::mem::replace(current, is_full) != is_full);
+        !is_full && free.saturating_sub(bytes) >= RESERVE + MIN_FREE
     }
 
-    /// The disk counts as full until it has space for this number of bytes.
-    pub(super) fn lacks(&self, bytes: u64) {
+    /// Marks the disk as full until `bytes` are available.
+    pub(super) fn require_space(&self, bytes: u64) {
         self.needed.store(bytes, Relaxed);
     }
 
@@ -89,7 +89,9 @@ impl DiskReserve {
     /// Frees reserve space for a mandatory write. It frees only the shortfall, because another
     /// process may take the rest.
     pub(super) fn release_reserve(&self, bytes: u64) {
-        let missing = bytes.saturating_add(SLACK).saturating_sub(self.free());
+        let missing = bytes
+            .saturating_add(WRITE_OVERHEAD)
+            .saturating_sub(self.free());
         if missing > 0 {
             let mut reserved = self.reserved();
             let rest = reserved.saturating_sub(missing);
@@ -100,7 +102,7 @@ impl DiskReserve {
         }
     }
 
-    /// Measures the free space, and takes the whole reserve if there is room for it.
+    /// Measures the free space, and restores the full reserve if possible.
     pub(super) fn refill(&self) {
         if !self.has_space() {
             return;
@@ -109,7 +111,7 @@ impl DiskReserve {
         if *reserved < RESERVE {
             match self.file().and_then(|file| file.allocate(RESERVE)) {
                 Ok(()) => *reserved = RESERVE,
-                Err(error) => tracing::debug!(%error, "no space can be reserved"),
+                Err(error) => tracing::debug!(%error, "cannot reserve disk space"),
             }
         }
     }

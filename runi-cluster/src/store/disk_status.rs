@@ -1,7 +1,7 @@
 //! Tracks which servers have full disks, and moves leadership away from them.
 //!
-//! This is only in memory, because a full disk could not store it. Each server asks all others, so
-//! that a new leader knows it at once.
+//! The status is kept in memory, because a full disk could not store it. Every server polls its
+//! peers, so a new leader has it immediately.
 
 use super::peers::{PeerClient, PeerNetwork};
 use super::{Barn, BarnError, Transaction};
@@ -12,19 +12,19 @@ use std::sync::MutexGuard;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How often the disks are measured, besides before each write.
+/// The polling interval. Free space is also checked before each write.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// How long a leader waits until another server has taken over.
+/// How long the leader waits for a leadership transfer.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long the other servers may take to store a change that a quorum has.
+/// How long the other servers may take to replicate a committed entry.
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What another server has said about its disk.
+/// The disk status that a peer reported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum DiskStatus {
     Enough,
     Full,
-    NoAnswer,
+    Unreachable,
 }
 
 impl Barn {
@@ -32,12 +32,12 @@ impl Barn {
         runi_model::lock(&self.disk_statuses)
     }
 
-    /// Whether the others may change the state without this server, because its disk is full.
+    /// Whether this replica may fall behind because its disk is full.
     pub(crate) fn is_stale_replica(&self) -> bool {
         *self.disk.is_full.borrow() && !self.is_leader()
     }
 
-    /// Whether this server's disk is full.
+    /// Watches whether this server's disk is full.
     pub(crate) fn is_full(&self) -> watch::Receiver<bool> {
         self.disk.is_full.subscribe()
     }
@@ -47,48 +47,55 @@ impl Barn {
         let own = Some(self.id).filter(|_| *self.disk.is_full.borrow());
         self.disk_statuses()
             .iter()
-            .filter(|(_, room)| **room == DiskStatus::Full)
+            .filter(|(_, status)| **status == DiskStatus::Full)
             .map(|(id, _)| *id)
             .chain(own)
             .collect()
     }
 
-    /// Rejects a change before it gets into the log, so that it is certain not to be made later.
+    /// Rejects a write before it enters the log, which guarantees that it never commits.
     ///
     /// # Errors
-    /// When too few servers can store it, or when this one cannot and another one is about to lead.
+    ///
+    /// When too few servers have space, or when this one has none and is about to transfer
+    /// leadership.
     pub(crate) fn check_disk_space(&self) -> Result<(), BarnError> {
-        let has_room = self.disk.has_space();
+        let has_space = self.disk.has_space();
         let disk_statuses = self.disk_statuses();
-        if has_room && !disk_statuses.values().any(|room| *room == DiskStatus::Full) {
+        if has_space
+            && !disk_statuses
+                .values()
+                .any(|status| *status == DiskStatus::Full)
+        {
             return Ok(());
         }
-        // A server that has just started has not asked the others yet.
+        // A server that has just started has not polled its peers yet.
         let can_store = |id: &&u64| {
             if **id == self.id {
-                has_room
+                has_space
             } else {
                 disk_statuses
                     .get(id)
-                    .is_none_or(|room| *room == DiskStatus::Enough)
+                    .is_none_or(|status| *status == DiskStatus::Enough)
             }
         };
         let voters = self.voters();
         match voters.iter().filter(can_store).count() * 2 > voters.len() {
-            true if has_room => Ok(()),
+            true if has_space => Ok(()),
             true => Err(BarnError::Unavailable),
             false => Err(BarnError::ReadOnly),
         }
     }
 
-    /// Whether a quorum of the other servers has space, and stores a change now. A server that has
-    /// just died still counts as connected.
+    /// Whether the other servers form a quorum that has disk space and can replicate a write right
+    /// now. The write is needed because a server that has just died still appears connected.
     ///
     /// # Errors
     /// When this server does not lead a quorum.
     pub(crate) async fn has_quorum_without(&self, server: u64) -> Result<bool, BarnError> {
-        let (connected, full, mut others) =
-            (self.servers().connected, self.full_servers(), self.voters());
+        let connected = self.servers().connected;
+        let full = self.full_servers();
+        let mut others = self.voters();
         others.remove(&server);
         let is_majority = |has: &dyn Fn(&u64) -> bool| {
             others
@@ -110,21 +117,21 @@ impl Barn {
                 let last = |id: &u64| Some(metrics.replication.as_ref()?.get(id)?.as_ref()?.index);
                 is_majority(&|id| last(id) > before)
             },
-            "a majority of the others",
+            "a quorum of the other servers",
         );
         Ok(stored.await.is_ok())
     }
 
-    /// The background loop. It never returns.
+    /// Polls the disk status of all servers. Never returns.
     pub(crate) async fn monitor_disks(self) {
         let mut peers = BTreeMap::new();
         loop {
             self.disk.refill();
             let mut others = self.servers().addresses;
             others.remove(&self.id);
-            let disk_statuses = ask(&self.network, &mut peers, &others).await;
+            let disk_statuses = poll_disk_statuses(&self.network, &mut peers, &others).await;
             *self.disk_statuses() = disk_statuses;
-            // A leader has to store each change itself.
+            // A leader must persist every entry itself.
             if self.is_leader() && matches!(self.check_disk_space(), Err(BarnError::Unavailable)) {
                 self.transfer_leadership().await;
             }
@@ -134,13 +141,14 @@ impl Barn {
 
     /// Transfers leadership, if this server has it. This is much faster than an election.
     pub(crate) async fn transfer_leadership(&self) {
-        let (connected, full, voters) =
-            (self.servers().connected, self.full_servers(), self.voters());
+        let connected = self.servers().connected;
+        let full = self.full_servers();
+        let voters = self.voters();
         let can_lead = |id: &u64| {
             *id != self.id && voters.contains(id) && connected.contains(id) && !full.contains(id)
         };
 
-        // Only a leader knows how far the others are.
+        // Only the leader knows the replication progress.
         let progress = self
             .raft
             .metrics()
@@ -167,14 +175,14 @@ impl Barn {
                 )
                 .await;
             if let Err(error) = led {
-                tracing::debug!(%error, next, "the other server has not taken over yet");
+                tracing::debug!(%error, next, "leadership has not been transferred yet");
             }
         }
     }
 }
 
-/// Asks the other servers. `peers` keeps the connections to them.
-async fn ask(
+/// Polls the disk status of the other servers. `peers` caches the connections.
+async fn poll_disk_statuses(
     network: &PeerNetwork,
     peers: &mut BTreeMap<u64, PeerClient>,
     others: &BTreeMap<u64, String>,
@@ -185,9 +193,9 @@ async fn ask(
             .entry(*id)
             .or_insert_with(|| network.peer(*id, address));
     }
-    let mut asked = Vec::new();
+    let mut requests = Vec::new();
     for (id, peer) in peers {
-        asked.push(async move { (*id, peer.room().await) });
+        requests.push(async move { (*id, peer.disk_status().await) });
     }
-    join_all(asked).await.into_iter().collect()
+    join_all(requests).await.into_iter().collect()
 }

@@ -1,20 +1,20 @@
 //! The version of the storage and wire formats.
 //!
-//! The log, the state and the messages between servers do not describe themselves, so another
-//! version would misread them without an error. The number comes first, and is checked before
-//! anything else is read.
+//! The log, the state and the Raft messages are not self-describing, so another version would
+//! silently misread them. The version number comes first, and is checked before anything else is
+//! read.
 
 use serde::Deserialize;
 use std::io;
 
-/// Raise it for each change that an earlier version would misread.
+/// Increment this for every change that an earlier version would misread.
 pub(crate) const FORMAT: u32 = 1;
 
 /// Data that a newer version of Runi wrote.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "{what} has the format {found} of a later version of Runi, and this version reads up to \
-     {FORMAT}; use the later version"
+    "{what} uses format {found} from a newer version of Runi, and this version supports up to \
+     {FORMAT}; use the newer version"
 )]
 pub struct NewerFormat {
     what: String,
@@ -33,8 +33,8 @@ pub(crate) fn check(found: u32, what: &str) -> io::Result<()> {
     }
 }
 
-/// The same for the field `version` of a JSON object. Whoever reads the other fields notices if it
-/// is damaged.
+/// Like [`check`], for the `version` field of a JSON object. Malformed JSON is left for the
+/// caller's parser to report.
 pub(crate) fn check_json(bytes: &[u8], what: &str) -> io::Result<()> {
     #[derive(Deserialize)]
     struct Versioned {

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Mutex;
 use tokio::sync::watch;
 
-/// How many bytes of changes are kept.
+/// The buffer capacity in bytes.
 const CAPACITY: usize = 16 << 20;
 
 /// A changed key. `value` is `None` if it was removed.
@@ -25,33 +25,33 @@ impl KeyEvent {
 #[derive(Debug)]
 struct EventBuffer {
     events: VecDeque<KeyEvent>,
-    /// The revision after which all changes are kept.
+    /// The buffer is complete for all revisions after this one.
     start: u64,
     size: usize,
 }
 
 #[derive(Debug)]
 pub(super) struct ChangeHistory {
-    kept: Mutex<EventBuffer>,
+    buffer: Mutex<EventBuffer>,
     revision: watch::Sender<u64>,
 }
 
 impl ChangeHistory {
     pub(super) fn starting_at(revision: u64) -> Self {
-        let kept = EventBuffer {
+        let buffer = EventBuffer {
             events: VecDeque::new(),
             start: revision,
             size: 0,
         };
         Self {
-            kept: Mutex::new(kept),
+            buffer: Mutex::new(buffer),
             revision: watch::Sender::new(revision),
         }
     }
 
     /// Clears the buffer after a snapshot was installed.
     pub(super) fn restart(&self, revision: u64) {
-        *runi_model::lock(&self.kept) = EventBuffer {
+        *runi_model::lock(&self.buffer) = EventBuffer {
             events: VecDeque::new(),
             start: revision,
             size: 0,
@@ -64,32 +64,32 @@ impl ChangeHistory {
             return;
         }
         {
-            let mut kept = runi_model::lock(&self.kept);
-            kept.size += events.iter().map(KeyEvent::size).sum::<usize>();
-            kept.events.extend(events);
-            while kept.size > CAPACITY {
-                let Some(oldest) = kept.events.pop_front() else {
+            let mut buffer = runi_model::lock(&self.buffer);
+            buffer.size += events.iter().map(KeyEvent::size).sum::<usize>();
+            buffer.events.extend(events);
+            while buffer.size > CAPACITY {
+                let Some(oldest) = buffer.events.pop_front() else {
                     break;
                 };
-                kept.size -= oldest.size();
-                kept.start = oldest.revision;
+                buffer.size -= oldest.size();
+                buffer.start = oldest.revision;
             }
         }
         self.revision.send_replace(revision);
     }
 
-    /// The changes after a revision to keys that begin with `prefix`. `None` if some are not kept
-    /// any more.
+    /// The changes to keys with `prefix` after `revision`. `None` if some were evicted.
     pub(super) fn after(&self, revision: u64, prefix: &str) -> Option<Vec<KeyEvent>> {
-        let kept = runi_model::lock(&self.kept);
-        if revision < kept.start {
+        let buffer = runi_model::lock(&self.buffer);
+        if revision < buffer.start {
             return None;
         }
-        let first = kept
+        let first = buffer
             .events
             .partition_point(|event| event.revision <= revision);
         Some(
-            kept.events
+            buffer
+                .events
                 .range(first..)
                 .filter(|event| event.key.starts_with(prefix))
                 .cloned()
@@ -97,7 +97,7 @@ impl ChangeHistory {
         )
     }
 
-    /// Changes with each new revision.
+    /// Watches the current revision.
     pub(super) fn revisions(&self) -> watch::Receiver<u64> {
         self.revision.subscribe()
     }
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn old_changes_are_forgotten_and_this_is_known() {
+    fn evicted_changes_are_reported() {
         let history = ChangeHistory::starting_at(0);
         for revision in 1..=40 {
             history.add(revision, vec![event(revision, 1 << 20)]);
@@ -129,6 +129,6 @@ mod tests {
         );
         assert_eq!(history.after(38, "k1").unwrap().len(), 1);
         assert_eq!(history.after(40, "").unwrap(), []);
-        assert!(history.kept.lock().unwrap().size <= CAPACITY);
+        assert!(history.buffer.lock().unwrap().size <= CAPACITY);
     }
 }

@@ -1,94 +1,197 @@
-//! The key layout. Each [`super::table::Table`] is declared next to its record type.
+//! The key layout, and the types of composite ids. Each [`Table`] is declared next to its
+//! record type.
 //!
 //! | Key | Value |
 //! |---|---|
-//! | `accounts/NAME` | a person or a program |
-//! | `annotations/DATASET` | the notes of people |
-//! | `artifacts/DIGEST` | where the archive of an artifact is |
-//! | `audit/NUMBER` | who has changed what |
-//! | `blobs/HASH/PART` | a part of an archive |
-//! | `contracts/DATASET/ID` | a contract that a dataset has had |
+//! | `accounts/NAME` | a user or service account |
+//! | `annotations/DATASET` | user annotations |
+//! | `artifacts/DIGEST` | the location of an artifact's archive |
+//! | `audit/NUMBER` | an audit record |
+//! | `blobs/HASH/PART` | an archive chunk |
+//! | `contracts/DATASET/ID` | a version of a dataset's contract |
 //! | `delivered/WORKSPACE/ENVIRONMENT/HERD/SCENARIO` | the rows of the last successful run |
-//! | `deployments/WORKSPACE/ENVIRONMENT` | what the cluster runs |
+//! | `deployments/WORKSPACE/ENVIRONMENT` | the current deployment |
 //! | `directories/WORKSPACE/ENVIRONMENT/HERD/SCENARIO/ID` | a data directory in which a scenario has run |
-//! | `ended/RUN` | nothing; there from the end of a run until the schedules have noticed it |
-//! | `examples/WORKSPACE/ENVIRONMENT/HERD/SCENARIO` | some rows that the last run has quarantined; has a lease |
-//! | `fleets/HASH` | what the agents have offered in some rounds |
-//! | `autoscaler` | the nodes that the cluster has added by itself |
-//! | `issuer` | the address of the node that has bootstrapped the cluster, as an issuer of tokens for runs |
-//! | `jobs/RUN/output` | what an erasure or a replay has printed, encrypted; has a lease |
-//! | `jobs/RUN/request` | what it has to do, encrypted; there until its run ends |
-//! | `keys` | the fingerprint of the keys that servers have on their disks |
+//! | `ended/RUN` | empty; a finished run that the schedules have not processed |
+//! | `examples/WORKSPACE/ENVIRONMENT/HERD/SCENARIO` | sample quarantined rows of the last run; has a lease |
+//! | `fleets/HASH` | agent capacities, shared by scheduling rounds |
+//! | `autoscaler` | the nodes that the autoscaler added |
+//! | `issuer` | the issuer URL for run tokens: the bootstrap node's address |
+//! | `jobs/RUN/output` | the output of an erasure or a replay, encrypted; has a lease |
+//! | `jobs/RUN/request` | the job request, encrypted; deleted when its run ends |
+//! | `keys` | the fingerprint of the servers' root key and CA key |
 //! | `latest/WORKSPACE/ENVIRONMENT/SCENARIO` | the id of the newest run |
-//! | `lease/…` | the leases of the Barn itself |
-//! | `logs/RUN/ATTEMPT/NUMBER` | a part of what a run has printed |
+//! | `lease/…` | lease bookkeeping |
+//! | `logs/RUN/ATTEMPT/NUMBER` | a log chunk |
 //! | `herds/NAME` | a herd, and the workspace that declares it |
 //! | `history/WORKSPACE/ENVIRONMENT/HERD/SCENARIO/RUN` | the summary of a run |
-//! | `join_tokens/HASH` | which nodes can join with a secret; has a lease |
+//! | `join_tokens/HASH` | the scope of a join token; has a lease |
 //! | `nodes/NAME` | a node |
 //! | `next-raft-id` | the id of the next server |
-//! | `overrides/WORKSPACE/ENVIRONMENT` | other values for variables and limits |
-//! | `paused/WORKSPACE/ENVIRONMENT/SCENARIO` | who has paused a stream without a schedule |
-//! | `policy` | which signatures count, as in `Runi.toml` |
-//! | `proposals/ID` | a change that waits for approvals; has a lease |
-//! | `prices` | what CPU time, memory and bytes cost, and since when |
-//! | `providers/ISSUER` | an identity provider that is trusted |
-//! | `queue/RUN` | nothing; there for each run that has not ended |
+//! | `overrides/WORKSPACE/ENVIRONMENT` | overrides of variables and limits |
+//! | `paused/WORKSPACE/ENVIRONMENT/SCENARIO` | who paused a continuous stream |
+//! | `policy` | the signature policy, as in `Runi.toml` |
+//! | `proposals/ID` | a change that awaits approval; has a lease |
+//! | `prices` | the price history |
+//! | `providers/ISSUER` | a trusted identity provider |
+//! | `queue/RUN` | empty; an active run |
 //! | `releases/WORKSPACE/ENVIRONMENT/ID` | an artifact that was applied |
-//! | `repositories/WORKSPACE/ENVIRONMENT` | a branch that the cluster follows, and how far it is |
-//! | `requests/KEY` | the runs that a request has started; has a lease |
-//! | `results/WORKSPACE/ENVIRONMENT/HERD/SCENARIO` | the summary of the last run that says something about the data |
-//! | `rounds/ID` | the input of the scheduler for some decisions |
+//! | `repositories/WORKSPACE/ENVIRONMENT` | a GitOps branch and its sync status |
+//! | `requests/KEY` | the runs started under an idempotency key; has a lease |
+//! | `results/WORKSPACE/ENVIRONMENT/HERD/SCENARIO` | the summary of the last run with a data quality result |
+//! | `rounds/ID` | the input of a scheduling round |
 //! | `runs/RUN` | a run |
 //! | `schedules/WORKSPACE/ENVIRONMENT/SCENARIO` | what is due, and whether it is paused |
 //! | `secrets/HERD/NAME` | an encrypted secret |
-//! | `spent/MONTH/HERD/DAY/PART` | a part of what a herd has used on a day, for its budget |
-//! | `tokens/HASH` | whom a token stands for; has a lease |
+//! | `spent/MONTH/HERD/DAY/PART` | a shard of a herd's daily usage, for its budget |
+//! | `tokens/HASH` | a token's account and scope; has a lease |
 //! | `totals/WORKSPACE/ENVIRONMENT/SCENARIO/HERD` | the metrics of a scenario |
-//! | `uncredited/WORKSPACE/ENVIRONMENT/HERD/SCENARIO/RUN` | a run that has ended before the catalog with its places was ready |
+//! | `uncredited/WORKSPACE/ENVIRONMENT/HERD/SCENARIO/RUN` | a run that ended before its catalog was built |
 //! | `unproven/WORKSPACE/ENVIRONMENT/SCENARIO` | the id of the first run of a version that has not succeeded yet |
-//! | `used/DAY/WORKSPACE/ENVIRONMENT/SCENARIO/HERD` | what a scenario has used on a day |
-//! | `written/WORKSPACE/ENVIRONMENT/HERD/SCENARIO` | its last outputs, and what it had read for each |
+//! | `used/DAY/WORKSPACE/ENVIRONMENT/SCENARIO/HERD` | a scenario's daily usage |
+//! | `written/WORKSPACE/ENVIRONMENT/HERD/SCENARIO` | its last outputs, and the inputs of each |
 //!
-//! In `delivered`, `history` and `results`, a run that an override has moved has `SCENARIO@DATASET`
-//! instead: see `catalog/tracks.rs`.
+//! In `delivered`, `history` and `results`, a run whose output an override redirected uses
+//! `SCENARIO@DATASET` instead: see `catalog/tracks.rs`.
 
+use super::table::Table;
+use runi_api::v1::Run;
 use runi_model::name::slug;
 use runi_telemetry::ScenarioLabels;
 
-/// Identifies an environment of a workspace.
-pub(crate) fn environment_id(workspace: &str, environment: &str) -> String {
-    format!("{}/{}", slug(workspace), slug(environment))
+/// Declares distinct id types, each wrapping its stored form.
+macro_rules! id_types {
+    ($($(#[$doc:meta])* $name:ident;)*) => {
+        $(
+            $(#[$doc])*
+            #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+            pub(crate) struct $name(String);
+
+            impl AsRef<str> for $name {
+                fn as_ref(&self) -> &str {
+                    &self.0
+                }
+            }
+        )*
+    };
 }
 
-/// Identifies a deployed scenario, regardless of its herd.
-pub(crate) fn scenario_id(workspace: &str, environment: &str, scenario: &str) -> String {
-    format!("{}/{scenario}", environment_id(workspace, environment))
+id_types! {
+    /// `WORKSPACE/ENVIRONMENT`: an environment of a workspace.
+    EnvironmentId;
+    /// `WORKSPACE/ENVIRONMENT/SCENARIO`: a deployed scenario, regardless of its herd.
+    ScenarioId;
+    /// `WORKSPACE/ENVIRONMENT/HERD`: the scenarios of one herd in an environment.
+    HerdPath;
+    /// `WORKSPACE/ENVIRONMENT/HERD/SCENARIO`: a scenario within its herd. A scenario that moves to
+    /// another herd starts a new history.
+    ScenarioPath;
+    /// A [`ScenarioPath`], optionally followed by `@DATASET`: a series of run results.
+    TrackId;
+    /// `WORKSPACE/ENVIRONMENT/SCENARIO/HERD`: a scenario's metrics and usage. Past totals stay with
+    /// the old herd when a scenario moves.
+    UsageId;
+    /// `MONTH/HERD`: the usage that counts towards one monthly budget.
+    BudgetId;
 }
 
-/// Names a scenario in keys. One that moves to another herd leaves its history behind.
-pub(crate) fn scenario_path(
-    workspace: &str,
-    environment: &str,
-    herd: &str,
-    scenario: &str,
-) -> String {
-    format!(
-        "{}/{}/{herd}/{scenario}",
-        slug(workspace),
-        slug(environment)
-    )
+impl EnvironmentId {
+    pub(crate) fn new(workspace: &str, environment: &str) -> Self {
+        Self(format!("{}/{}", slug(workspace), slug(environment)))
+    }
 }
 
-/// The end of a scenario's keys. It has the herd, so that a scenario leaves its numbers there when
-/// it moves to another one.
-pub(crate) fn scenario_key(
-    ScenarioLabels {
-        herd,
-        workspace,
-        environment,
-        name,
-    }: &ScenarioLabels,
-) -> String {
-    format!("{}/{}/{name}/{herd}", slug(workspace), slug(environment))
+impl ScenarioId {
+    pub(crate) fn new(workspace: &str, environment: &str, scenario: &str) -> Self {
+        let EnvironmentId(environment) = EnvironmentId::new(workspace, environment);
+        Self(format!("{environment}/{scenario}"))
+    }
+
+    pub(crate) fn of(run: &Run) -> Self {
+        Self::new(&run.workspace, &run.environment, &run.scenario)
+    }
+}
+
+impl HerdPath {
+    fn new(workspace: &str, environment: &str, herd: &str) -> Self {
+        let EnvironmentId(environment) = EnvironmentId::new(workspace, environment);
+        Self(format!("{environment}/{herd}"))
+    }
+
+    pub(crate) fn of(run: &Run) -> Self {
+        Self::new(&run.workspace, &run.environment, &run.herd)
+    }
+}
+
+impl ScenarioPath {
+    pub(crate) fn new(workspace: &str, environment: &str, herd: &str, scenario: &str) -> Self {
+        let HerdPath(herd) = HerdPath::new(workspace, environment, herd);
+        Self(format!("{herd}/{scenario}"))
+    }
+
+    pub(crate) fn of(run: &Run) -> Self {
+        Self::new(&run.workspace, &run.environment, &run.herd, &run.scenario)
+    }
+
+    /// The track of the runs that use the scenario's declared locations.
+    pub(crate) fn shared_track(&self) -> TrackId {
+        TrackId(self.0.clone())
+    }
+
+    /// The track of one dataset, for runs in which an override redirects a location.
+    pub(crate) fn dataset_track(&self, dataset: &str) -> TrackId {
+        TrackId(format!("{}@{dataset}", self.0))
+    }
+}
+
+impl TrackId {
+    /// Restores an id that was read from the store.
+    pub(crate) fn from_stored(id: &str) -> Self {
+        Self(id.to_owned())
+    }
+}
+
+impl<T, E> Table<TrackId, T, E> {
+    /// The rows of a scenario's per-dataset tracks, by dataset id.
+    pub(crate) fn dataset_tracks(&self, scenario: &ScenarioPath) -> Table<str, T, E> {
+        self.with_prefix(&scenario.dataset_track("").0)
+    }
+}
+
+impl UsageId {
+    pub(crate) fn new(scenario: &ScenarioLabels) -> Self {
+        let ScenarioId(id) =
+            ScenarioId::new(&scenario.workspace, &scenario.environment, &scenario.name);
+        Self(format!("{id}/{}", scenario.herd))
+    }
+}
+
+impl BudgetId {
+    pub(crate) fn new(month: &str, herd: &str) -> Self {
+        Self(format!("{month}/{herd}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ids_have_the_documented_layout() {
+        let labels = ScenarioLabels {
+            herd: "sales".to_owned(),
+            workspace: "My Shop".to_owned(),
+            environment: "prod".to_owned(),
+            name: "clean".to_owned(),
+        };
+        let path = ScenarioPath::new("My Shop", "prod", "sales", "clean");
+
+        assert_eq!(
+            ScenarioId::new("My Shop", "prod", "clean").0,
+            "my-shop/prod/clean"
+        );
+        assert_eq!(path.shared_track().0, "my-shop/prod/sales/clean");
+        assert_eq!(path.dataset_track("a1").0, "my-shop/prod/sales/clean@a1");
+        assert_eq!(UsageId::new(&labels).0, "my-shop/prod/clean/sales");
+    }
 }

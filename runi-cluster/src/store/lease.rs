@@ -5,9 +5,9 @@
 //!
 //! | Key | Value |
 //! |---|---|
-//! | `lease/until/ID` | when it ends, in milliseconds since 1970 |
-//! | `lease/due/UNTIL/ID` | nothing; sorts the leases by their end |
-//! | `lease/keys/ID/KEY` | nothing; there for each attached key |
+//! | `lease/until/ID` | the expiry time, in Unix milliseconds |
+//! | `lease/due/UNTIL/ID` | empty; indexes leases by expiry |
+//! | `lease/keys/ID/KEY` | empty; one per attached key |
 //! | `lease/of/KEY` | the id of the lease of a key |
 
 use super::history::KeyEvent;
@@ -21,15 +21,15 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 const UNTIL: &str = "lease/until/";
 const DUE: &str = "lease/due/";
 const KEYS: &str = "lease/keys/";
-const OF: &str = "lease/of/";
+const LEASE_OF_KEY: &str = "lease/of/";
 
-/// How many leases end in one transaction. All servers need the same number, so it is a part of the
-/// format.
+/// The number of leases that one transaction expires. It must match on all servers, so it is part
+/// of the format.
 const EXPIRY_BATCH_SIZE: usize = 500;
 /// How often the leader looks for leases that have expired.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 
-fn text(
+fn read_string(
     values: &impl ReadableTable<&'static str, &'static [u8]>,
     key: &str,
 ) -> io::Result<Option<String>> {
@@ -42,7 +42,7 @@ fn until(
     values: &impl ReadableTable<&'static str, &'static [u8]>,
     lease: &str,
 ) -> io::Result<Option<u64>> {
-    text(values, &format!("{UNTIL}{lease}"))?
+    read_string(values, &format!("{UNTIL}{lease}"))?
         .map(|until| until.parse().map_err(other))
         .transpose()
 }
@@ -51,7 +51,7 @@ fn due_key(until: u64, lease: &str) -> String {
     format!("{DUE}{until:020}/{lease}")
 }
 
-/// The first leases that have expired at this time.
+/// The next batch of leases that have expired at `now`.
 fn expired(
     values: &impl ReadableTable<&'static str, &'static [u8]>,
     now: u64,
@@ -68,8 +68,8 @@ fn expired(
         .collect())
 }
 
-/// Whether the leases are as a transaction needs them.
-pub(super) fn allow(
+/// Whether the lease conditions of a transaction hold.
+pub(super) fn conditions_hold(
     transaction: &Transaction,
     values: &impl ReadableTable<&'static str, &'static [u8]>,
 ) -> io::Result<bool> {
@@ -90,7 +90,7 @@ pub(super) fn allow(
     Ok(true)
 }
 
-/// Changes leases as a part of one transaction.
+/// Applies the lease changes of one transaction.
 pub(super) struct LeaseWriter<'a, 't> {
     pub values: &'a mut Table<'t, &'static str, &'static [u8]>,
     pub revision: u64,
@@ -101,15 +101,15 @@ impl LeaseWriter<'_, '_> {
     pub(super) fn apply(&mut self, change: &LeaseChange) -> io::Result<()> {
         match change {
             LeaseChange::Grant { lease, until, keys } => {
-                self.set_end(lease, Some(*until))?;
+                self.set_expiry(lease, Some(*until))?;
                 for key in keys {
                     self.detach(key)?;
-                    self.put(&format!("{OF}{key}"), lease)?;
+                    self.put(&format!("{LEASE_OF_KEY}{key}"), lease)?;
                     self.put(&format!("{KEYS}{lease}/{key}"), "")?;
                 }
                 Ok(())
             }
-            LeaseChange::Renew { lease, until, .. } => self.set_end(lease, Some(*until)),
+            LeaseChange::Renew { lease, until, .. } => self.set_expiry(lease, Some(*until)),
             LeaseChange::Revoke { lease } => self.end(lease),
             LeaseChange::Expire { now } => expired(self.values, *now)?
                 .iter()
@@ -117,11 +117,12 @@ impl LeaseWriter<'_, '_> {
         }
     }
 
-    /// A later key with the same name must not end with the old lease.
+    /// Detaches a key from its lease, so that a later key with the same name does not expire with
+    /// it.
     pub(super) fn detach(&mut self, key: &str) -> io::Result<()> {
-        let of = format!("{OF}{key}");
-        if let Some(lease) = text(self.values, &of)? {
-            self.remove(&of)?;
+        let index_key = format!("{LEASE_OF_KEY}{key}");
+        if let Some(lease) = read_string(self.values, &index_key)? {
+            self.remove(&index_key)?;
             self.remove(&format!("{KEYS}{lease}/{key}"))?;
         }
         Ok(())
@@ -146,11 +147,11 @@ impl LeaseWriter<'_, '_> {
                 value: None,
             });
         }
-        self.set_end(lease, None)
+        self.set_expiry(lease, None)
     }
 
-    /// `None` removes the lease.
-    fn set_end(&mut self, lease: &str, end: Option<u64>) -> io::Result<()> {
+    /// Sets the expiry time. `None` removes the lease.
+    fn set_expiry(&mut self, lease: &str, end: Option<u64>) -> io::Result<()> {
         if let Some(old) = until(self.values, lease)? {
             self.remove(&due_key(old, lease))?;
         }
@@ -180,8 +181,8 @@ impl LeaseWriter<'_, '_> {
 }
 
 impl Barn {
-    /// The value of a key with a lease, and when this ends. `None` as soon as it has expired,
-    /// although the key may still be there.
+    /// A leased value and its expiry time. `None` once the lease has expired, even if the key has
+    /// not been deleted yet.
     ///
     /// # Errors
     /// When the state cannot be read.
@@ -196,23 +197,23 @@ impl Barn {
             .map_err(other)?
             .open_table(VALUES)
             .map_err(other)?;
-        let Some(lease) = text(&values, &format!("{OF}{key}"))? else {
+        let Some(lease) = read_string(&values, &format!("{LEASE_OF_KEY}{key}"))? else {
             return Ok(None);
         };
         let until = until(&values, &lease)?.map(|until| UNIX_EPOCH + Duration::from_millis(until));
         Ok(entry(&values, key)?.zip(until.filter(|until| *until > SystemTime::now())))
     }
 
-    /// Ends leases that have expired, whenever this server leads. Never returns.
+    /// Deletes expired leases while this server is the leader. Never returns.
     pub(crate) async fn expire_leases(self) {
         let mut now = SystemTime::now();
         loop {
             tokio::time::sleep(EXPIRY_INTERVAL).await;
-            // A clock that jumps ahead may be wrong, and removed leases do not come back. So this
-            // time advances by two rounds at most.
+            // A forward clock jump may be an error, and expiry is irreversible, so advance by at
+            // most two intervals per tick.
             now = SystemTime::now().min(now + 2 * EXPIRY_INTERVAL);
             if let Err(error) = self.expire(now).await {
-                tracing::debug!(%error, "leases that have expired are not removed yet");
+                tracing::debug!(%error, "cannot remove expired leases");
             }
         }
     }
@@ -262,7 +263,8 @@ mod tests {
 
     #[test]
     fn the_keys_of_a_lease_disappear_together() {
-        let (directory, now) = (tempfile::tempdir().unwrap(), SystemTime::now());
+        let directory = tempfile::tempdir().unwrap();
+        let now = SystemTime::now();
         runtime().block_on(async {
             let barn = open(directory.path()).await;
             let commit = async |transaction| barn.commit(transaction).await.unwrap();
@@ -301,7 +303,7 @@ mod tests {
                     .committed
             );
 
-            // It also holds against an old leader that has not seen it.
+            // The renewal also wins against a stale leader that has not seen it.
             assert!(
                 commit(Transaction::default().renew("ab", now + HOUR, HOUR * 2))
                     .await
@@ -317,12 +319,10 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_is_over_before_it_is_removed_and_survives_a_copy() {
-        let (first, second, now) = (
-            tempfile::tempdir().unwrap(),
-            tempfile::tempdir().unwrap(),
-            SystemTime::now(),
-        );
+    fn a_lease_expires_before_deletion_and_survives_a_snapshot() {
+        let first = tempfile::tempdir().unwrap();
+        let second = tempfile::tempdir().unwrap();
+        let now = SystemTime::now();
         let copy = first.path().join("copy");
         runtime().block_on(async {
             let barn = open(first.path()).await;

@@ -19,11 +19,11 @@ use tokio::sync::oneshot;
 type LogId = LogIdOf<RaftTypes>;
 type Vote = VoteOf<RaftTypes>;
 
-/// In bytes. Only complete files can be removed, and only their entries leave the memory.
-const FILE_SIZE: usize = 16 << 20;
-/// How many bytes of entries are sent to another server at once.
-const MESSAGE: u64 = 8 << 20;
-/// How long an entry waits for others, to reach the disk together.
+/// The log segment size in bytes. Only complete segments can be purged or evicted from the cache.
+const SEGMENT_SIZE: usize = 16 << 20;
+/// The maximum size of one replication batch, in bytes.
+const MAX_REPLICATION_BYTES: u64 = 8 << 20;
+/// The group commit window.
 const BATCH_TIME: Duration = Duration::from_micros(50);
 
 /// The term, whether a quorum has accepted the vote, and the candidate. `raft-log` orders votes by
@@ -66,7 +66,7 @@ impl Decode for LogEntryPayload {
     }
 }
 
-/// Who waits for a write to reach the disk.
+/// A waiter for a log flush.
 pub(super) enum FlushWaiter {
     Openraft(IOFlushed<RaftTypes>),
     Caller(oneshot::Sender<io::Result<()>>),
@@ -101,7 +101,7 @@ impl raft_log::Types for WalTypes {
     }
 }
 
-/// About how many bytes an entry takes.
+/// The approximate size of an entry in bytes.
 pub(super) fn size(payload: &EntryPayload<Transaction, u64, BasicNode>) -> u64 {
     match payload {
         EntryPayload::Normal(transaction) => transaction.size(),
@@ -130,15 +130,15 @@ impl LogStore {
     pub(super) fn open(directory: &Path, disk: Arc<DiskReserve>) -> io::Result<Self> {
         std::fs::create_dir_all(directory)?;
         let mut config = raft_log::Config::new(directory.display().to_string());
-        config.wal.chunk_max_size = Some(FILE_SIZE);
+        config.wal.chunk_max_size = Some(SEGMENT_SIZE);
         config.wal.flush_batch_wait = Some(BATCH_TIME);
-        config.log_cache_capacity = Some(FILE_SIZE);
+        config.log_cache_capacity = Some(SEGMENT_SIZE);
         let entries =
             raft_log::RaftLog::open(Arc::new(config)).map_err(|error| match error.kind() {
                 io::ErrorKind::WouldBlock => io::Error::new(
                     error.kind(),
-                    "another process has locked this state; for another \
-                     node on this host, add `--state DIR`",
+                    "another process has locked this state directory; to run another node on \
+                     this host, add `--state DIR`",
                 ),
                 _ => error,
             })?;
@@ -162,7 +162,7 @@ impl LogStore {
             && state.purged() <= applied.as_ref()
     }
 
-    /// Returns after everything has reached the disk.
+    /// Flushes the log to disk.
     pub(super) async fn sync(&self) -> io::Result<()> {
         self.write(|_| Ok(())).await
     }
@@ -171,7 +171,7 @@ impl LogStore {
         runi_model::lock(&self.entries)
     }
 
-    /// Makes a change, and returns after it has reached the disk.
+    /// Applies a change and waits until it is durable.
     async fn write(
         &self,
         change: impl FnOnce(&mut raft_log::RaftLog<WalTypes>) -> io::Result<()>,
@@ -224,7 +224,7 @@ impl RaftLogReader<RaftTypes> for LogStore {
         for read in self.lock().read(start, end) {
             let (id, payload) = read?;
             size += WalTypes::payload_size(&payload);
-            if size > MESSAGE && !entries.is_empty() {
+            if size > MAX_REPLICATION_BYTES && !entries.is_empty() {
                 break;
             }
             entries.push(openraft::Entry {
@@ -274,7 +274,7 @@ impl RaftLogStorage<RaftTypes> for LogStore {
             return Ok(());
         };
         let mut log = self.lock();
-        // `raft-log` rejects a position that goes back, or lies behind the last entry.
+        // `raft-log` rejects a commit index that decreases or exceeds the last entry.
         if Some(&committed) > log.log_state().committed()
             && Some(&committed) <= log.log_state().last()
         {

@@ -35,6 +35,7 @@ use format::NewerFormat;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{BasicNode, ChangeMembers, Config, Instant, ReadPolicy, SnapshotPolicy};
 use redb::ReadableDatabase;
+use runi_api::leader_unavailable;
 use runi_http::RetryPolicy;
 use runi_model::diagnostics::cluster as codes;
 use state::{RawEntry, StateMachine, StateReader};
@@ -60,7 +61,7 @@ type Raft = openraft::Raft<RaftTypes, StateMachine>;
 
 /// How long a call waits for a quorum.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(10);
-/// A leader that has not heard from a quorum for this time does not count as one.
+/// A leader that has not heard from a quorum within this time no longer acts as leader.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(3);
 
 fn other(error: impl ToString) -> io::Error {
@@ -71,14 +72,12 @@ fn other(error: impl ToString) -> io::Error {
 #[derive(Debug, thiserror::Error)]
 pub enum BarnError {
     /// There is no leader, or it has lost its quorum.
-    #[error(
-        "the cluster has no leader at the moment: more than half of its servers have to be there"
-    )]
+    #[error("the cluster has no leader: a majority of its servers must be reachable")]
     Unavailable,
     /// Too few servers have free disk space. The change was not made.
     #[error(
-        "the cluster is read-only, because too few servers have room on their disks; \
-         `runi cluster status` names them"
+        "the cluster is read-only, because too few servers have free disk space; see `runi \
+         cluster status`"
     )]
     ReadOnly,
     /// A new replica needs more free space than its directory has.
@@ -87,8 +86,8 @@ pub enum BarnError {
     /// The leader does not admit this server to the Raft group, because it was removed.
     #[error("{}", .0.message())]
     NotAdmitted(tonic::Status),
-    /// The files of this server cannot be read or written.
-    #[error("the state of the cluster cannot be used: {0}")]
+    /// This server's files cannot be read or written.
+    #[error("cannot access the cluster state: {0}")]
     Storage(#[source] io::Error),
     #[error(transparent)]
     Newer(NewerFormat),
@@ -101,7 +100,7 @@ impl From<io::Error> for BarnError {
 }
 
 impl BarnError {
-    /// For `runi explain`.
+    /// The error code for `runi explain`, if there is one.
     #[must_use]
     pub fn code(&self) -> Option<&'static str> {
         match self {
@@ -112,7 +111,7 @@ impl BarnError {
     }
 
     fn unavailable(error: impl ToString) -> Self {
-        tracing::debug!(error = error.to_string(), "no majority");
+        tracing::debug!(error = error.to_string(), "no quorum");
         Self::Unavailable
     }
 }
@@ -124,7 +123,7 @@ pub(crate) struct RaftMembership {
     pub leader: Option<u64>,
     /// The addresses of all servers.
     pub addresses: BTreeMap<u64, String>,
-    /// The servers that have answered the leader lately. Only the leader knows this.
+    /// The servers that recently acknowledged a heartbeat. Only the leader knows this.
     pub connected: BTreeSet<u64>,
 }
 
@@ -137,7 +136,7 @@ pub(crate) struct Barn {
     service: RaftService,
     network: peers::PeerNetwork,
     disk: Arc<DiskReserve>,
-    /// What the other servers have said about their disks.
+    /// The last reported disk status of each peer.
     disk_statuses: Arc<Mutex<BTreeMap<u64, disk_status::DiskStatus>>>,
 }
 
@@ -211,7 +210,7 @@ impl Barn {
         })
     }
 
-    /// Waits until some server leads.
+    /// Waits until a leader is elected.
     ///
     /// # Errors
     /// When there is none within the given time.
@@ -229,28 +228,28 @@ impl Barn {
     /// # Errors
     /// When this server stops.
     pub(crate) async fn compact(&self) -> Result<(), BarnError> {
-        let (trigger, wait) = (self.raft.trigger(), self.raft.wait(None));
+        let trigger = self.raft.trigger();
+        let wait = self.raft.wait(None);
         let applied = wait
             .applied_index_at_least(Some(1), "the first entries")
             .await
             .map_err(BarnError::unavailable)?
             .last_applied;
         trigger.snapshot().await.map_err(other)?;
-        wait.metrics(|metrics| metrics.snapshot >= applied, "a copy")
+        wait.metrics(|metrics| metrics.snapshot >= applied, "a snapshot")
             .await
             .map_err(BarnError::unavailable)?;
         trigger
             .purge_log(applied.map_or(0, |applied| applied.index))
             .await
             .map_err(other)?;
-        wait.metrics(|metrics| metrics.purged >= applied, "a shorter log")
+        wait.metrics(|metrics| metrics.purged >= applied, "the log to be purged")
             .await
             .map(drop)
             .map_err(BarnError::unavailable)
     }
 
-    /// Waits until this server cannot take part any more, such as when its disk fails, and explains
-    /// why.
+    /// Waits for a fatal Raft error, such as a disk failure, and returns its message.
     pub(crate) async fn failure(&self) -> String {
         let mut metrics = self.raft.metrics();
         loop {
@@ -258,12 +257,12 @@ impl Barn {
                 return error.to_string();
             }
             if metrics.changed().await.is_err() {
-                return "it has stopped".to_owned();
+                return "Raft has stopped".to_owned();
             }
         }
     }
 
-    /// Makes the changes of a transaction if its conditions hold.
+    /// Commits a transaction atomically if its conditions hold.
     ///
     /// # Errors
     /// When no quorum acknowledges it in time. It may still commit later, so its conditions must
@@ -275,7 +274,7 @@ impl Barn {
         self.check_disk_space()?;
         let written =
             tokio::time::timeout(QUORUM_TIMEOUT, self.raft.client_write(transaction)).await;
-        let written = written.map_err(|_| BarnError::unavailable("the leader has no majority"))?;
+        let written = written.map_err(|_| BarnError::unavailable("the leader has no quorum"))?;
         written
             .map(|response| response.data)
             .map_err(BarnError::unavailable)
@@ -285,20 +284,21 @@ impl Barn {
     /// locally.
     ///
     /// # Errors
-    /// When it does not lead a quorum.
+    ///
+    /// When this server is not the leader of a quorum.
     pub(crate) async fn catch_up(&self) -> Result<(), BarnError> {
         let read = tokio::time::timeout(
             QUORUM_TIMEOUT,
             self.raft.ensure_linearizable(ReadPolicy::ReadIndex),
         )
         .await;
-        read.map_err(|_| BarnError::unavailable("the leader has no majority"))?
+        read.map_err(|_| BarnError::unavailable("the leader has no quorum"))?
             .map(drop)
             .map_err(BarnError::unavailable)
     }
 
-    /// Whether this server has just become the leader, and may not have applied what the one before
-    /// has acknowledged.
+    /// Whether this server was just elected, and may not have applied all entries of its
+    /// predecessor.
     pub(crate) fn is_new_leader(&self) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -318,7 +318,7 @@ impl Barn {
         Ok(tokio::task::spawn_blocking(copy).await.map_err(other)??)
     }
 
-    /// The value of a key, as this server knows it. See [`Self::catch_up`].
+    /// Reads a key from the local replica. See [`Self::catch_up`].
     ///
     /// # Errors
     /// When the state cannot be read.
@@ -326,8 +326,7 @@ impl Barn {
         Ok(self.state.get(key)?)
     }
 
-    /// The entries whose keys begin with `prefix` and come after `after`, in the order of their
-    /// keys.
+    /// The entries with `prefix` that sort after `after`, in key order.
     ///
     /// # Errors
     /// When the state cannot be read.
@@ -335,8 +334,8 @@ impl Barn {
         Ok(self.state.list(prefix, after, limit)?)
     }
 
-    /// The entries whose keys begin with `prefix` and come before `before`, last first. An empty
-    /// `before` stands for the end.
+    /// The entries with `prefix` that sort before `before`, in reverse order. An empty `before`
+    /// starts at the end.
     ///
     /// # Errors
     /// When the state cannot be read.
@@ -349,22 +348,22 @@ impl Barn {
         Ok(self.state.list_back(prefix, before, limit)?)
     }
 
-    /// The changes after a revision to keys that begin with `prefix`. `None` if some are forgotten:
-    /// then list the keys again.
+    /// The changes to keys with `prefix` after `revision`. `None` if some were evicted, in which
+    /// case the caller must list the keys again.
     #[must_use]
     pub(crate) fn changes(&self, revision: u64, prefix: &str) -> Option<Vec<KeyEvent>> {
         self.state.history.after(revision, prefix)
     }
 
-    /// The revision of the state, as this server knows it.
+    /// The revision of the local replica.
     ///
     /// # Errors
     /// When the state cannot be read.
     pub(crate) fn revision(&self) -> Result<u64, BarnError> {
-        Ok(self.state.position()?.revision)
+        Ok(self.state.applied_state()?.revision)
     }
 
-    /// Changes with each new revision of the state.
+    /// Watches the revision of the local replica.
     #[must_use]
     pub(crate) fn revisions(&self) -> watch::Receiver<u64> {
         self.state.history.revisions()
@@ -372,8 +371,8 @@ impl Barn {
 
     /// Joins the Raft group as a voter, or updates this server's address.
     ///
-    /// `known` are addresses of servers. The leader sends the whole state first, so this can take
-    /// long.
+    /// `known` holds server addresses to contact. The leader sends the whole state first, so this
+    /// can be slow.
     ///
     /// # Errors
     /// When this server was removed.
@@ -395,8 +394,11 @@ impl Barn {
 
         loop {
             if let Some(earlier) = earlier.take_if(|_| wait > Duration::from_secs(3)) {
-                tracing::warn!(target: "runi::waiting", "a new address needs a majority; start the other \
-                     servers, or this one at `{earlier}` again");
+                tracing::warn!(
+                    target: "runi::waiting",
+                    "changing the address needs a quorum; start the other servers, or restart \
+                     this one at `{earlier}`"
+                );
             }
             if self
                 .servers()
@@ -421,7 +423,7 @@ impl Barn {
                 .chain(known.iter().cloned())
                 .collect();
             for other in others.iter().filter(|other| *other != address) {
-                match peers::ask_to_admit(identity, other, self.id, address).await {
+                match peers::request_admission(identity, other, self.id, address).await {
                     Ok(()) => break,
                     Err(error) if error.code() == Code::PermissionDenied => {
                         return Err(BarnError::NotAdmitted(error));
@@ -445,10 +447,11 @@ impl Barn {
             .collect()
     }
 
-    /// Removes a server. It must not come back with the same id.
+    /// Removes a server from the Raft group. Its id must never be reused.
     ///
     /// # Errors
-    /// When this server does not lead.
+    ///
+    /// When this server is not the leader.
     pub(crate) async fn remove(&self, id: u64) -> Result<(), BarnError> {
         self.check_disk_space()?;
         let change = ChangeMembers::RemoveVoters(BTreeSet::from([id]));
@@ -470,9 +473,8 @@ impl Barn {
             .map(|(id, node)| (*id, node.addr.clone()))
             .collect();
         let heartbeats = metrics.heartbeat.iter().flatten();
-        let recent = heartbeats.filter(|(_, answered)| {
-            answered.is_some_and(|answered| answered.elapsed() < HEARTBEAT_TIMEOUT)
-        });
+        let recent = heartbeats
+            .filter(|(_, acked)| acked.is_some_and(|acked| acked.elapsed() < HEARTBEAT_TIMEOUT));
         let connected = recent.map(|(id, _)| *id).chain([self.id]).collect();
         RaftMembership {
             own: self.id,
@@ -487,7 +489,7 @@ impl Barn {
     pub(crate) fn is_leader(&self) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        // The only server has nobody to ask.
+        // A single server is its own quorum.
         let is_alone = metrics.membership_config.membership().voter_ids().count() == 1;
         metrics.current_leader == Some(self.id)
             && (is_alone
@@ -501,14 +503,14 @@ impl Barn {
     /// # Errors
     /// When the state cannot be read.
     pub(crate) fn audited(&self) -> Result<(u64, [u8; 32]), BarnError> {
-        Ok(self.state.position()?.audited)
+        Ok(self.state.applied_state()?.audited)
     }
 
     pub(crate) fn service(&self) -> RaftService {
         self.service.clone()
     }
 
-    /// Stops taking part, and closes the files.
+    /// Shuts down Raft and closes the files.
     pub(crate) async fn close(&self) {
         if let Err(error) = self.raft.shutdown().await {
             tracing::warn!(%error, "the server did not stop cleanly");
@@ -557,7 +559,7 @@ impl From<BarnError> for Status {
             .map_or_else(|| error.to_string(), |code| format!("{code}: {error}"));
         match error {
             BarnError::ReadOnly => Self::resource_exhausted(message),
-            BarnError::Unavailable => Self::unavailable(message),
+            BarnError::Unavailable => leader_unavailable(message),
             BarnError::InsufficientSpace(_) | BarnError::NotAdmitted(_) | BarnError::Newer(_) => {
                 Self::failed_precondition(message)
             }

@@ -37,15 +37,15 @@ pub(super) const VOTE: &str = "/runi.servers/vote";
 pub(super) const PRE_VOTE: &str = "/runi.servers/pre-vote";
 pub(super) const SNAPSHOT: &str = "/runi.servers/snapshot";
 pub(super) const TRANSFER: &str = "/runi.servers/transfer";
-pub(super) const ROOM: &str = "/runi.servers/room";
+pub(super) const DISK_STATUS: &str = "/runi.servers/room";
 pub(crate) const ADMIT: &str = "/runi.servers/admit";
 
-/// The header with the id of the server for which a call is.
+/// The header with the Raft id of the target server.
 pub(super) const TARGET: &str = "runi-server";
-/// The header with the format of the message.
+/// The header with the wire format version.
 pub(super) const SENT_FORMAT: &str = "runi-format";
 
-/// How long a server may take to say whether it has space.
+/// The timeout for a disk status request.
 const DISK_STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The file name prefix of partially received snapshots.
@@ -118,8 +118,7 @@ fn unreachable(error: Status) -> Unreachable<RaftTypes> {
     Unreachable::new(&error)
 }
 
-/// The addresses of the servers. openraft keeps the connections to them, although an address may
-/// change.
+/// The current server addresses. openraft keeps its clients even when an address changes.
 #[derive(Clone, Default)]
 pub(super) struct PeerAddresses(Arc<Mutex<BTreeMap<u64, String>>>);
 
@@ -161,26 +160,26 @@ impl PeerNetwork {
     }
 }
 
-/// Another server.
+/// A client for one peer.
 pub(super) struct PeerClient {
     id: u64,
     address: String,
     identity: Arc<NodeIdentity>,
     addresses: PeerAddresses,
-    /// The certificate of the connection.
+    /// The issue time of the certificate that the connection uses.
     since: SystemTime,
     connection: Option<Grpc<Channel>>,
 }
 
 impl PeerClient {
-    pub(super) async fn room(&mut self) -> DiskStatus {
+    pub(super) async fn disk_status(&mut self) -> DiskStatus {
         match self
-            .call(ROOM, &(), RPCOption::new(DISK_STATUS_TIMEOUT))
+            .call(DISK_STATUS, &(), RPCOption::new(DISK_STATUS_TIMEOUT))
             .await
         {
             Ok(true) => DiskStatus::Enough,
             Ok(false) => DiskStatus::Full,
-            Err(_) => DiskStatus::NoAnswer,
+            Err(_) => DiskStatus::Unreachable,
         }
     }
 
@@ -200,12 +199,12 @@ impl PeerClient {
         let grpc = self
             .connection
             .as_mut()
-            .ok_or_else(|| unavailable("there is no connection"))?;
+            .ok_or_else(|| unavailable("not connected"))?;
         grpc.ready().await.map_err(unavailable)?;
         Ok(grpc)
     }
 
-    /// Says for which server a call is. Another one may have received its address.
+    /// Tags a request with the target's id, because another server may have taken over its address.
     fn request<T>(&self, message: T) -> Request<T> {
         let mut request = with_format(message);
         request.metadata_mut().insert(TARGET, self.id.into());
@@ -229,7 +228,7 @@ impl PeerClient {
         };
         let response = tokio::time::timeout(option.soft_ttl(), call).await;
         response
-            .unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer in time")))
+            .unwrap_or_else(|_| Err(Status::deadline_exceeded("the request timed out")))
             .map_err(|error| unreachable(error).into())
     }
 }
@@ -340,15 +339,17 @@ impl RaftNetworkV2<RaftTypes> for PeerClient {
 
         tokio::select! {
             response = tokio::time::timeout(option.hard_ttl(), send) => {
-                response.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer in time"))).map_err(|error| unreachable(error).into())
+                response
+                    .unwrap_or_else(|_| Err(Status::deadline_exceeded("the request timed out")))
+                    .map_err(|error| unreachable(error).into())
             }
             closed = cancel => Err(StreamingError::Closed(closed)),
         }
     }
 }
 
-/// Asks another server to let this one take part.
-pub(super) async fn ask_to_admit(
+/// Asks a peer to admit this server to the Raft group.
+pub(super) async fn request_admission(
     identity: &NodeIdentity,
     address: &str,
     id: u64,

@@ -1,41 +1,34 @@
 //! Run records and their indexes. They live in the store because most layers read them; only the
 //! scheduling layer changes their state.
 
-use super::keys::scenario_id;
-use super::table::{Key, KeySet, Plain, Protobuf, Table};
+use super::keys::ScenarioId;
+use super::table::{Key, KeySet, Nested, Plain, Protobuf, Table};
 use super::{Barn, BarnError, Transaction};
 use runi_api::v1::run::State;
 use runi_api::v1::{Resources, Run};
 
-/// Appears in the reason of a run that was skipped because of an upstream run.
-pub(crate) const UPSTREAM_PHRASE: &str = "whose output it reads";
-
-pub(crate) const RUNS: Table<Run, Protobuf> = Table::new("runs/");
+pub(crate) const RUNS: Table<str, Run, Protobuf> = Table::new("runs/");
 /// The ids of all waiting and running runs.
 pub(crate) const QUEUE: KeySet = Table::new("queue/");
 /// The ids of finished runs that the schedules have not processed yet.
 pub(crate) const ENDED: KeySet = Table::new("ended/");
-/// The id of the newest run, by [`scenario_id`].
-const LATEST_RUNS: Table<String, Plain> = Table::new("latest/");
+/// The id of each scenario's newest run.
+const LATEST_RUNS: Table<ScenarioId, String, Plain> = Table::new("latest/");
 /// The encrypted requests and outputs of erasures and replays.
-pub(crate) const JOB_PAYLOADS: Table<Vec<u8>, Plain> = Table::new("jobs/");
-const LOGS: Table<String, Plain> = Table::new("logs/");
+pub(crate) const JOB_PAYLOADS: Table<Nested<str, str>, Vec<u8>, Plain> = Table::new("jobs/");
+const LOGS: Table<Nested<str, Nested<str, str>>, String, Plain> = Table::new("logs/");
 
 /// The log chunks of a run, by attempt and byte offset.
-pub(crate) fn log_table(run: &str) -> Table<String, Plain> {
-    LOGS.with_prefix(&format!("{run}/"))
-}
-
-pub(crate) fn scenario_id_of(run: &Run) -> String {
-    scenario_id(&run.workspace, &run.environment, &run.scenario)
+pub(crate) fn log_table(run: &str) -> Table<Nested<str, str>, String, Plain> {
+    LOGS.under(run)
 }
 
 pub(crate) fn latest_key(run: &Run) -> Key<String, Plain> {
-    LATEST_RUNS.key(&scenario_id_of(run))
+    LATEST_RUNS.key(&ScenarioId::of(run))
 }
 
 pub(crate) fn job_request_key(run: &Run) -> Key<Vec<u8>, Plain> {
-    JOB_PAYLOADS.key(&format!("{}/request", run.id))
+    JOB_PAYLOADS.under(&run.id).key("request")
 }
 
 /// The newest run of a scenario, and the revision of its [`latest_key`].
@@ -45,7 +38,7 @@ pub(crate) fn latest_run(
     environment: &str,
     scenario: &str,
 ) -> Result<(Option<Run>, u64), BarnError> {
-    match LATEST_RUNS.get(barn, &scenario_id(workspace, environment, scenario))? {
+    match LATEST_RUNS.get(barn, &ScenarioId::new(workspace, environment, scenario))? {
         Some((id, revision)) => Ok((RUNS.key(&id).value(barn)?, revision)),
         None => Ok((None, 0)),
     }
@@ -71,7 +64,7 @@ pub(crate) fn put_run(transaction: Transaction, run: &Run) -> Transaction {
     let transaction = transaction.put(&RUNS.key(&run.id), run);
     match has_ended(run) {
         false => transaction.put(&queue, &()),
-        // Schedules continue as if there had been no job.
+        // Jobs do not affect schedules.
         true if run.job().is_some() => transaction.remove(queue).remove(job_request_key(run)),
         true => transaction.remove(queue).put(&ENDED.key(&run.id), &()),
     }

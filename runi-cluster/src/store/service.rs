@@ -2,8 +2,8 @@
 
 use super::disk::DiskReserve;
 use super::peers::{
-    ADMIT, APPEND, APPEND_STREAM, BytesCodec, PRE_VOTE, RECEIVED, ROOM, SENT_FORMAT, SNAPSHOT,
-    TARGET, TRANSFER, VOTE, decode, encode, internal, unavailable,
+    ADMIT, APPEND, APPEND_STREAM, BytesCodec, DISK_STATUS, PRE_VOTE, RECEIVED, SENT_FORMAT,
+    SNAPSHOT, TARGET, TRANSFER, VOTE, decode, encode, internal, unavailable,
 };
 use super::snapshot::SnapshotFile;
 use super::{BarnError, Raft, RaftTypes, format, other};
@@ -24,11 +24,11 @@ use std::task::{Context, Poll};
 use tokio::io::AsyncWriteExt;
 use tonic::{Request, Response, Status, Streaming};
 
-fn full() -> Status {
+fn disk_full() -> Status {
     Status::resource_exhausted("the disk is full")
 }
 
-/// Answers the calls of other servers. The caller must have checked that they come from one.
+/// Serves Raft RPCs. The caller must have authenticated the peer as a server.
 #[derive(Clone)]
 pub(crate) struct RaftService {
     id: u64,
@@ -50,7 +50,7 @@ impl RaftService {
     }
 
     /// With a full disk, rejects transactions but accepts heartbeats, so that reads keep working.
-    fn admitted(
+    fn check_disk_space(
         &self,
         request: AppendEntriesRequest<RaftTypes>,
     ) -> Result<AppendEntriesRequest<RaftTypes>, Status> {
@@ -59,7 +59,7 @@ impl RaftService {
             .iter()
             .any(|entry| matches!(entry.payload, EntryPayload::Normal(_)));
         if has_transactions && !self.disk.has_space() {
-            Err(full())
+            Err(disk_full())
         } else {
             Ok(request)
         }
@@ -74,13 +74,13 @@ impl RaftService {
         let response = match path.as_str() {
             APPEND => encode(
                 &raft
-                    .append_entries(self.admitted(decode(&message)?)?)
+                    .append_entries(self.check_disk_space(decode(&message)?)?)
                     .await
                     .map_err(internal)?,
             ),
             VOTE => encode(&raft.vote(decode(&message)?).await.map_err(internal)?),
             PRE_VOTE => encode(&raft.pre_vote(decode(&message)?).await.map_err(internal)?),
-            ROOM => encode(&self.disk.has_space()),
+            DISK_STATUS => encode(&self.disk.has_space()),
             ADMIT => {
                 let (id, address): (u64, String) = decode(&message)?;
                 encode(
@@ -109,12 +109,13 @@ impl RaftService {
             .into_inner()
             .filter_map(|message| async move { decode(&message.ok()?).ok() });
 
-        let was_refused = Arc::new(AtomicBool::new(false));
-        let (service, reject) = (self.clone(), Arc::clone(&was_refused));
+        let was_rejected = Arc::new(AtomicBool::new(false));
+        let service = self.clone();
+        let reject = Arc::clone(&was_rejected);
         let requests = requests.scan((), move |(), request| {
             std::future::ready(
                 service
-                    .admitted(request)
+                    .check_disk_space(request)
                     .inspect_err(|_| reject.store(true, Relaxed))
                     .ok(),
             )
@@ -125,10 +126,12 @@ impl RaftService {
                 .map_err(internal)
                 .and_then(|response| encode(&response))
         });
-        // Only after an error does the leader wait before it tries again.
+        // The leader backs off only after an error.
         let end =
-            futures::stream::once(async move { was_refused.load(Relaxed).then(|| Err(full())) })
-                .filter_map(std::future::ready);
+            futures::stream::once(
+                async move { was_rejected.load(Relaxed).then(|| Err(disk_full())) },
+            )
+            .filter_map(std::future::ready);
         Ok(Response::new(responses.chain(end).boxed()))
     }
 
@@ -140,7 +143,7 @@ impl RaftService {
         let header = parts
             .message()
             .await?
-            .ok_or_else(|| internal("the copy of the state is empty"))?;
+            .ok_or_else(|| internal("the snapshot is empty"))?;
         let (vote, meta): (VoteOf<RaftTypes>, SnapshotMetaOf<RaftTypes>) = decode(&header)?;
 
         let path = self
@@ -155,9 +158,9 @@ impl RaftService {
             size += part.len() as u64;
             // Installing needs up to twice the size of the snapshot.
             if !self.disk.has_space_for(2 * size) {
-                // The received part is removed, so it needs room again.
-                self.disk.lacks(3 * size);
-                return Err(full());
+                // The partial snapshot is deleted, so its space is needed again.
+                self.disk.require_space(3 * size);
+                return Err(disk_full());
             }
             file.write_all(&part).await?;
         }
@@ -165,10 +168,10 @@ impl RaftService {
 
         let received = SnapshotFile::open(incomplete.to_path_buf())?;
         if received.meta.last_log_id != meta.last_log_id {
-            return Err(internal(other("the copy of the state is another one")));
+            return Err(internal(other("the snapshot does not match its header")));
         }
 
-        // The state takes the file, even if this call ends first.
+        // The state machine owns the file from here on, even if this call is cancelled.
         incomplete.keep().map_err(internal)?;
         let response = self
             .raft
@@ -189,7 +192,8 @@ impl tower::Service<http::Request<tonic::body::Body>> for RaftService {
     }
 
     fn call(&mut self, request: http::Request<tonic::body::Body>) -> Self::Future {
-        let (service, path) = (self.clone(), request.uri().path().to_owned());
+        let service = self.clone();
+        let path = request.uri().path().to_owned();
         let mut grpc = tonic::server::Grpc::new(BytesCodec).max_decoding_message_size(MAX_MESSAGE);
 
         let target = request
@@ -207,7 +211,10 @@ impl tower::Service<http::Request<tonic::body::Body>> for RaftService {
                 return Ok(Status::from(BarnError::from(newer)).into_http());
             }
             if !is_own {
-                return Ok(Status::failed_precondition("this is another server").into_http());
+                return Ok(Status::failed_precondition(
+                    "the request is addressed to another server",
+                )
+                .into_http());
             }
 
             Ok(match path.as_str() {

@@ -3,7 +3,7 @@
 //! A snapshot holds the applied state followed by each key and value, all prefixed with a 4-byte
 //! length. It ends with the `END` marker and a BLAKE3 checksum, so truncation is always detected.
 
-use super::state::{AppliedState, DATABASE, POSITION, VALUES};
+use super::state::{APPLIED_STATE, AppliedState, DATABASE, VALUES};
 use super::{RaftTypes, other};
 use bytes::Bytes;
 use futures::Stream;
@@ -16,9 +16,9 @@ use std::path::{Path, PathBuf};
 use tokio_stream::wrappers::ReceiverStream;
 
 const FILE: &str = "snapshot";
-/// Longer than any part.
+/// The end marker: a length that no record can have.
 const END: u32 = u32::MAX;
-/// The size of the parts in which a file is sent, in bytes.
+/// The chunk size for streaming a file, in bytes.
 const CHUNK_SIZE: u64 = 1 << 20;
 
 struct SnapshotWriter<W> {
@@ -57,7 +57,7 @@ impl<R: Read> SnapshotReader<R> {
         }
     }
 
-    /// `None` at the end of a complete snapshot.
+    /// Reads the next record. `None` at the end of a complete snapshot.
     fn part(&mut self) -> io::Result<Option<Vec<u8>>> {
         let mut length = [0; 4];
         self.inner.read_exact(&mut length)?;
@@ -83,7 +83,7 @@ impl<R: Read> SnapshotReader<R> {
         Ok(Some(part))
     }
 
-    fn position(&mut self) -> io::Result<AppliedState> {
+    fn applied_state(&mut self) -> io::Result<AppliedState> {
         AppliedState::decode(&self.part()?.ok_or_else(damaged)?)
     }
 
@@ -99,7 +99,7 @@ impl<R: Read> SnapshotReader<R> {
 }
 
 fn damaged() -> io::Error {
-    io::Error::new(ErrorKind::InvalidData, "the copy of the state is damaged")
+    io::Error::new(ErrorKind::InvalidData, "the snapshot is damaged")
 }
 
 /// An open snapshot.
@@ -120,10 +120,10 @@ impl SnapshotFile {
 
     pub(super) fn open(path: PathBuf) -> io::Result<SnapshotOf<RaftTypes, Self>> {
         let file = File::open(&path)?;
-        let position = SnapshotReader::new(&file).position()?;
+        let applied_state = SnapshotReader::new(&file).applied_state()?;
         let meta = SnapshotMetaOf::<RaftTypes> {
-            last_log_id: position.applied,
-            last_membership: position.servers,
+            last_log_id: applied_state.applied,
+            last_membership: applied_state.servers,
         };
         Ok(SnapshotOf::<RaftTypes, Self> {
             meta,
@@ -131,7 +131,7 @@ impl SnapshotFile {
         })
     }
 
-    /// The whole file.
+    /// Streams the whole file.
     pub(super) fn parts(
         self,
     ) -> io::Result<impl Stream<Item = io::Result<Bytes>> + Send + 'static> {
@@ -145,13 +145,13 @@ impl SnapshotFile {
 
         let mut reader =
             SnapshotReader::new(BufReader::with_capacity(1 << 20, File::open(&self.path)?));
-        let position = reader.position()?;
+        let applied_state = reader.applied_state()?;
         {
-            let position = postcard::to_stdvec(&position).map_err(other)?;
+            let applied_state = postcard::to_stdvec(&applied_state).map_err(other)?;
             change
-                .open_table(POSITION)
+                .open_table(APPLIED_STATE)
                 .map_err(other)?
-                .insert((), position.as_slice())
+                .insert((), applied_state.as_slice())
                 .map_err(other)?;
             let mut values = change.open_table(VALUES).map_err(other)?;
             while let Some((key, value)) = reader.entry()? {
@@ -169,7 +169,7 @@ impl SnapshotFile {
     }
 }
 
-/// The parts of a file. An error is the last one.
+/// Streams a file in chunks. The stream ends after the first error.
 pub(crate) fn parts(mut file: File) -> impl Stream<Item = io::Result<Bytes>> + Send + 'static {
     let (sender, receiver) = tokio::sync::mpsc::channel(4);
     tokio::task::spawn_blocking(move || {
@@ -197,24 +197,24 @@ pub(crate) fn parts(mut file: File) -> impl Stream<Item = io::Result<Bytes>> + S
     ReceiverStream::new(receiver)
 }
 
-/// Creates the state of a new cluster in `directory` from a copy of another one, with the keys and
-/// values for which `keep` is true.
+/// Creates the state of a new cluster in `directory` from a snapshot, with the entries that `keep`
+/// accepts.
 pub(crate) fn restore(
     copy: impl Read,
     directory: &Path,
     keep: impl Fn(&str, &[u8]) -> bool,
 ) -> io::Result<()> {
     let mut reader = SnapshotReader::new(copy);
-    let position = reader.position()?.of_new_cluster();
+    let applied_state = reader.applied_state()?.for_new_cluster();
 
     let database = Database::create(directory.join(DATABASE)).map_err(other)?;
     let change = database.begin_write().map_err(other)?;
     {
-        let position = postcard::to_stdvec(&position).map_err(other)?;
+        let applied_state = postcard::to_stdvec(&applied_state).map_err(other)?;
         change
-            .open_table(POSITION)
+            .open_table(APPLIED_STATE)
             .map_err(other)?
-            .insert((), position.as_slice())
+            .insert((), applied_state.as_slice())
             .map_err(other)?;
         let mut values = change.open_table(VALUES).map_err(other)?;
         while let Some((key, value)) = reader.entry()? {
@@ -237,7 +237,7 @@ fn commit_file(file: &File, temporary: &Path, path: &Path) -> io::Result<()> {
     File::open(path.parent().unwrap_or(Path::new(".")))?.sync_all()
 }
 
-/// Copies the state as it was when the builder was created. Changes continue in the meantime.
+/// Writes a point-in-time snapshot without blocking writes.
 pub(super) struct SnapshotBuilder {
     view: Option<io::Result<ReadTransaction>>,
     directory: PathBuf,
@@ -268,7 +268,7 @@ impl RaftSnapshotBuilder<RaftTypes> for SnapshotBuilder {
         let view = self
             .view
             .take()
-            .ok_or_else(|| other("a builder makes only one copy"))??;
+            .ok_or_else(|| other("a builder makes only one snapshot"))??;
         let directory = self.directory.clone();
         let build = move || {
             let (temporary, path) = (directory.join("snapshot.new"), directory.join(FILE));
@@ -285,12 +285,12 @@ pub(super) fn write(view: &ReadTransaction, path: &Path) -> io::Result<()> {
         inner: BufWriter::with_capacity(1 << 20, File::create(path)?),
         hasher: blake3::Hasher::new(),
     };
-    let position = view.open_table(POSITION).map_err(other)?;
-    let position = position
+    let applied_state = view.open_table(APPLIED_STATE).map_err(other)?;
+    let applied_state = applied_state
         .get(())
         .map_err(other)?
-        .ok_or_else(|| other("the state has no position"))?;
-    writer.part(position.value())?;
+        .ok_or_else(|| other("the state has no metadata"))?;
+    writer.part(applied_state.value())?;
     for entry in view
         .open_table(VALUES)
         .map_err(other)?
@@ -309,15 +309,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_incomplete_copy_is_never_a_smaller_state() {
+    fn a_truncated_snapshot_is_rejected() {
         let directory = tempfile::tempdir().unwrap();
         let database = Database::create(directory.path().join("a")).unwrap();
         let change = database.begin_write().unwrap();
-        let position = postcard::to_stdvec(&AppliedState::default()).unwrap();
+        let applied_state = postcard::to_stdvec(&AppliedState::default()).unwrap();
         change
-            .open_table(POSITION)
+            .open_table(APPLIED_STATE)
             .unwrap()
-            .insert((), position.as_slice())
+            .insert((), applied_state.as_slice())
             .unwrap();
         change
             .open_table(VALUES)

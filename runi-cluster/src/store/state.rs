@@ -29,27 +29,28 @@ use std::time::{Duration, Instant};
 /// The revision of the last change in 8 bytes, then the value.
 pub(super) const VALUES: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("values");
 /// One entry: the [`AppliedState`].
-pub(super) const POSITION: TableDefinition<'_, (), &[u8]> = TableDefinition::new("position");
+pub(super) const APPLIED_STATE: TableDefinition<'_, (), &[u8]> =
+    TableDefinition::new("applied_state");
 
-/// How the keys of the audit log begin. Their numbers have no gaps. A value begins with the hash of
-/// the record.
+/// The key prefix of the audit log. Sequence numbers have no gaps, and each value begins with the
+/// record's hash.
 pub(crate) const AUDIT: &str = "audit/";
 
-/// The name of the file.
+/// The database file name.
 pub(super) const DATABASE: &str = "state.redb";
 
 const CACHE_SIZE: usize = 32 << 20;
-/// How long changes may wait before they reach the disk.
+/// The maximum time between flushes.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How far the log is applied.
+/// The metadata of the state machine, as of the last applied entry.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct AppliedState {
-    /// The version of the format, to reject data of later versions. It has to stay the first field.
+    /// The format version. It must remain the first field.
     format: u32,
     pub(super) applied: Option<LogIdOf<RaftTypes>>,
     pub(super) servers: StoredMembershipOf<RaftTypes>,
-    /// The number of transactions that have changed something.
+    /// The number of transactions that changed the state.
     pub(super) revision: u64,
     /// The number of records in the audit log, and the hash of the last one.
     pub(super) audited: (u64, [u8; 32]),
@@ -58,12 +59,12 @@ pub(super) struct AppliedState {
 impl AppliedState {
     pub(super) fn decode(bytes: &[u8]) -> io::Result<Self> {
         let (found, _) = postcard::take_from_bytes(bytes).map_err(other)?;
-        format::check(found, "the state of the cluster")?;
+        format::check(found, "the cluster state")?;
         postcard::from_bytes(bytes).map_err(other)
     }
 
-    /// Without what only the servers of the old cluster have in common.
-    pub(super) fn of_new_cluster(self) -> Self {
+    /// Clears the Raft metadata of the old cluster.
+    pub(super) fn for_new_cluster(self) -> Self {
         Self {
             applied: None,
             servers: StoredMembershipOf::<RaftTypes>::default(),
@@ -72,7 +73,7 @@ impl AppliedState {
     }
 }
 
-/// A key with its value, and the revision at which it was changed last.
+/// A key, its value, and the revision of its last change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct RawEntry {
     pub key: String,
@@ -101,13 +102,13 @@ pub(super) struct StateReader {
 }
 
 impl StateReader {
-    pub(super) fn position(&self) -> io::Result<AppliedState> {
-        read_checkpoint(
+    pub(super) fn applied_state(&self) -> io::Result<AppliedState> {
+        read_applied_state(
             &self
                 .database
                 .begin_read()
                 .map_err(other)?
-                .open_table(POSITION)
+                .open_table(APPLIED_STATE)
                 .map_err(other)?,
         )
     }
@@ -122,7 +123,7 @@ impl StateReader {
         entry(&values, key)
     }
 
-    /// The entries whose keys begin with `prefix` and come after `after`.
+    /// The entries with `prefix` that sort after `after`.
     pub(super) fn list(
         &self,
         prefix: &str,
@@ -147,8 +148,8 @@ impl StateReader {
         )
     }
 
-    /// The entries whose keys begin with `prefix` and come before `before`, last first. An empty
-    /// `before` stands for the end.
+    /// The entries with `prefix` that sort before `before`, in reverse order. An empty `before`
+    /// starts at the end.
     pub(super) fn list_back(
         &self,
         prefix: &str,
@@ -212,7 +213,7 @@ pub(super) fn entries_with<'a>(
     Ok(entries)
 }
 
-fn read_checkpoint(table: &impl ReadableTable<(), &'static [u8]>) -> io::Result<AppliedState> {
+fn read_applied_state(table: &impl ReadableTable<(), &'static [u8]>) -> io::Result<AppliedState> {
     match table.get(()).map_err(other)? {
         Some(stored) => AppliedState::decode(stored.value()),
         None => Ok(AppliedState {
@@ -229,9 +230,9 @@ pub(super) struct StateMachine {
     /// The log must be durable before the state is, or a restart could violate Raft's safety
     /// guarantees.
     log: LogStore,
-    position: AppliedState,
+    applied_state: AppliedState,
     synced: Instant,
-    /// About how many bytes have not reached the disk since then.
+    /// The approximate number of bytes written since the last flush.
     unsynced: u64,
     pub(super) addresses: PeerAddresses,
 }
@@ -251,50 +252,52 @@ impl StateMachine {
         })?;
 
         let change = database.begin_write().map_err(other)?;
-        let position = {
-            let mut table = change.open_table(POSITION).map_err(other)?;
-            let position = read_checkpoint(&table)?;
-            // Even an empty state has a position, so that it can be copied.
+        let applied_state = {
+            let mut table = change.open_table(APPLIED_STATE).map_err(other)?;
+            let applied_state = read_applied_state(&table)?;
+            // Even an empty state stores its metadata, so that it can be snapshotted.
             table
                 .insert(
                     (),
-                    postcard::to_stdvec(&position).map_err(other)?.as_slice(),
+                    postcard::to_stdvec(&applied_state)
+                        .map_err(other)?
+                        .as_slice(),
                 )
                 .map_err(other)?;
             change.open_table(VALUES).map_err(other)?;
-            position
+            applied_state
         };
         change.commit().map_err(other)?;
 
         let state = StateReader {
             database: Arc::new(database),
-            history: Arc::new(ChangeHistory::starting_at(position.revision)),
+            history: Arc::new(ChangeHistory::starting_at(applied_state.revision)),
         };
         Ok(Self {
             state,
             directory: directory.to_owned(),
             log,
-            position,
+            applied_state,
             synced: Instant::now(),
             unsynced: 0,
             addresses: PeerAddresses::default(),
         })
     }
 
-    /// Rejects a state whose log has lost something.
+    /// Rejects a state whose log is incomplete.
     pub(super) fn check(&self) -> io::Result<()> {
         let copied = SnapshotFile::current(&self.directory)?.and_then(|copy| copy.meta.last_log_id);
-        match self.log.reaches(self.position.applied, copied) {
+        match self.log.reaches(self.applied_state.applied, copied) {
             true => Ok(()),
             false => Err(io::Error::new(
                 io::ErrorKind::InvalidData,
-                "a part of the state is missing",
+                "part of the state is missing",
             )),
         }
     }
 
     fn apply_all(&mut self, entries: &[EntryOf<RaftTypes>]) -> io::Result<Vec<TransactionOutcome>> {
-        // redb rounds the size of a value up, to at most the double.
+        // redb rounds up value sizes, by at most a factor of two.
         self.unsynced += entries
             .iter()
             .map(|entry| 2 * size(&entry.payload))
@@ -307,18 +310,18 @@ impl StateMachine {
             .iter()
             .map(|entry| self.apply_one(entry, &change, &mut events))
             .collect::<io::Result<Vec<_>>>()?;
-        self.write_position(&change)?;
+        self.write_applied_state(&change)?;
         change.commit().map_err(other)?;
-        self.state.history.add(self.position.revision, events);
+        self.state.history.add(self.applied_state.revision, events);
         Ok(outcomes)
     }
 
-    fn write_position(&self, change: &WriteTransaction) -> io::Result<()> {
-        let position = postcard::to_stdvec(&self.position).map_err(other)?;
+    fn write_applied_state(&self, change: &WriteTransaction) -> io::Result<()> {
+        let applied_state = postcard::to_stdvec(&self.applied_state).map_err(other)?;
         change
-            .open_table(POSITION)
+            .open_table(APPLIED_STATE)
             .map_err(other)?
-            .insert((), position.as_slice())
+            .insert((), applied_state.as_slice())
             .map_err(other)?;
         Ok(())
     }
@@ -330,7 +333,7 @@ impl StateMachine {
             .disk
             .release_reserve(std::mem::take(&mut self.unsynced));
         let change = self.state.database.begin_write().map_err(other)?;
-        self.write_position(&change)?;
+        self.write_applied_state(&change)?;
         tokio::task::block_in_place(|| change.commit()).map_err(other)?;
         self.synced = Instant::now();
         Ok(())
@@ -342,7 +345,7 @@ impl StateMachine {
         change: &WriteTransaction,
         events: &mut Vec<KeyEvent>,
     ) -> io::Result<TransactionOutcome> {
-        self.position.applied = Some(entry.log_id);
+        self.applied_state.applied = Some(entry.log_id);
         let mut committed = true;
         match &entry.payload {
             EntryPayload::Blank => {}
@@ -350,14 +353,16 @@ impl StateMachine {
                 servers
                     .nodes()
                     .for_each(|(id, node)| self.addresses.set(*id, &node.addr));
-                self.position.servers = StoredMembership::new(Some(entry.log_id), servers.clone());
+                self.applied_state.servers =
+                    StoredMembership::new(Some(entry.log_id), servers.clone());
             }
             EntryPayload::Normal(transaction) => {
                 let mut values = change.open_table(VALUES).map_err(other)?;
-                committed = holds(transaction, &values)? && lease::allow(transaction, &values)?;
+                committed = conditions_hold(transaction, &values)?
+                    && lease::conditions_hold(transaction, &values)?;
                 if committed && !transaction.is_empty() {
-                    self.position.revision += 1;
-                    let revision = self.position.revision;
+                    self.applied_state.revision += 1;
+                    let revision = self.applied_state.revision;
                     for change in &transaction.changes {
                         match &change.value {
                             Some(value) => {
@@ -394,9 +399,9 @@ impl StateMachine {
                         .try_for_each(|change| leases.apply(change))?;
 
                     if let Some(record) = &transaction.audit {
-                        let (number, last) = self.position.audited;
+                        let (number, last) = self.applied_state.audited;
                         let hash = *audit_hash(&last, record).as_bytes();
-                        self.position.audited = (number + 1, hash);
+                        self.applied_state.audited = (number + 1, hash);
                         let stored = [revision.to_be_bytes().as_slice(), &hash, record].concat();
                         values
                             .insert(
@@ -411,7 +416,7 @@ impl StateMachine {
 
         Ok(TransactionOutcome {
             committed,
-            revision: self.position.revision,
+            revision: self.applied_state.revision,
         })
     }
 }
@@ -432,7 +437,7 @@ fn remove_incomplete(directory: &Path) -> io::Result<()> {
 }
 
 /// Whether all conditions of a transaction hold.
-fn holds(
+fn conditions_hold(
     transaction: &Transaction,
     values: &impl ReadableTable<&'static str, &'static [u8]>,
 ) -> io::Result<bool> {
@@ -451,7 +456,10 @@ impl RaftStateMachine<RaftTypes> for StateMachine {
     async fn applied_state(
         &mut self,
     ) -> io::Result<(Option<LogIdOf<RaftTypes>>, StoredMembershipOf<RaftTypes>)> {
-        Ok((self.position.applied, self.position.servers.clone()))
+        Ok((
+            self.applied_state.applied,
+            self.applied_state.servers.clone(),
+        ))
     }
 
     async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
@@ -505,14 +513,14 @@ impl RaftStateMachine<RaftTypes> for StateMachine {
             .database
             .begin_read()
             .map_err(other)?
-            .open_table(POSITION)
+            .open_table(APPLIED_STATE)
             .map_err(other)?;
-        self.position = read_checkpoint(&table)?;
-        self.position
+        self.applied_state = read_applied_state(&table)?;
+        self.applied_state
             .servers
             .nodes()
             .for_each(|(id, node)| self.addresses.set(*id, &node.addr));
-        self.state.history.restart(self.position.revision);
+        self.state.history.restart(self.applied_state.revision);
         Ok(())
     }
 

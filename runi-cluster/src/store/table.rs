@@ -1,8 +1,8 @@
 //! Typed access to the key-value store.
 //!
-//! A [`Table`] is a key prefix together with the type and the encoding of its values. The layers
-//! above the store read and write values only through tables and their [`Key`]s, so storing a value
-//! under a key of the wrong kind does not compile.
+//! A [`Table`] is a key prefix together with the type of its ids, and the type and the encoding of
+//! its values. The layers above the store read and write values only through tables and their
+//! [`Key`]s, so using an id or a value of the wrong kind does not compile.
 //!
 //! Reads see the local replica. Call [`Barn::catch_up`] first for a linearizable read.
 
@@ -67,26 +67,33 @@ impl<T: AsRef<[u8]>> Encode<T> for Plain {
 }
 
 /// A table whose keys carry all of the information.
-pub(crate) type KeySet = Table<(), Protobuf>;
+pub(crate) type KeySet = Table<str, (), Protobuf>;
 
-/// All keys with one prefix. Their values have the type `T` and the encoding `E`.
-pub(crate) struct Table<T, E = Json> {
+/// The id `PARENT/CHILD`. Select a parent with [`Table::under`] before accessing a row.
+pub(crate) struct Nested<Parent: ?Sized, Child: ?Sized>(PhantomData<Parent>, PhantomData<Child>);
+
+/// All keys with one prefix. Their ids have the type `K`: `str` for a single name, a type from
+/// [`super::keys`], or [`Nested`]. Their values have the type `T` and the encoding `E`.
+pub(crate) struct Table<K: ?Sized, T, E = Json> {
     prefix: Cow<'static, str>,
+    id: PhantomData<K>,
     value: PhantomData<fn() -> (T, E)>,
 }
 
-impl<T, E> Table<T, E> {
+impl<K: ?Sized, T, E> Table<K, T, E> {
     pub(crate) const fn new(prefix: &'static str) -> Self {
         Self {
             prefix: Cow::Borrowed(prefix),
+            id: PhantomData,
             value: PhantomData,
         }
     }
 
     /// The rows whose ids start with `prefix`. Their ids are relative to the new table.
-    pub(crate) fn with_prefix(&self, prefix: &str) -> Self {
-        Self {
+    pub(super) fn with_prefix<Rest: ?Sized>(&self, prefix: &str) -> Table<Rest, T, E> {
+        Table {
             prefix: format!("{}{prefix}", self.prefix).into(),
+            id: PhantomData,
             value: PhantomData,
         }
     }
@@ -95,9 +102,16 @@ impl<T, E> Table<T, E> {
         &self.prefix
     }
 
-    pub(crate) fn key(&self, id: &str) -> Key<T, E> {
+    fn path(&self, id: &str) -> String {
+        format!("{}{id}", self.prefix)
+    }
+
+    pub(crate) fn key(&self, id: &K) -> Key<T, E>
+    where
+        K: AsRef<str>,
+    {
         Key {
-            path: format!("{}{id}", self.prefix).into(),
+            path: self.path(id.as_ref()).into(),
             id_start: self.prefix.len(),
             value: PhantomData,
         }
@@ -115,7 +129,7 @@ impl<T, E> Table<T, E> {
         id: &str,
         limit: usize,
     ) -> Result<Vec<TableRow<T, E>>, BarnError> {
-        Ok(self.typed(barn.list(&self.prefix, &self.key(id).path, limit)?))
+        Ok(self.typed(barn.list(&self.prefix, &self.path(id), limit)?))
     }
 
     /// Up to `limit` rows whose ids sort before `id`, last first. An empty id starts at the last
@@ -129,7 +143,7 @@ impl<T, E> Table<T, E> {
         let before = if id.is_empty() {
             String::new()
         } else {
-            self.key(id).into()
+            self.path(id)
         };
         Ok(self.typed(barn.list_back(&self.prefix, &before, limit)?))
     }
@@ -147,7 +161,16 @@ impl<T, E> Table<T, E> {
         barn.changes(revision, &self.prefix)
             .is_none_or(|changes| !changes.is_empty())
     }
+}
 
+impl<Parent: AsRef<str> + ?Sized, Child: ?Sized, T, E> Table<Nested<Parent, Child>, T, E> {
+    /// The rows of one parent. Their ids are relative to the new table.
+    pub(crate) fn under(&self, parent: &Parent) -> Table<Child, T, E> {
+        self.with_prefix(&format!("{}/", parent.as_ref()))
+    }
+}
+
+impl<T, E> Table<str, T, E> {
     /// Generates UUIDv7 ids. They always sort after the stored ids, even if the clock of an earlier
     /// leader was ahead.
     pub(crate) fn new_ids(
@@ -173,9 +196,12 @@ impl<T, E> Table<T, E> {
     }
 }
 
-impl<T, E: Decode<T>> Table<T, E> {
+impl<K: ?Sized, T, E: Decode<T>> Table<K, T, E> {
     /// The value with this id, and the revision of its last change.
-    pub(crate) fn get(&self, barn: &Barn, id: &str) -> Result<Option<(T, u64)>, BarnError> {
+    pub(crate) fn get(&self, barn: &Barn, id: &K) -> Result<Option<(T, u64)>, BarnError>
+    where
+        K: AsRef<str>,
+    {
         self.key(id).get(barn)
     }
 
@@ -330,18 +356,24 @@ mod tests {
 
     #[test]
     fn scans_stay_within_their_table_and_use_relative_ids() {
-        const NUMBERS: Table<u32> = Table::new("numbers/");
+        const NUMBERS: Table<Nested<str, str>, u32> = Table::new("numbers/");
         let ids = |rows: Vec<TableRow<u32>>| rows.iter().map(TableRow::id).collect::<String>();
         let directory = tempfile::tempdir().unwrap();
 
         runtime().block_on(async {
             let barn = open(directory.path()).await;
-            for (id, value) in [("a/x", 1), ("b/x", 2), ("b/y", 3), ("b/z", 4), ("c/x", 5)] {
-                let write = Transaction::default().try_put(&NUMBERS.key(id), &value);
+            for (parent, id, value) in [
+                ("a", "x", 1),
+                ("b", "x", 2),
+                ("b", "y", 3),
+                ("b", "z", 4),
+                ("bc", "x", 5),
+            ] {
+                let write = Transaction::default().try_put(&NUMBERS.under(parent).key(id), &value);
                 barn.commit(write.unwrap()).await.unwrap();
             }
 
-            let table = NUMBERS.with_prefix("b/");
+            let table = NUMBERS.under("b");
             assert_eq!(table.values(&barn).unwrap(), [2, 3, 4]);
             assert_eq!(ids(table.rows_after(&barn, "x", 9).unwrap()), "yz");
             assert_eq!(ids(table.rows_before(&barn, "z", 9).unwrap()), "yx");

@@ -1,4 +1,4 @@
-//! Tests of the store: the suite of openraft for logs and states, and what callers see.
+//! Store tests: openraft's storage conformance suite, and the `Barn` API.
 
 use super::disk::DiskReserve;
 use super::format::FORMAT;
@@ -6,7 +6,7 @@ use super::log::LogStore;
 use super::peers::{BytesCodec, SENT_FORMAT, SNAPSHOT, TARGET, VOTE, encode};
 use super::snapshot::SnapshotFile;
 use super::state::{DATABASE, StateMachine};
-use super::tls::CertificateAuthority;
+use super::tls::{CertificateAuthority, NodeRole};
 use super::{Barn, RaftTypes, Transaction};
 use openraft::StorageError;
 use openraft::async_runtime::WatchReceiver;
@@ -41,7 +41,7 @@ pub(crate) fn runtime() -> tokio::runtime::Runtime {
 }
 
 #[test]
-fn the_log_and_the_state_pass_the_suite_of_openraft() {
+fn storage_passes_the_openraft_suite() {
     runtime().block_on(Suite::test_all(Stores)).unwrap();
 }
 
@@ -49,7 +49,7 @@ pub(crate) async fn open(directory: &Path) -> Barn {
     let identity = Arc::new(
         CertificateAuthority::open(directory, true)
             .unwrap()
-            .issue("one", "s1", true, &[])
+            .issue("one", "s1", NodeRole::Server, &[])
             .unwrap(),
     );
     let barn = Barn::open(directory, identity, 1, Some("127.0.0.1:1"), false)
@@ -76,8 +76,8 @@ fn a_transaction_needs_its_conditions_and_survives_a_restart() {
             .unwrap();
         assert!(created.committed);
 
-        // Somebody else has created it.
-        let refused = barn
+        // The key already exists.
+        let rejected = barn
             .commit(
                 Transaction::default()
                     .require("a/1", 0)
@@ -86,7 +86,7 @@ fn a_transaction_needs_its_conditions_and_survives_a_restart() {
             .await
             .unwrap();
         assert_eq!(
-            (refused.committed, refused.revision),
+            (rejected.committed, rejected.revision),
             (false, created.revision)
         );
 
@@ -116,7 +116,8 @@ fn a_transaction_needs_its_conditions_and_survives_a_restart() {
                 .collect::<Vec<_>>()
         };
 
-        let (entries, revision) = (barn.list("a/", "", 10).unwrap(), barn.revision().unwrap());
+        let entries = barn.list("a/", "", 10).unwrap();
+        let revision = barn.revision().unwrap();
         assert_eq!(
             (keys(entries), revision),
             (vec!["a/1".to_owned(), "a/2".to_owned()], 2)
@@ -127,7 +128,7 @@ fn a_transaction_needs_its_conditions_and_survives_a_restart() {
         assert_eq!(barn.get("a/1").unwrap().unwrap().value, b"new");
         assert_eq!(barn.get("b").unwrap(), None);
 
-        // Earlier changes are forgotten, later ones are known.
+        // The change history does not survive a restart.
         assert_eq!(barn.changes(0, ""), None);
         barn.commit(Transaction::default().put_bytes("a/3", "z"))
             .await
@@ -145,7 +146,7 @@ fn a_transaction_needs_its_conditions_and_survives_a_restart() {
 }
 
 #[test]
-fn a_copy_of_the_state_waits_for_room() {
+fn a_snapshot_waits_for_disk_space() {
     runtime().block_on(async {
         let (directory, _log, mut state_machine) = Stores.build().await.unwrap();
         assert!(
@@ -155,7 +156,7 @@ fn a_copy_of_the_state_waits_for_room() {
                 .is_some()
         );
 
-        // The added part takes no space.
+        // Extend the file sparsely.
         let file = std::fs::File::options()
             .write(true)
             .open(directory.path().join(DATABASE))
@@ -183,17 +184,17 @@ fn a_copy_of_the_state_waits_for_room() {
 }
 
 #[test]
-fn a_disk_is_full_while_a_refused_copy_does_not_fit() {
+fn a_disk_is_full_until_a_rejected_snapshot_fits() {
     let directory = tempfile::tempdir().unwrap();
     let disk = DiskReserve::open(directory.path());
-    disk.lacks(u64::MAX);
+    disk.require_space(u64::MAX);
     assert!(!disk.has_space() && *disk.is_full.borrow());
-    disk.lacks(1);
+    disk.require_space(1);
     assert!(disk.has_space() && !*disk.is_full.borrow());
 }
 
 #[test]
-fn a_server_takes_a_copy_of_the_state_and_keeps_nothing_of_a_broken_one() {
+fn a_server_installs_a_snapshot_and_discards_a_corrupt_one() {
     let (first, second) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     runtime().block_on(async {
         let leader = open(first.path()).await;
@@ -237,11 +238,11 @@ fn a_server_takes_a_copy_of_the_state_and_keeps_nothing_of_a_broken_one() {
 }
 
 #[test]
-fn a_message_of_a_later_version_is_refused_unread() {
+fn a_message_in_a_newer_format_is_rejected_unread() {
     let directory = tempfile::tempdir().unwrap();
     runtime().block_on(async {
         let barn = open(directory.path()).await;
-        for (format, is_refused) in [(FORMAT, false), (FORMAT + 1, true)] {
+        for (format, is_rejected) in [(FORMAT, false), (FORMAT + 1, true)] {
             let request = http::Request::post(VOTE)
                 .header(TARGET, 1)
                 .header(SENT_FORMAT, format)
@@ -252,7 +253,7 @@ fn a_message_of_a_later_version_is_refused_unread() {
                     .unwrap()
                     .message()
                     .starts_with("E1302: "),
-                is_refused
+                is_rejected
             );
         }
         barn.close().await;

@@ -24,10 +24,10 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint};
 
-/// How long certificates of servers are valid. They replace theirs each day, but open connections
-/// keep the old one.
+/// The validity of server certificates. They are rotated daily, but open connections keep the old
+/// one.
 const SERVER_DAYS: u64 = 365;
-/// Other nodes open new connections with each certificate.
+/// The validity of agent certificates. Agents reconnect after each renewal.
 const AGENT_DAYS: u64 = 30;
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// The TLS handshake timeout. The kernel accepts connections even for a stalled process.
@@ -41,6 +41,15 @@ fn other(error: impl ToString) -> io::Error {
     io::Error::other(error.to_string())
 }
 
+/// The role that a node's certificate grants.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum NodeRole {
+    /// Replicates the cluster state, and also runs an agent.
+    Server,
+    /// Only executes runs.
+    Agent,
+}
+
 /// The cluster's CA. Every server has its private key.
 pub(crate) struct CertificateAuthority {
     /// As PEM.
@@ -51,20 +60,17 @@ pub(crate) struct CertificateAuthority {
 
 impl fmt::Debug for CertificateAuthority {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Authority(…)")
+        f.write_str("CertificateAuthority(…)")
     }
 }
 
 impl CertificateAuthority {
-    /// Reads the CA. A new cluster creates it.
+    /// Loads the CA, creating it first for a new cluster.
     pub(crate) fn open(directory: &Path, is_new: bool) -> io::Result<Self> {
-        let (certificate, key) = (
-            directory.join("authority.pem"),
-            directory.join("authority.key"),
-        );
+        let (certificate, key) = (directory.join("ca.pem"), directory.join("ca.key"));
         if is_new && !key.try_exists()? {
             let new = KeyPair::generate().map_err(other)?;
-            let signed = authority()?.self_signed(&new).map_err(other)?;
+            let signed = ca_parameters()?.self_signed(&new).map_err(other)?;
             Self {
                 certificate: signed.pem(),
                 key: new.serialize_pem(),
@@ -82,27 +88,21 @@ impl CertificateAuthority {
     }
 
     pub(crate) fn write(&self, directory: &Path) -> io::Result<()> {
-        // The key comes last. If it is missing after a kill, nobody has used the certificate yet.
-        runi_state::write_file(
-            &directory.join("authority.pem"),
-            self.certificate.as_bytes(),
-        )?;
-        create_private_file(
-            directory,
-            &directory.join("authority.key"),
-            self.key.as_bytes(),
-        )
+        // Write the key last: if it is missing after a crash, the certificate was never used.
+        runi_state::write_file(&directory.join("ca.pem"), self.certificate.as_bytes())?;
+        create_private_file(directory, &directory.join("ca.key"), self.key.as_bytes())
     }
 
-    /// A new certificate for a node. Servers also have an agent, and `addresses` under which
-    /// clients reach them.
+    /// Issues a node certificate. A server's certificate also covers its agent, and the `addresses`
+    /// at which clients reach it.
     pub(crate) fn issue(
         &self,
         name: &str,
         serial: &str,
-        is_server: bool,
+        role: NodeRole,
         addresses: &[String],
     ) -> io::Result<NodeIdentity> {
+        let is_server = role == NodeRole::Server;
         let mut names = vec![format!("{name}{AGENT}"), format!("{serial}{SERIAL}")];
         if is_server {
             names.extend([SERVER_NAME.to_owned(), format!("{name}{SERVER}")]);
@@ -110,7 +110,10 @@ impl CertificateAuthority {
         }
 
         // Certificates name the CA, so its parameters must stay the same.
-        let issuer = Issuer::new(authority()?, KeyPair::from_pem(&self.key).map_err(other)?);
+        let issuer = Issuer::new(
+            ca_parameters()?,
+            KeyPair::from_pem(&self.key).map_err(other)?,
+        );
         let key = KeyPair::generate().map_err(other)?;
         let certificate = parameters(
             name,
@@ -129,7 +132,7 @@ impl CertificateAuthority {
     }
 }
 
-fn authority() -> io::Result<CertificateParams> {
+fn ca_parameters() -> io::Result<CertificateParams> {
     let mut parameters = CertificateParams::new(Vec::new()).map_err(other)?;
     parameters.distinguished_name = common_name("Runi cluster");
     parameters.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -156,7 +159,7 @@ fn common_name(name: &str) -> DistinguishedName {
 /// The mTLS identity of the local node: its certificate, its private key, and the CA certificate.
 pub struct NodeIdentity {
     name: String,
-    authority: String,
+    ca_certificate: String,
     certified: Mutex<Arc<CertificateWithKey>>,
 }
 
@@ -180,14 +183,14 @@ impl CertificateWithKey {
 
 impl fmt::Debug for NodeIdentity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Identity")
+        f.debug_struct("NodeIdentity")
             .field("name", &self.name)
             .finish_non_exhaustive()
     }
 }
 
 impl NodeIdentity {
-    pub(crate) fn new(name: &str, authority: &str, certificate: String, key: String) -> Self {
+    pub(crate) fn new(name: &str, ca_certificate: &str, certificate: String, key: String) -> Self {
         let certified = CertificateWithKey {
             certificate,
             key,
@@ -195,7 +198,7 @@ impl NodeIdentity {
         };
         Self {
             name: name.to_owned(),
-            authority: authority.to_owned(),
+            ca_certificate: ca_certificate.to_owned(),
             certified: Mutex::new(Arc::new(certified)),
         }
     }
@@ -204,18 +207,17 @@ impl NodeIdentity {
         Arc::clone(&runi_model::lock(&self.certified))
     }
 
-    /// Since when it has its certificate.
+    /// When the current certificate was installed.
     pub(crate) fn since(&self) -> SystemTime {
         self.certified().since
     }
 
-    /// Whether it needs a new certificate. This is also so if the clock was wrong when it got the
-    /// last one.
+    /// Whether the certificate is due for renewal, or was installed under a wrong clock.
     pub(crate) fn is_old(&self) -> bool {
         self.since().elapsed().map_or(true, |age| age > DAY)
     }
 
-    /// Takes the certificate of another identity. Connections that are open stay open.
+    /// Installs the certificate of `new`. Open connections are not affected.
     pub(crate) fn replace(&self, new: &Self) {
         *runi_model::lock(&self.certified) = new.certified();
     }
@@ -226,17 +228,17 @@ impl NodeIdentity {
         &self.name
     }
 
-    /// The certificate of the CA as PEM.
+    /// The CA certificate, as PEM.
     #[must_use]
-    pub fn authority(&self) -> &str {
-        &self.authority
+    pub fn ca_certificate(&self) -> &str {
+        &self.ca_certificate
     }
 
     /// Whether this node is a server rather than only an agent.
     #[must_use]
     pub fn is_server(&self) -> bool {
         CertificateDer::from_pem_slice(self.certified().certificate.as_bytes())
-            .is_ok_and(|certificate| PeerIdentity::of(&certificate).is_server)
+            .is_ok_and(|certificate| PeerIdentity::from_certificate(&certificate).is_server)
     }
 
     pub(crate) fn to_certificate(&self) -> runi_api::v1::Certificate {
@@ -247,12 +249,12 @@ impl NodeIdentity {
         }
     }
 
-    /// The same node with another certificate.
+    /// A copy of this identity with a renewed certificate.
     #[must_use]
     pub fn renewed(&self, certificate: &runi_api::v1::Certificate) -> Self {
         Self::new(
             &self.name,
-            &self.authority,
+            &self.ca_certificate,
             certificate.certificate.clone(),
             certificate.key.clone(),
         )
@@ -281,7 +283,7 @@ impl NodeIdentity {
     fn roots(&self) -> io::Result<RootCertStore> {
         let mut roots = RootCertStore::empty();
         roots
-            .add(CertificateDer::from_pem_slice(self.authority.as_bytes()).map_err(other)?)
+            .add(CertificateDer::from_pem_slice(self.ca_certificate.as_bytes()).map_err(other)?)
             .map_err(other)?;
         Ok(roots)
     }
@@ -293,7 +295,7 @@ impl NodeIdentity {
     pub fn channel(&self, address: &str) -> Result<Channel, ConnectError> {
         let own = self.certified();
         let tls = ClientTlsConfig::new()
-            .ca_certificate(Certificate::from_pem(&self.authority))
+            .ca_certificate(Certificate::from_pem(&self.ca_certificate))
             .identity(tonic::transport::Identity::from_pem(
                 &own.certificate,
                 &own.key,
@@ -323,14 +325,14 @@ impl NodeIdentity {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct PeerIdentity {
     pub is_server: bool,
-    /// The node's name. `None` if the certificate is of someone else.
+    /// The node name. `None` if the certificate does not belong to a node.
     pub node: Option<String>,
     pub serial: String,
 }
 
 impl PeerIdentity {
-    /// Reads the names in a certificate that was verified.
-    pub(crate) fn of(certificate: &CertificateDer<'_>) -> Self {
+    /// Parses the names in a verified certificate.
+    pub(crate) fn from_certificate(certificate: &CertificateDer<'_>) -> Self {
         let Ok(parsed) = webpki::EndEntityCert::try_from(certificate) else {
             return Self::default();
         };
@@ -355,14 +357,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_says_what_its_owner_may_do() {
+    fn a_certificate_encodes_the_node_role() {
         let directory = tempfile::tempdir().unwrap();
-        let authority = CertificateAuthority::open(directory.path(), true).unwrap();
-        let node = |is_server| {
-            let identity = authority
-                .issue("one", "s1", is_server, &["127.0.0.1".to_owned()])
+        let ca = CertificateAuthority::open(directory.path(), true).unwrap();
+        let node = |role| {
+            let identity = ca
+                .issue("one", "s1", role, &["127.0.0.1".to_owned()])
                 .unwrap();
-            PeerIdentity::of(
+            PeerIdentity::from_certificate(
                 &CertificateDer::from_pem_slice(identity.certified().certificate.as_bytes())
                     .unwrap(),
             )
@@ -373,12 +375,15 @@ mod tests {
             serial: "s1".to_owned(),
         };
 
-        assert_eq!([node(true), node(false)], [owner(true), owner(false)]);
+        assert_eq!(
+            [node(NodeRole::Server), node(NodeRole::Agent)],
+            [owner(true), owner(false)]
+        );
         assert_eq!(
             CertificateAuthority::open(directory.path(), false)
                 .unwrap()
                 .certificate,
-            authority.certificate
+            ca.certificate
         );
     }
 }

@@ -11,14 +11,14 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 pub(crate) struct Transaction {
     pub conditions: Vec<RevisionCondition>,
     pub changes: Vec<KeyWrite>,
-    /// They are made after the changes of keys.
+    /// Applied after `changes`.
     pub leases: Vec<LeaseChange>,
-    /// A record for the audit log, which is stored with the changes.
+    /// An audit record that is committed with the changes.
     #[serde(with = "serde_bytes")]
     pub audit: Option<Vec<u8>>,
 }
 
-/// The revision at which a key must have been changed last. 0 means that the key must not exist.
+/// Requires that a key was last changed at `revision`. 0 means that the key must not exist.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RevisionCondition {
     pub key: String,
@@ -33,7 +33,7 @@ pub(crate) struct KeyWrite {
     pub value: Option<Vec<u8>>,
 }
 
-/// Times are in milliseconds since the Unix epoch. No server looks at its own clock.
+/// A lease operation. Times are Unix milliseconds, so applying it never reads the local clock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum LeaseChange {
     Grant {
@@ -91,8 +91,8 @@ impl Transaction {
         self
     }
 
-    /// Creates a lease for keys. They stay attached when their values change. The id must be new,
-    /// and have no `/`; this is a condition.
+    /// Attaches keys to a new lease. They stay attached when their values change. The transaction
+    /// fails unless the id is new and has no `/`.
     #[must_use]
     pub(crate) fn grant(
         mut self,
@@ -109,7 +109,7 @@ impl Transaction {
         self
     }
 
-    /// Lets a lease last for this time from `now`. It must not have ended; this is a condition.
+    /// Extends a lease to `now + time`. The transaction fails if the lease has expired.
     #[must_use]
     pub(crate) fn renew(mut self, lease: &str, now: SystemTime, time: Duration) -> Self {
         self.leases.push(LeaseChange::Renew {
@@ -120,7 +120,7 @@ impl Transaction {
         self
     }
 
-    /// Removes a lease with its keys, if it is still there.
+    /// Deletes a lease and its keys, if it exists.
     #[must_use]
     pub(crate) fn revoke(mut self, lease: &str) -> Self {
         self.leases.push(LeaseChange::Revoke {
@@ -129,7 +129,7 @@ impl Transaction {
         self
     }
 
-    /// Removes leases that have expired at this time, with their keys.
+    /// Deletes the leases that have expired at `now`, and their keys.
     #[must_use]
     pub(super) fn expire(mut self, now: SystemTime) -> Self {
         self.leases.push(LeaseChange::Expire {
@@ -138,7 +138,7 @@ impl Transaction {
         self
     }
 
-    /// Whether it has nothing but conditions.
+    /// Whether the transaction contains no writes.
     pub(crate) fn is_empty(&self) -> bool {
         self.changes.is_empty() && self.leases.is_empty() && self.audit.is_none()
     }
@@ -151,7 +151,7 @@ impl Transaction {
         }
     }
 
-    /// About how many bytes it takes in the log.
+    /// The approximate size in the log, in bytes.
     pub(super) fn size(&self) -> u64 {
         let size = |change: &KeyWrite| change.key.len() + change.value.as_ref().map_or(0, Vec::len);
         (64 + 512 * self.leases.len()
@@ -160,7 +160,7 @@ impl Transaction {
     }
 }
 
-/// The log of openraft prints it.
+/// Used in openraft's log messages.
 impl fmt::Display for Transaction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
@@ -175,9 +175,8 @@ impl fmt::Display for Transaction {
 /// The result of a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TransactionOutcome {
-    /// Whether all conditions held, so that the changes were made.
+    /// Whether all conditions held and the changes were applied.
     pub committed: bool,
-    /// The revision of the state afterwards. Each transaction that changes something increases it
-    /// by 1.
+    /// The store revision afterwards. Each transaction that changes the state increments it.
     pub revision: u64,
 }

@@ -4,7 +4,7 @@ use runi_io::StorageError;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
 
-/// What the runs of a process share for as long as one of them uses it.
+/// Values that the runs of a process share for as long as any of them holds one.
 pub(crate) type InUse<K, V> = Mutex<BTreeMap<K, Weak<V>>>;
 
 /// The value that is in use for a key, or a new one.
@@ -26,8 +26,8 @@ pub(crate) fn in_use<K: Ord, V>(
 /// How to log in to a database.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DatabaseLogin {
-    /// Such as `postgres://user@host:5432/database`, without a password.
+    /// The connection URL without a password, such as `postgres://user@host:5432/database`.
     pub url: String,
-    /// The reference of the secret that is the password.
+    /// The secret reference of the password.
     pub password: Option<String>,
 }

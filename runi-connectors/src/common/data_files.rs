@@ -1,8 +1,7 @@
 //! Writes rows to staged files, one for each partition.
 //!
-//! Only a few partitions are open at a time, so that their number does not decide how much memory
-//! and how many file handles a run needs. The rows of all others wait in a few files, which are
-//! then divided in the same way.
+//! Only a few partitions are open at a time, which bounds memory and file handles. The rows of all
+//! other partitions spill to a few files, which are then partitioned recursively.
 
 use super::partition::{PartitionValues, partitions};
 use super::staging::StagingArea;
@@ -23,13 +22,12 @@ use std::fs::File;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 
-/// The number of partitions that are written at the same time. Each of them has a part of its rows
-/// in memory.
-const AT_ONCE: usize = 16;
+/// The number of partitions that are written concurrently. Each buffers some rows in memory.
+const MAX_OPEN_FILES: usize = 16;
 
-/// The number of files for the rows of further partitions. With one file, the rows of 5,000
-/// partitions would be written 150 times on average. With these, they wait 3 times.
-const WAITING: u64 = 8;
+/// The number of spill files. With one file, the rows of 5,000 partitions would be rewritten 150
+/// times on average; with eight, 3 times.
+const SPILL_FILES: u64 = 8;
 
 /// The maximum length of a directory's name on most file systems, in bytes.
 const MAX_NAME: usize = 255;
@@ -41,14 +39,13 @@ pub(crate) struct DataFiles {
     path: PathBuf,
     fields: Vec<FieldRef>,
     encoding: FileEncoding,
-    /// The positions of the columns whose values choose the partition.
+    /// The indices of the partition columns.
     partitioned_by: Vec<usize>,
     open: BTreeMap<PartitionValues, OpenDataFile>,
-    /// The rows of further partitions, by a hash of the partition. They are written when the others
-    /// are complete.
-    waiting: BTreeMap<u64, OpenDataFile>,
-    /// How many files with waiting rows were read. It is a part of the hash, so that each of them
-    /// is divided in another way.
+    /// Spilled rows, by partition hash. They are written once the open partitions are complete.
+    spilled: BTreeMap<u64, OpenDataFile>,
+    /// The number of spill files read so far. It salts the hash, so that each round splits the
+    /// partitions differently.
     round: u64,
 }
 
@@ -78,17 +75,17 @@ impl fmt::Debug for DataFiles {
 }
 
 impl OpenDataFile {
-    /// Adds the rows at these positions, which must not repeat. `None` stands for all rows.
+    /// Writes the rows at these indices, which must be distinct. `None` means all rows.
     fn write(
         &mut self,
         columns: &[ArrayRef],
         rows: usize,
-        members: Option<Vec<u32>>,
+        indices: Option<Vec<u32>>,
     ) -> Result<(), EncodeError> {
-        let (rows, columns) = match members.filter(|members| members.len() < rows) {
-            Some(members) => (
-                members.len(),
-                take_arrays(columns, &UInt32Array::from(members), None)?,
+        let (rows, columns) = match indices.filter(|indices| indices.len() < rows) {
+            Some(indices) => (
+                indices.len(),
+                take_arrays(columns, &UInt32Array::from(indices), None)?,
             ),
             None => (rows, columns.to_vec()),
         };
@@ -115,7 +112,7 @@ impl DataFiles {
             fields,
             encoding,
             open: BTreeMap::new(),
-            waiting: BTreeMap::new(),
+            spilled: BTreeMap::new(),
             round: 0,
         }
     }
@@ -130,16 +127,17 @@ impl DataFiles {
             return Ok(());
         }
 
-        // With views, the few rows of a small partition would keep the texts of all rows in memory.
+        // With views, the few rows of a small partition would keep the strings of all rows in
+        // memory.
         let views = self.partitioned_by.is_empty() && self.is_parquet();
         let columns = conform(&self.fields, batch, views).map_err(|error| self.failed(error))?;
         let stored = self.without_partition(&columns);
 
         let mut later: BTreeMap<u64, Vec<u32>> = BTreeMap::new();
-        for (partition, members) in partitions(&self.fields, &columns, &self.partitioned_by)
+        for (partition, indices) in partitions(&self.fields, &columns, &self.partitioned_by)
             .map_err(|error| self.failed(error.into()))?
         {
-            if self.open.len() < AT_ONCE && !self.open.contains_key(&partition) {
+            if self.open.len() < MAX_OPEN_FILES && !self.open.contains_key(&partition) {
                 self.check_name(&partition)?;
                 let file = self.create(
                     &self.encoding,
@@ -150,51 +148,49 @@ impl DataFiles {
             }
             match self.open.get_mut(&partition) {
                 Some(file) => file
-                    .write(&stored, rows, members)
+                    .write(&stored, rows, indices)
                     .map_err(|error| error.at(&self.sink, &self.path))?,
                 None => later
                     .entry(self.hash(&partition))
                     .or_default()
-                    .extend(members.into_iter().flatten()),
+                    .extend(indices.into_iter().flatten()),
             }
         }
 
-        for (hash, members) in later {
-            let mut file = match self.waiting.remove(&hash) {
+        for (hash, indices) in later {
+            let mut file = match self.spilled.remove(&hash) {
                 Some(file) => file,
-                None => self.create(&self.waiting_encoding(), &self.fields, staging)?,
+                None => self.create(&self.spill_encoding(), &self.fields, staging)?,
             };
-            file.write(&columns, rows, Some(members))
+            file.write(&columns, rows, Some(indices))
                 .map_err(|error| self.failed(error))?;
-            self.waiting.insert(hash, file);
+            self.spilled.insert(hash, file);
         }
         Ok(())
     }
 
-    /// Completes the files and syncs them to the disk. They are sorted by partition, so that the
-    /// batches do not decide their order.
+    /// Completes the files and syncs them to disk. They are sorted by partition, so that their
+    /// order does not depend on batching.
     pub(crate) fn finish(
         mut self,
         staging: &mut StagingArea,
     ) -> Result<Vec<WrittenFile>, StorageError> {
         let (mut files, mut unread) = (Vec::new(), Vec::new());
         loop {
-            let (open, waiting) = (
-                std::mem::take(&mut self.open),
-                std::mem::take(&mut self.waiting),
-            );
+            let open = std::mem::take(&mut self.open);
+            let spilled = std::mem::take(&mut self.spilled);
             files.extend(self.complete(open)?);
-            let waiting = self.complete(
-                waiting
+            let spilled = self.complete(
+                spilled
                     .into_values()
                     .map(|file| (PartitionValues::default(), file)),
             )?;
-            unread.extend(waiting.into_iter().map(|file| file.staged));
+            unread.extend(spilled.into_iter().map(|file| file.staged));
 
             let Some(next) = unread.pop() else { break };
             self.round += 1;
             for batch in self
-                .read_waiting(&next)
+                .read_spilled(&next)
                 .map_err(|error| self.failed(error))?
             {
                 let batch = batch.map_err(|error| self.failed(error.into()))?;
@@ -222,7 +218,8 @@ impl DataFiles {
         self.open.is_empty()
     }
 
-    /// Completes several files at once, because most of the time is needed to wait for the disk.
+    /// Completes several files concurrently, because most of the time is spent waiting for the
+    /// disk.
     fn complete(
         &self,
         open: impl IntoIterator<Item = (PartitionValues, OpenDataFile)>,
@@ -305,16 +302,16 @@ impl DataFiles {
     fn hash(&self, partition: &PartitionValues) -> u64 {
         let mut hasher = DefaultHasher::new();
         (self.round, partition).hash(&mut hasher);
-        hasher.finish() % WAITING
+        hasher.finish() % SPILL_FILES
     }
 
     fn is_parquet(&self) -> bool {
         matches!(self.encoding.location.format, StorageFormat::Parquet { .. })
     }
 
-    /// Rows of an encrypted sink are also encrypted while they wait. Those of other formats can
-    /// have types that Parquet lacks.
-    fn waiting_encoding(&self) -> FileEncoding {
+    /// The encoding of spill files. Parquet sinks keep theirs, including encryption. Other formats
+    /// can have types that Parquet lacks.
+    fn spill_encoding(&self) -> FileEncoding {
         if self.is_parquet() {
             self.encoding.clone()
         } else {
@@ -322,7 +319,7 @@ impl DataFiles {
         }
     }
 
-    fn read_waiting(&self, path: &Path) -> Result<Box<dyn RecordBatchReader>, EncodeError> {
+    fn read_spilled(&self, path: &Path) -> Result<Box<dyn RecordBatchReader>, EncodeError> {
         let file = File::open(path)?;
         if !self.is_parquet() {
             return Ok(Box::new(FileReader::try_new_buffered(file, None)?));

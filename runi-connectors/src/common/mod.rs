@@ -10,3 +10,10 @@ pub(crate) mod staging;
 pub(crate) mod tls;
 pub(crate) mod transaction;
 pub(crate) mod versions;
+
+/// Whether a destructive operation is performed, or only reports what it would do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ChangeMode {
+    Preview,
+    Apply,
+}

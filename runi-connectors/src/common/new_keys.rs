@@ -13,17 +13,17 @@ use rustc_hash::FxHashMap;
 use std::fmt;
 use std::path::Path;
 
-/// The maximum memory of the collected keys in bytes. Further ones are written to disk.
+/// The memory budget for the collected keys, in bytes. The rest spills to disk.
 const BUDGET: usize = 48 << 20;
 
-/// The number of keys that are searched at the same time, which need about 128 MiB.
-const AT_ONCE: usize = 4 << 20;
+/// The number of keys that are probed per pass, which takes about 128 MiB.
+const KEYS_PER_PASS: usize = 4 << 20;
 
 /// Keys, each with the rank of its new row. They are hashes already, so a simple hasher is enough.
 pub(crate) type RankedKeySet = FxHashMap<u128, u64>;
 
-/// Keys that are searched in a table. Most rows have none of them, and a filter with one bit for
-/// each key says so faster than the map.
+/// The keys to look for in a table. Most rows match none, which a one-hash Bloom filter detects
+/// faster than the map.
 #[derive(Debug)]
 pub(crate) struct WantedKeys {
     keys: RankedKeySet,
@@ -44,7 +44,7 @@ impl WantedKeys {
         // With at least 32 bits for each key, at most 3 % of the other rows pass the filter.
         let mut filter = vec![0; (keys.len() / 2).next_power_of_two()];
         for key in keys.keys() {
-            let (word, bit) = Self::place(*key, filter.len());
+            let (word, bit) = Self::filter_bit(*key, filter.len());
             filter
                 .get_mut(word)
                 .into_iter()
@@ -53,12 +53,12 @@ impl WantedKeys {
         Self { keys, filter }
     }
 
-    fn place(key: u128, words: usize) -> (usize, u64) {
+    fn filter_bit(key: u128, words: usize) -> (usize, u64) {
         ((key >> 14) as usize & (words - 1), 1 << ((key >> 8) & 63))
     }
 
     fn rank(&self, key: u128) -> Option<u64> {
-        let (word, bit) = Self::place(key, self.filter.len());
+        let (word, bit) = Self::filter_bit(key, self.filter.len());
         self.filter.get(word).filter(|word| *word & bit != 0)?;
         self.keys.get(&key).copied()
     }
@@ -68,8 +68,8 @@ pub(crate) struct NewKeys {
     columns: Vec<usize>,
     names: Vec<String>,
     fields: Vec<FieldRef>,
-    /// The column that decides whether a new row replaces one with the same key. It is the last of
-    /// `fields`.
+    /// The `order` column, which decides whether a new row replaces an existing one. It is the last
+    /// of `fields`.
     order: Option<usize>,
     identities: KeyIdentities,
     partitions: KeyPartitions,
@@ -86,8 +86,8 @@ impl fmt::Debug for NewKeys {
 }
 
 impl NewKeys {
-    /// `None` if the sink does not replace single rows. `fields` are the columns of the target, and
-    /// `dir` is for temporary files.
+    /// Returns `None` unless the sink upserts by key. `fields` are the columns of the target, and
+    /// `dir` is for spill files.
     pub(crate) fn new(
         spec: &SinkSpec<'_>,
         fields: &[FieldRef],
@@ -131,10 +131,8 @@ impl NewKeys {
             .filter_map(|at| fields.get(*at))
             .cloned()
             .collect();
-        let (identities, partitions) = (
-            KeyIdentities::new(types)?,
-            KeyPartitions::new(usize::from(order.is_some()), BUDGET, dir),
-        );
+        let identities = KeyIdentities::new(types)?;
+        let partitions = KeyPartitions::new(usize::from(order.is_some()), BUDGET, dir);
 
         Ok(Some(Self {
             columns,
@@ -182,7 +180,7 @@ impl NewKeys {
     /// Returns the next keys that fit into memory, or `None` at the end.
     pub(crate) fn next_keys(&mut self) -> Result<Option<WantedKeys>, StorageError> {
         let mut keys = RankedKeySet::default();
-        while self.next < PARTITIONS && keys.len() < AT_ONCE {
+        while self.next < PARTITIONS && keys.len() < KEYS_PER_PASS {
             keys.extend(
                 self.partitions
                     .take(self.next)?
@@ -194,7 +192,7 @@ impl NewKeys {
         Ok((!keys.is_empty()).then(|| WantedKeys::new(keys)))
     }
 
-    /// The rows that have one of the keys. `columns` are those of [`Self::fields`].
+    /// Finds the rows that match one of the keys. `columns` correspond to [`Self::fields`].
     pub(crate) fn find(
         &self,
         keys: &WantedKeys,
@@ -227,7 +225,7 @@ impl NewKeys {
     }
 }
 
-/// Removes the last column of a batch, and the rows for which it is true. They only have keys.
+/// Drops the delete markers of a batch: its last column, and the rows for which it is true.
 pub(crate) fn without_deleted(batch: &RecordBatch) -> Result<RecordBatch, StorageError> {
     let error = || StorageError::context("cannot leave out the deleted rows");
     let Some((last, columns)) = batch.columns().split_last() else {

@@ -1,5 +1,4 @@
-//! Partitions of a table or of files: the rows with the same values in some columns, in directories
-//! such as `day=2026-01-05`.
+//! Splits rows into partitions, which are stored in directories such as `day=2026-01-05`.
 
 use arrow::array::{Array, ArrayRef, AsArray, StringArray};
 use arrow::compute::cast;
@@ -9,7 +8,7 @@ use runi_io::hive;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The name of each column with its value as the log of a table has it. `None` is null.
+/// The partition columns and their values, as the Delta log stores them. `None` is null.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct PartitionValues(pub(crate) Vec<(String, Option<String>)>);
@@ -19,8 +18,7 @@ impl PartitionValues {
         self.0.iter().any(|(name, _)| name == column)
     }
 
-    /// The directory with a `/` at the end, or an empty text. It has no other `/`, whatever the
-    /// values are.
+    /// The partition's directory with a trailing `/`, or an empty string. Values are escaped.
     pub(crate) fn directory(&self) -> String {
         self.0
             .iter()
@@ -28,7 +26,7 @@ impl PartitionValues {
             .collect()
     }
 
-    /// The values of a column for each of these rows.
+    /// The value of a partition column, repeated `rows` times.
     pub(crate) fn column(
         &self,
         field: &FieldRef,
@@ -43,7 +41,7 @@ impl PartitionValues {
     }
 }
 
-/// The positions of some rows of a batch. `None` stands for all of them.
+/// Row indices into a batch. `None` means all rows.
 type PartitionRows = Option<Vec<u32>>;
 
 /// The rows of each partition.
@@ -64,14 +62,14 @@ pub(crate) fn partitions(
         .map(|(name, column)| Ok((name, cast(column, &DataType::Utf8)?)))
         .collect::<Result<Vec<_>, ArrowError>>()?;
 
-    let mut members: BTreeMap<Vec<Option<&str>>, Vec<u32>> = BTreeMap::new();
+    let mut indices: BTreeMap<Vec<Option<&str>>, Vec<u32>> = BTreeMap::new();
     for row in 0..rows {
         let value = |column: &'_ ArrayRef| column.is_valid(row);
         let key = texts
             .iter()
             .map(|(_, column)| value(column).then(|| column.as_string::<i32>().value(row)))
             .collect();
-        members.entry(key).or_default().push(row as u32);
+        indices.entry(key).or_default().push(row as u32);
     }
 
     for (name, column) in &texts {
@@ -82,19 +80,19 @@ pub(crate) fn partitions(
             .any(str::is_empty)
         {
             let message = format!(
-                "column `{name}` has an empty text, which partitions cannot tell from null; add \
+                "column `{name}` has an empty string, which partitions cannot tell from null; add \
                  `@do {name} = nullif({name}, '')`"
             );
             return Err(ArrowError::InvalidArgumentError(message));
         }
     }
 
-    let part = |(values, members): (Vec<Option<&str>>, Vec<u32>)| {
+    let part = |(values, indices): (Vec<Option<&str>>, Vec<u32>)| {
         let named = texts
             .iter()
             .zip(values)
             .map(|((name, _), value)| ((*name).clone(), value.map(str::to_owned)));
-        (PartitionValues(named.collect()), Some(members))
+        (PartitionValues(named.collect()), Some(indices))
     };
-    Ok(members.into_iter().map(part).collect())
+    Ok(indices.into_iter().map(part).collect())
 }

@@ -1,7 +1,7 @@
 //! Files in a directory for each partition, such as `sales/day=2026-01-05/part-runi.parquet`.
 //!
-//! All partitions are one output with one lock, and one step of the publish journal. This step
-//! replaces one file after another, and then removes those that are outdated.
+//! All partitions form one output, with one lock and one step in the commit journal. That step
+//! replaces the files one by one, and then removes the outdated ones.
 
 use super::data_files::DataFiles;
 use super::staging::StagingArea;
@@ -9,7 +9,7 @@ use arrow::array::RecordBatch;
 use runi_formats::FileEncoding;
 use runi_io::digests::digest_of;
 use runi_io::sink::{
-    BatchIdentity, BoxedStagedOutput, CommitOutcome, CommittedOutput, SinkSpec, SinkWriter,
+    BatchIdentity, BoxedStagedOutput, CommitOutcome, OutputSummary, SinkSpec, SinkWriter,
     StagedOutput,
 };
 use runi_io::{StorageError, hive};
@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::path::{Path, PathBuf};
 
-/// Where the partitions are. The names of files start there, and have `/`.
+/// Stores the files of a partitioned dataset. File names are relative to it, and use `/`.
 pub(crate) trait PartitionStore<P>: Debug + Send {
     /// The names of all files, or at least of those that a sink may have written.
     fn list(&self) -> Result<Vec<String>, StorageError>;
@@ -40,7 +40,7 @@ struct PartitionedTarget<P> {
     sink: String,
     path: PathBuf,
     columns: Vec<String>,
-    /// Whether the partitions without new rows stay.
+    /// Whether partitions without new rows are kept.
     keeps_others: bool,
     store: Box<dyn PartitionStore<P>>,
     staging: StagingArea,
@@ -56,7 +56,7 @@ struct OpenPartitions<P> {
 
 #[derive(Debug)]
 struct StagedPartitions<P> {
-    published: CommittedOutput,
+    summary: OutputSummary,
     files: BTreeMap<String, PathBuf>,
     target: PartitionedTarget<P>,
 }
@@ -68,7 +68,11 @@ pub(crate) fn open<P: Debug + 'static>(
     store: Box<dyn PartitionStore<P>>,
     staging: StagingArea,
 ) -> Result<Box<dyn SinkWriter<P>>, StorageError> {
-    let is_supported = matches!(spec.mode, WriteMode::Replace { by, delete: None, order: None } if by.is_empty() || by == spec.partition);
+    let is_supported = matches!(
+        spec.mode,
+        WriteMode::Replace { by, delete: None, order: None }
+            if by.is_empty() || by == spec.partition
+    );
     let Some(name) = spec.location.partition_file().filter(|_| is_supported) else {
         return Err(StorageError::sink(
             spec.name,
@@ -81,11 +85,11 @@ pub(crate) fn open<P: Debug + 'static>(
         sink,
         path: path.to_owned(),
         columns,
-        keeps_others: spec.mode.keeps_rows(),
+        keeps_others: spec.mode.is_incremental(),
         store,
         staging,
     };
-    // A wrong address or other partitions fail before any row is read.
+    // Fail on a wrong URL or different partition columns before any row is read.
     target.existing()?;
 
     let encoding = FileEncoding::of(spec);
@@ -117,7 +121,7 @@ impl<P: Debug + 'static> PartitionedTarget<P> {
             .iter()
             .map(columns)
             .find(|columns| !columns.is_empty() && *columns != self.columns);
-        // New partitions would not replace these, so their rows would be there twice.
+        // New partitions would not replace these, so their rows would be duplicated.
         if let Some(other) = other.filter(|_| self.keeps_others) {
             let other = other.join(", ");
             let why = format!(
@@ -158,21 +162,17 @@ impl<P: Debug + 'static> SinkWriter<P> for OpenPartitions<P> {
 
         let mut values = files.iter().flat_map(|file| &file.partition.0);
         if let Some((column, _)) = values.find(|(_, value)| value.as_deref() == Some(hive::NULL)) {
-            let (null, help) = (
-                hive::NULL,
-                format!("add `@do {column} = nullif({column}, '{}')`", hive::NULL),
-            );
+            let null = hive::NULL;
+            let help = format!("add `@do {column} = nullif({column}, '{}')`", hive::NULL);
             let why = format!(
-                "column `{column}` has the text `{null}`, which partitions cannot tell from \
+                "column `{column}` has the value `{null}`, which partitions cannot tell from \
                  null; {help}"
             );
             return Err(StorageError::sink(&target.sink, why));
         }
 
-        let (rows, bytes) = (
-            files.iter().map(|file| file.rows).sum(),
-            files.iter().map(|file| file.bytes).sum(),
-        );
+        let rows = files.iter().map(|file| file.rows).sum();
+        let bytes = files.iter().map(|file| file.bytes).sum();
         let files: Vec<_> = files
             .into_iter()
             .map(|file| (file.partition.directory() + &name, file))
@@ -182,7 +182,7 @@ impl<P: Debug + 'static> SinkWriter<P> for OpenPartitions<P> {
                 .iter()
                 .map(|(name, file)| (name.as_str(), file.digest.as_str())),
         );
-        let published = CommittedOutput {
+        let summary = OutputSummary {
             path: target.path.clone(),
             bytes,
             digest,
@@ -194,7 +194,7 @@ impl<P: Debug + 'static> SinkWriter<P> for OpenPartitions<P> {
             .map(|(name, file)| (name, file.staged))
             .collect();
         Ok(Box::new(StagedPartitions {
-            published,
+            summary,
             files,
             target,
         }))
@@ -202,8 +202,8 @@ impl<P: Debug + 'static> SinkWriter<P> for OpenPartitions<P> {
 }
 
 impl<P: Debug + 'static> StagedOutput<P> for StagedPartitions<P> {
-    fn published(&self) -> CommittedOutput {
-        self.published.clone()
+    fn summary(&self) -> OutputSummary {
+        self.summary.clone()
     }
 
     fn prepare(&mut self, _: &BatchIdentity) -> Result<P, StorageError> {
@@ -227,20 +227,21 @@ impl<P: Debug + 'static> StagedOutput<P> for StagedPartitions<P> {
     }
 }
 
-/// How the publish of a directory ends, given the endings of its new files.
+/// Combines the outcomes of a directory's files into the outcome of the directory.
 pub(crate) fn combined_outcome(commit_outcomes: Vec<CommitOutcome>) -> CommitOutcome {
     match commit_outcomes
         .into_iter()
-        .find(|commit_outcome| *commit_outcome != CommitOutcome::Published)
+        .find(|commit_outcome| *commit_outcome != CommitOutcome::Committed)
     {
-        Some(CommitOutcome::NotWritten(NotWritten::Refused { .. })) => overtaken(),
-        other => other.unwrap_or(CommitOutcome::Published),
+        Some(CommitOutcome::NotWritten(NotWritten::Conflict { .. })) => conflict_outcome(),
+        other => other.unwrap_or(CommitOutcome::Committed),
     }
 }
 
-/// The ending if somebody else has changed a partition. Its name may be sensitive.
-pub(crate) fn overtaken() -> CommitOutcome {
-    CommitOutcome::refused(
-        "was not written completely: somebody else changed a partition while the run published",
+/// The outcome when another writer has changed a partition. It omits the partition's name, which
+/// may be sensitive.
+pub(crate) fn conflict_outcome() -> CommitOutcome {
+    CommitOutcome::conflict(
+        "was not written completely: another writer changed a partition while the run published",
     )
 }

@@ -1,12 +1,12 @@
-//! The file in the workspace in which the rows for a database, a topic or a plugin wait until they
-//! are published.
+//! Stages the rows for a database, a topic or a plugin in a workspace file until they are
+//! committed.
 
 use arrow::array::RecordBatch;
 use arrow::datatypes::{DataType, Field, FieldRef, Schema};
 use runi_formats::FormatWriter;
 use runi_io::rows::DELETED;
 use runi_io::sink::{
-    BatchIdentity, BoxedStagedOutput, CommittedOutput, SinkSpec, SinkWriter, StagedOutput,
+    BatchIdentity, BoxedStagedOutput, OutputSummary, SinkSpec, SinkWriter, StagedOutput,
 };
 use runi_io::source::local::display_path;
 use runi_io::temp::TempDirectory;
@@ -18,11 +18,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// As [`StagedOutput::prepare`]. It also gets the description of the complete file.
-type PrepareCommit<P> =
-    dyn FnMut(&CommittedOutput, &BatchIdentity) -> Result<P, StorageError> + Send;
+type PrepareCommit<P> = dyn FnMut(&OutputSummary, &BatchIdentity) -> Result<P, StorageError> + Send;
 
-/// An output until it is published. Dropping it removes the staged rows, unless a publish journal
-/// needs them.
+/// An uncommitted output. Dropping it removes the staged rows, unless a commit journal needs them.
 struct StagedFiles<P> {
     directory: TempDirectory,
     prepare: Box<PrepareCommit<P>>,
@@ -42,7 +40,7 @@ pub(crate) fn sink<P: Debug + 'static>(
     writer: FormatWriter,
     directory: TempDirectory,
     address: String,
-    prepare: impl FnMut(&CommittedOutput, &BatchIdentity) -> Result<P, StorageError> + Send + 'static,
+    prepare: impl FnMut(&OutputSummary, &BatchIdentity) -> Result<P, StorageError> + Send + 'static,
 ) -> Box<dyn SinkWriter<P>> {
     Box::new(OpenRows {
         writer,
@@ -73,7 +71,7 @@ impl<P: Debug + 'static> SinkWriter<P> for OpenRows<P> {
             stage,
         } = *self;
         Ok(Box::new(FinishedRows {
-            published: CommittedOutput {
+            summary: OutputSummary {
                 path: address.into(),
                 ..writer.finish()?
             },
@@ -84,17 +82,17 @@ impl<P: Debug + 'static> SinkWriter<P> for OpenRows<P> {
 
 #[derive(Debug)]
 struct FinishedRows<P> {
-    published: CommittedOutput,
+    summary: OutputSummary,
     stage: StagedFiles<P>,
 }
 
 impl<P: Debug + 'static> StagedOutput<P> for FinishedRows<P> {
-    fn published(&self) -> CommittedOutput {
-        self.published.clone()
+    fn summary(&self) -> OutputSummary {
+        self.summary.clone()
     }
 
     fn prepare(&mut self, batch: &BatchIdentity) -> Result<P, StorageError> {
-        (self.stage.prepare)(&self.published, batch)
+        (self.stage.prepare)(&self.summary, batch)
     }
 
     fn keep(&mut self, is_needed: bool) {
@@ -112,7 +110,7 @@ pub(crate) fn create(
         .mode
         .delete()
         .map(|_| Arc::new(Field::new(DELETED, DataType::Boolean, true)));
-    // A row that only removes others may have nothing but its key.
+    // A delete marker may have nothing but its key.
     let field = |field: &FieldRef| {
         Arc::new(
             field
@@ -151,7 +149,7 @@ pub(crate) fn create_named(
     let directory = TempDirectory::create(&root)?;
     let path = directory.path().join(name);
     let file = create_private(&path).map_err(StorageError::io("create", &path))?;
-    // An error of the writer is one of the disk, so it names the file.
+    // Writer errors come from the local disk, so they name the staged file.
     let writer = open(&path, file)?;
     Ok((writer, directory, display_path(&root, &path)))
 }
@@ -165,8 +163,8 @@ fn create_private(path: &Path) -> io::Result<File> {
     options.create_new(true).write(true).open(path)
 }
 
-/// Opens the file of an earlier run. `None` if it is gone or was changed. The journal is sealed,
-/// but the file is not.
+/// Opens a file that an earlier run staged. Returns `None` if it is missing or its digest differs:
+/// the journal is signed, but the file is not.
 pub(crate) fn unchanged(root: &Path, path: &str, digest: &str) -> io::Result<Option<File>> {
     let Some(mut file) = if_found(runi_state::path_without_links(root, path).and_then(File::open))?
     else {

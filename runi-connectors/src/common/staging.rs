@@ -1,5 +1,7 @@
-//! The unpublished files of an output.
+//! The uncommitted files of an output.
 
+use crate::object::ObjectStores;
+use crate::registration::file_connectors_with;
 use runi_io::StorageError;
 use runi_io::commit::{OutputLock, OutputLocks};
 use runi_io::sink::SinkSpec;
@@ -11,16 +13,16 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// The lock of an output, and its files that no reader sees yet. Dropping it removes them, unless a
-/// publish journal needs them.
+/// The lock of an output, and its staged files. Dropping it removes them, unless a commit journal
+/// needs them.
 #[derive(Debug)]
 pub(crate) struct StagingArea {
     /// The workspace of the run.
     root: PathBuf,
     target: PathBuf,
-    place: PathBuf,
+    target_dir: PathBuf,
     files: Vec<PathBuf>,
-    /// Whether a publish journal needs the files.
+    /// Whether a commit journal needs the files.
     is_needed: bool,
     uploads: Option<Box<dyn StagedUploads>>,
     output_lock: Arc<OutputLock>,
@@ -38,43 +40,47 @@ pub(crate) trait StagedUploads: Debug + Send + Sync {
 impl StagingArea {
     /// As [`StagingArea::open`], for a sink.
     pub(crate) fn of(
+        stores: &ObjectStores,
         spec: &SinkSpec<'_>,
         target: &Path,
-        place: &Path,
+        target_dir: &Path,
     ) -> Result<Self, StorageError> {
         Self::open(
+            stores,
             spec.root,
             Arc::clone(&spec.interrupt),
             spec.output_locks.clone(),
             target,
-            place,
+            target_dir,
         )
     }
 
-    /// Locks `target` for a run. The files will be beside those in `place`.
+    /// Locks `target` for a run. Files are staged in the temporary directory of `target_dir`.
+    /// `stores` is needed to complete the commit of a killed run that held the lock.
     ///
     /// # Errors
     /// As [`OutputLocks::take`].
     pub(crate) fn open(
+        stores: &ObjectStores,
         root: &Path,
         interrupt: Arc<AtomicBool>,
         output_locks: OutputLocks,
         target: &Path,
-        place: &Path,
+        target_dir: &Path,
     ) -> Result<Self, StorageError> {
         let root = root
             .canonicalize()
             .map_err(StorageError::io("read", root))?;
         let mut list = TempList::create(&root)?;
         // A killed run may belong to another workspace, whose database connections are unknown.
-        let recovery = crate::registration::file_connectors();
-        let output_lock = output_locks.take(&root, target, place, &mut list, &recovery)?;
+        let recovery = file_connectors_with(stores);
+        let output_lock = output_locks.take(&root, target, target_dir, &mut list, &recovery)?;
 
-        let (target, place) = (target.to_owned(), place.to_owned());
+        let (target, target_dir) = (target.to_owned(), target_dir.to_owned());
         Ok(Self {
             root,
             target,
-            place,
+            target_dir,
             files: Vec::new(),
             is_needed: false,
             uploads: None,
@@ -85,16 +91,15 @@ impl StagingArea {
         })
     }
 
-    /// Call this before the run decides to publish.
+    /// Call this before the run decides to commit.
     pub(crate) fn prepare(&mut self) -> Result<(), StorageError> {
         self.output_lock.name_workspace(&self.root)
     }
 
-    /// Whether a publish journal needs the files from now on.
+    /// Whether a commit journal needs the files from now on.
     pub(crate) fn keep(&mut self, is_needed: bool) {
         self.is_needed = is_needed;
-        // The table has accepted these files, or has refused them, or will do so when somebody
-        // completes the publish.
+        // The commit, or its recovery, is now responsible for the uploads.
         self.uploads = None;
     }
 
@@ -103,23 +108,23 @@ impl StagingArea {
         self.uploads = Some(uploads);
     }
 
-    /// Where the files are.
+    /// The directory of the staged files.
     pub(crate) fn directory(&self) -> &Path {
-        self.output_lock.path.parent().unwrap_or(&self.place)
+        self.output_lock.path.parent().unwrap_or(&self.target_dir)
     }
 
     /// Creates an empty file.
     ///
     /// # Errors
-    /// [`StorageError::Interrupted`] after a signal: a table can have thousands of partitions, each
-    /// with a file of its own.
+    /// [`StorageError::Interrupted`] after a signal, because a table can have thousands of
+    /// partitions with one file each.
     pub(crate) fn create(&mut self) -> Result<(PathBuf, File), StorageError> {
         if self.interrupt.load(Relaxed) {
             return Err(StorageError::Interrupted);
         }
         let path = self.output_lock.staged_path();
         self.list.add(&path)?;
-        let file = create_in(&self.place, |_| {
+        let file = create_in(&self.target_dir, |_| {
             OpenOptions::new().create_new(true).write(true).open(&path)
         })
         .map_err(StorageError::io("create", &self.target))?;
@@ -149,12 +154,13 @@ impl Drop for StagingArea {
 
 /// The files for an object store are staged in the workspace.
 pub(crate) fn remote_staging(
+    stores: &ObjectStores,
     spec: &SinkSpec<'_>,
     target: &Path,
 ) -> Result<StagingArea, StorageError> {
-    let place = spec
+    let target_dir = spec
         .root
         .canonicalize()
         .map_err(StorageError::io("read", spec.root))?;
-    StagingArea::of(spec, target, &place)
+    StagingArea::of(stores, spec, target, &target_dir)
 }

@@ -1,5 +1,5 @@
-//! Encrypted connections. Except on this machine, they are the default, and the certificate of the
-//! server is always checked.
+//! TLS for database connections. It is the default except on localhost, and the server's
+//! certificate is always verified.
 
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -9,10 +9,9 @@ use std::sync::Arc;
 use tokio_postgres_rustls::MakeRustlsConnect;
 use url::Url;
 
-/// Takes `sslmode` and `sslrootcert` out of an address, because the library only knows some of
-/// their values. Returns the certificates of the authorities to trust, or `None` if the connection
-/// is not encrypted.
-pub(crate) fn authorities(url: &mut Url) -> io::Result<Option<Vec<CertificateDer<'static>>>> {
+/// Removes `sslmode` and `sslrootcert` from a URL, because the drivers only support some of their
+/// values. Returns the CA certificates to trust, or `None` if TLS is off.
+pub(crate) fn ca_certificates(url: &mut Url) -> io::Result<Option<Vec<CertificateDer<'static>>>> {
     let (mut mode, mut roots, mut others) = (None, None, Vec::new());
     for (name, value) in url.query_pairs() {
         match &*name {
@@ -43,7 +42,7 @@ pub(crate) fn authorities(url: &mut Url) -> io::Result<Option<Vec<CertificateDer
     certificates(roots.as_deref()).map(Some)
 }
 
-/// The certificates in the file of `sslrootcert`, or those of the system.
+/// The certificates in the `sslrootcert` file, or the system's roots.
 pub(crate) fn certificates(file: Option<&str>) -> io::Result<Vec<CertificateDer<'static>>> {
     let Some(path) = file else {
         return Ok(runi_http::root_certificates().to_vec());
@@ -52,9 +51,9 @@ pub(crate) fn certificates(file: Option<&str>) -> io::Result<Vec<CertificateDer<
     found.map_err(|error| invalid(format!("`sslrootcert={path}` cannot be read: {error}")))
 }
 
-/// As [`authorities`].
+/// Builds a PostgreSQL TLS connector from [`ca_certificates`].
 pub(crate) fn for_postgres(url: &mut Url) -> io::Result<Option<MakeRustlsConnect>> {
-    let Some(certificates) = authorities(url)? else {
+    let Some(certificates) = ca_certificates(url)? else {
         return Ok(None);
     };
     let mut trusted = RootCertStore::empty();

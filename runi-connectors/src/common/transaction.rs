@@ -22,8 +22,8 @@ pub(crate) struct TransactionKey {
 
 /// The operations with which [`Transactions`] commits or replays loads.
 ///
-/// An I/O error of the kind [`ErrorKind::InvalidData`] means that the database rejects a load for
-/// good. After any other error, recovery tries again.
+/// An I/O error of the kind [`ErrorKind::InvalidData`] means that the database permanently rejects
+/// a load. After any other error, recovery retries.
 pub(crate) trait TransactionDriver {
     /// The prepared change of one table.
     type Change;
@@ -216,8 +216,10 @@ fn replay<D: TransactionDriver>(
     let Some(first) = loads.first() else {
         return Ok(Vec::new());
     };
-    let rejection =
-        |error| refusal(error).map(|why| CommitOutcome::refused(format!("was not written: {why}")));
+    let to_conflict = |error| {
+        rejection_reason(error)
+            .map(|why| CommitOutcome::conflict(format!("was not written: {why}")))
+    };
 
     // Not every database has savepoints, so a rejection restarts the transaction without that load.
     let mut rejected: BTreeMap<usize, CommitOutcome> = BTreeMap::new();
@@ -232,7 +234,7 @@ fn replay<D: TransactionDriver>(
             match driver.replay(&mut connection, load) {
                 Ok(outcome) => outcomes.push(outcome),
                 Err(error) => {
-                    rejected.insert(index, rejection(error)?);
+                    rejected.insert(index, to_conflict(error)?);
                     continue 'transaction;
                 }
             }
@@ -241,16 +243,16 @@ fn replay<D: TransactionDriver>(
         // Deferred constraints are only checked now.
         return match D::commit(connection, first) {
             Ok(()) => Ok(outcomes),
-            Err(error) => Ok(vec![rejection(error)?; loads.len()]),
+            Err(error) => Ok(vec![to_conflict(error)?; loads.len()]),
         };
     }
 }
 
-/// Why a table does not accept rows.
+/// Extracts the reason why a table permanently rejects rows.
 ///
 /// # Errors
-/// `error` itself, if it has another cause. Then the same rows may be accepted later.
-pub(crate) fn refusal(error: StorageError) -> Result<String, StorageError> {
+/// `error` itself if it has another cause, in which case a retry may succeed.
+pub(crate) fn rejection_reason(error: StorageError) -> Result<String, StorageError> {
     match error {
         StorageError::Io { source, .. } if source.kind() == ErrorKind::InvalidData => {
             Ok(source.to_string())
@@ -260,7 +262,7 @@ pub(crate) fn refusal(error: StorageError) -> Result<String, StorageError> {
 }
 
 /// Explains why a sink cannot replace rows that the table `referencing` has a cascading key to.
-pub(crate) fn cascade_refusal(referencing: &str) -> String {
+pub(crate) fn cascade_rejection(referencing: &str) -> String {
     format!(
         "this run deletes rows and inserts them again, so a foreign key with `on delete` would \
          delete or change rows of the table `{referencing}`; write `mode=merge`, with a unique \

@@ -1,11 +1,11 @@
-//! The versions of rows, each valid until the next one begins.
+//! Row history as a type 2 slowly changing dimension: each version is valid until the next begins.
 
 use runi_io::rows::DELETED;
 use runi_model::ir::{METADATA, VALID_FROM, VALID_TO};
 use runi_model::sql::quote_name;
 
-/// The `select` that computes all versions of the rows in the tables `old` and `new`. `columns` are
-/// those of the target.
+/// Builds the query that computes all row versions from the tables `old` and `new`. `columns` are
+/// the target's columns.
 ///
 /// Its own columns begin with `$`, so that a field can have a name such as `rank`.
 pub(crate) fn versions_query(

@@ -1,9 +1,10 @@
-//! Writes the checkpoints of a table.
+//! Writes the log checkpoints of a table.
 
 use super::data_file::file_id;
 use super::deletion_vector::id_of;
-use super::log::{checkpoint_name, entry_name, load};
+use super::log::{checkpoint_name, entry_name, load, wrapped};
 use super::vacuum::{check_retention, delete};
+use crate::object::ObjectStores;
 use arrow::array::{Array, AsArray, BooleanArray, RecordBatch};
 use arrow::compute::filter_record_batch;
 use arrow::datatypes::Int64Type;
@@ -11,7 +12,7 @@ use buoyant_kernel::checkpoint::CheckpointWriter;
 use buoyant_kernel::engine::arrow_data::{ArrowEngineData, EngineDataArrowExt};
 use buoyant_kernel::{EngineData, Snapshot};
 use deltalake_core::table::config::TablePropertiesExt;
-use deltalake_core::{DeltaResult, DeltaTable, DeltaTableError, checkpoints};
+use deltalake_core::{DeltaResult, DeltaTable, checkpoints};
 use object_store::ObjectStoreExt;
 use runi_io::path::{remote_address, sync_directory};
 use serde_json::json;
@@ -19,34 +20,39 @@ use std::collections::HashSet;
 use std::path::Path;
 use std::time::Duration;
 
-/// A commit reads the entries after the last checkpoint several times. So a table gets another
-/// checkpoint after this many versions.
+/// The interval of Runi's extra checkpoints, in versions. A commit reads the entries after the last
+/// checkpoint several times.
 const SHORT_INTERVAL: u64 = 10;
-/// Such a checkpoint is deleted after this many versions, when no reader needs it any more.
+/// An extra checkpoint is deleted after this many versions, when no reader needs it any more.
 const SHORT_AGE: u64 = 10 * SHORT_INTERVAL;
-/// A file is short-lived if it was in the table for less than the time that the table keeps removed
-/// files, divided by this number.
+/// A file is short-lived if its lifetime was less than the table's deleted file retention divided
+/// by this number.
 const SHORT_LIFE: u32 = 100;
 
 /// When a table gets checkpoints.
 pub(super) struct LogCheckpointPolicy {
-    /// The table asks for one after this number of versions.
+    /// The table's own checkpoint interval, in versions.
     pub(super) interval: u64,
     pub(super) is_stream: bool,
 }
 
 impl LogCheckpointPolicy {
     pub(super) fn is_due(&self, version: u64) -> bool {
-        self.is_asked(version) || (version + 1).is_multiple_of(SHORT_INTERVAL)
+        self.is_on_table_interval(version) || (version + 1).is_multiple_of(SHORT_INTERVAL)
     }
 
-    fn is_asked(&self, version: u64) -> bool {
+    fn is_on_table_interval(&self, version: u64) -> bool {
         (version + 1).is_multiple_of(self.interval)
     }
 
     /// Writes the checkpoint that is due after `version`, and deletes what it replaces.
-    pub(super) async fn create(&self, path: &Path, version: u64) -> DeltaResult<()> {
-        let Some(table) = load(path).await? else {
+    pub(super) async fn create(
+        &self,
+        stores: &ObjectStores,
+        path: &Path,
+        version: u64,
+    ) -> DeltaResult<()> {
+        let Some(table) = load(stores, path).await? else {
             return Ok(());
         };
 
@@ -55,7 +61,7 @@ impl LogCheckpointPolicy {
             sync(path, version)?;
         } else {
             create_full(&table, path).await?;
-            if self.is_asked(version)
+            if self.is_on_table_interval(version)
                 && table
                     .snapshot()?
                     .table_config()
@@ -68,12 +74,12 @@ impl LogCheckpointPolicy {
 
         let Some(old) = version
             .checked_sub(SHORT_AGE)
-            .filter(|old| !self.is_asked(*old))
+            .filter(|old| !self.is_on_table_interval(*old))
         else {
             return Ok(());
         };
-        // Later versions need it if nothing earlier can replace it: the log may begin with it, and
-        // an erasure deletes earlier checkpoints.
+        // Keep it unless an earlier checkpoint can replace it: the log may begin with it, and an
+        // erasure deletes earlier checkpoints.
         let base = (old - old % self.interval)
             .checked_sub(1)
             .map_or_else(|| entry_name(0), checkpoint_name);
@@ -96,8 +102,8 @@ pub(super) async fn create_full(table: &DeltaTable, path: &Path) -> DeltaResult<
     sync(path, table.snapshot()?.version())
 }
 
-/// The library does not sync local files, and a table cannot be opened if its last checkpoint is
-/// empty.
+/// Syncs a local checkpoint. delta-rs does not, and a table cannot be opened if its last checkpoint
+/// is empty.
 fn sync(table: &Path, version: u64) -> DeltaResult<()> {
     if remote_address(table).is_some() {
         return Ok(());
@@ -114,23 +120,21 @@ fn sync(table: &Path, version: u64) -> DeltaResult<()> {
     });
     synced
         .and_then(|()| sync_directory(&table.join("_delta_log")))
-        .map_err(|error| DeltaTableError::generic(error.to_string()))
+        .map_err(wrapped)
 }
 
 /// Writes a checkpoint without the tombstones of short-lived files, of which a stream would collect
 /// millions.
 ///
-/// A tombstone only tells `vacuum` when a file was removed. Without it, other programs use the time
-/// at which the file was written, and for a short-lived file this is nearly the same.
+/// A tombstone only tells `vacuum` when a file was removed. Without one, other tools use the file's
+/// modification time, which is nearly the same for a short-lived file.
 async fn create_small(table: &DeltaTable, version: u64) -> DeltaResult<()> {
-    let (log, short) = (
-        table.log_store(),
-        table
-            .snapshot()?
-            .table_config()
-            .deleted_file_retention_duration()
-            / SHORT_LIFE,
-    );
+    let log = table.log_store();
+    let short = table
+        .snapshot()?
+        .table_config()
+        .deleted_file_retention_duration()
+        / SHORT_LIFE;
     let files: HashSet<_> = table
         .snapshot()?
         .log_data()
@@ -142,7 +146,7 @@ async fn create_small(table: &DeltaTable, version: u64) -> DeltaResult<()> {
     let (writer, all) = state(table, version)?;
     for batch in all {
         let is_kept: BooleanArray = (0..batch.num_rows())
-            .map(|row| Some(life(&batch, row, &files).is_none_or(|life| life >= short)))
+            .map(|row| Some(lifetime(&batch, row, &files).is_none_or(|lifetime| lifetime >= short)))
             .collect();
         let batch = filter_record_batch(&batch, &is_kept)?;
         actions += batch.num_rows();
@@ -175,8 +179,8 @@ fn state(table: &DeltaTable, version: u64) -> DeltaResult<(CheckpointWriter, Vec
     Ok((writer, batches))
 }
 
-/// The numbers of all [marks](super::idempotency) in a table. The library can only look one up by
-/// its name.
+/// The versions of all [marks](super::idempotency) in a table. delta-rs can only look them up by
+/// name.
 pub(super) fn marks(table: &DeltaTable) -> DeltaResult<Vec<i64>> {
     let (_, batches) = state(table, table.snapshot()?.version())?;
     let numbers = batches.iter().filter_map(|batch| {
@@ -197,9 +201,9 @@ fn file_name(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or(path)
 }
 
-/// How long the file of a tombstone was in the table, or its deletion vector if the file is still
-/// one of the table's `files`. `None` for other actions, and for files of other programs.
-fn life(actions: &RecordBatch, row: usize, files: &HashSet<String>) -> Option<Duration> {
+/// The lifetime of a tombstone's file, or of its deletion vector if the file is still in `files`.
+/// `None` for other actions, and for files from other writers.
+fn lifetime(actions: &RecordBatch, row: usize, files: &HashSet<String>) -> Option<Duration> {
     let removal = actions
         .column_by_name("remove")?
         .as_struct_opt()

@@ -1,8 +1,7 @@
-//! Writes the entries for the log of a Delta table.
+//! Builds the log entries of a Delta table.
 //!
-//! The library only writes their text. Its own commits are not used, because they are tried again
-//! after a conflict, and so an overwrite can keep rows that somebody else has added in the
-//! meantime.
+//! delta-rs only serializes them. Its own commit is not used, because it retries after a conflict,
+//! so an overwrite could keep rows that another writer added in the meantime.
 
 use super::DeltaSinkTable;
 use super::data_file::{NewFile, file_id, with_original_paths};
@@ -42,17 +41,16 @@ pub(super) struct DeltaChange {
     purpose: CommitPurpose,
     pub(super) files: Vec<NewFile>,
     pub(super) marks: CommitMarks,
-    /// The commit whose rows are replaced, although the sink adds rows.
+    /// The earlier commit whose rows are replaced, even though the sink appends.
     replaces: Option<PreviousCommit>,
-    /// The files that lose rows. They get a vector, or their other rows are in new files.
+    /// The files that lose rows. They get a deletion vector, or their remaining rows are rewritten.
     replaced: BTreeSet<String>,
     #[serde(default)]
     pub(super) vectors: DeletionVectors,
-    /// How many files of the replaced commit were found in larger ones.
+    /// How many files of the replaced commit were found inside compacted files.
     #[serde(default)]
     found_parts: usize,
     #[serde(default)]
-    #[serde(rename = "position")]
     pub(super) checkpoint: Option<StagedCheckpoint>,
     /// See [`BatchIdentity::mask_keys`].
     #[serde(default)]
@@ -67,12 +65,12 @@ pub(super) enum CommitPurpose {
     /// A sink writes rows.
     #[default]
     Write,
-    /// Small files become larger ones with the same rows.
+    /// Small files are compacted into larger ones.
     Compact,
-    /// Files are written again without the rows of a person. Readers that follow the log must not
-    /// take the other rows for new ones, so the entry says that no data changes.
+    /// Files are rewritten without the rows of a data subject. The entry has `dataChange: false`,
+    /// so that incremental readers do not mistake the remaining rows for new ones.
     Erase,
-    /// The table gets the rows of this earlier version.
+    /// The table is restored to this version.
     Restore(u64),
 }
 
@@ -85,8 +83,8 @@ pub(super) struct DeltaLogEntry {
 }
 
 pub(super) enum CommitError {
-    /// The table does not accept the change, as a sentence.
-    Refused(String),
+    /// The table rejects the change, for this reason.
+    Rejected(String),
     Library(DeltaTableError),
     Engine(StorageError),
 }
@@ -99,7 +97,7 @@ impl From<StorageError> for CommitError {
 
 impl From<IncompatibleTable> for CommitError {
     fn from(error: IncompatibleTable) -> Self {
-        Self::Refused(error.to_string())
+        Self::Rejected(error.to_string())
     }
 }
 
@@ -154,7 +152,7 @@ impl DeltaChange {
     }
 
     /// The new files, with their names in the table.
-    pub(super) fn placed(&self) -> Vec<FilePlacement> {
+    pub(super) fn placements(&self) -> Vec<FilePlacement> {
         let checkpoint = self
             .checkpoint
             .iter()
@@ -167,7 +165,7 @@ impl DeltaChange {
             .collect()
     }
 
-    /// Whether the commit replaces the rows of an earlier one, although the sink adds rows.
+    /// Whether the commit replaces the rows of an earlier one, even though the sink appends.
     pub(super) fn replaces_rows(&self) -> bool {
         self.replaces.is_some()
     }
@@ -179,16 +177,15 @@ impl DeltaChange {
             || self.purpose != CommitPurpose::Write
     }
 
-    /// The next entry for the log of the table, and the last commit of this sink. `None` if the
-    /// table has the rows already. `keys` are those of the new rows, if they replace others with
-    /// the same key.
+    /// Plans the next log entry, and returns it with this sink's last commit. Returns `None` if the
+    /// table already has the rows. `keys` are the keys of the new rows, for an upsert.
     pub(super) async fn plan(
         &mut self,
         batch: &BatchIdentity,
         keys: Option<&mut NewKeys>,
         staging: &mut StagingArea,
     ) -> Result<Option<(DeltaLogEntry, Option<i64>)>, CommitError> {
-        let found = load(&self.table.path).await?;
+        let found = load(&self.table.stores, &self.table.path).await?;
         if found.is_none() && self.is_stream {
             self.table.time_travel.get_or_insert(STREAM_TIME_TRAVEL);
         }
@@ -203,9 +200,9 @@ impl DeltaChange {
             self.check_mask_key(found, batch).await?;
         }
 
-        let positions = SinkCheckpoints::of(&batch.writer_id);
+        let checkpoints = SinkCheckpoints::of(&batch.writer_id);
         let checkpoint = match found.as_ref().filter(|_| batch.checkpoint.is_some()) {
-            Some(found) => positions.current(found).await?,
+            Some(found) => checkpoints.current(found).await?,
             None => NO_CHECKPOINT,
         };
         let (has_rows, lacks_columns) = self.inspect(found.as_ref());
@@ -216,30 +213,31 @@ impl DeltaChange {
             lacks_columns,
         };
 
-        if let (Some(found), Some((_, commit)), false) = (
-            &found,
-            last,
-            checkpoint == NO_CHECKPOINT || self.table.again,
-        ) && is_undone(found, &self.marks, commit).await?
+        if checkpoint != NO_CHECKPOINT
+            && !self.table.rerun
+            && let (Some(found), Some((_, commit))) = (&found, last)
+            && is_undone(found, &self.marks, commit).await?
         {
             let why = "another program has restored an earlier version of the table, but not its \
-                 position; restore the same version again with `runi table restore`";
-            return Err(CommitError::Refused(why.to_owned()));
+                 checkpoint; restore the same version again with `runi table restore`";
+            return Err(CommitError::Rejected(why.to_owned()));
         }
-        // After this commit, nobody would notice the restore.
-        if let Some(found) = found.as_ref().filter(|_| batch.is_only && !batch.is_forced)
+        // This commit would hide the restore from later checks.
+        if let Some(found) = found
+            .as_ref()
+            .filter(|_| batch.is_interval && !batch.is_forced)
             && let Some(why) = foreign_restore(found, &self.table.path.to_string_lossy()).await?
         {
-            return Err(CommitError::Refused(why));
+            return Err(CommitError::Rejected(why));
         }
 
-        let decided = batch.decide(&self.table.sink, &self.table.mode, self.table.again, state);
-        match decided.map_err(|why| CommitError::Refused(why.to_string()))? {
+        let decided = batch.decide(&self.table.sink, &self.table.mode, self.table.rerun, state);
+        match decided.map_err(|why| CommitError::Rejected(why.to_string()))? {
             BatchDecision::Skip => {
                 if let (Some(found), Some((_, commit))) = (&found, last)
                     && is_undone(found, &self.marks, commit).await?
                 {
-                    return Err(CommitError::Refused(format!(
+                    return Err(CommitError::Rejected(format!(
                         "another program has restored an earlier version of the table, without \
                          the rows of this run; add them with `--rerun={}`",
                         self.table.sink
@@ -264,7 +262,7 @@ impl DeltaChange {
             let (staged, file) = staging.create()?;
             write_synced(file, &new.bytes).map_err(StorageError::io("write", &self.table.path))?;
             self.checkpoint = Some(StagedCheckpoint {
-                of: positions,
+                of: checkpoints,
                 id: new.id,
                 staged,
             });
@@ -292,7 +290,7 @@ impl DeltaChange {
             .await?;
         batch
             .check_mask_key(&self.table.sink, stored)
-            .map_err(|why| CommitError::Refused(why.to_string()))?;
+            .map_err(|why| CommitError::Rejected(why.to_string()))?;
         Ok(())
     }
 
@@ -370,8 +368,9 @@ impl DeltaChange {
                 if actions.len() != self.replaced.len()
                     || state.log_data().iter().filter(is_replaced).count() != self.replaced.len()
                 {
-                    return Err(CommitError::Refused(
-                        "somebody else has changed the table in the meantime; try again".to_owned(),
+                    return Err(CommitError::Rejected(
+                        "another writer has changed the table in the meantime; try again"
+                            .to_owned(),
                     ));
                 }
 
@@ -444,8 +443,7 @@ impl DeltaChange {
         &self,
         properties: CommitProperties,
     ) -> Result<DeltaLogEntry, CommitError> {
-        // The library knows the protocol that a new table with these columns needs, so let it
-        // create one in memory.
+        // delta-rs knows which protocol these columns need, so let it create the table in memory.
         let new = CreateBuilder::new().with_log_store(DeltaTable::new_in_memory().log_store());
         let new = new.with_partition_columns(&self.table.partitioned_by);
         let new = new
@@ -455,10 +453,8 @@ impl DeltaChange {
 
         let adds = self.files.iter().map(|file| Action::Add(file.action()));
         let properties = properties.with_application_transactions(self.transactions().collect());
-        let (protocol, metadata) = (
-            state.protocol().clone(),
-            with_time_travel(state.metadata().clone(), self.table.time_travel)?,
-        );
+        let protocol = state.protocol().clone();
+        let metadata = with_time_travel(state.metadata().clone(), self.table.time_travel)?;
         let (protocol, metadata) = if self.table.deletion_vectors {
             vectors::enable(&protocol, metadata)?
         } else {
@@ -499,7 +495,7 @@ impl DeltaChange {
             .chain(more.into_iter().flatten())
     }
 
-    /// The changes of a sink.
+    /// The actions and the operation of a sink's write.
     fn write(
         &self,
         state: &DeltaTableState,
@@ -515,16 +511,16 @@ impl DeltaChange {
             .filter(|action| matches!(action, Action::Remove(file) if is_whole(file)))
             .count()
             + self.found_parts;
-        if self.replaces.is_some_and(|earlier| found < earlier.files) && !self.table.again {
-            return Err(CommitError::Refused(format!(
-                "the rows that the last run has added cannot be replaced, because somebody has \
-                 rewritten the table; remove these rows and run with `--rerun={}`",
+        if self.replaces.is_some_and(|earlier| found < earlier.files) && !self.table.rerun {
+            return Err(CommitError::Rejected(format!(
+                "the rows that the last run has added cannot be replaced, because another writer \
+                 has rewritten the table; remove these rows and run with `--rerun={}`",
                 self.table.sink
             )));
         }
 
         actions.extend(self.settings(state)?);
-        let mode = if self.table.mode.keeps_rows() && !replaces_rows {
+        let mode = if self.table.mode.is_incremental() && !replaces_rows {
             SaveMode::Append
         } else {
             SaveMode::Overwrite
@@ -546,7 +542,7 @@ impl DeltaChange {
         ))
     }
 
-    /// Changes the columns and the features of the table, if this is necessary.
+    /// The protocol and metadata actions, if the table's features or schema change.
     fn settings(&self, state: &DeltaTableState) -> Result<Vec<Action>, CommitError> {
         let schema = self.table.new_schema(state)?;
         let mut metadata = with_time_travel(state.metadata().clone(), self.table.time_travel)?;
@@ -577,7 +573,7 @@ impl DeltaChange {
             Some(commit) => {
                 file_id(path).is_some_and(|id| commit.has_file(id)) || self.replaced.contains(path)
             }
-            None => !self.table.mode.keeps_rows() || self.replaced.contains(path),
+            None => !self.table.mode.is_incremental() || self.replaced.contains(path),
         };
         let files = state.log_data();
         let replaced = files.iter().filter(|file| is_replaced(&file.path()));

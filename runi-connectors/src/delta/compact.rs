@@ -1,11 +1,11 @@
-//! Combines small files of a table, and leaves out their deleted rows.
+//! Compacts the small files of a table, and drops their deleted rows.
 
 use super::commit::{CommitPurpose, DeltaChange};
 use super::data_file::NewFile;
 use super::idempotency::LastCommits;
 use super::maintenance::ExistingTable;
-use super::old_files::{ListedFile, OldFile, list};
-use super::parts::{join_final, note, parts};
+use super::old_files::{ListedFile, OldFile, RowSubset, list};
+use super::parts::{join_final, parts, parts_metadata};
 use super::replace::write_rows;
 use super::{ACCESS, DeltaSinkTable};
 use crate::common::staging::StagingArea;
@@ -23,8 +23,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::thread::JoinHandle;
 use uuid::Uuid;
 
-/// Groups of files that fit into one file of the size that the table wants. The files of a group
-/// are in the same partition.
+/// Bin-packs the files of each partition into groups of the table's target file size.
 pub(super) fn groups(state: &DeltaTableState) -> Vec<Vec<ListedFile>> {
     let limit = state.table_config().target_file_size().get();
     let mut partitions: BTreeMap<Vec<(String, Option<String>)>, Vec<ListedFile>> = BTreeMap::new();
@@ -36,7 +35,7 @@ pub(super) fn groups(state: &DeltaTableState) -> Vec<Vec<ListedFile>> {
 
     let mut groups = Vec::new();
     for mut files in partitions.into_values() {
-        // The names of files that were written later are greater.
+        // File names sort by creation time.
         files.sort_by(|a, b| a.name.cmp(&b.name));
         let (mut group, mut bytes) = (Vec::new(), 0);
         for file in files {
@@ -54,8 +53,8 @@ pub(super) fn groups(state: &DeltaTableState) -> Vec<Vec<ListedFile>> {
     groups
 }
 
-/// As [`groups`], without the old files that are larger than all later ones of their group
-/// together.
+/// Like [`groups`], but skips old files that are larger than all later files of their group
+/// combined.
 fn newest_groups(state: &DeltaTableState) -> Vec<Vec<ListedFile>> {
     let newest = |group: Vec<ListedFile>| {
         let mut later: u64 = group.iter().map(|file| file.bytes).sum();
@@ -73,8 +72,8 @@ fn newest_groups(state: &DeltaTableState) -> Vec<Vec<ListedFile>> {
 }
 
 impl DeltaSinkTable {
-    /// Writes the rows of a group to one file, with the columns of this table. With `last`, the
-    /// file only names the parts of these commits.
+    /// Writes the rows of a group to one file, with this table's schema. With `last`, only the
+    /// parts of these commits keep their IDs.
     pub(super) fn combine(
         &self,
         group: &[ListedFile],
@@ -87,7 +86,10 @@ impl DeltaSinkTable {
         last.into_iter()
             .for_each(|last| join_final(&mut parts, last));
 
-        let rows = files.iter().map(|file| file.count(false) as u64).sum();
+        let rows = files
+            .iter()
+            .map(|file| file.count(RowSubset::Remaining) as u64)
+            .sum();
         let partition = files
             .first()
             .map(|file| file.partition.clone())
@@ -98,17 +100,15 @@ impl DeltaSinkTable {
         let schema: Schema = (&self.schema)
             .try_into_arrow()
             .map_err(StorageError::context("cannot read the columns of a table"))?;
-        let bytes = write_rows(&files, &Arc::new(schema), &note(&parts)?, output)
+        let bytes = write_rows(&files, &Arc::new(schema), &parts_metadata(&parts)?, output)
             .map_err(|error| error.at(&self.sink, &self.path))?;
         Ok(NewFile::new((id, 0), partition, rows, bytes, staged))
     }
 }
 
-/// Combines the small files that a stream has added last. A thread writes the new files, so the
-/// stream can go on.
+/// Compacts the small files that a stream has recently added, on a background thread.
 ///
-/// It leaves out the larger files, so that frequent compactions do not write the same rows again
-/// and again.
+/// Larger files are skipped to limit write amplification.
 pub(crate) struct Compaction {
     table: ExistingTable,
     groups: Vec<Vec<ListedFile>>,
@@ -120,13 +120,13 @@ type CompactedFiles = (Vec<NewFile>, StagingArea);
 
 impl Compaction {
     pub(crate) fn start(table: ExistingTable) -> Result<Self, StorageError> {
-        // A file can have millions of parts, so it only names those that a run can still replace.
+        // A file can have millions of parts, so only track the ones that a run can still replace.
         let (groups, last) =
             table.read(|found| Ok((newest_groups(found.snapshot()?), LastCommits::of(found)?)))?;
         let stop = Arc::new(AtomicBool::new(false));
-        // The table itself stays free for the batches of the stream.
+        // Leave the table itself unlocked for the stream's batches.
         let mut staging = table.staging(&table.table.path.join("compaction"), Arc::clone(&stop))?;
-        // These names are less than those of the files that the stream adds from now on.
+        // These IDs sort before those of the files that the stream adds from now on.
         let work: Vec<_> = groups
             .iter()
             .map(|group| (group.clone(), Uuid::now_v7()))
@@ -164,7 +164,8 @@ impl PendingCompaction for Compaction {
             .join()
             .map_err(|_| StorageError::bug("cannot combine files", "the thread panicked"))??;
 
-        let (mut staging, table) = (self.table.output_lock()?, &self.table.table);
+        let mut staging = self.table.output_lock()?;
+        let table = &self.table.table;
         let is_unchanged = self.table.read(|found| {
             let state = found.snapshot()?;
             let vectors: BTreeMap<_, _> = list(state)
@@ -182,7 +183,7 @@ impl PendingCompaction for Compaction {
             return Ok(());
         }
 
-        // After a kill, the files must belong to the lock that has the publish.
+        // For recovery, the files must be staged under the lock that the commit holds.
         for file in &mut files {
             let (staged, _) = staging.create()?;
             std::fs::rename(&file.staged, &staged).map_err(StorageError::io("rename", &staged))?;

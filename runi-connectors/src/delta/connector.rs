@@ -7,7 +7,7 @@ use super::step::TableStep;
 use super::{restore, sink, sink_checkpoint};
 use crate::common::staging::{StagingArea, remote_staging};
 use crate::local::LocalConnector;
-use crate::object::ObjectStoreConnector;
+use crate::object::{ObjectStoreConnector, ObjectStores};
 use runi_io::StorageError;
 use runi_io::connector::{
     CheckpointStore, Connector, DeliveryGuarantee, Eraser, ErasureFilter, ErasureMatches,
@@ -27,7 +27,9 @@ use std::sync::atomic::AtomicBool;
 pub(super) const NAME: &str = "delta";
 
 #[derive(Debug)]
-pub(crate) struct DeltaConnector;
+pub(crate) struct DeltaConnector {
+    pub(crate) stores: ObjectStores,
+}
 
 /// A prepared commit to a Delta table.
 #[derive(Debug, Serialize, Deserialize)]
@@ -62,16 +64,16 @@ impl Source for DeltaConnector {
         spec: &SourceSpec<'_>,
         options: &ReadOptions,
     ) -> Result<OpenSource, StorageError> {
-        super::read::open(spec, options)
+        super::read::open(&self.stores, spec, options)
     }
 
     fn files(&self, spec: &SourceSpec<'_>) -> Result<Option<Vec<DataFile>>, StorageError> {
-        super::read::list_files(spec)
+        super::read::list_files(&self.stores, spec)
     }
 
     fn version(&self, spec: &SourceSpec<'_>) -> Option<String> {
         let path = table_path(spec.root, spec.location);
-        let table = block_on("cannot read a Delta table", load(&path))
+        let table = block_on("cannot read a Delta table", load(&self.stores, &path))
             .ok()?
             .ok()??;
         let state = table.snapshot().ok()?;
@@ -85,18 +87,20 @@ impl TransactionalSink for DeltaConnector {
     fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn SinkWriter<DeltaCommit>>, StorageError> {
         if spec.location.scheme().is_some() {
             let target = Path::new(&spec.location.path);
-            return sink::open(spec, target, remote_staging(spec, target)?);
+            let staging = remote_staging(&self.stores, spec, target)?;
+            return sink::open(&self.stores, spec, target, staging);
         }
 
         let target = table_directory(spec.root, &spec.location.path)?;
-        sink::open(spec, &target, StagingArea::of(spec, &target, &target)?)
+        let staging = StagingArea::of(&self.stores, spec, &target, &target)?;
+        sink::open(&self.stores, spec, &target, staging)
     }
 
     fn commit(&self, prepared: Vec<DeltaCommit>) -> Vec<Result<CommitOutcome, StorageError>> {
         prepared
             .into_iter()
             .map(|commit| match commit {
-                DeltaCommit::Table(step) => step.publish(),
+                DeltaCommit::Table(step) => step.commit(&self.stores),
                 DeltaCommit::Unchanged => Ok(CommitOutcome::NotWritten(NotWritten::Unchanged)),
             })
             .collect()
@@ -109,7 +113,7 @@ impl TransactionalSink for DeltaConnector {
         to: &Path,
     ) -> Result<(), StorageError> {
         match prepared {
-            DeltaCommit::Table(step) => step.relocate(from, to),
+            DeltaCommit::Table(step) => step.relocate(&self.stores, from, to),
             DeltaCommit::Unchanged => Ok(()),
         }
     }
@@ -132,21 +136,21 @@ impl CheckpointStore for DeltaConnector {
         target: &StateTarget<'_>,
         sink: &str,
     ) -> Result<Option<Vec<u8>>, StorageError> {
-        sink_checkpoint::stored_checkpoint(target, sink)
+        sink_checkpoint::stored_checkpoint(&self.stores, target, sink)
     }
 }
 
 impl MarkerStore for DeltaConnector {
     fn markers(&self, target: &StateTarget<'_>) -> Result<Vec<String>, StorageError> {
-        marker_files(target).markers(target)
+        self.marker_files(target).markers(target)
     }
 
     fn add_marker(&self, target: &StateTarget<'_>, marker: &str) -> Result<(), StorageError> {
-        marker_files(target).add_marker(target, marker)
+        self.marker_files(target).add_marker(target, marker)
     }
 
     fn verify_markers(&self, target: &StateTarget<'_>) -> Result<(), StorageError> {
-        restore::check_restores(target)
+        restore::check_restores(&self.stores, target)
     }
 }
 
@@ -156,7 +160,7 @@ impl Eraser for DeltaConnector {
         spec: &ErasureSpec<'_>,
         filter: &mut dyn ErasureFilter,
     ) -> Result<ErasureMatches, StorageError> {
-        match find_table(spec)? {
+        match self.find_table(spec)? {
             Some(table) => table.search(filter),
             None => Ok(ErasureMatches::default()),
         }
@@ -167,7 +171,7 @@ impl Eraser for DeltaConnector {
         spec: &ErasureSpec<'_>,
         filter: &mut dyn ErasureFilter,
     ) -> Result<ErasureMatches, StorageError> {
-        match find_table(spec)? {
+        match self.find_table(spec)? {
             Some(table) => table.erase(filter, spec.before_purge),
             None => Ok(ErasureMatches::default()),
         }
@@ -176,7 +180,8 @@ impl Eraser for DeltaConnector {
 
 impl TableMaintenance for DeltaConnector {
     fn delete_checkpoint(&self, target: &StateTarget<'_>, id: i64) -> Result<(), StorageError> {
-        sink_checkpoint::forget_checkpoint(
+        sink_checkpoint::delete_checkpoint(
+            &self.stores,
             &table_path(target.root, target.location),
             target.writer_id,
             id,
@@ -188,7 +193,9 @@ impl TableMaintenance for DeltaConnector {
         target: &StateTarget<'_>,
         interrupt: &Arc<AtomicBool>,
     ) -> Result<Box<dyn PendingCompaction>, StorageError> {
-        Ok(Box::new(Compaction::start(open_table(target, interrupt)?)?))
+        Ok(Box::new(Compaction::start(
+            self.open_table(target, interrupt)?,
+        )?))
     }
 
     fn expire_versions(
@@ -196,15 +203,32 @@ impl TableMaintenance for DeltaConnector {
         target: &StateTarget<'_>,
         interrupt: &Arc<AtomicBool>,
     ) -> Result<(), StorageError> {
-        open_table(target, interrupt)?.expire()
+        self.open_table(target, interrupt)?.expire()
     }
 }
 
-/// Markers are empty files in the table's directory, as they are for plain files.
-fn marker_files(target: &StateTarget<'_>) -> &'static dyn MarkerStore {
-    match target.location.scheme() {
-        Some(_) => &ObjectStoreConnector,
-        None => &LocalConnector,
+impl DeltaConnector {
+    /// Markers are empty files in the table's directory, as they are for plain files.
+    fn marker_files(&self, target: &StateTarget<'_>) -> Box<dyn MarkerStore> {
+        let stores = self.stores.clone();
+        match target.location.scheme() {
+            Some(_) => Box::new(ObjectStoreConnector { stores }),
+            None => Box::new(LocalConnector { stores }),
+        }
+    }
+
+    fn find_table(&self, spec: &ErasureSpec<'_>) -> Result<Option<ExistingTable>, StorageError> {
+        let path = table_path(spec.root, spec.location);
+        ExistingTable::find(&self.stores, spec.root, &path, Arc::clone(spec.interrupt))
+    }
+
+    fn open_table(
+        &self,
+        target: &StateTarget<'_>,
+        interrupt: &Arc<AtomicBool>,
+    ) -> Result<ExistingTable, StorageError> {
+        let path = table_path(target.root, target.location);
+        ExistingTable::open(&self.stores, target.root, &path, Arc::clone(interrupt))
     }
 }
 
@@ -213,17 +237,4 @@ fn table_path(root: &Path, location: &DataLocation) -> PathBuf {
         Some(_) => PathBuf::from(&location.path),
         None => root.join(&location.path),
     }
-}
-
-fn find_table(spec: &ErasureSpec<'_>) -> Result<Option<ExistingTable>, StorageError> {
-    let path = table_path(spec.root, spec.location);
-    ExistingTable::find(spec.root, &path, Arc::clone(spec.interrupt))
-}
-
-fn open_table(
-    target: &StateTarget<'_>,
-    interrupt: &Arc<AtomicBool>,
-) -> Result<ExistingTable, StorageError> {
-    let path = table_path(target.root, target.location);
-    ExistingTable::open(target.root, &path, Arc::clone(interrupt))
 }

@@ -20,14 +20,14 @@ use uuid::Uuid;
 pub(super) struct NewFile {
     /// The same for all files that a sink writes at once.
     pub(super) id: Uuid,
-    /// Its sink checkpoint among them.
+    /// The index of this file among them.
     pub(super) part: usize,
     pub(super) partition: PartitionValues,
     pub(super) rows: u64,
     pub(super) bytes: u64,
-    /// Where it is before the commit.
+    /// The path of the file before the commit.
     pub(super) staged: PathBuf,
-    /// For readers, as JSON.
+    /// The `stats` of the `add` action, as JSON.
     #[serde(default)]
     pub(super) statistics: Option<String>,
 }
@@ -79,7 +79,7 @@ impl NewFile {
     }
 }
 
-/// Adds a file of the log again.
+/// The `add` action that re-adds a file from the log.
 pub(super) fn add_action(file: &LogicalFileView) -> Add {
     Add {
         path: file.path().into_owned(),
@@ -93,9 +93,9 @@ pub(super) fn add_action(file: &LogicalFileView) -> Add {
     }
 }
 
-/// Gives the removed files in a new entry the paths with which the log has added them. The library
-/// escapes other characters than some writers do, and readers compare the texts: for them, the file
-/// would stay in the table.
+/// Rewrites the paths of `remove` actions to match their original `add` actions. delta-rs escapes
+/// different characters than some writers, and readers compare paths as strings, so they would not
+/// see the file as removed.
 pub(super) fn with_original_paths(entry: Vec<u8>, state: &DeltaTableState) -> DeltaResult<Vec<u8>> {
     let mut actions = actions(&entry, state.version() + 1)?;
     let mut paths: Vec<&mut Value> = actions

@@ -1,9 +1,9 @@
 //! Deletion vectors: the rows of a data file that no longer belong to its Delta table.
 //!
-//! The format is in
-//! <https://github.com/delta-io/delta/blob/master/PROTOCOL.md#deletion-vector-format>. The reader
-//! of the library is not used, because it follows paths that leave the table, and reads a whole
-//! file again for each of its vectors.
+//! Implements the [deletion vector
+//! format](https://github.com/delta-io/delta/blob/master/PROTOCOL.md#deletion-vector-format). The
+//! library's reader is not used, because it follows paths that leave the table, and rereads a whole
+//! file for each of its vectors.
 
 use deltalake_core::kernel::{DeletionVectorDescriptor, StorageType};
 use roaring::RoaringTreemap;
@@ -19,7 +19,7 @@ const VERSION: u8 = 1;
 /// The first bytes of a vector.
 const MAGIC: [u8; 4] = 1_681_511_377_u32.to_le_bytes();
 
-/// The length of an ID in the encoding Z85.
+/// The length of a Z85-encoded UUID.
 const ID_LENGTH: usize = 20;
 
 pub(crate) enum ReadError {
@@ -33,8 +33,8 @@ const DAMAGED: ReadError = ReadError::Invalid(
      `runi table restore`",
 );
 
-/// Reads the vector of a file with this number of `rows`. `open` gets a path in the table, and the
-/// number of bytes that it has at least.
+/// Reads the vector of a file with `rows` rows. `open` receives a path in the table and the file's
+/// minimum size.
 pub(crate) fn read_vector(
     vector: &DeletionVectorDescriptor,
     rows: i64,
@@ -102,10 +102,8 @@ fn stored(
 pub(crate) fn file_of(vector: &DeletionVectorDescriptor) -> Option<String> {
     let text = Some(&vector.path_or_inline_dv)
         .filter(|_| vector.storage_type == StorageType::UuidRelativePath)?;
-    let (directory, name) = (
-        text.get(..text.len().checked_sub(ID_LENGTH)?)?,
-        file_name(id_of(text)?),
-    );
+    let directory = text.get(..text.len().checked_sub(ID_LENGTH)?)?;
+    let name = file_name(id_of(text)?);
     match directory {
         "" => Some(name),
         _ => directory
@@ -152,10 +150,8 @@ impl VectorFile {
         rows.optimize();
         let mut bytes = MAGIC.to_vec();
         rows.serialize_into(&mut bytes).ok()?;
-        let (offset, size) = (
-            i32::try_from(self.bytes.len()).ok()?,
-            i32::try_from(bytes.len()).ok()?,
-        );
+        let offset = i32::try_from(self.bytes.len()).ok()?;
+        let size = i32::try_from(bytes.len()).ok()?;
         let cardinality = i64::try_from(rows.len()).ok()?;
 
         self.bytes.extend(

@@ -1,17 +1,18 @@
-//! Removes rows for good: from the newest version, from the files of earlier ones, and from the
-//! statistics in the log.
+//! Permanently erases rows from the current version, from the files of earlier versions, and from
+//! the statistics in the log.
 
 use super::checkpoint::create_full;
 use super::commit::{CommitPurpose, DeltaChange};
 use super::data_file::NewFile;
-use super::log::{actions, load};
+use super::log::{actions, load, wrapped};
 use super::maintenance::ExistingTable;
-use super::old_files::{ListedFile, OldFile, list};
-use super::parts::{note, parts_without};
+use super::old_files::{ListedFile, OldFile, RowSubset, list};
+use super::parts::{parts_metadata, parts_without};
 use super::references::is_canonical;
 use super::replace::write_rows;
 use super::{ACCESS, vacuum};
 use crate::common::staging::StagingArea;
+use crate::object::ObjectStores;
 use arrow::array::{ArrayRef, BooleanBufferBuilder, RecordBatch, StringArray};
 use arrow::buffer::BooleanBuffer;
 use arrow::datatypes::{FieldRef, Schema};
@@ -31,25 +32,26 @@ use uuid::Uuid;
 
 const LOG: &str = "_delta_log/";
 
-/// A file with rows of the person.
+/// A file with rows of the data subject.
 struct MatchedFile {
     file: OldFile,
-    /// Also those that a deletion vector hides.
+    /// The matching rows, including those masked by a deletion vector.
     rows: BooleanBuffer,
     is_current: bool,
-    /// Whether its partition is that of the person.
-    is_named: bool,
+    /// Whether its partition values identify the subject.
+    identifies_subject: bool,
 }
 
 impl ExistingTable {
     /// As [`ExistingTable::open`], but `None` if there is no table.
     pub(crate) fn find(
+        stores: &ObjectStores,
         root: &Path,
         table: &Path,
         interrupt: Arc<AtomicBool>,
     ) -> Result<Option<Self>, StorageError> {
         let is_missing = match remote_address(table) {
-            Some(_) => matches!(block_on(ACCESS, load(table))?, Ok(None)),
+            Some(_) => matches!(block_on(ACCESS, load(stores, table))?, Ok(None)),
             None => !table
                 .join(LOG)
                 .try_exists()
@@ -58,7 +60,7 @@ impl ExistingTable {
         if is_missing {
             Ok(None)
         } else {
-            Self::open(root, table, interrupt).map(Some)
+            Self::open(stores, root, table, interrupt).map(Some)
         }
     }
 
@@ -69,8 +71,8 @@ impl ExistingTable {
         Ok(self.hits(&self.table.wait(self.load())?, filter)?.1)
     }
 
-    /// Each step can be repeated after a kill, because the old files go last. `check` is called
-    /// before any of them is replaced.
+    /// Erases the matching rows. Every step can be repeated after a crash, because old files are
+    /// deleted last. `check` is called before any file is replaced.
     pub(crate) fn erase(
         &self,
         filter: &mut dyn ErasureFilter,
@@ -83,22 +85,19 @@ impl ExistingTable {
         if !hits.is_empty() {
             check()?;
         }
-        let names = |only_current: bool| -> BTreeSet<String> {
-            hits.iter()
-                .filter(|hit| hit.is_current || !only_current)
-                .map(|hit| hit.file.name.clone())
-                .collect()
-        };
-        let purge = || self.table.wait(self.purge(names(false)));
-        if names(true).is_empty() {
+        let name = |hit: &MatchedFile| hit.file.name.clone();
+        let current: BTreeSet<String> =
+            hits.iter().filter(|hit| hit.is_current).map(name).collect();
+        let purge = || self.table.wait(self.purge(hits.iter().map(name).collect()));
+        if current.is_empty() {
             return purge().map(|()| found);
         }
         let mut files = Vec::new();
         for hit in hits.iter().filter(|hit| hit.is_current) {
-            files.extend(self.other_rows(&table, hit, &mut staging)?);
+            files.extend(self.rewrite_remaining_rows(&table, hit, &mut staging)?);
         }
         self.commit(
-            DeltaChange::maintenance(&self.table, CommitPurpose::Erase, files, names(true)),
+            DeltaChange::maintenance(&self.table, CommitPurpose::Erase, files, current),
             staging,
             purge,
         )
@@ -133,11 +132,9 @@ impl ExistingTable {
             bytes,
             vector: None,
         }));
-        let (columns, mut hits, mut found) = (
-            state.snapshot().arrow_schema(),
-            Vec::new(),
-            ErasureMatches::default(),
-        );
+        let columns = state.snapshot().arrow_schema();
+        let mut hits = Vec::new();
+        let mut found = ErasureMatches::default();
         for file in self.table.old_files(files)? {
             let of_partition = columns
                 .fields()
@@ -157,13 +154,11 @@ impl ExistingTable {
             let failed = |error: runi_formats::encode::EncodeError| {
                 error.at(&self.table.sink, &self.table.path)
             };
-            let (is_current, mut rows) = (
-                current.contains(&file.name),
-                BooleanBufferBuilder::new(file.stored_rows()),
-            );
+            let is_current = current.contains(&file.name);
+            let mut rows = BooleanBufferBuilder::new(file.stored_rows());
             whole.deleted = Arc::default();
             for batch in whole
-                .rows(false, Arc::new(Schema::new(fields)))
+                .rows(RowSubset::Remaining, Arc::new(Schema::new(fields)))
                 .map_err(failed)?
             {
                 let row_matches = filter.match_rows(&batch.map_err(failed)?)?;
@@ -181,13 +176,14 @@ impl ExistingTable {
             }
             let rows = rows.finish();
             if rows.count_set_bits() > 0 {
-                let is_named = is_named(file.partition.0.iter().cloned(), filter)?;
-                found.is_in_paths |= is_named;
+                let identifies_subject =
+                    identifies_subject(file.partition.0.iter().cloned(), filter)?;
+                found.is_in_paths |= identifies_subject;
                 hits.push(MatchedFile {
                     file,
                     rows,
                     is_current,
-                    is_named,
+                    identifies_subject,
                 });
             }
         }
@@ -199,27 +195,25 @@ impl ExistingTable {
             .any(|name| filter.needs(name))
         {
             for directory in self.table.wait(directories_in_log(table))? {
-                found.is_in_paths |= is_named(hive::values(&directory), filter)?;
+                found.is_in_paths |= identifies_subject(hive::values(&directory), filter)?;
             }
         }
         Ok((hits, found))
     }
 
-    /// Writes the other rows of a file. The new file tells which commits they come from, even if
-    /// none is left, so a day can still run again.
-    fn other_rows(
+    /// Rewrites the remaining rows of a file. The new file records their commits even if it is
+    /// empty, so that an interval can still be rerun.
+    fn rewrite_remaining_rows(
         &self,
         table: &DeltaTable,
         hit: &MatchedFile,
         staging: &mut StagingArea,
     ) -> Result<Option<NewFile>, StorageError> {
         let erased = &hit.rows & &hit.file.deleted.kept(0..hit.rows.len());
-        let (parts, file) = (
-            parts_without(&hit.file, &erased),
-            hit.file.clone().with_found(erased),
-        );
-        let rows = file.count(false) as u64;
-        if rows == 0 && hit.is_named {
+        let parts = parts_without(&hit.file, &erased);
+        let file = hit.file.clone().with_found(erased);
+        let rows = file.count(RowSubset::Remaining) as u64;
+        if rows == 0 && hit.identifies_subject {
             return Ok(None);
         }
 
@@ -229,7 +223,7 @@ impl ExistingTable {
             .snapshot()
             .arrow_schema();
         let (staged, output) = staging.create()?;
-        let bytes = write_rows(&[&file], &schema, &note(&parts)?, output)
+        let bytes = write_rows(&[&file], &schema, &parts_metadata(&parts)?, output)
             .map_err(|error| error.at(&self.table.sink, &self.table.path))?;
         Ok(Some(NewFile::new(
             (Uuid::now_v7(), 0),
@@ -240,8 +234,8 @@ impl ExistingTable {
         )))
     }
 
-    /// Deletes files that the newest version does not have. The log has the lowest and the highest
-    /// values of each, so it forgets those of all files that are gone.
+    /// Deletes files that are not in the current version. The log holds each file's minimum and
+    /// maximum values, so the statistics of all deleted files are scrubbed too.
     async fn purge(&self, files: BTreeSet<String>) -> DeltaResult<()> {
         let table = self.load().await?;
         let current: BTreeSet<String> = list(table.snapshot()?)
@@ -250,7 +244,7 @@ impl ExistingTable {
             .collect();
         if !current.is_disjoint(&files) {
             return Err(DeltaTableError::generic(
-                "somebody else has changed the table in the meantime; try again",
+                "another writer has changed the table in the meantime; try again",
             ));
         }
 
@@ -268,7 +262,7 @@ impl ExistingTable {
                 .filter_map(|path| Some((path, path.strip_prefix(LOG)?.split_once('.')?)))
         };
 
-        let (mut has_forgotten, mut last_removal) = (false, 0);
+        let (mut has_scrubbed, mut last_removal) = (false, 0);
         for version in log()
             .filter(|(_, (_, kind))| *kind == "json")
             .filter_map(|(_, (version, _))| version.parse().ok())
@@ -284,7 +278,9 @@ impl ExistingTable {
             {
                 last_removal = version;
             }
-            has_forgotten |= self.forget(&table, version, all, &is_gone).await?;
+            has_scrubbed |= self
+                .scrub_statistics(&table, version, all, &is_gone)
+                .await?;
         }
 
         let checkpoints_before = |end: u64| -> Vec<String> {
@@ -298,10 +294,10 @@ impl ExistingTable {
                 .collect()
         };
         let earlier = checkpoints_before(table.snapshot()?.version());
-        // A checkpoint can have values that no entry has any more: the entry may have expired, or a
-        // killed erasure may have changed it.
+        // A checkpoint can hold values that no entry has any more: the entry may have expired, or
+        // an interrupted erasure may have scrubbed it.
         if !earlier.is_empty()
-            && (has_forgotten || !files.is_empty() || !checkpoints_before(last_removal).is_empty())
+            && (has_scrubbed || !files.is_empty() || !checkpoints_before(last_removal).is_empty())
         {
             create_full(&table, &self.table.path).await?;
             vacuum::delete(&table, earlier).await?;
@@ -313,16 +309,16 @@ impl ExistingTable {
                 .iter()
                 .flat_map(|file| runi_model::glob::parents(file).rev())
             {
-                // This fails for a directory that has other files, which is wanted.
+                // This intentionally fails for a directory that is not empty.
                 drop(std::fs::remove_dir(self.table.path.join(partition)));
             }
         }
         Ok(())
     }
 
-    /// Leaves only the number of rows in the statistics of files that are gone. Returns whether the
-    /// entry has changed.
-    async fn forget(
+    /// Reduces the statistics of deleted files to their row count. Returns whether the entry
+    /// changed.
+    async fn scrub_statistics(
         &self,
         table: &DeltaTable,
         version: u64,
@@ -342,10 +338,8 @@ impl ExistingTable {
             else {
                 continue;
             };
-            let (name, count) = (
-                name_of(file)?,
-                json!({ "numRecords": stats.get("numRecords") }),
-            );
+            let name = name_of(file)?;
+            let count = json!({ "numRecords": stats.get("numRecords") });
             if let Some(text) = file
                 .get_mut("stats")
                 .filter(|_| stats != count && is_gone(&name))
@@ -358,13 +352,12 @@ impl ExistingTable {
             return Ok(false);
         }
 
-        let (name, text) = (
-            format!("{LOG}{version:020}.json"),
-            all.iter()
-                .map(Value::to_string)
-                .collect::<Vec<_>>()
-                .join("\n"),
-        );
+        let name = format!("{LOG}{version:020}.json");
+        let text = all
+            .iter()
+            .map(Value::to_string)
+            .collect::<Vec<_>>()
+            .join("\n");
         if remote_address(&self.table.path).is_some() {
             table
                 .log_store()
@@ -372,8 +365,8 @@ impl ExistingTable {
                 .put(&name.as_str().into(), text.into())
                 .await?;
         } else {
-            // The library would not sync the file. Other readers take the time of a version from
-            // it.
+            // delta-rs would not sync the file. Keep its modification time, which other readers use
+            // as the version's timestamp.
             let path = self.table.path.join(name);
             let written = path.metadata().and_then(|before| {
                 runi_state::write_file(&path, text.as_bytes())?;
@@ -382,7 +375,7 @@ impl ExistingTable {
                     .open(&path)?
                     .set_modified(before.modified()?)
             });
-            written.map_err(|error| DeltaTableError::generic(error.to_string()))?;
+            written.map_err(wrapped)?;
         }
         Ok(true)
     }
@@ -412,7 +405,7 @@ fn is_data_file(name: &str) -> bool {
             .all(|part| !part.starts_with(['.', '_']) || part.contains('='))
 }
 
-/// Each has a `/` at its end.
+/// The partition directories that the log mentions, each with a trailing `/`.
 async fn directories_in_log(table: &DeltaTable) -> DeltaResult<BTreeSet<String>> {
     let mut directories = BTreeSet::new();
     for object in objects(table).await? {
@@ -442,7 +435,7 @@ async fn directories_in_log(table: &DeltaTable) -> DeltaResult<BTreeSet<String>>
     Ok(directories)
 }
 
-fn is_named(
+fn identifies_subject(
     partition: impl Iterator<Item = (String, Option<String>)>,
     filter: &mut dyn ErasureFilter,
 ) -> Result<bool, StorageError> {

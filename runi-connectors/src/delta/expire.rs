@@ -21,15 +21,15 @@ use runi_model::scalar::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-/// The default of `time_travel=` for a table that a stream creates. It is Delta's own time for
-/// removed files.
+/// The default `time_travel=` of a table that a stream creates. It matches Delta's default deleted
+/// file retention.
 pub(super) const STREAM_TIME_TRAVEL: Duration = Duration {
     ms: 7 * 24 * 3_600_000,
 };
 
 /// One call deletes about this many versions at most. That is three times what a stream adds
 /// between two calls.
-const MOST_VERSIONS: u64 = 300;
+const MAX_VERSIONS: u64 = 300;
 
 /// Sets how long a table keeps its log and its removed files.
 pub(super) fn with_time_travel(
@@ -49,18 +49,18 @@ pub(super) fn with_time_travel(
 }
 
 impl ExistingTable {
-    /// Deletes some of the versions that the table does not keep any more, and the files that only
-    /// they need.
+    /// Deletes some expired versions, and the files that only they refer to.
     pub(crate) fn expire(&self) -> Result<(), StorageError> {
-        // A restore must not bring a file back in the meantime.
+        // Keep a concurrent restore from bringing a file back.
         let _output_lock = self.output_lock()?;
         self.table.wait(async {
             let now = self.load().await?;
             let Some(versions) = expired(&now).await? else {
                 return Ok(());
             };
-            let first_kept = load_version(&self.table.path, versions.end).await?;
-            // After a kill, the entries must still be there to name the other files.
+            let first_kept =
+                load_version(&self.table.stores, &self.table.path, versions.end).await?;
+            // Delete the entries last, so that they still list the other files after a crash.
             delete(&now, unused(versions.clone(), [&first_kept, &now]).await?).await?;
             delete(
                 &now,
@@ -74,7 +74,7 @@ impl ExistingTable {
 }
 
 /// When a file of the table was written. `None` if it does not exist.
-async fn written(table: &DeltaTable, name: String) -> DeltaResult<Option<DateTime<Utc>>> {
+async fn modified_at(table: &DeltaTable, name: String) -> DeltaResult<Option<DateTime<Utc>>> {
     match table
         .log_store()
         .object_store(None)
@@ -86,13 +86,11 @@ async fn written(table: &DeltaTable, name: String) -> DeltaResult<Option<DateTim
     }
 }
 
-/// The oldest versions. The one after them has a checkpoint, and was written before the time that
-/// the table keeps.
+/// The oldest expired versions. The version after them has a checkpoint, and is itself older than
+/// the retention period.
 async fn expired(table: &DeltaTable) -> DeltaResult<Option<Range<u64>>> {
-    let (config, newest) = (
-        table.snapshot()?.table_config(),
-        table.snapshot()?.version(),
-    );
+    let config = table.snapshot()?.table_config();
+    let newest = table.snapshot()?.version();
     check_retention(table)?;
     let kept = TimeDelta::from_std(
         config
@@ -108,23 +106,24 @@ async fn expired(table: &DeltaTable) -> DeltaResult<Option<Range<u64>>> {
     let (mut oldest, mut found) = (0, newest);
     while oldest < found {
         let middle = oldest.midpoint(found);
-        if written(table, entry_name(middle)).await?.is_some() {
+        if modified_at(table, entry_name(middle)).await?.is_some() {
             found = middle
         } else {
             oldest = middle + 1
         }
     }
 
-    let (mut end, interval) = (None, config.checkpoint_interval().get());
+    let mut end = None;
+    let interval = config.checkpoint_interval().get();
     for version in (oldest + 1..newest).filter(|version| (version + 1).is_multiple_of(interval)) {
-        if end.is_some() && version - oldest > MOST_VERSIONS
-            || written(table, entry_name(version))
+        if end.is_some() && version - oldest > MAX_VERSIONS
+            || modified_at(table, entry_name(version))
                 .await?
                 .is_some_and(|time| time >= before)
         {
             break;
         }
-        end = written(table, checkpoint_name(version))
+        end = modified_at(table, checkpoint_name(version))
             .await?
             .map(|_| version)
             .or(end);
@@ -132,8 +131,8 @@ async fn expired(table: &DeltaTable) -> DeltaResult<Option<Range<u64>>> {
     Ok(end.map(|end| oldest..end))
 }
 
-/// The files that these versions have removed or replaced, and that neither of the `kept` versions
-/// has. Files of other programs are left out.
+/// The files that these versions removed or replaced, and that neither `kept` version refers to.
+/// Files from other writers are skipped.
 async fn unused(versions: Range<u64>, kept: [&DeltaTable; 2]) -> DeltaResult<Vec<String>> {
     let log = kept[0].log_store();
     let read = |version| {
@@ -146,7 +145,7 @@ async fn unused(versions: Range<u64>, kept: [&DeltaTable; 2]) -> DeltaResult<Vec
         }
     };
     let mut entries = stream::iter(versions).map(read).buffered(16);
-    let (mut files, mut writer_id) = (BTreeSet::new(), BTreeMap::new());
+    let (mut files, mut checkpoints_by_app_id) = (BTreeSet::new(), BTreeMap::new());
     while let Some(entry) = entries.try_next().await? {
         for mut action in entry {
             if let Some(removal) = action.get_mut("remove") {
@@ -155,11 +154,11 @@ async fn unused(versions: Range<u64>, kept: [&DeltaTable; 2]) -> DeltaResult<Vec
                 files.extend(Some(removal.path).filter(|path| file_id(path).is_some()));
             } else if let Some(mark) = action.get_mut("txn") {
                 let mark: Transaction = serde_json::from_value(mark.take())?;
-                let Some(positions) = SinkCheckpoints::of_mark(&mark.app_id) else {
+                let Some(checkpoints) = SinkCheckpoints::of_mark(&mark.app_id) else {
                     continue;
                 };
-                files.insert(positions.file(mark.version));
-                writer_id.insert(mark.app_id, positions);
+                files.insert(checkpoints.file(mark.version));
+                checkpoints_by_app_id.insert(mark.app_id, checkpoints);
             }
         }
     }
@@ -167,8 +166,8 @@ async fn unused(versions: Range<u64>, kept: [&DeltaTable; 2]) -> DeltaResult<Vec
     let mut needed = ReferencedFiles::default();
     for table in kept {
         needed.insert_version(table.snapshot()?);
-        for positions in writer_id.values() {
-            files.remove(&positions.file(positions.current(table).await?));
+        for checkpoints in checkpoints_by_app_id.values() {
+            files.remove(&checkpoints.file(checkpoints.current(table).await?));
         }
     }
     files.retain(|file| is_canonical(file) && !needed.contains(file));

@@ -1,8 +1,7 @@
-//! What the log of a Delta table says about the values in a file, so that a file without needed
-//! rows is not opened.
+//! Data skipping with the per-file statistics in the Delta log.
 //!
-//! The bounds of some writers are not exact: texts are cut off, times have only milliseconds, and
-//! decimals have been floats. `NaN` may be in no bound, so floats are not compared.
+//! Some writers store inexact bounds: truncated strings, timestamps in milliseconds, and decimals
+//! that went through floats. Bounds may ignore `NaN`, so floats are not compared.
 
 use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::compute::cast;
@@ -13,7 +12,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 use std::cmp::Ordering;
 
-/// The longest time that a timestamp can lose, in microseconds.
+/// The maximum truncation of a timestamp bound, in microseconds.
 const LOST: f64 = 999.0;
 
 /// Greater integers may change when they become floats.
@@ -33,15 +32,15 @@ pub(crate) struct FileStatistics {
 type BoundsOrdering = (Option<Ordering>, Option<Ordering>);
 
 impl FileStatistics {
-    /// Reads the `stats` of a file in the log. Without them, it may have all values.
+    /// Parses the `stats` of an `add` action. Without them, the file may contain any value.
     pub(crate) fn new(stats: Option<&str>) -> Self {
         stats
             .and_then(|stats| serde_json::from_str(stats).ok())
             .unwrap_or_default()
     }
 
-    /// Whether the comparison may be true for a row of the file. `name` and `ty` are those of the
-    /// column in the table.
+    /// Whether the comparison may be true for a row of the file. `name` and `ty` describe the
+    /// table's column.
     pub(crate) fn allow(&self, comparison: &ColumnComparison, name: &str, ty: &DataType) -> bool {
         let nulls = self.null_count.get(name).and_then(Value::as_u64);
         if nulls.is_some() && nulls == self.num_records {
@@ -60,13 +59,14 @@ impl FileStatistics {
     }
 
     fn bounds(&self, constant: &ArrayRef, name: &str, ty: &DataType) -> BoundsOrdering {
-        let (lowest, highest) = (self.min_values.get(name), self.max_values.get(name));
+        let lowest = self.min_values.get(name);
+        let highest = self.max_values.get(name);
         if ty.is_string() {
             let Some(constant) = text(constant) else {
                 return (None, None);
             };
-            // If the constant begins with the highest text, this may have been cut off, and longer
-            // ones may be greater.
+            // If the maximum is a prefix of the constant, it may have been truncated, and the true
+            // maximum may be greater.
             let highest = highest
                 .and_then(Value::as_str)
                 .filter(|highest| !constant.starts_with(highest));
@@ -108,8 +108,8 @@ fn text(constant: &ArrayRef) -> Option<String> {
     Some(text.as_string::<i32>().value(0).to_owned())
 }
 
-/// A constant as a number that can be compared with those of a column of the type `ty`. `None` if
-/// they have another order.
+/// Converts a constant to a number that is comparable with the bounds of a `ty` column. `None` if
+/// the two are ordered differently.
 fn number(constant: &ArrayRef, ty: &DataType) -> Option<f64> {
     let is_number = |ty: &DataType| ty.is_integer() || matches!(ty, DataType::Decimal128(..));
     let converted = match (ty, constant.data_type()) {

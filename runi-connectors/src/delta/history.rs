@@ -1,12 +1,12 @@
-//! Keeps all versions of the rows of a table.
+//! Implements `mode=history`, which keeps every version of a row.
 //!
-//! For each key of the new rows, all versions are computed again from those in the table and the
-//! new ones, in the order of the time from which they are valid. So it does not matter in which
-//! order the rows arrive, and the same rows again change nothing.
+//! For each key in the new rows, all versions are recomputed from the existing and the new ones,
+//! ordered by their start time. The result is therefore idempotent, and independent of the order in
+//! which rows arrive.
 
 use super::DeltaSinkTable;
 use super::data_file::NewFile;
-use super::old_files::OldFile;
+use super::old_files::{OldFile, RowSubset};
 use super::sink::new_files;
 use crate::common::data_files::DataFiles;
 use crate::common::staging::StagingArea;
@@ -25,7 +25,7 @@ use runi_model::ir::StorageFormat;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The memory in bytes for the versions of the changed rows. Further ones are sorted on the disk.
+/// The memory budget for the versions of the changed rows, in bytes. Larger sorts spill to disk.
 const MEMORY: usize = 256 << 20;
 
 impl QueryPartition for OldFile {
@@ -34,7 +34,7 @@ impl QueryPartition for OldFile {
         schema: SchemaRef,
     ) -> Box<dyn Iterator<Item = Result<RecordBatch, StorageError>> + Send> {
         let failed = |error: EncodeError| error.at("", Path::new(""));
-        match self.rows(true, schema) {
+        match self.rows(RowSubset::Matched, schema) {
             Ok(rows) => Box::new(rows.map(move |batch| batch.map_err(failed))),
             Err(error) => Box::new(std::iter::once(Err(failed(error)))),
         }
@@ -42,8 +42,8 @@ impl QueryPartition for OldFile {
 }
 
 impl DeltaSinkTable {
-    /// Writes all versions of the rows with new keys to staged files. `old` are the files that have
-    /// some, and `new` has the new versions. `columns` are those of the table after the commit.
+    /// Writes every version of the changed keys to staged files. `old` holds their existing
+    /// versions, and `new` the incoming ones. `columns` is the table's schema after the commit.
     pub(super) fn versions(
         &self,
         columns: &StructType,

@@ -1,8 +1,10 @@
-//! Marks the commits of a sink, so that rows that are already in a table are not added again.
+//! Makes commits idempotent with Delta's [transaction
+//! identifiers](https://github.com/delta-io/delta/blob/master/PROTOCOL.md#transaction-identifiers),
+//! called marks here.
 //!
-//! A Delta table keeps one number for each name of an application, and changes it atomically with a
-//! commit. It survives checkpoints and the clean-up of the log. A sink has three such numbers: for
-//! its last commit, what the run had read, and its scenario.
+//! A table stores one number per application ID and updates it atomically with a commit. It
+//! survives checkpoints and log cleanup. A sink uses such numbers for its last commit, the inputs
+//! of the run, and its scenario.
 
 use deltalake_core::kernel::Transaction;
 use deltalake_core::{DeltaResult, DeltaTable};
@@ -11,24 +13,23 @@ use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
 use uuid::Uuid;
 
-/// All names start with this.
+/// The prefix of all of Runi's application IDs.
 pub(super) const PREFIX: &str = "runi:";
 
-/// The name of commits that do not belong to a sink.
-pub(super) const MAINTENANCE: &str = "runi:upkeep";
+/// The application ID of commits that do not belong to a sink.
+pub(super) const MAINTENANCE: &str = "runi:maintenance";
 
-/// The name for the fingerprint of the key with which the keys of the rows are hashed.
+/// The application ID that stores the fingerprint of the mask key.
 pub(super) const MASK_KEY: &str = "runi:mask-key";
 
-/// The number of a sink whose commits were undone. The table can keep a name only with a number.
+/// The number of a sink whose commits were undone, since a mark cannot be removed.
 pub(super) const UNDONE: i64 = 0;
 
 /// The marks of one commit.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct CommitMarks {
     name: String,
-    /// The name under which earlier versions of Runi have marked the commits. It depends on the
-    /// name of the sink.
+    /// The application ID that earlier versions of Runi used. It depends on the name of the sink.
     #[serde(default)]
     former: Option<String>,
     commit: i64,
@@ -81,8 +82,8 @@ impl CommitMarks {
         } else {
             "/other"
         };
-        // A scenario has only one sink for a table. Its name is left out, because it can change
-        // with the order of the sinks.
+        // A scenario has only one sink per table. Omit its name, which can change with the order of
+        // the sinks.
         let [name, former] = ["", sink].map(|sink| {
             format!(
                 "{PREFIX}{}{kind}",
@@ -178,7 +179,8 @@ impl CommitMarks {
             return Ok(None);
         };
 
-        let (state, log) = (table.snapshot()?, table.log_store());
+        let state = table.snapshot()?;
+        let log = table.log_store();
         let (inputs, scenario) = self.batch.unzip();
         let last = LastBatch {
             has_same_inputs: state.transaction_version(&log, inputs_of(name)).await? == inputs,

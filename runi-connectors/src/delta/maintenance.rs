@@ -1,5 +1,4 @@
-//! Looks after a table: lists its versions, combines small files, deletes old ones, and goes back
-//! to an earlier version.
+//! Table maintenance: history, compaction, type widening, vacuum and restore.
 
 use super::commit::{CommitPurpose, DeltaChange};
 use super::compact::groups;
@@ -9,15 +8,18 @@ use super::old_files::ListedFile;
 use super::restore::RestoreActions;
 use super::widen::WidenedTable;
 use super::{ACCESS, DeltaSinkTable, sink_checkpoint, vacuum};
+use crate::common::ChangeMode;
 use crate::common::staging::StagingArea;
+use crate::object::ObjectStores;
+use crate::registration::file_connectors_with;
 use deltalake_core::table::state::DeltaTableState;
 use deltalake_core::{DeltaResult, DeltaTable};
 use runi_io::StorageError;
-use runi_io::commit::{OutputLocks, publish};
+use runi_io::commit::{OutputLocks, commit_outputs};
 use runi_io::path::remote_address;
 use runi_io::run_log::rfc3339;
 use runi_io::runtime::block_on;
-use runi_io::sink::{BatchIdentity, CommittedOutput, StagedOutput, journaled};
+use runi_io::sink::{BatchIdentity, OutputSummary, StagedOutput, journaled};
 use runi_io::source::local::display_path;
 use runi_model::contract::Contract;
 use runi_model::ir::WriteMode;
@@ -29,31 +31,30 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use uuid::Uuid;
 
-/// What to do with a table. None of it changes its rows, except for [`MaintenanceTask::Restore`].
+/// A maintenance operation. Only [`MaintenanceTask::Restore`] changes the table's rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MaintenanceTask<'a> {
-    /// Combines small files, and writes those with deleted rows again.
+    /// Compacts small files, and rewrites files that have deleted rows.
     Compact,
-    /// Gives columns the wider types that this contract has for them.
+    /// Widens columns to the types in this contract.
     Widen(&'a Contract),
-    /// Deletes the files that only versions older than this need. `None` is the time that the table
-    /// itself asks for, or 7 days.
+    /// Deletes the files that only versions older than this need. `None` uses the table's retention
+    /// period, which defaults to 7 days.
     Vacuum(Option<Duration>),
-    /// Goes back to an earlier version. This is a new version with the old rows.
+    /// Restores an earlier version, by committing a new version with the old rows.
     Restore(u64),
 }
 
 /// What a task changes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct TableChange {
-    /// The version of the table before.
+    /// The version of the table before the task.
     pub version: u64,
     pub files_removed: u64,
     pub files_added: u64,
-    /// The size of the removed files. `None` if the table is in an object store and its log does
-    /// not know them any more.
+    /// The size of the removed files in bytes. `None` for a vacuum in an object store.
     pub bytes_removed: Option<u64>,
-    /// The runs whose rows the table does not have any more, oldest first.
+    /// The runs whose rows a restore removes, oldest first.
     pub undone_runs: Vec<String>,
     /// The columns that get a wider type.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -73,16 +74,16 @@ pub struct TableVersion {
     pub version: u64,
     /// When it was written, in UTC.
     pub written_at: Option<String>,
-    /// As the writer calls it, such as `WRITE` or `OPTIMIZE`.
+    /// The operation as the writer named it, such as `WRITE` or `OPTIMIZE`.
     pub operation: Option<String>,
     pub run_id: Option<String>,
-    /// The rows in the new files. `None` if a writer has not counted them.
+    /// The number of rows in the added files. `None` if the writer did not record it.
     pub rows: Option<u64>,
     pub files_added: u64,
     pub files_removed: u64,
 }
 
-/// An existing table.
+/// A handle for maintaining an existing Delta table.
 #[derive(Debug, Clone)]
 pub struct ExistingTable {
     root: PathBuf,
@@ -91,12 +92,13 @@ pub struct ExistingTable {
 }
 
 impl ExistingTable {
-    /// Opens the table in a directory, or at an address of an object store. `root` is the
-    /// workspace. Set `interrupt` to stop a long task.
+    /// Opens the table in a directory or at an object store URL. `root` is the workspace. Set
+    /// `interrupt` to stop a long task.
     ///
     /// # Errors
     /// When there is no table, or its log cannot be read.
     pub fn open(
+        stores: &ObjectStores,
         root: &Path,
         table: &Path,
         interrupt: Arc<AtomicBool>,
@@ -110,10 +112,10 @@ impl ExistingTable {
                 .canonicalize()
                 .map_err(StorageError::io("read", table))?,
         };
-        let shown = display_path(&root, &path);
-        let failed = StorageError::context(format!("cannot read the table `{shown}`"));
+        let display_name = display_path(&root, &path);
+        let failed = StorageError::context(format!("cannot read the table `{display_name}`"));
 
-        let found = match block_on(ACCESS, load(&path))? {
+        let found = match block_on(ACCESS, load(stores, &path))? {
             Ok(Some(found)) => found,
             Ok(None) => return Err(failed("there is no Delta table".to_owned())),
             Err(error) => {
@@ -124,14 +126,15 @@ impl ExistingTable {
         let state = found.snapshot().map_err(StorageError::context(ACCESS))?;
 
         let table = DeltaSinkTable {
-            sink: shown,
+            sink: display_name,
             path,
+            stores: stores.clone(),
             // The task keeps all rows that it does not name.
             mode: WriteMode::Append,
             partitioned_by: state.metadata().partition_columns().to_vec(),
             deletion_vectors: false,
             time_travel: None,
-            again: false,
+            rerun: false,
             query_engine: None,
             schema: state.schema().as_ref().clone(),
             notes: Default::default(),
@@ -162,7 +165,7 @@ impl ExistingTable {
         block_on(ACCESS, read)?.map_err(|error| self.failed(self.table.failed(error)))
     }
 
-    /// What a task would change now. Nothing is written.
+    /// Reports what a task would change, without writing anything.
     ///
     /// # Errors
     /// When the table does not allow the task.
@@ -183,7 +186,9 @@ impl ExistingTable {
                         ..compaction(state, &groups)
                     }
                 }
-                MaintenanceTask::Vacuum(keep) => self.vacuum(&table, keep, true).await?,
+                MaintenanceTask::Vacuum(keep) => {
+                    self.vacuum(&table, keep, ChangeMode::Preview).await?
+                }
                 MaintenanceTask::Restore(version) => {
                     let undo = RestoreActions::plan(&table, version).await?;
                     let bytes = undo
@@ -206,13 +211,13 @@ impl ExistingTable {
         planned.map_err(|error| self.failed(self.table.cannot_commit(error)))
     }
 
-    /// Does the task, and returns what has changed. If the process is killed, the next run
-    /// completes or undoes the task.
+    /// Runs the task, and returns what changed. If the process is killed, the next run completes or
+    /// rolls back the task.
     ///
     /// # Errors
-    /// As [`ExistingTable::preview`]. Also when a run writes to the table, or somebody else changes
-    /// it at the same time.
-    pub fn carry_out(&self, task: MaintenanceTask<'_>) -> Result<TableChange, StorageError> {
+    /// As [`ExistingTable::preview`]. Also when a run or another writer changes the table
+    /// concurrently.
+    pub fn execute(&self, task: MaintenanceTask<'_>) -> Result<TableChange, StorageError> {
         self.write(task).map_err(|error| self.failed(error))
     }
 
@@ -220,18 +225,25 @@ impl ExistingTable {
         self.staging(&self.table.path, Arc::clone(&self.interrupt))
     }
 
-    /// Locks `target`, and stages files where those of the table are staged.
+    /// Locks `target`, using the table's staging directory.
     pub(super) fn staging(
         &self,
         target: &Path,
         interrupt: Arc<AtomicBool>,
     ) -> Result<StagingArea, StorageError> {
-        let place = if remote_address(&self.table.path).is_some() {
+        let target_dir = if remote_address(&self.table.path).is_some() {
             &self.root
         } else {
             &self.table.path
         };
-        StagingArea::open(&self.root, interrupt, OutputLocks::default(), target, place)
+        StagingArea::open(
+            &self.table.stores,
+            &self.root,
+            interrupt,
+            OutputLocks::default(),
+            target,
+            target_dir,
+        )
     }
 
     fn write(&self, task: MaintenanceTask<'_>) -> Result<TableChange, StorageError> {
@@ -246,7 +258,10 @@ impl ExistingTable {
             MaintenanceTask::Vacuum(keep) => {
                 return self
                     .table
-                    .wait(async { self.vacuum(&self.load().await?, keep, false).await })
+                    .wait(async {
+                        self.vacuum(&self.load().await?, keep, ChangeMode::Apply)
+                            .await
+                    })
                     .map(|_| change);
             }
             MaintenanceTask::Compact => {
@@ -264,7 +279,7 @@ impl ExistingTable {
                 rewritten(&table, groups, &mut staging)?
             }
             MaintenanceTask::Restore(version) => {
-                // If the restore then fails, these intervals only run again.
+                // If the restore then fails, these intervals are merely rerun.
                 if let Some(first) = change.undone_runs.iter().min() {
                     self.table
                         .wait(sink_checkpoint::remove_markers(&load()?, first))?;
@@ -281,7 +296,7 @@ impl ExistingTable {
         self.commit(planned, staging, || Ok(change))
     }
 
-    /// Publishes a change, and calls `then` while the table is still locked.
+    /// Commits a change, and calls `then` while the table is still locked.
     pub(super) fn commit<T>(
         &self,
         change: DeltaChange,
@@ -298,9 +313,9 @@ impl ExistingTable {
             self.table.sink.clone(),
             journaled(super::connector::NAME, Box::new(staged)),
         )];
-        let (outcome, journal) = publish(
+        let (outcome, journal) = commit_outputs(
             &self.root,
-            &crate::registration::file_connectors(),
+            &file_connectors_with(&self.table.stores),
             outputs,
             &BatchIdentity::default(),
             None,
@@ -317,9 +332,11 @@ impl ExistingTable {
     }
 
     pub(super) async fn load(&self) -> DeltaResult<DeltaTable> {
-        load(&self.table.path).await?.ok_or_else(|| {
-            deltalake_core::DeltaTableError::generic("the table does not exist any more")
-        })
+        load(&self.table.stores, &self.table.path)
+            .await?
+            .ok_or_else(|| {
+                deltalake_core::DeltaTableError::generic("the table does not exist any more")
+            })
     }
 
     /// Returns the deleted files, or those that would be deleted.
@@ -327,7 +344,7 @@ impl ExistingTable {
         &self,
         table: &DeltaTable,
         keep: Option<Duration>,
-        is_preview: bool,
+        mode: ChangeMode,
     ) -> DeltaResult<TableChange> {
         let version = table.snapshot()?.version();
         let files = vacuum::outdated(
@@ -349,26 +366,32 @@ impl ExistingTable {
             ..TableChange::default()
         };
 
-        if !is_preview {
+        if mode == ChangeMode::Apply {
             vacuum::delete(table, files).await?;
         }
         Ok(change)
     }
 
-    /// Says that the table is the problem, and not a sink.
+    /// Attributes an error to the table instead of a sink.
     fn failed(&self, error: StorageError) -> StorageError {
-        match error {
-            StorageError::Other { message, .. } => StorageError::Other {
-                context: format!("cannot change the table `{}`", self.table.sink),
-                message,
+        let context = format!("cannot change the table `{}`", self.table.sink);
+        match &error {
+            StorageError::SinkRejected { message, .. } => StorageError::External {
+                code: error.code(),
+                category: error.category(),
+                message: format!("{context}: {message}"),
             },
-            other => other,
+            StorageError::Other { message, .. } => StorageError::Other {
+                context,
+                message: message.clone(),
+            },
+            _ => error,
         }
     }
 }
 
 impl TableVersion {
-    /// Reads an entry of the log. Skips what it does not know.
+    /// Parses a log entry, skipping unknown actions.
     fn of(version: u64, entry: &[u8]) -> Self {
         let mut found = Self {
             version,
@@ -449,12 +472,12 @@ struct StagedMaintenance {
 }
 
 impl StagedOutput<DeltaCommit> for StagedMaintenance {
-    fn published(&self) -> CommittedOutput {
+    fn summary(&self) -> OutputSummary {
         let files = self.change.iter().flat_map(|change| &change.files);
         let (rows, bytes) = files.fold((0, 0), |(rows, bytes), file| {
             (rows + file.rows, bytes + file.bytes)
         });
-        CommittedOutput {
+        OutputSummary {
             path: self.table.path.clone(),
             bytes,
             digest: String::new(),

@@ -34,6 +34,7 @@ mod widen;
 
 pub use maintenance::{ExistingTable, MaintenanceTask, TableChange, TableVersion};
 
+use crate::object::ObjectStores;
 use arrow::datatypes::FieldRef;
 use deltalake_core::kernel::engine::arrow_conversion::TryIntoKernel;
 use deltalake_core::kernel::transaction::PROTOCOL;
@@ -55,7 +56,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use widen::check_types;
 
-/// The context of errors that have nothing to do with the rows.
+/// The context of errors that are unrelated to the rows.
 const ACCESS: &str = "cannot access a Delta table";
 
 /// A table that a sink writes to. Its columns are compared with the table before any rows are
@@ -65,43 +66,47 @@ pub struct DeltaSinkTable {
     /// The name of the sink.
     sink: String,
     path: PathBuf,
+    /// The journal must not contain credentials, so phase two sets this again.
+    #[serde(skip)]
+    stores: ObjectStores,
     mode: WriteMode,
     partitioned_by: Vec<String>,
-    /// Whether the commit enables deletion vectors, unless the table has them already.
+    /// Whether the commit enables deletion vectors.
     #[serde(default)]
     deletion_vectors: bool,
-    /// How long the table keeps its earlier versions after the commit.
+    /// The retention period that the commit sets for old versions.
     #[serde(default)]
     time_travel: Option<Duration>,
-    /// Whether to add rows that the table has already.
+    /// Whether to append rows that the table already has.
     #[serde(skip)]
-    again: bool,
+    rerun: bool,
     #[serde(skip)]
     query_engine: Option<Arc<dyn SinkQueryEngine>>,
     schema: StructType,
-    /// For the log of the table.
+    /// Custom metadata for the `commitInfo` action.
     notes: HashMap<String, serde_json::Value>,
 }
 
 impl DeltaSinkTable {
     /// Compares the columns with an existing table.
     pub(crate) fn open(
+        stores: &ObjectStores,
         spec: &SinkSpec<'_>,
         target: &Path,
         fields: &[FieldRef],
     ) -> Result<Self, StorageError> {
-        let refused = |message: String| StorageError::sink(spec.name, message);
+        let rejected = |message: String| StorageError::sink(spec.name, message);
         let schema: StructType =
             schema_of(fields, &[])
                 .as_ref()
                 .try_into_kernel()
                 .map_err(|error| {
-                    refused(format!(
+                    rejected(format!(
                         "a Delta table does not support these columns: {error}"
                     ))
                 })?;
         if target.to_str().is_none() {
-            return Err(refused(
+            return Err(rejected(
                 "the path of a Delta table must be UTF-8".to_owned(),
             ));
         }
@@ -115,20 +120,21 @@ impl DeltaSinkTable {
         let table = Self {
             sink: spec.name.to_owned(),
             path: target.to_owned(),
+            stores: stores.clone(),
             mode: spec.mode.clone(),
             partitioned_by: spec.partition.to_vec(),
             deletion_vectors: spec.deletion_vectors,
             time_travel: spec.time_travel,
-            again: spec.again,
+            rerun: spec.rerun,
             query_engine: spec.query_engine.clone(),
             schema,
             notes,
         };
 
-        let find = || table.wait(load(&table.path));
+        let find = || table.wait(load(stores, &table.path));
         let found = match find()? {
             Some(found) => found,
-            None => match storage::storage(target).check_empty() {
+            None => match storage::storage(stores, target).check_empty() {
                 Ok(()) => return Ok(table),
                 // Another writer may have created the table just now.
                 Err(error) => find()?.ok_or(error)?,
@@ -139,7 +145,7 @@ impl DeltaSinkTable {
         check_names(spec, &state.schema())
             .and_then(|()| check_types(spec, fields, &state.snapshot().arrow_schema()))
             .and_then(|()| table.check(state))
-            .map_err(|error| refused(error.to_string()))?;
+            .map_err(|error| rejected(error.to_string()))?;
         Ok(table)
     }
 
@@ -165,12 +171,12 @@ impl DeltaSinkTable {
         schema::changed(
             &self.schema,
             &state.schema(),
-            self.mode.keeps_rows(),
+            self.mode.is_incremental(),
             self.notes.contains_key(runi_io::sink::CONTRACT),
         )
     }
 
-    /// Waits for the library to do something with the table.
+    /// Blocks on a delta-rs operation.
     fn wait<T: Send>(
         &self,
         work: impl Future<Output = DeltaResult<T>> + Send,
@@ -178,7 +184,7 @@ impl DeltaSinkTable {
         block_on(ACCESS, work)?.map_err(|error| self.failed(error))
     }
 
-    /// Reports errors of the operating system and of stores, such as a full disk, as I/O errors.
+    /// Reports operating system and object store errors, such as a full disk, as I/O errors.
     fn failed(&self, error: DeltaTableError) -> StorageError {
         match io_error(&error) {
             Some(source) => StorageError::Io {
@@ -249,7 +255,7 @@ fn check_names(spec: &SinkSpec<'_>, table: &StructType) -> Result<(), Incompatib
         .renamed
         .iter()
         .find(is_old)
-        .filter(|_| spec.mode.keeps_rows())
+        .filter(|_| spec.mode.is_incremental())
     else {
         return Ok(());
     };

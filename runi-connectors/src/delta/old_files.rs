@@ -1,4 +1,4 @@
-//! The data files of a table, and their rows that have the same key as a new row.
+//! Reads the existing data files of a table, and matches their rows against new keys.
 
 use super::DeltaSinkTable;
 use super::data_file::NewFile;
@@ -23,7 +23,7 @@ use runi_formats::encode::EncodeError;
 use runi_formats::parquet::DeletedRows;
 use runi_io::StorageError;
 use runi_io::batches::batch_of;
-use runi_io::source::{DataFile, OpenFile};
+use runi_io::source::DataFile;
 use runi_model::ir::Compression;
 use std::collections::HashMap;
 use std::path::Path;
@@ -32,8 +32,17 @@ use std::sync::Arc;
 /// The number of rows that are read at the same time.
 const BATCH_ROWS: usize = 64 * 1024;
 
-/// The keys of this number of rows fit into the cache of the processor.
+/// The batch size for key lookups, chosen so that the keys fit in the CPU cache.
 const SEARCHED_ROWS: usize = 4096;
+
+/// Selects rows of an [`OldFile`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum RowSubset {
+    /// The rows that match a new key.
+    Matched,
+    /// The rows that are neither matched nor deleted.
+    Remaining,
+}
 
 /// A file in the log of a table.
 #[derive(Debug, Clone)]
@@ -45,6 +54,7 @@ pub(super) struct ListedFile {
     pub(super) vector: Option<DeletionVectorDescriptor>,
 }
 
+/// An existing data file, and the rows in it that a commit replaces.
 #[derive(Debug, Clone)]
 pub(super) struct OldFile {
     /// The path in the table.
@@ -52,16 +62,16 @@ pub(super) struct OldFile {
     pub(super) file: DataFile,
     pub(super) partition: PartitionValues,
     metadata: ArrowReaderMetadata,
-    /// The rows that are not in the table any more. They are never found.
+    /// The rows masked by a deletion vector. They never match.
     pub(super) deleted: Arc<DeletedRows>,
-    /// The rows whose keys are new. `None` if there are none.
+    /// The rows that match a new key. `None` if there are none.
     found: Option<BooleanBuffer>,
-    /// The keys of rows that stay, because they are newer.
+    /// The keys of rows that are kept, because they are newer than their replacement.
     newer: RankedKeySet,
 }
 
 impl DeltaSinkTable {
-    /// The files that have rows with these keys, and the keys of which the table has a newer row.
+    /// Returns the files that contain these keys, and the keys for which the table has a newer row.
     pub(super) fn files_with(
         &self,
         state: &DeltaTableState,
@@ -95,7 +105,7 @@ impl DeltaSinkTable {
                     .map(|name| (name.clone(), values.get(name).cloned().flatten()))
                     .collect(),
             );
-            let file = storage(&self.path).open(&name, bytes)?;
+            let file = storage(&self.stores, &self.path).open(&name, bytes)?;
             let file = OldFile {
                 partition,
                 ..OldFile::new(&self.sink, name, file)?
@@ -105,7 +115,7 @@ impl DeltaSinkTable {
                 return Ok(file);
             };
             match read_vector(&vector, file.metadata().num_rows(), |name, bytes| {
-                storage(&self.path).open(name, bytes)
+                storage(&self.stores, &self.path).open(name, bytes)
             }) {
                 Ok(deleted) => Ok(OldFile {
                     deleted: Arc::new(deleted),
@@ -137,7 +147,7 @@ pub(super) fn list(state: &DeltaTableState) -> Vec<ListedFile> {
 
 impl OldFile {
     fn new(sink: &str, name: String, file: DataFile) -> Result<Self, StorageError> {
-        // The types of the table count, not those that the writer of the file has noted.
+        // Use the table's types, not the Arrow schema embedded in the file.
         let options = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
         let metadata = ArrowReaderMetadata::load(&file.open()?, options)
             .and_then(runi_formats::parquet::int96::in_microseconds);
@@ -183,7 +193,7 @@ impl OldFile {
             .map_or(&[], |group| group.columns())
     }
 
-    /// The same file, of which these rows were found.
+    /// The same file, with these rows marked as matched.
     pub(super) fn with_found(self, found: BooleanBuffer) -> Self {
         Self {
             found: Some(found),
@@ -203,7 +213,7 @@ impl OldFile {
         })
     }
 
-    /// A staged file, of which all rows are new.
+    /// A staged file in which all rows count as matched.
     pub(super) fn of_new_rows(sink: &str, path: &Path) -> Result<Self, StorageError> {
         let file = Self::new(sink, String::new(), DataFile::at(path, Compression::None)?)?;
         Ok(Self {
@@ -212,12 +222,25 @@ impl OldFile {
         })
     }
 
-    fn open(&self) -> Result<ParquetRecordBatchReaderBuilder<OpenFile>, EncodeError> {
-        let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(
-            self.file.try_open()?,
-            self.metadata.clone(),
-        );
-        Ok(builder.with_batch_size(BATCH_ROWS))
+    /// Reads these columns in batches of at most `batch_rows` rows.
+    fn read(
+        &self,
+        columns: ProjectionMask,
+        batch_rows: usize,
+    ) -> Result<impl Iterator<Item = Result<RecordBatch, EncodeError>> + use<>, EncodeError> {
+        let open = self.file.try_open()?;
+        let reader =
+            ParquetRecordBatchReaderBuilder::new_with_metadata(open.clone(), self.metadata.clone())
+                .with_projection(columns)
+                .with_batch_size(batch_rows)
+                .build()?;
+
+        Ok(reader.map(move |batch| {
+            batch.map_err(|error| match open.read_failure() {
+                Some(failure) => EncodeError::Io(failure),
+                None => EncodeError::from(error),
+            })
+        }))
     }
 
     /// Marks the rows that have one of the `new` keys.
@@ -247,26 +270,18 @@ impl OldFile {
                     .any(|field| field.name() == column.name())
             })
             .map(|(at, _)| at);
-        let builder = self.open().map_err(failed)?.with_batch_size(SEARCHED_ROWS);
-        let mask = ProjectionMask::roots(builder.parquet_schema(), read);
+        let mask = ProjectionMask::roots(self.metadata.parquet_schema(), read);
 
         let mut found = BooleanBufferBuilder::new(self.stored_rows());
-        for batch in builder
-            .with_projection(mask)
-            .build()
-            .map_err(EncodeError::from)
-            .map_err(failed)?
-        {
-            let batch = batch.map_err(EncodeError::from).map_err(failed)?;
+        for batch in self.read(mask, SEARCHED_ROWS).map_err(failed)? {
+            let batch = batch.map_err(failed)?;
             let columns = keys
                 .fields()
                 .iter()
                 .map(|field| self.column(&batch, field))
                 .collect::<Result<Vec<_>, _>>();
-            let (columns, first) = (
-                columns.map_err(EncodeError::from).map_err(failed)?,
-                found.len(),
-            );
+            let columns = columns.map_err(EncodeError::from).map_err(failed)?;
+            let first = found.len();
 
             found.append_n(batch.num_rows(), false);
             for KeyMatch { row, key, is_newer } in keys.find(new, &columns)? {
@@ -289,10 +304,10 @@ impl OldFile {
         Ok(())
     }
 
-    /// The number of rows that have new keys, or those that have none.
-    pub(super) fn count(&self, has_new_key: bool) -> usize {
+    /// The number of rows in `subset`.
+    pub(super) fn count(&self, subset: RowSubset) -> usize {
         let found = self.found.as_ref().map_or(0, BooleanBuffer::count_set_bits);
-        if has_new_key {
+        if subset == RowSubset::Matched {
             found
         } else {
             self.stored_rows()
@@ -300,13 +315,14 @@ impl OldFile {
         }
     }
 
-    /// The rows that have new keys, or those that have none, with the columns of `schema`.
+    /// Reads the rows in `subset`, with the columns of `schema`.
     pub(super) fn rows(
         &self,
-        has_new_key: bool,
+        subset: RowSubset,
         schema: SchemaRef,
     ) -> Result<impl Iterator<Item = Result<RecordBatch, EncodeError>> + use<>, EncodeError> {
-        let (found, reader, file) = (self.found.clone(), self.open()?.build()?, self.clone());
+        let reader = self.read(ProjectionMask::all(), BATCH_ROWS)?;
+        let (found, file) = (self.found.clone(), self.clone());
 
         let mut first = 0;
         Ok(reader.map(move |batch| {
@@ -315,7 +331,7 @@ impl OldFile {
                 || BooleanBuffer::new_unset(batch.num_rows()),
                 |found| found.slice(first, batch.num_rows()),
             );
-            let wanted = if has_new_key {
+            let wanted = if subset == RowSubset::Matched {
                 found
             } else {
                 &!&found & &file.deleted.kept(first..first + batch.num_rows())

@@ -1,8 +1,7 @@
-//! The earlier files in a larger one.
+//! Tracks the original files inside a compacted file.
 //!
-//! A run can replace the rows that an earlier run has added, because the names of their files
-//! contain the ID of the commit. When small files become a larger one, this file records which of
-//! its rows come from which commit.
+//! A run can replace the rows that an earlier run appended, because their file names contain the
+//! commit ID. A compacted file therefore records which of its rows came from which commit.
 
 use super::DeltaSinkTable;
 use super::data_file::{NewFile, file_id};
@@ -30,8 +29,8 @@ impl CompactedPart {
     }
 }
 
-/// The parts of a file, in the order of its rows and without the deleted ones. It has one part if
-/// it has never been combined with others.
+/// The parts of a file in row order, excluding deleted rows. A file that was never compacted has
+/// one part.
 pub(super) fn parts(file: &OldFile) -> Vec<CompactedPart> {
     parts_without(file, &BooleanBuffer::new_unset(file.stored_rows()))
 }
@@ -39,7 +38,7 @@ pub(super) fn parts(file: &OldFile) -> Vec<CompactedPart> {
 /// As [`parts`], also without the `erased` rows. These have no newer versions, so their parts can
 /// still be replaced.
 pub(super) fn parts_without(file: &OldFile, erased: &BooleanBuffer) -> Vec<CompactedPart> {
-    let stored = noted(file.metadata())
+    let stored = recorded_parts(file.metadata())
         .unwrap_or_else(|| vec![CompactedPart(file_id(&file.name), file.stored_rows())]);
     let mut start = 0;
     let remaining = stored.into_iter().map(|CompactedPart(id, rows)| {
@@ -53,8 +52,8 @@ pub(super) fn parts_without(file: &OldFile, erased: &BooleanBuffer) -> Vec<Compa
     remaining.collect()
 }
 
-/// Joins the parts that no run can replace any more, because their commit is not the last one of
-/// its sink.
+/// Merges adjacent parts that can no longer be replaced, because their commit is not their sink's
+/// last.
 pub(super) fn join_final(parts: &mut Vec<CompactedPart>, last: &LastCommits) {
     parts
         .iter_mut()
@@ -67,7 +66,7 @@ pub(super) fn join_final(parts: &mut Vec<CompactedPart>, last: &LastCommits) {
 }
 
 /// The parts that the file itself lists. `None` if they do not cover its rows.
-fn noted(file: &FileMetaData) -> Option<Vec<CompactedPart>> {
+fn recorded_parts(file: &FileMetaData) -> Option<Vec<CompactedPart>> {
     let pairs = file.key_value_metadata()?;
     let text = pairs.iter().find(|pair| pair.key == KEY)?.value.as_ref()?;
     let parts: Vec<CompactedPart> = serde_json::from_str(text).ok()?;
@@ -78,13 +77,15 @@ fn noted(file: &FileMetaData) -> Option<Vec<CompactedPart>> {
 }
 
 /// The entry for the metadata of a file with these parts.
-pub(super) fn note(parts: &[CompactedPart]) -> Result<Vec<(String, String)>, StorageError> {
+pub(super) fn parts_metadata(
+    parts: &[CompactedPart],
+) -> Result<Vec<(String, String)>, StorageError> {
     let text =
         serde_json::to_string(parts).map_err(StorageError::context("cannot describe a file"))?;
     Ok(vec![(KEY.to_owned(), text)])
 }
 
-/// The larger files that have rows of an earlier commit.
+/// The compacted files that contain rows of an earlier commit.
 #[derive(Debug, Default)]
 pub(super) struct ReducedFiles {
     pub(super) names: BTreeSet<String>,
@@ -95,8 +96,8 @@ pub(super) struct ReducedFiles {
 }
 
 impl DeltaSinkTable {
-    /// Finds the rows of an earlier commit in larger files, and writes the other rows of these
-    /// files again.
+    /// Finds the rows of an earlier commit in compacted files, and rewrites those files without
+    /// them.
     pub(super) fn without_parts(
         &self,
         state: &DeltaTableState,
@@ -110,7 +111,8 @@ impl DeltaSinkTable {
         }
 
         let search = |file: OldFile| {
-            let (stored, parts) = (noted(file.metadata())?, parts(&file));
+            let stored = recorded_parts(file.metadata())?;
+            let parts = parts(&file);
             let count = parts.iter().filter(|part| part.is_of(commit)).count();
             let found = parts
                 .iter()
@@ -127,7 +129,7 @@ impl DeltaSinkTable {
             let rest = self.write_rest(
                 [&file],
                 &state.snapshot().arrow_schema(),
-                &note(&parts)?,
+                &parts_metadata(&parts)?,
                 staging,
             )?;
             reduced.rest.extend(rest);

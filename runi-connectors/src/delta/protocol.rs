@@ -37,7 +37,8 @@ pub(super) fn require_feature(protocol: &Protocol, feature: &str) -> DeltaResult
     })
 }
 
-/// A protocol that names its features. `change` gets those for readers, and those for writers.
+/// Upgrades to a protocol with table features. `change` receives the reader and the writer
+/// features.
 fn with_features(
     protocol: &Protocol,
     change: impl FnOnce(&mut Vec<String>, &mut Vec<String>),
@@ -60,9 +61,9 @@ fn with_features(
     )?)
 }
 
-/// A table as the library has to see it, to accept a commit. Tables with vectors usually name the
-/// feature `invariants`, for which the library wants its own query engine. This writer refuses
-/// tables that really have an invariant.
+/// A view of a table that delta-rs accepts for a commit. Tables with deletion vectors usually
+/// declare the `invariants` feature, for which delta-rs requires its own query engine. Tables that
+/// really have an invariant are rejected separately.
 pub(super) struct WithoutInvariants<'a> {
     state: &'a DeltaTableState,
     protocol: Protocol,

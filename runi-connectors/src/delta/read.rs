@@ -5,7 +5,7 @@ use super::deletion_vector::{ReadError, read_vector};
 use super::error::HistoryGap;
 use super::file_statistics::FileStatistics;
 use super::log::io_error;
-use crate::object::table_file;
+use crate::object::{ObjectStores, table_file};
 use arrow::datatypes::{Schema, SchemaRef};
 use deltalake_core::kernel::{Action, DeletionVectorDescriptor, LogicalFileView};
 use deltalake_core::{DeltaTable, DeltaTableError};
@@ -30,23 +30,22 @@ struct DeltaLogSnapshot {
     /// The files of this version, sorted by path.
     files: Vec<ActiveFile>,
     column_mapping: bool,
-    /// Why the log does not tell which rows are new, as a phrase. `None` if it does, or if all rows
-    /// are wanted.
-    no_new_rows: Option<HistoryGap>,
+    /// Why the log cannot tell which rows are new. `None` if it can, or if all rows are wanted.
+    history_gap: Option<HistoryGap>,
 }
 
 struct ActiveFile {
     path: String,
     bytes: u64,
     partition: HashMap<String, Option<String>>,
-    /// As JSON. Only if some rows are not needed.
+    /// The file's statistics as JSON. Only loaded if there are predicates.
     statistics: Option<String>,
     vector: Option<DeletionVectorDescriptor>,
 }
 
 struct DeltaSourceTable {
     /// The path for messages.
-    shown: String,
+    display_name: String,
     root: PathBuf,
     log: DeltaLogSnapshot,
 }
@@ -57,10 +56,15 @@ struct DeltaSourceTable {
 /// Fails if the table is missing or damaged, if it uses column mapping, or if the contract does not
 /// allow its drift.
 pub(crate) fn open(
+    stores: &ObjectStores,
     spec: &SourceSpec<'_>,
     options: &ReadOptions,
 ) -> Result<OpenSource, StorageError> {
-    let DeltaSourceTable { shown, root, log } = table(spec)?;
+    let DeltaSourceTable {
+        display_name,
+        root,
+        log,
+    } = table(stores, spec)?;
     if let Some(contract) = spec
         .contract
         .filter(|_| spec.read_before.is_some() && log.files.is_empty())
@@ -68,7 +72,7 @@ pub(crate) fn open(
         return Ok(OpenSource::empty(contract));
     }
 
-    let (fields, drift) = SourceFields::new(spec, &shown, &log.schema)?;
+    let (fields, drift) = SourceFields::new(spec, &display_name, &log.schema)?;
     let drift = drift::check(spec, drift)?;
 
     let mut parts = Vec::new();
@@ -77,10 +81,17 @@ pub(crate) fn open(
         .into_iter()
         .filter(|active| active.is_needed(spec, &fields, &log.schema))
     {
-        let file = data_file(spec, &root, &shown, &active.path, active.bytes)?;
+        let file = data_file(
+            stores,
+            spec,
+            &root,
+            &display_name,
+            &active.path,
+            active.bytes,
+        )?;
         let metadata = read_footer(spec, &file)?;
         let layout = BatchLayout::new(&fields, metadata.schema(), &active.partition)?;
-        let open = |path: &str, bytes| data_file(spec, &root, &shown, path, bytes);
+        let open = |path: &str, bytes| data_file(stores, spec, &root, &display_name, path, bytes);
         let deleted = match active.vector.map(|vector| {
             read_vector(
                 &vector,
@@ -105,7 +116,7 @@ pub(crate) fn open(
         parts,
         options.rows_for(&fields.schema),
         Some(VersionedTableName {
-            shown,
+            display_name,
             version: log.version,
         }),
     );
@@ -121,31 +132,49 @@ pub(crate) fn open(
 ///
 /// # Errors
 /// As [`open`], except for drift.
-pub(crate) fn list_files(spec: &SourceSpec<'_>) -> Result<Option<Vec<DataFile>>, StorageError> {
-    let DeltaSourceTable { shown, root, log } = table(spec)?;
+pub(crate) fn list_files(
+    stores: &ObjectStores,
+    spec: &SourceSpec<'_>,
+) -> Result<Option<Vec<DataFile>>, StorageError> {
+    let DeltaSourceTable {
+        display_name,
+        root,
+        log,
+    } = table(stores, spec)?;
     let file = |active: &ActiveFile| {
         active
             .vector
             .is_none()
-            .then(|| data_file(spec, &root, &shown, &active.path, active.bytes))
+            .then(|| {
+                data_file(
+                    stores,
+                    spec,
+                    &root,
+                    &display_name,
+                    &active.path,
+                    active.bytes,
+                )
+            })
             .transpose()
     };
     log.files.iter().map(file).collect()
 }
 
 /// Finds the table, reads its log and rejects unsupported features.
-fn table(spec: &SourceSpec<'_>) -> Result<DeltaSourceTable, StorageError> {
+fn table(stores: &ObjectStores, spec: &SourceSpec<'_>) -> Result<DeltaSourceTable, StorageError> {
     let root = match scheme(&spec.location.path) {
         Some(_) => PathBuf::from(&spec.location.path),
         None => local_table(spec)?,
     };
-    let shown = display_path(spec.root, &root);
-    let bad = |message: String| spec.bad_input(&shown, message);
+    let display_name = display_path(spec.root, &root);
+    let bad = |message: String| spec.bad_input(&display_name, message);
 
-    let since = spec.read_before.and_then(|before| before.version(&shown));
+    let since = spec
+        .read_before
+        .and_then(|before| before.version(&display_name));
     let log = match block_on(
         "cannot access a Delta table",
-        read_log(&root, since, !spec.needed.is_empty()),
+        read_log(stores, &root, since, !spec.needed.is_empty()),
     )? {
         Ok(Some(log)) => log,
         Ok(None) if runi_io::path::remote_address(&root).is_some() => return Err(no_input(spec)),
@@ -161,11 +190,13 @@ fn table(spec: &SourceSpec<'_>) -> Result<DeltaSourceTable, StorageError> {
                     super::log::message(&error)
                 ))
             };
-            return Err(io_error(&error).map_or_else(damaged, StorageError::io("read", &shown)));
+            return Err(
+                io_error(&error).map_or_else(damaged, StorageError::io("read", &display_name))
+            );
         }
     };
 
-    if let Some(why) = log.no_new_rows {
+    if let Some(why) = log.history_gap {
         return Err(bad(format!(
             "{why}, so its new rows cannot be told apart; name a column that tells how new a row \
              is, such as `since=updated_at`, or empty the target and read everything with \
@@ -178,7 +209,11 @@ fn table(spec: &SourceSpec<'_>) -> Result<DeltaSourceTable, StorageError> {
                 .to_owned(),
         ));
     }
-    Ok(DeltaSourceTable { shown, root, log })
+    Ok(DeltaSourceTable {
+        display_name,
+        root,
+        log,
+    })
 }
 
 /// The directory of a table, without links.
@@ -189,17 +224,21 @@ fn local_table(spec: &SourceSpec<'_>) -> Result<PathBuf, StorageError> {
     }
     check_inside(spec, &root)?;
     if !root.join("_delta_log").is_dir() {
-        let shown = display_path(spec.root, &root);
-        return Err(spec.bad_input(&shown, "is not a Delta table: it has no `_delta_log`"));
+        let display_name = display_path(spec.root, &root);
+        return Err(spec.bad_input(
+            &display_name,
+            "is not a Delta table: it has no `_delta_log`",
+        ));
     }
     root.canonicalize().map_err(StorageError::io("read", &root))
 }
 
 /// A file of the log. It must be inside the directory of the table.
 fn data_file(
+    stores: &ObjectStores,
     spec: &SourceSpec<'_>,
     root: &Path,
-    shown: &str,
+    display_name: &str,
     path: &str,
     bytes: u64,
 ) -> Result<DataFile, StorageError> {
@@ -209,12 +248,12 @@ fn data_file(
         .all(|part| matches!(part, Component::Normal(_) | Component::CurDir))
     {
         return Err(spec.bad_input(
-            shown,
+            display_name,
             format!("refers to the file `{path}`, which is outside of the table"),
         ));
     }
     match runi_io::path::remote_address(root) {
-        Some(address) => table_file(address, path, bytes),
+        Some(address) => table_file(stores, address, path, bytes),
         None => runi_io::source::local::data_file(spec, root.join(relative)),
     }
 }
@@ -227,7 +266,7 @@ impl ActiveFile {
         statistics: Option<String>,
         vector: Option<DeletionVectorDescriptor>,
     ) -> Self {
-        // The protocol says that an empty text is null.
+        // The protocol treats an empty string as null.
         let partition = partition
             .into_iter()
             .map(|(name, value)| (name, value.filter(|value| !value.is_empty())))
@@ -247,7 +286,7 @@ impl ActiveFile {
             return false;
         }
         let statistics = FileStatistics::new(self.statistics.as_deref());
-        spec.needed_of_files().all(|comparison| {
+        spec.pruning_predicates().all(|comparison| {
             let index = fields.schema.index_of(&comparison.column).ok();
             let name = index.and_then(|index| fields.columns.get(index)?.as_deref());
             let column = name.and_then(|name| table.field_with_name(name).ok());
@@ -258,7 +297,7 @@ impl ActiveFile {
     }
 }
 
-/// The files that were added after the version `since`, which a run has read that `ended` then.
+/// The files added after version `since`, which was read by a run that finished at `ended`.
 async fn new_files(
     table: &DeltaTable,
     since: u64,
@@ -307,7 +346,7 @@ async fn new_files(
                         return Ok(Err(HistoryGap::Vacuumed(version)));
                     }
                 }
-                // Files that only combine others have no new rows.
+                // Compacted files have no new rows.
                 Action::Add(file) if file.data_change => {
                     files.push(ActiveFile::new(
                         file.path,
@@ -328,15 +367,16 @@ async fn new_files(
 /// Reads the log of a table, and returns `None` if there is none. With `since`, the log only has
 /// the files that were added after this version.
 async fn read_log(
+    stores: &ObjectStores,
     root: &Path,
     since: Option<(u64, SystemTime)>,
     with_statistics: bool,
 ) -> Result<Option<DeltaLogSnapshot>, DeltaTableError> {
-    let Some(table) = super::log::load(root).await? else {
+    let Some(table) = super::log::load(stores, root).await? else {
         return Ok(None);
     };
     let state = table.snapshot()?;
-    let (new, no_new_rows) = match since {
+    let (new, history_gap) = match since {
         Some((since, ended)) => match new_files(&table, since, ended).await? {
             Ok(files) => (Some(files), None),
             Err(why) => (None, Some(why)),
@@ -370,6 +410,6 @@ async fn read_log(
         schema: state.snapshot().arrow_schema(),
         files,
         column_mapping: mapping.is_some_and(|mode| mode != "none"),
-        no_new_rows,
+        history_gap,
     }))
 }

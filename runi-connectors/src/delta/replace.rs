@@ -1,9 +1,9 @@
-//! Removes the rows of a table that have the same key as a new row. Their files get a deletion
-//! vector, or are written again without them.
+//! The delete half of an upsert: files with matching keys get a deletion vector, or are rewritten
+//! without those rows.
 
 use super::DeltaSinkTable;
 use super::data_file::NewFile;
-use super::old_files::OldFile;
+use super::old_files::{OldFile, RowSubset};
 use super::vectors::DeletionVectors;
 use crate::common::new_keys::{NewKeys, WantedKeys};
 use crate::common::staging::StagingArea;
@@ -19,7 +19,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// Files are put together up to this number of bytes.
+/// Small files are merged up to this size in bytes.
 const SMALL: u64 = 2 << 20;
 
 /// The files that lose rows, and what happens to their other rows.
@@ -32,8 +32,8 @@ pub(super) struct ReplacedFiles {
 }
 
 impl DeltaSinkTable {
-    /// Removes the rows with these keys. Removes those rows from `new` of which the table has a
-    /// newer version.
+    /// Removes the rows with these keys, and drops rows from `new` if the table has a newer
+    /// version.
     pub(super) fn replace(
         &self,
         state: &DeltaTableState,
@@ -49,7 +49,7 @@ impl DeltaSinkTable {
             for file in std::mem::take(new) {
                 let mut staged = OldFile::staged(&self.sink, &file)?;
                 staged.search(&self.sink, keys, &newer)?;
-                if staged.count(true) == 0 {
+                if staged.count(RowSubset::Matched) == 0 {
                     new.push(file);
                     continue;
                 }
@@ -77,8 +77,7 @@ impl DeltaSinkTable {
         })
     }
 
-    /// Writes the rows of the files that were not found to new files, with these columns and this
-    /// metadata.
+    /// Rewrites the unmatched rows of `files`, with this schema and metadata.
     pub(super) fn write_rest<'a>(
         &self,
         files: impl IntoIterator<Item = &'a OldFile>,
@@ -93,7 +92,10 @@ impl DeltaSinkTable {
             .collect::<Result<Vec<_>, _>>()?;
 
         let write = |(group, staged): (&Vec<&OldFile>, PathBuf)| {
-            let rows = group.iter().map(|file| file.count(false) as u64).sum();
+            let rows = group
+                .iter()
+                .map(|file| file.count(RowSubset::Remaining) as u64)
+                .sum();
             let Some(first) = group.first() else {
                 return Ok(None);
             };
@@ -122,13 +124,16 @@ impl DeltaSinkTable {
     }
 }
 
-/// The files that keep some rows. Small ones of the same partition are put together, because
-/// otherwise each merge would add a file for good.
+/// Groups the files that keep some rows. Small files of a partition are merged, or each upsert
+/// would permanently add a file.
 fn groups<'a>(files: impl IntoIterator<Item = &'a OldFile>) -> Vec<Vec<&'a OldFile>> {
     let mut groups: Vec<Vec<&OldFile>> = Vec::new();
     // The group that still has room, and its size.
     let mut open = BTreeMap::new();
-    for file in files.into_iter().filter(|file| file.count(false) > 0) {
+    for file in files
+        .into_iter()
+        .filter(|file| file.count(RowSubset::Remaining) > 0)
+    {
         let (at, bytes) = open.entry(&file.partition.0).or_insert((groups.len(), 0));
         if *bytes + file.file.bytes > SMALL {
             (*at, *bytes) = (groups.len(), 0);
@@ -142,8 +147,7 @@ fn groups<'a>(files: impl IntoIterator<Item = &'a OldFile>) -> Vec<Vec<&'a OldFi
     groups
 }
 
-/// Writes the rows of these files that were not found, which must be in the same partition. Returns
-/// the number of bytes.
+/// Writes the unmatched rows of files from one partition. Returns the number of bytes.
 pub(super) fn write_rows(
     files: &[&OldFile],
     schema: &SchemaRef,
@@ -166,7 +170,7 @@ pub(super) fn write_rows(
 
     let schema = Arc::new(Schema::new(fields));
     for file in files {
-        for batch in file.rows(false, Arc::clone(&schema))? {
+        for batch in file.rows(RowSubset::Remaining, Arc::clone(&schema))? {
             let batch = batch?;
             encoder.write(batch.columns().to_vec(), batch.num_rows())?;
         }

@@ -1,11 +1,12 @@
-//! Finds what a table needs to have the rows of an earlier version again.
+//! Plans the restore of an earlier table version, and detects restores by other tools.
 
 use super::commit::CommitError;
 use super::data_file::{add_action, file_id};
 use super::deletion_vector::file_of;
 use super::idempotency::{CommitMarks, MAINTENANCE, PREFIX, PreviousCommit, UNDONE};
 use super::log::actions;
-use super::sink_checkpoint::{SinkCheckpoints, ask};
+use super::sink_checkpoint::{SinkCheckpoints, with_table};
+use crate::object::ObjectStores;
 use deltalake_core::kernel::{Add, Metadata, Remove, Transaction};
 use deltalake_core::table::state::DeltaTableState;
 use deltalake_core::{DeltaResult, DeltaTable, DeltaTableError, ObjectStoreError};
@@ -22,7 +23,7 @@ pub(super) struct RestoreActions {
     pub(super) added: Vec<Add>,
     /// The earlier metadata. `None` if it is still the same.
     pub(super) metadata: Option<Metadata>,
-    /// The marks of the sinks as they were, so that a run adds its rows again.
+    /// The sinks' earlier marks, so that a rerun appends its rows again.
     pub(super) marks: Vec<Transaction>,
     /// The IDs of the runs whose rows are undone, oldest first.
     pub(super) runs: Vec<String>,
@@ -32,7 +33,7 @@ impl RestoreActions {
     pub(super) async fn plan(table: &DeltaTable, version: u64) -> Result<Self, CommitError> {
         let state = table.snapshot()?;
         if version >= state.version() {
-            return Err(CommitError::Refused(format!(
+            return Err(CommitError::Rejected(format!(
                 "it is at version {}; choose an earlier one",
                 state.version()
             )));
@@ -47,7 +48,7 @@ impl RestoreActions {
                 "its log does not have version {version} any more; `runi table history` lists \
                  the versions that it has"
             );
-            return Err(CommitError::Refused(why));
+            return Err(CommitError::Rejected(why));
         }
 
         let then = earlier.snapshot()?;
@@ -81,15 +82,15 @@ impl RestoreActions {
             let number = then
                 .transaction_version(&earlier.log_store(), &name)
                 .await?;
-            if let Some((positions, id)) =
+            if let Some((checkpoints, id)) =
                 SinkCheckpoints::of_mark(&name).zip(number.filter(|id| *id != UNDONE))
                 && let Err(ObjectStoreError::NotFound { .. }) = table
                     .log_store()
                     .object_store(None)
-                    .head(&Path::from(positions.file(id)))
+                    .head(&Path::from(checkpoints.file(id)))
                     .await
             {
-                return Err(CommitError::Refused(format!(
+                return Err(CommitError::Rejected(format!(
                     "it does not know any more what had been read at version {version}; choose a \
                      later version, or for a stream one with the operation `optimize`"
                 )));
@@ -107,8 +108,8 @@ impl RestoreActions {
     }
 }
 
-/// Whether another program has gone back to a version before this commit. Unlike
-/// [`RestoreActions`], it keeps the marks of the sink.
+/// Whether another tool has restored a version from before this commit. Unlike [`RestoreActions`],
+/// such a restore keeps the sink's marks.
 pub(super) async fn is_undone(
     table: &DeltaTable,
     marks: &CommitMarks,
@@ -132,17 +133,19 @@ pub(super) async fn is_undone(
     )
 }
 
-/// Fails if another program has undone the last run. The notes of its interval would still say that
-/// it is done.
-pub(crate) fn check_restores(target: &StateTarget<'_>) -> Result<(), StorageError> {
+/// Fails if another tool has undone the last run, whose interval would still be marked as done.
+pub(crate) fn check_restores(
+    stores: &ObjectStores,
+    target: &StateTarget<'_>,
+) -> Result<(), StorageError> {
     let path = &target.location.path;
-    let found = ask(target, path, |table| async move {
+    let found = with_table(stores, target, path, |table| async move {
         foreign_restore(&table, path).await
     })?;
     found.map_or(Ok(()), |why| Err(StorageError::sink(path, why)))
 }
 
-/// A sentence for the user, if another program has undone the last run.
+/// An error message, if another tool has undone the last run.
 pub(super) async fn foreign_restore(table: &DeltaTable, path: &str) -> DeltaResult<Option<String>> {
     let is_own = |entry: &str| {
         entry.contains("\"runi.run\"")
@@ -159,8 +162,8 @@ pub(super) async fn foreign_restore(table: &DeltaTable, path: &str) -> DeltaResu
     }))
 }
 
-/// Finds a restore that has undone the last entry for which `is_commit` holds. The result has its
-/// version, unless it went back to a time.
+/// Finds a restore that undid the last entry for which `is_commit` holds. The inner value is the
+/// restored version, or `None` for a restore to a timestamp.
 async fn restored_before(
     table: &DeltaTable,
     is_commit: impl Fn(&str) -> bool,
@@ -177,7 +180,7 @@ async fn restored_before(
 
         let is_kept = origin >= Some(version);
         if is_commit(&String::from_utf8_lossy(&entry)) {
-            // After a restore to a time, only the files tell.
+            // After a restore to a timestamp, only the files show whether the commit survived.
             let is_kept = is_kept
                 || origin.is_none()
                     && has_added_file(table.snapshot()?, &actions(&entry, version)?);
@@ -219,7 +222,7 @@ fn files(state: &DeltaTableState) -> BTreeMap<String, Add> {
         .collect()
 }
 
-/// A vacuum deletes the files of old versions.
+/// Checks that the files still exist, because a vacuum may have deleted them.
 async fn check_files(table: &DeltaTable, files: &[Add], version: u64) -> Result<(), CommitError> {
     let store = table.log_store().object_store(None);
     let vectors: BTreeSet<String> = files
@@ -236,7 +239,7 @@ async fn check_files(table: &DeltaTable, files: &[Add], version: u64) -> Result<
                     "the file `{file}` of version {version} does not exist any more, perhaps \
                      because of a vacuum"
                 );
-                return Err(CommitError::Refused(why));
+                return Err(CommitError::Rejected(why));
             }
             found => found.map_err(DeltaTableError::from)?,
         };

@@ -1,11 +1,11 @@
-//! The columns of a table after a commit.
+//! Schema evolution: the columns of a table after a commit.
 
 use super::error::IncompatibleTable;
 use deltalake_core::kernel::{StructField, StructType};
 
-/// The new columns of a table, if a sink with the columns `ours` changes them. If the sink replaces
-/// all rows, its columns replace those of the table. Otherwise, it can add columns that may be
-/// null, or leave them out. Without a contract, all added columns may be null.
+/// The table's new schema, if a sink with the columns `ours` changes it. An overwrite replaces the
+/// schema. Other modes can add or omit nullable columns. Without a contract, all added columns are
+/// nullable.
 ///
 /// # Errors
 /// When the rows that the table keeps do not fit.

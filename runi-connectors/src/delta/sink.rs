@@ -6,6 +6,7 @@ use super::data_file::NewFile;
 use crate::common::data_files::{DataFiles, WrittenFile};
 use crate::common::new_keys::{NewKeys, without_deleted};
 use crate::common::staging::StagingArea;
+use crate::object::ObjectStores;
 use arrow::array::RecordBatch;
 use arrow::datatypes::{DataType, Field, FieldRef};
 use runi_formats::FileEncoding;
@@ -15,7 +16,7 @@ use runi_io::digests::digest;
 use runi_io::path::remote_address;
 use runi_io::rows::DELETED;
 use runi_io::sink::{
-    BatchIdentity, BoxedStagedOutput, CommittedOutput, SinkSpec, SinkWriter, StagedOutput,
+    BatchIdentity, BoxedStagedOutput, OutputSummary, SinkSpec, SinkWriter, StagedOutput,
 };
 use runi_io::temp::remove;
 use runi_model::ir::{StorageFormat, WriteMode};
@@ -23,21 +24,21 @@ use std::path::Path;
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// Dropping it removes its files.
+/// Stages data files. Dropping it removes them.
 #[derive(Debug)]
 struct TableSink {
     table: DeltaSinkTable,
     files: DataFiles,
-    /// Whether the last column of a batch tells which rows only remove others, and are not written.
+    /// Whether the last column of a batch marks deletes, which are not written.
     drops_deleted: bool,
-    /// The keys of the new rows. `None` if no single rows are replaced.
+    /// The keys of the new rows. `None` unless the sink upserts.
     keys: Option<NewKeys>,
     staging: StagingArea,
 }
 
 #[derive(Debug)]
 struct StagedTable {
-    published: CommittedOutput,
+    summary: OutputSummary,
     table: DeltaSinkTable,
     files: Vec<NewFile>,
     keys: Option<NewKeys>,
@@ -46,6 +47,7 @@ struct StagedTable {
 
 /// Locks a table. `target` is its directory.
 pub(crate) fn open(
+    stores: &ObjectStores,
     spec: &SinkSpec<'_>,
     target: &Path,
     mut staging: StagingArea,
@@ -55,10 +57,10 @@ pub(crate) fn open(
     }
     let fields = columns::delta_fields(&spec.schema)
         .map_err(|why| StorageError::sink(spec.name, why.to_string()))?;
-    let table = DeltaSinkTable::open(spec, target, &fields)?;
+    let table = DeltaSinkTable::open(stores, spec, target, &fields)?;
     let keys = NewKeys::new(spec, &fields, staging.directory())?;
 
-    // To compute the history of a row, its end is needed with the other versions.
+    // In history mode, a delete ends a version, so it is staged with the other rows.
     let is_history = matches!(spec.mode, WriteMode::History { .. });
     let ends: Option<FieldRef> = (is_history && spec.mode.delete().is_some())
         .then(|| Arc::new(Field::new(DELETED, DataType::Boolean, true)));
@@ -81,8 +83,8 @@ pub(crate) fn open(
     }))
 }
 
-/// A commit is a hard link, so that two writers cannot make the same one. Without this check, a
-/// file system without links would refuse it only when the other outputs are already published.
+/// Checks that the file system supports hard links, which make commits atomic. Otherwise the
+/// failure would only show after other outputs were committed.
 fn check_links(target: &Path, staging: &mut StagingArea) -> Result<(), StorageError> {
     let ((file, _), (link, _)) = (staging.create()?, staging.create()?);
     remove(&link)?;
@@ -146,11 +148,9 @@ impl SinkWriter<DeltaCommit> for TableSink {
         };
 
         let files = new_files(files);
-        let (rows, bytes) = (
-            files.iter().map(|file| file.rows).sum(),
-            files.iter().map(|file| file.bytes).sum(),
-        );
-        let published = CommittedOutput {
+        let rows = files.iter().map(|file| file.rows).sum();
+        let bytes = files.iter().map(|file| file.bytes).sum();
+        let summary = OutputSummary {
             path: table.path.clone(),
             bytes,
             digest,
@@ -158,7 +158,7 @@ impl SinkWriter<DeltaCommit> for TableSink {
         };
 
         Ok(Box::new(StagedTable {
-            published,
+            summary,
             table,
             files,
             keys,
@@ -168,8 +168,8 @@ impl SinkWriter<DeltaCommit> for TableSink {
 }
 
 impl StagedOutput<DeltaCommit> for StagedTable {
-    fn published(&self) -> CommittedOutput {
-        self.published.clone()
+    fn summary(&self) -> OutputSummary {
+        self.summary.clone()
     }
 
     fn prepare(&mut self, batch: &BatchIdentity) -> Result<DeltaCommit, StorageError> {

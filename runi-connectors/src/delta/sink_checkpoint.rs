@@ -1,11 +1,12 @@
 //! Stores the checkpoint of a sink in a Delta table.
 //!
-//! The log can only keep a number. So each sink checkpoint is a file that is written before the
-//! commit, and the number names the one that counts.
+//! The log can only store a number, so each sink checkpoint is a file written before the commit,
+//! and the number identifies the current one.
 
 use super::idempotency::PREFIX;
 use super::log::{io_error, load, message, unloaded};
 use super::{ACCESS, vacuum};
+use crate::object::ObjectStores;
 use chrono::{DateTime, Utc};
 use deltalake_core::kernel::Transaction;
 use deltalake_core::{DeltaResult, DeltaTable, ObjectStoreError};
@@ -21,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::path::PathBuf;
 
-const FILE_START: &str = "position-";
+const FILE_START: &str = "checkpoint-";
 
 /// Identifies the sink checkpoints of one scenario in a table. The name of its sink may change.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -37,7 +38,7 @@ impl SinkCheckpoints {
 
     /// The sink checkpoints to which a mark in the log belongs.
     pub(super) fn of_mark(mark: &str) -> Option<Self> {
-        u64::from_str_radix(mark.strip_prefix(PREFIX)?.strip_prefix("position/")?, 16)
+        u64::from_str_radix(mark.strip_prefix(PREFIX)?.strip_prefix("checkpoint/")?, 16)
             .ok()
             .map(Self)
     }
@@ -52,7 +53,7 @@ impl SinkCheckpoints {
     }
 
     fn mark(self) -> String {
-        format!("{PREFIX}position/{:016x}", self.0)
+        format!("{PREFIX}checkpoint/{:016x}", self.0)
     }
 
     pub(super) fn file(self, id: i64) -> String {
@@ -80,11 +81,12 @@ impl StagedCheckpoint {
     }
 }
 
-/// Asks the table of a sink a question. `None` if the table does not exist.
-pub(super) fn ask<T: Send, F: Future<Output = DeltaResult<Option<T>>> + Send>(
+/// Loads the table of a sink and calls `read` on it. Returns `None` if the table does not exist.
+pub(super) fn with_table<T: Send, F: Future<Output = DeltaResult<Option<T>>> + Send>(
+    stores: &ObjectStores,
     target: &StateTarget<'_>,
     sink: &str,
-    question: impl FnOnce(DeltaTable) -> F + Send,
+    read: impl FnOnce(DeltaTable) -> F + Send,
 ) -> Result<Option<T>, StorageError> {
     let path = PathBuf::from(&target.location.path);
     let resolved = if remote_address(&path).is_some() {
@@ -96,11 +98,11 @@ pub(super) fn ask<T: Send, F: Future<Output = DeltaResult<Option<T>>> + Send>(
         return Ok(None);
     };
 
-    let read = async {
-        let Some(table) = load(&path).await? else {
+    let loaded = async {
+        let Some(table) = load(stores, &path).await? else {
             return Ok(None);
         };
-        question(table).await
+        read(table).await
     };
 
     let failed = |error| {
@@ -109,22 +111,23 @@ pub(super) fn ask<T: Send, F: Future<Output = DeltaResult<Option<T>>> + Send>(
             StorageError::io("read", &path),
         )
     };
-    block_on(ACCESS, read)?.map_err(failed)
+    block_on(ACCESS, loaded)?.map_err(failed)
 }
 
-/// See [`Connector::checkpoint`](runi_io::connector::Connector::checkpoint).
+/// See [`CheckpointStore::checkpoint`](runi_io::connector::CheckpointStore::checkpoint).
 pub(crate) fn stored_checkpoint(
+    stores: &ObjectStores,
     target: &StateTarget<'_>,
     sink: &str,
 ) -> Result<Option<Vec<u8>>, StorageError> {
-    let found = ask(target, sink, |table| async move {
-        let positions = SinkCheckpoints::of(target.writer_id);
-        let id = positions.current(&table).await?;
+    let found = with_table(stores, target, sink, |table| async move {
+        let checkpoints = SinkCheckpoints::of(target.writer_id);
+        let id = checkpoints.current(&table).await?;
         if id == NO_CHECKPOINT {
             return Ok(None);
         }
 
-        let name = positions.file(id);
+        let name = checkpoints.file(id);
         Ok(Some(
             match table
                 .log_store()
@@ -141,21 +144,22 @@ pub(crate) fn stored_checkpoint(
     found.transpose().map_err(|name| {
         let why = format!(
             "the table lacks its file `{name}`, which tells what has been read; delete the \
-             tables of the scenario to load them anew"
+             tables of the scenario for a full refresh"
         );
         StorageError::sink(sink, why)
     })
 }
 
 /// Deletes a sink checkpoint that later ones have replaced.
-pub(crate) fn forget_checkpoint(
+pub(crate) fn delete_checkpoint(
+    stores: &ObjectStores,
     table: &std::path::Path,
     writer_id: &str,
     id: i64,
 ) -> Result<(), StorageError> {
     let deleted = async {
         vacuum::delete(
-            &unloaded(table)?,
+            &unloaded(stores, table)?,
             vec![SinkCheckpoints::of(writer_id).file(id)],
         )
         .await
@@ -163,7 +167,7 @@ pub(crate) fn forget_checkpoint(
     block_on(ACCESS, deleted)?.map_err(StorageError::context(ACCESS))
 }
 
-/// The files of sink checkpoints that no version needs which was current after this time.
+/// The sink checkpoint files that no version current after `before` needs.
 pub(super) async fn outdated(table: &DeltaTable, before: DateTime<Utc>) -> DeltaResult<Vec<Path>> {
     let mut files: Vec<ObjectMeta> = table
         .log_store()
@@ -186,7 +190,7 @@ pub(super) async fn outdated(table: &DeltaTable, before: DateTime<Utc>) -> Delta
             continue;
         };
         match current.entry(writer_id) {
-            // The newest one still counted at this time.
+            // The newest of them was still current at that time.
             Entry::Vacant(entry) => {
                 _ = entry.insert(SinkCheckpoints(writer_id).current(table).await?)
             }

@@ -1,4 +1,4 @@
-//! What the log of a table says about a data file, so that readers can leave it out.
+//! Computes the per-file statistics that readers use for data skipping.
 
 use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::compute::{SortOptions, cast, sort_limit};
@@ -10,10 +10,16 @@ use runi_formats::parquet::column_statistics;
 use std::fs::File;
 use std::path::Path;
 
-/// The protocol wants statistics about this number of columns by default.
+/// The protocol's default number of columns with statistics.
 const COLUMNS: usize = 32;
 
-/// The `stats` of a file with this number of rows, as JSON. Its footer has those of the columns.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Extreme {
+    Min,
+    Max,
+}
+
+/// The `stats` of a file with `rows` rows, as JSON. Column statistics come from its footer.
 pub(super) fn statistics(file: &Path, rows: u64) -> String {
     let options = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
     let footer = File::open(file)
@@ -34,8 +40,8 @@ pub(super) fn statistics(file: &Path, rows: u64) -> String {
             };
             let entry = |value: String| format!("{}:{value}", quoted(name));
             nulls.push(entry(found.nulls.to_string()));
-            lowest.extend(extreme(&found.extremes, false).map(entry));
-            highest.extend(extreme(&found.extremes, true).map(entry));
+            lowest.extend(extreme(&found.extremes, Extreme::Min).map(entry));
+            highest.extend(extreme(&found.extremes, Extreme::Max).map(entry));
         }
     }
 
@@ -49,9 +55,9 @@ fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
 
-/// The lowest or the highest value as JSON. `None` if there is none, or if the protocol has no form
-/// for it.
-fn extreme(values: &ArrayRef, is_highest: bool) -> Option<String> {
+/// The minimum or maximum as JSON. `None` if there is none, or if the protocol cannot represent it.
+fn extreme(values: &ArrayRef, which: Extreme) -> Option<String> {
+    let is_highest = which == Extreme::Max;
     let order = SortOptions {
         descending: is_highest,
         nulls_first: false,

@@ -1,21 +1,22 @@
-//! Publishes a commit: moves its rows into the table, and creates the next entry of the log, if
-//! this entry does not exist yet.
+//! Phase two for a Delta table: moves the staged files into place, and creates the next log entry
+//! unless it exists.
 
 use super::checkpoint::LogCheckpointPolicy;
 use super::commit::{CommitError, DeltaChange, DeltaLogEntry};
 use super::connector::DeltaCommit;
 use super::data_file::NewFile;
-use super::log::load;
+use super::log::{load, wrapped};
 use super::storage::{EntryId, FilePlacement, TableStorage, UploadedFiles, storage};
 use super::{ACCESS, DeltaSinkTable};
 use crate::common::new_keys::NewKeys;
 use crate::common::staging::StagingArea;
-use deltalake_core::{DeltaResult, DeltaTable, DeltaTableError};
+use crate::object::ObjectStores;
+use deltalake_core::{DeltaResult, DeltaTable};
 use runi_io::StorageError;
 use runi_io::path::relocate;
 use runi_io::runtime::block_on;
 use runi_io::sink::{BatchIdentity, CommitOutcome};
-use runi_io::temp::{self, TRIES, create_in};
+use runi_io::temp::{self, MAX_ATTEMPTS, create_in};
 use runi_model::record::NotWritten;
 use serde::{Deserialize, Serialize};
 use std::fs::{File, OpenOptions};
@@ -36,16 +37,15 @@ pub(crate) struct TableStep {
     before: Option<i64>,
 }
 
-const CHANGED: &str = "was not written: somebody else changed it while the run published";
+const CHANGED: &str = "was not written: another writer changed it while the run published";
 
-/// The state of a table whose next entry was created by somebody else, perhaps by this commit
-/// itself.
+/// The state of a table whose next log entry already exists, possibly from this very commit.
 enum ConflictState {
     /// With the version of the commit.
     Committed(u64),
     /// A phrase that continues the sentence after the path of the table.
-    Refused(String),
-    /// Somebody deleted the rows.
+    Conflict(String),
+    /// The staged files were deleted.
     Deleted,
     Next(DeltaLogEntry),
 }
@@ -72,14 +72,14 @@ impl DeltaSinkTable {
         }
     }
 
-    /// Plans a commit that only looks after the table.
+    /// Plans a maintenance commit.
     pub(super) fn plan_maintenance(
         &self,
         change: DeltaChange,
         staging: &mut StagingArea,
     ) -> Result<DeltaCommit, StorageError> {
         let planned = block_on(ACCESS, async {
-            let found = load(&self.path).await?;
+            let found = load(&self.stores, &self.path).await?;
             let before = match &found {
                 Some(found) => change.marks.last_commit(found).await?,
                 None => None,
@@ -92,7 +92,7 @@ impl DeltaSinkTable {
 
     pub(super) fn cannot_commit(&self, error: CommitError) -> StorageError {
         match error {
-            CommitError::Refused(why) => StorageError::sink(&self.sink, why),
+            CommitError::Rejected(why) => StorageError::sink(&self.sink, why),
             CommitError::Library(error) => self.failed(error),
             CommitError::Engine(error) => error,
         }
@@ -108,9 +108,11 @@ impl DeltaSinkTable {
         let (path, file) = staging.create()?;
         write_synced(file, &entry.text).map_err(StorageError::io("write", &self.path))?;
 
-        let (storage, files) = (storage(&self.path), change.placed());
+        let storage = storage(&self.stores, &self.path);
+        let files = change.placements();
         if runi_io::path::remote_address(&self.path).is_some() {
             staging.uploaded(Box::new(UploadedFiles {
+                stores: self.stores.clone(),
                 table: self.path.clone(),
                 files: files.clone(),
             }));
@@ -153,15 +155,20 @@ impl TableStep {
     /// The staged files.
     pub(crate) fn staged(&self) -> Vec<PathBuf> {
         self.change
-            .placed()
+            .placements()
             .into_iter()
             .map(|(staged, _)| staged)
             .chain([self.entry.clone()])
             .collect()
     }
 
-    /// Adapts the paths after the workspace was moved. On another disk, its files are copies.
-    pub(crate) fn relocate(&mut self, from: &Path, to: &Path) -> Result<(), StorageError> {
+    /// Updates the paths after the workspace was moved. Across file systems, its files are copies.
+    pub(crate) fn relocate(
+        &mut self,
+        stores: &ObjectStores,
+        from: &Path,
+        to: &Path,
+    ) -> Result<(), StorageError> {
         let DeltaChange {
             files,
             table,
@@ -184,29 +191,36 @@ impl TableStep {
         }
 
         if let Some(EntryId::File(previous)) = &mut self.previous
-            && let Some(EntryId::File(found)) = entry_before(&*storage(&table.path), self.version)?
+            && let Some(EntryId::File(found)) =
+                entry_before(&*storage(stores, &table.path), self.version)?
         {
-            previous.follow(Some(found));
+            previous.adopt_copy(Some(found));
         }
         Ok(())
     }
 
-    /// Adds the commit to the log, unless this has already been done, or the table does not accept
-    /// it any more.
-    pub(crate) fn publish(&self) -> Result<CommitOutcome, StorageError> {
-        let (storage, files) = (storage(self.table()), self.change.placed());
-        let (mut version, mut is_next) = (self.version, self.follows_the_log(&*storage)?);
-        for _ in 0..TRIES {
-            if is_next && storage.place(&files)? && storage.commit(version, &self.entry, &files)? {
+    /// Adds the commit to the log, unless it is already there or conflicts with another writer.
+    pub(crate) fn commit(mut self, stores: &ObjectStores) -> Result<CommitOutcome, StorageError> {
+        self.change.table.stores = stores.clone();
+
+        let storage = storage(stores, self.table());
+        let files = self.change.placements();
+        let mut version = self.version;
+        let mut is_next = self.is_log_unchanged(&*storage)?;
+        for _ in 0..MAX_ATTEMPTS {
+            if is_next
+                && storage.place_files(&files)?
+                && storage.commit(version, &self.entry, &files)?
+            {
                 return self.complete(&*storage, version);
             }
 
-            let looked = block_on(ACCESS, self.look(&files))?;
-            match looked.map_err(|error| self.change.table.failed(error))? {
+            let state = block_on(ACCESS, self.inspect_conflict(&files))?;
+            match state.map_err(|error| self.change.table.failed(error))? {
                 ConflictState::Committed(version) => return self.complete(&*storage, version),
-                ConflictState::Refused(why) => {
+                ConflictState::Conflict(why) => {
                     storage.withdraw(&files)?;
-                    return Ok(CommitOutcome::refused(why));
+                    return Ok(CommitOutcome::conflict(why));
                 }
                 ConflictState::Deleted => {
                     storage.withdraw(&files)?;
@@ -215,9 +229,9 @@ impl TableStep {
                 ConflictState::Next(entry) => {
                     storage.create_log()?;
                     temp::remove(&self.entry)?;
-                    // Staged files are in a hidden directory of their place.
-                    let place = self.entry.ancestors().nth(2).unwrap_or(self.table());
-                    create_in(place, |_| {
+                    // Staged files are in a hidden subdirectory of their target directory.
+                    let target_dir = self.entry.ancestors().nth(2).unwrap_or(self.table());
+                    create_in(target_dir, |_| {
                         OpenOptions::new()
                             .create_new(true)
                             .write(true)
@@ -232,13 +246,13 @@ impl TableStep {
 
         let busy = io::Error::new(
             io::ErrorKind::ResourceBusy,
-            "other programs change the table all the time",
+            "too many concurrent commits to the table",
         );
         Err(StorageError::io("write", self.table())(busy))
     }
 
     /// Whether the table is as it was when the commit was planned.
-    fn follows_the_log(&self, storage: &dyn TableStorage) -> Result<bool, StorageError> {
+    fn is_log_unchanged(&self, storage: &dyn TableStorage) -> Result<bool, StorageError> {
         if self.version == 0 {
             storage.is_new()
         } else {
@@ -259,19 +273,20 @@ impl TableStep {
             is_stream: self.change.is_stream,
         };
         if checkpoints.is_due(version) {
-            let created = block_on(ACCESS, checkpoints.create(self.table(), version));
+            let stores = &self.change.table.stores;
+            let created = block_on(ACCESS, checkpoints.create(stores, self.table(), version));
             let created = created
                 .and_then(|created| created.map_err(|error| self.change.table.failed(error)));
             if let Err(error) = created.and_then(|()| storage.remove_parts(version)) {
                 tracing::warn!(table = %self.table().display(), %error, "cannot write a checkpoint");
             }
         }
-        Ok(CommitOutcome::Published)
+        Ok(CommitOutcome::Committed)
     }
 
-    async fn look(&self, files: &[FilePlacement]) -> DeltaResult<ConflictState> {
+    async fn inspect_conflict(&self, files: &[FilePlacement]) -> DeltaResult<ConflictState> {
         let DeltaChange { table, marks, .. } = &self.change;
-        let found = load(&table.path).await?;
+        let found = load(&table.stores, &table.path).await?;
         let last = match &found {
             Some(found) => marks.last_commit(found).await?,
             None => None,
@@ -289,35 +304,33 @@ impl TableStep {
             return Ok(ConflictState::Committed(version));
         }
 
-        let storage = storage(&table.path);
+        let storage = storage(&table.stores, &table.path);
         let is_lost =
             |(staged, name): &FilePlacement| !staged.exists() && !storage.has(name).unwrap_or(true);
-        let is_unchanged = next == self.version && self.follows_the_log(&*storage).unwrap_or(false);
+        let is_unchanged =
+            next == self.version && self.is_log_unchanged(&*storage).unwrap_or(false);
         Ok(if files.iter().any(is_lost) {
             ConflictState::Deleted
         } else if last != self.before || (self.change.needs_same_version() && !is_unchanged) {
-            ConflictState::Refused(CHANGED.to_owned())
+            ConflictState::Conflict(CHANGED.to_owned())
         } else {
             match self.change.entry(found.as_ref()).await {
                 Ok(entry) => ConflictState::Next(entry),
-                // The reason would be that somebody else has rewritten the table, but this has just
-                // happened.
-                Err(CommitError::Refused(_)) if self.change.replaces_rows() => {
-                    ConflictState::Refused(CHANGED.to_owned())
+                // Report a concurrent change, rather than an earlier rewrite of the table.
+                Err(CommitError::Rejected(_)) if self.change.replaces_rows() => {
+                    ConflictState::Conflict(CHANGED.to_owned())
                 }
-                Err(CommitError::Refused(why)) => {
-                    ConflictState::Refused(format!("was not written: {why}"))
+                Err(CommitError::Rejected(why)) => {
+                    ConflictState::Conflict(format!("was not written: {why}"))
                 }
                 Err(CommitError::Library(error)) => return Err(error),
-                Err(CommitError::Engine(error)) => {
-                    return Err(DeltaTableError::generic(error.to_string()));
-                }
+                Err(CommitError::Engine(error)) => return Err(wrapped(error)),
             }
         })
     }
 
-    /// The version of this commit, if its entry is still in the log. Somebody else may have added
-    /// others since.
+    /// The version of this commit, if its entry is still in the log. Other writers may have added
+    /// entries since.
     async fn committed(&self, found: Option<&DeltaTable>, next: u64) -> DeltaResult<Option<u64>> {
         let Some(found) = found else { return Ok(None) };
         for version in self.version..next {

@@ -18,13 +18,11 @@ pub(super) const RETENTION: [&str; 2] = [
     "delta.deletedFileRetentionDuration",
 ];
 
-/// Fails if the table asks to keep its versions for a time that the library cannot read. It would
-/// use its default, which may be shorter.
+/// Fails if delta-rs cannot parse the table's retention periods. It would fall back to its
+/// defaults, which may be shorter.
 pub(super) fn check_retention(table: &DeltaTable) -> DeltaResult<()> {
-    let (config, properties) = (
-        table.snapshot()?.table_config(),
-        table.snapshot()?.metadata().configuration(),
-    );
+    let config = table.snapshot()?.table_config();
+    let properties = table.snapshot()?.metadata().configuration();
     for (key, time) in RETENTION.into_iter().zip([
         config.log_retention_duration,
         config.deleted_file_retention_duration,
@@ -38,8 +36,8 @@ pub(super) fn check_retention(table: &DeltaTable) -> DeltaResult<()> {
     Ok(())
 }
 
-/// The files that no version needs which was current within the time `keep`. `None` is the time
-/// that the table itself asks for.
+/// The files that no version within the retention period `keep` needs. `None` uses the table's own
+/// period.
 pub(super) async fn outdated(
     table: &DeltaTable,
     keep: Option<Duration>,
@@ -66,7 +64,8 @@ pub(super) async fn outdated(
         .with_enforce_retention_duration(false)
         .await?;
 
-    // The library compares paths as text, so it takes a file with an absolute path for an orphan.
+    // delta-rs compares paths as strings, so it mistakes a file with an absolute path for an
+    // orphan.
     let mut needed = removed_since(table, before).await?;
     needed.insert_version(table.snapshot()?);
     let mut files = found.files_deleted;
@@ -74,7 +73,7 @@ pub(super) async fn outdated(
     // A file is found once for each vector that it has had.
     files.sort_unstable();
     files.dedup();
-    // The library leaves out directories that start with `_`.
+    // delta-rs skips directories that start with `_`.
     files.extend(
         sink_checkpoint::outdated(table, before)
             .await?

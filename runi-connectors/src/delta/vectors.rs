@@ -1,4 +1,5 @@
-//! Removes rows without writing their files again: a deletion vector tells readers to skip them.
+//! Merge-on-read deletes: a deletion vector tells readers to skip rows, without rewriting their
+//! file.
 
 use super::DeltaSinkTable;
 use super::data_file::add_action;
@@ -21,8 +22,7 @@ const PROPERTY: &str = "delta.enableDeletionVectors";
 
 const FEATURE: &str = "deletionVectors";
 
-/// A file is written again when more than one of this many rows is deleted, so that readers do not
-/// waste much time.
+/// A file is rewritten once more than one in this many of its rows is deleted, to keep reads fast.
 const DELETED_SHARE: usize = 4;
 
 /// The new vectors of a commit.
@@ -58,9 +58,9 @@ impl DeletionVectors {
     }
 }
 
-/// Statistics that say that the lowest or the highest value may be in a deleted row. `None` if they
-/// lack the number of rows, which the protocol demands. This edits the text, because a parser would
-/// round decimals.
+/// Sets `tightBounds` to false, because a bound may come from a deleted row. Returns `None` if the
+/// statistics lack the row count that the protocol requires. This edits the text, because a parser
+/// would round decimals.
 fn with_wide_bounds(text: &str, rows: usize) -> Option<String> {
     let parse = |text: &str| serde_json::from_str::<Map<String, Value>>(text).ok();
     let edited = match parse(text)?.contains_key("tightBounds") {
@@ -75,8 +75,8 @@ fn with_wide_bounds(text: &str, rows: usize) -> Option<String> {
 }
 
 impl DeltaSinkTable {
-    /// Writes vectors for the rows that were found in these files. Leaves out the files that should
-    /// be written again.
+    /// Writes deletion vectors for the matched rows, skipping files that should be rewritten
+    /// instead.
     pub(super) fn vectors(
         &self,
         state: &DeltaTableState,

@@ -1,7 +1,7 @@
-//! Gives the columns of a table wider types.
+//! Widens the column types of a table.
 //!
-//! The protocol has a feature for tables whose files have earlier types, but many programs cannot
-//! read such tables. So all files are written again.
+//! The protocol has a type widening feature, but many readers do not support it, so all files are
+//! rewritten.
 
 use super::DeltaSinkTable;
 use super::commit::CommitError;
@@ -23,7 +23,7 @@ pub(super) struct WidenedTable {
     pub(super) table: DeltaSinkTable,
     /// The names of these columns.
     pub(super) columns: Vec<String>,
-    /// The files to write again, each on its own.
+    /// The files to rewrite, one per group.
     pub(super) groups: Vec<Vec<ListedFile>>,
 }
 
@@ -34,13 +34,13 @@ impl DeltaSinkTable {
         state: &DeltaTableState,
         contract: &Contract,
     ) -> Result<WidenedTable, CommitError> {
-        let refused = CommitError::Refused;
+        let rejected = CommitError::Rejected;
         let fields = columns::delta_fields(&contract_schema(contract))
-            .map_err(|error| refused(error.to_string()))?;
+            .map_err(|error| rejected(error.to_string()))?;
         let wanted: StructType = schema_of(&fields, &[])
             .as_ref()
             .try_into_kernel()
-            .map_err(|error| refused(error.to_string()))?;
+            .map_err(|error| rejected(error.to_string()))?;
 
         let columns: Vec<String> = wider(&fields, &state.snapshot().arrow_schema())
             .map(|(field, _)| field.name().clone())
@@ -49,7 +49,7 @@ impl DeltaSinkTable {
             .iter()
             .find(|column| self.partitioned_by.contains(column))
         {
-            return Err(refused(format!(
+            return Err(rejected(format!(
                 "`{column}` divides the table into partitions, so it keeps its type; write to a \
                  new table"
             )));
@@ -71,7 +71,7 @@ impl DeltaSinkTable {
             None => column.clone(),
         };
         let schema = StructType::try_new(state.schema().fields().map(field))
-            .map_err(|error| refused(error.to_string()))?;
+            .map_err(|error| rejected(error.to_string()))?;
 
         // All files are replaced, and so the columns are, too.
         Ok(WidenedTable {
@@ -100,7 +100,7 @@ fn wider<'a>(
     })
 }
 
-/// Refuses rows with wider types than the table has, and says how it gets them.
+/// Rejects a sink with wider types than the table, and suggests `runi table widen`.
 pub(super) fn check_types(
     spec: &SinkSpec<'_>,
     fields: &[FieldRef],
@@ -111,7 +111,7 @@ pub(super) fn check_types(
         .iter()
         .find(|(key, _)| key == CONTRACT)
         .and_then(|(_, id)| id.split('@').next());
-    let Some(contract) = contract.filter(|_| spec.mode.keeps_rows()) else {
+    let Some(contract) = contract.filter(|_| spec.mode.is_incremental()) else {
         return Ok(());
     };
 

@@ -1,4 +1,4 @@
-//! The clients of one connection: their settings, their errors, and questions about topics.
+//! The Kafka clients of one connection: configuration, errors and metadata requests.
 
 use super::registry::SchemaRegistry;
 use rdkafka::config::{FromClientConfigAndContext, RDKafkaLogLevel};
@@ -8,7 +8,7 @@ use rdkafka::producer::{BaseProducer, DeliveryResult, ProducerContext};
 use rdkafka::{ClientConfig, ClientContext, Offset, TopicPartitionList};
 use runi_http::RetryPolicy;
 use runi_io::source::PartitionOffsets;
-use runi_io::{LATER, StorageError};
+use runi_io::{RETRY_HINT, StorageError};
 use runi_model::diagnostics::kafka::{ACCESS_DENIED, BROKERS_UNREACHABLE, NO_TLS};
 use runi_model::ir::KafkaUrl;
 use runi_model::lock;
@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 const METADATA_RETRY: RetryPolicy = RetryPolicy::exponential(Duration::from_millis(300));
 const METADATA_ATTEMPTS: usize = 6;
 
-/// Brokers that all refuse connections get this time to come back.
+/// The grace period for a restart when all brokers are down.
 pub(super) const RESTART: Duration = Duration::from_millis(1500);
 
 /// Collects what librdkafka reports, which it would print otherwise.
@@ -36,7 +36,7 @@ pub(super) struct ReportedErrors {
     /// Why the last login has failed.
     pub(super) denial: Option<String>,
     pub(super) all_are_down: bool,
-    /// The offset at which the last partition that has ended did so.
+    /// The offset of the most recent end-of-partition event.
     pub(super) end: Option<u64>,
     /// The first message that was not delivered.
     pub(super) undelivered: Option<KafkaError>,
@@ -58,17 +58,17 @@ impl ClientContext for ClientEvents {
             }
             Some(Code::AllBrokersDown) => reported.all_are_down = true,
             Some(Code::Authentication | Code::SaslAuthenticationFailed) => {
-                reported.denial = Some(short(reason))
+                reported.denial = Some(without_state(reason))
             }
             // The consumer needs the name of a group, but never uses it.
             Some(Code::GroupAuthorizationFailed) => {}
-            _ => reported.reason = Some(short(reason)),
+            _ => reported.reason = Some(without_state(reason)),
         }
     }
 }
 
-/// Without the state of the connection, which librdkafka adds at the end.
-fn short(reason: &str) -> String {
+/// Strips the connection state that librdkafka appends to an error.
+fn without_state(reason: &str) -> String {
     reason.split(" (after ").next().unwrap_or(reason).to_owned()
 }
 
@@ -90,11 +90,11 @@ impl ProducerContext for ClientEvents {
 pub(super) struct KafkaCluster {
     connection: String,
     pub(super) brokers: KafkaUrl,
-    /// It has the password.
+    /// The client configuration, including the password.
     config: ClientConfig,
-    /// It never fetches messages, because a question would wait behind each fetch on the same
+    /// Only used for metadata, because a request would queue behind each fetch on the same
     /// connection.
-    asker: BaseConsumer<ClientEvents>,
+    metadata_client: BaseConsumer<ClientEvents>,
     pub(super) producer: Mutex<Option<BaseProducer<ClientEvents>>>,
     pub(super) registry: Option<Arc<SchemaRegistry>>,
 }
@@ -153,26 +153,26 @@ impl KafkaCluster {
             );
         }
         if brokers.tls {
-            // The OpenSSL in this program does not know where the system has its certificates.
+            // The bundled OpenSSL does not know where the system keeps its certificates.
             config.set(
                 "ssl.ca.location",
                 std::env::var("SSL_CERT_FILE").unwrap_or_else(|_| "probe".to_owned()),
             );
         }
 
-        let asker = client(&config, &[("isolation.level", "read_committed")])?;
+        let metadata_client = client(&config, &[("isolation.level", "read_committed")])?;
         let (connection, brokers) = (connection.to_owned(), brokers.clone());
         Ok(Self {
             connection,
             brokers,
             config,
-            asker,
+            metadata_client,
             producer: Mutex::default(),
             registry,
         })
     }
 
-    /// Another client, with these further settings.
+    /// Creates another client with these additional settings.
     pub(super) fn client<T: FromClientConfigAndContext<ClientEvents>>(
         &self,
         settings: &[(&str, &str)],
@@ -188,14 +188,14 @@ impl KafkaCluster {
     ) -> StorageError {
         let ReportedErrors { reason, denial, .. } = std::mem::take(&mut *lock(&events.0));
         let code = error.and_then(KafkaError::rdkafka_error_code);
-        let lacks_right = code.filter(|code| {
+        let unauthorized = code.filter(|code| {
             matches!(
                 code,
                 Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed
             )
         });
         let connection = &self.connection;
-        if let Some(why) = denial.or_else(|| lacks_right.map(|code| code.to_string())) {
+        if let Some(why) = denial.or_else(|| unauthorized.map(|code| code.to_string())) {
             let message = format!(
                 "the brokers of `{connection}` deny access: {why}; correct the user or its \
                  password, or give it the right"
@@ -204,26 +204,29 @@ impl KafkaCluster {
         }
         let why = reason
             .or_else(|| code.map(|code| code.to_string()))
-            .unwrap_or_else(|| "they do not answer".to_owned());
+            .unwrap_or_else(|| "they do not respond".to_owned());
         let message = format!(
             "cannot use the brokers of `{connection}`: {why}; correct its `url` in `Runi.toml`, \
-             or {LATER}"
+             or {RETRY_HINT}"
         );
         StorageError::environment(BROKERS_UNREACHABLE.id, message)
     }
 
-    /// Repeats a question until the brokers answer it, or until waiting is useless.
-    fn ask<T>(&self, question: impl Fn(Duration) -> KafkaResult<T>) -> Result<T, StorageError> {
-        let (events, start, mut last) = (self.asker.context(), Instant::now(), None);
+    /// Retries a metadata request until it succeeds, or until a retry cannot help.
+    fn request_metadata<T>(
+        &self,
+        request: impl Fn(Duration) -> KafkaResult<T>,
+    ) -> Result<T, StorageError> {
+        let (events, start, mut last) = (self.metadata_client.context(), Instant::now(), None);
         for timeout in METADATA_RETRY.backoff().take(METADATA_ATTEMPTS) {
-            let asked = Instant::now();
-            let answer = question(timeout);
-            while self.asker.poll(Duration::ZERO).is_some() {}
+            let sent_at = Instant::now();
+            let response = request(timeout);
+            while self.metadata_client.poll(Duration::ZERO).is_some() {}
             let mut reported = lock(&events.0);
-            let error = match answer {
-                Ok(answer) => {
+            let error = match response {
+                Ok(response) => {
                     *reported = ReportedErrors::default();
-                    return Ok(answer);
+                    return Ok(response);
                 }
                 Err(error) => last.insert(error),
             };
@@ -233,14 +236,15 @@ impl KafkaCluster {
                 break;
             }
             drop(reported);
-            std::thread::sleep((timeout / 4).saturating_sub(asked.elapsed()));
+            std::thread::sleep((timeout / 4).saturating_sub(sent_at.elapsed()));
         }
         Err(self.failure(last.as_ref(), events))
     }
 
-    /// The names of all topics, except for those of Kafka itself and of its tools.
+    /// The names of all topics, except internal ones.
     pub(super) fn topics(&self) -> Result<Vec<String>, StorageError> {
-        let metadata = self.ask(|timeout| self.asker.fetch_metadata(None, timeout))?;
+        let metadata =
+            self.request_metadata(|timeout| self.metadata_client.fetch_metadata(None, timeout))?;
         let mut names: Vec<String> = metadata
             .topics()
             .iter()
@@ -251,10 +255,10 @@ impl KafkaCluster {
         Ok(names)
     }
 
-    /// `None` if the topic does not exist.
+    /// The partition IDs of a topic, or `None` if it does not exist.
     pub(super) fn partitions(&self, topic: &str) -> Result<Option<Vec<i32>>, StorageError> {
-        self.ask(|timeout| {
-            let metadata = self.asker.fetch_metadata(Some(topic), timeout)?;
+        self.request_metadata(|timeout| {
+            let metadata = self.metadata_client.fetch_metadata(Some(topic), timeout)?;
             let Some(found) = metadata.topics().first() else {
                 return Ok(None);
             };
@@ -272,7 +276,7 @@ impl KafkaCluster {
         })
     }
 
-    /// Where each partition ends. An open transaction holds the end back.
+    /// The last stable offset of each partition, which an open transaction holds back.
     pub(super) fn ends(
         &self,
         topic: &str,
@@ -309,16 +313,16 @@ impl KafkaCluster {
         partitions: &[i32],
         bound: Offset,
     ) -> Result<BTreeMap<i32, u64>, StorageError> {
-        self.ask(|timeout| {
+        self.request_metadata(|timeout| {
             let mut list = TopicPartitionList::new();
             partitions
                 .iter()
                 .try_for_each(|partition| list.add_partition_offset(topic, *partition, bound))?;
 
-            // The protocol has special times for both bounds, so one request to each broker is
+            // The protocol has special timestamps for both bounds, so one request per broker is
             // enough.
-            let answer = self.asker.offsets_for_times(list, timeout)?;
-            let elements = answer.elements();
+            let response = self.metadata_client.offsets_for_times(list, timeout)?;
+            let elements = response.elements();
             let offsets = elements.iter().map(|element| {
                 element.error()?;
                 let offset = element
@@ -346,7 +350,7 @@ fn client<T: FromClientConfigAndContext<ClientEvents>>(
     config
         .create_with_context(ClientEvents::default())
         .map_err(|error| {
-            // The error for a setting has its value, which may be the password.
+            // A configuration error includes the value, which may be the password.
             let why = if let KafkaError::ClientConfig(_, _, name, _) = &error {
                 format!("`{name}` is invalid")
             } else {
@@ -354,7 +358,7 @@ fn client<T: FromClientConfigAndContext<ClientEvents>>(
             };
             StorageError::environment(
                 BROKERS_UNREACHABLE.id,
-                format!("cannot start a client for Kafka: {why}"),
+                format!("cannot start a Kafka client: {why}"),
             )
         })
 }

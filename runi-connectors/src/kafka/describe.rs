@@ -1,23 +1,41 @@
-//! Describes the messages of topics, for commands that make contracts.
+//! Describes the messages of a topic, for generating contracts.
 
+use super::KafkaConnector;
 use super::decode::{BUILT_IN, FetchedMessages, WriterSchema};
 use super::read::TopicLog;
 use super::registry::RegisteredSchema;
-use super::{KafkaConnector, TopicDescription};
 use runi_io::StorageError;
+use runi_io::connector::{DiscoveredDatasets, SchemaDiscovery, TopicDescription};
 use runi_model::ir::{DataLocation, MessageFormat, TopicOptions};
 
-impl KafkaConnector {
-    /// The names of the topics of a connection, except for those that start with `_`.
-    ///
-    /// # Errors
-    /// When the environment has no such connection, or its brokers cannot be used.
-    pub fn topics(&self, connection: &str) -> Result<Vec<String>, StorageError> {
-        self.cluster(connection)?.topics()
+impl SchemaDiscovery for KafkaConnector {
+    /// Without `names`, lists the topics that do not start with `_`.
+    fn discover(
+        &self,
+        any: &DataLocation,
+        names: &[String],
+    ) -> Result<DiscoveredDatasets, StorageError> {
+        if !names.is_empty() {
+            return Ok(DiscoveredDatasets::Topics(names.to_vec()));
+        }
+
+        let cluster = self.cluster(&super::topic(any)?.connection)?;
+        cluster.topics().map(DiscoveredDatasets::Topics)
     }
 
-    /// The place of a topic, with the format of its newest schema. Without a schema, this is JSON.
-    /// `None` if the name is invalid.
+    fn describe_topic(
+        &self,
+        any: &DataLocation,
+        topic: &str,
+        sample: usize,
+    ) -> Result<TopicDescription, StorageError> {
+        self.describe(&super::topic(any)?.connection, topic, sample)
+    }
+}
+
+impl KafkaConnector {
+    /// The location of a topic, with the format of its latest schema, or JSON if it has none.
+    /// Returns `None` if the name is invalid.
     ///
     /// # Errors
     /// When the environment has no such connection, or its registry cannot be used.
@@ -37,13 +55,9 @@ impl KafkaConnector {
         .at(&self.cluster(connection)?.brokers, topic))
     }
 
-    /// The newest schema of a topic. If it has none for Avro or Protobuf, its oldest `rows` JSON
+    /// The latest Avro or Protobuf schema of a topic. Without one, samples its oldest `rows` JSON
     /// objects.
-    ///
-    /// # Errors
-    /// As [`KafkaConnector::topics`] and [`KafkaConnector::location`], and when the topic does not
-    /// exist.
-    pub fn describe(
+    fn describe(
         &self,
         connection: &str,
         topic: &str,
@@ -84,7 +98,7 @@ impl KafkaConnector {
                 TopicLog::new(self.cluster(connection)?, topic, topic).sample(
                     |messages: &FetchedMessages| {
                         for object in messages.json_objects().take(left) {
-                            // A line end can only be space between the parts of a valid object.
+                            // In valid JSON, a line break can only be whitespace between tokens.
                             lines.extend(object.iter().map(|byte| {
                                 if matches!(byte, b'\n' | b'\r') {
                                     b' '

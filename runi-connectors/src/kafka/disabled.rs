@@ -2,10 +2,10 @@
 
 mod types;
 
-pub use types::{KafkaLogin, TopicDescription};
+pub use types::KafkaLogin;
 
 use runi_io::StorageError;
-use runi_io::connector::{Connector, DeliveryGuarantee};
+use runi_io::connector::{Connector, DeliveryGuarantee, DiscoveredDatasets, SchemaDiscovery};
 use runi_io::secret::SecretOrigins;
 use runi_io::sink::{CommitOutcome, SinkSpec, SinkWriter, TransactionalSink};
 use runi_io::source::{LogConnection, LogSource, OpenSource, ReadOptions, Source, SourceSpec};
@@ -30,19 +30,7 @@ impl KafkaConnector {
 
     /// # Errors
     /// Always.
-    pub fn topics(&self, _: &str) -> Result<Vec<String>, StorageError> {
-        Err(MISSING.into())
-    }
-
-    /// # Errors
-    /// Always.
     pub fn location(&self, _: &str, _: &str) -> Result<Option<DataLocation>, StorageError> {
-        Err(MISSING.into())
-    }
-
-    /// # Errors
-    /// Always.
-    pub fn describe(&self, _: &str, _: &str, _: usize) -> Result<TopicDescription, StorageError> {
         Err(MISSING.into())
     }
 }
@@ -53,12 +41,19 @@ impl From<KafkaConnector> for Connector {
         Self::new(KAFKA, |location| location.scheme() == Some(KAFKA))
             .with_source(inner.clone())
             .with_log(inner.clone())
+            .with_discovery(inner.clone())
             .with_sink(inner, DeliveryGuarantee::AtLeastOnce)
     }
 }
 
 impl Source for KafkaConnector {
     fn read(&self, _: &SourceSpec<'_>, _: &ReadOptions) -> Result<OpenSource, StorageError> {
+        Err(MISSING.into())
+    }
+}
+
+impl SchemaDiscovery for KafkaConnector {
+    fn discover(&self, _: &DataLocation, _: &[String]) -> Result<DiscoveredDatasets, StorageError> {
         Err(MISSING.into())
     }
 }

@@ -1,5 +1,4 @@
-//! A consumer that fetches ahead in all partitions, and hands out the messages of one range at a
-//! time.
+//! A consumer that prefetches from all partitions, and returns one offset range at a time.
 
 use super::client::{ClientEvents, KafkaCluster, RESTART, ReportedErrors};
 use super::decode::FetchedMessages;
@@ -37,7 +36,7 @@ const SETTINGS: &[(&str, &str)] = &[
 const FETCH_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) struct MessageFetcher {
-    /// They come first, because their queues must be dropped before the consumer.
+    /// Declared first, because their queues must be dropped before the consumer.
     cursors: BTreeMap<i32, PartitionCursor>,
     consumer: Arc<BaseConsumer<ClientEvents>>,
     cluster: Arc<KafkaCluster>,
@@ -55,8 +54,7 @@ struct PartitionCursor {
 }
 
 impl MessageFetcher {
-    /// Uses `earlier` again if it has stopped where the ranges start, so that the messages which it
-    /// has fetched ahead are not lost.
+    /// Reuses `earlier` if it stopped where the ranges start, to keep its prefetched messages.
     pub(super) fn at(
         cluster: &Arc<KafkaCluster>,
         topic: &str,
@@ -74,7 +72,7 @@ impl MessageFetcher {
             if offsets.iter().all(|(partition, range)| {
                 range.is_empty() || starts.get(partition) == Some(&range.start)
             }) {
-                // The brokers may have been away since the last read, and be back now.
+                // The brokers may have gone down and recovered since the last read.
                 while earlier.consumer.poll(Duration::ZERO).is_some() {}
                 *lock(&earlier.consumer.context().0) = ReportedErrors::default();
                 return Ok(earlier);
@@ -178,12 +176,12 @@ impl MessageFetcher {
                     let message = format!(
                         "partition {partition} of the topic `{topic}` does not have the offset \
                          {} any more, so messages would be missing; `runi run --accept-gaps` \
-                         goes on with what the topic has now",
+                         continues with what the topic has now",
                         cursor.next
                     );
                     return Err(StorageError::environment(OFFSETS_GONE.id, message));
                 }
-                // librdkafka repeats what may work later. After other errors, it could skip
+                // librdkafka retries transient errors itself. After any other, it could skip
                 // messages.
                 Some(Err(error)) => return Err(cluster.failure(Some(&error), events)),
                 None => {

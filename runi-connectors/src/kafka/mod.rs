@@ -1,7 +1,7 @@
-//! Topics of Kafka.
+//! Kafka topics as sources and sinks.
 //!
-//! Runi keeps track of the offsets itself, and never joins a consumer group. A sink stages its
-//! messages in a file, and produces them when the run publishes.
+//! Runi tracks offsets itself, and never joins a consumer group. A sink stages its messages in a
+//! file, and produces them at commit.
 
 mod client;
 mod decode;
@@ -14,7 +14,7 @@ mod registry;
 mod types;
 mod write;
 
-pub use types::{KafkaLogin, TopicDescription};
+pub use types::KafkaLogin;
 
 use client::KafkaCluster;
 use produce::ProducePlan;
@@ -31,19 +31,19 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
-/// The brokers of an environment.
+/// The connector for the Kafka clusters of an environment.
 #[derive(Debug)]
 pub struct KafkaConnector {
     logins: BTreeMap<String, KafkaLogin>,
     secrets: SecretOrigins,
     root: PathBuf,
-    /// They stay connected, because a stream needs them for each batch.
+    /// Clients stay connected, because a stream needs them for every batch.
     clusters: Arc<Mutex<BTreeMap<String, Arc<KafkaCluster>>>>,
     snapshots: TopicSnapshots,
 }
 
 impl KafkaConnector {
-    /// `logins` are by the name of their connection. `root` is the workspace.
+    /// Creates the connector. `logins` are keyed by connection name, and `root` is the workspace.
     #[must_use]
     pub fn new(
         logins: BTreeMap<String, KafkaLogin>,
@@ -95,15 +95,16 @@ impl KafkaConnector {
         Ok(new)
     }
 
-    /// The brokers and the name of the topic at an address. A secret only goes to the servers of
-    /// its own connection.
+    /// Resolves a URL to its cluster and topic name. A secret is only sent to the brokers of its
+    /// own connection.
     fn find<'a>(
         &self,
         connection: &str,
         address: &'a str,
     ) -> Result<(Arc<KafkaCluster>, &'a str), StorageError> {
         let name = address.rsplit('/').next().unwrap_or_default();
-        // After a kill, another environment may publish, in which the name means other brokers.
+        // Recovery may run in another environment, where the connection name refers to other
+        // brokers.
         match self
             .logins
             .get(connection)
@@ -137,6 +138,7 @@ impl From<KafkaConnector> for Connector {
         Self::new(KAFKA, |location| location.scheme() == Some(KAFKA))
             .with_source(inner.clone())
             .with_log(inner.clone())
+            .with_discovery(inner.clone())
             .with_sink(inner, DeliveryGuarantee::AtLeastOnce)
     }
 }
@@ -174,7 +176,7 @@ impl TransactionalSink for KafkaConnector {
     fn commit(&self, prepared: Vec<ProducePlan>) -> Vec<Result<CommitOutcome, StorageError>> {
         prepared
             .into_iter()
-            .map(|plan| produce::publish(plan, self))
+            .map(|plan| produce::commit(plan, self))
             .collect()
     }
 }

@@ -27,10 +27,10 @@ const SETTINGS: &[(&str, &str)] = &[
     ("queue.buffering.max.kbytes", "32768"),
 ];
 
-/// How long to wait for the brokers before looking again.
+/// The interval at which delivery reports are polled.
 const PAUSE: Duration = Duration::from_millis(2);
 
-/// All that a publish needs.
+/// A prepared delivery to a Kafka topic.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct ProducePlan {
     pub(super) connection: String,
@@ -45,20 +45,21 @@ pub struct ProducePlan {
     pub(super) batch: String,
 }
 
-pub(super) fn publish(
+pub(super) fn commit(
     plan: ProducePlan,
     kafka: &KafkaConnector,
 ) -> Result<CommitOutcome, StorageError> {
     if plan.messages == 0 {
-        return Ok(CommitOutcome::Published);
+        return Ok(CommitOutcome::Committed);
     }
     let unreadable = || StorageError::io("read", &plan.file);
     let path = runi_state::path_without_links(&kafka.root, &plan.file).map_err(unreadable())?;
 
-    // A journal stays while any of its outputs fails, and each run carries it out again.
+    // A journal is replayed by every run until all of its outputs succeed, so skip messages that
+    // were already produced.
     let receipt = path.with_extension("produced");
     if receipt.exists() {
-        return Ok(CommitOutcome::Published);
+        return Ok(CommitOutcome::Committed);
     }
 
     let is_staged = plan.file.starts_with(".runi/");
@@ -68,7 +69,7 @@ pub(super) fn publish(
         None
     };
     let Some(file) = file else {
-        return Ok(CommitOutcome::refused(
+        return Ok(CommitOutcome::conflict(
             "was not written: its staged messages are gone, or were changed",
         ));
     };
@@ -76,7 +77,7 @@ pub(super) fn publish(
     let (cluster, topic) = kafka.find(&plan.connection, &plan.address)?;
     // This notices dead brokers much sooner than the producer.
     if cluster.partitions(topic)?.is_none() {
-        return Ok(CommitOutcome::refused(
+        return Ok(CommitOutcome::conflict(
             "was not written: the topic was deleted",
         ));
     }
@@ -91,7 +92,7 @@ pub(super) fn publish(
         if let Err(error) = File::create_new(&receipt) {
             tracing::warn!(%error, "cannot note that messages were produced");
         }
-        return Ok(CommitOutcome::Published);
+        return Ok(CommitOutcome::Committed);
     };
 
     match error.rdkafka_error_code() {
@@ -100,14 +101,14 @@ pub(super) fn publish(
             | Code::MessageBatchTooLarge
             | Code::InvalidRecord
             | Code::PolicyViolation),
-        ) => Ok(CommitOutcome::refused(format!(
-            "may have got only some of its messages, because the brokers refuse one: {code}"
+        ) => Ok(CommitOutcome::conflict(format!(
+            "may have got only some of its messages, because the brokers rejected one: {code}"
         ))),
         _ => Err(cluster.failure(Some(&error), producer.context())),
     }
 }
 
-/// Waits until the brokers have confirmed all messages. Returns the first error of Kafka.
+/// Produces all messages and waits for their acknowledgements. Returns the first Kafka error.
 fn produce(
     producer: &BaseProducer<ClientEvents>,
     topic: &str,

@@ -17,10 +17,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
-/// The time between two questions for new messages.
+/// The interval at which the brokers are polled for new messages.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Brokers do not tell the size of a range, so progress counts this many bytes for each offset.
+/// The assumed size of a message for progress reports, because brokers do not report the size of a
+/// range.
 const GUESSED_BYTES: u64 = 128;
 
 /// What the open readers of one run read, by topic address.
@@ -29,7 +30,7 @@ pub(super) type TopicSnapshots = Mutex<BTreeMap<String, Weak<TopicSnapshot>>>;
 /// A run may read a source twice, and must get the same messages.
 pub(super) struct TopicSnapshot {
     offsets: PartitionOffsets,
-    /// The [`FetchedMessages::outline`] of each piece.
+    /// The [`FetchedMessages::offsets_hash`] of each piece.
     pieces: Mutex<Vec<u64>>,
 }
 
@@ -38,7 +39,7 @@ pub(super) struct TopicLog {
     cluster: Arc<KafkaCluster>,
     topic: String,
     source: String,
-    /// It goes on fetching while no reader has it.
+    /// Keeps prefetching while no reader uses it.
     idle: Arc<Mutex<Option<MessageFetcher>>>,
     last: Arc<Mutex<Weak<TopicSnapshot>>>,
 }
@@ -69,8 +70,8 @@ impl TopicLog {
             .unwrap_or_default()
     }
 
-    /// Reads all that the topic has now, or that it had when another open reader started. As in a
-    /// file, the first messages tell the drift.
+    /// Reads the whole topic as of now, or as of the start of another open reader. As with a file,
+    /// the first messages determine the drift.
     pub(super) fn read_all(
         &self,
         snapshots: &TopicSnapshots,
@@ -89,7 +90,7 @@ impl TopicLog {
         let mut pass = SnapshotPass::new(
             self,
             snapshot,
-            FetchedMessages::like(spec.contract, options),
+            FetchedMessages::for_source(spec.contract, options),
         );
         pass.first = pass.next()?;
         self.open(spec, pass, options)
@@ -107,7 +108,7 @@ impl TopicLog {
         let mut pass = SnapshotPass::new(
             self,
             Arc::new(snapshot),
-            FetchedMessages::like(None, &ReadOptions::default()),
+            FetchedMessages::for_source(None, &ReadOptions::default()),
         );
         while pass.next()?.is_some_and(|messages| each(&messages)) {}
         Ok(())
@@ -126,7 +127,8 @@ impl TopicLog {
             pass.first.as_ref(),
             options,
         )?;
-        let (schema, total) = (decoder.schema(), size(&pass.snapshot.offsets));
+        let schema = decoder.schema();
+        let total = size(&pass.snapshot.offsets);
         let reader = TopicReader {
             decoder: Arc::new(decoder),
             pass: Mutex::new((pass, 0)),
@@ -189,7 +191,7 @@ impl LogConnection for TopicLog {
             SnapshotPass::new(
                 self,
                 snapshot,
-                FetchedMessages::like(spec.contract, options),
+                FetchedMessages::for_source(spec.contract, options),
             ),
             options,
         )
@@ -212,8 +214,8 @@ struct SnapshotPass {
     log: TopicLog,
     snapshot: Arc<TopicSnapshot>,
     left: PartitionOffsets,
-    /// Only from the first message to the last one. An error drops it, so that the next read starts
-    /// anew.
+    /// Held from the first message to the last. An error drops it, so that the next read starts
+    /// fresh.
     fetcher: Option<MessageFetcher>,
     /// Each piece starts as a copy of this.
     empty: FetchedMessages,
@@ -247,12 +249,12 @@ impl SnapshotPass {
             return Ok(Some(first));
         }
         let next = self.fetch()?;
-        let outline = next.as_ref().map_or(0, FetchedMessages::outline);
+        let offsets_hash = next.as_ref().map_or(0, FetchedMessages::offsets_hash);
 
         let mut known = lock(&self.snapshot.pieces);
         match known.get(self.pieces) {
-            None => known.push(outline),
-            Some(same) if *same == outline => {}
+            None => known.push(offsets_hash),
+            Some(same) if *same == offsets_hash => {}
             // Compaction has removed a message since the first pass.
             Some(_) => {
                 return Err(StorageError::Changed {
@@ -264,7 +266,7 @@ impl SnapshotPass {
 
         if let Some(messages) = &next {
             self.hasher
-                .update(&outline.to_le_bytes())
+                .update(&offsets_hash.to_le_bytes())
                 .update(messages.bytes());
             self.pieces += 1;
             self.bytes += messages.bytes().len() as u64;
@@ -311,7 +313,7 @@ impl SnapshotPass {
 
 struct TopicReader {
     decoder: Arc<MessageDecoder>,
-    /// With the position of the next piece.
+    /// The pass, and the sequence number of the next piece.
     pass: Mutex<(SnapshotPass, u64)>,
     done: AtomicU64,
     total: u64,
@@ -348,7 +350,7 @@ impl SourceReader for TopicReader {
         self.decoder.late_drift()
     }
 
-    fn position(&self) -> (u64, u64) {
+    fn progress(&self) -> (u64, u64) {
         (self.done.load(Relaxed), self.total)
     }
 }

@@ -1,10 +1,11 @@
-//! A client for schema registries with the interface of Confluent.
+//! A client for the [Confluent Schema Registry
+//! API](https://docs.confluent.io/platform/current/schema-registry/develop/api.html).
 
 use super::decode::WriterSchema;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use runi_http::ClientBuilder;
-use runi_io::{LATER, StorageError};
+use runi_io::{RETRY_HINT, StorageError};
 use runi_model::diagnostics::kafka::REGISTRY_FAILED;
 use runi_model::ir::MessageFormat;
 use runi_model::lock;
@@ -18,7 +19,7 @@ use zeroize::Zeroizing;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The most schemas that one schema may refer to, also through others.
+/// The maximum number of transitive references of a schema.
 const MAX_REFERENCES: usize = 256;
 
 /// The codes for a subject, a version and an ID that do not exist. Any web server can send the
@@ -29,7 +30,7 @@ const NOT_FOUND: [u32; 3] = [40401, 40402, 40403];
 const REJECTED: [u32; 3] = [409, 40901, 42201];
 
 pub(crate) struct SchemaRegistry {
-    /// Without the user.
+    /// The base URL, without credentials.
     url: String,
     authorization: Option<Zeroizing<String>>,
     agent: ureq::Agent,
@@ -52,7 +53,7 @@ impl fmt::Debug for SchemaRegistry {
 pub(crate) struct RegisteredSchema {
     pub(crate) format: MessageFormat,
     pub(crate) text: String,
-    /// The name and the text of each. A schema comes after those that it needs.
+    /// The name and text of each referenced schema, dependencies first.
     pub(crate) references: Vec<(String, String)>,
 }
 
@@ -105,7 +106,7 @@ impl SchemaRegistry {
         if let Some(known) = lock(&self.writers).get(&id) {
             return Ok(Some(Arc::clone(known)));
         }
-        // A registry has no such IDs, and calls the request invalid.
+        // A registry never assigns such IDs, and would reject the request.
         let found = if i32::try_from(id).is_ok() {
             self.schema(&["schemas", "ids", &id.to_string()])?
         } else {
@@ -139,7 +140,7 @@ impl SchemaRegistry {
             return Ok(Ok(*id));
         }
 
-        // A registry accepts a new name for a number, but readers would mix up the columns.
+        // A registry accepts a new name for a field number, but readers would mix up the columns.
         if format == MessageFormat::Protobuf
             && let Some(latest) = self.latest(topic)?
             && let Some(name) =
@@ -170,15 +171,15 @@ impl SchemaRegistry {
                 subject: key.0,
                 message,
             })),
-            Err(refusal) => Err(self.failure(refusal.message)),
+            Err(rejection) => Err(self.failure(rejection.message)),
         }
     }
 
     fn schema(&self, path: &[&str]) -> Result<Option<RegisteredSchema>, StorageError> {
         let stored: SchemaResponse = match self.call(path, None)? {
             Ok(stored) => stored,
-            Err(refusal) if NOT_FOUND.contains(&refusal.error_code) => return Ok(None),
-            Err(refusal) => return Err(self.failure(refusal.message)),
+            Err(rejection) if NOT_FOUND.contains(&rejection.error_code) => return Ok(None),
+            Err(rejection) => return Err(self.failure(rejection.message)),
         };
         let format = match stored.kind.as_deref() {
             None | Some("AVRO") => MessageFormat::Avro,
@@ -186,7 +187,7 @@ impl SchemaRegistry {
             Some(_) => MessageFormat::Json,
         };
         let mut references = Vec::new();
-        self.follow(
+        self.resolve_references(
             stored.references.unwrap_or_default(),
             &mut HashSet::new(),
             &mut references,
@@ -198,7 +199,7 @@ impl SchemaRegistry {
         }))
     }
 
-    fn follow(
+    fn resolve_references(
         &self,
         references: Vec<SubjectReference>,
         seen: &mut HashSet<String>,
@@ -226,8 +227,8 @@ impl SchemaRegistry {
             };
             let stored: SchemaResponse = self
                 .call(&["subjects", &subject, "versions", &version], None)?
-                .map_err(|refusal| self.failure(refusal.message))?;
-            self.follow(stored.references.unwrap_or_default(), seen, found)?;
+                .map_err(|rejection| self.failure(rejection.message))?;
+            self.resolve_references(stored.references.unwrap_or_default(), seen, found)?;
             found.push((name, stored.schema));
         }
         Ok(())
@@ -249,7 +250,7 @@ impl SchemaRegistry {
             request = request.header("authorization", authorization.as_str());
         }
 
-        let answer = match body {
+        let response = match body {
             Some(body) => {
                 let request = request
                     .method("POST")
@@ -258,17 +259,15 @@ impl SchemaRegistry {
             }
             None => request.body(()).map(|request| self.agent.run(request)),
         };
-        let mut answer = answer
+        let mut response = response
             .map_err(|error| self.failure(error))?
             .map_err(|error| self.failure(error))?;
 
-        let (status, bytes) = (
-            answer.status(),
-            answer
-                .body_mut()
-                .read_to_vec()
-                .map_err(|error| self.failure(error))?,
-        );
+        let status = response.status();
+        let bytes = response
+            .body_mut()
+            .read_to_vec()
+            .map_err(|error| self.failure(error))?;
 
         let parsed = if status.is_success() {
             serde_json::from_slice(&bytes).map(Ok)
@@ -277,7 +276,7 @@ impl SchemaRegistry {
         };
         parsed.map_err(|_| {
             self.failure(format!(
-                "its answer has the status {status}, and nothing that Runi can read"
+                "its response has the status {status} and an unreadable body"
             ))
         })
     }
@@ -285,7 +284,7 @@ impl SchemaRegistry {
     fn failure(&self, why: impl fmt::Display) -> StorageError {
         let message = format!(
             "cannot use the schema registry `{}`: {why}; correct `registry` in `Runi.toml`, or \
-             {LATER}",
+             {RETRY_HINT}",
             self.url
         );
         StorageError::environment(REGISTRY_FAILED.id, message)
@@ -305,7 +304,7 @@ pub(super) enum IncompatibleSchema {
     )]
     MovedField { name: String, subject: String },
     #[error(
-        "the registry refuses its schema for `{subject}`: {message}; keep the earlier columns, \
+        "the registry rejects its schema for `{subject}`: {message}; keep the earlier columns, \
          or use a new topic"
     )]
     Rejected { subject: String, message: String },

@@ -1,4 +1,4 @@
-//! The public types, which also exist in builds without the `kafka` feature.
+//! The login settings, which also exist in builds without the `kafka` feature.
 
 use runi_model::ir::KafkaUrl;
 
@@ -6,26 +6,10 @@ use runi_model::ir::KafkaUrl;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KafkaLogin {
     pub brokers: KafkaUrl,
-    /// The reference of the secret that is the password.
+    /// The secret reference of the password.
     pub password: Option<String>,
-    /// Such as `https://user@host:8081`.
+    /// The URL of the schema registry, such as `https://user@host:8081`.
     pub registry: Option<String>,
-    /// As `password`.
+    /// The secret reference of the registry's password.
     pub registry_password: Option<String>,
-}
-
-/// What the values of a topic look like.
-#[derive(Debug)]
-pub enum TopicDescription {
-    /// Some messages as JSON lines.
-    Json(Vec<u8>),
-    /// The newest schema, after those that it refers to.
-    Avro(Vec<String>),
-    /// The newest schema, the full name of its first message, and the path and the text of each
-    /// file that it may import.
-    Protobuf {
-        text: String,
-        message: Option<String>,
-        imports: Vec<(String, String)>,
-    },
 }

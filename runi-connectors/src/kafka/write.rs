@@ -14,7 +14,8 @@ pub(super) fn open(
     spec: &SinkSpec<'_>,
     kafka: &KafkaConnector,
 ) -> Result<Box<dyn SinkWriter<ProducePlan>>, StorageError> {
-    let (settings, address) = (topic(spec.location)?, &spec.location.path);
+    let settings = topic(spec.location)?;
+    let address = &spec.location.path;
     if *spec.mode != WriteMode::Append {
         return Err(StorageError::sink(
             spec.name,
@@ -50,12 +51,10 @@ pub(super) fn open(
         batch,
         ..ProducePlan::default()
     };
-    let (sink, again, name, format) = (
-        spec.name.to_owned(),
-        spec.again,
-        name.to_owned(),
-        settings.format,
-    );
+    let sink = spec.name.to_owned();
+    let rerun = spec.rerun;
+    let name = name.to_owned();
+    let format = settings.format;
 
     Ok(staged::sink(
         writer,
@@ -77,7 +76,7 @@ pub(super) fn open(
                         .map_err(|error| StorageError::sink(&sink, error.to_string()))?,
                 );
             }
-            plan.batch = batch.delivery(&sink, again, &plan.batch, &plan.digest);
+            plan.batch = batch.idempotency_key(&sink, rerun, &plan.batch, &plan.digest);
             Ok(plan.clone())
         },
     ))

@@ -1,9 +1,9 @@
-//! Partitions on the local disk. They are staged in their directory, so each file is published by a
+//! Partitions on the local disk. They are staged in their directory, so each file is committed by a
 //! rename.
 
 use super::LocalStep;
 use super::file::FileStep;
-use crate::common::partitioned::{PartitionStore, combined_outcome, overtaken};
+use crate::common::partitioned::{PartitionStore, combined_outcome, conflict_outcome};
 use rayon::prelude::*;
 use runi_io::path::{FileId, relocate, sync_directory};
 use runi_io::sink::CommitOutcome;
@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 #[derive(Debug)]
 pub(crate) struct LocalDirectory(pub(crate) PathBuf);
 
-/// How to publish a directory.
+/// A prepared commit of a partitioned directory.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct DirectoryStep {
     #[serde(with = "runi_io::path::exact")]
@@ -52,8 +52,8 @@ impl LocalDirectory {
         self.check_rights(staged, target)
     }
 
-    /// Checks that the nearest directory of `target` can be changed. This process has created
-    /// `own`.
+    /// Checks that the nearest existing directory of `target` is writable. `own` is a file that
+    /// this process created.
     fn check_rights(&self, own: &Path, target: &Path) -> Result<(), StorageError> {
         #[cfg(unix)]
         super::permissions::check_create(
@@ -112,35 +112,35 @@ impl DirectoryStep {
     pub(crate) fn relocate(&mut self, from: &Path, to: &Path) -> Result<(), StorageError> {
         relocate(&mut self.directory, from, to);
         for (name, id) in &mut self.outdated {
-            id.follow(FileId::of(&self.directory.join(name))?);
+            id.adopt_copy(FileId::of(&self.directory.join(name))?);
         }
         self.files
             .iter_mut()
             .try_for_each(|file| file.relocate(from, to))
     }
 
-    /// Publishes the files that are still staged, and then removes the outdated ones that nobody
-    /// has changed since.
-    pub(crate) fn publish(&self) -> Result<CommitOutcome, StorageError> {
+    /// Commits the files that are still staged, then removes the outdated ones unless they have
+    /// changed since.
+    pub(crate) fn commit(&self) -> Result<CommitOutcome, StorageError> {
         // A row may have moved to another partition since, and would be in both.
         for file in &self.files {
-            if file.is_overtaken()? {
-                return Ok(overtaken());
+            if file.has_conflict()? {
+                return Ok(conflict_outcome());
             }
         }
-        let publish = |file: &FileStep| {
+        let commit = |file: &FileStep| {
             if let Some(partition) = file.target.parent().filter(|_| file.staged.exists()) {
                 std::fs::create_dir_all(partition)
                     .map_err(StorageError::io("create", partition))?;
             }
-            file.publish()
+            file.commit()
         };
 
         let commit_outcome =
-            combined_outcome(self.files.iter().map(publish).collect::<Result<_, _>>()?);
+            combined_outcome(self.files.iter().map(commit).collect::<Result<_, _>>()?);
         // The old rows stay until all new ones are durable.
         self.sync(self.files.iter().map(|file| file.target.as_path()))?;
-        if commit_outcome != CommitOutcome::Published {
+        if commit_outcome != CommitOutcome::Committed {
             return Ok(commit_outcome);
         }
 
@@ -153,7 +153,7 @@ impl DirectoryStep {
             if FileId::of(path)? == Some(*id) {
                 temp::remove(path)?;
             }
-            // This fails for a directory that has other files, which is wanted.
+            // This intentionally fails for a directory that is not empty.
             self.partitions_of(path)
                 .for_each(|partition| drop(std::fs::remove_dir(partition)));
         }
@@ -169,7 +169,7 @@ impl DirectoryStep {
             .take_while(|path| *path != self.directory)
     }
 
-    /// Syncs the names of these files and of their directories.
+    /// Syncs the directories that contain these files.
     fn sync<'a>(&'a self, files: impl Iterator<Item = &'a Path>) -> Result<(), StorageError> {
         // The directory of the sink may be new, too.
         let directories: BTreeSet<&Path> = files

@@ -1,4 +1,4 @@
-//! Publishes files: replaces a target with a staged file.
+//! Commits a file by replacing its target with the staged file.
 
 use super::permissions::check_replace;
 use runi_io::StorageError;
@@ -35,51 +35,50 @@ impl FileStep {
         })
     }
 
-    /// Adapts the paths after the workspace was moved. On another disk, its files are copies.
+    /// Updates the paths after the workspace was moved. Across file systems, its files are copies.
     pub(crate) fn relocate(&mut self, from: &Path, to: &Path) -> Result<(), StorageError> {
         relocate(&mut self.staged, from, to);
         relocate(&mut self.target, from, to);
         let target = FileId::of(&self.target)?;
-        self.new.follow(FileId::of(&self.staged)?);
-        self.new.follow(target);
+        self.new.adopt_copy(FileId::of(&self.staged)?);
+        self.new.adopt_copy(target);
         if let Some(before) = &mut self.before {
-            before.follow(target);
+            before.adopt_copy(target);
         }
         Ok(())
     }
 
-    /// Whether somebody else has changed the target, and the staged file is still waiting.
-    pub(crate) fn is_overtaken(&self) -> Result<bool, StorageError> {
+    /// Whether another writer has changed the target while the staged file is still pending.
+    pub(crate) fn has_conflict(&self) -> Result<bool, StorageError> {
         let now = FileId::of(&self.target)?;
         Ok(now != self.before && now != Some(self.new) && self.staged.exists())
     }
 
     /// Replaces the target, unless this has already been done, or the target was changed since
     /// [`FileStep::new`]. The caller syncs the directory.
-    pub(crate) fn publish(&self) -> Result<CommitOutcome, StorageError> {
+    pub(crate) fn commit(&self) -> Result<CommitOutcome, StorageError> {
         let now = FileId::of(&self.target)?;
         if now == Some(self.new) {
-            return Ok(CommitOutcome::Published);
+            return Ok(CommitOutcome::Committed);
         }
         if FileId::of(&self.staged)?.is_none() {
-            // A publish moves the staged file, and leaves its directory until the run log has the
-            // run. So if the directory is there, the output was published, and somebody has moved
-            // or replaced it since.
-            let was_published = now != self.before
+            // A commit moves the staged file, but keeps its directory until the run is logged. If
+            // the directory exists, the output was committed, and has been moved or replaced since.
+            let was_committed = now != self.before
                 || self.before.is_none() && self.staged.parent().is_some_and(Path::exists);
-            return Ok(if was_published {
-                CommitOutcome::Published
+            return Ok(if was_committed {
+                CommitOutcome::Committed
             } else {
                 CommitOutcome::NotWritten(NotWritten::Deleted)
             });
         }
         if now != self.before {
-            return Ok(CommitOutcome::refused(
-                "was not written: somebody else changed it while the run published",
+            return Ok(CommitOutcome::conflict(
+                "was not written: another writer changed it while the run published",
             ));
         }
         replace(&self.staged, &self.target).map_err(StorageError::io("rename", &self.target))?;
-        Ok(CommitOutcome::Published)
+        Ok(CommitOutcome::Committed)
     }
 }
 

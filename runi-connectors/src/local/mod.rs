@@ -7,6 +7,7 @@ pub(crate) mod permissions;
 
 use crate::common::staging::StagingArea;
 use crate::common::{new_keys, partitioned};
+use crate::object::ObjectStores;
 use arrow::array::RecordBatch;
 use directory::DirectoryStep;
 use file::FileStep;
@@ -15,7 +16,7 @@ use runi_io::StorageError;
 use runi_io::connector::{Connector, DeliveryGuarantee, MarkerStore, StateTarget};
 use runi_io::path::{self, create_empty, sync_directory};
 use runi_io::sink::{
-    BatchIdentity, BoxedStagedOutput, CommitOutcome, CommittedOutput, LocalEffect, SinkSpec,
+    BatchIdentity, BoxedStagedOutput, CommitOutcome, LocalEffect, OutputSummary, SinkSpec,
     SinkWriter, StagedOutput, TransactionalSink,
 };
 use runi_io::source::local::list_files;
@@ -28,7 +29,10 @@ use std::sync::Arc;
 
 /// The connector for local files and partitioned directories.
 #[derive(Debug)]
-pub(crate) struct LocalConnector;
+pub(crate) struct LocalConnector {
+    /// For crash recovery: the killed run that last wrote a file may also have written objects.
+    pub(crate) stores: ObjectStores,
+}
 
 /// A prepared commit on the local disk.
 #[derive(Debug, Serialize, Deserialize)]
@@ -71,7 +75,7 @@ impl TransactionalSink for LocalConnector {
         let (format, path) = (&spec.location.format, &spec.location.path);
         if !spec.partition.is_empty() {
             let target = path::table_directory(spec.root, path)?;
-            let staging = StagingArea::of(spec, &target, &target)?;
+            let staging = StagingArea::of(&self.stores, spec, &target, &target)?;
             return partitioned::open(
                 spec,
                 &target,
@@ -79,7 +83,7 @@ impl TransactionalSink for LocalConnector {
                 staging,
             );
         }
-        if spec.mode.keeps_rows() {
+        if spec.mode.is_incremental() {
             let message = format!(
                 "only a Delta table can keep its rows; a {} file is always replaced",
                 format.name()
@@ -88,7 +92,12 @@ impl TransactionalSink for LocalConnector {
         }
 
         let target = path::output_file(spec.root, path)?;
-        let mut staging = StagingArea::of(spec, &target, target.parent().unwrap_or(&target))?;
+        let mut staging = StagingArea::of(
+            &self.stores,
+            spec,
+            &target,
+            target.parent().unwrap_or(&target),
+        )?;
         let (staged, file) = staging.create()?;
         let writer = FormatWriter::new(spec, &target, file)?;
         Ok(Box::new(LocalFileWriter {
@@ -104,10 +113,10 @@ impl TransactionalSink for LocalConnector {
         let mut changed_directories = BTreeMap::new();
         for (index, step) in prepared.iter().enumerate() {
             let commit_outcome = match step {
-                LocalStep::File(file) => file.publish(),
-                LocalStep::Directory(directory) => directory.publish(),
+                LocalStep::File(file) => file.commit(),
+                LocalStep::Directory(directory) => directory.commit(),
             };
-            if let (LocalStep::File(file), Ok(CommitOutcome::Published)) = (step, &commit_outcome) {
+            if let (LocalStep::File(file), Ok(CommitOutcome::Committed)) = (step, &commit_outcome) {
                 changed_directories.insert(file.target.parent().unwrap_or(&file.target), index);
             }
             commit_outcomes.push(commit_outcome);
@@ -191,12 +200,11 @@ impl MarkerStore for LocalConnector {
     }
 }
 
-/// A file that is written. Dropping it removes it.
+/// Writes a staged file. Dropping it removes the file.
 #[derive(Debug)]
 struct LocalFileWriter {
     writer: FormatWriter,
-    /// Whether the last column of a batch tells which rows are left out, because they only remove
-    /// others.
+    /// Whether the last column of a batch marks deletes, which are not written.
     drops_deleted: bool,
     staged: PathBuf,
     staging: StagingArea,
@@ -204,7 +212,7 @@ struct LocalFileWriter {
 
 #[derive(Debug)]
 struct StagedFile {
-    published: CommittedOutput,
+    summary: OutputSummary,
     staged: PathBuf,
     staging: StagingArea,
 }
@@ -226,7 +234,7 @@ impl SinkWriter<LocalStep> for LocalFileWriter {
             ..
         } = *self;
         Ok(Box::new(StagedFile {
-            published: writer.finish()?,
+            summary: writer.finish()?,
             staged,
             staging,
         }))
@@ -234,15 +242,15 @@ impl SinkWriter<LocalStep> for LocalFileWriter {
 }
 
 impl StagedOutput<LocalStep> for StagedFile {
-    fn published(&self) -> CommittedOutput {
-        self.published.clone()
+    fn summary(&self) -> OutputSummary {
+        self.summary.clone()
     }
 
     fn prepare(&mut self, _: &BatchIdentity) -> Result<LocalStep, StorageError> {
         self.staging.prepare()?;
         Ok(LocalStep::File(FileStep::new(
             &self.staged,
-            &self.published.path,
+            &self.summary.path,
         )?))
     }
 

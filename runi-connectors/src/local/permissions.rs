@@ -1,5 +1,5 @@
-//! Rights that a publish needs. They are checked before the decision, because afterwards a run can
-//! only go forward.
+//! Checks file permissions in phase one, because after the commit decision a run can only roll
+//! forward.
 
 use runi_io::StorageError;
 use std::fs::Metadata;
@@ -10,7 +10,8 @@ use std::path::Path;
 /// In a directory with this bit, such as `/tmp`, only the owner may replace a file.
 const STICKY: u32 = 0o1000;
 
-/// Checks that `target` may be replaced. This process has created `staged`, so they show who it is.
+/// Checks that `target` may be replaced. This process created `staged`, so its owner is the current
+/// user.
 pub(crate) fn check_replace(staged: &Path, target: &Path) -> Result<(), StorageError> {
     let (Ok(own), Ok(found)) = (staged.metadata(), target.symlink_metadata()) else {
         return Ok(());

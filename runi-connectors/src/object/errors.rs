@@ -1,22 +1,25 @@
-//! Explains the errors of object stores. The library only has their status as a text.
+//! Explains object store errors, whose HTTP status the library only exposes as text.
 
-use runi_io::LATER;
+use runi_io::{RETRY_HINT, ServiceFailure};
 use runi_model::error::with_causes;
 use std::io::{self, ErrorKind};
 
 const LOGIN: &str = "check that its credentials, such as `AWS_ACCESS_KEY_ID`, have not expired \
      and permit this, and run again";
 
-pub(super) fn explained(error: object_store::Error) -> io::Error {
+pub(super) fn to_io_error(error: object_store::Error) -> io::Error {
     let text = with_causes(&error);
     match error {
         object_store::Error::NotFound { .. } => io::Error::new(ErrorKind::NotFound, text),
         object_store::Error::AlreadyExists { .. } => io::Error::new(ErrorKind::AlreadyExists, text),
-        _ => failed_request(&text).unwrap_or_else(|| io::Error::other(text)),
+        _ => {
+            let explained = failed_request(&text).unwrap_or_else(|| io::Error::other(text));
+            io::Error::new(explained.kind(), ServiceFailure(explained.to_string()))
+        }
     }
 }
 
-/// Says what to do if the text of an error is about a request that has failed.
+/// Turns the message of a failed request into an actionable error.
 pub(crate) fn failed_request(text: &str) -> Option<io::Error> {
     let between = |start: &str, end: &str| Some(text.split_once(start)?.1.split_once(end)?.0);
     let (_, request) = text.split_once("Error performing ")?;
@@ -40,7 +43,7 @@ pub(crate) fn failed_request(text: &str) -> Option<io::Error> {
             false => (
                 ErrorKind::Other,
                 format!(
-                    "the store cannot be reached ({}); {LATER}",
+                    "the store cannot be reached ({}); {RETRY_HINT}",
                     request.rsplit(": ").next().unwrap_or(request)
                 ),
             ),
@@ -49,32 +52,36 @@ pub(crate) fn failed_request(text: &str) -> Option<io::Error> {
     };
 
     let code = between("<Code>", "</Code>");
-    let answer = [
+    let response = [
         Some(status),
         code,
         between("<Message>", "</Message>").and_then(|message| message.lines().next()),
     ];
-    let answer = answer.into_iter().flatten().collect::<Vec<_>>().join(", ");
-    // S3 answers 400 to an expired token, and the answer to a `HEAD` has no text that says so.
+    let response = response
+        .into_iter()
+        .flatten()
+        .collect::<Vec<_>>()
+        .join(", ");
+    // S3 responds to an expired token with 400, and a `HEAD` response has no body that says so.
     let is_token = code.is_none_or(|code| code.contains("Token"));
 
     Some(match status.split(' ').next() {
         Some("401" | "403") => io::Error::new(
             ErrorKind::PermissionDenied,
-            format!("the store refuses the request ({answer}); {LOGIN}"),
+            format!("the store rejected the request ({response}); {LOGIN}"),
         ),
         Some("400") if is_token => io::Error::new(
             ErrorKind::PermissionDenied,
-            format!("the store refuses the request ({answer}); {LOGIN}"),
+            format!("the store rejected the request ({response}); {LOGIN}"),
         ),
         Some("429" | "503") => io::Error::other(format!(
-            "the store throttles requests, or is not available ({answer}); {LATER}"
+            "the store throttles requests, or is not available ({response}); {RETRY_HINT}"
         )),
         Some(number) if number.starts_with('5') => {
-            io::Error::other(format!("the store has failed ({answer}); {LATER}"))
+            io::Error::other(format!("the store has failed ({response}); {RETRY_HINT}"))
         }
         _ => io::Error::other(format!(
-            "the store refuses the request ({answer}); check the address and the settings of the \
+            "the store rejected the request ({response}); check the address and the settings of the \
              store"
         )),
     })

@@ -1,8 +1,8 @@
-//! Partitions in an object store. Each file is staged and published like a single object.
+//! Partitions in an object store. Each file is staged and committed like a single object.
 
 use super::write::{StagedCopy, UploadPlan, UploadedVersion, remove_object, version};
-use super::{ObjectCommit, store, wait};
-use crate::common::partitioned::{PartitionStore, combined_outcome, overtaken};
+use super::{ObjectCommit, ObjectStores, wait};
+use crate::common::partitioned::{PartitionStore, combined_outcome, conflict_outcome};
 use futures::TryStreamExt;
 use object_store::ObjectMeta;
 use runi_io::StorageError;
@@ -14,19 +14,20 @@ use std::fs::File;
 use std::path::PathBuf;
 
 /// The number of objects whose requests run at the same time.
-const AT_ONCE: usize = 8;
+const CONCURRENCY: usize = 8;
 
 /// The objects below an address.
 #[derive(Debug)]
 pub(super) struct ObjectPrefix {
-    /// It has no `/` at the end.
+    stores: ObjectStores,
+    /// The URL, without a trailing `/`.
     address: String,
     /// Whether the sink replaces all partitions.
     overwrites: bool,
     staged: Vec<StagedCopy>,
 }
 
-/// What a publish needs.
+/// A prepared commit of partitions in an object store.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct PrefixPlan {
     /// The address of the directory, if the commit replaces all of its partitions.
@@ -37,8 +38,9 @@ pub(crate) struct PrefixPlan {
 }
 
 impl ObjectPrefix {
-    pub(super) fn new(address: &str, overwrites: bool) -> Self {
+    pub(super) fn new(stores: &ObjectStores, address: &str, overwrites: bool) -> Self {
         Self {
+            stores: stores.clone(),
             address: address.trim_end_matches('/').to_owned(),
             overwrites,
             staged: Vec::new(),
@@ -52,7 +54,7 @@ impl ObjectPrefix {
 
 impl PartitionStore<ObjectCommit> for ObjectPrefix {
     fn list(&self) -> Result<Vec<String>, StorageError> {
-        let (store, prefix) = store(&self.address)?;
+        let (store, prefix) = self.stores.get(&self.address)?;
         let listed = prefix.clone();
         let found = wait(async move { store.list(Some(&listed)).try_collect::<Vec<_>>().await });
         let name = |meta: &ObjectMeta| {
@@ -78,7 +80,8 @@ impl PartitionStore<ObjectCommit> for ObjectPrefix {
     ) -> Result<ObjectCommit, StorageError> {
         let stage = |(name, path): &(&String, &PathBuf)| {
             let rows = File::open(path).map_err(StorageError::io("read", path))?;
-            let mut staged = StagedCopy::upload(&self.address_of(name), &self.address, rows)?;
+            let mut staged =
+                StagedCopy::upload(&self.stores, &self.address_of(name), &self.address, rows)?;
             Ok((staged.prepare()?, staged))
         };
         let (objects, staged) = for_all(&files.iter().collect::<Vec<_>>(), stage)?
@@ -86,7 +89,10 @@ impl PartitionStore<ObjectCommit> for ObjectPrefix {
             .unzip();
         self.staged = staged;
         let outdated = for_all(outdated, |name| {
-            Ok((self.address_of(name), version(&self.address_of(name))?))
+            Ok((
+                self.address_of(name),
+                version(&self.stores, &self.address_of(name))?,
+            ))
         })?;
         Ok(ObjectCommit::Partitions(PrefixPlan {
             overwritten: self.overwrites.then(|| self.address.clone()),
@@ -103,58 +109,95 @@ impl PartitionStore<ObjectCommit> for ObjectPrefix {
 }
 
 impl PrefixPlan {
-    /// Whether an unfinished overwrite would be mixed with partitions that were added after it was
-    /// prepared.
-    fn misses_newer_partitions(&self) -> Result<bool, StorageError> {
+    /// Commits the objects that are still staged, then removes the outdated ones.
+    ///
+    /// Object stores have no lock, so another writer can commit at the same time. The result is
+    /// therefore verified afterwards: whichever writer finishes last sees the final state, and
+    /// reports a conflict unless that state is its own.
+    pub(super) fn commit(&self, stores: &ObjectStores) -> Result<CommitOutcome, StorageError> {
+        // Partitions that were added after a completed commit are no conflict for its recovery.
+        let is_pending = self.is_pending(stores)?;
+
+        // A row may have moved to another partition since, and would be in both.
+        if self.has_replaced_objects(stores)?
+            || is_pending && self.has_other_partitions(stores, &self.outdated)?
+        {
+            for_all(&self.objects, |object| object.remove_staged(stores))?;
+            return Ok(conflict_outcome());
+        }
+
+        let outcome = combined_outcome(for_all(&self.objects, |object| object.commit(stores))?);
+        if outcome != CommitOutcome::Committed {
+            return Ok(outcome);
+        }
+        self.remove_outdated(stores)?;
+
+        if is_pending
+            && (self.has_replaced_objects(stores)? || self.has_other_partitions(stores, &[])?)
+        {
+            return Ok(conflict_outcome());
+        }
+        Ok(CommitOutcome::Committed)
+    }
+
+    /// Whether any object is still staged.
+    fn is_pending(&self, stores: &ObjectStores) -> Result<bool, StorageError> {
+        for object in &self.objects {
+            if object.is_pending(stores)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Whether another writer has written one of the objects of this commit.
+    fn has_replaced_objects(&self, stores: &ObjectStores) -> Result<bool, StorageError> {
+        Ok(for_all(&self.objects, |object| object.has_conflict(stores))?.contains(&true))
+    }
+
+    /// Whether this is an overwrite, and the directory has partitions besides its own and the
+    /// `expected` ones.
+    fn has_other_partitions(
+        &self,
+        stores: &ObjectStores,
+        expected: &[(String, Option<UploadedVersion>)],
+    ) -> Result<bool, StorageError> {
         let Some(address) = &self.overwritten else {
             return Ok(false);
         };
 
         let own = self.objects.iter().map(|object| &object.address);
         let known: BTreeSet<_> = own
-            .chain(self.outdated.iter().map(|(address, _)| address))
+            .chain(expected.iter().map(|(address, _)| address))
             .collect();
-        let directory = ObjectPrefix::new(address, true);
-        let is_newer =
+        let directory = ObjectPrefix::new(stores, address, true);
+        let is_other =
             |name: &String| is_partition_file(name) && !known.contains(&directory.address_of(name));
 
-        Ok(directory.list()?.iter().any(is_newer)
-            && for_all(&self.objects, UploadPlan::is_pending)?.contains(&true))
+        Ok(directory.list()?.iter().any(is_other))
     }
 
-    /// Publishes the objects that are still staged, and then removes the outdated ones that nobody
-    /// has changed since.
-    pub(super) fn publish(&self) -> Result<CommitOutcome, StorageError> {
-        // A row may have moved to another partition since, and would be in both.
-        if for_all(&self.objects, UploadPlan::is_overtaken)?.contains(&true)
-            || self.misses_newer_partitions()?
-        {
-            return for_all(&self.objects, UploadPlan::remove_staged).map(|_| overtaken());
-        }
-        let commit_outcome = combined_outcome(for_all(&self.objects, UploadPlan::publish)?);
-        if commit_outcome == CommitOutcome::Published {
-            let remove = |(address, before): &(String, Option<UploadedVersion>)| {
-                if before.is_some() && version(address)? == *before {
-                    remove_object(address, store(address)?.1)
-                } else {
-                    Ok(())
-                }
-            };
-            for_all(&self.outdated, remove)?;
-        }
-        Ok(commit_outcome)
+    /// Removes the outdated objects, unless they have changed since the commit was prepared.
+    fn remove_outdated(&self, stores: &ObjectStores) -> Result<(), StorageError> {
+        let remove = |(address, before): &(String, Option<UploadedVersion>)| {
+            if before.is_some() && version(stores, address)? == *before {
+                remove_object(stores, address, stores.get(address)?.1)?;
+            }
+            Ok(())
+        };
+        for_all(&self.outdated, remove).map(drop)
     }
 }
 
-/// Works on several items at the same time, because most of the time is needed to wait for the
-/// store. The results keep their order.
+/// Processes items concurrently, because most of the time is spent waiting for the store. The
+/// results keep their order.
 fn for_all<T: Sync, R: Send>(
     items: &[T],
     work: impl Fn(&T) -> Result<R, StorageError> + Sync,
 ) -> Result<Vec<R>, StorageError> {
     let work = &work;
     std::thread::scope(|scope| {
-        let parts = items.chunks(items.len().div_ceil(AT_ONCE).max(1));
+        let parts = items.chunks(items.len().div_ceil(CONCURRENCY).max(1));
         let threads = parts.map(|part| {
             std::thread::Builder::new().spawn_scoped(scope, move || part.iter().map(work).collect())
         });

@@ -1,7 +1,6 @@
-//! Reads an object in parts. When somebody reads from start to end, the next part is requested
-//! before it is needed.
+//! Reads an object with range requests, prefetching the next range during sequential reads.
 
-use super::errors::explained;
+use super::errors::to_io_error;
 use bytes::Bytes;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt};
@@ -13,7 +12,7 @@ use std::ops::Range;
 use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Mutex, OnceLock};
 
-/// The size of a part, if nobody has announced another one.
+/// The default size of a range request, in bytes.
 const PART: u64 = 8 << 20;
 
 /// An object, which can be opened more than once.
@@ -22,7 +21,7 @@ pub(super) struct ObjectContent {
     pub(super) store: Arc<dyn ObjectStore>,
     pub(super) path: Path,
     pub(super) size: u64,
-    /// All bytes, if the server does not send ranges.
+    /// The whole object, if the server does not support range requests.
     whole: Arc<OnceLock<Bytes>>,
 }
 
@@ -39,7 +38,7 @@ struct CachedRange {
 /// The parts of an object that are in memory.
 struct RangeCache {
     size: u64,
-    /// Nothing is requested in advance from here on.
+    /// The offset at which prefetching stops.
     end: u64,
     current: Option<CachedRange>,
     /// Readers sometimes go back a few bytes.
@@ -91,7 +90,7 @@ impl ObjectContent {
     }
 }
 
-/// On its own, it is a data file of a table, which nobody changes.
+/// Used directly for the data files of a table, which are immutable.
 impl Blob for ObjectContent {
     fn open(&self) -> io::Result<Arc<dyn ReadAt>> {
         let parts = RangeCache {
@@ -161,7 +160,7 @@ impl ReadAt for CachedObject {
                 .is_some_and(|current| current.end() == offset);
         let request =
             next.map_or_else(|| self.content.request(wanted), |(_, request)| Ok(request))?;
-        let read = receive(&request)?.map_err(explained)?;
+        let read = receive(&request)?.map_err(to_io_error)?;
         let end = read.end();
 
         parts.previous = parts.current.replace(read);

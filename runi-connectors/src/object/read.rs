@@ -1,7 +1,7 @@
 //! Finds objects.
 
 use super::parts::ObjectContent;
-use super::{store, wait};
+use super::{ObjectStores, wait};
 use futures::TryStreamExt;
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt};
@@ -29,15 +29,20 @@ struct TableObject {
 ///
 /// # Errors
 /// When the store cannot be used, or `name` is not a valid name.
-pub(crate) fn table_file(address: &str, name: &str, size: u64) -> Result<DataFile, StorageError> {
-    let shown = format!("{}/{name}", address.trim_end_matches('/'));
+pub(crate) fn table_file(
+    stores: &ObjectStores,
+    address: &str,
+    name: &str,
+    size: u64,
+) -> Result<DataFile, StorageError> {
+    let display_name = format!("{}/{name}", address.trim_end_matches('/'));
     let failed = |error| {
-        StorageError::io("read", &shown)(io::Error::new(io::ErrorKind::InvalidInput, error))
+        StorageError::io("read", &display_name)(io::Error::new(io::ErrorKind::InvalidInput, error))
     };
-    let (store, table) = store(address)?;
+    let (store, table) = stores.get(address)?;
     let path = Path::parse(format!("{table}/{name}")).map_err(failed)?;
     Ok(DataFile::new(
-        shown,
+        display_name,
         size,
         Compression::None,
         Arc::new(ObjectContent::new(store, path, size)),
@@ -45,7 +50,10 @@ pub(crate) fn table_file(address: &str, name: &str, size: u64) -> Result<DataFil
 }
 
 /// The objects of a source, sorted by path.
-pub(crate) fn list(spec: &SourceSpec<'_>) -> Result<Vec<DataFile>, StorageError> {
+pub(crate) fn list(
+    stores: &ObjectStores,
+    spec: &SourceSpec<'_>,
+) -> Result<Vec<DataFile>, StorageError> {
     let address = spec.location.path.as_str();
     let failed = |error| StorageError::io("read", address)(error);
     let is_pattern = is_glob(address);
@@ -61,7 +69,7 @@ pub(crate) fn list(spec: &SourceSpec<'_>) -> Result<Vec<DataFile>, StorageError>
     } else {
         start
     };
-    let (store, path) = store(start)?;
+    let (store, path) = stores.get(start)?;
     let root = start
         .strip_suffix(path.as_ref())
         .unwrap_or(start)
@@ -70,7 +78,8 @@ pub(crate) fn list(spec: &SourceSpec<'_>) -> Result<Vec<DataFile>, StorageError>
 
     let mut delta_tables = HashSet::new();
     let mut below = || {
-        let (store, prefix) = (Arc::clone(&store), path.clone());
+        let store = Arc::clone(&store);
+        let prefix = path.clone();
         let mut all: Vec<ObjectMeta> =
             wait(async move { store.list(Some(&prefix)).try_collect().await }).map_err(failed)?;
         delta_tables.extend(
@@ -94,7 +103,8 @@ pub(crate) fn list(spec: &SourceSpec<'_>) -> Result<Vec<DataFile>, StorageError>
             .filter(|meta| matcher.is_match(format!("{root}/{}", meta.location)))
             .collect()
     } else {
-        let (store, path) = (Arc::clone(&store), path.clone());
+        let store = Arc::clone(&store);
+        let path = path.clone();
         match wait(async move { store.head(&path).await }) {
             Ok(meta) => vec![meta],
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(error)),
@@ -171,8 +181,7 @@ impl Blob for TableObject {
 
     fn is_unchanged(&self) -> bool {
         let ObjectContent { store, path, .. } = self.content.clone();
-        // In a listing, Azure leaves out the quotes of the tag, and other stores give the time in
-        // milliseconds.
+        // In listings, Azure omits the quotes of the `ETag`, and other stores report milliseconds.
         let tag = |meta: &ObjectMeta| {
             meta.e_tag
                 .as_ref()
@@ -188,7 +197,7 @@ impl Blob for TableObject {
     }
 
     fn modified_at(&self) -> Option<chrono::DateTime<chrono::Utc>> {
-        // Web servers that do not tell the time get the year 1970.
+        // Web servers that send no `Last-Modified` get the Unix epoch.
         Some(self.meta.last_modified).filter(|modified| modified.timestamp() > 0)
     }
 }

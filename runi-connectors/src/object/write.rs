@@ -1,7 +1,7 @@
 //! Writes objects. The rows are first stored under a name that no reader looks for, and then copied
 //! in the store, which is atomic.
 
-use super::{ObjectCommit, store, wait};
+use super::{ObjectCommit, ObjectStores, wait};
 use arrow::array::RecordBatch;
 use object_store::path::Path;
 use object_store::{
@@ -10,7 +10,7 @@ use object_store::{
 };
 use runi_formats::FormatWriter;
 use runi_io::sink::{
-    BatchIdentity, BoxedStagedOutput, CommitOutcome, CommittedOutput, SinkSpec, SinkWriter,
+    BatchIdentity, BoxedStagedOutput, CommitOutcome, OutputSummary, SinkSpec, SinkWriter,
     StagedOutput,
 };
 use runi_io::{StorageError, if_found};
@@ -24,7 +24,7 @@ use uuid::Uuid;
 /// The size of one part of an upload.
 const PART: usize = 8 << 20;
 
-/// S3 copies no larger object by itself.
+/// The maximum size of a server-side copy in S3, in bytes.
 const LARGEST_COPY: u64 = 5_000_000_000;
 
 /// The attribute of an object with the ID of its upload.
@@ -32,13 +32,14 @@ const ID: Attribute = Attribute::Metadata(std::borrow::Cow::Borrowed("runi"));
 
 #[derive(Debug)]
 struct ObjectWriter {
+    stores: ObjectStores,
     address: String,
     writer: FormatWriter,
     /// The same file, to read it later.
     rows: File,
 }
 
-/// What a publish needs.
+/// A prepared commit of one object.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct UploadPlan {
     pub(super) address: String,
@@ -50,27 +51,32 @@ pub(crate) struct UploadPlan {
 
 #[derive(Debug)]
 struct StagedObject {
-    published: CommittedOutput,
+    summary: OutputSummary,
     copy: StagedCopy,
 }
 
-/// The rows of an object under a temporary name. Dropping it removes them, unless a publish journal
+/// The rows of an object under a temporary name. Dropping it removes them, unless a commit journal
 /// needs them.
 #[derive(Debug)]
 pub(super) struct StagedCopy {
+    stores: ObjectStores,
     plan: UploadPlan,
     is_needed: bool,
 }
 
-pub(super) fn open(spec: &SinkSpec<'_>) -> Result<Box<dyn SinkWriter<ObjectCommit>>, StorageError> {
+pub(super) fn open(
+    stores: &ObjectStores,
+    spec: &SinkSpec<'_>,
+) -> Result<Box<dyn SinkWriter<ObjectCommit>>, StorageError> {
     let address = spec.location.path.clone();
     let file = tempfile::tempfile().map_err(StorageError::io("create", &address))?;
     let rows = file
         .try_clone()
         .map_err(StorageError::io("create", &address))?;
-    // A wrong address or password fails before any row is read.
-    version(&address)?;
+    // Fail on a wrong URL or credentials before any row is read.
+    version(stores, &address)?;
     Ok(Box::new(ObjectWriter {
+        stores: stores.clone(),
         writer: FormatWriter::new(spec, &address, file)?,
         address,
         rows,
@@ -80,9 +86,12 @@ pub(super) fn open(spec: &SinkSpec<'_>) -> Result<Box<dyn SinkWriter<ObjectCommi
 /// The version of an object and the ID of its upload.
 pub(super) type UploadedVersion = (Option<String>, Option<String>);
 
-/// `None` if the object does not exist.
-pub(super) fn version(address: &str) -> Result<Option<UploadedVersion>, StorageError> {
-    let (store, path) = store(address)?;
+/// The current version of an object, or `None` if it does not exist.
+pub(super) fn version(
+    stores: &ObjectStores,
+    address: &str,
+) -> Result<Option<UploadedVersion>, StorageError> {
+    let (store, path) = stores.get(address)?;
     let found = wait(async move {
         store
             .get_opts(
@@ -110,18 +119,19 @@ impl SinkWriter<ObjectCommit> for ObjectWriter {
 
     fn finish(self: Box<Self>) -> Result<BoxedStagedOutput<ObjectCommit>, StorageError> {
         let Self {
+            stores,
             address,
             writer,
             mut rows,
         } = *self;
-        let published = writer.finish()?;
+        let summary = writer.finish()?;
         rows.rewind().map_err(StorageError::io("read", &address))?;
         let directory = address
             .rsplit_once('/')
             .map_or("", |(directory, _)| directory);
         Ok(Box::new(StagedObject {
-            published,
-            copy: StagedCopy::upload(&address, directory, rows)?,
+            summary,
+            copy: StagedCopy::upload(&stores, &address, directory, rows)?,
         }))
     }
 }
@@ -129,9 +139,14 @@ impl SinkWriter<ObjectCommit> for ObjectWriter {
 impl StagedCopy {
     /// Uploads the rows for `address` to a hidden object below the address `directory`. It has no
     /// extension, so no pattern finds it.
-    pub(super) fn upload(address: &str, directory: &str, rows: File) -> Result<Self, StorageError> {
+    pub(super) fn upload(
+        stores: &ObjectStores,
+        address: &str,
+        directory: &str,
+        rows: File,
+    ) -> Result<Self, StorageError> {
         let id = Uuid::now_v7().to_string();
-        let (store, staged) = store(&format!("{directory}/.runi/{id}"))?;
+        let (store, staged) = stores.get(&format!("{directory}/.runi/{id}"))?;
         let plan = UploadPlan {
             address: address.to_owned(),
             staged: staged.to_string(),
@@ -142,6 +157,7 @@ impl StagedCopy {
         wait(upload(store, staged, attributes, rows))
             .map_err(StorageError::io("write", address))?;
         Ok(Self {
+            stores: stores.clone(),
             plan,
             is_needed: false,
         })
@@ -149,7 +165,7 @@ impl StagedCopy {
 
     /// Records which object is there now.
     pub(super) fn prepare(&mut self) -> Result<UploadPlan, StorageError> {
-        self.plan.before = version(&self.plan.address)?.and_then(|(tag, _)| tag);
+        self.plan.before = version(&self.stores, &self.plan.address)?.and_then(|(tag, _)| tag);
         Ok(self.plan.clone())
     }
 
@@ -201,8 +217,8 @@ pub(crate) async fn upload(
 }
 
 impl StagedOutput<ObjectCommit> for StagedObject {
-    fn published(&self) -> CommittedOutput {
-        self.published.clone()
+    fn summary(&self) -> OutputSummary {
+        self.summary.clone()
     }
 
     fn prepare(&mut self, _: &BatchIdentity) -> Result<ObjectCommit, StorageError> {
@@ -217,7 +233,7 @@ impl StagedOutput<ObjectCommit> for StagedObject {
 impl Drop for StagedCopy {
     fn drop(&mut self) {
         if !self.is_needed
-            && let Err(error) = self.plan.remove_staged()
+            && let Err(error) = self.plan.remove_staged(&self.stores)
         {
             tracing::warn!(address = self.plan.address, %error, "cannot remove a temporary object");
         }
@@ -232,8 +248,12 @@ fn object(address: &str, name: &str) -> Result<Path, StorageError> {
 }
 
 /// Removes an object in the store of `address`, if it exists.
-pub(super) fn remove_object(address: &str, path: Path) -> Result<(), StorageError> {
-    let (store, _) = store(address)?;
+pub(super) fn remove_object(
+    stores: &ObjectStores,
+    address: &str,
+    path: Path,
+) -> Result<(), StorageError> {
+    let (store, _) = stores.get(address)?;
     if_found(wait(async move { store.delete(&path).await }))
         .map(drop)
         .map_err(StorageError::io("write", address))
@@ -241,8 +261,8 @@ pub(super) fn remove_object(address: &str, path: Path) -> Result<(), StorageErro
 
 impl UploadPlan {
     /// Whether the staged object still exists.
-    pub(super) fn is_pending(&self) -> Result<bool, StorageError> {
-        let (store, _) = store(&self.address)?;
+    pub(super) fn is_pending(&self, stores: &ObjectStores) -> Result<bool, StorageError> {
+        let (store, _) = stores.get(&self.address)?;
         let staged = Path::parse(&self.staged)
             .map_err(StorageError::context("cannot read a prepared commit"))?;
         let found = if_found(wait(async move { store.head(&staged).await }));
@@ -251,32 +271,32 @@ impl UploadPlan {
             .is_some())
     }
 
-    /// Whether somebody else has written to the address since the plan was made.
-    pub(super) fn is_overtaken(&self) -> Result<bool, StorageError> {
-        let (tag, id) = version(&self.address)?.unwrap_or_default();
+    /// Whether another writer has replaced the object since phase one.
+    pub(super) fn has_conflict(&self, stores: &ObjectStores) -> Result<bool, StorageError> {
+        let (tag, id) = version(stores, &self.address)?.unwrap_or_default();
         Ok(id.as_ref() != Some(&self.id) && tag != self.before)
     }
 
-    pub(super) fn remove_staged(&self) -> Result<(), StorageError> {
-        remove_object(&self.address, object(&self.address, &self.staged)?)
+    pub(super) fn remove_staged(&self, stores: &ObjectStores) -> Result<(), StorageError> {
+        remove_object(stores, &self.address, object(&self.address, &self.staged)?)
     }
 
-    /// Copies the staged object to its address, unless this has already been done, or somebody else
-    /// has written there.
-    pub(super) fn publish(&self) -> Result<CommitOutcome, StorageError> {
-        let now = version(&self.address)?;
+    /// Copies the staged object into place, unless that is already done or another writer has
+    /// replaced it.
+    pub(super) fn commit(&self, stores: &ObjectStores) -> Result<CommitOutcome, StorageError> {
+        let now = version(stores, &self.address)?;
         let is_done = now
             .as_ref()
             .is_some_and(|(_, id)| id.as_ref() == Some(&self.id));
         if !is_done {
             if now.and_then(|(tag, _)| tag) != self.before {
-                self.remove_staged()?;
-                return Ok(CommitOutcome::refused(
-                    "was not written: somebody else changed it while the run published",
+                self.remove_staged(stores)?;
+                return Ok(CommitOutcome::conflict(
+                    "was not written: another writer changed it while the run published",
                 ));
             }
-            let ((store, path), staged) =
-                (store(&self.address)?, object(&self.address, &self.staged)?);
+            let (store, path) = stores.get(&self.address)?;
+            let staged = object(&self.address, &self.staged)?;
             match wait(copy(store, staged, path, LARGEST_COPY)) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {
                     return Ok(CommitOutcome::NotWritten(NotWritten::Deleted));
@@ -284,13 +304,12 @@ impl UploadPlan {
                 copied => copied.map_err(StorageError::io("write", &self.address))?,
             }
         }
-        self.remove_staged()?;
-        Ok(CommitOutcome::Published)
+        self.remove_staged(stores)?;
+        Ok(CommitOutcome::Committed)
     }
 }
 
-/// Copies an object. One with more than `limit` bytes passes through this machine. Readers see it
-/// only when it is complete, too.
+/// Copies an object atomically. One larger than `limit` bytes is streamed through this process.
 async fn copy(
     store: Arc<dyn ObjectStore>,
     from: Path,
@@ -344,11 +363,9 @@ mod tests {
 
     #[test]
     fn an_object_that_the_store_cannot_copy_keeps_its_bytes_and_its_id() {
-        let (store, from, to) = (
-            Arc::new(InMemory::new()),
-            Path::from("from"),
-            Path::from("to"),
-        );
+        let store = Arc::new(InMemory::new());
+        let from = Path::from("from");
+        let to = Path::from("to");
         let bytes: Vec<u8> = (0..PART * 2 + 5).map(|at| (at % 251) as u8).collect();
         let expected = bytes.clone();
         let (id, copied) = wait(async move {

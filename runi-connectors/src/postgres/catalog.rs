@@ -1,4 +1,4 @@
-//! What the catalog of a database says about a table.
+//! Reads table definitions from the system catalogs.
 
 use super::PgTableName;
 use super::session::PgSession;
@@ -30,8 +30,8 @@ pub(super) const UNDERLYING_RELATIONS: &str = "
 
 /// A table or a view.
 pub(super) struct PgRelation {
-    /// Whether `copy` does the same as `insert`. It ignores rules, and the server refuses it for
-    /// most views and for row-level security.
+    /// Whether `copy` is equivalent to `insert`. It ignores rules, and the server rejects it for
+    /// most views and under row-level security.
     pub(super) takes_copy: bool,
     pub(super) columns: Vec<TableColumn>,
     /// The columns of each unique index. An index of a table does not count for the tables that
@@ -41,15 +41,15 @@ pub(super) struct PgRelation {
 
 impl PgRelation {
     /// Adds the column [`DELETED_FIELD`] if only the contract has it, and returns whether it did.
-    /// So the contract of a stream also reads the table as a whole.
+    /// This lets the contract of a CDC stream read the whole table too.
     pub(super) fn add_deleted(&mut self, spec: &SourceSpec<'_>) -> bool {
-        let place = |name: &str| {
+        let field_index = |name: &str| {
             spec.contract?
                 .fields
                 .iter()
                 .position(|field| field.name == name)
         };
-        let Some(own) = place(DELETED_FIELD).filter(|_| {
+        let Some(own) = field_index(DELETED_FIELD).filter(|_| {
             self.columns
                 .iter()
                 .all(|column| column.name != DELETED_FIELD)
@@ -57,17 +57,15 @@ impl PgRelation {
             return false;
         };
 
-        // In another place, it would be drift.
+        // At any other position, it would be drift.
         let at = self
             .columns
             .iter()
-            .position(|column| place(&column.name) > Some(own))
+            .position(|column| field_index(&column.name) > Some(own))
             .unwrap_or(self.columns.len());
-        let (name, ty, base) = (
-            DELETED_FIELD.to_owned(),
-            "boolean".to_owned(),
-            "bool".to_owned(),
-        );
+        let name = DELETED_FIELD.to_owned();
+        let ty = "boolean".to_owned();
+        let base = "bool".to_owned();
         let column = TableColumn {
             name,
             ty,
@@ -86,7 +84,7 @@ impl PgRelation {
 
 pub(super) struct TableColumn {
     pub(super) name: String,
-    /// As in `create table`.
+    /// The type, as in `create table`.
     pub(super) ty: String,
     /// The name of the type without its settings. For a domain, that of the type below it.
     pub(super) base: String,
@@ -116,7 +114,7 @@ impl TableColumn {
     }
 
     /// The expression that `copy` sends, and its encoding, for values that get the type `ty`.
-    pub(super) fn sent(&self, ty: &DataType) -> (String, CopyEncoding) {
+    pub(super) fn copy_expression(&self, ty: &DataType) -> (String, CopyEncoding) {
         let name = quote_name(&self.name);
         if self.is_array && self.has_json() && CopyEncoding::JsonArray.fits(ty) {
             return (format!("to_json({name}::text[])"), CopyEncoding::JsonArray);
@@ -143,7 +141,7 @@ impl TableColumn {
                 format!("{name}::text")
             }
             _ if self.is_nested => format!("to_json({name})"),
-            // For some types, a cast returns another text than `copy`.
+            // For some types, a cast gives different text than `copy`.
             _ => format!("case when {name} is not null then concat({name}) end"),
         };
         (text, CopyEncoding::Text)
@@ -154,23 +152,23 @@ impl TableColumn {
         ["json", "jsonb"].contains(&self.scalar.as_str())
     }
 
-    /// Whether [`Self::sent`] returns the text of its type.
+    /// Whether [`Self::copy_expression`] returns the text of its type.
     pub(super) fn is_text(&self) -> bool {
         ["text", "varchar", "json", "jsonb", "uuid"].contains(&self.base.as_str())
     }
 
-    /// Whether different values are still different when they have the type `ty`. Several texts can
-    /// be the same number, and several nulls do not violate a unique index.
-    pub(super) fn keeps_apart(&self, ty: &DataType) -> bool {
-        let is_same = match self.sent(ty).1 {
+    /// Whether distinct values stay distinct when converted to `ty`. Different strings can parse to
+    /// the same number, and a unique index allows several nulls.
+    pub(super) fn preserves_uniqueness(&self, ty: &DataType) -> bool {
+        let is_same = match self.copy_expression(ty).1 {
             CopyEncoding::Integer | CopyEncoding::Boolean | CopyEncoding::Date => true,
             _ => ty.is_string() && ["text", "varchar", "uuid"].contains(&self.base.as_str()),
         };
         is_same && self.is_required
     }
 
-    /// The condition for rows that the scenario needs. `None` if the database would compare other
-    /// values than Runi.
+    /// The SQL for a pushed-down predicate. `None` if the database would compare differently than
+    /// Runi.
     pub(super) fn condition(&self, comparison: &ColumnComparison) -> Option<String> {
         let ty = match (self.base.as_str(), comparison.value.data_type()) {
             ("int2" | "int4" | "int8", ty) if ty.is_signed_integer() => "int8",
@@ -230,7 +228,7 @@ impl TableColumn {
     }
 }
 
-/// `name` is as in SQL.
+/// Whether a relation exists. `name` is quoted as in SQL.
 pub(super) fn exists(session: &PgSession, name: &str) -> Result<bool, StorageError> {
     Ok(!session
         .query("select where to_regclass($1) is not null", &[name])?
@@ -258,7 +256,7 @@ pub(super) fn size(session: &PgSession, table: &PgTableName) -> Result<(u64, u64
     Ok((bytes, bytes / number(1)?.max(1)))
 }
 
-/// `None` if the table does not exist. This does not wait for locks on the table.
+/// Describes a table without waiting for locks on it. `None` if it does not exist.
 pub(super) fn find(
     session: &PgSession,
     table: &PgTableName,

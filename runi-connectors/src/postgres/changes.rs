@@ -1,14 +1,14 @@
-//! Brings staged rows into their table.
+//! Applies staged rows to their table.
 //!
-//! If the rows are only added, `copy` writes them to the table itself. Otherwise, it writes them to
-//! a temporary table, and statements take them from there.
+//! Plain appends `copy` straight into the table. All other modes copy into a temporary table, and
+//! run statements from there.
 
 use super::PgTableName;
 use super::catalog::{PgRelation, UNDERLYING_RELATIONS};
 use super::columns::NewColumn;
 use super::session::{PgSession, PgStagedRows};
-use crate::common::transaction::cascade_refusal;
-use crate::common::transaction::refusal;
+use crate::common::transaction::cascade_rejection;
+use crate::common::transaction::rejection_reason;
 use crate::common::versions::versions_query;
 use runi_io::StorageError;
 use runi_io::rows::DELETED;
@@ -51,7 +51,7 @@ pub(super) fn check_cascades(
         return Ok(());
     };
     let referencing = row.try_get(0).map_err(|error| session.failed(&error))?;
-    Err(session.refuses(cascade_refusal(referencing)))
+    Err(session.rejects(cascade_rejection(referencing)))
 }
 
 /// The changes of one load. In the statements, `t` is a row of the table, and `s` a staged one.
@@ -66,7 +66,11 @@ pub(super) struct PgChanges<'a> {
 
 impl PgChanges<'_> {
     /// Creates the table or its new columns, and changes its rows.
-    pub(super) fn make(&self, session: &PgSession, rows: PgStagedRows) -> Result<(), StorageError> {
+    pub(super) fn apply(
+        &self,
+        session: &PgSession,
+        rows: PgStagedRows,
+    ) -> Result<(), StorageError> {
         if let Some(scope) = self.delete_scope() {
             check_cascades(session, self.table, scope)?;
         }
@@ -198,7 +202,8 @@ impl PgChanges<'_> {
             rows,
         )?;
         if !self.mode.key().is_empty() {
-            // The server plans a join with it, and never analyzes a temporary table by itself.
+            // The planner needs statistics for the join, and autovacuum never analyzes temporary
+            // tables.
             session.execute(format!("analyze {ROWS}"))?;
         }
 
@@ -211,14 +216,14 @@ impl PgChanges<'_> {
                 Ok(_) => "the table would round or shorten a value; change the type of its \
                      column, or cast the value"
                     .to_owned(),
-                Err(error) => refusal(error)?,
+                Err(error) => rejection_reason(error)?,
             };
-            return Err(session.refuses(format!("column `{}`: {why}", column.name)));
+            return Err(session.rejects(format!("column `{}`: {why}", column.name)));
         }
         Ok(())
     }
 
-    /// What brings the rows of [`ROWS`] into the table.
+    /// The statements that apply [`ROWS`] to the table.
     fn statements(&self) -> Vec<String> {
         let table = self.table;
         let same_key = self
@@ -359,8 +364,7 @@ impl PgChanges<'_> {
         )
     }
 
-    /// Changes rows in place, because other tables may refer to them, and leaves out those that
-    /// stay the same.
+    /// Updates rows in place, because other tables may refer to them, and skips unchanged ones.
     fn merge(&self, same_key: &str, not_newer: &str) -> String {
         let table = self.table;
         let deleted = format!("s.{}", quote_name(DELETED));

@@ -196,7 +196,8 @@ impl NewColumn {
     /// A query that returns a row if the type of the target would change a value in the table
     /// `rows`. `None` if the type can represent every value.
     pub(super) fn losses(&self, rows: &str) -> Option<String> {
-        let (sent, stored) = (format!("s.{}", quote_name(&self.name)), self.value("s"));
+        let sent = format!("s.{}", quote_name(&self.name));
+        let stored = self.value("s");
         let is_changed = match &self.conversion {
             PgConversion::Cast if self.fits() => return None,
             PgConversion::Cast => self.differs(&sent, &stored, &self.own),

@@ -1,9 +1,10 @@
-//! The definitions of existing tables, from which contracts can be made.
+//! Reads the definitions of existing tables, for generating contracts.
 
 use super::PostgresConnector;
 use super::state::STATE;
 use runi_io::StorageError;
-use runi_model::ir::TableName;
+use runi_io::connector::{DiscoveredDatasets, SchemaDiscovery, TableDefinitions};
+use runi_model::ir::{DataLocation, POSTGRES, TableName};
 
 /// All tables and views that the user may read, without the partitions of a table.
 const TABLES: &str = "from pg_class c join pg_namespace n on n.oid = relnamespace where relkind \
@@ -15,17 +16,33 @@ const TABLES: &str = "from pg_class c join pg_namespace n on n.oid = relnamespac
 const IS_WANTED: &str =
     "and jsonb_build_array(nspname, relname) in (select jsonb_array_elements($2::text::jsonb))";
 
+impl SchemaDiscovery for PostgresConnector {
+    fn discover(
+        &self,
+        any: &DataLocation,
+        names: &[String],
+    ) -> Result<DiscoveredDatasets, StorageError> {
+        let connection = any
+            .format
+            .connection()
+            .ok_or_else(|| StorageError::no_connector(any))?;
+        let selected = self.tables(connection, names)?;
+
+        Ok(DiscoveredDatasets::Tables(TableDefinitions {
+            sql: self.definitions(connection, &selected)?,
+            dialect: POSTGRES,
+            all_tables: self.tables(connection, &[])?,
+        }))
+    }
+}
+
 impl PostgresConnector {
-    /// The tables of a database, such as `sales.orders`. `names` are tables or schemas; without
-    /// any, all tables are returned.
+    /// Lists the tables of a database, such as `sales.orders`. `names` selects tables or schemas;
+    /// if it is empty, all tables are returned.
     ///
     /// # Errors
     /// When the database cannot be read, or one of the names does not match any table.
-    pub fn tables(
-        &self,
-        connection: &str,
-        names: &[String],
-    ) -> Result<Vec<TableName>, StorageError> {
+    fn tables(&self, connection: &str, names: &[String]) -> Result<Vec<TableName>, StorageError> {
         let session = self.databases.any_session(connection)?;
         let rows = session.query(
             format!("select nspname::text, relname::text {TABLES} order by nspname, relname"),
@@ -63,11 +80,7 @@ impl PostgresConnector {
     ///
     /// # Errors
     /// When the database cannot be read.
-    pub fn definitions(
-        &self,
-        connection: &str,
-        tables: &[TableName],
-    ) -> Result<String, StorageError> {
+    fn definitions(&self, connection: &str, tables: &[TableName]) -> Result<String, StorageError> {
         let session = self.databases.any_session(connection)?;
         let tables: Vec<[&String; 2]> = tables
             .iter()

@@ -1,25 +1,26 @@
-//! Deletes the rows of a person. Runi decides which they are, so that no value gets into the log of
-//! the server.
+//! Erases the rows of a data subject. Rows are matched on the client, so that no value reaches the
+//! server's log.
 
 use super::output_lock::PgTableLock;
 use super::provenance::traceable_loads;
 use super::session::PgSession;
 use super::state::{self, STATE};
 use super::{PgDatabases, PgTableName, catalog};
+use crate::common::ChangeMode;
 use arrow::array::{ArrayRef, RecordBatch, StringArray};
 use runi_io::StorageError;
 use runi_io::connector::{ErasureFilter, ErasureMatches};
 use runi_model::sql::{literal, quote_name};
 use std::sync::Arc;
 
-/// The start of a writer ID in the log of loads. Its entries count the erased rows of the load
-/// whose number follows.
+/// The prefix of a writer ID in the load log. Its entries count the erased rows of the load whose
+/// number follows.
 pub(super) const ERASED: &str = "erased/";
 
 const BATCH_ROWS: usize = 8192;
 
-/// The columns that tell where a row is. No column of a table can have their names.
-const CHECKPOINT: [&str; 2] = ["tableoid", "ctid"];
+/// The system columns that locate a row. No user column can have their names.
+const ROW_ID_COLUMNS: [&str; 2] = ["tableoid", "ctid"];
 
 pub(super) fn erase(
     databases: &PgDatabases,
@@ -27,8 +28,9 @@ pub(super) fn erase(
     address: &str,
     table: &PgTableName,
     filter: &mut dyn ErasureFilter,
-    is_preview: bool,
+    mode: ChangeMode,
 ) -> Result<ErasureMatches, StorageError> {
+    let is_preview = mode == ChangeMode::Preview;
     let _output_lock = (!is_preview)
         .then(|| PgTableLock::take(databases, connection, address, table))
         .transpose()?;
@@ -44,7 +46,7 @@ pub(super) fn erase(
     if !is_preview {
         state::create(&session, address)?;
     }
-    // Without this setting, the server would hide some rows instead of refusing.
+    // Without this setting, the server would hide some rows instead of failing.
     session.execute("begin; set local row_security = off")?;
     if !is_preview {
         session.execute(format!("lock table {table} in share row exclusive mode"))?;
@@ -55,7 +57,7 @@ pub(super) fn erase(
         .iter()
         .map(|column| column.name.as_str())
         .filter(|name| filter.needs(name));
-    let names: Vec<&str> = CHECKPOINT.into_iter().chain(needed).collect();
+    let names: Vec<&str> = ROW_ID_COLUMNS.into_iter().chain(needed).collect();
     let texts: Vec<String> = names
         .iter()
         .map(|name| format!("{}::text", quote_name(name)))
@@ -112,15 +114,14 @@ fn delete(
     partition: &str,
     tuple: &str,
 ) -> Result<(), StorageError> {
-    let (target, partition, tuple) = (
-        literal(&table.to_string()),
-        literal(partition),
-        literal(tuple),
-    );
+    let target = literal(&table.to_string());
+    let partition = literal(partition);
+    let tuple = literal(tuple);
     session.execute(format!(
         "with gone as (delete from {table} where tableoid = {partition}::oid and ctid = \
-         {tuple}::tid returning xmin as added_by) insert into {STATE}.loads (id, target, series, \
-         run, rows) select gen_random_uuid(), {target}, '{ERASED}' || number, '', 1 from gone \
+         {tuple}::tid returning xmin as added_by) insert into {STATE}.loads \
+         (id, target, writer_id, run, rows) \
+         select gen_random_uuid(), {target}, '{ERASED}' || number, '', 1 from gone \
          join ({}) loads on loads.xid = added_by and target = {target}",
         traceable_loads()
     ))

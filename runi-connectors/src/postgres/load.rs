@@ -1,7 +1,7 @@
 //! The load of one table, inside of the transaction for all tables of a database.
 //!
-//! The transaction also adds a row to the log of loads. So whoever publishes again finds out that
-//! it is done, and the next run, what the table has already.
+//! The transaction also adds a row to the load log, which makes a replayed commit idempotent, and
+//! tells the next run what the table already has.
 
 use super::PgTableName;
 use super::catalog::{self, PgRelation};
@@ -22,10 +22,10 @@ use runi_model::sql::literal;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-const CHANGED: &str = "was not written: somebody else changed it while the run published";
+const CHANGED: &str = "was not written: another writer changed it while the run published";
 
-/// What a publish needs. It has no statements, because the table may change until a killed run is
-/// completed.
+/// A prepared load of a PostgreSQL table. It holds no statements, because the table may change
+/// before recovery.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct PgLoad {
     pub(super) id: Uuid,
@@ -34,7 +34,7 @@ pub struct PgLoad {
     pub(super) sink: String,
     pub(super) run: String,
     table: PgTableName,
-    /// The file with the staged rows. The path starts at the workspace, which may be moved.
+    /// The staged file, relative to the workspace, which may be moved.
     pub(super) file: String,
     pub(super) digest: String,
     pub(super) rows: u64,
@@ -42,20 +42,18 @@ pub struct PgLoad {
     mode: WriteMode,
     key_is_unique: bool,
     #[serde(skip)]
-    again: bool,
+    rerun: bool,
     /// Whether the table did not exist when the load was prepared.
     is_new: bool,
-    #[serde(rename = "series")]
     writer_id: String,
     inputs: Option<String>,
     scenario: Option<String>,
     /// The last load of the table before this one.
     before: Option<i64>,
     /// The last load of the same writer.
-    #[serde(rename = "before_in_series")]
     previous_of_writer: Option<i64>,
-    positions: Vec<PgCheckpoint>,
-    /// An earlier load whose rows are removed, although the sink adds rows.
+    checkpoints: Vec<PgCheckpoint>,
+    /// An earlier load whose rows are replaced, even though the sink appends.
     replaces: Option<PreviousLoad>,
     /// Whether the table has these rows already.
     is_unchanged: bool,
@@ -88,22 +86,22 @@ impl PgLoad {
             columns,
             mode: spec.mode.clone(),
             key_is_unique: spec.key_is_unique,
-            again: spec.again,
+            rerun: spec.rerun,
             is_new: false,
             writer_id: String::new(),
             inputs: None,
             scenario: None,
             before: None,
             previous_of_writer: None,
-            positions: Vec::new(),
+            checkpoints: Vec::new(),
             replaces: None,
             is_unchanged: false,
         }
     }
 
-    /// The definition of the table, which nobody else can change until the transaction ends. `None`
-    /// if the table does not exist.
-    fn hold(&self, session: &PgSession) -> Result<Option<PgRelation>, StorageError> {
+    /// Locks the table's definition until the transaction ends, and returns it. `None` if the table
+    /// does not exist.
+    fn lock_definition(&self, session: &PgSession) -> Result<Option<PgRelation>, StorageError> {
         let table = self.table.to_string();
         // The server may still commit a load of a killed run.
         session.query(
@@ -125,8 +123,8 @@ impl PgLoad {
         batch: &BatchIdentity,
     ) -> Result<(), StorageError> {
         let failed = |error: tokio_postgres::Error| session.failed(&error);
-        // A scenario has only one sink for a table. Its name is left out, because it can change
-        // with the order of the sinks.
+        // A scenario has only one sink per table. Omit its name, which can change with the order of
+        // the sinks.
         self.writer_id = state::writer_id(
             &batch.writer_id,
             if batch.identity.is_some() {
@@ -141,7 +139,7 @@ impl PgLoad {
             .map(|identity| (identity.inputs, identity.scenario))
             .unzip();
 
-        let target = self.hold(session)?;
+        let target = self.lock_definition(session)?;
         self.is_new = target.is_none();
         let lacks_columns = columns::compare(&self.columns, target.as_ref())
             .is_ok_and(|columns| columns.iter().any(|column| column.is_new));
@@ -151,17 +149,17 @@ impl PgLoad {
         let earlier = session.query(
             format!(
                 "select number, rows, inputs, scenario from {STATE}.loads where target = $1 and \
-                 series = $2 order by number desc limit 1"
+                 writer_id = $2 order by number desc limit 1"
             ),
             &[&self.table.to_string(), &self.writer_id],
         )?;
 
-        // Somebody may have emptied the table to load it again.
+        // The table may have been emptied for a full refresh.
         let has_rows = !self.is_new
             && !session
                 .query(format!("select from {} limit 1", self.table), &[])?
                 .is_empty();
-        let adds_to_rows = has_rows && self.mode == WriteMode::Append && !self.again;
+        let adds_to_rows = has_rows && self.mode == WriteMode::Append && !self.rerun;
         if earlier.is_empty() && adds_to_rows && target.is_some_and(|target| target.takes_copy) {
             self.check_renamed(session, batch, checkpoint)?;
         }
@@ -188,7 +186,7 @@ impl PgLoad {
             lacks_columns,
         };
 
-        let decided = batch.decide(&self.sink, &self.mode, self.again, found);
+        let decided = batch.decide(&self.sink, &self.mode, self.rerun, found);
         match decided.map_err(|why| StorageError::sink(&self.sink, why.to_string()))? {
             BatchDecision::Skip => self.is_unchanged = true,
             BatchDecision::ReplaceLast => {
@@ -201,23 +199,23 @@ impl PgLoad {
         Ok(())
     }
 
-    /// Notes the checkpoint and the mask key to store, and returns the ID of the current
+    /// Records the checkpoint and the mask key to store, and returns the ID of the current
     /// checkpoint.
     fn plan_checkpoints(
         &mut self,
         session: &PgSession,
         batch: &BatchIdentity,
     ) -> Result<Option<i64>, StorageError> {
-        let positions = state::writer_id(&batch.writer_id, "");
+        let checkpoint_writer = state::writer_id(&batch.writer_id, "");
         let checkpoint = if batch.checkpoint.is_some() {
-            state::checkpoint(session, &self.table, &positions, "id")?
+            state::checkpoint(session, &self.table, &checkpoint_writer, "id")?
         } else {
             None
         };
-        self.positions.extend(
+        self.checkpoints.extend(
             batch
                 .new_checkpoint()
-                .map(|new| PgCheckpoint::new(positions, new)),
+                .map(|new| PgCheckpoint::new(checkpoint_writer, new)),
         );
 
         if let Some(id) = batch.mask_keys.get(&self.sink).copied() {
@@ -225,7 +223,7 @@ impl PgLoad {
             batch
                 .check_mask_key(&self.sink, stored)
                 .map_err(|why| StorageError::sink(&self.sink, why.to_string()))?;
-            self.positions.push(PgCheckpoint::new(
+            self.checkpoints.push(PgCheckpoint::new(
                 MASK_KEY.to_owned(),
                 &NewCheckpoint {
                     id,
@@ -245,7 +243,7 @@ impl PgLoad {
     ) -> Result<(), StorageError> {
         let query = format!(
             "select inputs from (select distinct on (target) number, inputs, xmin as mark from \
-             {STATE}.loads where series = $1 and run <> $2 order by target, number desc) l, \
+             {STATE}.loads where writer_id = $1 and run <> $2 order by target, number desc) l, \
              lateral (select from {} t where t.xmin = l.mark limit 1) found order by number desc \
              limit 1",
             self.table
@@ -272,12 +270,12 @@ impl PgLoad {
             &[],
         )?;
         let erased = session.count(
-            format!("select count(*) from {STATE}.loads where target = $1 and series = $2"),
+            format!("select count(*) from {STATE}.loads where target = $1 and writer_id = $2"),
             &[&table.to_string(), &format!("{ERASED}{number}")],
         )?;
 
         let expected = earlier.rows - erased;
-        if found != expected && !self.again {
+        if found != expected && !self.rerun {
             let why = format!(
                 "cannot identify the rows to replace (expected {expected}, found {found}), \
                  because they were changed or restored from a dump; delete the rows of this \
@@ -300,18 +298,18 @@ impl PgLoad {
     ) -> Result<(), StorageError> {
         let rows = format!("{} where {}", self.table, appended_by(earlier.number));
         if session.count(format!("select count(*) from {rows}"), &[])? != earlier.rows {
-            return Err(session.refuses("the rows to replace have changed; run again".to_owned()));
+            return Err(session.rejects("the rows to replace have changed; run again".to_owned()));
         }
 
         check_cascades(session, &self.table, DeleteScope::SomeRows)?;
         session.execute(format!("delete from {rows}"))
     }
 
-    /// The numbers of the last load of the table, and of the last one in this writer.
+    /// The numbers of the table's last load, and of this writer's last load.
     fn last(&self, session: &PgSession) -> Result<(Option<i64>, Option<i64>), StorageError> {
         let query = format!(
-            "select max(number), max(number) filter (where series = $2) from {STATE}.loads where \
-             target = $1"
+            "select max(number), max(number) filter (where writer_id = $2) from {STATE}.loads \
+             where target = $1"
         );
         let last = session.query(query, &[&self.table.to_string(), &self.writer_id])?;
         last.first()
@@ -334,7 +332,8 @@ impl PgLoad {
 
         // The subtransaction identifies the rows of this load; see `provenance`.
         session.execute("savepoint load")?;
-        let (table, target) = (&self.table, self.hold(session)?);
+        let table = &self.table;
+        let target = self.lock_definition(session)?;
         if !session
             .query(
                 format!("select 1 from {STATE}.loads where id = $1::text::uuid"),
@@ -342,7 +341,7 @@ impl PgLoad {
             )?
             .is_empty()
         {
-            return Ok(CommitOutcome::Published);
+            return Ok(CommitOutcome::Committed);
         }
 
         let Some(rows) = rows()? else {
@@ -350,22 +349,22 @@ impl PgLoad {
         };
         if target.is_none() {
             if !self.is_new {
-                return Ok(CommitOutcome::refused(
-                    "was not written: somebody else removed it while the run published",
+                return Ok(CommitOutcome::conflict(
+                    "was not written: another writer removed it while the run published",
                 ));
             }
-            // Somebody may have deleted an earlier table with this name, and its rows with it.
+            // An earlier table with this name may have been dropped, along with its rows.
             session.execute(format!(
                 "delete from {STATE}.loads where target = {}",
                 literal(&table.to_string())
             ))?;
         } else if self.last(session)?.1 != self.previous_of_writer {
-            // Another machine has run the same scenario since this one was killed.
-            return Ok(CommitOutcome::refused(CHANGED));
+            // Another node has run the same scenario since this run was killed.
+            return Ok(CommitOutcome::conflict(CHANGED));
         } else if self.mode != WriteMode::Append || self.replaces.is_some() {
             session.execute(format!("lock table {table} in share row exclusive mode"))?;
             if self.last(session)?.0 != self.before {
-                return Ok(CommitOutcome::refused(CHANGED));
+                return Ok(CommitOutcome::conflict(CHANGED));
             }
             if let Some(earlier) = self.replaces.filter(|earlier| earlier.rows > 0) {
                 self.delete_replaced(session, earlier)?;
@@ -374,7 +373,7 @@ impl PgLoad {
 
         let target = target.as_ref();
         let columns = columns::compare(&self.columns, target)
-            .map_err(|why| session.refuses(why.to_string()))?;
+            .map_err(|why| session.rejects(why.to_string()))?;
         PgChanges {
             table,
             target,
@@ -382,7 +381,7 @@ impl PgLoad {
             key_is_unique: self.key_is_unique,
             columns: &columns,
         }
-        .make(session, rows)?;
+        .apply(session, rows)?;
 
         let xid = match self.mode {
             WriteMode::Append => xid_of_append(session, table, self.rows)?,
@@ -394,7 +393,7 @@ impl PgLoad {
                 .map_or("null".to_owned(), |text| literal(text))
         };
         session.execute(format!(
-            "insert into {STATE}.loads (id, target, series, inputs, scenario, run, rows, xid) \
+            "insert into {STATE}.loads (id, target, writer_id, inputs, scenario, run, rows, xid) \
              values ('{}', {}, '{}', {}, {}, {}, {}, {xid})",
             self.id,
             literal(&table.to_string()),
@@ -404,11 +403,11 @@ impl PgLoad {
             literal(&self.run),
             self.rows
         ))?;
-        self.positions
+        self.checkpoints
             .iter()
             .try_for_each(|checkpoint| checkpoint.store(session, table))?;
-        // Some constraints would only be checked at the end.
+        // Check deferred constraints now, in phase one.
         session.execute("set constraints all immediate")?;
-        Ok(CommitOutcome::Published)
+        Ok(CommitOutcome::Committed)
     }
 }

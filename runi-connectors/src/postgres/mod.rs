@@ -1,7 +1,7 @@
-//! Tables of PostgreSQL.
+//! PostgreSQL tables as sources and sinks.
 //!
-//! Rows travel in the binary format of `copy`. What it does not send as a number or a time is text,
-//! so a table has the same types, drift and rules as a CSV file.
+//! Rows are transferred in the binary `COPY` format. Values other than numbers and times are sent
+//! as text, so a table has the same types, drift and rules as a CSV file.
 
 mod catalog;
 mod changes;
@@ -20,6 +20,7 @@ mod stream;
 mod transaction;
 mod write;
 
+use crate::common::ChangeMode;
 use crate::common::connections::{DatabaseLogin, InUse, in_use};
 use crate::common::transaction::Transactions;
 use load::PgLoad;
@@ -39,11 +40,11 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
-/// The databases of an environment.
+/// The connector for the PostgreSQL databases of an environment.
 #[derive(Debug)]
 pub struct PostgresConnector {
     databases: Arc<PgDatabases>,
-    /// By connection. All sources that a run has open at the same time see the same rows.
+    /// One snapshot per connection, shared by all sources that a run has open.
     snapshots: InUse<String, PgSnapshot>,
 }
 
@@ -58,7 +59,7 @@ struct PgDatabases {
 }
 
 impl PostgresConnector {
-    /// `logins` are by the name of their connection. `root` is the workspace.
+    /// Creates the connector. `logins` are keyed by connection name, and `root` is the workspace.
     #[must_use]
     pub fn new(
         logins: BTreeMap<String, DatabaseLogin>,
@@ -94,7 +95,8 @@ impl PgDatabases {
     }
 
     fn login(&self, connection: &str, address: &str) -> Result<&DatabaseLogin, StorageError> {
-        // After a kill, another environment may publish, in which the name means another database.
+        // Recovery may run in another environment, where the connection name refers to another
+        // database.
         let is_same = |login: &&DatabaseLogin| {
             database(&login.url)
                 .is_some_and(|database| address.starts_with(&format!("{database}/")))
@@ -159,6 +161,7 @@ impl From<PostgresConnector> for Connector {
             .with_markers(inner.clone())
             .with_changes(inner.clone())
             .with_eraser(inner.clone())
+            .with_discovery(inner.clone())
             .with_sink(inner, DeliveryGuarantee::ExactlyOnce)
     }
 }
@@ -177,14 +180,14 @@ impl Source for PostgresConnector {
         options: &ReadOptions,
     ) -> Result<OpenSource, StorageError> {
         let (connection, table) = parts(spec.location)?;
-        let more = || {
+        let connect = || {
             self.databases
                 .session(connection, "read", &spec.location.path)
         };
         let snapshot = in_use(&self.snapshots, connection.to_owned(), || {
-            PgSnapshot::take(more()?)
+            PgSnapshot::take(connect()?)
         })?;
-        read::open(spec, &table, &snapshot, &more, options)
+        read::open(spec, &table, &snapshot, &connect, options)
     }
 }
 
@@ -234,7 +237,7 @@ impl CheckpointStore for PostgresConnector {
             &session,
             &table,
             &state::writer_id(target.writer_id, ""),
-            "position",
+            "bytes",
         )
     }
 }
@@ -277,7 +280,7 @@ impl Eraser for PostgresConnector {
             &spec.location.path,
             &table,
             filter,
-            true,
+            ChangeMode::Preview,
         )
     }
 
@@ -293,7 +296,7 @@ impl Eraser for PostgresConnector {
             &spec.location.path,
             &table,
             filter,
-            false,
+            ChangeMode::Apply,
         )
     }
 

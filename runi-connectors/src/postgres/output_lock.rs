@@ -1,19 +1,19 @@
 //! Locks tables, so that only one process writes to each of them.
 //!
-//! A lock is an advisory lock. One connection holds all those of a database, and the server counts
-//! how often it has taken each. So the runs of one process can share a table, and need no other
-//! connection while they compute their rows.
+//! These are advisory locks. One connection holds all locks of a database, and they are reentrant,
+//! so the runs of one process can share a table and need no other connection while they compute
+//! their rows.
 
 use super::session::PgSession;
 use super::{PgDatabases, PgTableName};
 use runi_io::StorageError;
 use std::sync::{Arc, Weak};
 
-/// The right to write to a table, until it is dropped.
+/// Exclusive write access to a table, until dropped.
 #[derive(Debug)]
 pub(super) struct PgTableLock {
-    /// Other sinks use its connection, too. So it must not start a transaction, or wait for the
-    /// lock of a table.
+    /// The connection is shared with other sinks, so it must not start a transaction or wait for a
+    /// table lock.
     pub(super) session: PgSession,
     key: String,
     /// Lets other sinks find the connection.
@@ -21,6 +21,8 @@ pub(super) struct PgTableLock {
 }
 
 impl PgTableLock {
+    /// Locks a table.
+    ///
     /// # Errors
     /// [`StorageError::Busy`] if another process has locked the table.
     pub(super) fn take(
@@ -30,7 +32,8 @@ impl PgTableLock {
         table: &PgTableName,
     ) -> Result<Self, StorageError> {
         let holder = holder(databases, connection, address)?;
-        let (session, key) = (holder.about(address), format!("runi {table}"));
+        let session = holder.for_table(address);
+        let key = format!("runi {table}");
         if session
             .query(
                 "select where pg_try_advisory_lock(hashtextextended($1, 0))",
@@ -80,7 +83,7 @@ impl Drop for PgTableLock {
             "select pg_advisory_unlock(hashtextextended($1, 0))",
             &[&self.key],
         ) {
-            tracing::debug!(%error, "the claim has ended with its connection");
+            tracing::debug!(%error, "the lock was released with its connection");
         }
     }
 }

@@ -28,15 +28,15 @@ const HEADER: usize = 19;
 /// The size of what `copy` sends after the rows.
 const TRAILER: usize = 2;
 
-/// The number of messages that wait for a reader. A connection waits if there are more.
+/// The channel capacity, which applies backpressure to a connection.
 const MESSAGES: usize = 32;
 
-/// `more` opens another connection.
+/// Opens a table as a source. `connect` opens an additional connection.
 pub(super) fn open(
     spec: &SourceSpec<'_>,
     table: &PgTableName,
     snapshot: &Arc<PgSnapshot>,
-    more: &dyn Fn() -> Result<PgSession, StorageError>,
+    connect: &dyn Fn() -> Result<PgSession, StorageError>,
     options: &ReadOptions,
 ) -> Result<OpenSource, StorageError> {
     let address = spec.location.path.as_str();
@@ -64,19 +64,19 @@ pub(super) fn open(
             .map(|column| column.name.clone())
             .collect(),
     )?;
-    let sent = relation.columns.iter().zip(columns.types());
-    let sent = sent.map(|(column, ty)| {
+    let columns_with_types = relation.columns.iter().zip(columns.types());
+    let selected = columns_with_types.map(|(column, ty)| {
         ty.map_or_else(
             || ("null".to_owned(), CopyEncoding::Text),
-            |ty| column.sent(ty),
+            |ty| column.copy_expression(ty),
         )
     });
-    let (expressions, encodings): (Vec<String>, Vec<CopyEncoding>) = sent.unzip();
+    let (expressions, encodings): (Vec<String>, Vec<CopyEncoding>) = selected.unzip();
     columns.has_unique_keys = has_unique_keys(&relation, spec, &columns);
 
     let (bytes, blocks) = catalog::size(&snapshot.session, table)?;
     let queries = queries(&from, &relation, blocks, spec, &expressions.join(", "));
-    let readers = readers(snapshot, &queries, more)?;
+    let readers = readers(snapshot, &queries, connect)?;
     let connections = readers.len();
     let mut parts = Vec::new();
     for (first, session) in readers.into_iter().enumerate() {
@@ -146,7 +146,7 @@ fn has_unique_keys(relation: &PgRelation, spec: &SourceSpec<'_>, columns: &CopyC
         .columns
         .iter()
         .zip(columns.types())
-        .filter(|(column, ty)| ty.is_some_and(|ty| column.keeps_apart(ty)));
+        .filter(|(column, ty)| ty.is_some_and(|ty| column.preserves_uniqueness(ty)));
     let apart: Vec<&String> = apart.map(|(column, _)| &column.name).collect();
     let is_unique = |key: &[String]| {
         relation.unique.iter().any(|index| {
@@ -191,7 +191,7 @@ fn queries(
     starts.map(part).collect()
 }
 
-/// What leaves out rows that the scenario does not need, unless they may be duplicates of others.
+/// The predicates to push down, unless the skipped rows could be duplicates of others.
 fn conditions(relation: &PgRelation, spec: &SourceSpec<'_>) -> Vec<String> {
     let is_unique = |key: &[String]| {
         relation
@@ -238,7 +238,7 @@ fn send(
                     if message.len() >= MESSAGE {
                         let full = message.split_to(message.len() - TRAILER);
                         message.reserve(MESSAGE);
-                        // After an error, nobody reads any more.
+                        // The reader is gone after an error.
                         if to.send(Ok(Some(full.freeze()))).await.is_err() {
                             return Ok(None);
                         }

@@ -6,7 +6,7 @@ use crate::common::tls;
 use bytes::Bytes;
 use futures::SinkExt;
 use runi_io::runtime::{runtime, wait};
-use runi_io::{LATER, StorageError};
+use runi_io::{RETRY_HINT, StorageError};
 use runi_model::error::with_causes;
 use std::error::Error as _;
 use std::fs::File;
@@ -23,15 +23,15 @@ use tokio_postgres::{Client, Config, Error, Row};
 use url::Url;
 use zeroize::Zeroizing;
 
-/// All times are in UTC, and texts have the form that Runi reads. A run can last longer than the
-/// limits of the server.
+/// Selects UTC and the text formats that Runi parses, and disables timeouts that a long run would
+/// exceed.
 const SETTINGS: &str = "set timezone = 'UTC'; set datestyle = 'ISO, YMD'; set intervalstyle = \
      'postgres'; set extra_float_digits = 1; set statement_timeout = 0; set \
      idle_in_transaction_session_timeout = 0; set idle_session_timeout = 0; set \
      synchronize_seqscans = off; set lock_timeout = '30s'";
 
 /// How long a commit may take.
-const COMMIT: Duration = Duration::from_secs(60);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The size of a message with staged rows.
 const PART: usize = 256 << 10;
@@ -73,8 +73,8 @@ impl PgSession {
         let mut config =
             Config::from_str(url.as_str()).map_err(|error| invalid(with_causes(&error)))?;
 
-        // Without encryption, the library accepts a stream of ours only as one that is encrypted
-        // from its start, and only for a network.
+        // The driver only accepts a custom stream as direct TLS, and only over TCP, so an
+        // unencrypted connection poses as that.
         let hosts = config.get_hosts();
         let is_network = !hosts.is_empty() && hosts.iter().all(|host| matches!(host, Host::Tcp(_)));
         if encryption.is_none() {
@@ -103,8 +103,8 @@ impl PgSession {
             config.password(password.as_slice());
         }
 
-        // The library limits only the first step, but the system of a server that hangs still
-        // accepts connections.
+        // The driver's timeout only covers the TCP connect, which succeeds even if the server
+        // hangs.
         let limit = config.get_connect_timeout().copied().unwrap_or_default() * 2;
         let connect = async move {
             let (client, connection) = config.connect(PgConnect(encryption)).await?;
@@ -115,14 +115,14 @@ impl PgSession {
             client.batch_execute(SETTINGS).await?;
             Ok(client)
         };
-        let late = |_| {
+        let timed_out = |_| {
             io::Error::new(
                 ErrorKind::TimedOut,
-                format!("the server has not answered within {} s", limit.as_secs()),
+                format!("the server did not respond within {} s", limit.as_secs()),
             )
         };
         let connected = wait(async move { tokio::time::timeout(limit, connect).await })
-            .and_then(|connected| connected.map_err(late));
+            .and_then(|connected| connected.map_err(timed_out));
 
         let client = connected.map_err(failed)?.map_err(|error: Error| {
             let error = io_error(&error);
@@ -136,8 +136,8 @@ impl PgSession {
                      `password` of the connection"
                 }
                 _ if text.contains("certificate") => {
-                    "; name the certificate of its authority in the \
-                     address: `?sslrootcert=/path/ca.pem`"
+                    "; add its CA certificate to the \
+                     URL: `?sslrootcert=/path/ca.pem`"
                 }
                 _ => "",
             };
@@ -166,33 +166,38 @@ impl PgSession {
 
     /// Runs statements without parameters.
     pub(super) fn execute(&self, sql: impl Into<String>) -> Result<(), StorageError> {
-        let (client, sql) = (Arc::clone(&self.client), sql.into());
+        let client = Arc::clone(&self.client);
+        let sql = sql.into();
         self.wait(async move { client.batch_execute(&sql).await })
     }
 
-    /// Commits a transaction. Without an answer, nobody knows whether it is committed, and the next
-    /// run finds out.
+    /// Commits the transaction. After a timeout the outcome is unknown, and the next run resolves
+    /// it.
     pub(super) fn commit(&self) -> Result<(), StorageError> {
         let client = Arc::clone(&self.client);
-        let commit =
-            async move { tokio::time::timeout(COMMIT, client.batch_execute("commit")).await };
+        let commit = async move {
+            tokio::time::timeout(COMMIT_TIMEOUT, client.batch_execute("commit")).await
+        };
         let result = wait(commit).map_err(StorageError::io(self.action, &self.address))?;
-        let late = |_| {
+        let timed_out = |_| {
             StorageError::io(self.action, &self.address)(io::Error::new(
                 ErrorKind::TimedOut,
-                "the server does not answer",
+                "the server does not respond",
             ))
         };
-        result.map_err(late)?.map_err(|error| self.failed(&error))
+        result
+            .map_err(timed_out)?
+            .map_err(|error| self.failed(&error))
     }
 
-    /// Runs a query whose parameters are texts.
+    /// Runs a query with string parameters.
     pub(super) fn query(
         &self,
         sql: impl Into<String>,
         parameters: &[&str],
     ) -> Result<Vec<Row>, StorageError> {
-        let (client, sql) = (Arc::clone(&self.client), sql.into());
+        let client = Arc::clone(&self.client);
+        let sql = sql.into();
         let parameters: Vec<String> = parameters.iter().map(|text| (*text).to_owned()).collect();
         self.wait(async move {
             let parameters: Vec<&(dyn ToSql + Sync)> =
@@ -211,7 +216,8 @@ impl PgSession {
 
     /// Sends staged rows to a `copy` statement.
     pub(super) fn copy_in(&self, sql: String, rows: PgStagedRows) -> Result<(), StorageError> {
-        let (client, PgStagedRows { file, interrupt }) = (Arc::clone(&self.client), rows);
+        let client = Arc::clone(&self.client);
+        let PgStagedRows { file, interrupt } = rows;
         let copy = async move {
             let failed = |error| io_error(&error);
             let mut copy = Box::pin(client.copy_in::<_, Bytes>(&sql).await.map_err(failed)?);
@@ -231,7 +237,7 @@ impl PgSession {
     }
 
     /// The same connection, whose errors name another table.
-    pub(super) fn about(&self, address: &str) -> Self {
+    pub(super) fn for_table(&self, address: &str) -> Self {
         Self {
             client: self.client(),
             action: self.action,
@@ -239,8 +245,8 @@ impl PgSession {
         }
     }
 
-    /// The error for rows that the table does not accept. `refusal` finds the reason again.
-    pub(super) fn refuses(&self, why: String) -> StorageError {
+    /// The error for rows that the table rejects. `rejection_reason` extracts the reason from it.
+    pub(super) fn rejects(&self, why: String) -> StorageError {
         StorageError::io(self.action, &self.address)(io::Error::new(ErrorKind::InvalidData, why))
     }
 
@@ -265,7 +271,7 @@ impl PgSession {
     }
 }
 
-/// Converts an error of the library, without the values that some messages of the server contain.
+/// Converts a driver error, removing the row values that some server messages contain.
 pub(super) fn io_error(error: &Error) -> io::Error {
     let Some(reported) = error.as_db_error() else {
         let is_lost = |kind| {
@@ -279,7 +285,7 @@ pub(super) fn io_error(error: &Error) -> io::Error {
         };
         let text = |is_lost| {
             if is_lost {
-                format!("{}; {LATER}", with_causes(error))
+                format!("{}; {RETRY_HINT}", with_causes(error))
             } else {
                 with_causes(error)
             }
@@ -303,7 +309,7 @@ pub(super) fn io_error(error: &Error) -> io::Error {
         &SqlState::LOCK_NOT_AVAILABLE => {
             let why = "another session has kept the table or its rows locked for 30 s; \
                  `pg_locks` shows which one";
-            return io::Error::new(ErrorKind::ResourceBusy, format!("{why}; {LATER}"));
+            return io::Error::new(ErrorKind::ResourceBusy, format!("{why}; {RETRY_HINT}"));
         }
         &SqlState::UNIQUE_VIOLATION => {
             let next = "use `mode=merge` to replace rows. If the `@key` has new fields, add them \
@@ -313,8 +319,7 @@ pub(super) fn io_error(error: &Error) -> io::Error {
                 format!("{}; {next}", message(reported)),
             );
         }
-        // The connection, a conflict with others, the resources or the state of the server. This
-        // may be over when the run is tried again.
+        // Connection, concurrency, resource and server state errors, which a retry may resolve.
         code if ["08", "25", "28", "40", "53", "55", "57", "58", "XX"]
             .iter()
             .any(|class| code.code().starts_with(class)) =>
@@ -327,16 +332,16 @@ pub(super) fn io_error(error: &Error) -> io::Error {
     io::Error::new(kind, message(reported))
 }
 
-/// The message of the server. It quotes values after a colon, and the details of some errors are
-/// whole rows.
+/// The server's message without values, which follow a colon. The detail field is omitted, because
+/// it can contain whole rows.
 fn message(error: &DbError) -> String {
     let without_value = |text: &str| text.split(": \"").next().unwrap_or_default().to_owned();
     let text = without_value(error.message());
-    let place = error
+    let context = error
         .where_()
-        .filter(|place| place.starts_with("COPY"))
-        .and_then(|place| place.split(", column ").nth(1));
-    match place.map(|column| column.split(':').next().unwrap_or(column)) {
+        .filter(|context| context.starts_with("COPY"))
+        .and_then(|context| context.split(", column ").nth(1));
+    match context.map(|column| column.split(':').next().unwrap_or(column)) {
         Some(column) => format!("{text} in column `{column}`"),
         None => text,
     }

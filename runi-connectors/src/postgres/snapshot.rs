@@ -60,8 +60,8 @@ impl PgSnapshot {
             "begin isolation level repeatable read read only; lock table \
              {table} in access share mode"
         ))?;
-        // They must not wait behind a statement that waits for this lock. The server would not see
-        // this deadlock, and nobody could use the table.
+        // Readers must not queue behind a statement that waits for this lock. The server cannot
+        // detect that deadlock, and the table would be unusable.
         Ok(Self {
             lock: format!("lock table {table} in access share mode nowait;"),
             ..Self::export(session)?

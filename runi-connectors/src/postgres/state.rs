@@ -1,18 +1,18 @@
 //! The schema `runi`: the log of loads, the checkpoints of sinks, and the markers of intervals.
 //!
-//! Positions and markers refer to their table as `regclass`. So a new table with the name of a
-//! dropped one has none, and a dump keeps them.
+//! Checkpoints and markers refer to their table as `regclass`, so a new table with the name of a
+//! dropped one has none, and a dump preserves them.
 
 use super::session::PgSession;
 use super::{PgTableName, catalog};
 use runi_io::StorageError;
 use runi_io::sink::NewCheckpoint;
 use serde::{Deserialize, Serialize};
+use std::io::ErrorKind;
 
 pub(super) const STATE: &str = "runi";
 
-/// The writer ID in `positions` whose ID is the fingerprint of the key with which the keys of the
-/// rows are hashed.
+/// The reserved writer ID in `checkpoints` that stores the fingerprint of the mask key.
 pub(super) const MASK_KEY: &str = "mask key";
 
 /// Creates the schema with its tables, unless they exist.
@@ -22,18 +22,28 @@ pub(super) fn create(session: &PgSession, sink: &str) -> Result<(), StorageError
     }
     // Without the lock, `if not exists` fails when another session creates the same.
     let created = session.execute(format!(
-        "select pg_advisory_xact_lock(hashtextextended('runi state', 0)); do $$ begin if \
-         to_regnamespace('{STATE}') is null then create schema {STATE}; end if; end $$; create \
-         table if not exists {STATE}.loads (number bigint generated always as identity primary \
-         key, id uuid not null unique, target text not null, series text not null, inputs text, \
-         scenario text, run text not null, rows bigint not null, xid xid, loaded_at timestamptz \
-         not null default now()); create index if not exists loads_of_series on {STATE}.loads \
-         (target, series, number); create table if not exists {STATE}.intervals (series text not \
-         null, note text not null, target regclass, primary key (series, note)); create table if \
-         not exists {STATE}.positions (target regclass, series text, id bigint not null, \
-         position bytea not null, primary key (target, series))"
+        "select pg_advisory_xact_lock(hashtextextended('runi state', 0)); \
+         do $$ begin if to_regnamespace('{STATE}') is null then create schema {STATE}; end if; \
+         end $$; \
+         create table if not exists {STATE}.loads (number bigint generated always as identity \
+         primary key, id uuid not null unique, target text not null, writer_id text not null, \
+         inputs text, scenario text, run text not null, rows bigint not null, xid xid, \
+         loaded_at timestamptz not null default now()); \
+         create index if not exists loads_by_writer on {STATE}.loads (target, writer_id, number); \
+         create table if not exists {STATE}.intervals (writer_id text not null, \
+         note text not null, target regclass, primary key (writer_id, note)); \
+         create table if not exists {STATE}.checkpoints (target regclass, writer_id text, \
+         id bigint not null, bytes bytea not null, primary key (target, writer_id))"
     ));
     created.map_err(|error| {
+        let is_rejection = matches!(&error, StorageError::Io { source, .. } if matches!(
+            source.kind(),
+            ErrorKind::PermissionDenied | ErrorKind::InvalidData
+        ));
+        if !is_rejection {
+            return error;
+        }
+
         let next = format!(
             "Runi keeps a log of its loads in the schema `{STATE}`; create it with \
                  `create schema {STATE} authorization USER`"
@@ -43,10 +53,10 @@ pub(super) fn create(session: &PgSession, sink: &str) -> Result<(), StorageError
 }
 
 fn exists(session: &PgSession) -> Result<bool, StorageError> {
-    catalog::exists(session, &format!("{STATE}.positions"))
+    catalog::exists(session, &format!("{STATE}.checkpoints"))
 }
 
-/// The name of the batches of a sink, or of the markers at a table.
+/// Derives the stored ID for a sink's batches, checkpoints or markers.
 pub(super) fn writer_id(writer_id: &str, part: &str) -> String {
     blake3::hash(format!("{writer_id}\0{part}").as_bytes())
         .to_hex()
@@ -56,7 +66,6 @@ pub(super) fn writer_id(writer_id: &str, part: &str) -> String {
 /// A checkpoint that a load stores.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct PgCheckpoint {
-    #[serde(rename = "series")]
     writer_id: String,
     id: i64,
     hex: String,
@@ -78,11 +87,13 @@ impl PgCheckpoint {
     ) -> Result<(), StorageError> {
         let table = table.to_string();
         session.query(
-            format!("delete from {STATE}.positions where target = to_regclass($1) and series = $2"),
+            format!(
+                "delete from {STATE}.checkpoints where target = to_regclass($1) and writer_id = $2"
+            ),
             &[&table, &self.writer_id],
         )?;
         let insert = format!(
-            "insert into {STATE}.positions values (to_regclass($1), $2, {}, decode($3, 'hex'))",
+            "insert into {STATE}.checkpoints values (to_regclass($1), $2, {}, decode($3, 'hex'))",
             self.id
         );
         session
@@ -91,7 +102,7 @@ impl PgCheckpoint {
     }
 }
 
-/// A column of the checkpoint of a sink: `id` or `checkpoint`.
+/// Reads one column of a sink's checkpoint: `id` or `bytes`.
 pub(super) fn checkpoint<T>(
     session: &PgSession,
     table: &PgTableName,
@@ -105,7 +116,7 @@ where
         return Ok(None);
     }
     let query = format!(
-        "select {column} from {STATE}.positions where target = to_regclass($1) and series = $2"
+        "select {column} from {STATE}.checkpoints where target = to_regclass($1) and writer_id = $2"
     );
     let rows = session.query(query, &[&table.to_string(), writer_id])?;
     rows.first()
@@ -114,23 +125,21 @@ where
         .map_err(|error| session.failed(&error))
 }
 
-/// `target` is null if each interval has a table of its own.
+/// The interval markers of a writer. `target` is null if each interval has its own table.
 pub(super) fn markers(
     session: &PgSession,
     table: &PgTableName,
-    of: &str,
+    writer: &str,
 ) -> Result<Vec<String>, StorageError> {
     if !exists(session)? {
         return Ok(Vec::new());
     }
-    let (table, query) = (
-        table.to_string(),
-        format!(
-            "select note from {STATE}.intervals where series = $2 and target is not distinct \
+    let table = table.to_string();
+    let query = format!(
+        "select note from {STATE}.intervals where writer_id = $2 and target is not distinct \
              from to_regclass($1)"
-        ),
     );
-    let rows = session.query(query, &[&table, &writer_id(of, &table)])?;
+    let rows = session.query(query, &[&table, &writer_id(writer, &table)])?;
     rows.iter()
         .map(|row| row.try_get(0))
         .collect::<Result<_, _>>()
@@ -140,7 +149,7 @@ pub(super) fn markers(
 pub(super) fn add_marker(
     session: &PgSession,
     table: &PgTableName,
-    of: &str,
+    writer: &str,
     marker: &str,
 ) -> Result<(), StorageError> {
     let table = table.to_string();
@@ -148,6 +157,6 @@ pub(super) fn add_marker(
         "insert into {STATE}.intervals values ($2, $3, to_regclass($1)) on conflict do nothing"
     );
     session
-        .query(insert, &[&table, &writer_id(of, &table), marker])
+        .query(insert, &[&table, &writer_id(writer, &table), marker])
         .map(drop)
 }

@@ -1,5 +1,5 @@
-//! The bytes of a connection. Joins the rows that the server sends: each is a message of its own,
-//! and the client library needs more time for a message than for its bytes.
+//! A socket wrapper that coalesces `CopyData` messages. The server sends one per row, and the
+//! driver's per-message overhead exceeds the cost of the bytes.
 
 use std::io;
 use std::pin::Pin;

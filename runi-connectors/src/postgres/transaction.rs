@@ -39,7 +39,7 @@ impl TransactionDriver for PgDatabases {
         session: &mut PgSession,
         load: &PgLoad,
     ) -> Result<CommitOutcome, StorageError> {
-        load.apply(&session.about(&load.address), || {
+        load.apply(&session.for_table(&load.address), || {
             let file = staged::unchanged(&self.root, &load.file, &load.digest)
                 .map_err(StorageError::io("read", &load.file))?;
             // Phase two only rolls forward, so no signal stops it.

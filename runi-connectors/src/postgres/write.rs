@@ -7,10 +7,10 @@ use super::output_lock::PgTableLock;
 use super::session::{PgSession, PgStagedRows};
 use super::{PgDatabases, PgTableName, catalog, state};
 use crate::common::staged;
-use crate::common::transaction::{RunTransaction, TransactionDriver, refusal};
+use crate::common::transaction::{RunTransaction, TransactionDriver, rejection_reason};
 use arrow::datatypes::{Fields, Schema};
 use runi_io::StorageError;
-use runi_io::sink::{BatchIdentity, CommittedOutput, SinkSpec, SinkWriter};
+use runi_io::sink::{BatchIdentity, OutputSummary, SinkSpec, SinkWriter};
 use runi_model::sql::quote_name;
 use std::fs::File;
 use std::sync::Arc;
@@ -20,8 +20,8 @@ struct PgStagedLoad {
     databases: Arc<PgDatabases>,
     load: PgLoad,
     interrupt: Arc<AtomicBool>,
-    /// It has the changes of the load after they are prepared. The server undoes them when its last
-    /// sink is dropped without a commit.
+    /// Holds the prepared changes. The server rolls them back if the last sink is dropped without a
+    /// commit.
     transaction: Option<Arc<RunTransaction<PgSession>>>,
     output_lock: PgTableLock,
 }
@@ -34,7 +34,7 @@ pub(super) fn open(
     databases: &Arc<PgDatabases>,
 ) -> Result<Box<dyn SinkWriter<PgLoad>>, StorageError> {
     let address = spec.location.path.as_str();
-    let refused = |error: ColumnError| StorageError::sink(spec.name, error.to_string());
+    let rejected = |error: ColumnError| StorageError::sink(spec.name, error.to_string());
     let output_lock = PgTableLock::take(databases, connection, address, &table)?;
     state::create(&output_lock.session, spec.name)?;
 
@@ -64,8 +64,8 @@ pub(super) fn open(
         .iter()
         .map(|field| PgStagedColumn::new(field, target.as_ref()))
         .collect::<Result<Vec<_>, _>>()
-        .map_err(refused)?;
-    columns::compare(&columns, target.as_ref()).map_err(refused)?;
+        .map_err(rejected)?;
+    columns::compare(&columns, target.as_ref()).map_err(rejected)?;
     if let Some(target) = &target {
         if let Err(error) =
             spec.check_new_columns(|name| target.columns.iter().any(|column| column.name == name))
@@ -76,7 +76,7 @@ pub(super) fn open(
         {
             return Err(error);
         }
-        columns::check_zones(&spec.schema, target).map_err(refused)?;
+        columns::check_zones(&spec.schema, target).map_err(rejected)?;
     }
 
     let fields: Fields = columns
@@ -109,7 +109,7 @@ pub(super) fn open(
 impl PgStagedLoad {
     fn prepare(
         &mut self,
-        written: &CommittedOutput,
+        written: &OutputSummary,
         batch: &BatchIdentity,
     ) -> Result<PgLoad, StorageError> {
         let PgStagedLoad {
@@ -133,14 +133,15 @@ impl PgStagedLoad {
             }))
         };
         let apply = |session: &mut PgSession| {
-            let session = session.about(&load.address);
+            let session = session.for_table(&load.address);
             prepared
                 .compare(&session, batch)
                 .and_then(|()| prepared.apply(&session, rows))
-                .or_else(|error| Err(StorageError::sink(&load.sink, refusal(error)?)))
+                .or_else(|error| Err(StorageError::sink(&load.sink, rejection_reason(error)?)))
         };
 
-        let (key, id) = (databases.key(load)?, load.id.to_string());
+        let key = databases.key(load)?;
+        let id = load.id.to_string();
         *transaction = Some(databases.transactions.prepare(
             key,
             id,

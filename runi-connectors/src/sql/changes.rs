@@ -1,10 +1,9 @@
-//! Brings staged rows into their table. They are copied to a temporary table with their own types,
-//! and statements take them from there.
+//! Applies staged rows to their table, through a temporary table with the rows' own types.
 
 use super::session::{
-    ColumnDomain, LOAD, SqlRelation, SqlSession, StagedColumn, StagedRows, has_row, list, refused,
+    ColumnDomain, LOAD, SqlRelation, SqlSession, StagedColumn, StagedRows, has_row, list, rejected,
 };
-use crate::common::transaction::cascade_refusal;
+use crate::common::transaction::cascade_rejection;
 use runi_model::ir::{TableName, WriteMode};
 use runi_model::schema::Column;
 use runi_model::sql::quote_name;
@@ -12,11 +11,10 @@ use runi_model::types::DataType;
 use serde::{Deserialize, Serialize};
 use std::io::{self, ErrorKind};
 
-/// A temporary table in which the values of a column get the type of the target, and then their own
-/// again.
+/// A temporary table for round-tripping a column's values through the target type.
 const TRIAL: &str = "runi_trial";
 
-/// The column of the staged rows that marks those which only remove others.
+/// The staged column that marks deletes.
 const DELETED: &str = "_runi_deleted";
 
 /// What a sink writes, and how.
@@ -30,8 +28,8 @@ pub(super) struct SqlChanges {
 impl SqlChanges {
     /// Checks that a table can take rows with these columns.
     pub(super) fn check(&self, target: &SqlRelation) -> io::Result<()> {
-        if let Some(why) = target.is_read_only {
-            return Err(refused(why));
+        if let Some(why) = target.read_only_reason {
+            return Err(rejected(why));
         }
 
         for column in &target.columns {
@@ -63,13 +61,12 @@ impl SqlChanges {
                 ),
                 _ => continue,
             };
-            return Err(refused(why));
+            return Err(rejected(why));
         }
         Ok(())
     }
 
-    /// Checks that no other table loses its rows when those of this one are deleted and added
-    /// again.
+    /// Checks that deleting and reinserting rows would not cascade to another table.
     pub(super) fn check_cascading_tables(
         &self,
         session: &mut dyn SqlSession,
@@ -143,7 +140,7 @@ impl SqlChanges {
     }
 
     /// Changes the rows of a table that has all columns. `load` is the number of the load.
-    pub(super) fn make(
+    pub(super) fn apply(
         &self,
         session: &mut dyn SqlSession,
         table: &str,
@@ -166,7 +163,9 @@ impl SqlChanges {
         for column in &self.columns {
             self.check_values(session, table, target, column)
                 .map_err(|error| match error.kind() {
-                    ErrorKind::InvalidData => refused(format!("column `{}`: {error}", column.name)),
+                    ErrorKind::InvalidData => {
+                        rejected(format!("column `{}`: {error}", column.name))
+                    }
                     _ => error,
                 })?;
         }
@@ -190,7 +189,9 @@ impl SqlChanges {
             return Ok(());
         };
 
-        let (name, kept, staged) = (quote_name(&own.name), self.is_kept(), session.rows());
+        let name = quote_name(&own.name);
+        let kept = self.is_kept();
+        let staged = session.rows();
         // A key with `auto_increment` would get another value instead.
         if column.is_required
             && own.nullable
@@ -199,11 +200,11 @@ impl SqlChanges {
                 &format!("{staged} s where s.{name} is null and {kept}"),
             )?
         {
-            return Err(refused(
+            return Err(rejected(
                 "a row has no value, but the table needs one; mark the field as `@required`",
             ));
         }
-        // MySQL and Snowflake write the same JSON in their own way.
+        // MySQL and Snowflake normalize JSON, so it does not round-trip as text.
         if column
             .ty
             .eq_ignore_ascii_case(&session.column_type(&own.ty))
@@ -231,13 +232,14 @@ impl SqlChanges {
 
         let changed = format!("{TRIAL} where _runi_back is null or _runi_back <> _runi_sent");
         let lost = || {
-            refused(
+            rejected(
                 "the table would round or shorten a value; change the type of its column, or \
                  cast the value",
             )
         };
         if matches!(own.ty, DataType::Decimal { .. }) && column.values == ColumnDomain::Mixed {
-            // A wide decimal is a text here, which differs from a number with the same value.
+            // A wide decimal is stored as a string here, which differs from a number with the same
+            // value.
             session.query(
                 &format!("select {name}, _runi_sent from {changed}"),
                 &mut |cells| match cells {
@@ -253,7 +255,7 @@ impl SqlChanges {
         session.scratch(&session.drop_temporary(TRIAL))
     }
 
-    /// The condition for the staged rows that do not only remove others.
+    /// The predicate for staged rows that are not deletes.
     fn is_kept(&self) -> String {
         self.mode.delete().map_or_else(
             || "true".to_owned(),
@@ -261,7 +263,7 @@ impl SqlChanges {
         )
     }
 
-    /// What brings the rows of [`SqlSession::rows`] into the table.
+    /// The statements that apply [`SqlSession::rows`] to the table.
     fn statements(
         &self,
         session: &dyn SqlSession,
@@ -274,16 +276,12 @@ impl SqlChanges {
             .iter()
             .map(|column| column.name.clone())
             .collect();
-        let (columns, values) = (
-            list(&names, str::to_owned),
-            list(&names, |name| format!("s.{name}")),
-        );
-        let (start, kept, key, staged) = (
-            session.insert_into(),
-            self.is_kept(),
-            self.mode.key(),
-            session.rows(),
-        );
+        let columns = list(&names, str::to_owned);
+        let values = list(&names, |name| format!("s.{name}"));
+        let start = session.insert_into();
+        let kept = self.is_kept();
+        let key = self.mode.key();
+        let staged = session.rows();
         let insert = format!("{start} {table} ({columns}) select {values} from {staged} s");
 
         let (WriteMode::Replace { order, .. }, Some(first)) = (&self.mode, key.first()) else {
@@ -368,7 +366,7 @@ impl SqlChanges {
 /// Rejects a delete-and-insert that a foreign key would propagate to other rows.
 pub(super) fn check_cascades(session: &mut dyn SqlSession, table: &TableName) -> io::Result<()> {
     match session.cascading_table(table)? {
-        Some(referencing) => Err(refused(cascade_refusal(&referencing))),
+        Some(referencing) => Err(rejected(cascade_rejection(&referencing))),
         None => Ok(()),
     }
 }

@@ -1,32 +1,69 @@
-//! The definitions of existing tables, from which contracts can be made.
+//! Reads the definitions of existing tables, for generating contracts.
 
+use super::endpoint::TableAddress;
 use super::session::{LOAD, SessionAccess, SqlRelation};
-use super::site::TableAddress;
 use super::{SqlConnector, spelling};
 use runi_io::StorageError;
+use runi_io::connector::{DiscoveredDatasets, SchemaDiscovery, TableDefinitions};
+use runi_model::diagnostics::nearest;
 use runi_model::ir::{DataLocation, DatabaseSystem, TableName};
 use std::collections::BTreeMap;
 use std::io;
 
+impl SchemaDiscovery for SqlConnector {
+    fn discover(
+        &self,
+        any: &DataLocation,
+        names: &[String],
+    ) -> Result<DiscoveredDatasets, StorageError> {
+        // Errors name the database, not the placeholder table.
+        let mut address = TableAddress::of(any)?;
+        address
+            .display_name
+            .truncate(address.display_name.rfind('/').unwrap_or_default());
+        let definitions = self.definitions(&address)?;
+
+        let mut selected = Vec::new();
+        for name in names {
+            let table = address.system.table(name);
+            let Some(table) = table.filter(|table| definitions.contains_key(table)) else {
+                let known: Vec<String> = definitions.keys().map(ToString::to_string).collect();
+                return Err(StorageError::NoInput {
+                    source_name: any.format.connection().unwrap_or(name).to_owned(),
+                    pattern: format!("{}/{name}", address.display_name),
+                    nearest: nearest(name, &known).map(str::to_owned),
+                });
+            };
+            selected.push(table);
+        }
+
+        let sql = definitions
+            .iter()
+            .filter(|(table, _)| names.is_empty() || selected.contains(table))
+            .map(|(_, sql)| sql.as_str())
+            .collect();
+        Ok(DiscoveredDatasets::Tables(TableDefinitions {
+            sql,
+            dialect: address.system.name(),
+            all_tables: definitions.into_keys().collect(),
+        }))
+    }
+}
+
 impl SqlConnector {
-    /// For each table in the database of `any`, the SQL that would create its columns and keys. The
-    /// table of `any` need not exist.
+    /// For each table in the database of `address`, the SQL that would create its columns and keys.
     ///
     /// # Errors
     /// When the database cannot be read.
-    pub fn definitions(
+    fn definitions(
         &self,
-        any: &DataLocation,
+        address: &TableAddress,
     ) -> Result<BTreeMap<TableName, String>, StorageError> {
-        let mut address = TableAddress::of(any)?;
-        address
-            .shown
-            .truncate(address.shown.rfind('/').unwrap_or_default());
-        let site = self
+        let endpoint = self
             .state
-            .existing(&address)?
+            .existing(address)?
             .ok_or_else(|| address.failed("read")(io::ErrorKind::NotFound.into()))?;
-        let mut session = self.state.connect(&site, SessionAccess::Read)?;
+        let mut session = self.state.connect(&endpoint, SessionAccess::Read)?;
 
         let mut read =
             || {

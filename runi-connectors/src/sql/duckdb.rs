@@ -1,15 +1,15 @@
-//! Files of DuckDB, through its program `duckdb`. Statements go to its input, and rows travel in
-//! Parquet files in both directions.
+//! DuckDB files, through the `duckdb` CLI. Statements are sent to its stdin, and rows are exchanged
+//! as Parquet files.
 //!
-//! A file may come from somebody who is not trusted. So the program loads no extension, and can
-//! reach only the database and a directory of its own. The file is attached to an empty database,
-//! so that its macros cannot replace functions.
+//! A database file is untrusted. The process therefore loads no extensions, and can only access the
+//! database and its own directory. The file is attached to an empty database, so that its macros
+//! cannot shadow functions.
 
+use super::endpoint::JOURNALS;
 use super::session::{
     ColumnDomain, DUPLICATE, ROWS, RelationColumn, RowCallback, SessionAccess, SqlRelation,
-    SqlSession, StagedColumn, StagedRows, create_rows, refused, texts,
+    SqlSession, StagedColumn, StagedRows, create_rows, query_strings, rejected,
 };
-use super::site::JOURNALS;
 use super::values;
 use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::compute::cast;
@@ -24,18 +24,18 @@ use std::io::{self, BufRead, BufReader, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 
-/// The files in the directory of the program.
+/// The files in the working directory of the process.
 const INIT: &str = "init.sql";
 const ERRORS: &str = "errors.txt";
 const RESULT: &str = "result.parquet";
 const STAGED: &str = "staged.parquet";
 
-/// The program prints this line after each statement. After an error, it ends instead.
+/// The line that the process prints after each statement. On an error, it exits instead.
 const DONE: &str = "runi:done";
 
 #[derive(Debug)]
 pub(super) struct DuckDbSession {
-    program: Child,
+    process: Child,
     output: BufReader<ChildStdout>,
     /// Only this user can read it.
     directory: PathBuf,
@@ -43,8 +43,8 @@ pub(super) struct DuckDbSession {
 }
 
 impl DuckDbSession {
-    /// Starts the program. `root` is the workspace, and `shown` the address of the table.
-    pub(super) fn start(root: &Path, shown: &str) -> Result<Self, StorageError> {
+    /// Starts the process. `root` is the workspace, and `display_name` the address of the table.
+    pub(super) fn start(root: &Path, display_name: &str) -> Result<Self, StorageError> {
         let parent = TempDirectory::create(root)?;
         let directory = parent.path().join("duckdb");
         let created = runi_state::create_private_directory(&directory)
@@ -53,7 +53,7 @@ impl DuckDbSession {
             .and_then(|_| File::create(directory.join(ERRORS)))
             .map_err(StorageError::io("create", &directory))?;
 
-        // A relative directory in `PATH` could lead to a program of the workspace.
+        // A relative directory in `PATH` could resolve to a binary in the workspace.
         let paths = std::env::var_os("PATH").unwrap_or_default();
         let name = format!("duckdb{}", std::env::consts::EXE_SUFFIX);
         let path = std::env::split_paths(&paths)
@@ -63,7 +63,7 @@ impl DuckDbSession {
             StorageError::environment(
                 "E2001",
                 format!(
-                    "`{shown}` needs the program `duckdb`, which is \
+                    "`{display_name}` needs the program `duckdb`, which is \
              not in `PATH`; install it with `pip install duckdb-cli`, and run outside of a \
              cluster"
                 ),
@@ -75,22 +75,22 @@ impl DuckDbSession {
             .args(["-batch", "-bail", "-list", "-init", INIT])
             .current_dir(&directory)
             .env("TZ", "UTC");
-        // A signal from the terminal must not stop a commit. The program ends with its input.
+        // A terminal signal must not abort a commit. The process exits when its stdin closes.
         #[cfg(unix)]
         std::os::unix::process::CommandExt::process_group(&mut command, 0);
-        let mut program = command
+        let mut process = command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(errors)
             .spawn()
             .map_err(StorageError::io("start", path))?;
 
-        let output = program
+        let output = process
             .stdout
             .take()
             .ok_or_else(|| StorageError::bug("cannot start `duckdb`", "it has no output"))?;
         Ok(Self {
-            program,
+            process,
             output: BufReader::new(output),
             directory,
             _parent: parent,
@@ -147,8 +147,8 @@ impl DuckDbSession {
         Ok(self)
     }
 
-    /// The error with which the program has ended. Many messages quote values, so only those of
-    /// some classes are passed on.
+    /// The error that the process exited with. Many messages quote values, so only some error
+    /// classes are passed on.
     fn error(&mut self) -> io::Error {
         let status = self.end();
         let text = std::fs::read(self.directory.join(ERRORS)).unwrap_or_default();
@@ -170,29 +170,29 @@ impl DuckDbSession {
             "IO" | "Permission" | "Serialization" | "Out of Memory" => {
                 io::Error::other(message.to_owned())
             }
-            "Catalog" | "Binder" | "Dependency" => refused(message),
+            "Catalog" | "Binder" | "Dependency" => rejected(message),
             "Constraint" | "TransactionContext"
                 if message.to_ascii_lowercase().contains("duplicate key") =>
             {
-                refused(DUPLICATE)
+                rejected(DUPLICATE)
             }
             "Constraint" if message.starts_with("NOT NULL") || message.starts_with("CHECK") => {
-                refused(message)
+                rejected(message)
             }
             "Constraint" => {
-                refused("a row breaks a constraint of the table, such as a foreign key")
+                rejected("a row breaks a constraint of the table, such as a foreign key")
             }
             "Conversion" | "Out of Range" | "Invalid Input" => {
-                refused("a value does not fit the type of its column")
+                rejected("a value does not fit the type of its column")
             }
             _ => io::Error::other(format!("DuckDB reports an error of the class `{class}`")),
         }
     }
 
-    /// Waits until the program has closed the file.
+    /// Waits until the process has exited and closed the file.
     fn end(&mut self) -> io::Result<std::process::ExitStatus> {
-        drop(self.program.stdin.take());
-        self.program.wait()
+        drop(self.process.stdin.take());
+        self.process.wait()
     }
 }
 
@@ -206,7 +206,7 @@ impl Drop for DuckDbSession {
 
 /// The condition for the rows of a function such as `duckdb_columns()` that are about a table.
 /// `name` is the column with its name.
-fn about(table: &TableName, name: &str) -> String {
+fn catalog_filter(table: &TableName, name: &str) -> String {
     let schema = literal(if table.schema.is_empty() {
         "main"
     } else {
@@ -221,14 +221,14 @@ fn about(table: &TableName, name: &str) -> String {
 
 impl SqlSession for DuckDbSession {
     fn execute(&mut self, sql: &str) -> io::Result<()> {
-        // The program would take a line that starts with a dot as a command, such as `.shell`.
+        // The CLI would run a line that starts with a dot as a command, such as `.shell`.
         if sql.contains(char::is_control) {
-            return Err(refused(
+            return Err(rejected(
                 "a name has a line break or another control character; rename it",
             ));
         }
         let sent = self
-            .program
+            .process
             .stdin
             .as_mut()
             .map(|input| input.write_all(format!("{sql};\n.print {DONE}\n").as_bytes()));
@@ -282,7 +282,7 @@ impl SqlSession for DuckDbSession {
     }
 
     fn tables(&mut self) -> io::Result<Vec<TableName>> {
-        let found = texts(
+        let found = query_strings(
             self,
             "select nullif(schema_name, 'main'), table_name from duckdb_tables() where \
              database_name = 'db'",
@@ -294,16 +294,17 @@ impl SqlSession for DuckDbSession {
     }
 
     fn describe(&mut self, table: &TableName) -> io::Result<Option<SqlRelation>> {
-        let (of_table, of_view) = (about(table, "table_name"), about(table, "view_name"));
+        let of_table = catalog_filter(table, "table_name");
+        let of_view = catalog_filter(table, "view_name");
         let query = format!(
             "select 'table' from duckdb_tables() where {of_table} union all select 'view' from \
              duckdb_views() where {of_view}"
         );
-        let Some([kind]) = texts(self, &query)?.pop() else {
+        let Some([kind]) = query_strings(self, &query)?.pop() else {
             return Ok(None);
         };
         if kind != "table" {
-            return Err(refused(
+            return Err(rejected(
                 "it is a view, and Runi does not run the code in a database file; name a table",
             ));
         }
@@ -313,7 +314,7 @@ impl SqlSession for DuckDbSession {
             "select column_name, data_type, not is_nullable, column_default is not null from \
              duckdb_columns() where {of_table} order by column_index"
         );
-        for [name, declared, required, default] in texts(self, &query)? {
+        for [name, declared, required, default] in query_strings(self, &query)? {
             let ty = declared.to_ascii_lowercase();
             let values = match ty.trim_start_matches('u') {
                 "tinyint" | "smallint" | "integer" | "bigint" => ColumnDomain::Integers,
@@ -322,7 +323,7 @@ impl SqlSession for DuckDbSession {
                 "timestamp with time zone" => ColumnDomain::Instants,
                 _ => ColumnDomain::Other,
             };
-            // A `boolean` and a `time` would not accept their texts.
+            // These values could not be parsed as a `boolean` or a `time`.
             let declared = if ty == "bit" || ty == "time with time zone" {
                 "VARCHAR".to_owned()
             } else {
@@ -346,11 +347,11 @@ impl SqlSession for DuckDbSession {
                  duckdb_constraints() where {of_table} and constraint_type = '{kind}'"
             )
         };
-        relation.primary_key = texts(self, &keys("PRIMARY KEY"))?
+        relation.primary_key = query_strings(self, &keys("PRIMARY KEY"))?
             .into_iter()
             .map(|[_, name]| name)
             .collect();
-        relation.add_unique(&texts(self, &keys("UNIQUE"))?);
+        relation.add_unique(&query_strings(self, &keys("UNIQUE"))?);
         Ok(Some(relation))
     }
 
@@ -413,14 +414,15 @@ impl SqlSession for DuckDbSession {
     }
 
     fn selected(&self, column: &RelationColumn) -> io::Result<String> {
-        let (name, ty) = (quote_name(&column.name), &column.ty);
+        let name = quote_name(&column.name);
+        let ty = &column.ty;
         let is_nested = ty.ends_with(']') || ty.starts_with("struct(") || ty.starts_with("map(");
         if is_nested
             && ["blob[", "blob,", "blob)"]
                 .iter()
                 .any(|blob| ty.contains(blob))
         {
-            return Err(refused(format!(
+            return Err(rejected(format!(
                 "the column `{}` has bytes in a list, a struct or a map; leave it out of the \
                  contract",
                 column.name

@@ -1,11 +1,12 @@
-//! Deletes the rows of a person. Runi decides which they are, and names them by a fingerprint, so
-//! that no value gets into the log of a server.
+//! Erases the rows of a data subject. Rows are matched on the client and deleted by fingerprint, so
+//! that no value reaches the server's log.
 
+use super::endpoint::TableAddress;
 use super::output_lock::SqlTableLock;
-use super::session::{LOAD, RelationColumn, SessionAccess, SqlSession, refused};
-use super::site::TableAddress;
+use super::session::{LOAD, RelationColumn, SessionAccess, SqlSession, rejected};
 use super::state::{self, SqlTableState};
 use super::{SqlConnectorState, read, spelling};
+use crate::common::ChangeMode;
 use arrow::array::{ArrayBuilder, ArrayRef, RecordBatch, StringBuilder};
 use runi_io::StorageError;
 use runi_io::connector::{ErasureFilter, ErasureMatches};
@@ -21,7 +22,7 @@ const BATCH_ROWS: usize = 8192;
 const FINGERPRINTS: usize = 1000;
 
 /// Where the values of deleted rows may still be, for the report of an erasure.
-pub(crate) fn what_remains(system: DatabaseSystem) -> &'static str {
+pub(crate) fn retention_note(system: DatabaseSystem) -> &'static str {
     match system {
         DatabaseSystem::MySql => {
             "the server keeps deleted rows on its disk until `optimize table`, and in its binary \
@@ -48,24 +49,25 @@ pub(super) fn erase(
     shared: &SqlConnectorState,
     address: &TableAddress,
     filter: &mut dyn ErasureFilter,
-    is_preview: bool,
+    mode: ChangeMode,
 ) -> Result<ErasureMatches, StorageError> {
-    let Some(site) = shared.existing(address)? else {
+    let is_preview = mode == ChangeMode::Preview;
+    let Some(endpoint) = shared.existing(address)? else {
         return Ok(ErasureMatches::default());
     };
-    let (site, access, action) = if is_preview {
-        (site, SessionAccess::Read, "read")
+    let (endpoint, access, action) = if is_preview {
+        (endpoint, SessionAccess::Read, "read")
     } else {
         (shared.writable(address)?, SessionAccess::Write, "write")
     };
     let _output_lock = (!is_preview)
-        .then(|| SqlTableLock::take(shared, &site, address))
+        .then(|| SqlTableLock::take(shared, &endpoint, address))
         .transpose()?;
 
-    let mut session = shared.connect(&site, access)?;
+    let mut session = shared.connect(&endpoint, access)?;
     let found = search_and_delete(&mut *session, address, filter, is_preview);
     drop(session);
-    read::forget(shared, &site, address);
+    read::invalidate(shared, &endpoint, address);
     found.map_err(|error| {
         error
             .downcast::<StorageError>()
@@ -94,7 +96,8 @@ fn search_and_delete(
         return Ok(ErasureMatches::default());
     }
 
-    let (table, fingerprint) = (session.name(&address.table), session.fingerprint(&columns));
+    let table = session.name(&address.table);
+    let fingerprint = session.fingerprint(&columns);
     let load = relation
         .column(LOAD)
         .map_or(Ok("null".to_owned()), |column| session.selected(column))?;
@@ -126,8 +129,8 @@ fn search_and_delete(
         return Ok(search.found);
     }
 
-    if let Some(why) = relation.is_read_only {
-        return Err(refused(why));
+    if let Some(why) = relation.read_only_reason {
+        return Err(rejected(why));
     }
     for part in Vec::from_iter(search.fingerprints).chunks(FINGERPRINTS) {
         session.execute(&format!(
@@ -155,7 +158,7 @@ struct ErasureScan<'a> {
     /// with the `names`.
     cells: Vec<StringBuilder>,
     found: ErasureMatches,
-    /// Those of the person's rows, as literals.
+    /// The fingerprints of the subject's rows, as SQL literals.
     fingerprints: BTreeSet<String>,
     /// How many of these rows each load has added.
     loads: BTreeMap<i64, usize>,

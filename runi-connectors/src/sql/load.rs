@@ -1,14 +1,14 @@
 //! The load of one table, inside of the transaction for all tables of a database.
 //!
-//! The transaction also adds a row to the log of loads. So whoever publishes again finds out that
-//! it is done, and the next run, what the table has already.
+//! The transaction also adds a row to the load log, which makes a replayed commit idempotent, and
+//! tells the next run what the table already has.
 
 use super::changes::{SqlChanges, check_cascades};
-use super::session::{LOAD, SqlRelation, SqlSession, StagedRows, has_row, number, refused};
-use super::site::TableAddress;
+use super::endpoint::TableAddress;
+use super::session::{LOAD, SqlRelation, SqlSession, StagedRows, has_row, number, rejected};
 use super::state::{self, INHERITED, LoggedLoad, MASK_KEY, SqlCheckpoint, SqlTableState};
 use crate::common::staged;
-use runi_io::LATER;
+use runi_io::RETRY_HINT;
 use runi_io::sink::{
     BatchDecision, BatchIdentity, CommitOutcome, LastBatch, NO_CHECKPOINT, SinkSpec, TableState,
 };
@@ -20,42 +20,40 @@ use std::path::Path;
 use std::sync::atomic::AtomicBool;
 use uuid::Uuid;
 
-/// What a publish needs. It has no statements, because the table may change until a killed run is
-/// completed.
+/// A prepared load of a SQL table. It holds no statements, because the table may change before
+/// recovery.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct SqlLoad {
     pub(super) id: String,
     pub(super) location: DataLocation,
     pub(super) sink: String,
     pub(super) run: String,
-    /// The file with the staged rows. The path starts at the workspace, which may be moved.
+    /// The staged file, relative to the workspace, which may be moved.
     file: String,
     pub(super) digest: String,
     pub(super) rows: u64,
     changes: SqlChanges,
     #[serde(skip)]
-    again: bool,
+    rerun: bool,
     found: LoadFindings,
 }
 
-/// What a load has found out when it was prepared.
+/// The state that a load observed in phase one.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 struct LoadFindings {
     /// Whether the table did not exist.
     is_new: bool,
     /// Whether the table has these rows already.
     is_unchanged: bool,
-    #[serde(rename = "series")]
     writer_id: String,
     identity: Option<BatchRecord>,
     /// The number of the last load of the table before this one.
     before: i64,
     /// The number of the last load of the same writer.
-    #[serde(rename = "before_in_series")]
     previous_of_writer: Option<i64>,
-    /// Whether the rows of that load are removed, although the sink adds rows.
+    /// Whether the rows of that load are replaced, even though the sink appends.
     replaces: bool,
-    positions: Vec<SqlCheckpoint>,
+    checkpoints: Vec<SqlCheckpoint>,
 }
 
 impl SqlLoad {
@@ -69,7 +67,7 @@ impl SqlLoad {
             digest: String::new(),
             rows: 0,
             changes,
-            again: spec.again,
+            rerun: spec.rerun,
             found: LoadFindings::default(),
         }
     }
@@ -84,7 +82,7 @@ impl SqlLoad {
         interrupt: &AtomicBool,
     ) -> io::Result<CommitOutcome> {
         self.found.is_new = table.found.is_none();
-        let target = table.shape(&self.changes)?;
+        let target = table.ensure_schema(&self.changes)?;
         self.compare(table, batch)?;
         if self.found.is_unchanged {
             return Ok(CommitOutcome::NotWritten(NotWritten::Unchanged));
@@ -101,7 +99,7 @@ impl SqlLoad {
 
     /// Changes the table after the transaction of [`SqlLoad::prepare`] was lost, unless it was
     /// committed.
-    pub(super) fn repeat(
+    pub(super) fn replay(
         &self,
         table: &mut LockedTable<'_>,
         root: &Path,
@@ -114,29 +112,33 @@ impl SqlLoad {
             .state
             .has_load(table.session, &self.id, found.before)?
         {
-            return Ok(CommitOutcome::Published);
+            return Ok(CommitOutcome::Committed);
         }
 
         if staged::unchanged(root, &self.file, &self.digest)?.is_none() {
             return Ok(CommitOutcome::NotWritten(NotWritten::Deleted));
         }
         if table.found.is_none() && !found.is_new {
-            return Err(refused("somebody else removed it while the run published"));
+            return Err(rejected(
+                "another writer removed it while the run published",
+            ));
         }
 
-        let target = table.shape(&self.changes)?;
-        // Another machine may have run the same scenario since this one was killed.
-        let is_overtaken = table
+        let target = table.ensure_schema(&self.changes)?;
+        // Another node may have run the same scenario since this run was killed.
+        let has_conflict = table
             .state
             .last_of(table.session, &found.writer_id)?
             .map(|last| last.number)
             != found.previous_of_writer;
         let only_adds = self.changes.mode == WriteMode::Append && !found.replaces;
-        if is_overtaken || !only_adds && table.state.last_number(table.session)? != found.before {
-            return Err(refused("somebody else changed it while the run published"));
+        if has_conflict || !only_adds && table.state.last_number(table.session)? != found.before {
+            return Err(rejected(
+                "another writer changed it while the run published",
+            ));
         }
 
-        // After its decision, a publish only goes forward, so no signal stops it.
+        // Phase two only rolls forward, so no signal stops it.
         self.apply(
             table,
             &target,
@@ -148,20 +150,18 @@ impl SqlLoad {
     }
 
     fn compare(&mut self, table: &mut LockedTable<'_>, batch: &BatchIdentity) -> io::Result<()> {
-        let (
-            LockedTable {
-                session,
-                state,
-                name,
-                ..
-            },
-            found,
-            sink,
-        ) = (table, &mut self.found, &self.sink);
+        let LockedTable {
+            session,
+            state,
+            name,
+            ..
+        } = table;
+        let found = &mut self.found;
+        let sink = &self.sink;
         let session = &mut **session;
 
-        // A scenario has only one sink for a table. Its name is left out, because it can change
-        // with the order of the sinks.
+        // A scenario has only one sink per table. Omit its name, which can change with the order of
+        // the sinks.
         found.writer_id = state::writer_id(
             &batch.writer_id,
             if batch.identity.is_some() {
@@ -173,30 +173,30 @@ impl SqlLoad {
         found.identity.clone_from(&batch.identity);
         found.before = state.last_number(session)?;
 
-        let positions = state::writer_id(&batch.writer_id, "");
+        let checkpoint_writer = state::writer_id(&batch.writer_id, "");
         let checkpoint = if batch.checkpoint.is_some() {
-            state.checkpoint_id(session, &positions)?
+            state.checkpoint_id(session, &checkpoint_writer)?
         } else {
             None
         };
-        found.positions.extend(
+        found.checkpoints.extend(
             batch
                 .new_checkpoint()
-                .map(|new| SqlCheckpoint::new(positions, new.id, &new.bytes)),
+                .map(|new| SqlCheckpoint::new(checkpoint_writer, new.id, &new.bytes)),
         );
         if let Some(id) = batch.mask_keys.get(sink) {
             batch
                 .check_mask_key(sink, state.checkpoint_id(session, MASK_KEY)?)
-                .map_err(|conflict| refused(conflict.to_string()))?;
+                .map_err(|conflict| rejected(conflict.to_string()))?;
             found
-                .positions
+                .checkpoints
                 .push(SqlCheckpoint::new(MASK_KEY.to_owned(), *id, &[]));
         }
 
         let last = state.last_of(session, &found.writer_id)?;
         if last.is_none()
             && self.changes.mode == WriteMode::Append
-            && !self.again
+            && !self.rerun
             && let Some(inherited) = state.last_inherited(session, &found.writer_id)?
         {
             batch
@@ -205,7 +205,7 @@ impl SqlLoad {
                     inherited.identity.map(|identity| identity.inputs),
                     checkpoint,
                 )
-                .map_err(|conflict| refused(conflict.to_string()))?;
+                .map_err(|conflict| rejected(conflict.to_string()))?;
         }
 
         found.previous_of_writer = last.as_ref().map(|last| last.number);
@@ -224,7 +224,7 @@ impl SqlLoad {
             }
         });
 
-        // The table has got its new columns already.
+        // The new columns have already been added.
         let stored = TableState {
             last: compared,
             checkpoint: checkpoint.unwrap_or(NO_CHECKPOINT),
@@ -232,22 +232,22 @@ impl SqlLoad {
             lacks_columns: false,
         };
         let decision = batch
-            .decide(sink, &self.changes.mode, self.again, stored)
-            .map_err(|conflict| refused(conflict.to_string()))?;
+            .decide(sink, &self.changes.mode, self.rerun, stored)
+            .map_err(|conflict| rejected(conflict.to_string()))?;
         (found.is_unchanged, found.replaces) = (
             decision == BatchDecision::Skip,
             decision == BatchDecision::ReplaceLast,
         );
 
-        if let Some(last) = last.filter(|_| found.replaces && !self.again)
+        if let Some(last) = last.filter(|_| found.replaces && !self.rerun)
             && number(
                 session,
                 &format!("select count(*) from {name} where {LOAD} = {}", last.number),
             )? != Some(last.rows)
         {
-            return Err(refused(format!(
-                "the rows that the last run has added cannot be replaced, because somebody has \
-                 changed them; remove these rows and run with `--rerun={sink}`"
+            return Err(rejected(format!(
+                "the rows that the last run has added cannot be replaced, because another writer \
+                 has changed them; remove these rows and run with `--rerun={sink}`"
             )));
         }
         Ok(())
@@ -259,16 +259,14 @@ impl SqlLoad {
         target: &SqlRelation,
         rows: &StagedRows<'_>,
     ) -> io::Result<CommitOutcome> {
-        let (
-            LockedTable {
-                session,
-                state,
-                name,
-                address,
-                ..
-            },
-            found,
-        ) = (table, &self.found);
+        let LockedTable {
+            session,
+            state,
+            name,
+            address,
+            ..
+        } = table;
+        let found = &self.found;
         let session = &mut **session;
         if let Some(earlier) = found.previous_of_writer.filter(|_| found.replaces) {
             let replaced = format!("{name} where {LOAD} = {earlier}");
@@ -291,12 +289,11 @@ impl SqlLoad {
             )?;
         }
 
-        // Somebody may swap two tables. Then a load must not find the rows of another one under its
-        // number.
+        // Two tables may be swapped, so load numbers must be unique across tables.
         let number = last.max(state.greatest_number(session)?).saturating_add(1);
         self.changes
             .spelled(address.system, Some(target))
-            .make(session, name, target, rows, number)?;
+            .apply(session, name, target, rows, number)?;
 
         let logged = LoggedLoad {
             number,
@@ -305,11 +302,11 @@ impl SqlLoad {
         };
         state.log(session, &found.writer_id, &self.id, &self.run, &logged)?;
         found
-            .positions
+            .checkpoints
             .iter()
             .try_for_each(|checkpoint| state.store(session, checkpoint))?;
         state.record_rows(session)?;
-        Ok(CommitOutcome::Published)
+        Ok(CommitOutcome::Committed)
     }
 }
 
@@ -333,7 +330,7 @@ impl<'a> LockedTable<'a> {
         if !session.hold(address)? {
             return Err(io::Error::new(
                 ErrorKind::ResourceBusy,
-                format!("another run is still loading the table; {LATER}"),
+                format!("another run is still loading the table; {RETRY_HINT}"),
             ));
         }
         state::create(session, address)?;
@@ -349,7 +346,7 @@ impl<'a> LockedTable<'a> {
 
     /// Creates the table or its new columns. This comes before any query of the table, which would
     /// keep MySQL from changing it.
-    fn shape(&mut self, changes: &SqlChanges) -> io::Result<SqlRelation> {
+    fn ensure_schema(&mut self, changes: &SqlChanges) -> io::Result<SqlRelation> {
         let found = self.found.take();
         let changes = changes.spelled(self.address.system, found.as_ref());
         if let Some(target) = &found {
@@ -370,6 +367,6 @@ impl<'a> LockedTable<'a> {
         } else {
             self.session.describe(&self.address.table)?
         };
-        shaped.ok_or_else(|| refused("somebody else removed it while the run published"))
+        shaped.ok_or_else(|| rejected("another writer removed it while the run published"))
     }
 }

@@ -1,18 +1,19 @@
-//! Tables of MySQL, SQLite, DuckDB and Snowflake.
+//! MySQL, SQLite, DuckDB and Snowflake tables as sources and sinks.
 //!
 //! ```text
-//! read      copies the rows to a local file, with each cell as text                        (`read`)
-//! write     locks the table, and stages the rows in a Parquet file                        (`write`, `output_lock`)
-//! prepare   changes the table, the log of loads and the checkpoint in an open transaction    (`load`, `changes`, `state`)
-//! publish   commits it, or makes the same changes again after a kill                       (`transaction`)
+//! read      copies the rows to a local file, with each cell as text (`read`)
+//! write     locks the table, and stages the rows in a Parquet file (`write`, `output_lock`)
+//! prepare   changes the table, the log of loads and the checkpoint in an open transaction
+//!           (`load`, `changes`, `state`)
+//! commit    commits that transaction, or repeats the changes after a crash (`transaction`)
 //! ```
 //!
-//! All of this is written once. What differs between the systems is behind the trait
-//! [`SqlSession`](session::SqlSession).
+//! These steps are shared. The differences between the systems are behind the `SqlSession` trait.
 
 mod changes;
 mod definition;
 mod duckdb;
+mod endpoint;
 mod erase;
 mod load;
 #[cfg(feature = "mysql")]
@@ -20,7 +21,6 @@ mod mysql;
 mod output_lock;
 mod read;
 mod session;
-mod site;
 mod snowflake;
 mod spelling;
 #[cfg(feature = "sqlite")]
@@ -30,8 +30,10 @@ mod transaction;
 mod values;
 mod write;
 
+use crate::common::ChangeMode;
 use crate::common::connections::{DatabaseLogin, InUse};
 use crate::common::transaction::Transactions;
+use endpoint::TableAddress;
 use load::SqlLoad;
 use runi_io::StorageError;
 use runi_io::connector::{
@@ -43,13 +45,13 @@ use runi_io::sink::{CommitOutcome, SinkSpec, SinkWriter, TransactionalSink};
 use runi_io::source::{OpenSource, ReadOptions, Source, SourceSpec};
 use runi_model::ir::{DataLocation, DatabaseSystem, StorageFormat, TableName};
 use session::{SessionAccess, SqlSession};
-use site::TableAddress;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
-/// The databases of MySQL and Snowflake in an environment, and the database files of a workspace.
+/// The connector for the MySQL and Snowflake connections of an environment, and for SQLite and
+/// DuckDB files.
 #[derive(Debug)]
 pub struct SqlConnector {
     state: Arc<SqlConnectorState>,
@@ -57,7 +59,8 @@ pub struct SqlConnector {
     sources: Vec<TableAddress>,
 }
 
-/// The first part of each key is that of a [`DatabaseEndpoint`](site::DatabaseEndpoint).
+/// State shared by all runs. Each map key starts with the key of a
+/// [`DatabaseEndpoint`](endpoint::DatabaseEndpoint).
 #[derive(Debug)]
 struct SqlConnectorState {
     logins: BTreeMap<String, DatabaseLogin>,
@@ -73,7 +76,7 @@ struct SqlConnectorState {
 }
 
 impl SqlConnector {
-    /// `logins` are by the name of their connection. `root` is the workspace.
+    /// Creates the connector. `logins` are keyed by connection name, and `root` is the workspace.
     #[must_use]
     pub fn new(
         logins: BTreeMap<String, DatabaseLogin>,
@@ -95,18 +98,17 @@ impl SqlConnector {
         }
     }
 
-    /// Reads what Runi has stored about a table. A table that somebody has dropped or emptied has
-    /// nothing.
+    /// Reads Runi's state for a table. A table that was dropped or emptied has none.
     fn stored<T: Default>(
         &self,
         target: &StateTarget<'_>,
         read: impl FnOnce(&mut dyn SqlSession, &state::SqlTableState) -> io::Result<T>,
     ) -> Result<T, StorageError> {
         let address = TableAddress::of(target.location)?;
-        let Some(site) = self.state.existing(&address)? else {
+        let Some(endpoint) = self.state.existing(&address)? else {
             return Ok(T::default());
         };
-        let mut session = self.state.connect(&site, SessionAccess::Read)?;
+        let mut session = self.state.connect(&endpoint, SessionAccess::Read)?;
         let state = state::SqlTableState::of(&*session, &address);
         let found = || {
             let exists = session.describe(&address.table)?.is_some()
@@ -140,6 +142,7 @@ impl From<SqlConnector> for Connector {
         .with_checkpoints(inner.clone())
         .with_markers(inner.clone())
         .with_eraser(inner.clone())
+        .with_discovery(inner.clone())
         .with_sink(inner, DeliveryGuarantee::ExactlyOnce)
     }
 }
@@ -220,7 +223,12 @@ impl Eraser for SqlConnector {
         spec: &ErasureSpec<'_>,
         filter: &mut dyn ErasureFilter,
     ) -> Result<ErasureMatches, StorageError> {
-        erase::erase(&self.state, &TableAddress::of(spec.location)?, filter, true)
+        erase::erase(
+            &self.state,
+            &TableAddress::of(spec.location)?,
+            filter,
+            ChangeMode::Preview,
+        )
     }
 
     fn erase(
@@ -232,11 +240,13 @@ impl Eraser for SqlConnector {
             &self.state,
             &TableAddress::of(spec.location)?,
             filter,
-            false,
+            ChangeMode::Apply,
         )
     }
 
     fn retention_note(&self, location: &DataLocation) -> Option<&'static str> {
-        Some(erase::what_remains(TableAddress::of(location).ok()?.system))
+        Some(erase::retention_note(
+            TableAddress::of(location).ok()?.system,
+        ))
     }
 }

@@ -2,8 +2,8 @@
 //! lock.
 
 use super::SqlConnectorState;
+use super::endpoint::{DatabaseEndpoint, DatabaseKind, TableAddress};
 use super::session::{SessionAccess, SqlSession};
-use super::site::{DatabaseEndpoint, DatabaseKind, TableAddress};
 use crate::common::connections::in_use;
 use runi_io::StorageError;
 use std::fs::{File, OpenOptions, TryLockError};
@@ -11,10 +11,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-/// The right to write to a table. It ends when it is dropped, and when its process is killed.
+/// Exclusive write access to a table, released on drop or when the process is killed.
 #[derive(Debug)]
 pub(super) enum SqlTableLock {
-    /// A connection that has a lock of the server.
+    /// A connection that holds a named lock on the server.
     Server(Mutex<Box<dyn SqlSession>>),
     /// A locked file beside the database.
     File { path: PathBuf, _lock: File },
@@ -24,21 +24,23 @@ pub(super) enum SqlTableLock {
 }
 
 impl SqlTableLock {
+    /// Locks a table.
+    ///
     /// # Errors
     /// [`StorageError::Busy`] if another process has locked the table.
     pub(super) fn take(
         shared: &SqlConnectorState,
-        site: &DatabaseEndpoint,
+        endpoint: &DatabaseEndpoint,
         address: &TableAddress,
     ) -> Result<Arc<Self>, StorageError> {
-        let name = address.lock("claim");
+        let name = address.lock("output");
         in_use(
             &shared.output_locks,
-            (site.key.clone(), address.target()),
+            (endpoint.key.clone(), address.target()),
             || {
-                let output_lock = match &site.kind {
+                let output_lock = match &endpoint.kind {
                     DatabaseKind::MySql(_) => {
-                        let mut session = shared.connect(site, SessionAccess::Read)?;
+                        let mut session = shared.connect(endpoint, SessionAccess::Read)?;
                         // A snapshot that lasts for the whole run would make the server keep old
                         // rows.
                         let is_free = session.commit().and_then(|()| session.lock(&name, 1));
@@ -59,7 +61,7 @@ impl SqlTableLock {
                 output_lock
                     .map_err(address.failed("write"))?
                     .ok_or_else(|| StorageError::Busy {
-                        path: address.shown.clone().into(),
+                        path: address.display_name.clone().into(),
                     })
             },
         )
@@ -83,7 +85,7 @@ fn lock_file(path: &Path) -> io::Result<Option<File>> {
             .write(true)
             .open(path)?;
         match file.try_lock() {
-            Ok(()) if runi_state::is_at(&file, path) => return Ok(Some(file)),
+            Ok(()) if runi_state::is_same_file(&file, path) => return Ok(Some(file)),
             // Its last owner has removed it in the meantime.
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => return Ok(None),
@@ -97,7 +99,7 @@ impl Drop for SqlTableLock {
         if let Self::File { path, .. } = self
             && let Err(error) = std::fs::remove_file(path)
         {
-            tracing::debug!(%error, "the next run takes over the file of the claim");
+            tracing::debug!(%error, "the next run takes over the lock file");
         }
     }
 }

@@ -1,8 +1,8 @@
 //! Reads a table. One query copies its rows to a local file, so the database is only locked for as
 //! long as this takes, and a run that reads the source twice gets the same rows.
 
+use super::endpoint::{DatabaseEndpoint, TableAddress};
 use super::session::{ColumnDomain, LOAD, RelationColumn, SessionAccess, SqlRelation, SqlSession};
-use super::site::{DatabaseEndpoint, TableAddress};
 use super::{SqlConnectorState, spelling, values};
 use crate::common::connections::in_use;
 use arrow::array::{AsArray, Date32Array};
@@ -52,20 +52,23 @@ pub(super) fn open(
     options: &ReadOptions,
 ) -> Result<OpenSource, StorageError> {
     let address = TableAddress::of(spec.location)?;
-    let site = shared
+    let endpoint = shared
         .existing(&address)?
         .ok_or_else(|| address.missing(spec.name))?;
 
     let locks = address.snapshot_locks(sources);
-    let snapshot = in_use(&shared.snapshots, (site.key.clone(), locks.clone()), || {
-        Ok(SqlSnapshot::default())
-    })?;
+    let snapshot = in_use(
+        &shared.snapshots,
+        (endpoint.key.clone(), locks.clone()),
+        || Ok(SqlSnapshot::default()),
+    )?;
     let mut kept = runi_model::lock(&snapshot);
     // After an error, the session is not put back.
     let mut session = match kept.take() {
         Some(session) => session,
         None => {
-            let mut session = shared.connect_until(&site, SessionAccess::Read, spec.interrupt)?;
+            let mut session =
+                shared.connect_until(&endpoint, SessionAccess::Read, spec.interrupt)?;
             session
                 .lock_for_snapshot(&locks)
                 .map_err(address.failed("read"))?;
@@ -99,7 +102,7 @@ pub(super) fn open(
         .zip(matched.types().map(Option::<&DataType>::cloned))
         .collect();
     let key = (
-        site.key.clone(),
+        endpoint.key.clone(),
         address.target(),
         format!(
             "{}\0{}\0{from}",
@@ -136,7 +139,8 @@ pub(super) fn open(
 
     *kept = Some(session);
     drop(kept);
-    let (bytes, encodings) = (copied.bytes, vec![CopyEncoding::Text; copied.columns.len()]);
+    let bytes = copied.bytes;
+    let encodings = vec![CopyEncoding::Text; copied.columns.len()];
     let rows = CopiedRowsReader {
         copied,
         snapshot: Mutex::new(Some(snapshot)),
@@ -216,8 +220,8 @@ fn copy(
     })
 }
 
-/// The `where` that leaves out rows which the scenario does not need, unless they may be duplicates
-/// of others. `names` are those of the columns in the scenario.
+/// The `where` clause for pushed-down predicates, unless the skipped rows could be duplicates of
+/// others. `names` are the columns' names in the scenario.
 fn conditions(relation: &SqlRelation, names: &[String], spec: &SourceSpec<'_>) -> String {
     let is_unique = |key: &[String]| !relation.keys_are_hints && relation.is_unique(key);
     let has_no_duplicates = spec
@@ -226,7 +230,7 @@ fn conditions(relation: &SqlRelation, names: &[String], spec: &SourceSpec<'_>) -
     let needed: Vec<&ColumnComparison> = if has_no_duplicates {
         spec.needed.iter().collect()
     } else {
-        spec.needed_of_files().collect()
+        spec.pruning_predicates().collect()
     };
 
     let of_column = |comparison: &ColumnComparison| {
@@ -247,11 +251,9 @@ fn conditions(relation: &SqlRelation, names: &[String], spec: &SourceSpec<'_>) -
 
 /// `None` if the database may compare the values differently from Runi.
 fn condition(column: &RelationColumn, comparison: &ColumnComparison) -> Option<String> {
-    let (name, operator, value) = (
-        quote_name(&column.name),
-        comparison.operator.sql(),
-        &comparison.value,
-    );
+    let name = quote_name(&column.name);
+    let operator = comparison.operator.sql();
+    let value = &comparison.value;
     let time = |value: &dyn arrow::array::Array| {
         let text = values::first_text(value)?;
         // Each system writes the years before 1 and after 9999 in its own way.
@@ -267,8 +269,8 @@ fn condition(column: &RelationColumn, comparison: &ColumnComparison) -> Option<S
                 Comparator::Less | Comparator::LessOrEqual
             ) =>
         {
-            // A text can have any offset, so only its day tells something. Numbers and years with a
-            // sign come before all days.
+            // A string can have any UTC offset, so only its date is usable. Numbers and signed
+            // years sort before all dates.
             let day = cast(value, &DataType::Date32)
                 .ok()?
                 .as_primitive::<Date32Type>()
@@ -294,10 +296,10 @@ fn condition(column: &RelationColumn, comparison: &ColumnComparison) -> Option<S
 }
 
 /// Ends the transaction of the sources, because it would block a change, or not see it.
-pub(super) fn end_snapshot(shared: &SqlConnectorState, site: &DatabaseEndpoint) {
+pub(super) fn end_snapshot(shared: &SqlConnectorState, endpoint: &DatabaseEndpoint) {
     let snapshots: Vec<_> = runi_model::lock(&shared.snapshots)
         .iter()
-        .filter(|((key, _), _)| *key == site.key)
+        .filter(|((key, _), _)| *key == endpoint.key)
         .filter_map(|(_, snapshot)| snapshot.upgrade())
         .collect();
     for snapshot in snapshots {
@@ -306,11 +308,15 @@ pub(super) fn end_snapshot(shared: &SqlConnectorState, site: &DatabaseEndpoint) 
 }
 
 /// Lets sources that are opened from now on see the new rows of a table.
-pub(super) fn forget(shared: &SqlConnectorState, site: &DatabaseEndpoint, address: &TableAddress) {
-    end_snapshot(shared, site);
+pub(super) fn invalidate(
+    shared: &SqlConnectorState,
+    endpoint: &DatabaseEndpoint,
+    address: &TableAddress,
+) {
+    end_snapshot(shared, endpoint);
     let changed = address.target();
     runi_model::lock(&shared.copies)
-        .retain(|(key, target, _), _| *key != site.key || *target != changed);
+        .retain(|(key, target, _), _| *key != endpoint.key || *target != changed);
 }
 
 struct CopiedRowsReader {

@@ -1,11 +1,10 @@
-//! What differs between database systems: how to talk to them, what their catalogs say, and a few
-//! forms of SQL.
+//! The differences between database systems: protocol, catalog and SQL dialect.
 //!
-//! An error of the kind `InvalidData` means that the database does not accept the rows or the
-//! statement, and would not do so later either. `ResourceBusy` means that another program has a
-//! lock. No error may contain the value of a cell.
+//! An error of the kind `InvalidData` means that the database permanently rejects the rows or the
+//! statement. `ResourceBusy` means that another process holds a lock. No error may contain a cell
+//! value.
 
-use super::site::TableAddress;
+use super::endpoint::TableAddress;
 use runi_model::ir::TableName;
 use runi_model::sql::quote_name;
 use runi_model::types::DataType;
@@ -28,7 +27,7 @@ pub(super) enum SessionAccess {
     Write,
 }
 
-/// Gets the cells of a row. Each is a text as in a CSV file, or the bytes of a binary value.
+/// Receives the cells of a row, each as CSV-style text or as the bytes of a binary value.
 pub(super) type RowCallback<'a> = dyn FnMut(&[Option<&[u8]>]) -> io::Result<()> + Send + 'a;
 
 /// A Parquet file with the columns of [`ROWS`].
@@ -63,14 +62,14 @@ pub(super) fn create_rows(
 
 /// A connection with an open transaction. Dropping it undoes all changes that are not committed.
 ///
-/// A session may keep its changes back until the commit, so no query may depend on them. In the
+/// A session may defer its changes until the commit, so no query may depend on them. In the
 /// statements, `t` is a row of the table, and `s` a staged one.
 pub(super) trait SqlSession: Debug + Send {
     fn execute(&mut self, sql: &str) -> io::Result<()>;
 
     fn query(&mut self, sql: &str, each: &mut RowCallback<'_>) -> io::Result<()>;
 
-    /// The same, for a query that may take long before its first row.
+    /// Like [`SqlSession::query`], but interruptible while waiting for the first row.
     fn query_until(
         &mut self,
         sql: &str,
@@ -99,15 +98,13 @@ pub(super) trait SqlSession: Debug + Send {
         self.execute("commit")
     }
 
-    /// Runs a statement that prepares a table for its rows. A system that cannot undo it runs it
-    /// outside of the transaction.
+    /// Runs DDL. A system without transactional DDL runs it outside of the transaction.
     fn define(&mut self, sql: &str) -> io::Result<()> {
         self.execute(sql)
     }
 
-    /// Keeps other sessions from getting the lock of this name until this one ends. Returns `false`
-    /// if another one has it for `seconds`. A transaction that writes to a file has all locks
-    /// already.
+    /// Takes a named lock until the session ends. Returns `false` if it is still held by another
+    /// session after `seconds`. A write transaction on a file already holds all locks.
     fn lock(&mut self, _name: &str, _seconds: u32) -> io::Result<bool> {
         Ok(true)
     }
@@ -144,7 +141,7 @@ pub(super) trait SqlSession: Debug + Send {
     /// All tables that can be read.
     fn tables(&mut self) -> io::Result<Vec<TableName>>;
 
-    /// `None` if the table does not exist.
+    /// Describes a table, or returns `None` if it does not exist.
     fn describe(&mut self, table: &TableName) -> io::Result<Option<SqlRelation>>;
 
     /// The name of a table whose rows a foreign key deletes or changes when rows of `table` are
@@ -198,13 +195,13 @@ pub(super) trait SqlSession: Debug + Send {
     /// text has only letters, digits and commas.
     fn fingerprint(&self, columns: &[&RelationColumn]) -> String;
 
-    /// Deletes the rows that have a partner in the subquery `rows`. The condition compares the
-    /// columns `key`.
+    /// Deletes the rows that match a row of the subquery `rows`. The condition compares the `key`
+    /// columns.
     fn delete_matching(&self, table: &str, _key: &[String], rows: &str, condition: &str) -> String {
         format!("delete from {table} t using {rows} s where {condition}")
     }
 
-    /// Sets columns to those of the partner in [`ROWS`].
+    /// Updates columns from the matching row in [`ROWS`].
     fn update_matching(&self, table: &str, columns: &[String], condition: &str) -> String {
         format!(
             "update {table} as t set {} from {} s where {condition}",
@@ -226,10 +223,10 @@ pub(super) struct SqlRelation {
     pub(super) primary_key: Vec<String>,
     /// The columns of the other unique indexes.
     pub(super) unique: Vec<Vec<String>>,
-    /// Whether the database accepts rows that break its keys.
+    /// Whether the database declares keys without enforcing them.
     pub(super) keys_are_hints: bool,
-    /// A sentence for the user, if Runi cannot change its rows.
-    pub(super) is_read_only: Option<&'static str>,
+    /// Why Runi cannot change its rows, if that is the case.
+    pub(super) read_only_reason: Option<&'static str>,
 }
 
 impl SqlRelation {
@@ -260,12 +257,13 @@ impl SqlRelation {
 #[derive(Debug, Default)]
 pub(super) struct RelationColumn {
     pub(super) name: String,
-    /// It comes from a database that may not be trusted, so it never becomes a part of a statement.
+    /// The type as the database reports it. It is untrusted, so it is never interpolated into a
+    /// statement.
     pub(super) ty: String,
     /// The type from which a contract is made.
     pub(super) declared: String,
     pub(super) values: ColumnDomain,
-    /// Empty unless the system needs it to compare texts.
+    /// Empty unless the system needs it to compare strings.
     pub(super) collation: String,
     pub(super) is_required: bool,
     pub(super) has_default: bool,
@@ -279,14 +277,14 @@ pub(super) enum ColumnDomain {
     Dates,
     LocalTimes,
     Instants,
-    /// Any values. Dates and times are texts that start with their day.
+    /// Any values. Dates and times are strings that start with their date.
     Mixed,
     #[default]
     Other,
 }
 
-/// The rows of a small result as texts. Null is an empty text.
-pub(super) fn texts<const N: usize>(
+/// Returns the rows of a small result as strings. Null becomes an empty string.
+pub(super) fn query_strings<const N: usize>(
     session: &mut dyn SqlSession,
     sql: &str,
 ) -> io::Result<Vec<[String; N]>> {
@@ -303,7 +301,7 @@ pub(super) fn texts<const N: usize>(
 
 /// The integer in the first cell of a result.
 pub(super) fn number(session: &mut dyn SqlSession, sql: &str) -> io::Result<Option<i64>> {
-    Ok(texts(session, sql)?
+    Ok(query_strings(session, sql)?
         .first()
         .and_then(|[text]| text.parse().ok()))
 }
@@ -313,7 +311,7 @@ pub(super) fn has_row(session: &mut dyn SqlSession, from: &str) -> io::Result<bo
     Ok(number(session, &format!("select 1 from {from} limit 1"))?.is_some())
 }
 
-/// Joins what `part` makes of each quoted name with commas.
+/// Applies `part` to each quoted name, and joins the results with commas.
 pub(super) fn list(names: &[String], part: impl Fn(&str) -> String) -> String {
     names
         .iter()
@@ -322,8 +320,8 @@ pub(super) fn list(names: &[String], part: impl Fn(&str) -> String) -> String {
         .join(", ")
 }
 
-/// The error for what a table does not accept.
-pub(super) fn refused(why: impl Into<String>) -> io::Error {
+/// The error for rows or statements that a table permanently rejects.
+pub(super) fn rejected(why: impl Into<String>) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, why.into())
 }
 

@@ -5,7 +5,7 @@ use super::changes::SqlChanges;
 use super::session::SqlRelation;
 use runi_model::ir::{DatabaseSystem, WriteMode};
 
-/// A stored name as people write it.
+/// A stored name as users write it.
 pub(super) fn plain(system: DatabaseSystem, name: &str) -> String {
     let needs_no_quotes = system == DatabaseSystem::Snowflake && name == name.to_ascii_uppercase();
     if needs_no_quotes {

@@ -1,11 +1,11 @@
-//! Files of SQLite.
+//! SQLite database files.
 //!
-//! A file may come from somebody who is not trusted. So its views and triggers never run, and its
-//! virtual tables are not opened.
+//! A database file is untrusted, so its views and triggers never run, and its virtual tables are
+//! not opened.
 
 use super::session::{
     ColumnDomain, ROWS, RelationColumn, RowCallback, SessionAccess, SqlRelation, SqlSession,
-    StagedColumn, StagedRows, create_rows, has_row, list, number, refused, texts,
+    StagedColumn, StagedRows, create_rows, has_row, list, number, query_strings, rejected,
 };
 use super::values::{self, BoundValue};
 use runi_model::ir::TableName;
@@ -28,7 +28,7 @@ pub(super) struct SqliteSession(Connection);
 
 impl SqliteSession {
     pub(super) fn open(path: &Path, access: SessionAccess) -> io::Result<Self> {
-        // A reader has to write too if it finds the journal of a killed writer. A file that is
+        // A reader has to write too if it finds a killed writer's journal. A file that is
         // read-only is opened as such.
         let mut flags = OpenFlags::SQLITE_OPEN_READ_WRITE
             | OpenFlags::SQLITE_OPEN_NOFOLLOW
@@ -82,7 +82,7 @@ impl SqliteSession {
     }
 }
 
-/// The messages of SQLite contain names, but no values.
+/// SQLite's messages contain names, but no values.
 fn failed(error: rusqlite::Error) -> io::Error {
     let (code, text) = match error {
         rusqlite::Error::SqliteFailure(code, text) => {
@@ -97,12 +97,12 @@ fn failed(error: rusqlite::Error) -> io::Error {
             io::Error::new(ErrorKind::ResourceBusy, text)
         }
         _ if text.starts_with("UNIQUE") => {
-            refused(format!("{}; {text}", super::session::DUPLICATE))
+            rejected(format!("{}; {text}", super::session::DUPLICATE))
         }
         ErrorCode::ConstraintViolation
         | ErrorCode::TypeMismatch
         | ErrorCode::TooBig
-        | ErrorCode::Unknown => refused(text),
+        | ErrorCode::Unknown => rejected(text),
         ErrorCode::CannotOpen => io::Error::other(format!(
             "{text}; check its permissions; in a directory that is read-only, it needs \
              `pragma journal_mode = delete` instead of a write-ahead log"
@@ -127,8 +127,8 @@ impl SqlSession for SqliteSession {
             let mut cells = Vec::with_capacity(numbers.len());
             for (at, number) in numbers.iter_mut().enumerate() {
                 number.clear();
-                // A float gets the shortest text that means it, so a decimal field accepts it only
-                // if nothing is rounded.
+                // A float is formatted as its shortest round-trip text, so a decimal field accepts
+                // it only if nothing is rounded.
                 cells.push(match row.get_ref(at).map_err(failed)? {
                     ValueRef::Null => None,
                     ValueRef::Text(bytes) | ValueRef::Blob(bytes) => Some(bytes),
@@ -178,7 +178,7 @@ impl SqlSession for SqliteSession {
     fn tables(&mut self) -> io::Result<Vec<TableName>> {
         let query = "select name from main.sqlite_schema where type = 'table' and rootpage > 0 \
              and substr(name, 1, 7) <> 'sqlite_'";
-        Ok(texts(self, query)?
+        Ok(query_strings(self, query)?
             .into_iter()
             .map(|[name]| TableName {
                 schema: String::new(),
@@ -194,7 +194,7 @@ impl SqlSession for SqliteSession {
                 "main.sqlite_schema where type in ({types}) and tbl_name = {name} collate nocase"
             )
         };
-        let Some([is_stored]) = texts(
+        let Some([is_stored]) = query_strings(
             self,
             &format!("select rootpage > 0 from {}", named("'table', 'view'")),
         )?
@@ -202,7 +202,7 @@ impl SqlSession for SqliteSession {
             return Ok(None);
         };
         if is_stored != "1" {
-            return Err(refused(
+            return Err(rejected(
                 "it is a view or a virtual table, and Runi does not run the code in a database \
                  file; name a table",
             ));
@@ -210,7 +210,7 @@ impl SqlSession for SqliteSession {
 
         let mut relation = SqlRelation::default();
         if has_row(self, &named("'trigger'"))? {
-            relation.is_read_only = Some(
+            relation.read_only_reason = Some(
                 "the table has a trigger, and Runi does not run the code in a database file; \
                  write to another table",
             );
@@ -221,7 +221,7 @@ impl SqlSession for SqliteSession {
             "select name, lower(type), \"notnull\" or pk > 0, dflt_value is not null, pk > 0, \
              hidden > 1 from {columns} order by cid"
         );
-        for [name, ty, required, default, key, generated] in texts(self, &query)? {
+        for [name, ty, required, default, key, generated] in query_strings(self, &query)? {
             relation.columns.push(RelationColumn {
                 name,
                 declared: declared(&ty),
@@ -238,14 +238,14 @@ impl SqlSession for SqliteSession {
             });
         }
 
-        relation.primary_key = texts(
+        relation.primary_key = query_strings(
             self,
             &format!("select name from {columns} where pk > 0 order by pk"),
         )?
         .into_iter()
         .map(|[name]| name)
         .collect();
-        relation.add_unique(&texts(
+        relation.add_unique(&query_strings(
             self,
             &format!(
                 "select l.name, i.name from pragma_index_list({name}, 'main') l, \
@@ -263,7 +263,7 @@ impl SqlSession for SqliteSession {
              f.on_delete not in ('NO ACTION', 'RESTRICT')",
             literal(&table.name)
         );
-        Ok(texts(self, &query)?.pop().map(|[name]| name))
+        Ok(query_strings(self, &query)?.pop().map(|[name]| name))
     }
 
     fn name(&self, table: &TableName) -> String {
@@ -296,7 +296,7 @@ impl SqlSession for SqliteSession {
     }
 
     fn ordered(&self, value: &str, ty: &DataType) -> String {
-        // Both are texts. Their numbers are not exact, so the texts decide between equal ones.
+        // Both are stored as strings. Their numeric values are inexact, so the strings break ties.
         match ty {
             DataType::Timestamp { .. } => {
                 format!("(julianday({value}), replace({value}, 'T', ' '))")
@@ -321,10 +321,8 @@ impl SqlSession for SqliteSession {
             "(select {} from {table} t, {rows} s where {condition})",
             list(key, |name| format!("t.{name}"))
         );
-        let (indexed, exact) = (
-            list(key, str::to_owned),
-            list(key, |name| format!("{name} collate binary")),
-        );
+        let indexed = list(key, str::to_owned);
+        let exact = list(key, |name| format!("{name} collate binary"));
         format!("delete from {table} where ({indexed}) in {found} and ({exact}) in {found}")
     }
 
@@ -341,8 +339,8 @@ impl SqlSession for SqliteSession {
     }
 }
 
-/// A type of SQL for the values of a column. SQLite accepts any words as a type, and all of its
-/// numbers have 64 bits.
+/// Maps a column's declared type to a SQL type. SQLite accepts any words as a type name, and all of
+/// its numbers have 64 bits.
 fn declared(ty: &str) -> String {
     let (word, rest) = ty.split_at(ty.find('(').unwrap_or(ty.len()));
     let has = |parts: &[&str]| parts.iter().any(|part| ty.contains(part));

@@ -1,8 +1,8 @@
 //! Runi's own tables in a database: the log of loads, the checkpoints of sinks, and the markers of
 //! intervals.
 
-use super::session::{LOAD, SqlSession, has_row, number, texts};
-use super::site::TableAddress;
+use super::endpoint::TableAddress;
+use super::session::{LOAD, SqlSession, has_row, number, query_strings};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use runi_model::record::BatchRecord;
@@ -14,13 +14,12 @@ use uuid::Uuid;
 
 const LOADS: &str = "runi_loads";
 const INTERVALS: &str = "runi_intervals";
-const CHECKPOINTS: &str = "runi_positions";
+const CHECKPOINTS: &str = "runi_checkpoints";
 
-/// The writer ID in [`CHECKPOINTS`] whose ID is the fingerprint of the key with which the keys of
-/// the rows are hashed.
+/// The reserved writer ID in [`CHECKPOINTS`] that stores the fingerprint of the mask key.
 pub(super) const MASK_KEY: &str = "mask key";
 
-/// The writer ID in [`CHECKPOINTS`] whose ID is the result of [`SqlTableState::inherited`].
+/// The reserved writer ID in [`CHECKPOINTS`] that stores [`SqlTableState::inherited`].
 pub(super) const INHERITED: &str = "inherited";
 
 /// The writer ID in [`CHECKPOINTS`] that exists if Runi has left the table with rows.
@@ -52,21 +51,21 @@ pub(super) fn create(session: &mut dyn SqlSession, address: &TableAddress) -> io
         ),
         (
             INTERVALS,
-            format!("note {key} not null, primary key (target, series, note)"),
+            format!("note {key} not null, primary key (target, writer_id, note)"),
         ),
         (
             CHECKPOINTS,
-            format!("id bigint not null, bytes {text}, primary key (target, series)"),
+            format!("id bigint not null, bytes {text}, primary key (target, writer_id)"),
         ),
     ];
 
     tables.into_iter().try_for_each(|(name, parts)| {
-        let parts = format!("target {key} not null, series {key} not null, {parts}");
+        let parts = format!("target {key} not null, writer_id {key} not null, {parts}");
         session.define(&session.create_table(&session.name(&address.own(name)), &parts, None))
     })
 }
 
-/// The name of the batches of a sink, or of the checkpoints and markers at a table.
+/// Derives the stored ID for a sink's batches, checkpoints or markers.
 pub(super) fn writer_id(writer_id: &str, part: &str) -> String {
     blake3::hash(format!("{writer_id}\0{part}").as_bytes())
         .to_hex()
@@ -76,7 +75,6 @@ pub(super) fn writer_id(writer_id: &str, part: &str) -> String {
 /// A checkpoint that a load stores.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct SqlCheckpoint {
-    #[serde(rename = "series")]
     writer_id: String,
     id: i64,
     base64: String,
@@ -95,9 +93,9 @@ impl SqlCheckpoint {
 /// A row of the log.
 #[derive(Debug)]
 pub(super) struct LoggedLoad {
-    /// It grows with each load of any table.
+    /// Increases with each load of any table.
     pub(super) number: i64,
-    /// Without those that were erased.
+    /// The number of rows, excluding erased ones.
     pub(super) rows: i64,
     pub(super) identity: Option<BatchRecord>,
 }
@@ -109,7 +107,7 @@ fn logged(session: &mut dyn SqlSession, from: &str) -> io::Result<Vec<LoggedLoad
         rows: rows.parse().unwrap_or_default(),
         identity: (!inputs.is_empty()).then_some(BatchRecord { inputs, scenario }),
     };
-    Ok(texts(
+    Ok(query_strings(
         session,
         &format!("select number, row_count, inputs, scenario from {from}"),
     )?
@@ -125,26 +123,26 @@ pub(super) struct SqlTableState {
     table: String,
     loads: String,
     intervals: String,
-    positions: String,
+    checkpoints: String,
 }
 
 impl SqlTableState {
     pub(super) fn of(session: &dyn SqlSession, address: &TableAddress) -> Self {
-        let [loads, intervals, positions] =
+        let [loads, intervals, checkpoints] =
             [LOADS, INTERVALS, CHECKPOINTS].map(|name| session.name(&address.own(name)));
         Self {
             target: literal(&address.target()),
             table: session.name(&address.table),
             loads,
             intervals,
-            positions,
+            checkpoints,
         }
     }
 
     /// The rows of one of the tables that belong to a writer.
     fn rows(&self, table: &str, writer_id: &str) -> String {
         format!(
-            "{table} where target = {} and series = {}",
+            "{table} where target = {} and writer_id = {}",
             self.target,
             literal(writer_id)
         )
@@ -160,13 +158,13 @@ impl SqlTableState {
             self.loads,
             Uuid::now_v7()
         ))?;
-        [&self.intervals, &self.positions]
+        [&self.intervals, &self.checkpoints]
             .into_iter()
             .try_for_each(|table| session.define(&format!("delete from {table} {own}")))
     }
 
-    /// Whether somebody else has removed all rows. In these systems, a table that was dropped and
-    /// created again looks the same.
+    /// Whether another writer has removed all rows. In these systems, a dropped and recreated table
+    /// looks the same.
     pub(super) fn was_emptied(&self, session: &mut dyn SqlSession) -> io::Result<bool> {
         Ok(self.checkpoint_id(session, HAS_ROWS)?.is_some() && !has_row(session, &self.table)?)
     }
@@ -174,14 +172,14 @@ impl SqlTableState {
     /// Stores what [`SqlTableState::was_emptied`] needs. It follows each change of the table.
     pub(super) fn record_rows(&self, session: &mut dyn SqlSession) -> io::Result<()> {
         let Self {
-            positions,
+            checkpoints,
             target,
             table,
             ..
         } = self;
-        session.execute(&format!("delete from {}", self.rows(positions, HAS_ROWS)))?;
+        session.execute(&format!("delete from {}", self.rows(checkpoints, HAS_ROWS)))?;
         session.execute(&format!(
-            "insert into {positions} select {target}, {}, 1, '' from (select 1 as one from \
+            "insert into {checkpoints} select {target}, {}, 1, '' from (select 1 as one from \
              {table} limit 1) any_row",
             literal(HAS_ROWS)
         ))
@@ -239,7 +237,7 @@ impl SqlTableState {
             return Ok(None);
         };
 
-        let of_writer = format!("{} where series = {}", self.loads, literal(writer_id));
+        let of_writer = format!("{} where writer_id = {}", self.loads, literal(writer_id));
         let last = format!(
             "select max(number) from {of_writer} and number <= {inherited} group by target"
         );
@@ -290,12 +288,12 @@ impl SqlTableState {
         let now = chrono::DateTime::<chrono::Utc>::from(std::time::SystemTime::now())
             .format("%Y-%m-%d %H:%M:%SZ")
             .to_string();
-        let texts = [writer_id, id, inputs, scenario, run, &now]
+        let values = [writer_id, id, inputs, scenario, run, &now]
             .map(literal)
             .join(", ");
         session.execute(&format!(
-            "insert into {} (target, series, id, inputs, scenario, run, loaded_at, number, \
-             row_count) values ({}, {texts}, {}, {})",
+            "insert into {} (target, writer_id, id, inputs, scenario, run, loaded_at, number, \
+             row_count) values ({}, {values}, {}, {})",
             self.loads, self.target, load.number, load.rows
         ))
     }
@@ -320,7 +318,7 @@ impl SqlTableState {
     ) -> io::Result<Option<i64>> {
         number(
             session,
-            &format!("select id from {}", self.rows(&self.positions, writer_id)),
+            &format!("select id from {}", self.rows(&self.checkpoints, writer_id)),
         )
     }
 
@@ -329,11 +327,11 @@ impl SqlTableState {
         session: &mut dyn SqlSession,
         writer_id: &str,
     ) -> io::Result<Option<Vec<u8>>> {
-        let found = texts(
+        let found = query_strings(
             session,
             &format!(
                 "select bytes from {}",
-                self.rows(&self.positions, writer_id)
+                self.rows(&self.checkpoints, writer_id)
             ),
         )?;
         found
@@ -353,11 +351,11 @@ impl SqlTableState {
     ) -> io::Result<()> {
         session.execute(&format!(
             "delete from {}",
-            self.rows(&self.positions, writer_id)
+            self.rows(&self.checkpoints, writer_id)
         ))?;
         session.execute(&format!(
             "insert into {} values ({}, {}, {id}, {})",
-            self.positions,
+            self.checkpoints,
             self.target,
             literal(writer_id),
             literal(base64)
@@ -369,7 +367,7 @@ impl SqlTableState {
         session: &mut dyn SqlSession,
         writer_id: &str,
     ) -> io::Result<Vec<String>> {
-        Ok(texts(
+        Ok(query_strings(
             session,
             &format!("select note from {}", self.rows(&self.intervals, writer_id)),
         )?

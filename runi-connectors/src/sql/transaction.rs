@@ -1,8 +1,8 @@
 //! Connects these databases to the shared [two-phase commit](crate::common::transaction).
 
+use super::endpoint::TableAddress;
 use super::load::{LockedTable, SqlLoad};
 use super::session::{SessionAccess, SqlSession};
-use super::site::TableAddress;
 use super::{SqlConnectorState, read};
 use crate::common::transaction::{TransactionDriver, TransactionKey};
 use runi_io::StorageError;
@@ -21,16 +21,16 @@ impl TransactionDriver for SqlConnectorState {
     }
 
     fn key(&self, load: &SqlLoad) -> Result<TransactionKey, StorageError> {
-        let site = self.writable(&TableAddress::of(&load.location)?)?;
+        let endpoint = self.writable(&TableAddress::of(&load.location)?)?;
         Ok(TransactionKey {
-            database: site.key,
+            database: endpoint.key,
             run: load.run.clone(),
         })
     }
 
     fn begin(&self, load: &SqlLoad) -> Result<Self::Connection, StorageError> {
-        let site = self.writable(&TableAddress::of(&load.location)?)?;
-        self.connect(&site, SessionAccess::Write)
+        let endpoint = self.writable(&TableAddress::of(&load.location)?)?;
+        self.connect(&endpoint, SessionAccess::Write)
     }
 
     fn replay(
@@ -40,7 +40,7 @@ impl TransactionDriver for SqlConnectorState {
     ) -> Result<CommitOutcome, StorageError> {
         let address = TableAddress::of(&load.location)?;
         LockedTable::hold(&mut **session, &address)
-            .and_then(|mut table| load.repeat(&mut table, &self.root))
+            .and_then(|mut table| load.replay(&mut table, &self.root))
             .map_err(address.failed("write"))
     }
 
@@ -51,9 +51,9 @@ impl TransactionDriver for SqlConnectorState {
 
     fn invalidate(&self, load: &SqlLoad) {
         if let Ok(address) = TableAddress::of(&load.location)
-            && let Ok(site) = self.writable(&address)
+            && let Ok(endpoint) = self.writable(&address)
         {
-            read::forget(self, &site, &address);
+            read::invalidate(self, &endpoint, &address);
         }
     }
 }

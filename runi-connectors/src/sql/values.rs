@@ -41,7 +41,7 @@ pub(super) fn each_batch(
     batches.try_for_each(|batch| each(batch.map_err(io::Error::other)?))
 }
 
-/// Calls `each` with the values of each row. Instants are texts in UTC, which end with `utc`.
+/// Calls `each` with the values of each row. Instants are UTC strings with the suffix `utc`.
 pub(super) fn each_row(
     rows: &StagedRows<'_>,
     utc: &str,
@@ -56,7 +56,7 @@ pub(super) fn each_row(
             .fields()
             .iter()
             .zip(batch.columns())
-            .map(|(field, column)| simple(field, column, utc));
+            .map(|(field, column)| to_bindable(field, column, utc));
         let columns = columns
             .collect::<Result<Vec<_>, _>>()
             .map_err(io::Error::other)?;
@@ -70,7 +70,7 @@ pub(super) fn each_row(
     })
 }
 
-/// `column` is a result of [`simple`].
+/// `column` is a result of [`to_bindable`].
 fn value(column: &ArrayRef, row: usize) -> BoundValue<'_> {
     match column.data_type() {
         _ if column.is_null(row) => BoundValue::Null,
@@ -81,10 +81,10 @@ fn value(column: &ArrayRef, row: usize) -> BoundValue<'_> {
     }
 }
 
-/// The same values as integers, floats, bytes or texts.
-fn simple(field: &FieldRef, column: &ArrayRef, utc: &str) -> Result<ArrayRef, ArrowError> {
+/// Converts a column to integers, floats, bytes or strings.
+fn to_bindable(field: &FieldRef, column: &ArrayRef, utc: &str) -> Result<ArrayRef, ArrowError> {
     match column.data_type() {
-        DataType::UInt64 => Ok(Arc::new(shown(column, utc)?)),
+        DataType::UInt64 => Ok(Arc::new(to_sql_text(column, utc)?)),
         ty if ty.is_integer() || *ty == DataType::Boolean => cast(column, &DataType::Int64),
         ty if ty.is_floating() => cast(column, &DataType::Float64),
         ty if ty.is_string() => cast(column, &DataType::Utf8),
@@ -96,12 +96,12 @@ fn simple(field: &FieldRef, column: &ArrayRef, utc: &str) -> Result<ArrayRef, Ar
             &json::encode(&json::convert(column, json::restored(field).data_type())?.0)?,
             &DataType::Utf8,
         ),
-        _ => Ok(Arc::new(shown(column, utc)?)),
+        _ => Ok(Arc::new(to_sql_text(column, utc)?)),
     }
 }
 
 /// Numbers, dates and times as SQL writes them.
-fn shown(column: &dyn Array, utc: &str) -> Result<StringArray, ArrowError> {
+fn to_sql_text(column: &dyn Array, utc: &str) -> Result<StringArray, ArrowError> {
     let (plain, suffix) = match column.data_type() {
         // A direct cast would return the local time.
         DataType::Timestamp(unit, Some(_)) => (
@@ -126,5 +126,9 @@ fn shown(column: &dyn Array, utc: &str) -> Result<StringArray, ArrowError> {
 
 /// The text of the first number, date or time. An instant is in UTC.
 pub(super) fn first_text(column: &dyn Array) -> Option<String> {
-    shown(column, "").ok()?.iter().next()?.map(str::to_owned)
+    to_sql_text(column, "")
+        .ok()?
+        .iter()
+        .next()?
+        .map(str::to_owned)
 }

@@ -3,15 +3,15 @@
 
 use super::SqlConnectorState;
 use super::changes::SqlChanges;
+use super::endpoint::{DatabaseEndpoint, TableAddress};
 use super::load::{LockedTable, SqlLoad};
 use super::output_lock::SqlTableLock;
 use super::session::{LOAD, SessionAccess, SqlSession, has_row};
-use super::site::{DatabaseEndpoint, TableAddress};
 use crate::common::staged;
 use crate::common::transaction::{RunTransaction, TransactionDriver};
 use arrow::datatypes::FieldRef;
 use runi_io::StorageError;
-use runi_io::sink::{BatchIdentity, CommittedOutput, SinkSpec, SinkWriter};
+use runi_io::sink::{BatchIdentity, OutputSummary, SinkSpec, SinkWriter};
 use runi_io::types::from_arrow;
 use runi_model::ir::WriteMode;
 use runi_model::schema::Column;
@@ -22,11 +22,11 @@ use std::sync::atomic::AtomicBool;
 struct SqlStagedLoad {
     shared: Arc<SqlConnectorState>,
     address: TableAddress,
-    site: DatabaseEndpoint,
+    endpoint: DatabaseEndpoint,
     load: SqlLoad,
     interrupt: Arc<AtomicBool>,
-    /// It has the changes of the load after they are prepared. They are undone when its last sink
-    /// is dropped without a commit.
+    /// Holds the prepared changes. They are rolled back if the last sink is dropped without a
+    /// commit.
     transaction: Option<Arc<RunTransaction<Box<dyn SqlSession>>>>,
     output_lock: Arc<SqlTableLock>,
 }
@@ -75,10 +75,10 @@ pub(super) fn open(
         key_is_unique: spec.key_is_unique,
     };
 
-    let site = shared.writable(&address)?;
-    let output_lock = SqlTableLock::take(shared, &site, &address)?;
-    if let Some(site) = shared.existing(&address)? {
-        let mut session = shared.connect_until(&site, SessionAccess::Read, &spec.interrupt)?;
+    let endpoint = shared.writable(&address)?;
+    let output_lock = SqlTableLock::take(shared, &endpoint, &address)?;
+    if let Some(endpoint) = shared.existing(&address)? {
+        let mut session = shared.connect_until(&endpoint, SessionAccess::Read, &spec.interrupt)?;
         let name = session.name(&address.table);
         if let Some(target) = session
             .describe(&address.table)
@@ -101,16 +101,14 @@ pub(super) fn open(
     }
 
     let (writer, directory, file) = staged::create(spec, &shared.root)?;
-    let (shared, load, interrupt) = (
-        Arc::clone(shared),
-        SqlLoad::new(spec, changes, file),
-        Arc::clone(&spec.interrupt),
-    );
-    let shown = address.shown.clone();
+    let shared = Arc::clone(shared);
+    let load = SqlLoad::new(spec, changes, file);
+    let interrupt = Arc::clone(&spec.interrupt);
+    let display_name = address.display_name.clone();
     let mut stage = SqlStagedLoad {
         shared,
         address,
-        site,
+        endpoint,
         load,
         interrupt,
         transaction: None,
@@ -119,7 +117,7 @@ pub(super) fn open(
     Ok(staged::sink(
         writer,
         directory,
-        shown,
+        display_name,
         move |written, batch| stage.prepare(written, batch),
     ))
 }
@@ -142,13 +140,13 @@ fn failed<'a>(
 impl SqlStagedLoad {
     fn prepare(
         &mut self,
-        written: &CommittedOutput,
+        written: &OutputSummary,
         batch: &BatchIdentity,
     ) -> Result<SqlLoad, StorageError> {
         let SqlStagedLoad {
             shared,
             address,
-            site,
+            endpoint,
             load,
             interrupt,
             transaction,
@@ -160,7 +158,7 @@ impl SqlStagedLoad {
         *transaction = Some(shared.transactions.prepare(
             shared.key(load)?,
             load.id.clone(),
-            || shared.connect_until(site, SessionAccess::Write, interrupt),
+            || shared.connect_until(endpoint, SessionAccess::Write, interrupt),
             |session| {
                 LockedTable::hold(&mut **session, address)
                     .and_then(|mut table| load.prepare(&mut table, batch, &shared.root, interrupt))

@@ -26,7 +26,7 @@ pub(super) struct DraftItemDiff {
     pub(super) paths: [Option<Arc<str>>; 2],
     /// The old and the new contract, if the item is a contract.
     pub(super) contracts: [Option<ParsedContract>; 2],
-    /// The `@accept` tags of a scenario or step. Those of a contract are part of the contract.
+    /// The `@accept` tags of a scenario or step. A contract stores its own.
     pub(super) accepted: Vec<(AcceptedChange, DiagnosticSpan)>,
     pub(super) changes: Vec<ItemChange>,
 }
@@ -38,8 +38,8 @@ impl DraftItemDiff {
     }
 }
 
-/// The contracts that differ. Those that the other version may have in a file with errors are left
-/// out.
+/// The contracts that differ. Skips contracts that the other version may declare in a file with
+/// errors.
 pub(super) fn contracts(
     before: &ParsedFiles,
     after: &ParsedFiles,
@@ -69,10 +69,8 @@ fn contract_draft(
 
     let (status, changes) = match &contracts {
         [Some(old), Some(new)] => {
-            let (old, new) = (
-                with_default_compatibility(old, settings),
-                with_default_compatibility(new, settings),
-            );
+            let old = with_default_compatibility(old, settings);
+            let new = with_default_compatibility(new, settings);
             let changes = if old.contract == new.contract {
                 Vec::new()
             } else {
@@ -125,8 +123,8 @@ fn with_default_compatibility(
     }
 }
 
-/// The scenarios and reusable steps that differ. Those that the other version may have in a file
-/// with errors are left out.
+/// The scenarios and reusable steps that differ. Skips items that the other version may declare in
+/// a file with errors.
 pub(super) fn features(
     before: &ParsedFiles,
     after: &ParsedFiles,

@@ -17,7 +17,7 @@ use runi_model::contract::CompatibilityHistory;
 use runi_model::diagnostic::{Diagnostic, TextRange, TextSize};
 use std::sync::Arc;
 
-/// What the items of a comparison share.
+/// State shared by all items of a comparison.
 pub(super) struct DraftJudge<'a> {
     pub(super) pair: &'a SidePair,
     pub(super) options: &'a CompareOptions<'a>,
@@ -26,7 +26,7 @@ pub(super) struct DraftJudge<'a> {
     pub(super) after: &'a ParsedFiles,
     /// The errors that only the new version has.
     pub(super) errors: &'a [Diagnostic],
-    /// The tags that each history includes. Many contracts have the same history.
+    /// Caches the git tags of each history setting, since many contracts share one.
     pub(super) tags: Vec<(CompatibilityHistory, Vec<GitTag>)>,
 }
 
@@ -67,6 +67,7 @@ impl DraftJudge<'_> {
             path,
             changes,
         };
+
         let earlier = match changes.compatibility(settings) {
             Some(compatibility) if contracts[1].is_some() => {
                 let history = self
@@ -118,6 +119,7 @@ impl DraftJudge<'_> {
         if item.kind == ItemKind::Contract {
             self.narrow_spans(&mut findings, diff);
         }
+
         let [contract_before, contract_after] =
             contracts.map(|parsed| parsed.map(|parsed| parsed.contract));
         diff.items.push(ItemDiff {
@@ -176,13 +178,13 @@ impl DraftJudge<'_> {
         path: &str,
         problems: &mut Vec<Diagnostic>,
     ) -> Result<Vec<TaggedContract>, RequestError> {
-        let (Some(repository), Some(base), true) = (
-            &self.pair.repository,
-            &self.pair.base_commit,
-            history != CompatibilityHistory::Last,
-        ) else {
+        let (Some(repository), Some(base)) = (&self.pair.repository, &self.pair.base_commit) else {
             return Ok(Vec::new());
         };
+        if history == CompatibilityHistory::Last {
+            return Ok(Vec::new());
+        }
+
         if let Some((_, tags)) = self.tags.iter().find(|(known, _)| *known == history) {
             return Ok(history::tagged_versions(
                 repository, tags, name, path, problems,
@@ -195,7 +197,7 @@ impl DraftJudge<'_> {
     }
 }
 
-/// Locates findings about versions that are too low at the `@version`, or else at the contract's
+/// Points findings about a missing version bump at the `@version` tag, or else at the contract's
 /// name.
 fn locate_versions(findings: &mut [DiffFinding], contract: &ParsedContract) {
     for change in findings

@@ -11,7 +11,7 @@ use std::cmp::Ordering;
 pub(super) struct RangeBound {
     value: BigDecimal,
     exclusive: bool,
-    /// Whether this is a local time in another zone than UTC, which cannot be compared with an
+    /// Whether this is a local time in a zone other than UTC, which cannot be compared with an
     /// instant.
     is_local: bool,
 }
@@ -108,7 +108,7 @@ impl RangeLimits {
     }
 
     /// Removes bounds that every value of the type satisfies.
-    pub(super) fn within(mut self, ty: &DataType) -> Self {
+    pub(super) fn without_implied_bounds(mut self, ty: &DataType) -> Self {
         let Some((low, high)) = type_bounds(ty) else {
             return self;
         };
@@ -141,10 +141,10 @@ impl RangeLimits {
 
     /// Parses the bounds of a length, where a minimum of 0 counts as unbounded.
     pub(super) fn parse_length(range: Option<&ValueRange>) -> Option<Self> {
-        Some(Self::parse(range, &DataType::UInt64)?.within(&DataType::UInt64))
+        Some(Self::parse(range, &DataType::UInt64)?.without_implied_bounds(&DataType::UInt64))
     }
 
-    /// Whether it can be decided how the bounds moved.
+    /// Whether the bounds of both ranges can be ordered.
     pub(super) fn is_comparable(&self, to: &Self) -> bool {
         let are_comparable = |a: &Option<RangeBound>, b: &Option<RangeBound>| {
             a.iter().zip(b).all(|(a, b)| a.is_local == b.is_local)
@@ -153,10 +153,10 @@ impl RangeLimits {
     }
 
     /// How the lower and the upper bound moved.
-    pub(super) fn moved(&self, to: &Self) -> (Option<BoundShift>, Option<BoundShift>) {
+    pub(super) fn shift_to(&self, to: &Self) -> (Option<BoundShift>, Option<BoundShift>) {
         (
-            moved(self.min.as_ref(), to.min.as_ref(), Ordering::Greater),
-            moved(self.max.as_ref(), to.max.as_ref(), Ordering::Less),
+            bound_shift(self.min.as_ref(), to.min.as_ref(), Ordering::Greater),
+            bound_shift(self.max.as_ref(), to.max.as_ref(), Ordering::Less),
         )
     }
 }
@@ -175,13 +175,14 @@ fn type_bounds(ty: &DataType) -> Option<(BigDecimal, BigDecimal)> {
         .map(|(low, high)| (low.into(), high.into()))
 }
 
-/// The difference between two neighboring values with this number of digits after the point.
+/// The difference between two adjacent decimals of this scale.
 fn smallest_step(scale: i64) -> BigDecimal {
     BigDecimal::new(1.into(), scale)
 }
 
-/// `tighter` is the ordering of a tighter bound relative to a looser one.
-fn moved(
+/// Classifies the change of one bound. `tighter` is the ordering of a tighter bound relative to a
+/// looser one.
+fn bound_shift(
     old: Option<&RangeBound>,
     new: Option<&RangeBound>,
     tighter: Ordering,
@@ -220,7 +221,7 @@ fn parse_number(text: &str) -> Option<BigDecimal> {
     text.parse().ok()
 }
 
-/// Days since the first of March of the year 0.
+/// Days since 0000-03-01.
 fn day_number(date: Date) -> i128 {
     const DAYS_TO_1970: i128 = 719_468;
     i128::from(date.to_unix() / 86_400) + DAYS_TO_1970
@@ -233,11 +234,9 @@ const DAY: i128 = 86_400 * SECOND;
 fn time_of_day(text: &str) -> Option<i128> {
     let (time_of_day, fraction) = text.split_once('.').unwrap_or((text, ""));
     let mut parts = time_of_day.split(':').map(|part| part.parse::<i128>().ok());
-    let (hours, minutes, seconds) = (
-        parts.next()??,
-        parts.next()??,
-        parts.next().unwrap_or(Some(0))?,
-    );
+    let hours = parts.next()??;
+    let minutes = parts.next()??;
+    let seconds = parts.next().unwrap_or(Some(0))?;
     let nanos: i128 = format!("{:0<9}", fraction.get(..9).unwrap_or(fraction))
         .parse()
         .ok()?;
@@ -257,7 +256,7 @@ fn utc_nanoseconds(text: &str) -> Option<i128> {
         return Some(day);
     };
 
-    let rest = rest.strip_suffix('Z').unwrap_or(rest);
+    let rest = rest.strip_suffix(['Z', 'z']).unwrap_or(rest);
     let (time, offset) = match rest.rfind(['+', '-']) {
         Some(at) => (rest.get(..at)?, rest.get(at..)?),
         None => (rest, ""),
@@ -305,7 +304,7 @@ mod tests {
     ) -> (Option<BoundShift>, Option<BoundShift>) {
         RangeLimits::parse(Some(old), ty)
             .unwrap()
-            .moved(&RangeLimits::parse(Some(new), ty).unwrap())
+            .shift_to(&RangeLimits::parse(Some(new), ty).unwrap())
     }
 
     #[test]
@@ -399,6 +398,7 @@ mod tests {
             moves(&ty, &range(a, "", false), &range(b, "", false)) == (None, None)
         };
         assert!(same("2024-01-01T00:00:00Z", "2024-01-01T02:00:00+02:00"));
+        assert!(same("2024-01-01T00:00:00z", "2024-01-01T00:00:00Z"));
         assert!(same("2024-01-01", "2024-01-01 00:00:00.000"));
         assert!(same("2023-12-31T19:30:00-0430", "2024-01-01T00:00:00Z"));
         assert!(!same("2024-01-01T00:00:00Z", "2024-01-01T00:00:00.000001Z"));
@@ -428,7 +428,7 @@ mod tests {
         let implied = |ty: &DataType, min: &str, max: &str| {
             RangeLimits::parse(Some(&range(min, max, false)), ty)
                 .unwrap()
-                .within(ty)
+                .without_implied_bounds(ty)
                 == RangeLimits::default()
         };
         assert!(implied(&DataType::UInt8, "0", "255") && implied(&DataType::Int8, "-200", "127"));

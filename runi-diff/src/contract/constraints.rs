@@ -27,7 +27,7 @@ pub(super) fn compare(cx: &mut ContractComparison<'_>, old: &Field, new: &Field)
     unit(cx, old, new);
 }
 
-/// The question how many rows violate one of the new rules of a field.
+/// A query that counts the rows violating one of a field's new rules.
 fn violations(field: &str, rule: &str) -> ProbeQuery {
     ProbeQuery::Broken {
         rules: vec![RuleName {
@@ -46,10 +46,8 @@ fn required(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
             .iter()
             .any(|key| key.primary && key.columns.contains(name))
     };
-    let (old_in_key, new_in_key) = (
-        in_key(cx.old.contract, &old.name),
-        in_key(cx.new.contract, &new.name),
-    );
+    let old_in_key = in_key(cx.old.contract, &old.name);
+    let new_in_key = in_key(cx.new.contract, &new.name);
 
     let kind = |field: &Field| {
         if field.is_required() {
@@ -59,7 +57,7 @@ fn required(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
         }
     };
 
-    // The strictest policy decides.
+    // The strictest policy wins.
     let policy = |contract: &Contract, field: &Field, in_key: bool| {
         let policies = [
             field.rules.required,
@@ -77,7 +75,7 @@ fn required(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
         new.is_required() || new_in_key,
     ) {
         (false, true) => {
-            let question = ProbeQuery::Nulls {
+            let probe_query = ProbeQuery::Nulls {
                 column: old.name.clone(),
             };
             let policy = policy(cx.new.contract, new, new_in_key);
@@ -88,7 +86,7 @@ fn required(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
                 "required",
                 format!("`{name}` is now {}, was optional", kind(new)),
             )
-            .question(question)
+            .probe_query(probe_query)
             .policy(policy);
         }
         (true, false) => {
@@ -111,7 +109,7 @@ fn ranges(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
         let bounds = RangeLimits::parse(field.rules.range.as_ref(), &field.ty);
         // If the type changed, the change of the type already covers the bounds that it implies.
         if old.ty == new.ty {
-            bounds.map(|bounds| bounds.within(&field.ty))
+            bounds.map(|bounds| bounds.without_implied_bounds(&field.ty))
         } else {
             bounds
         }
@@ -163,9 +161,8 @@ fn has_length(value: &str, range: Option<&ValueRange>) -> bool {
         RangeLimits::parse_length(Some(&exact)),
         RangeLimits::parse_length(range),
     ) {
-        (Some(value), Some(range)) => {
-            ![value.moved(&range).0, value.moved(&range).1].contains(&Some(BoundShift::Tighter))
-        }
+        (Some(value), Some(range)) => ![value.shift_to(&range).0, value.shift_to(&range).1]
+            .contains(&Some(BoundShift::Tighter)),
         _ => false,
     }
 }
@@ -199,17 +196,17 @@ fn range(
         });
         if before != after {
             cx.report_tag(&rules::C003, old, new, tag, message)
-                .question(violations(&new.name, tag));
+                .probe_query(violations(&new.name, tag));
         }
         return;
     };
 
-    let (low, high) = old_bounds.moved(&new_bounds);
+    let (low, high) = old_bounds.shift_to(&new_bounds);
     let has = |direction: BoundShift| low == Some(direction) || high == Some(direction);
     let [old_policy, policy] = ranges.map(|range| range.as_ref().and_then(|range| range.on_fail));
     if has(BoundShift::Tighter) {
         cx.report_tag(&rules::C001, old, new, tag, message.clone())
-            .question(violations(&new.name, tag))
+            .probe_query(violations(&new.name, tag))
             .policy(policy);
     }
     if has(BoundShift::Looser) {
@@ -249,7 +246,7 @@ fn pattern(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
         code_or_unset(after),
         code_or_unset(before)
     );
-    let question = || violations(&new.name, "matches");
+    let probe_query = || violations(&new.name, "matches");
     let [old_policy, policy] = [old, new].map(|field| {
         field
             .rules
@@ -284,7 +281,7 @@ fn pattern(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
                     message.clone()
                 };
                 cx.report_tag(&rules::C001, old, new, "matches", message)
-                    .question(question())
+                    .probe_query(probe_query())
                     .policy(policy);
             }
             if let Some(text) = only_new {
@@ -299,7 +296,7 @@ fn pattern(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
         }
         (None, None, _) => {
             cx.report_tag(&rules::C001, old, new, "matches", message)
-                .question(question())
+                .probe_query(probe_query())
                 .policy(policy);
         }
         (None, _, None) => {
@@ -308,7 +305,7 @@ fn pattern(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
         }
         (None, ..) => {
             cx.report_tag(&rules::C003, old, new, "matches", message)
-                .question(question());
+                .probe_query(probe_query());
         }
     }
 }
@@ -339,7 +336,7 @@ fn format(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
         (Some(before), Some(after)) if before != after => &rules::S002,
         _ => return,
     };
-    let question = after.map(|_| violations(&new.name, "format"));
+    let probe_query = after.map(|_| violations(&new.name, "format"));
     let policy = |field: &Field| {
         field
             .rules
@@ -350,7 +347,7 @@ fn format(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
 
     let change = cx
         .report_tag(rule, old, new, "format", message)
-        .question(question);
+        .probe_query(probe_query);
     if before.is_none() {
         change.policy(policy(new));
     } else if after.is_none() {

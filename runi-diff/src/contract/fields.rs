@@ -30,12 +30,12 @@ pub(super) fn compare<'a>(cx: &mut ContractComparison<'a>) {
     let mut removed_fields: Vec<&Field> = old.fields.iter().filter(is_removed).collect();
     let mut added_fields: Vec<&Field> = new.fields.iter().filter(is_added).collect();
 
-    replaced(cx, &mut removed_fields, &mut added_fields);
+    report_undeclared_renames(cx, &mut removed_fields, &mut added_fields);
     for field in removed_fields {
-        removed(cx, field);
+        report_removed(cx, field);
     }
     for field in added_fields {
-        added(cx, field);
+        report_added(cx, field);
     }
 
     for field in &old.fields {
@@ -44,7 +44,7 @@ pub(super) fn compare<'a>(cx: &mut ContractComparison<'a>) {
             continue;
         };
         if new_name != field.name {
-            renamed(cx, &field.name, &new_name);
+            report_renamed(cx, &field.name, &new_name);
         }
         compare_field(cx, field, new_field);
     }
@@ -55,7 +55,7 @@ pub(super) fn compare<'a>(cx: &mut ContractComparison<'a>) {
         .map(|field| cx.new_name(&field.name).to_owned())
         .collect();
     let new_names: Vec<String> = new.fields.iter().map(|field| field.name.clone()).collect();
-    if let Some(message) = reordered(&old_names, &new_names) {
+    if let Some(message) = describe_reordering(&old_names, &new_names) {
         cx.report(
             &rules::F008,
             "",
@@ -114,7 +114,7 @@ fn describe(field: &Field) -> String {
     format!("{required} `{}`", field.ty)
 }
 
-fn removed(cx: &mut ContractComparison<'_>, field: &Field) {
+fn report_removed(cx: &mut ContractComparison<'_>, field: &Field) {
     let rule = if field.is_required() && field.default.is_none() {
         &rules::F004
     } else {
@@ -144,7 +144,7 @@ fn removed(cx: &mut ContractComparison<'_>, field: &Field) {
     .verdicts(consumer, if stops { Breaking } else { Compatible });
 }
 
-fn added(cx: &mut ContractComparison<'_>, field: &Field) {
+fn report_added(cx: &mut ContractComparison<'_>, field: &Field) {
     let key = format!("field/{}", field.name);
     let old = cx.old.contract;
     if old.reserved.contains(&field.name) {
@@ -207,7 +207,7 @@ fn added(cx: &mut ContractComparison<'_>, field: &Field) {
     }
 }
 
-fn renamed(cx: &mut ContractComparison<'_>, from: &str, to: &str) {
+fn report_renamed(cx: &mut ContractComparison<'_>, from: &str, to: &str) {
     let until = cx
         .new
         .contract
@@ -230,7 +230,11 @@ fn renamed(cx: &mut ContractComparison<'_>, from: &str, to: &str) {
 
 /// Finds undeclared renames: a removed field and an added one in its place that differ only in
 /// their names. Each pair is one change, with the verdicts of both.
-fn replaced(cx: &mut ContractComparison<'_>, removed: &mut Vec<&Field>, added: &mut Vec<&Field>) {
+fn report_undeclared_renames(
+    cx: &mut ContractComparison<'_>,
+    removed: &mut Vec<&Field>,
+    added: &mut Vec<&Field>,
+) {
     let (old, new) = (cx.old.contract, cx.new.contract);
     let (old_slots, new_slots) = slots(old, new);
 
@@ -258,7 +262,7 @@ fn replaced(cx: &mut ContractComparison<'_>, removed: &mut Vec<&Field>, added: &
             .get(field.name.as_str())
             .filter(|_| !reserved.contains(&field.name));
         let successor = slot.and_then(|slot| successors.remove(&(*slot, without_name(field))));
-        // Of several similar fields, none is known to be the successor.
+        // With several candidates, the successor is ambiguous.
         let Some([other]) = successor.as_deref() else {
             return true;
         };
@@ -289,8 +293,8 @@ fn slots<'c>(
     new: &'c Contract,
 ) -> (BTreeMap<&'c str, usize>, BTreeMap<&'c str, usize>) {
     let names = |contract: &'c Contract| contract.fields.iter().map(|field| field.name.as_str());
-    let (in_old, in_new): (BTreeSet<&str>, BTreeSet<&str>) =
-        (names(old).collect(), names(new).collect());
+    let in_old: BTreeSet<&str> = names(old).collect();
+    let in_new: BTreeSet<&str> = names(new).collect();
 
     let common_in_old = names(old).filter(|name| in_new.contains(name));
     let common_in_new = names(new).filter(|name| in_old.contains(name));
@@ -315,7 +319,7 @@ fn slots<'c>(
     (slots(old, &in_new), slots(new, &in_old))
 }
 
-/// A text that is the same for fields that differ only in their names and descriptions.
+/// A key that is equal for fields that differ only in name and description.
 fn without_name(field: &Field) -> String {
     let mut unnamed = Field {
         name: String::new(),
@@ -329,9 +333,9 @@ fn without_name(field: &Field) -> String {
 }
 
 /// Describes how the order of the common names changed. `None` if it is the same.
-pub(super) fn reordered(old: &[String], new: &[String]) -> Option<String> {
-    let (in_old, in_new): (BTreeSet<&String>, BTreeSet<&String>) =
-        (old.iter().collect(), new.iter().collect());
+pub(super) fn describe_reordering(old: &[String], new: &[String]) -> Option<String> {
+    let in_old: BTreeSet<&String> = old.iter().collect();
+    let in_new: BTreeSet<&String> = new.iter().collect();
     let before: Vec<&String> = old.iter().filter(|name| in_new.contains(name)).collect();
     let after: Vec<&String> = new.iter().filter(|name| in_old.contains(name)).collect();
     if before == after {
@@ -374,7 +378,7 @@ pub(super) fn deprecation(
     } else {
         format!("`{part}`")
     };
-    let written =
+    let format_date =
         |until: Option<Date>| until.map_or_else(|| "unset".to_owned(), |until| until.to_string());
 
     let (rule, message) = match (old, new) {
@@ -397,8 +401,8 @@ pub(super) fn deprecation(
                 rule,
                 format!(
                     "the removal date of {what} is now {}, was {}",
-                    written(new),
-                    written(old)
+                    format_date(new),
+                    format_date(old)
                 ),
             )
         }

@@ -16,10 +16,8 @@ fn level(classification: Option<Classification>) -> String {
 
 pub(super) fn field(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
     personal_data(cx, old, new);
-    let (before, after) = (
-        old.sensitivity.classification,
-        new.sensitivity.classification,
-    );
+    let before = old.sensitivity.classification;
+    let after = new.sensitivity.classification;
     if before != after {
         let message = format!(
             "the classification of `{}` is now {}, was {}",
@@ -72,7 +70,7 @@ fn personal_data(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
     }
 }
 
-/// Roles are compared as a set. An empty list gives everybody access.
+/// Compares `@access` roles as a set. An empty list means unrestricted access.
 fn access(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
     let (before, after) = (&old.sensitivity.access, &new.sensitivity.access);
     let readers = |roles: &[String]| {
@@ -114,7 +112,7 @@ fn mask(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
                 "mask",
                 format!(
                     "`{name}` is now masked with {}, was not masked",
-                    written(mask)
+                    describe_mask(mask)
                 ),
             );
         }
@@ -126,7 +124,7 @@ fn mask(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
                 "mask",
                 format!(
                     "`{name}` is no longer masked, was masked with {}",
-                    written(mask)
+                    describe_mask(mask)
                 ),
             );
         }
@@ -139,8 +137,8 @@ fn mask(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
             };
             let message = format!(
                 "`{name}` is now masked with {}, previously with {}",
-                written(after),
-                written(before)
+                describe_mask(after),
+                describe_mask(before)
             );
             let change = cx.report_tag(rule, old, new, "mask", message);
             if strength.is_none() {
@@ -152,7 +150,7 @@ fn mask(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
 }
 
 /// A mask in source syntax.
-fn written(mask: &Mask) -> String {
+fn describe_mask(mask: &Mask) -> String {
     match mask {
         Mask::Partial { keep } => format!("`partial, keep={keep}`"),
         Mask::Generalise { to } => format!("`generalise, to={to}`"),
@@ -179,7 +177,7 @@ pub(crate) fn compare_masks(a: &Mask, b: &Mask) -> Option<Ordering> {
         }
         (Mask::Partial { .. }, Mask::Generalise { .. })
         | (Mask::Generalise { .. }, Mask::Partial { .. }) => None,
-        // `encrypt` shows nothing to most people, and everything to those who have the key.
+        // `encrypt` is reversible with the key, so it is not comparable with lossy masks.
         (Mask::Encrypt, other) | (other, Mask::Encrypt) if a != b && !other.erases_value() => None,
         _ => Some(class(a).cmp(&class(b))),
     }

@@ -17,7 +17,7 @@ pub(super) fn compare(cx: &mut ContractComparison<'_>) {
     references(cx);
 }
 
-fn written(columns: &[String]) -> String {
+fn describe_columns(columns: &[String]) -> String {
     format!("`({})`", columns.join(", "))
 }
 
@@ -32,11 +32,14 @@ fn primary(cx: &mut ContractComparison<'_>) {
             cx.report(
                 &rules::K001,
                 "",
-                format!("the key is now {}, was unset", written(&new.columns)),
+                format!(
+                    "the key is now {}, was unset",
+                    describe_columns(&new.columns)
+                ),
             )
             .at_tag("@key")
             .verdicts(Compatible, Breaking)
-            .question(ProbeQuery::Key {
+            .probe_query(ProbeQuery::Key {
                 columns: new.columns.clone(),
             })
             .policy(new.on_fail);
@@ -46,7 +49,10 @@ fn primary(cx: &mut ContractComparison<'_>) {
             cx.report(
                 &rules::K001,
                 "",
-                format!("the key is now unset, was {}", written(&old.columns)),
+                format!(
+                    "the key is now unset, was {}",
+                    describe_columns(&old.columns)
+                ),
             )
             .at_tag("@key")
             .verdicts(Breaking, Compatible)
@@ -68,13 +74,13 @@ fn primary(cx: &mut ContractComparison<'_>) {
             "",
             format!(
                 "the key is now {}, was {}",
-                written(&new.columns),
-                written(&old.columns)
+                describe_columns(&new.columns),
+                describe_columns(&old.columns)
             ),
         )
         .at_tag("@key")
         .columns(&old.columns)
-        .question(ProbeQuery::Key {
+        .probe_query(ProbeQuery::Key {
             columns: new.columns.clone(),
         });
     } else if renamed != new.columns {
@@ -83,8 +89,8 @@ fn primary(cx: &mut ContractComparison<'_>) {
             "",
             format!(
                 "the key is now {}, was {}",
-                written(&new.columns),
-                written(&renamed)
+                describe_columns(&new.columns),
+                describe_columns(&renamed)
             ),
         )
         .at_tag("@key");
@@ -130,7 +136,8 @@ fn duplicates(
 struct UniqueSets<'c> {
     contract: &'c Contract,
     primary: Option<(KeyColumnSet, &'c UniqueKey)>,
-    /// All others, each with the key of its tag. `@unique` on a field is a set of one column.
+    /// All other unique sets, each with the span key of its tag. `@unique` on a field is a set of
+    /// one column.
     others: BTreeMap<KeyColumnSet, (&'c UniqueKey, String)>,
 }
 
@@ -206,17 +213,17 @@ fn unique(cx: &mut ContractComparison<'_>) {
         cx.report(
             &rules::C001,
             part(columns),
-            format!("{} must now be unique", written(&key.columns)),
+            format!("{} must now be unique", describe_columns(&key.columns)),
         )
         .at_tag(tag)
         .columns(&key.columns)
-        .question(ProbeQuery::Duplicates { columns: old_names })
+        .probe_query(ProbeQuery::Duplicates { columns: old_names })
         .policy(key.on_fail);
     }
 
     for (columns, (old_key, old_tag)) in &old.others {
         if let Some((new_key, new_tag)) = new.others.get(columns) {
-            let what = format!("`@unique` on {}", written(&new_key.columns));
+            let what = format!("`@unique` on {}", describe_columns(&new_key.columns));
             duplicates(cx, old_key, new_key, new_tag, &what);
             // The policy of `@unique` on a field is compared with the field's other rules.
             if !(old_tag.starts_with("field/") && new_tag.starts_with("field/")) {
@@ -233,7 +240,10 @@ fn unique(cx: &mut ContractComparison<'_>) {
             cx.report(
                 &rules::C002,
                 part(columns),
-                format!("{} no longer has to be unique", written(&old_key.columns)),
+                format!(
+                    "{} no longer has to be unique",
+                    describe_columns(&old_key.columns)
+                ),
             )
             .at_tag(old_tag)
             .columns(&old_key.columns)
@@ -280,7 +290,7 @@ fn references(cx: &mut ContractComparison<'_>) {
             continue;
         }
         let column = &reference.column;
-        let question = ProbeQuery::Broken {
+        let probe_query = ProbeQuery::Broken {
             rules: vec![rule_name(reference)],
         };
 
@@ -301,7 +311,7 @@ fn references(cx: &mut ContractComparison<'_>) {
                 )
                 .at(Some(&tag(old_index)), Some(&tag(index)))
                 .columns([&old.column])
-                .question(question);
+                .probe_query(probe_query);
             }
             None => {
                 cx.report(
@@ -312,7 +322,7 @@ fn references(cx: &mut ContractComparison<'_>) {
                 .at(None, Some(&tag(index)))
                 .verdicts(Compatible, Breaking)
                 .columns([column])
-                .question(question)
+                .probe_query(probe_query)
                 .policy(reference.on_fail);
             }
         }

@@ -1,8 +1,8 @@
-//! Compares two versions of a contract by meaning.
+//! Compares two versions of a contract semantically.
 //!
 //! Fields are matched by name, and a rename counts only if `@renamed_from` declares it. Layout,
 //! comments, the order of tags and equivalent rewrites are ignored. Each change contains both
-//! values, the affected columns, and a question for current data if there is one.
+//! values, the affected columns and, if applicable, a query that checks it against current data.
 
 mod bounds;
 mod conditions;
@@ -32,7 +32,7 @@ use runi_model::sql::SqlEngine;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Creates the engine that compares SQL by meaning. Called only if the text of two conditions
+/// Creates the engine that checks SQL for equivalence. Called only if the text of two conditions
 /// differs.
 pub type MakeEngine<'a> = &'a dyn Fn() -> Arc<dyn SqlEngine>;
 
@@ -42,7 +42,7 @@ pub struct LocatedContract<'a> {
     pub contract: &'a Contract,
     /// Relative to the workspace, with `/`. Empty if the contract is not in a file.
     pub path: &'a str,
-    /// Without spans, changes have no locations.
+    /// The spans of the contract's parts. If `None`, changes have no locations.
     pub spans: Option<&'a ItemSpans>,
 }
 
@@ -83,7 +83,7 @@ impl<'a> LocatedContract<'a> {
     }
 }
 
-/// As [`compare_located`], but the changes have no locations.
+/// Compares two versions of a contract like [`compare_located`], but without source locations.
 #[must_use]
 pub fn compare(old: &Contract, new: &Contract, make_engine: MakeEngine<'_>) -> Vec<ItemChange> {
     compare_located(
@@ -152,10 +152,8 @@ impl<'a> ContractComparison<'a> {
         new: LocatedContract<'a>,
         make_engine: MakeEngine<'a>,
     ) -> Self {
-        let (item, renamed) = (
-            ChangedItem::contract(&new.contract.name),
-            declared_renames(old.contract, new.contract),
-        );
+        let item = ChangedItem::contract(&new.contract.name);
+        let renamed = declared_renames(old.contract, new.contract);
         Self {
             old,
             new,
@@ -231,19 +229,19 @@ impl ChangeBuilder<'_, '_> {
         self
     }
 
-    /// The old and the new location, by keys below the contract's name.
+    /// Sets the old and new spans. Keys are relative to the contract's name.
     fn at(self, before: Option<&str>, after: Option<&str>) -> Self {
         let before = before.and_then(|key| self.cx.old.span(key));
         let after = after.and_then(|key| self.cx.new.span(key));
         self.with(|change| (change.before, change.after) = (before, after))
     }
 
-    /// The location of a tag of the contract, or the contract's name on a side that lacks the tag.
+    /// Sets the spans to a contract tag, or to the contract's name on a side that lacks the tag.
     fn at_tag(self, key: &str) -> Self {
         self.near(key, "")
     }
 
-    /// The location of `key` on both sides, or of `fallback` on a side that lacks `key`.
+    /// Sets the spans to `key`, or to `fallback` on a side that lacks `key`.
     fn near(self, key: &str, fallback: &str) -> Self {
         let before = [key, fallback]
             .into_iter()
@@ -257,8 +255,7 @@ impl ChangeBuilder<'_, '_> {
         self.with(|change| (change.consumer, change.producer) = (consumer, producer))
     }
 
-    /// The policy of a rule that was added or became stricter. If the rule only warns, it breaks
-    /// nobody.
+    /// Applies the policy of an added or tightened rule. A rule that only warns is not breaking.
     fn policy(self, on_fail: Option<OnFail>) -> Self {
         let only_warns = on_fail.unwrap_or(self.cx.new.contract.on_fail) == OnFail::Warn;
         if only_warns {
@@ -271,8 +268,8 @@ impl ChangeBuilder<'_, '_> {
         }
     }
 
-    /// The old policy of a rule that was removed or became weaker. If the rule only warned, nobody
-    /// could rely on it.
+    /// Applies the old policy of a removed or loosened rule. A rule that only warned gave no
+    /// guarantee, so the change is not breaking.
     fn old_policy(self, on_fail: Option<OnFail>) -> Self {
         let only_warned = on_fail.unwrap_or(self.cx.old.contract.on_fail) == OnFail::Warn;
         if only_warned {
@@ -285,16 +282,16 @@ impl ChangeBuilder<'_, '_> {
         }
     }
 
-    /// The columns whose consumers are affected.
+    /// Sets the columns whose consumers are affected.
     fn columns<S: Into<String>>(self, columns: impl IntoIterator<Item = S>) -> Self {
         let columns = columns.into_iter().map(Into::into).collect();
         self.with(|change| change.columns = columns)
     }
 
-    /// How to check the change against current data.
-    fn question(self, question: impl Into<Option<ProbeQuery>>) -> Self {
-        let question = question.into();
-        self.with(|change| change.question = question)
+    /// Sets the query that checks the change against current data.
+    fn probe_query(self, probe_query: impl Into<Option<ProbeQuery>>) -> Self {
+        let probe_query = probe_query.into();
+        self.with(|change| change.probe_query = probe_query)
     }
 }
 

@@ -33,10 +33,8 @@ pub(super) fn compare(
     if old.is_none() && new.is_none() {
         return;
     }
-    let (old, new) = (
-        old.unwrap_or(cx.old.contract.on_fail),
-        new.unwrap_or(cx.new.contract.on_fail),
-    );
+    let old = old.unwrap_or(cx.old.contract.on_fail);
+    let new = new.unwrap_or(cx.new.contract.on_fail);
     on_fail(cx, old, new, owner);
 }
 
@@ -55,11 +53,11 @@ fn on_fail(cx: &mut ContractComparison<'_>, old: OnFail, new: OnFail, owner: Pol
     );
 
     if new > old {
-        let question = name.map(|name| ProbeQuery::Broken { rules: vec![name] });
+        let probe_query = name.map(|name| ProbeQuery::Broken { rules: vec![name] });
         cx.report(&rules::Q003, part, message)
             .near(keys.0, keys.1)
             .columns(columns)
-            .question(question);
+            .probe_query(probe_query);
     } else if new < old {
         let change = cx
             .report(&rules::Q004, part, message)

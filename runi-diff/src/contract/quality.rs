@@ -73,7 +73,7 @@ pub(super) fn compare(cx: &mut ContractComparison<'_>) {
                 format!("the rule \"{}\" was added: `{}`", rule.title, rule.sql),
             )
             .at(None, Some(&format!("rule/{index}")))
-            .question(violations(rule))
+            .probe_query(violations(rule))
             .policy(rule.on_fail);
         if conditions.accepts_all_old_rows(index) {
             change.verdicts(Compatible, Compatible);
@@ -94,7 +94,7 @@ fn rule_name(rule: &ContractRule) -> RuleName {
     }
 }
 
-/// The question how many rows violate the rule.
+/// A query that counts the rows violating the rule.
 fn violations(rule: &ContractRule) -> ProbeQuery {
     ProbeQuery::Broken {
         rules: vec![rule_name(rule)],
@@ -117,7 +117,7 @@ fn compare_rule(
         new.title, new.sql, old.sql
     );
 
-    // A new member of a `oneof` in Protobuf changes the rule in this way.
+    // For example, adding a member to a Protobuf `oneof` changes the rule in this way.
     let is_same_for_old_rows =
         relation != SqlEquivalence::Same && conditions.is_same_for_old_rows(old_index, new_index);
     let broken_rules = if is_same_for_old_rows {
@@ -127,14 +127,14 @@ fn compare_rule(
     };
 
     for rule in broken_rules {
-        let question = (rule.id != rules::Q002.id).then(|| violations(new));
+        let probe_query = (rule.id != rules::Q002.id).then(|| violations(new));
         let change = cx
             .report(rule, &new.title, message.clone())
             .at(
                 Some(&format!("rule/{old_index}/sql")),
                 Some(&format!("rule/{new_index}/sql")),
             )
-            .question(question);
+            .probe_query(probe_query);
         if is_same_for_old_rows {
             change.verdicts(Compatible, Compatible);
         } else if rule.id == rules::Q001.id {

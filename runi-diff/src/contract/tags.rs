@@ -52,7 +52,7 @@ fn owner(cx: &mut ContractComparison<'_>) {
     if old == new {
         return;
     }
-    let written = |owner: &Option<ContractOwner>| match owner {
+    let describe = |owner: &Option<ContractOwner>| match owner {
         None => "unset".to_owned(),
         Some(ContractOwner {
             name,
@@ -63,7 +63,7 @@ fn owner(cx: &mut ContractComparison<'_>) {
             contact: Some(contact),
         }) => format!("`{name}` ({contact})"),
     };
-    let message = format!("the owner is now {}, was {}", written(new), written(old));
+    let message = format!("the owner is now {}, was {}", describe(new), describe(old));
     cx.report(&rules::O001, "", message).at_tag("@owner");
 }
 
@@ -89,7 +89,7 @@ pub(crate) fn compare_modes(
     if old == new {
         return None;
     }
-    let written = |compatibility: &Compatibility| {
+    let describe = |compatibility: &Compatibility| {
         format!(
             "`{}, history={}`",
             compatibility.mode.as_str(),
@@ -129,8 +129,8 @@ pub(crate) fn compare_modes(
 
     let message = format!(
         "compatibility is now {}, was {}",
-        written(new),
-        written(old)
+        describe(new),
+        describe(old)
     );
     Some(ItemChange {
         consumer,
@@ -150,13 +150,13 @@ fn freshness(cx: &mut ContractComparison<'_>) {
         (Some(old), Some(new)) if new.within > old.within => (Breaking, Compatible),
         _ => return,
     };
-    let written = |freshness: &Option<Freshness>| {
+    let describe = |freshness: &Option<Freshness>| {
         freshness.as_ref().map_or_else(
             || "unset".to_owned(),
             |freshness| format!("{} on `{}`", freshness.within, freshness.column),
         )
     };
-    let message = format!("freshness is now {}, was {}", written(new), written(old));
+    let message = format!("freshness is now {}, was {}", describe(new), describe(old));
     cx.report(&rules::L001, "", message)
         .at_tag("@freshness")
         .verdicts(consumer, producer);
@@ -167,7 +167,7 @@ fn retention(cx: &mut ContractComparison<'_>) {
     if old == new {
         return;
     }
-    let written = |retention: Option<Duration>| {
+    let describe = |retention: Option<Duration>| {
         retention.map_or_else(|| "unlimited".to_owned(), |retention| retention.to_string())
     };
     let rule = if is_sooner(new, old) {
@@ -178,12 +178,12 @@ fn retention(cx: &mut ContractComparison<'_>) {
     cx.report(
         rule,
         "",
-        format!("retention is now {}, was {}", written(new), written(old)),
+        format!("retention is now {}, was {}", describe(new), describe(old)),
     )
     .at_tag("@retention");
 }
 
-/// Reports names that are no longer reserved. `F005` covers those that a field now uses.
+/// Reports names that are no longer reserved. Names that a field now uses are covered by `F005`.
 fn reserved(cx: &mut ContractComparison<'_>) {
     let (old, new) = (cx.old.contract, cx.new.contract);
     for name in old
@@ -203,7 +203,7 @@ fn reserved(cx: &mut ContractComparison<'_>) {
 /// Reports aliases that were removed or that expire earlier.
 fn aliases(cx: &mut ContractComparison<'_>) {
     let (old, new) = (cx.old.contract, cx.new.contract);
-    let written = |until: Option<Date>| {
+    let describe = |until: Option<Date>| {
         until.map_or_else(
             || "indefinitely".to_owned(),
             |until| format!("until {until}"),
@@ -211,7 +211,8 @@ fn aliases(cx: &mut ContractComparison<'_>) {
     };
 
     for (index, alias) in old.renamed.iter().enumerate() {
-        let (from, field) = (&alias.from, cx.new_name(&alias.to).to_owned());
+        let from = &alias.from;
+        let field = cx.new_name(&alias.to).to_owned();
         // If the field was removed or has its old name again, another change covers it.
         if new.field(&field).is_none() || new.field(from).is_some() {
             continue;
@@ -226,7 +227,7 @@ fn aliases(cx: &mut ContractComparison<'_>) {
             None => {
                 let message = format!(
                     "`{from}` is no longer accepted as a name for `{field}`, was accepted {}",
-                    written(alias.until)
+                    describe(alias.until)
                 );
                 cx.report(&rules::F009, from, message)
                     .at(Some(&tag), Some(""));
@@ -234,8 +235,8 @@ fn aliases(cx: &mut ContractComparison<'_>) {
             Some(other) if is_sooner(other.until, alias.until) => {
                 let message = format!(
                     "`{from}` is accepted as a name for `{field}` {}, previously {}",
-                    written(other.until),
-                    written(alias.until)
+                    describe(other.until),
+                    describe(alias.until)
                 );
                 cx.report(&rules::F009, from, message)
                     .at(Some(&tag), Some(""))
@@ -251,7 +252,7 @@ fn new_aliases(cx: &mut ContractComparison<'_>) {
     let (old, new) = (cx.old.contract, cx.new.contract);
     for (index, alias) in new.renamed.iter().enumerate() {
         let (from, to) = (&alias.from, &alias.to);
-        // A new field, and one that was renamed, are changes themselves.
+        // Added and renamed fields are reported separately.
         if old.field(to).is_none() || new.field(to).is_none() || new.field(from).is_some() {
             continue;
         }
@@ -270,7 +271,7 @@ fn new_aliases(cx: &mut ContractComparison<'_>) {
             Some(_) => continue,
         };
 
-        // If additional columns stopped a run, no row had such a column.
+        // If extra columns failed the run, no existing row has such a column.
         let is_harmless = old.drift.extra == OnFail::Fail && old.field(from).is_none();
         let change = cx
             .report(

@@ -17,7 +17,8 @@ fn find_path(text: &str, offset: usize, path: &[&str]) -> Option<Range<usize>> {
     let (first, rest) = path.split_first()?;
     let open = text.find('<')?;
     let close = text.rfind('>')?;
-    let (start, inner) = (offset + open + 1, text.get(open + 1..close)?);
+    let start = offset + open + 1;
+    let inner = text.get(open + 1..close)?;
     let pieces = split_at_commas(inner);
 
     match text.get(..open)?.trim() {

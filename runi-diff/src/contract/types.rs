@@ -41,9 +41,9 @@ impl<'p> TypeLocation<'p> {
         }
     }
 
-    /// The question how many values of the column do not fit the new type. `None` for nested types,
+    /// A query that counts the values that cannot be cast to the new type. `None` for nested types,
     /// which cannot be checked.
-    fn unfit_values(&self, new: &DataType) -> Option<ProbeQuery> {
+    fn uncastable_values(&self, new: &DataType) -> Option<ProbeQuery> {
         let is_scalar = !matches!(
             new,
             DataType::List(_) | DataType::Struct(_) | DataType::Map(..)
@@ -125,8 +125,8 @@ pub(super) fn compare(
                 "`{part}` now allows only {}, previously any string",
                 listed(values)
             );
-            let change =
-                report(cx, location, &rules::E006, message).question(location.unfit_values(new));
+            let change = report(cx, location, &rules::E006, message)
+                .probe_query(location.uncastable_values(new));
             if location.allows_unlisted_values[1] {
                 change.verdicts(Compatible, Compatible);
             }
@@ -140,7 +140,7 @@ pub(super) fn compare(
         (Binary, String) => {
             report(cx, location, &rules::T005, message())
                 .verdicts(Review, Review)
-                .question(location.unfit_values(new));
+                .probe_query(location.uncastable_values(new));
         }
         (Date, Timestamp { zone, .. }) => {
             let change = report(cx, location, &rules::T006, message());
@@ -169,7 +169,7 @@ pub(super) fn compare(
             if before.0 <= after.0 && before.1 <= after.1 {
                 report(cx, location, &rules::T003, message());
             } else {
-                narrowed(
+                report_narrowing(
                     cx,
                     location,
                     new,
@@ -184,14 +184,15 @@ pub(super) fn compare(
 
 /// Reports a type that cannot hold all values of the old one. If the old type cannot hold all
 /// values of the new one either, the change breaks both consumers and producers.
-fn narrowed(
+fn report_narrowing(
     cx: &mut ContractComparison<'_>,
     location: &TypeLocation<'_>,
     new: &DataType,
     message: String,
     old_holds_new: bool,
 ) {
-    let change = report(cx, location, &rules::T004, message).question(location.unfit_values(new));
+    let change =
+        report(cx, location, &rules::T004, message).probe_query(location.uncastable_values(new));
     if !old_holds_new {
         change.verdicts(Breaking, Breaking);
     }
@@ -211,7 +212,7 @@ fn numbers(
             if new_low <= low && high <= new_high {
                 report(cx, location, &rules::T001, message);
             } else {
-                narrowed(
+                report_narrowing(
                     cx,
                     location,
                     new,
@@ -223,7 +224,7 @@ fn numbers(
         (.., Float32, Float64) => {
             report(cx, location, &rules::T001, message);
         }
-        (.., Float64, Float32) => narrowed(cx, location, new, message, true),
+        (.., Float64, Float32) => report_narrowing(cx, location, new, message, true),
         (Some((low, high)), _, _, Float32 | Float64) => {
             let exact: i128 = if *new == Float32 { 1 << 24 } else { 1 << 53 };
             let change = report(cx, location, &rules::T002, message);
@@ -237,11 +238,12 @@ fn numbers(
             if high < limit && low > -limit {
                 report(cx, location, &rules::T002, message);
             } else {
-                narrowed(cx, location, new, message, false);
+                report_narrowing(cx, location, new, message, false);
             }
         }
         _ => {
-            report(cx, location, &rules::T008, message).question(location.unfit_values(new));
+            report(cx, location, &rules::T008, message)
+                .probe_query(location.uncastable_values(new));
         }
     }
 }
@@ -290,7 +292,7 @@ fn structs(
             .map(|(name, _)| name.clone())
             .collect::<Vec<_>>()
     };
-    if let Some(order) = fields::reordered(&names(old), &names(new)) {
+    if let Some(order) = fields::describe_reordering(&names(old), &names(new)) {
         report(
             cx,
             location,
@@ -312,7 +314,7 @@ fn enums(
     let removed: Vec<&String> = old.iter().filter(|value| !new.contains(value)).collect();
     let added: Vec<&String> = new.iter().filter(|value| !old.contains(value)).collect();
     let part = location.part;
-    let unfit_values = || location.unfit_values(&DataType::Enum(new.to_vec()));
+    let uncastable_values = || location.uncastable_values(&DataType::Enum(new.to_vec()));
 
     if let ([before], [after]) = (&removed[..], &added[..])
         && old.iter().position(|value| value == *before)
@@ -328,7 +330,7 @@ fn enums(
             &rules::E004,
             format!("`{part}` now allows `{after}` instead of `{before}`"),
         )
-        .question(unfit_values())
+        .probe_query(uncastable_values())
         .verdicts(consumer, producer);
         return;
     }
@@ -357,7 +359,7 @@ fn enums(
             listed(&removed),
             listed(new)
         );
-        let change = report(cx, location, &rules::E003, message).question(unfit_values());
+        let change = report(cx, location, &rules::E003, message).probe_query(uncastable_values());
         if location.allows_unlisted_values[1] {
             change.verdicts(Compatible, Compatible);
         }

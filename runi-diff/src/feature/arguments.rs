@@ -1,4 +1,4 @@
-//! Compares the arguments of tags by what they do.
+//! Compares tag arguments semantically.
 
 use super::shorten;
 use runi_lang::ast::TagArgs;
@@ -19,8 +19,7 @@ pub(crate) fn named_arguments(args: &TagArgs) -> BTreeMap<String, String> {
         .collect()
 }
 
-/// The named arguments of a source or sink in one spelling, without default values and those in
-/// `ignored`.
+/// The normalized named arguments of a source or sink, without defaults and the names in `ignored`.
 pub(super) fn options(args: &TagArgs, ignored: &[&str]) -> BTreeMap<String, String> {
     let mut options = named_arguments(args);
     let path = options.get("path").cloned().unwrap_or_default();

@@ -117,14 +117,14 @@ fn guards(
     let (old_texts, new_texts) = (texts(old), texts(new));
     let relation = relate_all(cx.engine, &old_texts, &new_texts, context);
 
-    let shown = |texts: &[String]| {
+    let join_guards = |texts: &[String]| {
         texts
             .iter()
             .map(|text| shorten(text))
             .collect::<Vec<_>>()
             .join("`, `")
     };
-    let (before, after) = (shown(&old_texts), shown(&new_texts));
+    let (before, after) = (join_guards(&old_texts), join_guards(&new_texts));
 
     let (rule, message) = match relation {
         SqlEquivalence::Same => return,
@@ -141,12 +141,12 @@ fn guards(
             format!("the step now applies to all rows, previously only where `{before}`"),
         ),
         _ => {
-            let ending = row_count_change(relation);
+            let suffix = row_count_change(relation);
             (
                 &W007,
                 format!(
                     "the step now applies to rows where `{after}`, previously where \
-                     `{before}`{ending}"
+                     `{before}`{suffix}"
                 ),
             )
         }
@@ -187,10 +187,8 @@ fn actions(
         }
         schemas
     };
-    let (old_schemas, new_schemas) = (
-        schemas(old, &context.input.before),
-        schemas(new, &context.input.after),
-    );
+    let old_schemas = schemas(old, &context.input.before);
+    let new_schemas = schemas(new, &context.input.after);
 
     let context_at = |old_at: usize, new_at: usize| SqlSchemas {
         before: old_schemas.get(old_at).cloned().flatten(),
@@ -200,8 +198,8 @@ fn actions(
     // The same text has another meaning if it contains a view name that now belongs to another
     // view.
     let is_same = |(old, new): &(&DoBlock, &DoBlock)| {
-        let old = written(&old.action);
-        same_tokens(&old, &written(&new.action)) && !has_renamed_view(&old, &cx.renamed)
+        let old = action_source(&old.action);
+        same_tokens(&old, &action_source(&new.action)) && !has_renamed_view(&old, &cx.renamed)
     };
 
     // Skip the common start and end, and compare the rest one by one.
@@ -225,11 +223,11 @@ fn actions(
                 action(cx, part, old, new, &context_at(at, at), &context.views)
             }
             (Some(old), None) => {
-                let message = format!("`{}` was removed", shorten(&written(&old.action)));
+                let message = format!("`{}` was removed", shorten(&action_source(&old.action)));
                 cx.report(rule_of(&old.action), part, message, Some(old.range), None);
             }
             (None, Some(new)) => {
-                let message = format!("`{}` was added", shorten(&written(&new.action)));
+                let message = format!("`{}` was added", shorten(&action_source(&new.action)));
                 cx.report(rule_of(&new.action), part, message, None, Some(new.range));
             }
             (None, None) => {}
@@ -311,7 +309,7 @@ fn action(
         _ => SqlEquivalence::Different,
     };
 
-    let (before, after) = (written(&old.action), written(&new.action));
+    let (before, after) = (action_source(&old.action), action_source(&new.action));
     let message = match relation {
         SqlEquivalence::Same => return,
         SqlEquivalence::Reordered => format!(
@@ -503,7 +501,7 @@ fn assignments(
 }
 
 /// An action in source syntax.
-pub(super) fn written(action: &StepAction) -> String {
+pub(super) fn action_source(action: &StepAction) -> String {
     match action {
         StepAction::Assign(list) => list
             .iter()
@@ -619,7 +617,9 @@ fn changed_condition(
     new: &TitledCondition<'_>,
     context: &SqlSchemas,
 ) {
-    let (what, before, after) = (rules.what, shorten(&old.sql.text), shorten(&new.sql.text));
+    let what = rules.what;
+    let before = shorten(&old.sql.text);
+    let after = shorten(&new.sql.text);
 
     let (rule, message) = match relate(cx.engine, &old.sql.text, &new.sql.text, context) {
         SqlEquivalence::Same => return,

@@ -1,14 +1,15 @@
-//! Finds `select`s whose rows change because a view has its columns in another order, although
-//! their text is the same. A `*` in a `union`, the names in `with z(a, b)` and `order by 2` use
-//! columns by position.
+//! Finds unchanged `select`s whose results change because the columns of a view were reordered.
+//!
+//! A `*` in a `union`, the names in `with z(a, b)` and `order by 2` all refer to columns by
+//! position.
 
 use crate::text::listed;
 use runi_model::ir::{NodeId, Pipeline, QueryNode};
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::{SqlEngine, TypedQuery};
 
-/// Describes the effect of the new order on a `select` of the new version. `None` if it finds all
-/// columns by name. `old_schema` gives the columns that a view had before.
+/// Describes the effect of the new column order on a `select`. Returns `None` if it refers to all
+/// columns by name. `old_schema` returns the previous schema of a view.
 pub(super) fn effect<'p>(
     engine: &dyn SqlEngine,
     new: &Pipeline,
@@ -32,8 +33,7 @@ pub(super) fn effect<'p>(
     ))
 }
 
-/// The new columns, with those that both versions have in their old order. `None` if that is the
-/// order they have.
+/// The new schema, with the common columns in their old order. `None` if the order did not change.
 fn in_old_order(old: &Schema, new: &Schema) -> Option<Schema> {
     let mut common = old
         .columns
@@ -50,8 +50,8 @@ fn in_old_order(old: &Schema, new: &Schema) -> Option<Schema> {
     (columns != new.columns).then_some(Schema { columns })
 }
 
-/// Whether a `select` gives the same rows for both orders of the columns of its views. Its own
-/// columns are compared by name.
+/// Whether a `select` returns the same rows for both column orders. Output columns are matched by
+/// name.
 fn has_same_rows(
     engine: &dyn SqlEngine,
     query: &QueryNode,
@@ -61,7 +61,7 @@ fn has_same_rows(
     let form = |views| engine.canonical_rows(&query.sql, views, &query.bindings);
     match (form(one), form(other)) {
         (None, None) => {
-            // Without a normal form, the columns from which each value comes are compared.
+            // Without a canonical form, fall back to comparing column lineage.
             let origins = |views| {
                 engine
                     .query(&query.sql, views, &query.bindings)

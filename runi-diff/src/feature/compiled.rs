@@ -1,9 +1,9 @@
-//! Compares what runs instead of what people wrote.
+//! Compares compiled pipelines rather than source text.
 //!
-//! The same text can run differently: another step can have the name that it uses, and an
-//! environment can replace an argument. So this module compares the compiled pipelines. Every field
-//! counts, except those that are removed here because they have no effect on rows or follow from
-//! other parts. A field that is new in the pipeline therefore counts from the start.
+//! Identical text can behave differently: a step name may resolve to another definition, and an
+//! environment may override an argument. Every pipeline field is compared, except those cleared
+//! here because they are derived or have no effect on rows. Fields added to the pipeline type are
+//! therefore compared by default.
 
 use super::body::{self, BodyContext};
 use super::matching::{earlier_nodes, earlier_sinks, has_same_items};
@@ -53,8 +53,8 @@ pub(crate) fn differences(
     found
 }
 
-/// The old plan with the plugins of the new one, so that it differs only in other things, and what
-/// has changed about these plugins.
+/// Returns the old plan with the new plan's plugins substituted, and a description of each plugin
+/// change.
 pub(crate) fn with_new_plugins(old: &Pipeline, new: &Pipeline) -> (Pipeline, BTreeSet<String>) {
     let (mut plan, mut messages) = (old.clone(), BTreeSet::new());
     for before in plan.plugins_mut() {
@@ -180,7 +180,7 @@ impl<'a> PipelinePair<'a> {
         found
     }
 
-    /// The effect of another order of columns on a `select`.
+    /// The effect of reordered input columns on a `select`.
     fn effect_of_order(&self, new: &PipelineNode) -> Option<String> {
         let NodeKind::Query(query) = &new.kind else {
             return None;
@@ -197,10 +197,8 @@ impl<'a> PipelinePair<'a> {
             let item = ChangedItem::scenario("");
             let mut cx = FeatureComparison::new(self.engine, item, ["", ""]);
             cx.renamed.clone_from(&self.renamed);
-            let ((before, old_views), (after, new_views)) = (
-                visible_columns(self.old, old),
-                visible_columns(self.new, new),
-            );
+            let (before, old_views) = visible_columns(self.old, old);
+            let (after, new_views) = visible_columns(self.new, new);
             let bindings = bindings(new);
             let context = BodyContext {
                 input: SqlSchemas {
@@ -269,7 +267,7 @@ impl<'a> PipelinePair<'a> {
         found
     }
 
-    /// Compares everything that belongs to no node and no sink.
+    /// Compares the pipeline-level settings.
     fn whole(&self) -> Option<PipelineDifference> {
         let mut changes = changed_fields(
             &without_parts(self.old, self.new),
@@ -391,9 +389,9 @@ fn visible_columns(
     }
 }
 
-/// Splits a node into its body, which is compared by meaning, and the rest. The rest has no
-/// positions, and nothing that follows from other nodes. Its contracts have only their names,
-/// because their contents are compared on their own.
+/// Splits a node into its body, which is compared semantically, and the remaining fields. Spans and
+/// derived fields are cleared. Contracts are reduced to their names, because they are compared
+/// separately.
 fn without_body(node: &PipelineNode) -> (PipelineNode, StepBody) {
     let mut rest = PipelineNode {
         id: NodeId(0),
@@ -447,7 +445,7 @@ fn only_name(binding: Option<&Arc<ContractBinding>>) -> Option<Arc<ContractBindi
     }))
 }
 
-/// A sink without what follows from its input and its contract. Masks also depend on the herd, so
+/// A sink without the fields derived from its input and contract. Masks also depend on the herd, so
 /// they are kept if both versions have the same contract.
 fn own_sink(sink: &SinkNode, other: &SinkNode) -> SinkNode {
     let hash = |sink: &SinkNode| sink.contract.as_ref().map(|binding| binding.hash.clone());
@@ -489,8 +487,8 @@ fn own_sink(sink: &SinkNode, other: &SinkNode) -> SinkNode {
     }
 }
 
-/// A pipeline without its nodes and sinks, without checks and thresholds, which are compared one by
-/// one, and without what has no effect on rows.
+/// A pipeline without the parts that are compared separately (nodes, sinks, checks and thresholds)
+/// or have no effect on rows.
 fn without_parts(pipeline: &Pipeline, other: &Pipeline) -> Pipeline {
     Pipeline {
         feature: String::new(),
@@ -502,7 +500,7 @@ fn without_parts(pipeline: &Pipeline, other: &Pipeline) -> Pipeline {
         herd: None,
         labels: Vec::new(),
         environment: String::new(),
-        // It follows from the arguments of sources, the window and the steps.
+        // Derived from the source arguments, the window and the steps.
         stream: None,
         schedule: None,
         retry: None,
@@ -523,7 +521,7 @@ fn without_parts(pipeline: &Pipeline, other: &Pipeline) -> Pipeline {
             .mask_key
             .clone()
             .filter(|_| other.mask_key.is_some()),
-        // Keys for `encrypt` are replaced regularly. Each value names its key.
+        // Encryption keys are rotated regularly, and each value records its key.
         encryption_key: None,
         ..pipeline.clone()
     }

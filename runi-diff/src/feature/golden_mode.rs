@@ -1,4 +1,4 @@
-//! Compares how two versions of a golden compare their rows.
+//! Compares the matching options (order, key, columns, tolerance) of two versions of a golden.
 
 use super::arguments::named_arguments;
 use runi_lang::ast::GoldenTag;
@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 type GoldenArguments = BTreeMap<String, String>;
 
-/// The arguments of a golden in one spelling.
+/// The normalized arguments of a golden.
 pub(super) fn arguments(golden: &GoldenTag) -> GoldenArguments {
     let mut arguments = named_arguments(&golden.args);
     arguments.retain(|name, text| (name.as_str(), text.as_str()) != ("order", "any"));
@@ -15,7 +15,7 @@ pub(super) fn arguments(golden: &GoldenTag) -> GoldenArguments {
         .iter_mut()
         .filter(|(name, _)| ["key", "columns", "ignore", "tolerance"].contains(&name.as_str()))
     {
-        let spelled = |item: &str| match Tolerance::with_column(item)
+        let normalize = |item: &str| match Tolerance::with_column(item)
             .ok()
             .filter(|_| name == "tolerance")
         {
@@ -23,7 +23,7 @@ pub(super) fn arguments(golden: &GoldenTag) -> GoldenArguments {
             Some((None, amount)) => amount.to_string(),
             None => item.trim().to_owned(),
         };
-        *text = Vec::from_iter(text.split(',').map(spelled).collect::<BTreeSet<_>>()).join(", ");
+        *text = Vec::from_iter(text.split(',').map(normalize).collect::<BTreeSet<_>>()).join(", ");
     }
     arguments
 }
@@ -49,12 +49,12 @@ pub(super) fn is_weaker(old: &GoldenArguments, new: &GoldenArguments) -> bool {
         || has_fewer_columns
         || has_wider_key
         || has_more("ignore")
-        || is_laxer(old, new)
+        || has_looser_tolerance(old, new)
 }
 
-fn is_laxer(old: &GoldenArguments, new: &GoldenArguments) -> bool {
+fn has_looser_tolerance(old: &GoldenArguments, new: &GoldenArguments) -> bool {
     let (old, new) = (tolerances(old), tolerances(new));
-    // A column that loses its own tolerance gets the one for all columns.
+    // A column without its own tolerance falls back to the default tolerance.
     old.keys().chain(new.keys()).any(|(column, is_time)| {
         let [old, new] = [&old, &new].map(|all| {
             all.get(&(*column, *is_time))
@@ -65,7 +65,7 @@ fn is_laxer(old: &GoldenArguments, new: &GoldenArguments) -> bool {
     })
 }
 
-/// The tolerances by their column, and by whether they are for times.
+/// The tolerances, keyed by column and by whether they are durations.
 fn tolerances(arguments: &GoldenArguments) -> BTreeMap<(Option<&str>, bool), Tolerance> {
     let parsed = items(arguments, "tolerance")
         .into_iter()

@@ -80,10 +80,8 @@ pub(super) fn compare(
         match moved.and_then(|new_key| new_steps.remove_entry(&new_key)) {
             Some((new_key, new)) => {
                 let mut cx = comparison(new.value, [old.path, new.path]);
-                let (before, after) = (
-                    code_or_unset(key.domain.as_ref()),
-                    code_or_unset(new_key.domain.as_ref()),
-                );
+                let before = code_or_unset(key.domain.as_ref());
+                let after = code_or_unset(new_key.domain.as_ref());
                 cx.report(
                     &I015,
                     "",
@@ -113,7 +111,7 @@ pub(super) fn compare(
         let has_other_version = old_steps
             .keys()
             .any(|other| other.name == key.name && other.domain == key.domain);
-        let (rule, ending) = if has_other_version {
+        let (rule, suffix) = if has_other_version {
             (&I016, " as another version")
         } else {
             (&I001, "")
@@ -121,7 +119,7 @@ pub(super) fn compare(
         cx.report(
             rule,
             "",
-            format!("the step `{}` was added{ending}", cx.item.name),
+            format!("the step `{}` was added{suffix}", cx.item.name),
             None,
             Some(new.value.name.range),
         );
@@ -180,14 +178,14 @@ fn signature(cx: &mut FeatureComparison<'_>, old: &StepDef, new: &StepDef) {
             .any(|other| other.name.value == param.name.value)
     }) {
         let name = &param.name.value;
-        let (rule, ending) = match &param.default {
+        let (rule, suffix) = match &param.default {
             Some(default) => (&I003, format!("with the default `{}`", default.value)),
             None => (&I004, "without a default".to_owned()),
         };
         cx.report(
             rule,
             name,
-            format!("the parameter `{name}` was added, {ending}"),
+            format!("the parameter `{name}` was added, {suffix}"),
             None,
             Some(param.name.range),
         );

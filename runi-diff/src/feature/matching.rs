@@ -1,10 +1,9 @@
-//! Matches the nodes and the sinks of two versions of a pipeline, which may have other names, and
-//! the items of two lists.
+//! Matches nodes, sinks and list items between two versions of a pipeline, allowing for renames.
 
 use runi_model::ir::{NodeId, Pipeline, PipelineNode, SinkNode};
 use std::mem::discriminant;
 
-/// The old node of each new node. Those without a node of the same name are matched in order.
+/// Maps each new node to its old node. Nodes without a name match are matched in order.
 pub(crate) fn earlier_nodes(old: &Pipeline, new: &Pipeline) -> Vec<Option<NodeId>> {
     let mut unmatched: Vec<&PipelineNode> = old
         .nodes
@@ -22,8 +21,7 @@ pub(crate) fn earlier_nodes(old: &Pipeline, new: &Pipeline) -> Vec<Option<NodeId
     earlier.collect()
 }
 
-/// The old sink of each new sink: the one with the same name, or else with the same path, or else
-/// the next one that is left.
+/// Maps each new sink to its old sink: by name, then by path, then by kind of route.
 pub(crate) fn earlier_sinks<'p>(old: &'p Pipeline, new: &Pipeline) -> Vec<Option<&'p SinkNode>> {
     let mut unmatched: Vec<&SinkNode> = old.sinks.iter().collect();
     let mut earlier: Vec<Option<&SinkNode>> = vec![None; new.sinks.len()];

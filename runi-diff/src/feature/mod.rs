@@ -3,21 +3,17 @@
 //! Moved files and equivalent rewrites of SQL are ignored. Changes are grouped by what they affect:
 //! logic, interface, verification, privacy or delivery.
 //!
-//! ```text
-//! scenario      sources, steps, windows
-//! body          guards, actions and promises of a step
-//! sinks         delivery
-//! verification  thresholds, assertions, alerts, goldens, examples
-//! golden_mode   whether a golden has become weaker
-//! privacy       sensitive columns, from the plans of both versions
-//! interface     signatures of reusable steps
-//! sql           whether two SQL texts are equivalent
-//! arguments     the arguments of tags
-//! compiled      what runs, for changes that the texts do not show
-//! matching      the nodes and sinks of two pipelines that belong together
-//! new_columns   steps whose rows change because of a new column
-//! column_order  steps whose rows change because columns are in another order
-//! ```
+//! | Module | Compares |
+//! |---|---|
+//! | `scenario` | sources, steps and windows |
+//! | `body` | the guards, actions and promises of a step |
+//! | `sinks` | targets, formats and row routing |
+//! | `verification`, `golden_mode` | thresholds, assertions, alerts, goldens and examples |
+//! | `privacy` | the sensitive columns that reach each sink |
+//! | `interface` | the signatures of reusable steps |
+//! | `sql`, `arguments` | SQL fragments and tag arguments |
+//! | `compiled`, `matching` | compiled pipelines, for changes not visible in the source |
+//! | `new_columns`, `column_order` | the effect of schema changes on unchanged steps |
 
 mod arguments;
 mod body;
@@ -53,9 +49,9 @@ use std::collections::BTreeMap;
 
 /// The features of one version that may differ from the other version.
 ///
-/// Features that are equal in both versions may be left out, but then of both: a feature that only
-/// one side contains counts as added or removed. A scenario without a pipeline is compared by its
-/// text alone, without equivalent rewrites and privacy.
+/// Unchanged features may be omitted, but only from both sides: a feature on one side only counts
+/// as added or removed. A scenario without a pipeline is compared by its text alone, without
+/// equivalence or privacy checks.
 #[derive(Debug, Clone, Default)]
 pub struct FeatureSet<'a> {
     /// Scenarios, each with the path of its file.
@@ -146,6 +142,7 @@ impl<'a> FeatureComparison<'a> {
     }
 }
 
+/// Compares the scenarios and reusable steps of two versions.
 #[must_use]
 pub fn compare(
     before: &FeatureSet<'_>,
@@ -256,7 +253,7 @@ fn plan<'a>(features: &FeatureSet<'a>, slug: &str) -> Option<&'a Pipeline> {
         .find(|pipeline| pipeline.slug == slug)
 }
 
-/// Splits a text at whitespace outside quotes. Line breaks inside quotes become `\n`.
+/// Splits `text` at whitespace outside quotes. Line breaks inside quotes become `\n`.
 fn words(text: &str) -> Vec<String> {
     let mut words = Vec::new();
     let (mut word, mut quote) = (String::new(), None);
@@ -284,7 +281,7 @@ fn words(text: &str) -> Vec<String> {
     words
 }
 
-/// A text on one line, shortened for a message.
+/// Collapses `text` to one line and truncates it for a message.
 fn shorten(text: &str) -> String {
     shortened(words(text).join(" "))
 }

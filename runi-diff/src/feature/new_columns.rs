@@ -1,13 +1,13 @@
-//! Finds steps whose rows change because their input has a new column, although their text is the
-//! same. Such a column can be a key of a `natural join`, make rows differ in a `union`, or hide a
-//! column of an outer query.
+//! Finds unchanged steps whose results change because their input has a new column. Such a column
+//! can become a `natural join` key, make rows distinct in a `union`, or shadow a column of an outer
+//! query.
 
 use runi_model::ir::{NodeId, NodeKind, Pipeline, PipelineNode, QueryNode, RowAction, RowsNode};
 use runi_model::schema::Schema;
 use runi_model::sql::{ColumnRef, LineageCertainty, SqlEngine};
 
-/// Describes the effect of new columns on a step that both versions have. `None` if it only passes
-/// them on.
+/// Describes the effect of new input columns on a step. Returns `None` if the step only passes them
+/// through.
 pub(super) fn effect(
     engine: &dyn SqlEngine,
     [old, new]: [(&Pipeline, &PipelineNode); 2],
@@ -51,7 +51,7 @@ fn new_columns<'s>(old: &'s Schema, new: &'s Schema) -> impl Iterator<Item = Str
         .map(str::to_owned)
 }
 
-/// `output` has the columns that the `select` had before.
+/// Describes the effect of new columns on a `select`. `output` is its previous output schema.
 fn query_effect(
     engine: &dyn SqlEngine,
     pipeline: &Pipeline,
@@ -95,8 +95,8 @@ fn query_effect(
         })
 }
 
-/// A guarded assignment leaves a column as it is in all other rows. If the input did not have the
-/// column, it was null there.
+/// Describes the effect of new columns on a guarded assignment. Rows that fail the guard used to
+/// get null, and now keep the input value.
 fn rows_effect(
     [(old_pipeline, old), (new_pipeline, new)]: [(&Pipeline, &RowsNode); 2],
 ) -> Option<String> {

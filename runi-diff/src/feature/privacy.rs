@@ -5,7 +5,7 @@
 //! by the comparison of contracts.
 
 use super::FeatureComparison;
-use super::body::written;
+use super::body::action_source;
 use super::sinks::MatchedSinks;
 use crate::contract::compare_masks;
 use crate::text::code_or_unset;
@@ -169,8 +169,8 @@ pub(crate) fn describe_mask(mask: Option<&Mask>) -> String {
     )
 }
 
-/// Reports columns that are masked less because the sink has another contract. Changes within a
-/// contract are reported there.
+/// Reports masks that became weaker because the sink switched contracts. Changes within a contract
+/// are reported by the contract comparison.
 fn weaker_masks(
     cx: &mut FeatureComparison<'_>,
     sink: &str,
@@ -286,7 +286,8 @@ fn quarantine(
     let old_plan = old_plan.filter(|_| old_sink.is_some());
     let before = old_sink.map(|(_, range)| range);
 
-    let (old_origins, new_origins) = (old_plan.map(origins).unwrap_or_default(), origins(new_plan));
+    let old_origins = old_plan.map(origins).unwrap_or_default();
+    let new_origins = origins(new_plan);
     let added = sensitive(new_origins.difference(&old_origins).collect());
     if !added.is_empty() {
         let form = if new_plan.raw_quarantine {
@@ -362,13 +363,13 @@ fn releases(cx: &mut FeatureComparison<'_>, old: Option<&ScenarioDef>, new: &Sce
     }
 }
 
-/// Reports steps that compute something else from a field that they release.
+/// Reports steps whose computation changed while they still release the same field.
 fn released_results(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef) {
     let body = |step: &StepUse| {
         step.body
             .actions
             .iter()
-            .map(|block| written(&block.action))
+            .map(|block| action_source(&block.action))
             .collect::<Vec<_>>()
             .join("; ")
     };
@@ -414,7 +415,7 @@ fn all_releases(scenario: &ScenarioDef) -> Vec<(String, &Spanned<PrivacyRelease>
         .collect()
 }
 
-/// Reports each `@min_group` that was removed or lowered, or that counts other members.
+/// Reports each `@min_group` that was removed or lowered, or that counts a different column.
 fn small_groups(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef) {
     for step in &old.steps {
         let Some(floor) = &step.min_group else {
@@ -463,13 +464,13 @@ fn herd(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef) {
 
     let has_other_key =
         matches!(cx.plans, [Some(before), Some(after)] if has_other_key(before, after));
-    let ending = if has_other_key {
+    let suffix = if has_other_key {
         "; this changes the key of its masks"
     } else {
         ""
     };
     let message = format!(
-        "the herd is now {}, was {}{ending}",
+        "the herd is now {}, was {}{suffix}",
         code_or_unset(after),
         code_or_unset(before)
     );

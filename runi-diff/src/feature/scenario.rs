@@ -20,7 +20,7 @@ use runi_model::sql::token_form;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn compare(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef) {
-    let known = cx.changes.len();
+    let first_change = cx.changes.len();
     grouping(cx, old, new);
     super::accepts(cx, &old.accepted, &new.accepted);
 
@@ -42,7 +42,7 @@ pub(super) fn compare(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &S
     );
 
     steps(cx, old, new);
-    lost_state(cx, known);
+    warn_about_lost_state(cx, first_change);
     checks(cx, old, new);
 
     let matched = sinks::compare(cx, old, new);
@@ -110,7 +110,8 @@ fn sources(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef)
             ["path", "table", "topic", "contract"]
                 .map(|name| source.args.text(name).map(str::to_owned))
         };
-        let (name, range) = (source.view(), Some(source.range));
+        let name = source.view();
+        let range = Some(source.range);
         match take_first(&mut added, |other| data(other) == data(source)) {
             Some(renamed) => {
                 let new_name = renamed.view();
@@ -148,11 +149,11 @@ fn sources(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef)
     }
 
     for (old, new) in pairs {
-        let (name, before, after) = (new.view(), Some(old.range), Some(new.range));
-        let (old_options, new_options) = (
-            options(&old.args, &["contract"]),
-            options(&new.args, &["contract"]),
-        );
+        let name = new.view();
+        let before = Some(old.range);
+        let after = Some(new.range);
+        let old_options = options(&old.args, &["contract"]);
+        let new_options = options(&new.args, &["contract"]);
         if old_options != new_options {
             let message = format!(
                 "the source `{name}` changed: {}",
@@ -161,7 +162,8 @@ fn sources(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef)
             cx.report(&W010, &name, message, before, after);
         }
 
-        let (old_contract, new_contract) = (old.args.text("contract"), new.args.text("contract"));
+        let old_contract = old.args.text("contract");
+        let new_contract = new.args.text("contract");
         if old_contract != new_contract {
             let (is, was) = (code_or_unset(new_contract), code_or_unset(old_contract));
             cx.report(
@@ -236,23 +238,23 @@ fn window(cx: &mut FeatureComparison<'_>, old: Option<&WindowTag>, new: Option<&
     );
 }
 
-/// Says at the change that causes it that a stream cannot go on. The changes of this scenario begin
-/// at `first`.
-fn lost_state(cx: &mut FeatureComparison<'_>, first: usize) {
+/// Appends a warning to the change that invalidates a stream's checkpointed state. This scenario's
+/// changes start at index `first`.
+fn warn_about_lost_state(cx: &mut FeatureComparison<'_>, first: usize) {
     let [Some(old), Some(new)] = cx.plans else {
         return;
     };
     let Some(stream) = &old.stream else { return };
 
     let locations = |plan: &Pipeline| -> BTreeSet<String> {
-        let is_endless = |node: &PipelineNode| {
+        let is_unbounded = |node: &PipelineNode| {
             plan.stream
                 .iter()
                 .flat_map(|stream| &stream.sources)
                 .any(|source| source.name == node.name)
         };
         plan.sources()
-            .filter(|(node, _)| is_endless(node))
+            .filter(|(node, _)| is_unbounded(node))
             .map(|(_, source)| source.location.path.clone())
             .collect()
     };
@@ -315,7 +317,7 @@ fn input_of(scenario: &ScenarioDef, at: usize) -> Option<String> {
     }
 }
 
-/// Whether both versions have both views, the old and the new one.
+/// Whether `old_view` and `new_view` each exist in both versions.
 pub(super) fn has_both_views(
     cx: &FeatureComparison<'_>,
     [old, new]: [&ScenarioDef; 2],
@@ -365,7 +367,7 @@ fn steps(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef) {
         false
     });
 
-    // One at the same location that does the same kind of thing to the same columns was renamed and
+    // A step at the same position with the same kinds of actions and columns was both renamed and
     // changed.
     let mut changed = Vec::new();
     removed.retain(|old_step| {
@@ -406,12 +408,12 @@ fn steps(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef) {
     pairs.sort_unstable_by_key(|((at, _), _)| *at);
     order(cx, old, new, &pairs);
     for (old_step, new_step) in pairs {
-        let known = cx.changes.len();
+        let first_change = cx.changes.len();
         input(cx, (old, old_step), (new, new_step));
         step(cx, old_step.1, new_step.1);
         let (old_name, new_name) = (old_step.1.view(), new_step.1.view());
         if changed.contains(&new_name) {
-            match cx.changes.get_mut(known) {
+            match cx.changes.get_mut(first_change) {
                 Some(change) => change
                     .message
                     .push_str(&format!("; the step was called `{old_name}`")),
@@ -426,8 +428,8 @@ fn report_rename(cx: &mut FeatureComparison<'_>, old: &StepUse, new: &StepUse) {
     cx.report(&W018, new.view(), message, Some(old.range), Some(new.range));
 }
 
-/// Whether a step with another name and another body takes the place of an old one: it is between
-/// the same steps, has the same kinds of actions, and gives the same columns or more.
+/// Whether a step with a different name and body replaces an old one: it has the same neighbors and
+/// the same kinds of actions, and one step's columns include the other's.
 fn is_changed_version(
     cx: &FeatureComparison<'_>,
     pairs: &[StepPair<'_>],
@@ -474,7 +476,7 @@ fn differs_only_in_name(old: &StepUse, new: &StepUse) -> bool {
         let actions = body
             .actions
             .iter()
-            .map(|block| token_form(&body::written(&block.action)));
+            .map(|block| token_form(&body::action_source(&block.action)));
         (
             when.collect::<Vec<_>>(),
             then.collect::<Vec<_>>(),
@@ -737,10 +739,8 @@ impl StepSchemas {
 }
 
 fn body_context(cx: &FeatureComparison<'_>, old: &StepUse, new: &StepUse) -> BodyContext {
-    let (old, new) = (
-        StepSchemas::new(cx.plans[0], old),
-        StepSchemas::new(cx.plans[1], new),
-    );
+    let old = StepSchemas::new(cx.plans[0], old);
+    let new = StepSchemas::new(cx.plans[1], new);
     BodyContext {
         input: SqlSchemas {
             before: old.input,

@@ -1,4 +1,4 @@
-//! Compares sinks: target, format, contract, and the rows that they get.
+//! Compares sinks: target, format, contract and row routing.
 
 use super::arguments::{changed_arguments, options};
 use super::scenario::{has_both_views, node};
@@ -29,7 +29,7 @@ pub(super) fn compare(
     new: &ScenarioDef,
 ) -> MatchedSinks {
     let matched = match_sinks(old, new);
-    let shown =
+    let target_suffix =
         |sink: &SinkTag| target(sink).map_or_else(String::new, |target| format!(" (`{target}`)"));
 
     for (_, sink) in old
@@ -42,7 +42,7 @@ pub(super) fn compare(
         cx.report(
             &R002,
             &name,
-            format!("the sink `{name}` was removed{}", shown(sink)),
+            format!("the sink `{name}` was removed{}", target_suffix(sink)),
             Some(sink.range),
             None,
         );
@@ -58,7 +58,7 @@ pub(super) fn compare(
         cx.report(
             &R001,
             &name,
-            format!("the sink `{name}` was added{}", shown(sink)),
+            format!("the sink `{name}` was added{}", target_suffix(sink)),
             None,
             Some(sink.range),
         );
@@ -86,7 +86,7 @@ struct SwitchCase<'s> {
     other: Option<usize>,
 }
 
-/// The sinks of one version that can lose rows to an earlier sink, with `otherwise` last.
+/// The conditional sinks of one version in evaluation order, with `otherwise` last.
 fn cases<'s>(
     scenario: &'s ScenarioDef,
     other: impl Fn(usize) -> Option<usize>,
@@ -106,8 +106,7 @@ fn cases<'s>(
     cases
 }
 
-/// Reports sinks that take rows from others, or leave rows to them, because they were added,
-/// removed or moved.
+/// Reports added, removed or reordered sinks that change which rows other sinks receive.
 fn switch(
     cx: &mut FeatureComparison<'_>,
     old: &ScenarioDef,
@@ -132,12 +131,15 @@ fn switch(
         .enumerate()
         .filter(|(_, case)| case.other.is_none())
     {
-        let (name, losers) = (case.sink.base_name(), later_cases(&old_cases, at));
-        if let (SinkRoute::When(sql), false) = (&case.sink.route, losers.is_empty()) {
+        let name = case.sink.base_name();
+        let later_sinks = later_cases(&old_cases, at);
+        if let SinkRoute::When(sql) = &case.sink.route
+            && !later_sinks.is_empty()
+        {
             let message = format!(
                 "rows where `{}` now go to {}, because the sink `{name}` was removed",
                 shorten(&sql.text),
-                listed(losers)
+                listed(later_sinks)
             );
             cx.report(&R005, &name, message, Some(case.sink.range), None);
         }
@@ -145,23 +147,24 @@ fn switch(
 
     for (at, case) in new_cases.iter().enumerate() {
         let name = case.sink.base_name();
-        let (SinkRoute::When(sql), losers) = (&case.sink.route, later_cases(&new_cases, at)) else {
+        let (SinkRoute::When(sql), later_sinks) = (&case.sink.route, later_cases(&new_cases, at))
+        else {
             continue;
         };
         let Some(old_sink) = case.other.and_then(|at| old.sinks.get(at)) else {
-            if !losers.is_empty() {
+            if !later_sinks.is_empty() {
                 let message = format!(
                     "the new sink `{name}` takes the rows where `{}` from {}",
                     shorten(&sql.text),
-                    listed(losers)
+                    listed(later_sinks)
                 );
                 cx.report(&R005, &name, message, None, Some(case.sink.range));
             }
             continue;
         };
 
-        // The sinks that were before this one and are now behind it.
-        let was_behind = |other: &SwitchCase<'_>| {
+        // Whether `other` was evaluated before this sink in the old version.
+        let was_evaluated_earlier = |other: &SwitchCase<'_>| {
             let old_at = |wanted: &SinkTag| {
                 old_cases
                     .iter()
@@ -173,8 +176,9 @@ fn switch(
                 .and_then(old_at);
             matches!((old_at(old_sink), other), (Some(this), Some(other)) if other < this)
         };
-        let is_overtaken =
-            |other: &&SwitchCase<'_>| other.sink.after == case.sink.after && was_behind(other);
+        let is_overtaken = |other: &&SwitchCase<'_>| {
+            other.sink.after == case.sink.after && was_evaluated_earlier(other)
+        };
         if let Some(other) = new_cases.iter().skip(at + 1).find(is_overtaken) {
             let other = other.sink.base_name();
             let message = format!(
@@ -192,8 +196,8 @@ fn switch(
     }
 }
 
-/// The names of the sinks that both versions have and that get the rows which the case at this
-/// index leaves.
+/// The names of the sinks in both versions that receive the rows not matched by the case at this
+/// index.
 fn later_cases(cases: &[SwitchCase<'_>], at: usize) -> Vec<String> {
     let after = cases.get(at).map(|case| case.sink.after);
     let later = cases
@@ -218,7 +222,7 @@ fn target(sink: &SinkTag) -> Option<String> {
         .reduce(|path, name| format!("{path}/{name}"))
 }
 
-/// The addresses of a sink in both plans, if it has another connection that leads elsewhere.
+/// The old and new addresses of a sink, if a changed connection moves it.
 fn moved_by_connection(
     cx: &FeatureComparison<'_>,
     sinks: [&SinkTag; 2],
@@ -277,10 +281,8 @@ fn delivery(
     (new_scenario, new): (&ScenarioDef, &SinkTag),
 ) {
     let (name, old_name) = (new.base_name(), old.base_name());
-    let (old_options, mut new_options) = (
-        options(&old.args, SEPARATE_ARGUMENTS),
-        options(&new.args, SEPARATE_ARGUMENTS),
-    );
+    let old_options = options(&old.args, SEPARATE_ARGUMENTS);
+    let mut new_options = options(&new.args, SEPARATE_ARGUMENTS);
     if let (Some(before), Some(after)) = (old_options.get("delete"), new_options.get_mut("delete"))
         && relate(
             cx.engine,
@@ -302,7 +304,7 @@ fn delivery(
     let is_named =
         |sink: &SinkTag| sink.args.text("name").is_some() || sink.args.text("contract").is_none();
     if old_target != new_target {
-        let written = |target: &Option<String>| {
+        let describe_target = |target: &Option<String>| {
             target.as_ref().map_or_else(
                 || "an unknown target".to_owned(),
                 |target| format!("`{target}`"),
@@ -312,8 +314,8 @@ fn delivery(
             &R003,
             format!(
                 "the sink `{name}` now writes to {} instead of {}",
-                written(&new_target),
-                written(&old_target)
+                describe_target(&new_target),
+                describe_target(&old_target)
             ),
         );
     } else if old_name != name && (is_named(old) || is_named(new)) {
@@ -367,7 +369,8 @@ fn delivery(
 }
 
 fn contract(cx: &mut FeatureComparison<'_>, old: &SinkTag, new: &SinkTag) {
-    let (before, after) = (old.args.text("contract"), new.args.text("contract"));
+    let before = old.args.text("contract");
+    let after = new.args.text("contract");
     if before == after {
         return;
     }
@@ -383,7 +386,7 @@ fn contract(cx: &mut FeatureComparison<'_>, old: &SinkTag, new: &SinkTag) {
     }
 }
 
-/// The step or source whose rows a sink gets.
+/// The step or source that feeds a sink.
 fn input_view(scenario: &ScenarioDef, sink: &SinkTag) -> Option<String> {
     match sink.after {
         0 => scenario.sources.first().map(SourceTag::view),
@@ -401,10 +404,8 @@ fn input_columns(
     (new, new_sink): (&ScenarioDef, &SinkTag),
 ) -> SqlSchemas {
     let schema = |plan, view: Option<String>| node(plan, &view?).map(|node| node.schema.clone());
-    let (before, after) = (
-        schema(cx.plans[0], input_view(old, old_sink)),
-        schema(cx.plans[1], input_view(new, new_sink)),
-    );
+    let before = schema(cx.plans[0], input_view(old, old_sink));
+    let after = schema(cx.plans[1], input_view(new, new_sink));
     SqlSchemas {
         before,
         after,
@@ -412,17 +413,15 @@ fn input_columns(
     }
 }
 
-/// Compares the rows that two sinks get.
+/// Compares the row routing of two sinks.
 fn route(
     cx: &mut FeatureComparison<'_>,
     (old, old_sink): (&ScenarioDef, &SinkTag),
     (new, new_sink): (&ScenarioDef, &SinkTag),
 ) {
-    let (name, before, after) = (
-        new_sink.base_name(),
-        Some(old_sink.range),
-        Some(new_sink.range),
-    );
+    let name = new_sink.base_name();
+    let before = Some(old_sink.range);
+    let after = Some(new_sink.range);
     let is_last = |scenario: &ScenarioDef, sink: &SinkTag| {
         sink.after > 0 && sink.after == scenario.steps.len()
     };
@@ -470,10 +469,10 @@ fn route(
         ),
         _ => {
             let (old_rows, new_rows) = (rows(&old_sink.route), rows(&new_sink.route));
-            let ending = body::row_count_change(relation);
+            let suffix = body::row_count_change(relation);
             (
                 &R005,
-                format!("the sink `{name}` now gets {new_rows}, previously {old_rows}{ending}"),
+                format!("the sink `{name}` now gets {new_rows}, previously {old_rows}{suffix}"),
             )
         }
     };

@@ -1,8 +1,8 @@
-//! Decides whether two SQL texts are equivalent.
+//! Decides whether two SQL fragments are equivalent.
 //!
-//! Texts with the same tokens are equivalent. Others are if the engine gives both the same
-//! canonical form, with the schema of each version. If no schema is known, only differences in
-//! layout, comments and keyword case are ignored.
+//! Fragments are equivalent if they have the same tokens, or the same canonical form under the
+//! schema of each version. If no schema is known, only differences in layout, comments and keyword
+//! case are ignored.
 
 use super::matching::has_same_items;
 use runi_lang::ast::StepAction;
@@ -119,23 +119,22 @@ pub(super) fn changed_columns(
     forms().unwrap_or_default().into_iter().collect()
 }
 
-/// Whether an SQL text contains a name, with or without quotes.
+/// Whether `sql` contains the identifier `name`, quoted or not.
 pub(super) fn has_name(sql: &str, name: &str) -> bool {
     token_form(sql)
         .split('\u{1f}')
         .any(|token| token.trim_matches('"') == name)
 }
 
-/// Whether a text may contain the old or new name of a renamed view.
+/// Whether `sql` may refer to a renamed view by its old or new name.
 pub(super) fn has_renamed_view(sql: &str, renamed: &BTreeMap<String, String>) -> bool {
     renamed
         .iter()
         .any(|(old, new)| has_name(sql, old) || has_name(sql, new))
 }
 
-/// How a new list of conditions relates to an old one. Rows that do not fulfil a condition do not
-/// reach the next one, so the order matters if a condition can fail. Joining them with `and` is
-/// equivalent only if none of them can fail.
+/// How a new list of conditions relates to an old one. Conditions short-circuit, so their order
+/// matters if one can fail. Joining them with `and` is equivalent only if none can fail.
 pub(super) fn relate_all(
     engine: &dyn SqlEngine,
     old: &[String],

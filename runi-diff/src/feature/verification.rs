@@ -71,10 +71,8 @@ fn thresholds(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioD
         .keys()
         .chain(new.keys().filter(|source| !old.contains_key(*source)))
     {
-        let (before, after) = (
-            old.get(source).unwrap_or(&none),
-            new.get(source).unwrap_or(&none),
-        );
+        let before = old.get(source).unwrap_or(&none);
+        let after = new.get(source).unwrap_or(&none);
         threshold(
             cx,
             source,
@@ -146,7 +144,8 @@ fn assertions(cx: &mut FeatureComparison<'_>, old: &[TitledSql], new: &[TitledSq
 
     let title = |assertion: &TitledSql| assertion.title.as_ref().map(|title| title.value.clone());
     for assertion in unmatched {
-        let (text, range) = (shorten(&assertion.sql.text), Some(assertion.sql.range));
+        let text = shorten(&assertion.sql.text);
+        let range = Some(assertion.sql.range);
         match take_first(&mut added, |other| {
             title(other).is_some() && title(other) == title(assertion)
         }) {
@@ -233,10 +232,8 @@ fn goldens(cx: &mut FeatureComparison<'_>, old: &[GoldenTag], new: &[GoldenTag])
             })
         }) {
             Some(changed) => {
-                let (before, after) = (
-                    golden_mode::arguments(golden),
-                    golden_mode::arguments(changed),
-                );
+                let before = golden_mode::arguments(golden);
+                let after = golden_mode::arguments(changed);
                 let verb = if golden_mode::is_weaker(&before, &after) {
                     "became weaker"
                 } else {
@@ -272,17 +269,18 @@ fn goldens(cx: &mut FeatureComparison<'_>, old: &[GoldenTag], new: &[GoldenTag])
     }
 }
 
-/// `@synthetic` is a test, and the input of each golden that names none.
+/// Compares `@synthetic`, which is both a test and the default input of goldens.
 fn synthetic(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef) {
     let (before, after) = (old.synthetic.as_ref(), new.synthetic.as_ref());
-    let shown = |tag: &SyntheticTag| format!("`@synthetic(rows={}, seed={})`", tag.rows, tag.seed);
+    let describe =
+        |tag: &SyntheticTag| format!("`@synthetic(rows={}, seed={})`", tag.rows, tag.seed);
     let has_readers = || {
         old.goldens
             .iter()
             .any(|golden| golden.input.is_none() && golden.named_inputs(&[]).next().is_none())
     };
 
-    let (rule, message) = match (before.map(shown), after.map(shown)) {
+    let (rule, message) = match (before.map(describe), after.map(describe)) {
         (None, Some(added)) if has_readers() => (
             &V020,
             format!("goldens without an input now read the rows of {added}"),

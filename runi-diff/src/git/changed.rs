@@ -55,8 +55,8 @@ impl GitRepository {
         self.diff(base, head, scopes).map(|(changed, _)| changed)
     }
 
-    /// As [`Self::changed_files`]. Also returns a diagnostic for each file of the new side that is
-    /// not read, such as a link.
+    /// Like [`Self::changed_files`], but also returns a diagnostic for each skipped file of the new
+    /// side, such as a symlink.
     pub(crate) fn diff(
         &self,
         base: &GitSide,
@@ -97,7 +97,7 @@ impl GitRepository {
         Ok((changed, skipped))
     }
 
-    /// `None` for the working copy.
+    /// The tree snapshot of a side. `None` for the working copy.
     fn snapshot(&self, dirs: &DirReader, side: &GitSide) -> Result<Option<TreeSnapshot>, GitError> {
         Ok(match side {
             GitSide::Commit(commit) => Some(self.commit_snapshot(commit)),

@@ -20,6 +20,7 @@ const PATHS: [&str; 3] = [".github/CODEOWNERS", "CODEOWNERS", "docs/CODEOWNERS"]
 /// The maximum file size in bytes, as on GitHub.
 const MAX_SIZE: u64 = 3 * 1024 * 1024;
 
+/// The parsed rules of a `CODEOWNERS` file.
 #[derive(Debug, Clone, Default)]
 pub struct CodeOwners {
     /// The workspace's directory in the repository.
@@ -96,7 +97,7 @@ fn words(line: &str) -> Vec<String> {
 }
 
 impl CodeOwnersRule {
-    /// `None` for an empty or invalid line.
+    /// Parses one line. Returns `None` if it is empty or invalid.
     fn parse(line: &str) -> Option<Self> {
         let mut words = words(line).into_iter();
         let pattern = words.next()?;

@@ -358,8 +358,8 @@ impl DirReader {
 
 /// The entries that differ between two decoded directories.
 fn diff_decoded(old: &GitDir, new: &GitDir) -> Vec<EntryDiff> {
-    let (mut old_entries, mut new_entries) =
-        (old.entries.iter().peekable(), new.entries.iter().peekable());
+    let mut old_entries = old.entries.iter().peekable();
+    let mut new_entries = new.entries.iter().peekable();
     let mut differences = Vec::new();
     loop {
         let order = match (old_entries.peek(), new_entries.peek()) {
@@ -385,7 +385,7 @@ fn diff_decoded(old: &GitDir, new: &GitDir) -> Vec<EntryDiff> {
             after.map(|(_, entry)| entry.clone()),
         ];
         let is_same = matches!(&entries, [Some(before), Some(after)] if before.is_same(after));
-        if let (false, Some((name, _))) = (is_same, before.or(after)) {
+        if !is_same && let Some((name, _)) = before.or(after) {
             differences.push(EntryDiff {
                 name: Ok(name.clone()),
                 entries,

@@ -5,6 +5,7 @@ use runi_model::diagnostics::git as codes;
 use std::io;
 use std::path::PathBuf;
 
+/// An error from reading or fetching a git repository.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum GitError {
@@ -16,7 +17,8 @@ pub enum GitError {
     /// The workspace is in a bare repository or inside `.git`.
     #[error("the git repository `{}` has no working copy here", .path.display())]
     NoWorkingCopy { path: PathBuf },
-    /// A `.git` file or link leads to a repository that does not name this working copy.
+    /// A `.git` file or symlink points to a repository that does not link back to this working
+    /// copy.
     #[error("the git repository `{}` does not belong to `{}`", .path.display(), .working_copy.display())]
     NotLinked {
         path: PathBuf,
@@ -46,7 +48,7 @@ pub enum GitError {
     },
     #[error("this clone is shallow and does not contain {what}")]
     MissingHistory {
-        /// A noun phrase.
+        /// The missing history, as a noun phrase.
         what: String,
     },
     #[error("{one} and {other} have no common ancestor")]
@@ -62,7 +64,12 @@ pub enum GitError {
         remote: Option<String>,
     },
     /// The index contains conflicts of a merge, rebase or cherry-pick.
-    #[error("{} in the index {} unmerged: {}", file_count(.paths.len()), if .paths.len() == 1 { "is" } else { "are" }, first_five(.paths))]
+    #[error(
+        "{} in the index {} unmerged: {}",
+        file_count(.paths.len()),
+        if .paths.len() == 1 { "is" } else { "are" },
+        first_five(.paths)
+    )]
     Unmerged { paths: Vec<String> },
     #[error("the object {id} is not in this clone")]
     MissingObject {
@@ -90,15 +97,15 @@ fn file_count(files: usize) -> String {
 }
 
 fn first_five(names: &[String]) -> String {
-    let mut shown: Vec<String> = names
+    let mut items: Vec<String> = names
         .iter()
         .take(5)
         .map(|name| format!("`{name}`"))
         .collect();
-    if names.len() > shown.len() {
-        shown.push(format!("{} more", names.len() - shown.len()));
+    if names.len() > items.len() {
+        items.push(format!("{} more", names.len() - items.len()));
     }
-    shown.join(", ")
+    items.join(", ")
 }
 
 const SHALLOW_CLONE_HELP: &str = "run `git fetch --unshallow` or `git fetch --deepen=200`; in \
@@ -203,7 +210,7 @@ impl GitError {
                 "run `git fsck`; if it reports errors, clone the repository again".to_owned()
             }
             Self::FetchFailed { address, .. } => {
-                // People paste this into a shell.
+                // Users paste this command into a shell, so omit unsafe addresses.
                 let is_plain = address
                     .chars()
                     .all(|c| c.is_ascii_alphanumeric() || "/:.@_-+~%=".contains(c))
@@ -226,7 +233,7 @@ impl GitError {
         error.get_ref()?.downcast_ref().cloned()
     }
 
-    /// Whether the command line is wrong, not the repository.
+    /// Whether this is a usage error rather than a problem with the repository.
     #[must_use]
     pub fn is_usage(&self) -> bool {
         matches!(

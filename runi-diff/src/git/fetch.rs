@@ -1,5 +1,5 @@
-//! Fetches a commit of another repository. Git itself does this, because it knows the user's
-//! credentials, proxies and keys.
+//! Fetches a commit from a remote repository. Runs the `git` binary, so that the user's
+//! credentials, proxies and SSH keys apply.
 
 use super::error::GitError;
 use super::repository::GitRepository;
@@ -30,7 +30,7 @@ pub fn fetch(
         reference,
     ]) {
         Ok(_) => "FETCH_HEAD",
-        // Servers only know names and full ids.
+        // Servers accept only ref names and full object IDs.
         Err(error) if reference.len() < 40 && is_id(reference) => {
             git(&[
                 "fetch",
@@ -77,7 +77,7 @@ fn run(directory: &Path, address: &str, args: &[&str]) -> Result<String, GitErro
     };
 
     let mut git = Command::new("git");
-    // Other transports run any program, or wait for ever.
+    // Other transports can execute arbitrary commands or hang.
     git.args(args)
         .current_dir(directory)
         .stdin(Stdio::null())
@@ -91,12 +91,12 @@ fn run(directory: &Path, address: &str, args: &[&str]) -> Result<String, GitErro
         git.env_remove(variable);
     }
 
-    let done = git
+    let output = git
         .output()
         .map_err(|error| failed(format!("`git` cannot be started: {error}")))?;
-    if !done.status.success() {
-        let text = String::from_utf8_lossy(&done.stderr);
-        // The last line is often only advice.
+    if !output.status.success() {
+        let text = String::from_utf8_lossy(&output.stderr);
+        // The last line is often just a hint.
         let reason = text
             .lines()
             .find(|line| line.starts_with("fatal:"))
@@ -105,5 +105,5 @@ fn run(directory: &Path, address: &str, args: &[&str]) -> Result<String, GitErro
         return Err(failed(reason.trim_start_matches("fatal: ").to_owned()));
     }
 
-    Ok(String::from_utf8_lossy(&done.stdout).into_owned())
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }

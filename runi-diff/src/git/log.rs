@@ -62,7 +62,7 @@ pub struct CommitLog {
 /// The number of commits to prefetch.
 const PREFETCHED_COMMITS: usize = 64;
 
-/// If a tree has more uncached deltas than this, prefetching older trees is worth a try.
+/// The number of pack cache misses per commit above which older trees are prefetched.
 const LONG_CHAIN: u64 = 6;
 
 /// The entry at a path. Equal values mean that nothing below the path differs.
@@ -150,10 +150,10 @@ impl CommitLog {
         }))
     }
 
-    /// As [`Self::step`], but prefetches older commits if that was slow.
+    /// Like [`Self::step`], but prefetches older commits after many cache misses.
     ///
-    /// Packs store versions of a directory as chains of deltas. If the newest version is at the end
-    /// of the chain, reading backwards in time rebuilds each version from the start of the chain.
+    /// Packs store versions of a directory as delta chains. If the newest version is at the end of
+    /// the chain, reading backwards in time rebuilds each version from the start of the chain.
     /// Reading forwards needs only one delta per version.
     fn step_with_prefetch(&mut self, commit: GitCommit) -> Result<Option<LogEntry>, GitError> {
         let parent = commit

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! repository    finds the repository of a workspace and checks its owner
-//! trust         rejects git's own files if they are endless, or belong to another working copy
+//! trust         rejects git files that are unbounded or belong to another working copy
 //! revision      names → commits (`HEAD~3`, `v1.2.0`, `origin/main`), ranges, merge bases, the default branch
 //! odb           objects by id, with size limits
 //! tree_object   compares tree objects as bytes, and decodes only the entries that differ
@@ -21,9 +21,9 @@
 //! sparse        files that a sparse checkout leaves out
 //! ```
 //!
-//! This module never writes, starts no process, and never uses a path from a commit as a path on
-//! disk. It reads the working copy only inside workspaces, and does not follow symbolic links and
-//! submodules.
+//! Except for [`fetch()`], this module never writes and starts no process. It never uses a path
+//! from a commit as a path on disk, reads the working copy only inside workspaces, and does not
+//! follow symbolic links or submodules.
 //!
 //! See the [git repository layout](https://git-scm.com/docs/gitrepository-layout).
 

@@ -45,7 +45,7 @@ impl DecodeEntry for PackCache {
 pub struct Oid(pub(super) gix::ObjectId);
 
 impl Oid {
-    /// The first ten digits, for people.
+    /// The abbreviated ID: the first ten hex digits.
     #[must_use]
     pub fn short(&self) -> String {
         self.0.to_hex_with_len(10).to_string()
@@ -143,8 +143,8 @@ impl Odb {
     }
 }
 
-/// The message of a `gix` error on one line, without the text of the file that it could not read:
-/// the file may be a link to another one.
+/// Formats a `gix` error on one line. Strips quoted file contents, because the file may be a
+/// symlink to a private one.
 pub(super) fn reason(error: &gix::Error) -> String {
     let mut text = error.to_string();
     let cause = error.probable_cause().to_string();

@@ -18,6 +18,7 @@ pub struct GitRepository {
     pub(super) prefix: String,
 }
 
+/// The state of `HEAD`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GitHead {
     Branch {
@@ -70,7 +71,7 @@ impl GitRepository {
         let found_work_dir = found.into_repository_and_work_tree_directories().1;
 
         let limited = |options: gix::open::Options| {
-            // A replacement would give a commit other files than its id promises.
+            // Replace refs would substitute content that does not match the commit ID.
             options.config_overrides([
                 format!("gitoxide.objects.allocLimit={MAX_OBJECT_SIZE}"),
                 "core.useReplaceRefs=false".to_owned(),
@@ -167,7 +168,10 @@ impl GitRepository {
             .ok_or_else(|| GitError::NoWorkingCopy { path: path() })
     }
 
+    /// Reads `HEAD`.
+    ///
     /// # Errors
+    ///
     /// If `HEAD` cannot be read or does not point to a commit.
     pub fn head(&self) -> Result<GitHead, GitError> {
         self.odb.with(|repo| {
@@ -189,8 +193,11 @@ impl GitRepository {
         })
     }
 
+    /// The commit that `HEAD` points to.
+    ///
     /// # Errors
-    /// As [`Self::head`], and if the branch has no commits yet.
+    ///
+    /// Same as [`Self::head`], and also if the branch has no commits yet.
     pub fn head_commit(&self) -> Result<GitCommit, GitError> {
         match self.head()? {
             GitHead::Branch { commit, .. } | GitHead::Detached(commit) => Ok(commit),
@@ -198,7 +205,7 @@ impl GitRepository {
         }
     }
 
-    /// `None` if nothing was ever staged.
+    /// Reads the index. Returns `None` if nothing was ever staged.
     pub(super) fn read_index(&self) -> Result<Option<gix::worktree::Index>, GitError> {
         self.working_copy()?;
         self.odb

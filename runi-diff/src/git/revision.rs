@@ -11,28 +11,30 @@ use gix::revision::spec::parse;
 use runi_model::diagnostics::similar_names;
 use std::collections::BTreeSet;
 
+/// The metadata of a commit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GitCommit {
     pub id: Oid,
-    /// The last commits of a shallow clone have parents that are missing from the clone.
+    /// The parent IDs. At the boundary of a shallow clone, these commits are missing.
     pub parents: Vec<Oid>,
     pub author: String,
-    /// The commit time in seconds since 1970.
+    /// The commit time in seconds since the Unix epoch.
     pub seconds: i64,
     /// The committer's offset from UTC, in seconds.
     pub offset: i32,
-    /// The first line of its message.
+    /// The first line of the commit message.
     pub summary: String,
     pub(super) tree: gix::ObjectId,
 }
 
-/// Two sides to compare, from a text such as `A..B`.
+/// The two sides of a revision range such as `A..B`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RevisionRange {
     pub base: GitCommit,
-    /// `A`, or `merge-base of A and B`.
+    /// The display name of the base: `A`, or `merge-base of A and B`.
     pub base_name: String,
-    /// `None` if the text has only one revision, which is compared with the working copy.
+    /// The new side. `None` if only one revision was given, which is compared with the working
+    /// copy.
     pub head: Option<GitCommit>,
     pub head_name: Option<String>,
 }
@@ -86,7 +88,10 @@ impl GitRepository {
         })
     }
 
+    /// Reads a commit by ID.
+    ///
     /// # Errors
+    ///
     /// If the commit is missing from this clone.
     pub fn commit(&self, id: Oid) -> Result<GitCommit, GitError> {
         self.odb
@@ -234,7 +239,9 @@ impl GitRepository {
                 .map_err(|error| unreadable(&error))?
                 .filter_map(Result::ok);
             // If there is a remote, the only branch may be a feature branch that was fetched alone.
-            if let (true, Some(only), None) = (remotes.is_empty(), branches.next(), branches.next())
+            if remotes.is_empty()
+                && let Some(only) = branches.next()
+                && branches.next().is_none()
             {
                 let short = only.name().shorten().to_string();
                 if let Some(branch) = default_branch(repo, only, short)? {
@@ -262,8 +269,8 @@ fn without_suffix(revision: &str) -> &str {
     }
 }
 
-/// Git prefers a tag to a branch with the same name. Then whoever can push a tag could choose what
-/// a pull request is compared with.
+/// Rejects a name that is both a tag and a branch. Git prefers the tag, so anyone who can push tags
+/// could choose the base of a pull request.
 fn check_tag(repo: &gix::Repository, name: &str) -> Result<(), GitError> {
     let target = |full: &str| {
         Some(
@@ -336,7 +343,7 @@ fn explain_failure(repo: &gix::Repository, revision: &str, error: &gix::Error) -
     }
 }
 
-/// `None` if the branch points to nothing.
+/// Resolves a reference to a default branch. Returns `None` if the reference is dangling.
 fn default_branch(
     repo: &gix::Repository,
     mut reference: gix::Reference<'_>,

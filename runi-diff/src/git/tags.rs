@@ -13,9 +13,9 @@ use std::cmp::Ordering;
 /// A tag that points to a commit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GitTag {
-    /// Without `refs/tags/`.
+    /// The tag name, without `refs/tags/`.
     pub name: String,
-    /// Nested tags are resolved.
+    /// The tagged commit. Nested tags are peeled.
     pub commit: Oid,
     /// The version in the name, such as `1.2.0`, `v1.2.0`, `trades/v1.2.0`, `trades@1.2.0` or
     /// `trades-1.2.0`.

@@ -138,7 +138,7 @@ impl GitTree {
     }
 }
 
-/// A missing blob has size 0 here. Reading it returns the error.
+/// The metadata of a blob. A missing blob has size 0; reading it returns the error.
 pub(super) fn file_stat(odb: &Odb, id: gix::ObjectId) -> FileStat {
     FileStat {
         size: odb.blob_size(id).ok().flatten().unwrap_or_default(),
@@ -211,13 +211,13 @@ impl FileTree for GitTree {
         read_workspace_file(&self.dirs.odb, id)
     }
 
-    /// The id of a blob is the hash of its content, and reading a blob trusts the same hash. The
-    /// hash fails for a forged SHA-1 collision.
+    /// Compares `bytes` with the blob by hash, without reading it. Hashing detects and rejects
+    /// forged SHA-1 collisions.
     fn has_content(&self, path: &str, bytes: &[u8]) -> bool {
         let Ok(Some(TreeEntry::File(id))) = self.snapshot.find(&self.dirs, path) else {
             return false;
         };
-        // A pointer only stands for the content.
+        // An LFS pointer is not the file's content.
         !bytes.starts_with(LFS_POINTER_PREFIX)
             && gix::objs::compute_hash(id.kind(), Kind::Blob, bytes).ok() == Some(id)
     }

@@ -7,11 +7,11 @@ use runi_lang::workspace::directory::{git_directories, linked_working_copy};
 use std::fs::FileType;
 use std::path::Path;
 
-/// The directories in `.git` that are read, beside the objects.
+/// The directories in `.git` that are read, besides `objects`.
 const DIRECTORIES: [&str; 3] = ["info", "logs", "refs"];
 
-/// Rejects pipes, devices and huge files in all locations where git would look for the repository
-/// of `root`. Reading them would never end.
+/// Rejects pipes, devices and huge files wherever git would look for the repository of `root`,
+/// because reading them could block forever.
 pub(super) fn check_git_files(root: &Path) -> Result<(), GitError> {
     for directory in root.ancestors() {
         // A bare repository has no `.git`.
@@ -82,7 +82,7 @@ fn check_files(directory: &Path, recursive: bool, max_size: Option<u64>) -> Resu
             });
         }
 
-        // An error message could contain a part of a file that is not git's.
+        // Error messages could leak the contents of the symlink's target.
         if kind.is_symlink() && found.is_file() && !is_in_git_directory(&path) {
             return Err(GitError::Unreadable {
                 reason: format!(
@@ -114,8 +114,8 @@ fn is_special(kind: FileType) -> bool {
     !kind.is_file() && !kind.is_dir()
 }
 
-/// Whether git's directory belongs to the working copy at `top`. Otherwise a `.git` file could lead
-/// to any repository of the machine.
+/// Whether the git directory belongs to the working copy at `top`. Without this check, a `.git`
+/// file could point to any repository on the host.
 pub(super) fn belongs_to(repo: &gix::Repository, top: &Path) -> bool {
     let is_inside = top
         .join(".git")

@@ -231,7 +231,7 @@ impl<'w, F: ChangeVisitor> TreeDiffWalk<'w, F> {
         self.dir(&dirs, same_rules, root, 0)
     }
 
-    /// Only entries of the new side are reported.
+    /// Records a skipped entry. Only entries of the new side are reported.
     fn skip(&mut self, side: usize, path: &str, reason: SkipReason) {
         if side == 1 {
             self.skipped.push(SkippedEntry {
@@ -244,10 +244,8 @@ impl<'w, F: ChangeVisitor> TreeDiffWalk<'w, F> {
     /// Visits a file if it belongs to the workspace and differs.
     fn file(&mut self, path: &str, [before, after]: [Option<gix::ObjectId>; 2]) {
         let [old_scope, new_scope] = self.scopes;
-        let (old_role, new_role) = (
-            before.and_then(|_| old_scope.role(path)),
-            after.and_then(|_| new_scope.role(path)),
-        );
+        let old_role = before.and_then(|_| old_scope.role(path));
+        let new_role = after.and_then(|_| new_scope.role(path));
         let ids = [
             before.filter(|_| old_role.is_some()),
             after.filter(|_| new_role.is_some()),
@@ -259,7 +257,7 @@ impl<'w, F: ChangeVisitor> TreeDiffWalk<'w, F> {
         }
     }
 
-    /// `path` is relative to the workspace.
+    /// Compares two versions of a directory. `path` is relative to the workspace.
     fn dir(
         &mut self,
         sides: &[Option<DirWithRules>; 2],

@@ -139,8 +139,8 @@ impl IndexComparison<'_> {
         Ok(Some(if has_same_lines { indexed_id } else { id }))
     }
 
-    /// A file that cannot be read counts as changed. The comparison reads it again, and reports the
-    /// error.
+    /// Reads a file. An unreadable file counts as changed; the comparison reads it again and
+    /// reports the error.
     fn read(&self, path: &str) -> Vec<u8> {
         WorkingCopy::new(self.root)
             .read(path)

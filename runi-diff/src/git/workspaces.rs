@@ -20,6 +20,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+/// The workspaces found in a repository.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct DiscoveredWorkspaces {
     /// Relative to the repository's root, with `/`. The root itself is an empty string.

@@ -1,6 +1,6 @@
 //! Finds what a change affects, depending on the kind of the change.
 
-use super::{ColumnsToFollow, ImpactIndex, sorted, whole_columns};
+use super::{ColumnsToTrace, ImpactIndex, TraceMode, sorted, whole_columns};
 use crate::change::{ItemChange, ItemKind};
 use crate::finding::ImpactHit;
 use crate::text::base_name;
@@ -52,7 +52,7 @@ impl ImpactIndex<'_> {
                     .chain(self.source_hits(name, sources, &[]));
                 sorted(hits.collect())
             }
-            // The sinks under the contract now write other values, such as those of another mask.
+            // Sinks with this contract now write different values, for example under a new mask.
             ItemKind::Contract if change.rule.group == RuleGroup::Governance => {
                 let hits = self
                     .contract_hits(name, &change.columns)
@@ -84,7 +84,7 @@ impl ImpactIndex<'_> {
                         .chain(self.own_sink_hits(name, sink()));
                     sorted(hits.collect())
                 }
-                // Other values in some columns.
+                // Only the values of some columns changed.
                 _ if !change.columns.is_empty() => {
                     self.column_hits(name, &change.part, &change.columns)
                 }
@@ -101,8 +101,7 @@ impl ImpactIndex<'_> {
         })
     }
 
-    /// The sink itself, whose output is another one now. An empty name includes all sinks of the
-    /// scenario.
+    /// Hits for the changed sink itself. An empty name includes all sinks of the scenario.
     fn own_sink_hits(&self, scenario: &str, name: &str) -> Vec<ImpactHit> {
         let plans = self
             .own_plans()
@@ -116,7 +115,8 @@ impl ImpactIndex<'_> {
             .collect()
     }
 
-    /// The consumers of a sink, and of the sinks that get the rows which its condition leaves.
+    /// The consumers of a sink, and of the later sinks that receive the rows its condition does not
+    /// match.
     fn switch_hits(&self, scenario: &str, sink: &str) -> Vec<ImpactHit> {
         self.hits_of_sinks(scenario, |pipeline, node| {
             let Some(at) = pipeline
@@ -141,8 +141,8 @@ impl ImpactIndex<'_> {
         })
     }
 
-    /// The consumers of the rows that a source, step or sink gives. An empty name includes the
-    /// whole scenario.
+    /// The downstream consumers of a source, step or sink. An empty name includes the whole
+    /// scenario.
     fn row_hits(&self, scenario: &str, part: &str) -> Vec<ImpactHit> {
         let mut hits: BTreeSet<ImpactHit> = BTreeSet::new();
         for (_, plan) in self
@@ -170,7 +170,7 @@ impl ImpactIndex<'_> {
         is_wanted: impl Fn(&Pipeline, &SinkNode) -> bool,
     ) -> Vec<ImpactHit> {
         let mut hits = BTreeSet::new();
-        let mut start = ColumnsToFollow::new();
+        let mut start = ColumnsToTrace::new();
         for (_, plan) in self
             .own_plans()
             .filter(|(_, plan)| plan.pipeline.scenario == scenario)
@@ -189,7 +189,7 @@ impl ImpactIndex<'_> {
             }
         }
 
-        self.follow(start, true, 1, &mut hits);
+        self.trace(start, TraceMode::WholeRows, 1, &mut hits);
         sorted(hits)
     }
 
@@ -219,12 +219,12 @@ impl ImpactIndex<'_> {
     }
 }
 
-/// Whether a node is the one with this name, or reads its rows.
+/// Whether a node is the named node or downstream of it.
 fn reads_from(pipeline: &Pipeline, id: NodeId, name: &str) -> bool {
     let Some(node) = pipeline.nodes.get(id.index()) else {
         return false;
     };
-    // The inputs of a node have smaller ids, so this ends.
+    // Inputs have smaller IDs than their node, so the recursion terminates.
     node.name == name
         || match &node.kind {
             NodeKind::Source(_) => false,

@@ -1,4 +1,4 @@
-//! What uses a column, for `runi lineage --impact`.
+//! Finds the downstream uses of a column, for `runi lineage --impact`.
 
 use super::{ImpactIndex, sorted};
 use crate::finding::ImpactHit;
@@ -7,24 +7,28 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 impl ImpactIndex<'_> {
-    /// The locations that use a column of sources or sinks, also through other scenarios. `of` is
-    /// the name of a contract, a source or a sink, and `None` stands for all. Returns `None` if
-    /// none of them has the column.
+    /// The direct and transitive uses of a source or sink column.
+    ///
+    /// `owner` restricts the search to one contract, source or sink. Returns `None` if no matching
+    /// source or sink has the column.
     #[must_use]
-    pub fn uses_of(&self, of: Option<&str>, column: &str) -> Option<Vec<ImpactHit>> {
+    pub fn uses_of(&self, owner: Option<&str>, column: &str) -> Option<Vec<ImpactHit>> {
         let is_named = |name: &str, contract: &Option<Arc<ContractBinding>>| {
-            of.is_none_or(|of| {
-                of == name
+            owner.is_none_or(|owner| {
+                owner == name
                     || contract
                         .as_ref()
-                        .is_some_and(|binding| binding.contract.name == of)
+                        .is_some_and(|binding| binding.contract.name == owner)
             })
         };
 
         let (mut sources, mut exists) = (Vec::new(), false);
         for (at, plan) in self.own_plans() {
             for (index, node) in plan.pipeline.nodes.iter().enumerate() {
-                let is_source = matches!(&node.kind, NodeKind::Source(source) if is_named(&node.name, &source.contract));
+                let is_source = matches!(
+                    &node.kind,
+                    NodeKind::Source(source) if is_named(&node.name, &source.contract)
+                );
                 sources.extend(
                     (is_source && node.schema.names().any(|name| name == column))
                         .then_some((at, index)),
@@ -46,15 +50,15 @@ impl ImpactIndex<'_> {
 
         (exists || !sources.is_empty()).then(|| {
             self.with_selected_outputs(self.source_hits(
-                of.unwrap_or_default(),
+                owner.unwrap_or_default(),
                 sources,
                 &[column.to_owned()],
             ))
         })
     }
 
-    /// Adds the outputs whose rows may depend on a condition with the column. Their hits have a
-    /// sink, but no column of it.
+    /// Adds the outputs whose rows may be filtered by the column. These hits have a sink but no
+    /// output column.
     fn with_selected_outputs(&self, hits: Vec<ImpactHit>) -> Vec<ImpactHit> {
         let plans: BTreeMap<&String, usize> = self
             .own_plans()
@@ -67,12 +71,13 @@ impl ImpactIndex<'_> {
             .filter_map(|hit| Some((*plans.get(&hit.scenario)?, hit.line, hit.distance)))
             .collect();
 
-        // Outputs that get its values are listed already.
+        // Outputs that contain the column's values are already listed.
         let listed: BTreeSet<_> = hits
             .iter()
             .filter_map(|hit| Some((hit.scenario.clone(), hit.sink.clone()?)))
             .collect();
-        let (mut hits, mut seen) = (BTreeSet::from_iter(hits), BTreeSet::new());
+        let mut hits = BTreeSet::from_iter(hits);
+        let mut seen = BTreeSet::new();
 
         while let Some((at, line, distance)) = open.pop_front() {
             let Some(plan) = self.plans.get(at) else {
@@ -98,7 +103,7 @@ impl ImpactIndex<'_> {
     }
 }
 
-/// The sinks that get rows from the source, the step or the sink in a line.
+/// The sinks downstream of the source, step or sink on this line.
 fn sinks_after(pipeline: &Pipeline, line: u32) -> impl Iterator<Item = &SinkNode> {
     let checks = pipeline
         .checks

@@ -12,8 +12,9 @@ pub(crate) struct DataPath {
 }
 
 impl DataPath {
-    /// `directory` is the workspace's directory in the repository. Absolute paths and URLs do not
-    /// depend on it. `None` for a path with `..`, which is not allowed in a workspace.
+    /// Normalizes `path`. `directory` is the workspace's directory in the repository, and is
+    /// ignored for absolute paths and URLs. Returns `None` for a path with `..`, which is not
+    /// allowed in a workspace.
     pub(crate) fn new(directory: &str, path: &str) -> Option<Self> {
         let path = trim_path(path);
         if path.is_empty() || path.split(['/', '\\']).any(|part| part == "..") {

@@ -1,7 +1,7 @@
-//! Follows columns through one plan: which stages read them, and which sink columns are computed
-//! from them.
+//! Traces column lineage through one plan: which stages read the columns, and which sink columns
+//! derive from them.
 //!
-//! As in the lineage of sinks, a guard selects rows and does not influence values.
+//! As in the lineage of sinks, a guard filters rows and does not influence values.
 
 use crate::text::base_name;
 use runi_model::ir::{
@@ -12,31 +12,30 @@ use runi_model::sql::{Influence, LineageCertainty, SqlBindings, SqlEngine};
 use runi_model::types::DataType;
 use std::collections::BTreeMap;
 
-/// The followed columns that a column is computed from, with their influence.
+/// The traced columns that a column derives from, with their influence.
 pub(super) type UpstreamColumns = BTreeMap<String, Influence>;
 
 /// The sources of each column.
 pub(super) type ViewLineage = BTreeMap<String, UpstreamColumns>;
 
-/// A stage that computes something from a followed column or selects rows by it. Passing it on does
-/// not count.
+/// A stage that computes from or filters by a traced column. Passing it through does not count.
 #[derive(Debug, Clone)]
 pub(super) struct ColumnRead {
     pub(super) stage: String,
-    /// The followed column.
+    /// The traced column.
     pub(super) source: String,
     /// The location of the stage in its feature file.
     pub(super) origin: SourceOrigin,
-    /// `None` if the column only selects rows.
+    /// How the column affects values. `None` if it only filters rows.
     pub(super) influence: Option<Influence>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct ImpactFlow {
-    /// One entry for each stage and followed column.
+    /// One entry for each stage and traced column.
     pub(super) reads: Vec<ColumnRead>,
-    /// The lineage of sink columns, by the index of the sink. Sinks and columns without followed
-    /// columns are left out.
+    /// The lineage of sink columns, by sink index. Omits sinks and columns that derive from no
+    /// traced column.
     pub(super) sinks: BTreeMap<usize, ViewLineage>,
 }
 
@@ -61,7 +60,7 @@ pub(super) fn computed_columns(node: &PipelineNode) -> Vec<String> {
     }
 }
 
-/// Follows the columns in `start`, by node index, through a plan.
+/// Traces the columns in `start`, keyed by node index, through a plan.
 pub(super) fn flow(
     pipeline: &Pipeline,
     start: &BTreeMap<usize, ViewLineage>,
@@ -84,7 +83,7 @@ pub(super) fn flow(
                     .get(rows.input.index())
                     .map(|node| &node.schema);
                 let lineage = by_node.get(rows.input.index()).cloned().unwrap_or_default();
-                // Skip stages whose input has no followed columns.
+                // Skip stages whose input has no traced columns.
                 match input.filter(|_| !lineage.is_empty()) {
                     Some(input) => stage.rows(rows, input, lineage),
                     None => ViewLineage::new(),
@@ -187,8 +186,9 @@ impl StageReads<'_> {
                     };
                 }
                 None => {
-                    let (stage, source, origin) =
-                        (self.name.to_owned(), source.clone(), self.origin.clone());
+                    let stage = self.name.to_owned();
+                    let source = source.clone();
+                    let origin = self.origin.clone();
                     self.reads.push(ColumnRead {
                         stage,
                         source,
@@ -236,7 +236,7 @@ impl StageReads<'_> {
         }
     }
 
-    /// Follows columns through row-level actions. Returns the lineage of the output.
+    /// Traces columns through row-level actions. Returns the lineage of the output.
     fn rows(&mut self, rows: &RowsNode, input: &Schema, mut lineage: ViewLineage) -> ViewLineage {
         let mut schema = input.clone();
         let mut guards: Vec<GuardColumn> = Vec::new();
@@ -299,7 +299,7 @@ impl StageReads<'_> {
         lineage
     }
 
-    /// Follows columns through simultaneous assignments.
+    /// Traces columns through simultaneous assignments.
     fn assign(
         &mut self,
         (rows, guards): (&RowsNode, &[GuardColumn]),
@@ -321,7 +321,7 @@ impl StageReads<'_> {
                 add_sources(&mut sources, lineage.get(target), Influence::Transformation);
             }
 
-            // As in the checks, a condition on the column itself says nothing more about its value.
+            // As in the compiler, a guard on the target column itself adds no influence.
             let keeps_nulls = typed
                 .as_ref()
                 .is_some_and(|typed| typed.null_with.as_ref() == Some(target));
@@ -366,7 +366,7 @@ impl StageReads<'_> {
         lineage.retain(|_, sources| !sources.is_empty());
     }
 
-    /// Follows columns through a `select`. Returns the lineage of the output.
+    /// Traces columns through a `select`. Returns the lineage of the output.
     fn query(
         &mut self,
         query: &QueryNode,

@@ -1,9 +1,10 @@
-//! Finds what a change affects: scenarios, steps, sinks, contracts and columns, with file and line.
+//! Impact analysis: finds the scenarios, steps, sinks, contracts and columns that a change affects,
+//! with file and line.
 //!
 //! Searching for the contract's name would find too much, because few of its consumers read the
-//! changed column. It would also find too little, because columns are renamed. So changed columns
-//! are followed through each plan (`flow`): into computed columns, conditions and sinks, and from
-//! there into all scenarios that read the output of those sinks.
+//! changed column. It would also find too little, because columns are renamed. Instead, changed
+//! columns are traced through each plan (`flow`) into computed columns, conditions and sinks, and
+//! from there into all downstream scenarios.
 //!
 //! Use the plans of the *old* version for changed and removed items, because they contain the
 //! existing consumers. Use the plans of the new version for added items.
@@ -76,8 +77,17 @@ pub struct ImpactIndex<'a> {
     external_sinks: Vec<(DataPath, PlanPosition)>,
 }
 
-/// The columns to follow, by plan and node.
-type ColumnsToFollow = BTreeMap<usize, BTreeMap<usize, ViewLineage>>;
+/// The columns to trace, by plan and node.
+type ColumnsToTrace = BTreeMap<usize, BTreeMap<usize, ViewLineage>>;
+
+/// The granularity of impact analysis.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum TraceMode {
+    /// Traces individual columns through the steps of each scenario.
+    Columns,
+    /// Treats every output of an affected scenario as affected.
+    WholeRows,
+}
 
 impl<'a> ImpactIndex<'a> {
     /// Indexes the plans of one workspace, all for the same environment. `directory` is the
@@ -194,7 +204,7 @@ impl<'a> ImpactIndex<'a> {
         sources: Vec<PlanPosition>,
         columns: &[String],
     ) -> Vec<ImpactHit> {
-        let mut start = ColumnsToFollow::new();
+        let mut start = ColumnsToTrace::new();
         let mut hits = BTreeSet::new();
         for position in sources {
             let Some((plan, node)) = self.node(position) else {
@@ -233,7 +243,12 @@ impl<'a> ImpactIndex<'a> {
             }
         }
 
-        self.follow(start, columns.is_empty(), 0, &mut hits);
+        let mode = if columns.is_empty() {
+            TraceMode::WholeRows
+        } else {
+            TraceMode::Columns
+        };
+        self.trace(start, mode, 0, &mut hits);
         sorted(hits)
     }
 
@@ -254,7 +269,7 @@ impl<'a> ImpactIndex<'a> {
         nodes: impl Iterator<Item = PlanPosition>,
         columns: &[String],
     ) -> Vec<ImpactHit> {
-        let mut start = ColumnsToFollow::new();
+        let mut start = ColumnsToTrace::new();
         let mut hits = BTreeSet::new();
         for position in nodes {
             let Some((plan, node)) = self.node(position) else {
@@ -269,7 +284,7 @@ impl<'a> ImpactIndex<'a> {
                 .or_default()
                 .insert(position.1, own_lineage(computed));
         }
-        self.follow(start, false, 0, &mut hits);
+        self.trace(start, TraceMode::Columns, 0, &mut hits);
         sorted(hits)
     }
 
@@ -337,27 +352,26 @@ impl<'a> ImpactIndex<'a> {
             .filter(|(_, plan)| plan.package.is_none())
     }
 
-    /// Follows columns through the given plans, and through all scenarios that read their outputs.
-    /// With `whole_rows`, the columns are followed only from scenario to scenario. `distance` is
-    /// that of the first scenarios.
-    fn follow(
+    /// Traces columns through the given plans and all downstream scenarios. `distance` is the
+    /// distance of the starting scenarios.
+    fn trace(
         &self,
-        start: ColumnsToFollow,
-        whole_rows: bool,
+        start: ColumnsToTrace,
+        mode: TraceMode,
         mut distance: u32,
         hits: &mut BTreeSet<ImpactHit>,
     ) {
         let mut current = start;
-        // The followed columns, by plan, node, column and source.
+        // The visited columns, by plan, node, column and source.
         let mut seen: BTreeSet<(usize, usize, String, String)> = BTreeSet::new();
         while !current.is_empty() {
-            let mut next = ColumnsToFollow::new();
+            let mut next = ColumnsToTrace::new();
             for (plan_index, mut nodes) in current {
                 let Some(plan) = self.plans.get(plan_index) else {
                     continue;
                 };
 
-                // Skip columns that were already followed on a shorter path or in a cycle.
+                // Skip columns already visited on a shorter path or in a cycle.
                 for (node, lineage) in &mut nodes {
                     for (column, sources) in lineage.iter_mut() {
                         sources.retain(|source, _| {
@@ -371,7 +385,7 @@ impl<'a> ImpactIndex<'a> {
                     continue;
                 }
 
-                let flow = if whole_rows {
+                let flow = if mode == TraceMode::WholeRows {
                     if distance > 0 {
                         let origins = nodes
                             .keys()
@@ -411,8 +425,7 @@ impl<'a> ImpactIndex<'a> {
         };
 
         let exact = self.by_path.get(path.as_str()).into_iter().flatten();
-        // A source can read the directory in which the file is, or some of the partitions of the
-        // output.
+        // A source may read the output's parent directory, or only some of its partitions.
         let has_file = |reader: &&PlanPosition| {
             matches!(self.node(**reader), Some((_, PipelineNode { kind: NodeKind::Source(source), .. }))
                 if source.location.format.record_format().has_file(path.as_str()))
@@ -496,11 +509,9 @@ impl<'a> ImpactIndex<'a> {
             for (column, sources) in columns {
                 for (source, influence) in sources {
                     let hit = self.hit(plan, &sink.origin, &sink.name, source, distance);
-                    let (sink, output, influence) = (
-                        Some(sink.name.clone()),
-                        Some(column.clone()),
-                        Some(*influence),
-                    );
+                    let sink = Some(sink.name.clone());
+                    let output = Some(column.clone());
+                    let influence = Some(*influence);
                     hits.insert(ImpactHit {
                         sink,
                         contract: contract.clone(),
@@ -522,7 +533,7 @@ fn is_column_or_part(path: &str, name: &str) -> bool {
             .is_some_and(|rest| rest.starts_with(['.', '[']))
 }
 
-/// Columns that are followed under their own names.
+/// The initial lineage of columns that are traced by name.
 fn own_lineage(columns: impl Iterator<Item = String>) -> ViewLineage {
     columns
         .map(|column| {
@@ -534,7 +545,7 @@ fn own_lineage(columns: impl Iterator<Item = String>) -> ViewLineage {
         .collect()
 }
 
-/// Columns that are affected as a whole, and are followed without a name.
+/// The initial lineage for a change that affects whole rows rather than named columns.
 fn whole_columns<'n>(columns: impl Iterator<Item = &'n str>) -> ViewLineage {
     columns
         .map(|column| {

@@ -45,7 +45,7 @@ impl CompatibilityJudge<'_> {
         };
 
         for (accept, span) in accepts {
-            // These accept a finding of `runi test --properties`.
+            // Property codes accept findings of `runi test --properties`.
             let is_property = runi_model::diagnostics::properties::ALL
                 .iter()
                 .any(|code| code.id == accept.rule);
@@ -79,7 +79,7 @@ impl CompatibilityJudge<'_> {
     }
 }
 
-/// `Decision::Accepted` if one of the `@accept` tags covers the change.
+/// Returns [`FindingDecision::Accepted`] if one of the `@accept` tags covers the change.
 pub(super) fn accepted(
     accepts: &[&AcceptedChange],
     change: &ItemChange,

@@ -29,7 +29,7 @@ impl CompatibilityJudge<'_> {
     /// Sets the verdicts of changes to aliases, which depend on whether the alias has expired.
     pub(super) fn apply_expired_aliases(&self, change: &mut ItemChange, context: &ItemContext<'_>) {
         if change.rule.id == F007.id {
-            // If the new alias has already expired, the rename breaks everybody.
+            // If the new alias has already expired, the rename breaks both sides.
             let mut aliases = context.after.iter().flat_map(|contract| &contract.renamed);
             if aliases.any(|alias| {
                 alias.to == change.part
@@ -39,13 +39,13 @@ impl CompatibilityJudge<'_> {
                 (change.consumer, change.producer) = (Breaking, Breaking);
             }
         } else if change.rule.id == F009.id {
-            // Nobody can use the removed alias if it had already expired.
+            // Removing an expired alias breaks nothing.
             let mut aliases = context.before.iter().flat_map(|contract| &contract.renamed);
             if aliases.any(|alias| alias.from == change.part && self.is_over(alias.until)) {
                 (change.consumer, change.producer) = (Compatible, Compatible);
             }
         } else if change.rule.id == F014.id {
-            // Nothing changes if sources could still use the name, or cannot use it yet again.
+            // Nothing changes if the old alias was still valid, or the new one has already expired.
             let is_valid = |contract: Option<&Contract>| {
                 let mut aliases = contract.into_iter().flat_map(|contract| &contract.renamed);
                 aliases.any(|alias| {

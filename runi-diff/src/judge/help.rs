@@ -55,7 +55,7 @@ pub(super) fn help(change: &ItemChange) -> String {
     }
 }
 
-/// The next step, if the rule of this change has one of its own.
+/// The help text specific to the change's rule, if any.
 fn rule_help(change: &ItemChange) -> Option<String> {
     let part = &change.part;
     let column = change.columns.first().map_or("the column", String::as_str);

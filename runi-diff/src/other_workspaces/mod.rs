@@ -50,9 +50,10 @@ pub(super) struct WorkspaceSearch<'a> {
 pub(super) struct SearchResult {
     /// The plans of other workspaces, sorted by directory.
     pub(super) packages: Vec<WorkspacePlans>,
-    /// The extended plans of this workspace, if the search led back to more of its features.
+    /// The extended plans of this workspace, if more of its features are downstream of other
+    /// workspaces.
     pub(super) own: Option<Vec<Pipeline>>,
-    /// Features and workspaces that could not be followed.
+    /// Features and workspaces that could not be analyzed.
     pub(super) problems: Vec<Diagnostic>,
 }
 

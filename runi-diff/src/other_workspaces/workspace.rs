@@ -14,7 +14,7 @@ use runi_lang::syntax::{FileKind, MAX_BYTES};
 use runi_lang::workspace::files::{FileRole, FileTree};
 use runi_lang::workspace::manifest::{self, Environment};
 use runi_model::diagnostic::Diagnostic;
-use runi_model::diagnostics::history::workspace_not_followed;
+use runi_model::diagnostics::history::workspace_not_analyzed;
 use runi_model::diagnostics::workspace::INVALID_TOML;
 use runi_model::glob::is_glob;
 use runi_model::ir::Pipeline;
@@ -30,9 +30,9 @@ pub(super) struct SearchedWorkspace {
     pub(super) name: String,
     /// The plans of the selected features.
     pub(super) pipelines: Vec<Pipeline>,
-    /// Files that could not be followed.
+    /// Files that could not be analyzed.
     problems: Vec<Diagnostic>,
-    /// The problems of the last planning, which the next one replaces.
+    /// The diagnostics of the latest call to `plan`.
     plan_problems: Vec<Diagnostic>,
     /// `None` if the workspace cannot be read.
     side: Option<DiffSide>,
@@ -47,6 +47,12 @@ pub(super) struct SearchedWorkspace {
     has_new_plans: bool,
     /// Whether this is the compared workspace.
     is_own: bool,
+}
+
+/// How a feature uses the paths that are searched for.
+enum PathAccess {
+    Reads,
+    OnlyWrites,
 }
 
 impl SearchedWorkspace {
@@ -139,28 +145,27 @@ impl SearchedWorkspace {
             .collect();
 
         let filter = TextFilter::new(wanted, &self.environment);
-        let selected: Vec<(String, bool)> = candidates
+        let selected: Vec<(String, PathAccess)> = candidates
             .into_par_iter()
             .filter(|(_, text)| filter.may_match(text))
             .filter_map(|(path, text)| {
-                Some((path.to_string(), self.reads_or_writes(path, text, wanted)?))
+                Some((path.to_string(), self.path_access(path, text, wanted)?))
             })
             .collect();
 
         let mut has_new = false;
-        for (path, reads) in selected {
-            let paths = if reads {
-                &mut self.seeds.paths
-            } else {
-                &mut self.seeds.unfollowed_paths
+        for (path, access) in selected {
+            let paths = match access {
+                PathAccess::Reads => &mut self.seeds.paths,
+                PathAccess::OnlyWrites => &mut self.seeds.unfollowed_paths,
             };
             has_new |= paths.insert(path);
         }
         has_new
     }
 
-    /// `Some(true)` if a feature reads one of the paths, `Some(false)` if it only writes one.
-    fn reads_or_writes(&self, path: &str, text: &str, wanted: &WantedPaths) -> Option<bool> {
+    /// How a feature uses the wanted paths, if at all.
+    fn path_access(&self, path: &str, text: &str, wanted: &WantedPaths) -> Option<PathAccess> {
         let FileItems::Feature(feature) = read_model(path, FileKind::Feature, text).items else {
             return None;
         };
@@ -176,12 +181,12 @@ impl SearchedWorkspace {
             .map(|scenario| paths(scenario, &self.environment))
             .collect();
         if paths.iter().any(|paths| overlap(&paths.read, &wanted.read)) {
-            return Some(true);
+            return Some(PathAccess::Reads);
         }
         paths
             .iter()
             .any(|paths| overlap(&paths.written, &wanted.written))
-            .then_some(false)
+            .then_some(PathAccess::OnlyWrites)
     }
 
     /// Reads the features. Unreadable ones are reported, because they may use the paths.
@@ -272,7 +277,7 @@ impl SearchedWorkspace {
     }
 
     fn problem(&mut self, path: &str, why: &str) {
-        self.problems.push(workspace_not_followed(
+        self.problems.push(workspace_not_analyzed(
             &self.relative_path(path),
             &self.name,
             &self.version,

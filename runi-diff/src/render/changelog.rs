@@ -89,12 +89,11 @@ pub fn insert_section(changelog: &str, section: &str) -> String {
             (newest, newest)
         }
     };
-    let (from, to) = (from.unwrap_or(lines.len()), to.unwrap_or(lines.len()));
+    let from = from.unwrap_or(lines.len());
+    let to = to.unwrap_or(lines.len());
 
-    let (before, after) = (
-        lines.get(..from).unwrap_or_default(),
-        lines.get(to..).unwrap_or_default(),
-    );
+    let before = lines.get(..from).unwrap_or_default();
+    let after = lines.get(to..).unwrap_or_default();
 
     let mut out = before.join("\n").trim_end().to_owned();
     if out.is_empty() {

@@ -69,7 +69,8 @@ pub fn github(diff: &WorkspaceDiff, prefix: &str) -> String {
             rule.consumer,
             rule.producer
         );
-        let (file, line) = (file(&drift.path), drift.line.max(1));
+        let file = file(&drift.path);
+        let line = drift.line.max(1);
         let _ = writeln!(
             out,
             "::{command} {file},line={line},{}::{}",
@@ -86,7 +87,7 @@ pub fn github(diff: &WorkspaceDiff, prefix: &str) -> String {
     out
 }
 
-/// `None` for allowed changes.
+/// The workflow command for a decision. `None` for allowed changes.
 fn command(decision: &FindingDecision) -> Option<&'static str> {
     match decision {
         FindingDecision::Denied => Some("error"),

@@ -47,7 +47,7 @@ pub struct MarkdownOptions {
 pub struct FailedCheck {
     /// Part of the comment's headline: `check failed: 3 errors`.
     pub headline: String,
-    /// Markdown about the first errors. It is escaped already.
+    /// Escaped Markdown that describes the first errors.
     pub details: String,
     /// The location and the message of each other error.
     pub items: Vec<(String, String)>,
@@ -76,6 +76,7 @@ impl MarkdownOptions {
     }
 }
 
+/// Renders a diff as a pull request comment, truncated to fit GitHub's size limit.
 #[must_use]
 pub fn markdown(diff: &WorkspaceDiff, options: &MarkdownOptions) -> String {
     let comment = PullRequestComment {
@@ -130,7 +131,7 @@ impl PullRequestComment<'_> {
             .iter()
             .map(|failure| failure.headline.as_str())
             .collect();
-        // After a failure, a good result of the comparison is left out.
+        // Omit a passing verdict if another check failed.
         let is_relevant = parts.is_empty() || mark != "✅";
         let mark = if parts.is_empty() { mark } else { "❌" };
         if is_relevant {
@@ -191,7 +192,7 @@ impl PullRequestComment<'_> {
         out
     }
 
-    /// The contracts whose version changed. One that is too low is a finding itself.
+    /// The contracts whose version changed. Missing version bumps are reported as findings instead.
     fn versions(&self) -> Vec<String> {
         let is_too_low = |item: &&ItemDiff| {
             item.findings
@@ -253,7 +254,11 @@ impl PullRequestComment<'_> {
                 continue;
             };
             if out.is_empty() {
-                out.push_str("\n#### Accepted\n\n| Rule | Change | By | Until | Reason |\n|---|---|---|---|---|\n");
+                out.push_str(
+                    "\n#### Accepted\n\n\
+             | Rule | Change | By | Until | Reason |\n\
+             |---|---|---|---|---|\n",
+                );
             }
             let change = &finding.change;
             let _ = writeln!(
@@ -273,7 +278,11 @@ impl PullRequestComment<'_> {
         let mut out = String::new();
         for drift in self.diff.drift.iter().take(MAX_ROWS) {
             if out.is_empty() {
-                out.push_str("\n#### Source drift\n\n| Rule | Source | Contract | Difference |\n|---|---|---|---|\n");
+                out.push_str(
+                    "\n#### Source drift\n\n\
+             | Rule | Source | Contract | Difference |\n\
+             |---|---|---|---|\n",
+                );
             }
 
             let differences: Vec<String> = drift
@@ -329,7 +338,7 @@ impl PullRequestComment<'_> {
         collapsed(
             &format!(
                 "Affected scenarios ({})",
-                plural(rows.len() as u64, "place")
+                plural(rows.len() as u64, "location")
             ),
             &body,
         )
@@ -406,7 +415,8 @@ impl PullRequestComment<'_> {
     fn allowed(&self) -> String {
         let findings = self.findings_with(&FindingDecision::Allowed);
         let moved = |item: &ItemDiff| {
-            let (before, after) = (item.path_before.as_ref()?, item.path_after.as_ref()?);
+            let before = item.path_before.as_ref()?;
+            let after = item.path_after.as_ref()?;
             Some(format!(
                 "- {} moved from {} to {}",
                 code(&item.item.name),
@@ -449,7 +459,8 @@ impl PullRequestComment<'_> {
             .as_deref()
             .map_or(self.diff.base.name.as_str(), short_id);
         format!(
-            "\n<sub>Reproduce with `runi diff --against {}`; `runi explain RULE` explains a rule.</sub>\n",
+            "\n<sub>Reproduce with `runi diff --against {}`; `runi explain RULE` explains a \
+             rule.</sub>\n",
             base.replace(['`', '\n'], "")
         )
     }
@@ -462,7 +473,9 @@ impl PullRequestComment<'_> {
     }
 
     fn table(&self, findings: &[&DiffFinding]) -> String {
-        let mut out = "| Rule | Where | Change | Consumers | Producers | Affects |\n|---|---|---|---|---|---|\n".to_owned();
+        let mut out = "| Rule | Where | Change | Consumers | Producers | Affects |\n\
+             |---|---|---|---|---|---|\n"
+            .to_owned();
         for finding in findings.iter().take(MAX_ROWS) {
             let change = &finding.change;
             let position = match self.locator.locate(finding) {

@@ -91,7 +91,8 @@ impl<'d> SpanLocator<'d> {
     }
 }
 
-/// `None` if the diff does not contain the file's text.
+/// Converts a span to lines and columns. Returns `None` if the diff does not contain the file's
+/// text.
 fn line_span(texts: &BTreeMap<&str, LineIndex<'_>>, span: &FileSpan) -> Option<LineSpan> {
     let index = texts.get(span.path.as_str())?;
     Some(LineSpan {
@@ -139,11 +140,11 @@ impl DecisionCounts {
 pub struct DiffHeadline {
     /// `❌` if the command fails, `⚠️` if there is something to review, else `✅`.
     pub mark: &'static str,
-    /// `2 changes denied`.
+    /// The summary, such as `2 changes denied`.
     pub text: String,
 }
 
-/// The headline never claims that nothing changed if some files could not be compared.
+/// Summarizes a diff in one line. Never reports "no change" if some files could not be compared.
 #[must_use]
 pub fn headline(diff: &WorkspaceDiff) -> DiffHeadline {
     let counts = DecisionCounts::new(diff);
@@ -183,7 +184,7 @@ pub fn headline(diff: &WorkspaceDiff) -> DiffHeadline {
     DiffHeadline { mark, text }
 }
 
-/// All findings. Those with worse verdicts come first, then those that require a greater version.
+/// All findings, sorted by descending verdict severity and then by required version bump.
 #[must_use]
 pub fn by_severity(diff: &WorkspaceDiff) -> Vec<&DiffFinding> {
     let mut findings: Vec<&DiffFinding> = diff.findings().collect();
@@ -196,7 +197,8 @@ pub fn by_severity(diff: &WorkspaceDiff) -> Vec<&DiffFinding> {
     findings
 }
 
-/// `Contract.part`, or the item's name alone.
+/// The display name of the changed part: `Contract.field`, `Scenario › step`, or the item's name
+/// alone.
 #[must_use]
 pub fn subject(finding: &DiffFinding) -> String {
     let ItemChange { item, part, .. } = &finding.change;
@@ -245,10 +247,8 @@ pub fn describe_evidence(finding: &DiffFinding) -> Vec<String> {
             rows => format!("; {} were already rejected", runi_model::text::number(rows)),
         };
 
-        let (violating, rows) = (
-            runi_model::text::number(evidence.violating),
-            runi_model::text::number(evidence.rows),
-        );
+        let violating = runi_model::text::number(evidence.violating);
+        let rows = runi_model::text::number(evidence.rows);
         let stops = evidence
             .stops
             .as_ref()

@@ -72,7 +72,7 @@ fn rule_value(rule: &CompatibilityRule) -> Value {
     })
 }
 
-/// `None` for allowed changes.
+/// The SARIF level for a decision. `None` for allowed changes.
 fn level(decision: &FindingDecision) -> Option<&'static str> {
     match decision {
         FindingDecision::Denied | FindingDecision::Accepted { .. } => Some("error"),
@@ -166,14 +166,25 @@ fn related_location(id: usize, hit: &ImpactHit) -> Value {
 fn drift_result(drift: &LiveDrift, indexes: &RuleIndexes<'_>) -> Option<Value> {
     let level = level(&drift.decision())?;
     let rule = LiveDrift::RULE;
-    let location = json!({ "artifactLocation": artifact_location(&drift.path), "region": { "startLine": drift.line.max(1) } });
+    let message = format!(
+        "{} (consumers: {}, producers: {})",
+        drift.message(),
+        rule.consumer,
+        rule.producer
+    );
+    let location = json!({
+        "artifactLocation": artifact_location(&drift.path),
+        "region": { "startLine": drift.line.max(1) },
+    });
     Some(json!({
         "ruleId": rule.id,
         "ruleIndex": indexes.get(rule.id),
         "level": level,
-        "message": { "text": format!("{} (consumers: {}, producers: {})", drift.message(), rule.consumer, rule.producer) },
+        "message": { "text": message },
         "locations": [{ "physicalLocation": location }],
-        "partialFingerprints": { "runiDiff/v1": format!("{}:{} › {}", rule.id, drift.scenario, drift.source) },
+        "partialFingerprints": {
+            "runiDiff/v1": format!("{}:{} › {}", rule.id, drift.scenario, drift.source),
+        },
     }))
 }
 

@@ -128,7 +128,7 @@ fn the_old_mode_decides_which_side_is_protected() {
 }
 
 #[test]
-fn encryption_is_only_weaker_than_masks_that_leave_nothing() {
+fn encryption_is_only_weaker_than_masks_that_erase_the_value() {
     let change = |old: &str, new: &str| {
         decisions(
             &format!("  a  string  @mask({old})"),
@@ -372,7 +372,7 @@ fn an_alias_is_valid_until_its_date() {
 }
 
 #[test]
-fn another_name_for_an_existing_field_needs_a_review() {
+fn a_new_alias_for_an_existing_field_needs_a_review() {
     let field = "  s  string";
     let alias = |until: &str| format!("{field}\n  @renamed_from(old, to=s{until})");
     let (past, future) = (alias(", until=2026-05-31"), alias(", until=2099-01-01"));

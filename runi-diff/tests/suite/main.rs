@@ -1,4 +1,4 @@
-//! All tests of the crate are in one program, because each program links the whole engine.
+//! All tests of the crate are in one binary, because each binary links the whole engine.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 

@@ -103,7 +103,7 @@ proptest! {
     }
 
     #[test]
-    fn verdicts_are_those_of_the_rule_or_one_of_its_cases(a in contract().boxed(), b in contract().boxed()) {
+    fn verdicts_match_the_rule_or_one_of_its_cases(a in contract().boxed(), b in contract().boxed()) {
         for change in compare(&a, &b).into_iter().chain(compare(&a, &with_fields_of(&a, &b))) {
             let verdicts = (change.consumer, change.producer);
             let known = |case: &runi_model::compatibility::RuleCase| (case.consumer, case.producer) == verdicts;
@@ -219,7 +219,7 @@ fn changes_of_nested_fields_have_paths() {
     for change in compare(&old, &new) {
         assert_eq!(change.columns, ["legs"], "{}", change.message);
         assert_eq!(
-            change.question, None,
+            change.probe_query, None,
             "nested fields cannot be checked against data"
         );
     }
@@ -311,7 +311,7 @@ fn a_shifted_range_is_both_tighter_and_looser() {
             CompatibilityVerdict::Compatible
         )
     );
-    assert!(change("C001").question.is_some() && change("C002").question.is_none());
+    assert!(change("C001").probe_query.is_some() && change("C002").probe_query.is_none());
     assert_eq!(
         change("C001").message,
         "the range of `n` is now `5 <= x <= 20`, was `0 <= x <= 10`"

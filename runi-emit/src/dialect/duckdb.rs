@@ -1,4 +1,4 @@
-//! DuckDB.
+//! The DuckDB dialect.
 
 use super::{ROW, ScriptDialect, csv_character, local_files, standard_type};
 use crate::EmitResult;
@@ -6,10 +6,11 @@ use crate::quote::{self, text, texts};
 use runi_model::ir::{Compression, DataLocation, StorageFormat};
 use runi_model::types::DataType;
 
+/// Generates scripts for the DuckDB CLI.
 #[derive(Debug, Clone, Copy)]
 pub struct DuckDbDialect;
 
-/// The files at a path, after the statements that find those of a glob.
+/// SQL for the files at a path, preceded by the statements that expand it if it is a glob.
 fn files(path: &str, columns: &[&str]) -> (Option<String>, String) {
     if !path.contains(['*', '?', '[']) {
         return (None, text(path));
@@ -59,7 +60,11 @@ impl ScriptDialect for DuckDbDialect {
     }
 
     fn begin(&self) -> &'static str {
-        ".bail on\nset timezone = 'UTC';\nset error_on_division_by_zero = true;\nset preserve_insertion_order = true;\nbegin;"
+        ".bail on\n\
+         set timezone = 'UTC';\n\
+         set error_on_division_by_zero = true;\n\
+         set preserve_insertion_order = true;\n\
+         begin;"
     }
 
     fn helpers(&self) -> String {
@@ -114,8 +119,10 @@ impl ScriptDialect for DuckDbDialect {
                     format!(", names = [{}]", texts(columns.iter().copied()))
                 };
                 format!(
-                    "read_csv({path}, all_varchar = true, header = {}{names}, skip = 0, comment = '',\n  delim = {delimiter}, quote = {quote}, \
-                     escape = {quote}, nullstr = [{}], allow_quoted_nulls = false, compression = {})",
+                    "read_csv({path}, all_varchar = true, header = {}{names}, skip = 0, \
+                     comment = '',\n  \
+                     delim = {delimiter}, quote = {quote}, escape = {quote}, nullstr = [{}], \
+                     allow_quoted_nulls = false, compression = {})",
                     csv.header,
                     texts(csv.nulls.iter().map(String::as_str)),
                     compression(csv.compression),
@@ -124,8 +131,10 @@ impl ScriptDialect for DuckDbDialect {
             StorageFormat::Json {
                 compression: chosen,
             } => format!(
-                "read_csv({path}, columns = {{'line': 'text'}}, auto_detect = false, header = false,\n  \
-                 delim = chr(1), quote = '', escape = '', strict_mode = false, compression = {})\nwhere trim(line, ' ' || chr(9)) <> ''",
+                "read_csv({path}, columns = {{'line': 'text'}}, auto_detect = false, \
+                 header = false,\n  \
+                 delim = chr(1), quote = '', escape = '', strict_mode = false, compression = {})\n\
+                 where trim(line, ' ' || chr(9)) <> ''",
                 compression(*chosen),
             ),
             StorageFormat::Parquet { .. } => format!("read_parquet({path}{by_name})"),
@@ -166,23 +175,23 @@ impl ScriptDialect for DuckDbDialect {
         })
     }
 
-    fn tells_case_apart(&self) -> bool {
+    fn is_case_sensitive(&self) -> bool {
         false
     }
 
-    fn joins_on_anything(&self) -> bool {
+    fn supports_non_equi_full_join(&self) -> bool {
         true
     }
 
-    fn fit(&self, value: String, _: &DataType) -> String {
+    fn check_overflow(&self, value: String, _: &DataType) -> String {
         value
     }
 
-    fn by_code_points(&self, text: String) -> String {
+    fn collate_by_code_point(&self, text: String) -> String {
         text
     }
 
-    fn divide_whole(&self, left: &str, right: &str) -> String {
+    fn divide_integers(&self, left: &str, right: &str) -> String {
         format!("({left} // {right})")
     }
 
@@ -219,8 +228,13 @@ impl ScriptDialect for DuckDbDialect {
         format!("\\x{{{:x}}}", u32::from(character))
     }
 
-    fn fails(&self, value: &str, _: &[(String, String)], _: &str) -> (Option<String>, String) {
-        // The list tells a failure from a null.
+    fn failure_condition(
+        &self,
+        value: &str,
+        _: &[(String, String)],
+        _: &str,
+    ) -> (Option<String>, String) {
+        // Wrapping the value in a list distinguishes a failure from a null.
         (None, format!("(try([{value}]) is null)"))
     }
 

@@ -1,7 +1,7 @@
-//! What differs between databases. Arguments and results are SQL, unless a method says otherwise.
+//! The differences between databases. Arguments and results are SQL, unless documented otherwise.
 //!
-//! Most differences are in helpers: functions with the same name and meaning in each dialect, such
-//! as `runi_sql.round`.
+//! Most differences are hidden in helpers: SQL functions with the same name and semantics in each
+//! dialect, such as `runi_sql.round`.
 
 mod duckdb;
 mod postgres;
@@ -14,16 +14,18 @@ use runi_model::ir::DataLocation;
 use runi_model::types::{DataType, TimeUnit};
 
 /// The schema of the helpers.
-pub(crate) const HELPERS: &str = "runi_sql";
+pub(crate) const HELPER_SCHEMA: &str = "runi_sql";
 /// The column with the number of a record in its source.
 pub(crate) const ROW: &str = "runi:row";
 
-/// A database for which a script can be written.
+/// A target database for [`sql()`](crate::sql()). Arguments and results are SQL, unless documented
+/// otherwise.
 pub trait ScriptDialect {
+    /// The name and minimum version of the database, for the script header.
     fn name(&self) -> &'static str;
     /// The command that runs a script.
     fn command(&self) -> &'static str;
-    /// Makes the client stop at the first error, and begins the transaction.
+    /// The preamble, which makes the client stop at the first error and begins the transaction.
     fn begin(&self) -> &'static str;
     /// The definitions of all helpers, with an empty line between them.
     fn helpers(&self) -> String;
@@ -31,58 +33,66 @@ pub trait ScriptDialect {
     fn analyze(&self, table: &str) -> Option<String>;
     /// A statement that fails unless the condition is true.
     fn require(&self, condition: &str, message: &str) -> String;
-    /// A statement that must run before the value of an environment variable is used, and this
-    /// value as bytes.
+    /// Reads an environment variable. Returns a setup statement, if one is needed, and an
+    /// expression for the value as bytes.
     fn variable(&self, name: &str) -> (Option<String>, String);
-    /// A query for the records of files with their numbers, after the statements that it needs;
-    /// `None` if the database cannot read them. It has text cells for CSV, and the column `line`
-    /// for JSON lines. `columns` are the plain names of the source.
+    /// Returns setup statements and a query for the numbered records of a file source, or `None` if
+    /// the database cannot read it. The query has text columns for CSV, and a `line` column for
+    /// JSON Lines. `columns` are the source's unquoted column names.
     fn load(&self, location: &DataLocation, columns: &[&str]) -> Option<(Option<String>, String)>;
 
+    /// The database's name for a type.
+    ///
     /// # Errors
-    /// When the database has no type with the same values.
+    /// The database has no type with the same values.
     fn type_name(&self, ty: &DataType) -> EmitResult<String>;
-    fn tells_case_apart(&self) -> bool;
-    /// Whether a `full join` works without an equality between its sides.
-    fn joins_on_anything(&self) -> bool;
-    /// Makes a whole number fail if it is outside `ty`, in a database that stores it in a larger
-    /// type.
-    fn fit(&self, value: String, ty: &DataType) -> String;
-    /// Makes a text sort by its code points.
-    fn by_code_points(&self, text: String) -> String;
-    /// The quotient of whole numbers, without its fraction.
-    fn divide_whole(&self, left: &str, right: &str) -> String;
-    /// The quotient of decimals with these scales, cut off after `scale` digits.
+    /// Whether quoted identifiers are case-sensitive.
+    fn is_case_sensitive(&self) -> bool;
+    /// Whether a `full join` works without an equality condition.
+    fn supports_non_equi_full_join(&self) -> bool;
+    /// Adds an overflow check to an integer, if the database stores `ty` in a wider type.
+    fn check_overflow(&self, value: String, ty: &DataType) -> String;
+    /// Makes a string sort by code point.
+    fn collate_by_code_point(&self, text: String) -> String;
+    /// Integer division, truncated toward zero.
+    fn divide_integers(&self, left: &str, right: &str) -> String;
+    /// Divides two decimals, each given with its scale, and truncates the result to `scale` digits.
     fn divide_decimals(&self, left: (&str, i8), right: (&str, i8), scale: i8) -> String;
-    /// Null if the text is not a value of the type.
+    /// Casts a string, yielding null if it is not a valid value of the type.
     fn try_cast(&self, text: &str, type_name: &str) -> String;
-    /// Whether a part of the text matches.
+    /// Whether a regular expression matches anywhere in a string.
     fn matches(&self, text: &str, pattern: &str) -> String;
-    /// A character in a pattern.
+    /// The regular expression escape for a character.
     fn code_point(&self, character: char) -> String;
-    /// A condition that is true if `value` cannot be evaluated, and the statement that defines
-    /// `function` if the condition needs it. `columns` are the names and types that `value` reads.
-    fn fails(
+    /// Returns a condition that is true if evaluating `value` fails, preceded by the statement that
+    /// defines `function` if the condition needs it. `columns` are the names and types of the
+    /// columns that `value` reads.
+    fn failure_condition(
         &self,
         value: &str,
         columns: &[(String, String)],
         function: &str,
     ) -> (Option<String>, String);
 
-    /// `name` is plain text, here and below.
+    /// Extracts a field of a JSON object. `name` is unquoted.
     fn json_field(&self, json: &str, name: &str) -> String;
-    /// A list with `value` for each item of a JSON array, which `value` calls `item`.
+    /// Maps a JSON array to a list by evaluating `value` for each element, which is bound to
+    /// `item`.
     fn map_json(&self, array: &str, item: &str, value: &str) -> String;
+    /// Whether `condition` holds for any element of a JSON array, which is bound to `item`.
     fn any_json(&self, array: &str, item: &str, condition: &str) -> String;
+    /// Builds a struct from unquoted field names and their values.
     fn make_struct(&self, fields: &[(&str, String)]) -> String;
-    /// `nested` says whether the field is a struct or a list.
+    /// Extracts a field of a struct. `name` is unquoted, and `nested` is true if the field is a
+    /// struct or a list.
     fn struct_field(&self, value: &str, name: &str, type_name: &str, nested: bool) -> String;
-    /// The index counts from 1, or from the end if it is negative.
+    /// Extracts an element of a list. The index is 1-based, and counts from the end if it is
+    /// negative.
     fn list_item(&self, list: &str, index: i32, type_name: &str, nested: bool) -> String;
 }
 
-/// The types that all dialects call the same. The session is in UTC, and no database has
-/// nanoseconds.
+/// The types that have the same name in all dialects. The session is in UTC, and no database
+/// supports nanoseconds.
 fn standard_type(ty: &DataType) -> EmitResult<String> {
     Ok(match ty {
         DataType::Boolean => "boolean",
@@ -107,7 +117,7 @@ fn standard_type(ty: &DataType) -> EmitResult<String> {
     .to_owned())
 }
 
-/// The number of digits after the second.
+/// The number of fractional-second digits.
 pub(crate) fn second_digits(unit: TimeUnit) -> u8 {
     match unit {
         TimeUnit::Second => 0,
@@ -117,8 +127,8 @@ pub(crate) fn second_digits(unit: TimeUnit) -> u8 {
     }
 }
 
-/// The path of a local file or a glob, in a form that no client reads as an address, a pipe or a
-/// home directory. `None` for directories, whose files may have columns in their paths.
+/// The path of a local file or a glob, in a form that no client reads as a URL, a pipe or a home
+/// directory. `None` for directories, whose files may have columns in their paths.
 fn local_files(location: &DataLocation) -> Option<String> {
     let path = &location.path;
     // `\copy` does not take an expression as a path, and would send a part of it to the server as

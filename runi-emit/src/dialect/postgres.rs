@@ -1,4 +1,4 @@
-//! PostgreSQL with its client `psql`. Structs and lists are `jsonb`.
+//! The PostgreSQL dialect, for the `psql` client. Structs and lists are stored as `jsonb`.
 
 use super::{ROW, ScriptDialect, csv_character, local_files, standard_type};
 use crate::EmitResult;
@@ -10,6 +10,7 @@ use runi_model::types::DataType;
 /// Makes `\copy` read each line as one cell.
 const LINES: &str = r"format csv, delimiter E'\x01', quote E'\x02'";
 
+/// Generates scripts for `psql`. Structs and lists are stored as `jsonb`.
 #[derive(Debug, Clone, Copy)]
 pub struct PostgresDialect;
 
@@ -31,8 +32,15 @@ impl ScriptDialect for PostgresDialect {
     }
 
     fn begin(&self) -> &'static str {
-        "\\set ON_ERROR_STOP on\n\\encoding UTF8\nbegin;\nset local standard_conforming_strings = on;\nset local timezone = 'UTC';\n\
-         set local datestyle = 'ISO';\nset local extra_float_digits = 1;\nset local client_min_messages = warning;\nset local jit = off;\n\
+        "\\set ON_ERROR_STOP on\n\
+         \\encoding UTF8\n\
+         begin;\n\
+         set local standard_conforming_strings = on;\n\
+         set local timezone = 'UTC';\n\
+         set local datestyle = 'ISO';\n\
+         set local extra_float_digits = 1;\n\
+         set local client_min_messages = warning;\n\
+         set local jit = off;\n\
          set local default_statistics_target = 10;"
     }
 
@@ -68,8 +76,11 @@ impl ScriptDialect for PostgresDialect {
                 let (delimiter, quote) = (csv_character(csv.delimiter)?, csv_character(csv.quote)?);
                 let create = if csv.header {
                     format!(
-                        "create temporary table \"runi:lines\" (line text);\n\\copy \"runi:lines\" from {path} with ({LINES})\n\
-                         call runi_sql.create_for_header('\"runi:cells\"', '\"runi:lines\"', {delimiter}, {quote});\ndrop table \"runi:lines\";"
+                        "create temporary table \"runi:lines\" (line text);\n\
+                         \\copy \"runi:lines\" from {path} with ({LINES})\n\
+                         call runi_sql.create_for_header('\"runi:cells\"', '\"runi:lines\"', \
+                         {delimiter}, {quote});\n\
+                         drop table \"runi:lines\";"
                     )
                 } else {
                     let cells: Vec<String> = columns
@@ -123,15 +134,15 @@ impl ScriptDialect for PostgresDialect {
         .to_owned())
     }
 
-    fn tells_case_apart(&self) -> bool {
+    fn is_case_sensitive(&self) -> bool {
         true
     }
 
-    fn joins_on_anything(&self) -> bool {
+    fn supports_non_equi_full_join(&self) -> bool {
         false
     }
 
-    fn fit(&self, value: String, ty: &DataType) -> String {
+    fn check_overflow(&self, value: String, ty: &DataType) -> String {
         match ty.integer_bounds() {
             Some((min, max)) if min == 0 || *ty == DataType::Int8 => {
                 format!("runi_sql.fit({value}, {min}, {max})")
@@ -140,11 +151,11 @@ impl ScriptDialect for PostgresDialect {
         }
     }
 
-    fn by_code_points(&self, text: String) -> String {
+    fn collate_by_code_point(&self, text: String) -> String {
         format!("({text} collate \"C\")")
     }
 
-    fn divide_whole(&self, left: &str, right: &str) -> String {
+    fn divide_integers(&self, left: &str, right: &str) -> String {
         format!("({left} / {right})")
     }
 
@@ -167,7 +178,7 @@ impl ScriptDialect for PostgresDialect {
         }
     }
 
-    fn fails(
+    fn failure_condition(
         &self,
         value: &str,
         columns: &[(String, String)],
@@ -183,7 +194,7 @@ impl ScriptDialect for PostgresDialect {
             "\ndeclare \"runi:null\" boolean;\nbegin\n  \"runi:null\" := ({value}) is null;\n  return false;\n\
              exception when data_exception then\n  return true;\nend"
         );
-        // The body is a literal, because dollar quotes could end inside a name or a text.
+        // The body is a literal, because dollar quotes could end inside an identifier or a string.
         let definition = format!(
             "create function {function}({}) returns boolean language plpgsql as {};",
             parameters.join(", "),

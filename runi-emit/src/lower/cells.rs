@@ -1,5 +1,5 @@
-//! Converts cells of text and JSON to values. The databases would round and guess, so a pattern
-//! decides first what is a value.
+//! Converts text and JSON cells to typed values. The databases parse leniently, so each cell is
+//! first validated with a regular expression.
 
 use crate::EmitResult;
 use crate::dialect::{ScriptDialect, second_digits};
@@ -27,8 +27,9 @@ pub(crate) fn largest_decimal(precision: u8, scale: i8) -> String {
     )
 }
 
-/// A value as the quarantine shows it. JSON has no decimals and no times, so these are always text.
-pub(super) fn shown(value: &str, ty: &DataType, as_text: bool) -> String {
+/// Formats a value for the quarantine. JSON has no decimals or timestamps, so these are always
+/// strings.
+pub(super) fn quarantine_value(value: &str, ty: &DataType, as_text: bool) -> String {
     match ty {
         DataType::Decimal {
             scale: scale @ 1.., ..
@@ -52,7 +53,7 @@ pub(super) fn shown(value: &str, ty: &DataType, as_text: bool) -> String {
     }
 }
 
-/// Null if the text is not a value of the type.
+/// Parses a string as `ty`, yielding null if it is invalid.
 pub(super) fn from_text(
     dialect: &dyn ScriptDialect,
     text: &str,
@@ -121,7 +122,7 @@ pub(super) fn from_text(
     }
 }
 
-/// Null if the JSON value, or a part of it, is not a value of the type.
+/// Converts a JSON value to `ty`, yielding null if any part of it is invalid.
 pub(super) fn from_json(
     dialect: &dyn ScriptDialect,
     json: &str,
@@ -135,7 +136,7 @@ pub(super) fn from_json(
     })
 }
 
-/// The value, and whether it is invalid.
+/// Returns SQL for the converted value, and for whether it is invalid.
 fn json_part(
     dialect: &dyn ScriptDialect,
     json: &str,

@@ -13,7 +13,7 @@ const ATOM: &str = "[0-9A-Za-z!#$%&'*+/=?^_`{|}~-]+";
 const BYTE: &str = "(25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])";
 const NUMBER: &str = "(0|[1-9][0-9]*)";
 
-/// Whether a text that is not null has the format.
+/// A condition that is true if a non-null string has the format.
 pub(super) fn has_format(
     dialect: &dyn ScriptDialect,
     text: &str,
@@ -78,10 +78,8 @@ pub(super) fn has_format(
             ),
         ),
         "semver" => {
-            let (label, word) = (
-                format!("({NUMBER}|[0-9]*[A-Za-z-][0-9A-Za-z-]*)"),
-                "[0-9A-Za-z-]+",
-            );
+            let label = format!("({NUMBER}|[0-9]*[A-Za-z-][0-9A-Za-z-]*)");
+            let word = "[0-9A-Za-z-]+";
             is(&format!(
                 r"{NUMBER}(\.{NUMBER}){{2}}(-{label}(\.{label})*)?(\+{word}(\.{word})*)?"
             ))

@@ -28,13 +28,13 @@ impl PipelineLowering<'_> {
             let value = name(&column.name);
             let sql = match &column.mask {
                 Some(mask) if mask.is_keyed() => {
-                    let (inner, outer) = (
-                        name(&format!("runi:inner {index}")),
-                        name(&format!("runi:outer {index}")),
-                    );
+                    let inner = name(&format!("runi:inner {index}"));
+                    let outer = name(&format!("runi:outer {index}"));
                     let key = self.key(column, mask)?;
                     from += &format!(
-                        "\ncross join (select runi_sql.pad(k, '36') as {inner}, runi_sql.pad(k, '5c') as {outer}\n  from ({key}) as derived offset 0) as key{index}"
+                        "\ncross join (select runi_sql.pad(k, '36') as {inner}, \
+                         runi_sql.pad(k, '5c') as {outer}\n  \
+                         from ({key}) as derived offset 0) as key{index}"
                     );
                     let form = if *mask == Mask::Hash { "hex" } else { "token" };
                     format!(
@@ -129,11 +129,9 @@ impl PipelineLowering<'_> {
                     _ => (ty.integer_bounds()?.0.to_string(), 0),
                 };
                 let wide = |sql: &str| format!("cast({sql} as decimal(38, {scale}))");
-                let (number, step, lowest) = (
-                    wide(value),
-                    wide(&quote::text(to)),
-                    wide(&quote::text(&lowest)),
-                );
+                let number = wide(value);
+                let step = wide(&quote::text(to));
+                let lowest = wide(&quote::text(&lowest));
                 typed(&format!(
                     "case when {value} is not null then greatest({number} - ({number} % {step} + \
                      {step}) % {step}, {lowest}) end"

@@ -2,8 +2,9 @@
 //!
 //! A stage that can reject rows becomes a table `VIEW:checked`, with all rows and a column for each
 //! rule, and a view of the rows that pass. The table keeps a database from evaluating later
-//! expressions in rows that were rejected.
+//! expressions on rejected rows.
 
+mod assertions;
 pub(crate) mod cells;
 mod formats;
 mod masks;
@@ -11,7 +12,6 @@ mod rules;
 mod sinks;
 mod sources;
 mod steps;
-mod verdicts;
 
 use crate::dialect::{ROW, ScriptDialect, second_digits};
 use crate::gaps::GapCollector;
@@ -27,11 +27,11 @@ use runi_sql::resolved::resolve_expr;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The schema of the outputs, and of the inputs that the user loads.
-pub(crate) const TABLES: &str = "runi_data";
-/// The column that says whether a row only removes others.
+pub(crate) const DATA_SCHEMA: &str = "runi_data";
+/// The column that flags a row as a delete.
 pub(crate) const DELETED: &str = "runi:deleted";
-/// All columns that the script adds begin with it.
-const OWN: &str = "runi:";
+/// The prefix of all columns that the script adds.
+const INTERNAL_PREFIX: &str = "runi:";
 
 pub(crate) struct LoweredScenario {
     pub(crate) title: String,
@@ -44,10 +44,10 @@ pub(crate) struct LoweredScenario {
     pub(crate) key_variable: Option<String>,
 }
 
-/// Names are quoted, and include their schema if they have one.
+/// A statement of a script. Names are quoted, and include their schema if they have one.
 pub(crate) enum ScriptStatement {
     Comment(String),
-    /// A result of the dialect.
+    /// SQL that the dialect has generated.
     Native(String),
     View {
         name: String,
@@ -75,7 +75,7 @@ pub(crate) struct OutputTable {
 
 pub(crate) struct OutputColumn {
     pub(crate) name: String,
-    /// In the dialect.
+    /// The name of the type in the dialect.
     pub(crate) ty: String,
     pub(crate) nullable: bool,
 }
@@ -111,7 +111,7 @@ struct LoweredRule {
 impl LoweredRule {
     fn new(rule: String, on_fail: OnFail, earlier: &[Self]) -> Self {
         Self {
-            column: name(&format!("{OWN}{} {rule}", earlier.len() + 1)),
+            column: name(&format!("{INTERNAL_PREFIX}{} {rule}", earlier.len() + 1)),
             name: rule,
             on_fail,
         }
@@ -122,6 +122,15 @@ impl LoweredRule {
 fn any_broken<'r>(rules: impl IntoIterator<Item = &'r LoweredRule>) -> Option<String> {
     let columns: Vec<&str> = rules.into_iter().map(|rule| rule.column.as_str()).collect();
     (!columns.is_empty()).then(|| format!("({})", columns.join(" or ")))
+}
+
+/// How the database may evaluate a layer of a [`LayeredQuery`].
+#[derive(Clone, Copy)]
+enum LayerKind {
+    /// The optimizer may merge the layer with its neighbors.
+    Inline,
+    /// An optimization fence: the layer is computed in full, and no expression moves across it.
+    Materialized,
 }
 
 /// A query that is built in layers, each of which reads the one before.
@@ -138,14 +147,16 @@ impl LayeredQuery {
         }
     }
 
-    /// If `is_fence`, the database computes the layer as a whole, and does not move expressions
-    /// across it.
-    fn push(&mut self, query: &str, is_fence: bool) {
+    /// Appends a layer.
+    fn push(&mut self, query: &str, kind: LayerKind) {
         self.from = format!("layer{}", self.earlier.len() + 1);
         self.earlier.push(format!(
             "{} as {}(\n{}\n)",
             self.from,
-            if is_fence { "materialized " } else { "" },
+            match kind {
+                LayerKind::Inline => "",
+                LayerKind::Materialized => "materialized ",
+            },
             indented(query)
         ));
     }
@@ -164,7 +175,7 @@ impl LayeredQuery {
 struct TranslatedExpr {
     sql: String,
     ty: DataType,
-    /// True in rows where it cannot be evaluated; `None` if there are none.
+    /// A condition that is true for rows where evaluation fails; `None` if it cannot fail.
     fails: Option<String>,
 }
 
@@ -189,7 +200,7 @@ pub(crate) fn lower(
 ) -> Result<(LoweredScenario, Vec<EmitGap>), EmitGap> {
     let out = LoweredScenario {
         title: crate::title(pipeline),
-        schema: name(&format!("{OWN}{}", pipeline.slug)),
+        schema: name(&format!("{INTERNAL_PREFIX}{}", pipeline.slug)),
         statements: Vec::new(),
         is_sensitive: pipeline.nodes.iter().any(|node| !node.sensitive.is_empty())
             || pipeline
@@ -218,7 +229,7 @@ pub(crate) fn lower(
 /// The table for the files or the table at a path.
 fn table_at(path: &str) -> String {
     format!(
-        "{TABLES}.{}",
+        "{DATA_SCHEMA}.{}",
         name(path.trim_start_matches("./").trim_end_matches('/'))
     )
 }
@@ -228,7 +239,7 @@ impl PipelineLowering<'_> {
         let pipeline = self.pipeline;
         self.sources()?;
         for node in &pipeline.nodes {
-            self.gaps.at(&node.origin);
+            self.gaps.set_origin(&node.origin);
             self.step(node)?;
         }
 
@@ -237,10 +248,9 @@ impl PipelineLowering<'_> {
             outputs.extend(self.sinks(node)?);
         }
         outputs.extend(self.quarantine_outputs()?);
-        self.verdicts()?;
+        self.assertions()?;
 
-        // The records may have columns outside the contract, and nobody has said whether these are
-        // sensitive.
+        // The raw records may have columns outside the contract, whose sensitivity is unknown.
         self.out.statements.extend(
             self.records
                 .values()
@@ -251,7 +261,7 @@ impl PipelineLowering<'_> {
         self.out
             .statements
             .extend(outputs.into_iter().map(ScriptStatement::Output));
-        self.gaps.of_run(pipeline, &[]);
+        self.gaps.report_run_omissions(pipeline, &[]);
         Ok(())
     }
 
@@ -307,12 +317,12 @@ impl PipelineLowering<'_> {
         let mut taken = BTreeSet::new();
         for column in &schema.columns {
             self.dialect.type_name(&column.ty)?;
-            let key = if self.dialect.tells_case_apart() {
+            let key = if self.dialect.is_case_sensitive() {
                 column.name.clone()
             } else {
                 column.name.to_ascii_lowercase()
             };
-            if key.starts_with(OWN) || !taken.insert(key) {
+            if key.starts_with(INTERNAL_PREFIX) || !taken.insert(key) {
                 return Err(Unsupported::new(format!(
                     "the name of the column `{}` beside the others",
                     column.name
@@ -331,14 +341,10 @@ impl PipelineLowering<'_> {
         wanted: Option<&DataType>,
     ) -> EmitResult<TranslatedExpr> {
         let scalar = resolve_expr(sql, schema, bindings)?;
-        let (columns, seen) = (
-            schema.names().map(name).collect::<Vec<_>>(),
-            TranslationState::default(),
-        );
-        let (scope, ty) = (
-            TranslationScope::new(self.dialect, &columns, &seen),
-            wanted.unwrap_or(&scalar.ty).clone(),
-        );
+        let columns = schema.names().map(name).collect::<Vec<_>>();
+        let seen = TranslationState::default();
+        let scope = TranslationScope::new(self.dialect, &columns, &seen);
+        let ty = wanted.unwrap_or(&scalar.ty).clone();
 
         let sql = crate::translate::cast(self.dialect, scope.value(&scalar)?, &scalar.ty, &ty)?;
         let is_narrowed =
@@ -359,7 +365,7 @@ impl PipelineLowering<'_> {
         let read = read
             .map(|column| Ok((name(&column.name), self.dialect.type_name(&column.ty)?)))
             .collect::<EmitResult<Vec<_>>>()?;
-        let (definition, fails) = self.dialect.fails(
+        let (definition, fails) = self.dialect.failure_condition(
             &sql,
             &read,
             &format!("{}.fails{}", self.out.schema, self.out.statements.len()),
@@ -396,20 +402,20 @@ impl PipelineLowering<'_> {
         )
     }
 
-    fn record_of(&self, schema: &Schema, sensitive: &[String]) -> String {
+    fn quarantine_record(&self, schema: &Schema, sensitive: &[String]) -> String {
         let values = schema.columns.iter().map(|column| {
             (
                 column.name.as_str(),
-                cells::shown(&name(&column.name), &column.ty, false),
+                cells::quarantine_value(&name(&column.name), &column.ty, false),
             )
         });
         self.record(&values.collect::<Vec<_>>(), sensitive)
     }
 
-    /// Stores the rows of `query`, which has the columns of `rows` and of `rules`. Those that pass
-    /// become the view `rows.name`, which is not quoted yet. `record` shows the others in the
-    /// quarantine, unless they are records of a source.
-    fn gate(
+    /// Materializes `query`, which has the columns of `rows` and one for each rule, and enforces
+    /// the rules. Passing rows become the view `rows.name`, which is not quoted yet. `record`
+    /// formats the rejected rows for the quarantine, unless they are source records.
+    fn enforce_rules(
         &mut self,
         stage: &str,
         query: String,

@@ -1,7 +1,7 @@
 //! The rules of contracts, in the order of `ContractRules` in the engine.
 
 use super::formats::has_format;
-use super::{LayeredQuery, LoweredRule, PipelineLowering, ScriptRelation, any_broken};
+use super::{LayerKind, LayeredQuery, LoweredRule, PipelineLowering, ScriptRelation, any_broken};
 use crate::dialect::ROW;
 use crate::quote::{self, name, names};
 use crate::translate::{is_float, is_nested, literal, matches};
@@ -17,16 +17,16 @@ pub(super) struct StageChecks<'c> {
     pub(super) rules: Vec<LoweredRule>,
     /// The items of a `select` for the rules that need no other rows of the stage.
     items: Vec<String>,
-    /// The keys, with their positions in `rules`.
+    /// The keys, with their indexes in `rules`.
     keys: Vec<(usize, &'c UniqueKey)>,
-    /// The positions of the rules that do not count when a key chooses among valid rows.
+    /// The indexes of the rules that are ignored when a key picks one of several valid duplicates.
     late: Vec<usize>,
     /// True for rows without values, to which no further rule applies.
     unless: Option<String>,
 }
 
 impl<'c> StageChecks<'c> {
-    /// `is_broken` may be null, which passes.
+    /// Adds a rule. A null `is_broken` counts as passing.
     pub(super) fn add(&mut self, rule: String, on_fail: OnFail, is_broken: &str) {
         let rule = LoweredRule::new(rule, on_fail, &self.rules);
         let unless = self
@@ -39,7 +39,7 @@ impl<'c> StageChecks<'c> {
         self.rules.push(rule);
     }
 
-    /// Adds a rule whose rows break no later one.
+    /// Adds a rule whose violation skips all later rules.
     pub(super) fn add_final(&mut self, rule: String, on_fail: OnFail, is_broken: &str) {
         self.add(rule, on_fail, is_broken);
         self.unless = Some(format!("({is_broken})"));
@@ -76,7 +76,10 @@ impl<'c> StageChecks<'c> {
         if !is_numbered {
             items.push(format!("row_number() over () as {}", name(ROW)));
         }
-        layers.push(&quote::select(&items, &layers.from), true);
+        layers.push(
+            &quote::select(&items, &layers.from),
+            LayerKind::Materialized,
+        );
 
         let early = self
             .rules
@@ -97,7 +100,8 @@ impl<'c> StageChecks<'c> {
                 .iter()
                 .map(|column| format!("{} is not null and ", name(column)))
                 .collect();
-            let (columns, row) = (names(key.columns.iter().map(String::as_str)), name(ROW));
+            let columns = names(key.columns.iter().map(String::as_str));
+            let row = name(ROW);
             let direction = if key.duplicates == DuplicatePolicy::KeepLast {
                 " desc"
             } else {
@@ -109,23 +113,28 @@ impl<'c> StageChecks<'c> {
                 .map(|order| format!("{}{direction} nulls last, ", name(order)))
                 .unwrap_or_default();
             items.push(match key.duplicates {
-                DuplicatePolicy::RejectAll => format!("{present}count(*) over (partition by {columns}) > 1 as {}", rule.column),
+                DuplicatePolicy::RejectAll => format!(
+                    "{present}count(*) over (partition by {columns}) > 1 as {}",
+                    rule.column
+                ),
                 DuplicatePolicy::KeepFirst | DuplicatePolicy::KeepLast => format!(
-                    "{present}count(*) filter (where not {is_invalid}) over (partition by {columns}) > 1\n  \
-                     and row_number() over (partition by {columns} order by {is_invalid}, {order}{row}{direction}) > 1 as {}",
+                    "{present}count(*) filter (where not {is_invalid}) \
+                     over (partition by {columns}) > 1\n  \
+                     and row_number() over (partition by {columns} order by {is_invalid}, \
+                     {order}{row}{direction}) > 1 as {}",
                     rule.column
                 ),
             });
         }
 
-        // The order decides in later keys.
+        // Keys of later stages depend on the row order.
         format!("{}\norder by {}", layers.finish(&items), name(ROW))
     }
 }
 
 impl<'a> PipelineLowering<'a> {
     /// The source against which references to a contract are checked.
-    pub(super) fn source_with(&self, contract: &str) -> Option<&'a PipelineNode> {
+    pub(super) fn source_of_contract(&self, contract: &str) -> Option<&'a PipelineNode> {
         let has_it = |source: &SourceNode| {
             source
                 .contract
@@ -171,7 +180,7 @@ impl<'a> PipelineLowering<'a> {
             .for_each(|key| checks.add_key(key, contract));
 
         for reference in &contract.references {
-            let Some(source) = self.source_with(&reference.contract) else {
+            let Some(source) = self.source_of_contract(&reference.contract) else {
                 continue;
             };
             if rows.source == Some(source.id) {
@@ -220,7 +229,8 @@ impl<'a> PipelineLowering<'a> {
         ty: &DataType,
         present: Option<&str>,
     ) -> EmitResult<()> {
-        let (column, rules) = (name(&field.name), &field.rules);
+        let column = name(&field.name);
+        let rules = &field.rules;
         let mut add = |id: &str, on_fail: Option<OnFail>, is_broken: String| {
             checks.add(
                 format!("{id}:{}", field.name),

@@ -2,7 +2,8 @@
 
 use super::rules::StageChecks;
 use super::{
-    DELETED, LayeredQuery, OutputColumn, OutputTable, PipelineLowering, ScriptRelation, table_at,
+    DELETED, LayerKind, LayeredQuery, OutputColumn, OutputTable, PipelineLowering, ScriptRelation,
+    table_at,
 };
 use crate::dialect::ROW;
 use crate::quote::{self, item, name};
@@ -37,7 +38,7 @@ impl<'a> PipelineLowering<'a> {
             .filter(|check| check.input == node.id)
             .collect();
         if let Some(first) = checks.first() {
-            self.gaps.at(&first.origin);
+            self.gaps.set_origin(&first.origin);
             let stage = format!("{}:checks", node.name);
             self.comment(format!("The checks of {}", node.name));
             let step = conditions(
@@ -57,14 +58,14 @@ impl<'a> PipelineLowering<'a> {
         let mut arms = String::new();
         for (index, sink) in sinks().enumerate() {
             if let RowRoute::When(sql) = &sink.route {
-                self.gaps.at(&sink.origin);
+                self.gaps.set_origin(&sink.origin);
                 arms += &format!("when {} then {index} ", self.condition(sql, &rows.schema)?);
             }
         }
 
         let mut outputs = Vec::new();
         for (index, sink) in sinks().enumerate() {
-            self.gaps.at(&sink.origin);
+            self.gaps.set_origin(&sink.origin);
             let filter = match sink.route {
                 RowRoute::When(_) => format!("\nwhere case {arms}end = {index}"),
                 RowRoute::Otherwise if !arms.is_empty() => {
@@ -77,12 +78,10 @@ impl<'a> PipelineLowering<'a> {
         Ok(outputs)
     }
 
-    /// A condition whose failure ends the run.
+    /// Translates a condition whose evaluation errors fail the run.
     fn condition(&self, sql: &str, schema: &Schema) -> EmitResult<String> {
-        let (columns, seen) = (
-            schema.names().map(name).collect::<Vec<_>>(),
-            TranslationState::default(),
-        );
+        let columns = schema.names().map(name).collect::<Vec<_>>();
+        let seen = TranslationState::default();
         TranslationScope::new(self.dialect, &columns, &seen).scalar(&resolve_expr(
             sql,
             schema,
@@ -113,7 +112,7 @@ impl<'a> PipelineLowering<'a> {
             schema,
             source: input.source,
         };
-        let record = self.record_of(&rows.schema, &node.sensitive);
+        let record = self.quarantine_record(&rows.schema, &node.sensitive);
         let finite = finite_checks(sink);
         let columns = [rows.columns(), vec![name(DELETED)]].concat();
         if !finite.rules.is_empty() {
@@ -124,7 +123,7 @@ impl<'a> PipelineLowering<'a> {
             let query = finite.query(layers, columns.clone(), true);
             layers = LayeredQuery::on(
                 &self
-                    .gate(&stage, query, &finite.rules, passed, &record, &[DELETED])
+                    .enforce_rules(&stage, query, &finite.rules, passed, &record, &[DELETED])
                     .name,
             );
         }
@@ -142,7 +141,7 @@ impl<'a> PipelineLowering<'a> {
         {
             self.contract(&mut checks, &binding.contract, &rows, &[])?;
         }
-        let rows = self.gate(
+        let rows = self.enforce_rules(
             &stage,
             checks.query(layers, columns, rows.source.is_some()),
             &checks.rules,
@@ -150,14 +149,15 @@ impl<'a> PipelineLowering<'a> {
             &record,
             &[DELETED],
         );
-        self.gaps.at_mask(&sink.origin);
+        self.gaps.set_mask_origin(&sink.origin);
         let order = rows
             .source
             .map(|_| format!("\norder by {}", name(ROW)))
             .unwrap_or_default();
         let masked = self.masked(sink, &rows.name)? + &order;
-        self.gaps.at(&sink.origin);
-        let (table, columns) = (table_at(&sink.location.path), self.output_columns(sink)?);
+        self.gaps.set_origin(&sink.origin);
+        let table = table_at(&sink.location.path);
+        let columns = self.output_columns(sink)?;
         Ok(OutputTable {
             table,
             columns,
@@ -199,16 +199,22 @@ impl<'a> PipelineLowering<'a> {
         let mut layers = LayeredQuery::on(&input.name);
         if !filter.is_empty() {
             // A route must not be evaluated in rows that were rejected.
-            layers.push(&format!("select * from {}", input.name), true);
+            layers.push(
+                &format!("select * from {}", input.name),
+                LayerKind::Materialized,
+            );
         }
-        layers.push(&(quote::select(&items, &layers.from) + filter), true);
+        layers.push(
+            &(quote::select(&items, &layers.from) + filter),
+            LayerKind::Materialized,
+        );
         Ok(layers)
     }
 
-    /// Lists the settings of a sink that a table does not have.
+    /// Rejects or reports the sink settings that a plain table does not support.
     fn settings(&mut self, sink: &'a SinkNode) -> EmitResult<()> {
         if sink.location.encryption_key().is_some() {
-            self.gaps.at_mask(&sink.origin);
+            self.gaps.set_mask_origin(&sink.origin);
             return Err(Unsupported::new("`encryption_key=`"));
         }
 
@@ -218,7 +224,7 @@ impl<'a> PipelineLowering<'a> {
             .iter()
             .flat_map(|pipeline| &pipeline.sinks)
             .map(|other| table_at(&other.location.path));
-        if !self.dialect.tells_case_apart()
+        if !self.dialect.is_case_sensitive()
             && others.any(|other| other != table && other.eq_ignore_ascii_case(&table))
         {
             return Err(Unsupported::new(
@@ -226,12 +232,12 @@ impl<'a> PipelineLowering<'a> {
             ));
         }
 
-        self.gaps.left_out_if(&[
+        self.gaps.report_omissions(&[
             (sink.metadata, "the columns of `metadata=true`"),
             (!sink.partition.is_empty(), "`partition=`"),
             (
                 sink.mode == WriteMode::Append,
-                "the protection of `mode=append`: if it runs twice, it adds the rows twice",
+                "the idempotency of `mode=append`: if it runs twice, it adds the rows twice",
             ),
         ]);
         Ok(())
@@ -279,7 +285,7 @@ impl<'a> PipelineLowering<'a> {
             .iter()
             .filter(|sink| sink.route == RowRoute::Invalid)
         {
-            self.gaps.at(&sink.origin);
+            self.gaps.set_origin(&sink.origin);
             self.settings(sink)?;
             if !sink.mode.key().is_empty() {
                 return Err(Unsupported::new("a quarantine with this `mode=`"));

@@ -1,10 +1,11 @@
 //! Sources: a table with the records as they were read, and the stage that converts and checks
 //! them.
 
-use super::cells::{from_json, from_text, shown};
+use super::cells::{from_json, from_text, quarantine_value};
 use super::rules::StageChecks;
 use super::{
-    LayeredQuery, OWN, PipelineLowering, ScriptRelation, ScriptStatement, has_nanoseconds, table_at,
+    INTERNAL_PREFIX, LayerKind, LayeredQuery, PipelineLowering, ScriptRelation, ScriptStatement,
+    has_nanoseconds, table_at,
 };
 use crate::dialect::ROW;
 use crate::quote::{self, item, name};
@@ -17,8 +18,7 @@ use runi_model::ir::{PipelineNode, RowRoute, SinkNode, SourceNode, StorageFormat
 use runi_model::schema::Column;
 use runi_model::types::DataType;
 
-/// The record in the quarantine if it cannot be parsed, so that its sensitive cells cannot be told
-/// from the others.
+/// The quarantined form of an unparsable record, whose sensitive cells cannot be identified.
 const WITHHELD: &str =
     r#"'{"withheld":"the record may contain sensitive values; use its position to find it"}'"#;
 
@@ -28,12 +28,12 @@ enum CellEncoding<'s> {
     Text,
     Json,
     Typed,
-    /// With the types of this sink.
+    /// The cells have the types that this sink wrote.
     Written(&'s SinkNode),
 }
 
-/// Whether the cells of an output come back unchanged. With `nulls="NA"`, for example, the text
-/// `NA` would become null.
+/// Whether an output round-trips unchanged. With `nulls="NA"`, for example, the string `NA` would
+/// become null.
 fn reads_as_written(source: &StorageFormat, sink: &StorageFormat) -> bool {
     match (source, sink) {
         (StorageFormat::Csv(read), StorageFormat::Csv(written)) => {
@@ -54,14 +54,14 @@ impl<'a> PipelineLowering<'a> {
     pub(super) fn sources(&mut self) -> EmitResult<()> {
         let mut open: Vec<(&PipelineNode, &SourceNode)> = self.pipeline.sources().collect();
         while let Some((first, _)) = open.first() {
-            self.gaps.at(&first.origin);
+            self.gaps.set_origin(&first.origin);
             let is_ready = |(_, source): &(&PipelineNode, &SourceNode)| {
                 let references = source
                     .contract
                     .iter()
                     .flat_map(|binding| &binding.contract.references);
                 references
-                    .filter_map(|reference| self.source_with(&reference.contract))
+                    .filter_map(|reference| self.source_of_contract(&reference.contract))
                     .all(|other| self.nodes.contains_key(&other.id))
             };
             let (node, source) = open.remove(
@@ -69,7 +69,7 @@ impl<'a> PipelineLowering<'a> {
                     .position(is_ready)
                     .ok_or(Unsupported::new("`@references` of a source to itself"))?,
             );
-            self.gaps.at(&node.origin);
+            self.gaps.set_origin(&node.origin);
             self.source(node, source)?;
         }
         Ok(())
@@ -97,11 +97,9 @@ impl<'a> PipelineLowering<'a> {
         let table = self.qualified(&format!("{}:raw", node.name));
         let cells = self.load(node, source, &table)?;
 
-        let (mut layers, mut checks, line) = (
-            LayeredQuery::on(&table),
-            StageChecks::default(),
-            name("runi:json"),
-        );
+        let mut layers = LayeredQuery::on(&table);
+        let mut checks = StageChecks::default();
+        let line = name("runi:json");
         let mut items = vec![name(ROW)];
         if cells == CellEncoding::Json {
             layers.push(
@@ -109,7 +107,7 @@ impl<'a> PipelineLowering<'a> {
                     &[name(ROW), format!("runi_sql.json_value(line) as {line}")],
                     &table,
                 ),
-                true,
+                LayerKind::Materialized,
             );
             items.push(format!(
                 "runi_sql.json_kind({line}) <> 'object' as \"runi:malformed\""
@@ -130,12 +128,15 @@ impl<'a> PipelineLowering<'a> {
             let (value, is_present) = self.decode_cell(node, column, cell, cells, &table)?;
             items.push(item(&value, &column.name));
             if let Some(is_present) = is_present {
-                let flag = format!("{OWN}cell {}", index + 1);
+                let flag = format!("{INTERNAL_PREFIX}cell {}", index + 1);
                 items.push(item(&is_present, &flag));
                 present.push((column.name.as_str(), name(&flag)));
             }
         }
-        layers.push(&quote::select(&items, &layers.from), true);
+        layers.push(
+            &quote::select(&items, &layers.from),
+            LayerKind::Materialized,
+        );
 
         let record = self.raw_record(node, cells);
         self.records.insert(node.id, (table, record));
@@ -146,9 +147,9 @@ impl<'a> PipelineLowering<'a> {
         };
         if let Some(contract) = source.contract.as_ref().map(|binding| &binding.contract) {
             self.contract(&mut checks, contract, &rows, &present)?;
-            self.gaps.of_source(contract);
+            self.gaps.report_source_omissions(contract);
         }
-        let rows = self.gate(
+        let rows = self.enforce_rules(
             &node.name,
             checks.query(layers, rows.columns(), true),
             &checks.rules,
@@ -181,7 +182,7 @@ impl<'a> PipelineLowering<'a> {
                 Some(format!("runi_sql.json_kind({cell}) <> 'null'")),
             ),
             CellEncoding::Typed => {
-                let value = self.dialect.fit(
+                let value = self.dialect.check_overflow(
                     format!("cast({cell} as {})", self.dialect.type_name(&column.ty)?),
                     &column.ty,
                 );
@@ -246,7 +247,7 @@ impl<'a> PipelineLowering<'a> {
                 if cells == CellEncoding::Text {
                     name(&column.name)
                 } else {
-                    shown(&name(&column.name), &column.ty, true)
+                    quarantine_value(&name(&column.name), &column.ty, true)
                 }
             };
             self.record(
@@ -268,7 +269,8 @@ impl<'a> PipelineLowering<'a> {
         source: &SourceNode,
         table: &str,
     ) -> EmitResult<CellEncoding<'a>> {
-        let (location, stored) = (&source.location, table_at(&source.location.path));
+        let location = &source.location;
+        let stored = table_at(&source.location.path);
         let is_read = |path: String| {
             let graph = ScenarioGraph::new([
                 (
@@ -293,7 +295,7 @@ impl<'a> PipelineLowering<'a> {
                     && !reads_as_written(&location.format, &sink.location.format) =>
             {
                 return Err(Unsupported::new(
-                    "a source that reads an output with other settings than its sink has",
+                    "a source that reads an output with different settings than its sink",
                 ));
             }
             Some(sink) => CellEncoding::Written(sink),

@@ -1,7 +1,7 @@
 //! Steps. Each guard and each action of a row-level step is a layer of its query.
 
 use super::rules::StageChecks;
-use super::{LayeredQuery, PipelineLowering, ScriptRelation, TranslatedExpr};
+use super::{LayerKind, LayeredQuery, PipelineLowering, ScriptRelation, TranslatedExpr};
 use crate::dialect::ROW;
 use crate::quote::{self, item, name};
 use crate::translate::{TranslationScope, TranslationState, bare};
@@ -12,7 +12,7 @@ use runi_model::schema::{Column, Schema};
 use runi_model::types::DataType;
 use runi_sql::resolved::{resolve_expr, resolve_query};
 
-/// Whether the guards have chosen the row, and no expression has failed for it.
+/// Whether the row has passed the guards, and no expression has failed for it.
 const CHOSEN: &str = "runi:chosen";
 /// Whether an expression could not be evaluated for the row.
 const FAILED: &str = "runi:failed";
@@ -23,17 +23,17 @@ const BEFORE: &str = "runi:before";
 struct RowStepState {
     layers: LayeredQuery,
     schema: Schema,
-    /// The columns of the script itself.
-    own: Vec<&'static str>,
+    /// The internal columns that the script has added.
+    internal_columns: Vec<&'static str>,
 }
 
 impl RowStepState {
     fn has(&self, column: &str) -> bool {
-        self.own.contains(&column)
+        self.internal_columns.contains(&column)
     }
 
     fn columns(&self) -> Vec<String> {
-        self.own
+        self.internal_columns
             .iter()
             .copied()
             .chain(self.schema.names())
@@ -42,7 +42,7 @@ impl RowStepState {
     }
 
     /// Adds a layer in which some columns have new values.
-    fn set(&mut self, values: &[(&str, String)], is_fence: bool) {
+    fn set(&mut self, values: &[(&str, String)], kind: LayerKind) {
         let value = |column: &str| {
             values
                 .iter()
@@ -50,19 +50,19 @@ impl RowStepState {
                 .map_or_else(|| name(column), |(_, sql)| sql.clone())
         };
         let items: Vec<String> = self
-            .own
+            .internal_columns
             .iter()
             .copied()
             .chain(self.schema.names())
             .map(|column| item(&value(column), column))
             .collect();
         self.layers
-            .push(&quote::select(&items, &self.layers.from), is_fence);
+            .push(&quote::select(&items, &self.layers.from), kind);
     }
 
     fn add(&mut self, column: &'static str) {
         if !self.has(column) {
-            self.own.push(column);
+            self.internal_columns.push(column);
         }
     }
 
@@ -96,14 +96,14 @@ impl RowStepState {
         };
         let failed = self.if_chosen(&format!("({})", fails.join(" or ")), &earlier);
         self.add(FAILED);
-        self.set(&[(FAILED, failed)], true);
+        self.set(&[(FAILED, failed)], LayerKind::Materialized);
         self.choose(&format!("(not {})", name(FAILED)));
     }
 
     fn choose(&mut self, condition: &str) {
         let chosen = self.if_chosen(&format!("({condition} is true)"), "false");
         self.add(CHOSEN);
-        self.set(&[(CHOSEN, chosen)], false);
+        self.set(&[(CHOSEN, chosen)], LayerKind::Inline);
     }
 }
 
@@ -155,8 +155,8 @@ impl PipelineLowering<'_> {
                 rows.columns(),
                 rows.source.is_some(),
             );
-            let record = self.record_of(&rows.schema, &node.sensitive);
-            rows = self.gate(
+            let record = self.quarantine_record(&rows.schema, &node.sensitive);
+            rows = self.enforce_rules(
                 &format!("{}:contract", node.name),
                 query,
                 &checks.rules,
@@ -187,7 +187,8 @@ impl PipelineLowering<'_> {
             views.push((called.clone(), rows.name));
         }
 
-        let (relation, seen) = (resolve_query(query, &schemas)?, TranslationState::default());
+        let relation = resolve_query(query, &schemas)?;
+        let seen = TranslationState::default();
         let schema = nullable_schema(
             node.schema
                 .names()
@@ -236,12 +237,15 @@ impl PipelineLowering<'_> {
         let mut state = RowStepState {
             layers: LayeredQuery::on(&input.name),
             schema: input.schema.clone(),
-            own: input.source.map(|_| ROW).into_iter().collect(),
+            internal_columns: input.source.map(|_| ROW).into_iter().collect(),
         };
         let reads_values = !step.when.is_empty() || !step.actions.is_empty();
         if input.source.is_none() && reads_values {
             state.add(BEFORE);
-            state.set(&[(BEFORE, self.record_of(&input.schema, sensitive))], false);
+            state.set(
+                &[(BEFORE, self.quarantine_record(&input.schema, sensitive))],
+                LayerKind::Inline,
+            );
         }
 
         for guard in &step.when {
@@ -286,13 +290,13 @@ impl PipelineLowering<'_> {
                 step.on_fail,
                 &state.if_chosen(&is_false, "false"),
             );
-            fails.iter().for_each(|fails| {
+            if let Some(fails) = &fails {
                 checks.add(
                     "eval".to_owned(),
                     step.on_fail,
                     &state.if_chosen(fails, "false"),
-                )
-            });
+                );
+            }
         }
 
         let rows = ScriptRelation {
@@ -307,7 +311,7 @@ impl PipelineLowering<'_> {
             });
         }
 
-        let mut record = self.record_of(&rows.schema, sensitive);
+        let mut record = self.quarantine_record(&rows.schema, sensitive);
         if state.has(BEFORE) && state.has(FAILED) {
             record = format!(
                 "case when {} then {} else {record} end",
@@ -316,7 +320,7 @@ impl PipelineLowering<'_> {
             );
         }
         let columns = state.columns();
-        Ok(self.gate(
+        Ok(self.enforce_rules(
             stage,
             checks.query(state.layers, columns, true),
             &checks.rules,
@@ -342,7 +346,7 @@ impl PipelineLowering<'_> {
                         column.name.clone_from(new);
                     }
                 }
-                state.set(&values, false);
+                state.set(&values, LayerKind::Inline);
             }
             RowAction::DropColumns(dropped) => state
                 .schema
@@ -367,7 +371,7 @@ impl PipelineLowering<'_> {
                 let stays = state.if_chosen(&format!("({} {test})", value.sql), "true");
                 state.layers.push(
                     &format!("select * from {} where {stays}", state.layers.from),
-                    true,
+                    LayerKind::Materialized,
                 );
             }
         }
@@ -420,7 +424,7 @@ impl PipelineLowering<'_> {
             items.push((column.as_str(), state.if_chosen(&sql, &otherwise)));
         }
 
-        state.set(&items, false);
+        state.set(&items, LayerKind::Inline);
         Ok(())
     }
 }

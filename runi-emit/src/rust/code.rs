@@ -1,5 +1,5 @@
-//! Rust code in the layout of rustfmt. Texts come from a workspace, whose author may try to inject
-//! code, so they only become literals.
+//! Formats Rust code as rustfmt would. Strings come from an untrusted workspace, so they are only
+//! ever emitted as literals.
 
 use crate::quote::one_line;
 use crate::{EmitResult, Unsupported};
@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 /// As in `template/rustfmt.toml`.
 const WIDTH: usize = 140;
 const INDENT: usize = 4;
-/// rustfmt fills the lines of a list whose items are not longer.
+/// rustfmt packs several list items into a line if none is longer than this.
 const SHORT_ITEM: usize = 10;
 
 const RESERVED: &str = "abstract as async await become box break const continue crate do dyn \
@@ -58,7 +58,7 @@ impl RustCode {
         }
     }
 
-    /// `used` is the number of other characters in its line.
+    /// Formats the code. `used` is the number of other characters on its line.
     fn layout(&self, indent: usize, used: usize) -> String {
         let flat = self.flat();
         let Self::Group(open, items, close) = self else {
@@ -96,7 +96,8 @@ impl RustCode {
     }
 
     pub(super) fn binding(&self, pattern: &str, end: &str) -> String {
-        let (start, flat) = (format!("    let {pattern} ="), self.flat());
+        let start = format!("    let {pattern} =");
+        let flat = self.flat();
         let fits = |before: usize| before + flat.chars().count() + end.len() <= WIDTH;
         if !fits(start.len() + 1) && fits(2 * INDENT) {
             return format!("{start}\n        {flat}{end}\n");
@@ -138,7 +139,7 @@ fn raw(text: &str) -> String {
         .map(|rest| 1 + rest.len() - rest.trim_start_matches('#').len())
         .max()
         .unwrap_or(0);
-    // A raw string has at most 255 of them.
+    // A raw string has at most 255 `#` delimiters.
     if longest > 255 {
         format!("{text:?}")
     } else {
@@ -150,7 +151,7 @@ pub(super) fn comment(text: &str) -> String {
     format!("    // {}\n", one_line(text).trim_end())
 }
 
-/// Gives out names for modules and functions, which are also safe as names of files.
+/// Allocates unique names for modules and functions. They are also safe as file names.
 #[derive(Clone, Default)]
 pub(super) struct IdentifierAllocator(BTreeSet<String>);
 

@@ -19,15 +19,15 @@ pub(super) struct ContractFunctions {
     functions: Vec<(String, String, String)>,
 }
 
-/// The support module has the same names for them.
+/// Emits a policy. The support module uses the same variant names.
 pub(super) fn policy(on_fail: OnFail) -> RustCode {
     format!("{on_fail:?}").into()
 }
 
 impl ContractFunctions {
-    /// The call of its function, for rows with the types of its fields, or else with those of
-    /// `schema`.
-    pub(super) fn of(
+    /// Returns a call of the contract's function, defining it if necessary. Column types come from
+    /// `schema` if given, and otherwise from the contract.
+    pub(super) fn contract_call(
         &mut self,
         binding: &ContractBinding,
         schema: Option<&Schema>,
@@ -87,7 +87,7 @@ impl ContractFunctions {
         ))
     }
 
-    /// The same for a source without a contract.
+    /// Returns a call of a function that declares the columns of a source without a contract.
     pub(super) fn columns(&mut self, source: &str, schema: &Schema) -> EmitResult<String> {
         let mut body = "    let mut it = Contract::default();\n".to_owned();
         for column in &schema.columns {
@@ -132,7 +132,9 @@ impl ContractFunctions {
             "\nuse support::*;\n"
         };
         format!(
-            "//! The fields of rows, and their rules. The last argument says what happens to a row that breaks one.\n{import}{functions}"
+            "//! The fields of rows, and their rules. The last argument says what happens to a \
+             row that breaks one.\n\
+             {import}{functions}"
         )
     }
 }
@@ -159,7 +161,9 @@ fn key(contract: &Contract, key: &UniqueKey) -> String {
 }
 
 fn field_rules(contract: &Contract, field: &Field, ty: &DataType) -> EmitResult<String> {
-    let (column, rules, own) = (name(&field.name)?, &field.rules, || text(&field.name));
+    let column = name(&field.name)?;
+    let rules = &field.rules;
+    let own = || text(&field.name);
     let policy = |on_fail: Option<OnFail>| policy(on_fail.unwrap_or(contract.on_fail));
     let rule = |id: &str, condition: &str, on_fail| {
         line(

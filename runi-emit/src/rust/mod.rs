@@ -3,7 +3,8 @@
 //! ```text
 //! scenario, sinks  A pipeline becomes calls of the support module, whose files are in `template`.
 //! contracts        A contract becomes a function.
-//! sql              Expressions and `select`s become SQL that has the same meaning in plain DataFusion, or are rejected.
+//! sql              Expressions and `select`s become SQL that has the same meaning in plain
+//!                  DataFusion, or are rejected.
 //! code             Literals, names, and the layout of rustfmt.
 //! ```
 
@@ -14,13 +15,18 @@ mod sinks;
 mod sql;
 
 use crate::quote::one_line;
-use crate::{EmitGap, in_order};
+use crate::{EmitGap, emit_in_dependency_order};
 use code::{IdentifierAllocator, RustCode};
 use runi_model::ir::Pipeline;
 use std::collections::{BTreeMap, BTreeSet};
 
 macro_rules! support {
-    ($($name:literal),*) => { [$((concat!("src/support/", $name, ".rs"), include_str!(concat!("../../template/support/", $name, ".rs")))),*] };
+    ($($name:literal),*) => {
+        [$((
+            concat!("src/support/", $name, ".rs"),
+            include_str!(concat!("../../template/support/", $name, ".rs")),
+        )),*]
+    };
 }
 
 const SUPPORT: [(&str, &str); 14] = support![
@@ -28,20 +34,22 @@ const SUPPORT: [(&str, &str); 14] = support![
     "sink", "source", "sql", "step"
 ];
 
+/// The result of [`rust()`].
 #[derive(Debug, Clone)]
 pub struct GeneratedCrate {
-    /// The texts by their relative paths, which consist of ASCII letters, digits, `_`, `.` and `/`.
+    /// The file contents by relative path. Paths consist of ASCII letters, digits, `_`, `.` and
+    /// `/`.
     pub files: BTreeMap<String, String>,
-    /// The README lists them, too.
+    /// The gaps, which are also listed in the crate's README.
     pub gaps: Vec<EmitGap>,
 }
 
-/// The crate for pipelines in any order. Those with an interval must be the result of
-/// [`Pipeline::during`].
+/// Compiles pipelines, given in any order, to a Rust crate. A pipeline with an interval must be the
+/// result of [`Pipeline::during`].
 #[must_use]
 pub fn rust(pipelines: &[Pipeline]) -> GeneratedCrate {
     let mut contracts = contracts::ContractFunctions::default();
-    let (modules, gaps) = in_order(pipelines, |pipeline| {
+    let (modules, gaps) = emit_in_dependency_order(pipelines, |pipeline| {
         // A rejected scenario must not leave a function that nothing calls.
         let mut with_own = contracts.clone();
         let (module, gaps) = scenario::write(pipeline, &mut with_own)?;
@@ -50,8 +58,9 @@ pub fn rust(pipelines: &[Pipeline]) -> GeneratedCrate {
     });
 
     let mut files: BTreeMap<String, String> = fixed_files().collect();
-    let (mut names, mut entries, mut declarations) =
-        (IdentifierAllocator::default(), Vec::new(), BTreeSet::new());
+    let mut names = IdentifierAllocator::default();
+    let mut entries = Vec::new();
+    let mut declarations = BTreeSet::new();
     for module in &modules {
         let name = names.add(&module.slug);
         entries.push(RustCode::tuple(vec![
@@ -74,7 +83,10 @@ pub fn rust(pipelines: &[Pipeline]) -> GeneratedCrate {
     files.insert("src/contracts.rs".to_owned(), contracts.file());
 
     let main = RustCode::call("support::main", vec![RustCode::list(entries)]).statement("");
-    let head = "//! Runs the scenarios in this order: all, or those that the command line names.\n\nmod contracts;\nmod scenarios;";
+    let head = "//! Runs the scenarios in this order: all, or those that the command line names.\n\
+                \n\
+                mod contracts;\n\
+                mod scenarios;";
     files.insert(
         "src/main.rs".to_owned(),
         format!("{head}\n\nfn main() -> std::process::ExitCode {{\n{main}}}\n"),
@@ -84,7 +96,7 @@ pub fn rust(pipelines: &[Pipeline]) -> GeneratedCrate {
 }
 
 fn fixed_files() -> impl Iterator<Item = (String, String)> {
-    // The checks of formats are those of the engine.
+    // The format checks are copied from the engine.
     let formats = include_str!("../../../runi-engine/src/rules/format.rs")
         .replace("use runi_model::scalar::Date;\n", "")
         .replace(

@@ -1,4 +1,4 @@
-//! The module of a scenario: its sources, steps, sinks and verdicts, from top to bottom.
+//! The module of a scenario: its sources, steps, sinks and assertions, from top to bottom.
 
 use super::code::{self, RustCode, comment, text, texts};
 use super::contracts::{ContractFunctions, policy};
@@ -60,7 +60,12 @@ pub(super) fn write(
 
     let title = one_line(&crate::title(pipeline));
     let text = format!(
-        "//! {title}\n\nuse crate::contracts;\nuse support::*;\n\npub fn run(run: &mut Run) -> Result<()> {{\n{}    Ok(())\n}}\n",
+        "//! {title}\n\n\
+         use crate::contracts;\n\
+         use support::*;\n\n\
+         pub fn run(run: &mut Run) -> Result<()> {{\n\
+         {}    Ok(())\n\
+         }}\n",
         writer.body
     );
     Ok((
@@ -83,7 +88,7 @@ impl ScenarioWriter<'_> {
 
         self.sources()?;
         for node in &pipeline.nodes {
-            self.gaps.at(&node.origin);
+            self.gaps.set_origin(&node.origin);
             let view = match &node.kind {
                 NodeKind::Source(_) => continue,
                 NodeKind::Rows(step) => {
@@ -97,8 +102,8 @@ impl ScenarioWriter<'_> {
         }
 
         self.sinks()?;
-        self.verdicts()?;
-        self.gaps.of_run(
+        self.assertions()?;
+        self.gaps.report_run_omissions(
             pipeline,
             &[(
                 pipeline.during.is_some(),
@@ -113,7 +118,7 @@ impl ScenarioWriter<'_> {
     }
 
     /// A call that can fail.
-    pub(super) fn attempt(&mut self, function: &str, arguments: Vec<RustCode>) {
+    pub(super) fn try_call(&mut self, function: &str, arguments: Vec<RustCode>) {
         self.body += &RustCode::call(function, arguments).statement("?;");
     }
 
@@ -158,7 +163,7 @@ impl ScenarioWriter<'_> {
     fn sources(&mut self) -> EmitResult<()> {
         let mut open: Vec<(&PipelineNode, &SourceNode)> = self.pipeline.sources().collect();
         while let Some((first, _)) = open.first() {
-            self.gaps.at(&first.origin);
+            self.gaps.set_origin(&first.origin);
             let is_open = |name: &str| {
                 open.iter()
                     .flat_map(|(_, source)| &source.contract)
@@ -177,7 +182,7 @@ impl ScenarioWriter<'_> {
                 .position(is_ready)
                 .ok_or(Unsupported::new("`@references` of a source to itself"))?;
             let (node, source) = open.remove(ready);
-            self.gaps.at(&node.origin);
+            self.gaps.set_origin(&node.origin);
             self.source(node, source)?;
         }
 
@@ -209,15 +214,15 @@ impl ScenarioWriter<'_> {
         }
 
         let function = match &source.contract {
-            Some(binding) => self.contracts.of(binding, None)?,
+            Some(binding) => self.contracts.contract_call(binding, None)?,
             None => self.contracts.columns(&node.name, &node.schema)?,
         };
-        self.attempt(
+        self.try_call(
             "run.read",
             vec!["&source".into(), format!("&{function}").into()],
         );
         if let Some(binding) = &source.contract {
-            self.gaps.of_source(&binding.contract);
+            self.gaps.report_source_omissions(&binding.contract);
         }
 
         self.views.insert(
@@ -234,11 +239,9 @@ impl ScenarioWriter<'_> {
         let Some(binding) = &node.contract else {
             return Ok(view);
         };
-        let (name, contract) = (
-            format!("{}:contract", node.name),
-            self.contracts.of(binding, Some(&view.schema))?,
-        );
-        self.attempt(
+        let name = format!("{}:contract", node.name);
+        let contract = self.contracts.contract_call(binding, Some(&view.schema))?;
+        self.try_call(
             "run.validate",
             vec![text(&name), text(&view.name), format!("&{contract}").into()],
         );
@@ -256,7 +259,7 @@ impl ScenarioWriter<'_> {
 
         let relation = resolve_query(query, &schemas)?;
         let names: Vec<String> = node.schema.names().map(str::to_owned).collect();
-        self.attempt(
+        self.try_call(
             "run.select",
             vec![
                 text(&node.name),
@@ -317,7 +320,7 @@ impl ScenarioWriter<'_> {
             if guard.title != guard.sql {
                 self.body += &comment(&format!("When {}", guard.title));
             }
-            self.attempt("step.when", vec![condition(&guard.sql, &schema)?]);
+            self.try_call("step.when", vec![condition(&guard.sql, &schema)?]);
         }
 
         for action in &step.actions {
@@ -325,22 +328,20 @@ impl ScenarioWriter<'_> {
                 RowAction::Assign(assignments) => self.assign(&mut schema, assignments, step)?,
                 RowAction::Rename(pairs) => {
                     for column in &mut schema.columns {
-                        pairs
-                            .iter()
-                            .find(|(old, _)| *old == column.name)
-                            .into_iter()
-                            .for_each(|(_, new)| column.name.clone_from(new));
+                        if let Some((_, new)) = pairs.iter().find(|(old, _)| *old == column.name) {
+                            column.name.clone_from(new);
+                        }
                     }
                     let pairs = pairs
                         .iter()
                         .map(|(old, new)| RustCode::tuple(vec![text(old), text(new)]));
-                    self.attempt("step.rename", vec![RustCode::list(pairs.collect())]);
+                    self.try_call("step.rename", vec![RustCode::list(pairs.collect())]);
                 }
                 RowAction::DropColumns(dropped) => {
                     schema
                         .columns
                         .retain(|column| !dropped.contains(&column.name));
-                    self.attempt("step.drop_columns", vec![texts(dropped)]);
+                    self.try_call("step.drop_columns", vec![texts(dropped)]);
                 }
                 RowAction::KeepColumns(kept) => {
                     schema.columns = kept
@@ -348,25 +349,25 @@ impl ScenarioWriter<'_> {
                         .filter_map(|column| schema.get(column))
                         .cloned()
                         .collect();
-                    self.attempt("step.keep_columns", vec![texts(schema.names())]);
+                    self.try_call("step.keep_columns", vec![texts(schema.names())]);
                 }
                 RowAction::DropWhere(sql) => {
-                    self.attempt("step.drop_where", vec![condition(sql, &schema)?])
+                    self.try_call("step.drop_where", vec![condition(sql, &schema)?])
                 }
                 RowAction::KeepWhere(sql) => {
-                    self.attempt("step.keep_where", vec![condition(sql, &schema)?])
+                    self.try_call("step.keep_where", vec![condition(sql, &schema)?])
                 }
             }
         }
 
         for then in &step.then {
-            self.attempt(
+            self.try_call(
                 "step.then",
                 vec![text(&then.title), condition(&then.sql, &schema)?],
             );
         }
 
-        self.attempt("step.finish", Vec::new());
+        self.try_call("step.finish", Vec::new());
         Ok(NodeView { name, schema })
     }
 
@@ -399,8 +400,8 @@ impl ScenarioWriter<'_> {
         }
 
         match pairs.as_slice() {
-            [pair] => self.attempt("step.set", pair.clone()),
-            _ => self.attempt(
+            [pair] => self.try_call("step.set", pair.clone()),
+            _ => self.try_call(
                 "step.set_together",
                 vec![RustCode::list(
                     pairs.into_iter().map(RustCode::tuple).collect(),
@@ -410,7 +411,7 @@ impl ScenarioWriter<'_> {
         Ok(())
     }
 
-    fn verdicts(&mut self) -> EmitResult<()> {
+    fn assertions(&mut self) -> EmitResult<()> {
         let pipeline = self.pipeline;
         if !pipeline.quality.is_empty() || !pipeline.asserts.is_empty() {
             self.section("No output changes unless these hold.");
@@ -424,13 +425,13 @@ impl ScenarioWriter<'_> {
             }) {
                 if let Some(limit) = quality.max_invalid {
                     self.body += &comment(&format!("At most {limit}"));
-                    self.attempt(
+                    self.try_call(
                         "run.max_invalid",
                         vec![text(&source.name), limit.ppm.to_string().into()],
                     );
                 }
                 if let Some(least) = quality.min_rows {
-                    self.attempt(
+                    self.try_call(
                         "run.min_rows",
                         vec![text(&source.name), least.to_string().into()],
                     );
@@ -439,7 +440,7 @@ impl ScenarioWriter<'_> {
         }
 
         for assert in &pipeline.asserts {
-            self.gaps.at(&assert.origin);
+            self.gaps.set_origin(&assert.origin);
             let (condition, counts) = resolve_assertion(&assert.condition.sql)?;
             let count = |(function, view): &(String, String)| {
                 let node = pipeline
@@ -453,7 +454,7 @@ impl ScenarioWriter<'_> {
                 &condition,
                 &counts.iter().map(count).collect::<EmitResult<Vec<_>>>()?,
             )?;
-            self.attempt(
+            self.try_call(
                 "run.assert",
                 vec![text(&assert.condition.title), text(&condition)],
             );

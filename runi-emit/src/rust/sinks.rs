@@ -17,7 +17,7 @@ pub(super) fn format(location: &DataLocation, body: &mut String) -> EmitResult<R
 
     Ok(match &location.format {
         StorageFormat::Postgres { .. } | StorageFormat::Database { .. } => {
-            return Err(Unsupported::new("a table of a database"));
+            return Err(Unsupported::new("a database table"));
         }
         StorageFormat::Plugin(used) => {
             return Err(Unsupported::new(format!(
@@ -38,7 +38,7 @@ pub(super) fn format(location: &DataLocation, body: &mut String) -> EmitResult<R
             ));
         }
         _ if location.scheme().is_some() => {
-            return Err(Unsupported::new("an address; it only uses the local disk"));
+            return Err(Unsupported::new("a URL; it only uses the local disk"));
         }
         StorageFormat::Parquet {
             encryption_key: Some(_),
@@ -86,7 +86,7 @@ impl<'a> ScenarioWriter<'a> {
                 .filter(|check| check.input == node.id)
                 .collect();
             if let Some(first) = checks.first() {
-                self.gaps.at(&first.origin);
+                self.gaps.set_origin(&first.origin);
                 self.section(&format!("The checks of {}", node.name));
             }
             let conditions = checks.iter().map(|check| check.condition.clone()).collect();
@@ -107,7 +107,7 @@ impl<'a> ScenarioWriter<'a> {
             for sink in sinks {
                 let mut calls = self.route(sink, &view)?;
                 calls.extend(self.columns(sink, node)?);
-                self.gaps.at_mask(&sink.origin);
+                self.gaps.set_mask_origin(&sink.origin);
                 for (column, mask) in sink
                     .columns
                     .iter()
@@ -119,7 +119,7 @@ impl<'a> ScenarioWriter<'a> {
                     ));
                 }
                 self.sink(sink, calls)?;
-                self.attempt("run.write", vec![text(&view.name), "sink".into()]);
+                self.try_call("run.write", vec![text(&view.name), "sink".into()]);
             }
         }
 
@@ -136,7 +136,7 @@ impl<'a> ScenarioWriter<'a> {
     }
 
     fn route(&mut self, sink: &'a SinkNode, view: &NodeView) -> EmitResult<Vec<RustCode>> {
-        self.gaps.at(&sink.origin);
+        self.gaps.set_origin(&sink.origin);
         let condition = |method: &str, sql: &str| {
             Ok::<_, Unsupported>(RustCode::call(
                 method,
@@ -179,7 +179,7 @@ impl<'a> ScenarioWriter<'a> {
         }) {
             Some(binding) => calls.push(RustCode::call(
                 "sink.columns_of",
-                vec![format!("&{}", self.contracts.of(binding, None)?).into()],
+                vec![format!("&{}", self.contracts.contract_call(binding, None)?).into()],
             )),
             None => {
                 for (name, ty) in own {
@@ -216,7 +216,7 @@ impl<'a> ScenarioWriter<'a> {
         {
             calls.push(RustCode::call(
                 "sink.check",
-                vec![self.contracts.of(binding, None)?.into()],
+                vec![self.contracts.contract_call(binding, None)?.into()],
             ));
         }
 
@@ -264,9 +264,9 @@ impl<'a> ScenarioWriter<'a> {
 
     /// Defines the variable `sink`, with the settings of its location and these calls.
     fn sink(&mut self, sink: &'a SinkNode, mut calls: Vec<RustCode>) -> EmitResult<()> {
-        self.gaps.at(&sink.origin);
+        self.gaps.set_origin(&sink.origin);
         if sink.location.encryption_key().is_some() {
-            self.gaps.at_mask(&sink.origin);
+            self.gaps.set_mask_origin(&sink.origin);
         }
 
         self.section(&format!("Sink {}", sink.name));
@@ -281,7 +281,7 @@ impl<'a> ScenarioWriter<'a> {
                 "`partition=` for files",
             ),
             (
-                !is_table && sink.mode.keeps_rows(),
+                !is_table && sink.mode.is_incremental(),
                 "this `mode=` for files",
             ),
             (
@@ -292,8 +292,8 @@ impl<'a> ScenarioWriter<'a> {
 
         let mode = match &sink.mode {
             WriteMode::Append => {
-                self.gaps.left_out(
-                    "the protection of `mode=append`: if it runs twice, it adds the rows twice",
+                self.gaps.report_omission(
+                    "the idempotency of `mode=append`: if it runs twice, it adds the rows twice",
                 );
                 Some("Mode::Append".into())
             }

@@ -6,7 +6,7 @@ use crate::lower::cells::{NUMBER, largest_decimal};
 use crate::{EmitResult, Unsupported, quote};
 use runi_model::types::DataType;
 
-/// `None` is null.
+/// Writes a typed literal. `None` is null.
 pub(crate) fn literal(
     dialect: &dyn ScriptDialect,
     text: Option<&str>,
@@ -64,7 +64,7 @@ pub(crate) fn cast(
         _ if from.is_textual() && to.is_integer() => {
             format!(
                 "case when {} then {value} else {value} || '?' end",
-                matches(dialect, &value, WHOLE_NUMBER)?
+                matches(dialect, &value, INTEGER)?
             )
         }
         _ if from.is_textual() => {
@@ -84,10 +84,10 @@ pub(crate) fn cast(
         _ => return Err(Unsupported::new(format!("a cast from `{from}` to `{to}`"))),
     };
 
-    Ok(dialect.fit(format!("cast({} as {name})", bare(&converted)), to))
+    Ok(dialect.check_overflow(format!("cast({} as {name})", bare(&converted)), to))
 }
 
-const WHOLE_NUMBER: &str = r"^[ \t\r\n]*[+-]?[0-9]+[ \t\r\n]*$";
+const INTEGER: &str = r"^[ \t\r\n]*[+-]?[0-9]+[ \t\r\n]*$";
 
 pub(super) fn try_cast(
     dialect: &dyn ScriptDialect,
@@ -103,8 +103,8 @@ pub(super) fn try_cast(
     parsed.ok_or_else(|| Unsupported::new(format!("`try_cast` from `{from}` to `{to}`")))
 }
 
-/// Null if the text is not a value of the type. `None` for types that cannot be read. A cast
-/// accepts more than a cell of a source.
+/// Parses a string as `ty`, yielding null if it is invalid. Returns `None` for unsupported types. A
+/// cast is more lenient than a source.
 fn parse(dialect: &dyn ScriptDialect, text: &str, ty: &DataType) -> EmitResult<Option<String>> {
     let name = dialect.type_name(ty)?;
     let trimmed = format!("trim(both {} from {text})", quote::text(" \t\r\n"));

@@ -7,7 +7,7 @@ use crate::{EmitResult, Unsupported, quote};
 use runi_model::types::DataType;
 use runi_sql::resolved::{AggregateCall, OverClause, Scalar, ScalarKind};
 
-/// A whole number that is written out.
+/// The value of an integer literal.
 fn number(scalar: &Scalar) -> Option<i32> {
     constant(scalar)?.parse().ok()
 }
@@ -21,7 +21,8 @@ impl TranslationScope<'_> {
             .join(", "))
     }
 
-    /// A position or a length in a text, as an `integer`. No text is as long as the limit.
+    /// A string offset or length, clamped to `integer`. No string is long enough for this to
+    /// matter.
     fn position(&self, value: &Scalar) -> EmitResult<String> {
         Ok(
             match number(value).filter(|number| number.unsigned_abs() < 1_000_000_000) {
@@ -39,21 +40,21 @@ impl TranslationScope<'_> {
 
         Ok(match (name, args) {
             ("not", [value]) => format!("(not {})", self.scalar(value)?),
-            ("negative", [value]) if ty.is_numeric() => {
-                self.dialect.fit(format!("(- {})", self.scalar(value)?), ty)
-            }
+            ("negative", [value]) if ty.is_numeric() => self
+                .dialect
+                .check_overflow(format!("(- {})", self.scalar(value)?), ty),
             (_, [value]) if name.starts_with("is ") => format!("({} {name})", self.scalar(value)?),
             ("between", [value, low, high]) => {
                 format!(
                     "({} between {} and {})",
-                    self.compared(value, true)?,
+                    self.ordered_operand(value)?,
                     self.operand(low)?,
                     self.operand(high)?
                 )
             }
             ("in", [value, list @ ..]) if !list.is_empty() => format!(
                 "({} in ({}))",
-                self.compared(value, false)?,
+                self.equality_operand(value)?,
                 self.list(list)?
             ),
             ("sqrt" | "exp" | "ln" | "log10" | "power" | "signum", _)
@@ -70,7 +71,7 @@ impl TranslationScope<'_> {
                 format!(
                     "{name}({})",
                     args.iter()
-                        .map(|arg| self.compared(arg, true))
+                        .map(|arg| self.ordered_operand(arg))
                         .collect::<EmitResult<Vec<_>>>()?
                         .join(", ")
                 )
@@ -84,10 +85,8 @@ impl TranslationScope<'_> {
                     .map_or(Some(0), number)
                     .filter(|places| places.unsigned_abs() <= 22)
                     .ok_or_else(rejected)?;
-                let (sql, factor) = (
-                    self.scalar(value)?,
-                    format!("cast('1e{places}' as double precision)"),
-                );
+                let sql = self.scalar(value)?;
+                let factor = format!("cast('1e{places}' as double precision)");
                 match value.ty {
                     DataType::Float64 if places == 0 => format!("runi_sql.round({sql})"),
                     DataType::Float64 => format!("(runi_sql.round({sql} * {factor}) / {factor})"),
@@ -100,7 +99,8 @@ impl TranslationScope<'_> {
             }
             ("arrow_cast", [value, _]) => cast(self.dialect, self.value(value)?, &value.ty, ty)?,
             ("get_field", [value, path @ ..]) => {
-                let (mut sql, mut at) = (self.scalar(value)?, &value.ty);
+                let mut sql = self.scalar(value)?;
+                let mut at = &value.ty;
                 for key in path {
                     let (DataType::Struct(fields), Some(key)) = (at, constant(key)) else {
                         return Err(rejected());
@@ -186,7 +186,7 @@ impl TranslationScope<'_> {
     ) -> EmitResult<Option<String>> {
         let rejected = || unsupported_call(name, args);
         let plain = |name: &str| Ok::<_, Unsupported>(format!("{name}({})", self.list(args)?));
-        let on_texts = args.iter().all(|arg| arg.ty.is_textual());
+        let all_strings = args.iter().all(|arg| arg.ty.is_textual());
 
         Ok(Some(match (name, args) {
             ("lpad" | "rpad", [text, length, fill @ ..]) if text.ty.is_textual() => {
@@ -209,8 +209,8 @@ impl TranslationScope<'_> {
                 number(count).ok_or_else(rejected)?.max(0)
             ),
             ("without_exponent", [text]) => self.value(text)?,
-            ("lower" | "upper", [_]) if on_texts => plain(&format!("runi_sql.{name}"))?,
-            ("btrim" | "ltrim" | "rtrim", [text, set @ ..]) if on_texts => {
+            ("lower" | "upper", [_]) if all_strings => plain(&format!("runi_sql.{name}"))?,
+            ("btrim" | "ltrim" | "rtrim", [text, set @ ..]) if all_strings => {
                 // DuckDB would also remove other kinds of spaces.
                 let set = set
                     .first()
@@ -222,18 +222,18 @@ impl TranslationScope<'_> {
                 };
                 format!("trim({side} {set} from {})", self.value(text)?)
             }
-            ("character_length", [_]) if on_texts => self.typed(&plain("length")?, ty)?,
-            ("strpos", [_, _]) if on_texts => self.typed(&plain(name)?, ty)?,
-            ("concat" | "concat_ws" | "starts_with" | "md5" | "translate", _) if on_texts => {
+            ("character_length", [_]) if all_strings => self.typed(&plain("length")?, ty)?,
+            ("strpos", [_, _]) if all_strings => self.typed(&plain(name)?, ty)?,
+            ("concat" | "concat_ws" | "starts_with" | "md5" | "translate", _) if all_strings => {
                 plain(name)?
             }
             ("replace", [_, old, _])
-                if on_texts && constant(old).is_some_and(|old| !old.is_empty()) =>
+                if all_strings && constant(old).is_some_and(|old| !old.is_empty()) =>
             {
                 plain(name)?
             }
-            ("contains", [_, _]) if on_texts => format!("({} > 0)", plain("strpos")?),
-            ("ends_with", [text, end]) if on_texts => format!(
+            ("contains", [_, _]) if all_strings => format!("({} > 0)", plain("strpos")?),
+            ("ends_with", [text, end]) if all_strings => format!(
                 "(right({0}, length({1})) = {1})",
                 self.value(text)?,
                 self.value(end)?
@@ -259,12 +259,10 @@ impl TranslationScope<'_> {
             ("split_part", [text, separator, index])
                 if constant(separator).is_some_and(|separator| !separator.is_empty()) =>
             {
-                let (text, index) = (
-                    self.value(text)?,
-                    number(index)
-                        .filter(|index| *index != 0)
-                        .ok_or_else(rejected)?,
-                );
+                let text = self.value(text)?;
+                let index = number(index)
+                    .filter(|index| *index != 0)
+                    .ok_or_else(rejected)?;
                 format!(
                     "case when {text} is not null then split_part({text}, {}, {index}) end",
                     self.scalar(separator)?
@@ -283,20 +281,24 @@ impl TranslationScope<'_> {
     ) -> EmitResult<Option<String>> {
         let rejected = || unsupported_call(name, args);
         let plain = |name: &str| Ok::<_, Unsupported>(format!("{name}({})", self.list(args)?));
-        let on_texts = args.iter().all(|arg| arg.ty.is_textual());
+        let all_strings = args.iter().all(|arg| arg.ty.is_textual());
 
         Ok(Some(match (name, args) {
             ("to_char", [time, format]) if is_time(&time.ty) => {
-                times::formatted(&self.value(time)?, constant(format).ok_or_else(rejected)?)?
+                times::format_time(&self.value(time)?, constant(format).ok_or_else(rejected)?)?
             }
-            ("to_date", [value]) if on_texts || is_time(&value.ty) => {
+            ("to_date", [value]) if all_strings || is_time(&value.ty) => {
                 cast(self.dialect, self.value(value)?, &value.ty, ty)?
             }
-            ("to_date", [text, format]) if on_texts => {
+            ("to_date", [text, format]) if all_strings => {
                 let text = self.value(text)?;
                 format!(
                     "runi_sql.parsed({}, {text})",
-                    times::date_in(self.dialect, &text, constant(format).ok_or_else(rejected)?)?
+                    times::parse_date_with_format(
+                        self.dialect,
+                        &text,
+                        constant(format).ok_or_else(rejected)?
+                    )?
                 )
             }
             ("date_bin", [length, time]) if is_time(&time.ty) => {
@@ -364,13 +366,13 @@ impl TranslationScope<'_> {
             ("count", [value]) if constant(value).is_some() && !call.distinct => Ok(of(name, "*")),
             ("count", [value]) if !call.distinct => Ok(of(name, &self.value(value)?)),
             ("count" | "bool_and" | "bool_or", [value]) => {
-                Ok(of(name, &self.compared(value, false)?))
+                Ok(of(name, &self.equality_operand(value)?))
             }
             ("min" | "max", [value]) if value.ty == DataType::Boolean => Ok(of(
                 if name == "min" { "bool_and" } else { "bool_or" },
                 &self.value(value)?,
             )),
-            ("min" | "max", [value]) => Ok(of(name, &self.compared(value, true)?)),
+            ("min" | "max", [value]) => Ok(of(name, &self.ordered_operand(value)?)),
             ("sum" | "avg", [value]) if value.ty.is_numeric() => {
                 let sql = if is_float(&value.ty) {
                     self.typed(&self.value(value)?, &DataType::Float64)?
@@ -447,7 +449,7 @@ impl TranslationScope<'_> {
                     name,
                     &format!(
                         "{}, {}",
-                        self.compared(value, true)?,
+                        self.ordered_operand(value)?,
                         self.scalar(separator)?
                     ),
                 ))
@@ -477,7 +479,7 @@ impl TranslationScope<'_> {
         let partition = window
             .partition
             .iter()
-            .map(|key| self.compared(key, false))
+            .map(|key| self.equality_operand(key))
             .collect::<EmitResult<Vec<_>>>()?
             .join(", ");
 

@@ -1,4 +1,5 @@
-//! Translates expressions by their meaning. Everything that is not listed here is rejected.
+//! Translates expressions to SQL with the same semantics. Everything that is not listed here is
+//! rejected.
 //!
 //! Each result can be an operand: operators come with their parentheses. It has the type that Runi
 //! gives it.
@@ -39,10 +40,10 @@ pub(crate) struct TranslationScope<'a> {
     pub(crate) seen: &'a TranslationState,
 }
 
-/// What a translation has met so far.
+/// State that accumulates during a translation.
 #[derive(Default)]
 pub(crate) struct TranslationState {
-    /// The positions of the columns that an expression without subqueries reads.
+    /// The indexes of the columns that an expression without subqueries reads.
     pub(crate) columns: RefCell<BTreeSet<usize>>,
     aliases: RefCell<BTreeSet<String>>,
 }
@@ -91,8 +92,8 @@ pub(crate) fn case(
     Ok(sql + " end")
 }
 
-/// Joins parts with `and` or `or`. Runi does not evaluate a part in rows where an earlier one
-/// decides. Others only promise that for `case`.
+/// Joins operands with `and` or `or`. Runi short-circuits, whereas databases guarantee that only
+/// for `case`.
 pub(crate) fn chain(
     parts: &[&Scalar],
     op: &str,
@@ -103,7 +104,8 @@ pub(crate) fn chain(
         .copied()
         .map(scalar)
         .collect::<EmitResult<Vec<_>>>()?;
-    let (all, decides) = (texts.join(&format!(" {op} ")), op == "or");
+    let all = texts.join(&format!(" {op} "));
+    let decides = op == "or";
     let guards = texts
         .iter()
         .take(parts.iter().rposition(|part| part.can_fail).unwrap_or(0));
@@ -127,7 +129,8 @@ pub(crate) fn constant(scalar: &Scalar) -> Option<&str> {
 
 /// The operands of a chain of `and` or of `or`.
 pub(crate) fn parts<'s>(scalar: &'s Scalar, op: &str) -> Vec<&'s Scalar> {
-    let (mut open, mut parts) = (vec![scalar], Vec::new());
+    let mut open = vec![scalar];
+    let mut parts = Vec::new();
     while let Some(part) = open.pop() {
         match &part.kind {
             ScalarKind::Binary(left, inner, right) if inner == op => {
@@ -213,7 +216,7 @@ impl<'a> TranslationScope<'a> {
             ScalarKind::Exists(query) => format!("(exists {})", self.subquery(query)?),
             ScalarKind::In(value, query) => format!(
                 "({} in {})",
-                self.compared(value, false)?,
+                self.equality_operand(value)?,
                 self.subquery(query)?
             ),
             ScalarKind::Subquery(query) => self.subquery(query)?,
@@ -226,7 +229,7 @@ impl<'a> TranslationScope<'a> {
         }
     }
 
-    /// For positions where nothing else tells the type of a literal.
+    /// Translates an expression for a context that does not determine the type of a literal.
     pub(crate) fn value(&self, scalar: &Scalar) -> EmitResult<String> {
         let sql = self.scalar(scalar)?;
         let is_untyped = matches!(scalar.kind, ScalarKind::Literal(_)) && !sql.starts_with("cast(");
@@ -237,7 +240,8 @@ impl<'a> TranslationScope<'a> {
         }
     }
 
-    /// For positions where another operand tells the type, so that a number needs no cast.
+    /// Translates an expression whose type another operand determines, so that a number needs no
+    /// cast.
     fn operand(&self, scalar: &Scalar) -> EmitResult<String> {
         match constant(scalar) {
             Some(text) if scalar.ty.is_integer() && text.parse::<u16>().is_ok() => {
@@ -248,34 +252,37 @@ impl<'a> TranslationScope<'a> {
     }
 
     fn typed(&self, sql: &str, ty: &DataType) -> EmitResult<String> {
-        Ok(self.dialect.fit(
+        Ok(self.dialect.check_overflow(
             format!("cast({} as {})", bare(sql), self.dialect.type_name(ty)?),
             ty,
         ))
     }
 
-    /// A value that is compared with others, for equality or by order.
-    fn compared(&self, scalar: &Scalar, by_order: bool) -> EmitResult<String> {
+    /// Translates an operand of an equality comparison.
+    fn equality_operand(&self, scalar: &Scalar) -> EmitResult<String> {
         if is_nested(&scalar.ty) {
             return Err(Unsupported::new("a comparison of lists or structs"));
         }
-        let sql = self.value(scalar)?;
-        Ok(if by_order && scalar.ty.is_textual() {
-            self.dialect.by_code_points(sql)
+        self.value(scalar)
+    }
+
+    /// Translates an operand of an ordering comparison, or a sort key.
+    fn ordered_operand(&self, scalar: &Scalar) -> EmitResult<String> {
+        let sql = self.equality_operand(scalar)?;
+        if scalar.ty.is_textual() {
+            Ok(self.dialect.collate_by_code_point(sql))
         } else {
-            sql
-        })
+            Ok(sql)
+        }
     }
 
     fn sort_keys(&self, keys: &[SortKey]) -> EmitResult<String> {
         let key = |key: &SortKey| {
-            let (direction, nulls) = (
-                if key.ascending { "" } else { " desc" },
-                if key.nulls_first { "first" } else { "last" },
-            );
+            let direction = if key.ascending { "" } else { " desc" };
+            let nulls = if key.nulls_first { "first" } else { "last" };
             Ok(format!(
                 "{}{direction} nulls {nulls}",
-                self.compared(&key.value, true)?
+                self.ordered_operand(&key.value)?
             ))
         };
         Ok(keys
@@ -288,11 +295,12 @@ impl<'a> TranslationScope<'a> {
     fn binary(&self, left: &Scalar, op: &str, right: &Scalar, ty: &DataType) -> EmitResult<String> {
         match op {
             "=" | "!=" | "<" | "<=" | ">" | ">=" | "is distinct from" | "is not distinct from" => {
-                Ok(format!(
-                    "({} {op} {})",
-                    self.compared(left, op.starts_with(['<', '>']))?,
-                    self.operand(right)?
-                ))
+                let left = if op.starts_with(['<', '>']) {
+                    self.ordered_operand(left)?
+                } else {
+                    self.equality_operand(left)?
+                };
+                Ok(format!("({left} {op} {})", self.operand(right)?))
             }
             "||" if left.ty.is_textual() && right.ty.is_textual() => Ok(format!(
                 "({} || {})",
@@ -344,14 +352,12 @@ impl<'a> TranslationScope<'a> {
         right: &Scalar,
         ty: &DataType,
     ) -> EmitResult<String> {
-        let (a, b) = (
-            self.scalar(left)?,
-            if *ty == DataType::Int64 {
-                self.operand(right)?
-            } else {
-                self.scalar(right)?
-            },
-        );
+        let a = self.scalar(left)?;
+        let b = if *ty == DataType::Int64 {
+            self.operand(right)?
+        } else {
+            self.scalar(right)?
+        };
 
         match (ty, op) {
             (DataType::Decimal { scale: places, .. }, "/") => self.typed(
@@ -381,8 +387,10 @@ impl<'a> TranslationScope<'a> {
             (DataType::Float32 | DataType::Float64, "%") | (DataType::UInt64, "/") => {
                 Err(Unsupported::new(format!("`{op}` for the type `{ty}`")))
             }
-            (_, "/") => Ok(self.dialect.fit(self.dialect.divide_whole(&a, &b), ty)),
-            _ => Ok(self.dialect.fit(format!("({a} {op} {b})"), ty)),
+            (_, "/") => Ok(self
+                .dialect
+                .check_overflow(self.dialect.divide_integers(&a, &b), ty)),
+            _ => Ok(self.dialect.check_overflow(format!("({a} {op} {b})"), ty)),
         }
     }
 

@@ -8,7 +8,7 @@ use regex_syntax::hir::{Class, Hir, HirKind, Look};
 /// The largest number in `{…}` that PostgreSQL accepts.
 const MAX_REPETITIONS: u32 = 255;
 
-/// Whether a part of `text` matches a pattern in Runi's syntax.
+/// Whether any substring of `text` matches a pattern in Runi's syntax.
 pub(crate) fn matches(
     dialect: &dyn ScriptDialect,
     text: &str,
@@ -41,7 +41,7 @@ pub(super) fn replace(
         .build()
         .parse(pattern)
         .map_err(|_| rejected())?;
-    // The engines also differ in where they go on after an empty match.
+    // The engines also differ in where they resume after an empty match.
     if !has_one_match(&hir) || flags.contains('g') && hir.properties().minimum_len() == Some(0) {
         return Err(rejected());
     }
@@ -57,10 +57,8 @@ pub(super) fn replace(
         return Err(Unsupported::new(format!("the replacement `{replacement}`")));
     }
 
-    let (pattern, all) = (
-        write(dialect, &hir, true).ok_or_else(rejected)?,
-        if flags.contains('g') { ", 'g'" } else { "" },
-    );
+    let pattern = write(dialect, &hir, true).ok_or_else(rejected)?;
+    let all = if flags.contains('g') { ", 'g'" } else { "" };
     Ok(format!(
         "regexp_replace({text}, {}, {}{all})",
         quote::text(&pattern),

@@ -26,7 +26,7 @@ pub(crate) enum SelectClause {
 
 #[derive(Default)]
 struct DialectSelect {
-    /// The last clause that it has.
+    /// The last clause added so far.
     last: SelectClause,
     columns: Vec<String>,
     distinct: bool,
@@ -40,6 +40,15 @@ struct DialectSelect {
 }
 
 impl DialectSelect {
+    /// The list that new conditions belong to: `having` after a grouping, otherwise `where`.
+    fn conditions_mut(&mut self) -> &mut Vec<String> {
+        if self.last == SelectClause::Group {
+            &mut self.having
+        } else {
+            &mut self.filters
+        }
+    }
+
     fn sql(&self, names: &[String]) -> String {
         let clause = |word: &str, parts: &[String]| {
             if parts.is_empty() {
@@ -55,10 +64,8 @@ impl DialectSelect {
             .zip(names)
             .map(|(sql, name)| item(bare(sql), name))
             .collect();
-        let (filters, having) = (
-            clause("where", &self.filters),
-            clause("having", &self.having),
-        );
+        let filters = clause("where", &self.filters);
+        let having = clause("having", &self.having);
 
         format!(
             "{}{filters}{}{having}{}",
@@ -113,7 +120,8 @@ fn unique_names(relation: &Relation) -> Vec<String> {
         .collect()
 }
 
-/// The parts of a condition that cannot fail. On their own, the database can use them to join.
+/// The infallible conjuncts of a condition. Emitted separately, they can be used as join
+/// conditions.
 fn safe_parts(condition: &Scalar) -> Vec<Scalar> {
     parts(condition, "and")
         .into_iter()
@@ -170,7 +178,7 @@ impl TranslationScope<'_> {
     }
 
     /// A `select` without clauses after `last`.
-    fn up_to(&self, relation: &Relation, last: SelectClause) -> EmitResult<DialectSelect> {
+    fn select_up_to(&self, relation: &Relation, last: SelectClause) -> EmitResult<DialectSelect> {
         let select = self.select(relation)?;
         let lacks_table = last <= SelectClause::Join && select.from.is_empty();
         Ok(if select.last > last || lacks_table {
@@ -242,7 +250,7 @@ impl TranslationScope<'_> {
             RelationKind::Filter(input, condition) => self.filter(input, condition)?,
             RelationKind::Group(input, keys, aggregates) => self.group(input, keys, aggregates)?,
             RelationKind::Window(input, functions) => {
-                let mut select = self.up_to(input, SelectClause::Group)?;
+                let mut select = self.select_up_to(input, SelectClause::Group)?;
                 let added = self.values(&select.columns, functions)?;
                 select.columns.extend(added);
                 DialectSelect {
@@ -256,10 +264,10 @@ impl TranslationScope<'_> {
             RelationKind::Distinct(input) => DialectSelect {
                 last: SelectClause::Distinct,
                 distinct: true,
-                ..self.up_to(input, SelectClause::Columns)?
+                ..self.select_up_to(input, SelectClause::Columns)?
             },
             RelationKind::Sort(input, keys) => {
-                let select = self.up_to(input, SelectClause::Columns)?;
+                let select = self.select_up_to(input, SelectClause::Columns)?;
                 let end = format!(
                     "\norder by {}",
                     TranslationScope {
@@ -275,7 +283,7 @@ impl TranslationScope<'_> {
                 }
             }
             RelationKind::Limit(input, skip, fetch) => {
-                let mut select = self.up_to(input, SelectClause::Order)?;
+                let mut select = self.select_up_to(input, SelectClause::Order)?;
                 select
                     .end
                     .extend(fetch.map(|fetch| format!("\nlimit {fetch}")));
@@ -291,17 +299,12 @@ impl TranslationScope<'_> {
     }
 
     fn filter(&self, input: &Relation, condition: &Scalar) -> EmitResult<DialectSelect> {
-        let mut select = self.up_to(input, SelectClause::Group)?;
+        let mut select = self.select_up_to(input, SelectClause::Group)?;
         if condition.can_fail {
             // The offset keeps the database from evaluating the condition in rows that joins and
             // other conditions remove.
             let safe = self.values(&select.columns, &safe_parts(condition))?;
-            if select.last == SelectClause::Group {
-                &mut select.having
-            } else {
-                &mut select.filters
-            }
-            .extend(safe);
+            select.conditions_mut().extend(safe);
             select = self.nested(
                 &DialectSelect {
                     end: "\noffset 0".to_owned(),
@@ -317,12 +320,7 @@ impl TranslationScope<'_> {
             ..*self
         }
         .scalar(condition)?;
-        if select.last == SelectClause::Group {
-            &mut select.having
-        } else {
-            &mut select.filters
-        }
-        .push(condition);
+        select.conditions_mut().push(condition);
 
         Ok(DialectSelect {
             last: select.last.max(SelectClause::Where),
@@ -336,7 +334,7 @@ impl TranslationScope<'_> {
         keys: &[Scalar],
         aggregates: &[Scalar],
     ) -> EmitResult<DialectSelect> {
-        let select = self.up_to(input, SelectClause::Where)?;
+        let select = self.select_up_to(input, SelectClause::Where)?;
         let mut columns = self.values(&select.columns, keys)?;
         let group = if columns.is_empty() {
             String::new()
@@ -345,8 +343,8 @@ impl TranslationScope<'_> {
         };
         columns.extend(self.values(&select.columns, aggregates)?);
 
-        // Without keys, only an aggregate among the columns makes one row of all. So these must not
-        // be replaced.
+        // Without keys, only an aggregate in the select list collapses the rows, so the list must
+        // not be replaced.
         Ok(DialectSelect {
             last: if keys.is_empty() {
                 SelectClause::Columns
@@ -388,16 +386,14 @@ impl TranslationScope<'_> {
         );
 
         if kind == JoinKind::Full
-            && !self.dialect.joins_on_anything()
+            && !self.dialect.supports_non_equi_full_join()
             && !all.iter().any(is_equality)
         {
             return Err(Unsupported::new("a `full join` without an equality"));
         }
 
-        let (mut left, right) = (
-            self.up_to(left, SelectClause::Join)?,
-            self.up_to(right, SelectClause::Table)?,
-        );
+        let mut left = self.select_up_to(left, SelectClause::Join)?;
+        let right = self.select_up_to(right, SelectClause::Table)?;
         let columns = [left.columns.as_slice(), &right.columns].concat();
         let on = all_of(&self.values(&columns, &all)?);
 

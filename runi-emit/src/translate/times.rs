@@ -1,5 +1,5 @@
-//! Dates and times as text. The databases have other formats and guess more, so the text is built
-//! and taken apart piece by piece.
+//! Formats and parses dates and times. The databases use other format strings and parse leniently,
+//! so this is done field by field.
 
 use super::matches;
 use crate::dialect::ScriptDialect;
@@ -9,7 +9,11 @@ use crate::{EmitResult, Unsupported};
 const MONTHS: &str =
     "January,February,March,April,May,June,July,August,September,October,November,December";
 const DAYS: &str = "Monday,Tuesday,Wednesday,Thursday,Friday,Saturday,Sunday";
-const TIMESTAMP: &str = r"^[0-9]{4}-[0-9]{2}-[0-9]{2}([Tt ]([01][0-9]|2[0-3])(:[0-5][0-9]:[0-5][0-9](\.[0-9]+)?|[0-5][0-9][0-5][0-9])([Zz]| *(UTC|[+-][0-9]{2}(:?[0-5][0-9])?))?)?$";
+const TIMESTAMP: &str = concat!(
+    "^[0-9]{4}-[0-9]{2}-[0-9]{2}",
+    r"([Tt ]([01][0-9]|2[0-3])(:[0-5][0-9]:[0-5][0-9](\.[0-9]+)?|[0-5][0-9][0-5][0-9])",
+    "([Zz]| *(UTC|[+-][0-9]{2}(:?[0-5][0-9])?))?)?$"
+);
 
 fn part(time: &str, part: &str) -> String {
     format!("cast(floor(date_part('{part}', {time})) as integer)")
@@ -20,7 +24,7 @@ fn padded(number: &str, digits: u8) -> String {
 }
 
 /// `to_char`.
-pub(super) fn formatted(time: &str, format: &str) -> EmitResult<String> {
+pub(super) fn format_time(time: &str, format: &str) -> EmitResult<String> {
     let time = format!("cast({time} as timestamp)");
     let number = |name: &str, digits: u8| padded(&part(&time, name), digits);
     let word =
@@ -46,8 +50,8 @@ pub(super) fn formatted(time: &str, format: &str) -> EmitResult<String> {
             'b' => format!("left({}, 3)", word(MONTHS, "month")),
             'A' => word(DAYS, "isodow"),
             'a' => format!("left({}, 3)", word(DAYS, "isodow")),
-            'F' => formatted(&time, "%Y-%m-%d")?,
-            'T' => formatted(&time, "%H:%M:%S")?,
+            'F' => format_time(&time, "%Y-%m-%d")?,
+            'T' => format_time(&time, "%H:%M:%S")?,
             '%' => text("%"),
             _ => return Err(rejected()),
         });
@@ -61,17 +65,17 @@ pub(super) fn formatted(time: &str, format: &str) -> EmitResult<String> {
     ))
 }
 
-/// ISO 8601, with none, three or six digits after the second.
+/// Formats a timestamp as ISO 8601, with 0, 3 or 6 fractional digits.
 pub(super) fn timestamp_text(time: &str, has_zone: bool) -> EmitResult<String> {
     let fraction = padded(&format!("{} % 1000000", part(time, "microseconds")), 6);
     let zone = if has_zone { " || 'Z'" } else { "" };
     Ok(format!(
         r"({} || regexp_replace('.' || {fraction}, '\.000000$|000$', ''){zone})",
-        formatted(time, "%FT%T")?
+        format_time(time, "%FT%T")?
     ))
 }
 
-/// Null if the text is not a timestamp. Digits after the sixth are cut off.
+/// Parses a timestamp, yielding null if it is invalid. The fraction is truncated to microseconds.
 pub(super) fn instant(dialect: &dyn ScriptDialect, value: &str) -> EmitResult<String> {
     let with_colons = format!(
         r"regexp_replace(replace({value}, 'UTC', 'Z'), '^(.{{11}})([0-9]{{2}})([0-9]{{2}})', '\1\2:\3:')"
@@ -85,27 +89,29 @@ pub(super) fn instant(dialect: &dyn ScriptDialect, value: &str) -> EmitResult<St
     ))
 }
 
-/// Null if the text is not a date or a timestamp.
+/// Parses a date or a timestamp as a date, yielding null if it is invalid.
 pub(super) fn date(dialect: &dyn ScriptDialect, value: &str) -> EmitResult<String> {
     Ok(format!(
         "case when {} then {} when {} then {} else cast({} as date) end",
         matches(dialect, value, "^[0-9]{4}-[0-9]{1,2}-[0-9]{1,2}$")?,
         dialect.try_cast(value, "date"),
         matches(dialect, value, "^[0-9]{8}$")?,
-        date_in(dialect, value, "%Y%m%d")?,
+        parse_date_with_format(dialect, value, "%Y%m%d")?,
         instant(dialect, value)?
     ))
 }
 
-/// Null if the text is not a date in a format that has a year, a month, a day, and punctuation.
-pub(super) fn date_in(
+/// Parses a date in a format that consists of a year, a month, a day and punctuation, yielding null
+/// if it is invalid.
+pub(super) fn parse_date_with_format(
     dialect: &dyn ScriptDialect,
     value: &str,
     format: &str,
 ) -> EmitResult<String> {
     let rejected = || Unsupported::new(format!("the format `{format}`"));
-    let (mut pattern, mut fields, mut characters) =
-        ("^".to_owned(), Vec::new(), format.chars().peekable());
+    let mut pattern = "^".to_owned();
+    let mut fields = Vec::new();
+    let mut characters = format.chars().peekable();
 
     while let Some(character) = characters.next() {
         match character {
@@ -160,11 +166,9 @@ pub(super) fn bin(time: &str, interval: &str) -> Option<String> {
         .checked_mul(DAY)?
         .checked_add(micros.parse().ok()?)
         .filter(|length| *length > 0)?;
-    let (hour, minute, micros) = (
-        part(time, "hour"),
-        part(time, "minute"),
-        part(time, "microseconds"),
-    );
+    let hour = part(time, "hour");
+    let minute = part(time, "minute");
+    let micros = part(time, "microseconds");
     let since = format!(
         "(cast({time} as date) - date '1970-01-01') * {DAY} + cast({hour} * 60 + {minute} as \
          bigint) * 60000000 + {micros}"

@@ -170,16 +170,16 @@ impl Run {
                 continue;
             }
             *keep = false;
-            let origin = rows.origin.as_ref().map(|(records, indexes)| (records, &records.places[indexes[row]]));
+            let origin = rows.origin.as_ref().map(|(records, indexes)| (records, &records.originals[indexes[row]]));
             let record = match origin {
-                Some((records, place)) => records.show(place, &rows.hidden)?,
+                Some((records, original)) => records.show(original, &rows.hidden)?,
                 None => show(before.filter(|(_, applies)| applies[row]).map_or(&rows.batch, |(batch, _)| batch), row, &rows.hidden)?,
             };
-            let (source, place) = origin.map(|(records, place)| (records.source, place)).unzip();
+            let (source, original) = origin.map(|(records, original)| (records.source, original)).unzip();
             self.quarantine.push(json!({
                 "run_id": self.id, "scenario": self.title, "stage": stage, "rules": rules, "titles": rules, "errors": [],
-                "contract": contract, "source": source, "file": place.map(|place| &*place.file), "row": place.map(|place| place.row),
-                "line": place.and_then(|place| place.line()), "record": record,
+                "contract": contract, "source": source, "file": original.map(|original| &*original.file), "row": original.map(|original| original.row),
+                "line": original.and_then(|original| original.line()), "record": record,
             }));
         }
         let passed = keep.iter().filter(|keep| **keep).count();

@@ -63,7 +63,7 @@ impl Source {
 /// The records of a source, as they were read.
 pub(crate) struct Records {
     pub source: &'static str,
-    pub places: Vec<Place>,
+    pub originals: Vec<OriginalRecord>,
     fields: Vec<&'static str>,
     hidden: Vec<String>,
     /// Whether malformed records are not shown. They can also have sensitive cells that only other contracts declare.
@@ -71,7 +71,7 @@ pub(crate) struct Records {
     is_json: bool,
 }
 
-pub(crate) struct Place {
+pub(crate) struct OriginalRecord {
     pub file: Rc<str>,
     /// The number of the record in its file, counted from 1.
     pub row: usize,
@@ -83,7 +83,7 @@ enum Content {
     Typed(Rc<RecordBatch>, usize),
 }
 
-impl Place {
+impl OriginalRecord {
     pub fn line(&self) -> Option<usize> {
         if let Content::Text(record) = &self.content { Some(record.line) } else { None }
     }
@@ -95,10 +95,10 @@ impl Place {
 
 impl Records {
     /// A record as JSON, without the cells that are sensitive in the source or in a later stage.
-    pub fn show(&self, place: &Place, hidden_in_stage: &[String]) -> Result<String> {
+    pub fn show(&self, original: &OriginalRecord, hidden_in_stage: &[String]) -> Result<String> {
         let mut members = Vec::new();
         for (index, field) in self.fields.iter().enumerate() {
-            let cell = match &place.content {
+            let cell = match &original.content {
                 Content::Text(Record { cells: Err(text), .. }) => {
                     return Ok(if self.withholds { WITHHELD.to_owned() } else { json!({ "raw": text }).to_string() });
                 }
@@ -131,14 +131,14 @@ impl Run {
     pub fn read(&mut self, source: &Source, contract: &Contract) -> Result<()> {
         let fields = contract.fields.iter().map(|(name, _)| *name).collect();
         let is_json = matches!(source.format, Format::Json(_));
-        let mut records = Records { source: source.name, places: Vec::new(), fields, hidden: Vec::new(), withholds: true, is_json };
+        let mut records = Records { source: source.name, originals: Vec::new(), fields, hidden: Vec::new(), withholds: true, is_json };
         let mut columns: Vec<Column> =
             contract.fields.iter().map(|(_, ty)| Column { parts: vec![new_empty_array(ty)], present: Vec::new() }).collect();
         for file in source.files().with_context(|| format!("cannot read `{}`", source.path))? {
             self.read_file(&file, source, contract, &mut records, &mut columns).with_context(|| format!("cannot read `{file}`"))?;
         }
 
-        let count = records.places.len();
+        let count = records.originals.len();
         let whole = |column: &Column| concat(&column.parts.iter().map(AsRef::as_ref).collect::<Vec<_>>());
         let values = records.fields.iter().zip(&columns).map(|(name, column)| Ok(((*name).to_owned(), whole(column)?)));
         let batch = rows::batch(values.collect::<Result<_>>()?, count)?;
@@ -146,7 +146,7 @@ impl Run {
         records.withholds = hidden.is_some();
         let hidden = hidden.unwrap_or_default();
         records.hidden.clone_from(&hidden);
-        let malformed: Vec<bool> = records.places.iter().map(Place::is_malformed).collect();
+        let malformed: Vec<bool> = records.originals.iter().map(OriginalRecord::is_malformed).collect();
         let rows = Rows { batch, origin: Some((Rc::new(records), (0..count).collect())), hidden };
         let present: Vec<Vec<bool>> = columns.into_iter().map(|column| column.present).collect();
         let broken = contract.check(self, &rows, Some(&present), vec![Broken::new("malformed", OnFail::Quarantine, malformed)])?;
@@ -179,7 +179,7 @@ impl Run {
             batches.into_iter().map(Rc::new).flat_map(|batch| (0..batch.num_rows()).map(move |row| Content::Typed(Rc::clone(&batch), row)));
         let file = Rc::from(file);
         let contents = texts.into_iter().map(Content::Text).chain(typed);
-        records.places.extend(contents.zip(1..).map(|(content, row)| Place { file: Rc::clone(&file), row, content }));
+        records.originals.extend(contents.zip(1..).map(|(content, row)| OriginalRecord { file: Rc::clone(&file), row, content }));
         Ok(())
     }
 }

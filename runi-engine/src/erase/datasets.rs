@@ -1,4 +1,4 @@
-//! All sources and outputs of a workspace, and where their columns come from.
+//! The sources and outputs of a workspace, with their column lineage.
 
 use super::flow::{ColumnId, ValueFlow, ValueFlows, trace};
 use runi_model::contract::{Contract, Mask};
@@ -6,24 +6,24 @@ use runi_model::glob::{matcher, parents, trim_path};
 use runi_model::ir::{DataLocation, Pipeline, RowRoute, SinkColumn, SinkNode, SourceNode};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The mask `hash` or `tokenise`.
+/// A `hash` or `tokenise` mask.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct KeyedMask {
     pub(super) mask: Mask,
     pub(super) category: Option<String>,
-    /// The reference of the secret.
+    /// The secret reference.
     pub(super) key: String,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct EncryptionMask {
-    /// The reference of the secret.
+    /// The secret reference.
     pub(super) key: String,
     pub(super) contract: String,
     pub(super) field: String,
 }
 
-/// The masks that a value has passed, in this order.
+/// The masks applied to a value, in order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct MaskChain {
     pub(super) keyed: Vec<KeyedMask>,
@@ -32,10 +32,10 @@ pub(super) struct MaskChain {
 
 #[derive(Debug, Clone)]
 pub(super) struct ErasureColumn {
-    /// Its origins are columns of other datasets. The other facts are about the whole way from the
-    /// first source.
+    /// `origins` are the direct upstream columns. The flags cover the whole lineage, back to the
+    /// original source.
     pub(super) flow: ValueFlow,
-    /// `None` if no key tells which value a cell has.
+    /// `None` if the masked value cannot be matched, even with a key.
     pub(super) form: Option<MaskChain>,
 }
 
@@ -45,7 +45,7 @@ pub(super) struct ErasureDataset<'a> {
     pub(super) location: DataLocation,
     /// `None` if no scenario writes it.
     pub(super) sink: Option<&'a SinkNode>,
-    /// Those of its sinks and of the sources that read it.
+    /// The contracts of the sinks that write it and the sources that read it.
     pub(super) contracts: Vec<&'a Contract>,
     pub(super) columns: BTreeMap<String, ErasureColumn>,
 }
@@ -58,8 +58,8 @@ pub(super) struct ErasureDatasets<'a> {
 }
 
 impl<'a> ErasureDatasets<'a> {
-    /// The writers of a dataset must come before its readers.
-    pub(super) fn of(pipelines: &'a [Pipeline]) -> Self {
+    /// Traces `pipelines`, which must be in dependency order.
+    pub(super) fn new(pipelines: &'a [Pipeline]) -> Self {
         let mut found = Self {
             all: Vec::new(),
             scenarios: Vec::new(),
@@ -93,7 +93,7 @@ impl<'a> ErasureDatasets<'a> {
     }
 
     /// The columns for a field of a contract.
-    pub(super) fn of_field(&self, contract: &str, field: &str) -> Vec<ColumnId> {
+    pub(super) fn field_columns(&self, contract: &str, field: &str) -> Vec<ColumnId> {
         let has = |dataset: &ErasureDataset<'_>| {
             dataset.columns.contains_key(field)
                 && dataset.contracts.iter().any(|own| own.name == contract)
@@ -114,7 +114,7 @@ impl<'a> ErasureDatasets<'a> {
             .collect()
     }
 
-    /// These columns, and all that are computed from them.
+    /// Extends `found` with all downstream columns.
     pub(super) fn downstream(&self, mut found: BTreeSet<ColumnId>) -> BTreeSet<ColumnId> {
         loop {
             let is_new = |(id, column): &(ColumnId, &ErasureColumn)| {
@@ -128,7 +128,7 @@ impl<'a> ErasureDatasets<'a> {
         }
     }
 
-    /// A column of a step, with what happened to its values in earlier scenarios.
+    /// Combines a step's column with its lineage through upstream scenarios.
     pub(super) fn resolve(&self, flow: &ValueFlow) -> ErasureColumn {
         let mut whole = flow.clone();
         let mut forms = Vec::new();
@@ -153,7 +153,7 @@ impl<'a> ErasureDatasets<'a> {
     }
 
     fn add_source(&mut self, source: &'a SourceNode) -> Vec<usize> {
-        // Its rows come from the other sources.
+        // Its rows originate from the other sources.
         if source.previous {
             return Vec::new();
         }
@@ -212,7 +212,7 @@ impl<'a> ErasureDatasets<'a> {
                 column.name.clone(),
                 ErasureColumn {
                     flow,
-                    form: form.and_then(|form| masked(form, pipeline, sink, column)),
+                    form: form.and_then(|form| apply_mask(form, pipeline, sink, column)),
                 },
             )
         };
@@ -249,7 +249,7 @@ impl<'a> ErasureDatasets<'a> {
     }
 }
 
-fn masked(
+fn apply_mask(
     mut form: MaskChain,
     pipeline: &Pipeline,
     sink: &SinkNode,

@@ -1,7 +1,7 @@
-//! Follows the columns of sources through the steps of a scenario.
+//! Traces source columns through the steps of a scenario.
 //!
-//! The lineage of a sink only says that a column is computed. An erasure has to know more:
-//! `lower(email)` still names the same person, but `id + 1` names another one.
+//! Sink lineage only records that a column is computed. Erasure needs more detail: `lower(email)`
+//! still identifies the same person, but `id + 1` identifies a different one.
 
 use runi_model::ir::{
     NodeKind, Pipeline, PipelineNode, QueryNode, RowAction, RowsNode, SourceNode,
@@ -11,23 +11,23 @@ use runi_model::sql::{Dependence, Influence, LineageCertainty, MaskSet, SqlEngin
 use runi_sql::DataFusionEngine;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The number of a dataset, and the name of its column.
+/// A dataset index and a column name.
 pub(super) type ColumnId = (usize, String);
 
 /// Where the values of a column come from.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ValueFlow {
     pub(super) origins: BTreeSet<ColumnId>,
-    /// Whether a cell can have another value than one of the origins.
+    /// Whether the value can differ from those of its origins.
     pub(super) is_computed: bool,
-    /// Whether the case of a text, or the spaces around it, may have changed.
+    /// Whether the string's case or surrounding whitespace may have changed.
     pub(super) is_cleaned: bool,
-    /// Whether a step has brought a text into lower or upper case.
+    /// Whether a step has converted the string to lower or upper case.
     pub(super) has_one_case: bool,
     pub(super) is_aggregated: bool,
     /// Whether the other cells of a row may come from another row.
     pub(super) is_joined: bool,
-    /// Whether that row may be one of the same dataset, as that of a manager is.
+    /// Whether that row may belong to the same dataset, as with an employee's manager.
     pub(super) is_self_joined: bool,
 }
 
@@ -50,8 +50,8 @@ impl ValueFlow {
             return;
         };
         self.merge(other);
-        // The privacy proof also accepts a text without its punctuation, but this could be that of
-        // another person.
+        // The privacy proof also accepts stripped punctuation, but the result could then identify a
+        // different person.
         let only_cleans = how.masks.has(MaskSet::PARTIAL)
             && !words(sql)
                 .iter()
@@ -71,8 +71,8 @@ impl ValueFlow {
         }
     }
 
-    /// For SQL that cannot be analysed.
-    fn of_all<'a>(flows: impl Iterator<Item = &'a Self>) -> Self {
+    /// A conservative union of `flows`, for SQL that cannot be analyzed.
+    fn union_of<'a>(flows: impl Iterator<Item = &'a Self>) -> Self {
         let mut all = Self {
             is_computed: true,
             ..Self::default()
@@ -82,7 +82,7 @@ impl ValueFlow {
     }
 }
 
-/// The columns of each node. `datasets` returns those that a source reads.
+/// Traces the columns of each node. `datasets` returns the datasets that a source reads.
 pub(super) fn trace<'a>(
     pipeline: &'a Pipeline,
     datasets: &mut dyn FnMut(&'a SourceNode) -> Vec<usize>,
@@ -105,10 +105,10 @@ pub(super) fn trace<'a>(
                 pipeline.nodes.get(rows.input.index()),
                 traced.get(rows.input.index()),
             ) {
-                (Some(input), Some(flows)) => of_rows(rows, input.schema.clone(), flows.clone()),
+                (Some(input), Some(flows)) => trace_rows(rows, input.schema.clone(), flows.clone()),
                 _ => ValueFlows::new(),
             },
-            NodeKind::Query(query) => of_query(node, query, pipeline, &traced),
+            NodeKind::Query(query) => trace_query(node, query, pipeline, &traced),
         };
         traced.push(flows);
     }
@@ -116,13 +116,13 @@ pub(super) fn trace<'a>(
     traced
 }
 
-fn of_rows(step: &RowsNode, mut schema: Schema, mut flows: ValueFlows) -> ValueFlows {
+fn trace_rows(step: &RowsNode, mut schema: Schema, mut flows: ValueFlows) -> ValueFlows {
     for action in &step.actions {
         match action {
             RowAction::Assign(assignments) => {
                 let (input, before) = (schema.clone(), flows.clone());
                 for (name, sql) in assignments {
-                    // Rows that the guards do not choose keep their value.
+                    // Rows that do not match the guards keep their value.
                     let mut flow = before
                         .get(name)
                         .filter(|_| !step.when.is_empty())
@@ -141,7 +141,7 @@ fn of_rows(step: &RowsNode, mut schema: Schema, mut flows: ValueFlows) -> ValueF
                                 nullable: true,
                             });
                         }
-                        Err(_) => flow = ValueFlow::of_all(before.values()),
+                        Err(_) => flow = ValueFlow::union_of(before.values()),
                     }
                     flows.insert(name.clone(), flow);
                 }
@@ -174,7 +174,7 @@ fn of_rows(step: &RowsNode, mut schema: Schema, mut flows: ValueFlows) -> ValueF
     flows
 }
 
-fn of_query(
+fn trace_query(
     node: &PipelineNode,
     query: &QueryNode,
     pipeline: &Pipeline,
@@ -240,7 +240,7 @@ fn of_query(
                     );
                 }
             }
-            None => flow.merge(&ValueFlow::of_all(
+            None => flow.merge(&ValueFlow::union_of(
                 views.values().flat_map(|flows| flows.values()),
             )),
         }
@@ -250,7 +250,8 @@ fn of_query(
     node.schema.names().map(flow).collect()
 }
 
-/// `orders.id` is one word, so a view is only counted where it is read.
+/// Splits SQL into lowercase words. `orders.id` is one word, so a view is only counted where it is
+/// scanned.
 fn words(sql: &str) -> Vec<String> {
     sql.split(|c: char| !c.is_alphanumeric() && c != '_' && c != '.')
         .filter(|word| !word.is_empty())

@@ -1,9 +1,9 @@
-//! Decides for each row whether it is the person's.
+//! Matches rows against the data subject's identifiers.
 
 use super::datasets::EncryptionMask;
-use super::person::{DataSubject, KnownIdentifier, canonical_text};
 use super::report::ErasureTargetKind;
 use super::roles::SUBJECT;
+use super::subject::{DataSubject, KnownIdentifier, canonical_text};
 use super::targets::{ErasureTarget, SearchLayout, SearchedColumn};
 use crate::error::EngineError;
 use crate::mask::{EncryptionKey, decrypt, looks_masked};
@@ -21,38 +21,39 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// The columns of a quarantine that tell whose a record is.
-const OF_QUARANTINES: [&str; 4] = ["scenario", "stage", "source", "record"];
+/// The quarantine columns that are needed to attribute a record.
+const QUARANTINE_COLUMNS: [&str; 4] = ["scenario", "stage", "source", "record"];
 
-/// Finds the rows of a person in one target.
+/// Finds the data subject's rows in one target.
 pub struct SubjectMatcher {
     layouts: BTreeMap<(String, String), ColumnMatchers>,
     is_quarantine: bool,
-    /// The texts that are searched in records which could not be read, in lower case.
+    /// Lowercase strings to search for in unparsable records.
     in_raw_text: Vec<String>,
     /// The name of the subject's field, and its values.
     in_field: (String, Vec<String>),
     interrupt: Arc<AtomicBool>,
-    pub(super) seen: MatchObservations,
+    pub(super) observations: MatchObservations,
 }
 
-/// What a matcher has noticed in the rows.
+/// Facts that a matcher collects while it scans rows.
 #[derive(Default)]
 pub(super) struct MatchObservations {
-    /// Further values in the person's rows.
+    /// Additional identifiers found in the subject's rows.
     pub(super) learned: HashSet<KnownIdentifier>,
-    /// Known keys that are in rows which may be of somebody else.
-    pub(super) doubted: HashSet<KnownIdentifier>,
-    /// The contracts of rows that only mention the person.
+    /// Known keys that also occur in rows that may belong to another person.
+    pub(super) ambiguous_keys: HashSet<KnownIdentifier>,
+    /// The contracts of rows that only mention the subject.
     pub(super) mentioned_by: BTreeSet<String>,
-    /// The contracts that the person's rows are joined with.
+    /// The contracts that the subject's rows are joined with.
     pub(super) others: BTreeSet<String>,
-    /// Whether a row has a key of the person, but another value, or none, in the field of the
-    /// subject.
-    pub(super) has_stranger: bool,
+    /// Whether a row has one of the subject's keys, but a different or null value in the subject
+    /// field.
+    pub(super) has_other_subject: bool,
     /// Whether a cell was encrypted with another key.
     pub(super) has_unreadable: bool,
-    /// The columns and stages with the person that the scenarios do not have any more, as phrases.
+    /// Descriptions of columns and stages that contain the subject, but were removed from their
+    /// scenarios.
     pub(super) outdated: BTreeSet<String>,
 }
 
@@ -73,7 +74,7 @@ struct ColumnMatcher {
     ty: DataType,
     depth: usize,
     texts: HashMap<String, Vec<KnownIdentifier>>,
-    doubtful: HashSet<KnownIdentifier>,
+    ambiguous: HashSet<KnownIdentifier>,
     key: Option<EncryptionKey>,
 }
 
@@ -82,11 +83,11 @@ impl SubjectMatcher {
     /// When the key of a mask is missing.
     pub(super) fn new(
         target: &ErasureTarget<'_>,
-        person: &DataSubject<'_>,
+        data_subject: &DataSubject<'_>,
         options: &RunOptions,
     ) -> Result<Self, EngineError> {
         let test = |column: &SearchedColumn| {
-            let identifier = person.identifiers.get(column.role.identifier);
+            let identifier = data_subject.identifiers.get(column.role.identifier);
             let (ty, depth) = identifier.map_or((DataType::String, 0), |identifier| {
                 (identifier.ty.clone(), identifier.depth)
             });
@@ -96,13 +97,14 @@ impl SubjectMatcher {
                 .as_ref()
                 .map(|encrypted| existing_key(&encrypted.key, &options.secrets, &options.root));
             let key = key.transpose()?.map(|secret| EncryptionKey::new(&secret));
-            let (texts, doubtful) = (person.texts_in(column, options)?, person.doubtful.clone());
+            let texts = data_subject.values_in(column, options)?;
+            let ambiguous = data_subject.ambiguous.clone();
             Ok(ColumnMatcher {
                 column: column.clone(),
                 ty,
                 depth,
                 texts,
-                doubtful,
+                ambiguous,
                 key,
             })
         };
@@ -124,25 +126,25 @@ impl SubjectMatcher {
         }
 
         // Any other value, such as a number, could also be in another cell.
-        let is_email = person
+        let is_email = data_subject
             .identifiers
             .get(SUBJECT)
             .is_some_and(|subject| subject.is_email);
-        let in_raw_text = person
+        let in_raw_text = data_subject
             .values(SUBJECT)
             .filter(|_| is_email)
             .map(|known| known.text.trim().to_lowercase())
             .collect();
 
         let is_quarantine = target.report.kind == ErasureTargetKind::Quarantine;
-        let field = person
+        let field = data_subject
             .identifiers
             .get(SUBJECT)
             .and_then(|subject| subject.name.rsplit('.').next())
             .unwrap_or_default();
         let in_field = (
             field.to_owned(),
-            person
+            data_subject
                 .values(SUBJECT)
                 .map(|known| known.text.clone())
                 .collect(),
@@ -154,16 +156,16 @@ impl SubjectMatcher {
             in_raw_text,
             in_field,
             interrupt: Arc::clone(&options.interrupt),
-            seen: MatchObservations::default(),
+            observations: MatchObservations::default(),
         })
     }
 
-    fn judge_record(&mut self, name: &(String, String), record: &str) -> RowOwnership {
+    fn classify_record(&mut self, name: &(String, String), record: &str) -> RowOwnership {
         let cells = json_records(record)
             .ok()
             .and_then(|records| records.into_iter().next())
             .unwrap_or_default();
-        let judge = |tests: &ColumnMatchers, seen: &mut MatchObservations| {
+        let classify = |tests: &ColumnMatchers, observations: &mut MatchObservations| {
             let cell = |test: &ColumnMatcher| {
                 let text = cells
                     .iter()
@@ -177,24 +179,23 @@ impl SubjectMatcher {
                     Some(text)
                 }
             };
-            tests.judge(tests.tests.iter().map(cell).collect(), false, seen)
+            tests.classify(tests.tests.iter().map(cell).collect(), false, observations)
         };
 
-        let verdict = self
-            .layouts
-            .get(name)
-            .map_or(RowOwnership::Other, |tests| judge(tests, &mut self.seen));
-        // The stage may have another name now.
+        let verdict = self.layouts.get(name).map_or(RowOwnership::Other, |tests| {
+            classify(tests, &mut self.observations)
+        });
+        // The stage may have been renamed.
         let mut alike = self
             .layouts
             .iter()
             .filter(|((scenario, _), _)| *scenario == name.0);
         if !self.layouts.contains_key(name)
             && alike.any(|(_, tests)| {
-                judge(tests, &mut MatchObservations::default()) != RowOwnership::Other
+                classify(tests, &mut MatchObservations::default()) != RowOwnership::Other
             })
         {
-            self.seen
+            self.observations
                 .outdated
                 .insert(format!("the records of `{}` in `{}`", name.1, name.0));
         }
@@ -216,7 +217,8 @@ impl SubjectMatcher {
         }
     }
 
-    /// `joann@example.com` is not `ann@example.com`.
+    /// Whether `text` contains the subject's email address as a whole word, so `joann@example.com`
+    /// does not match `ann@example.com`.
     pub(super) fn has_address(&self, text: &str) -> bool {
         let text = text.to_lowercase();
         text.split(|c: char| c.is_whitespace() || ",;|\"<>:".contains(c))
@@ -236,7 +238,7 @@ impl ErasureFilter for SubjectMatcher {
     fn needs(&self, name: &str) -> bool {
         let mut tests = self.layouts.values().flat_map(|tests| &tests.tests);
         if self.is_quarantine {
-            OF_QUARANTINES.contains(&name)
+            QUARANTINE_COLUMNS.contains(&name)
         } else {
             tests.any(|test| test.column.name == name)
         }
@@ -283,15 +285,15 @@ impl ErasureFilter for SubjectMatcher {
                             .iter()
                             .zip(&cells)
                             .any(|(test, cell)| is_subject(test) && is_null(test, cell));
-                        tests.judge(cells, lacks_subject, &mut self.seen)
+                        tests.classify(cells, lacks_subject, &mut self.observations)
                     }
                     None => {
-                        let [scenario, stage, source, record] = OF_QUARANTINES.map(cell);
+                        let [scenario, stage, source, record] = QUARANTINE_COLUMNS.map(cell);
                         let name = (
                             scenario?.unwrap_or_default(),
                             source?.or(stage?).unwrap_or_default(),
                         );
-                        self.judge_record(&name, &record?.unwrap_or_default())
+                        self.classify_record(&name, &record?.unwrap_or_default())
                     }
                 },
             );
@@ -310,7 +312,7 @@ impl ErasureFilter for SubjectMatcher {
                         || self.in_raw_text.contains(&text.trim().to_lowercase())
                 })
             {
-                self.seen
+                self.observations
                     .outdated
                     .insert(format!("the column `{}`", field.name()));
             }
@@ -330,10 +332,10 @@ impl ColumnMatcher {
         self.column.role.mentioned_by.is_none()
     }
 
-    /// The known values that a cell stands for.
+    /// The known identifiers that match a cell.
     fn find(&self, text: &str) -> &[KnownIdentifier] {
         let loosely = || {
-            if self.column.is_loose {
+            if self.column.ignores_formatting {
                 self.texts.get(&text.trim().to_lowercase())
             } else {
                 None
@@ -347,12 +349,12 @@ impl ColumnMatcher {
 }
 
 impl ColumnMatchers {
-    /// `lacks_subject` is whether the row has null in the field of the subject.
-    fn judge(
+    /// Determines who a row belongs to. `lacks_subject` is whether its subject field is null.
+    fn classify(
         &self,
         cells: Vec<Option<String>>,
         lacks_subject: bool,
-        seen: &mut MatchObservations,
+        observations: &mut MatchObservations,
     ) -> RowOwnership {
         let mut present = Vec::new();
         for (test, cell) in self.tests.iter().zip(cells) {
@@ -365,7 +367,7 @@ impl ColumnMatchers {
             ) = (&test.key, &test.column.form.encrypted)
             {
                 let Ok(plain) = decrypt(std::slice::from_ref(key), contract, field, &text) else {
-                    seen.has_unreadable = true;
+                    observations.has_unreadable = true;
                     continue;
                 };
                 text = plain;
@@ -387,26 +389,27 @@ impl ColumnMatchers {
             } else {
                 RowOwnership::Other
             };
-            seen.mentioned_by
+            observations
+                .mentioned_by
                 .extend(mentions.filter_map(|(test, ..)| test.column.role.mentioned_by.clone()));
             return verdict;
         };
 
-        // The number of an order does not outweigh its customer: the order can change hands, and
-        // the number can be used again.
-        let is_doubted = |(test, text, is_found): &(&ColumnMatcher, String, bool)| {
+        // The customer takes precedence over the order ID: orders can be transferred, and IDs
+        // reused.
+        let is_ambiguous = |(test, text, is_found): &(&ColumnMatcher, String, bool)| {
             test.depth < depth && !is_found
                 || test.depth == depth
                     && test
                         .find(text)
                         .iter()
-                        .any(|known| test.doubtful.contains(known))
+                        .any(|known| test.ambiguous.contains(known))
         };
-        if depth > 1 && own().any(is_doubted) {
+        if depth > 1 && own().any(is_ambiguous) {
             let keys = own()
                 .filter(|(test, ..)| test.column.is_reliable)
                 .flat_map(|(test, text, _)| test.find(text));
-            seen.doubted.extend(keys.cloned());
+            observations.ambiguous_keys.extend(keys.cloned());
             return RowOwnership::Shared;
         }
 
@@ -416,35 +419,37 @@ impl ColumnMatchers {
         if !self.layout.others.is_empty()
             || found().any(|test| differs(test.column.role.identifier))
         {
-            seen.others.extend(self.layout.others.iter().cloned());
+            observations
+                .others
+                .extend(self.layout.others.iter().cloned());
             return RowOwnership::Shared;
         }
 
-        // A join can put the person beside a row of somebody else.
+        // A join can combine the subject's row with another person's.
         if let Some(contract) = self
             .layout
             .joined
             .as_ref()
             .filter(|_| own().any(|(.., is_found)| !is_found))
         {
-            seen.others.insert(contract.clone());
+            observations.others.insert(contract.clone());
             return RowOwnership::Shared;
         }
 
-        seen.has_stranger |= depth == 1
+        observations.has_other_subject |= depth == 1
             && (lacks_subject || differs(SUBJECT))
             && own().all(|(test, ..)| test.column.is_reliable);
-        // An order of the person does not make its other references theirs.
+        // Owning an order does not make the rows that it references the subject's own.
         for (test, text, _) in own().filter(|(test, text, _)| {
             test.column.is_reliable && test.depth >= depth && !text.trim().is_empty()
         }) {
-            // The row may be older than the last masks of its column.
+            // The row may predate the most recent masks on its column.
             let mut keyed = test.column.form.keyed.clone();
             while keyed
                 .pop_if(|last| !looks_masked(text.as_bytes(), last.mask == Mask::Hash))
                 .is_some()
             {}
-            seen.learned.insert(KnownIdentifier {
+            observations.learned.insert(KnownIdentifier {
                 identifier: test.column.role.identifier,
                 keyed,
                 text: text.clone(),

@@ -1,4 +1,14 @@
-//! Removes the rows of one person from all outputs and quarantines.
+//! Erases a data subject's rows from all outputs and quarantines (the GDPR right to erasure).
+//!
+//! - `flow` and `datasets` trace the lineage of every output column, and the masks applied to it.
+//! - `roles` and `targets` determine which columns identify the subject of a row.
+//! - `subject` and `matcher` hold the subject's identifiers, and match rows against them.
+//! - `stores` searches files and tables, and deletes rows.
+//! - `report` lists what was deleted, and what could not be reached.
+//!
+//! The search runs to a fixpoint, until no target reveals another of the subject's keys. Only then
+//! are rows deleted. Targets that reveal keys are erased last, so an interrupted erasure can be
+//! retried.
 //!
 //! ```text
 //! flow, datasets   where the columns of all outputs come from, and which masks they have passed
@@ -14,10 +24,10 @@
 mod datasets;
 mod flow;
 mod matcher;
-mod person;
 mod report;
 mod roles;
 mod stores;
+mod subject;
 mod targets;
 
 pub use matcher::SubjectMatcher;
@@ -27,7 +37,6 @@ use crate::error::EngineError;
 use crate::run::{RunOptions, rewrites};
 use datasets::{ErasureDatasets, reads};
 use matcher::MatchObservations;
-use person::{DataSubject, KnownIdentifier, canonical_text};
 use roles::{SUBJECT, SubjectRoles};
 use runi_io::connector::ErasureMatches;
 use runi_io::redaction::{HIDDEN, SourcePrivacy};
@@ -35,56 +44,72 @@ use runi_io::rewrites::DownstreamSource;
 use runi_model::contract::{Contract, Field};
 use runi_model::diagnostics::quoted_list;
 use runi_model::ir::{NodeKind, Pipeline, RowRoute};
+use runi_model::types::DataType;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use stores::ErasureStore;
+use subject::{DataSubject, KnownIdentifier, canonical_text};
 use targets::{ErasureTarget, targets};
 
-/// Whom to erase. It cannot be printed.
+/// Identifies the data subject to erase. Deliberately not `Debug`, because it holds personal data.
 pub struct ErasureRequest {
     pub contract: String,
     pub field: String,
     pub value: String,
-    /// The contracts whose rows are the person's own, although they could be about others.
+    /// Contracts whose rows should be treated as the subject's own, even though they could describe
+    /// other people.
     pub with: BTreeSet<String>,
-    /// Whether all rows with the value are of one person, although they look like those of several.
+    /// Asserts that all rows with the value belong to one person, even if they look like several.
     pub is_one_person: bool,
-    /// Whether to remove the rows that tell the person's keys, although a target that needs these
-    /// was not reached.
+    /// Deletes the rows that reveal the subject's keys even if a target that needs those keys was
+    /// unreachable.
     pub keeps_going: bool,
     pub is_preview: bool,
-    /// Scenarios whose outputs are out of reach. They still have to learn which of their inputs
-    /// have only lost rows.
+    /// Downstream scenarios whose outputs are not erased. They must still learn that their inputs
+    /// have only lost rows, and are not new data.
     pub other_readers: Vec<Pipeline>,
 }
 
-/// Why an erasure has changed nothing, or has stopped.
-#[derive(Debug)]
+/// Why an erasure was rejected or aborted.
+///
+/// The messages omit an unknown `name`, because it may contain the subject's value. `known` lists
+/// the valid names.
+#[derive(Debug, thiserror::Error)]
 pub enum EraseError {
-    /// The request does not fit the workspace. `what` is a sentence without `name`, which may have
-    /// the value. `known` has the names that were possible.
-    Unknown {
-        what: String,
+    #[error("the subject names a contract that no source or sink has")]
+    UnknownContract { name: String, known: Vec<String> },
+    #[error("`--with` names a contract that no source or sink has")]
+    UnknownIncludedContract { name: String, known: Vec<String> },
+    #[error("the subject names a field that `{contract}` does not have")]
+    UnknownField {
+        contract: String,
         name: String,
         known: Vec<String>,
     },
-    /// The field does not have such values. The text is its type.
-    WrongType(String),
-    /// The rows may be those of several people, as a sentence.
-    SeveralPeople(String),
-    Engine(EngineError),
+    #[error("the value does not have the type of its field, {0}")]
+    WrongType(DataType),
+    /// The rows that match the subject's `field` have more than one `key`.
+    #[error(
+        "the rows with this `{field}` have different values in `{key}`, so they may be several \
+         people; nothing was erased"
+    )]
+    SeveralKeys { field: String, key: String },
+    /// A row has one of the subject's keys, but not the subject's value in `field`.
+    #[error(
+        "a row of `{path}` has a key of the person, but another `{field}` or none, so they may be \
+         several people; nothing was erased"
+    )]
+    SharedKey { path: String, field: String },
+    #[error(transparent)]
+    Engine(#[from] EngineError),
 }
 
-impl From<EngineError> for EraseError {
-    fn from(error: EngineError) -> Self {
-        Self::Engine(error)
-    }
-}
-
-/// Erases a person from what `pipelines` have written. They must be in the order in which they run.
+/// Erases a data subject from the outputs of `pipelines`, which must be in dependency order.
 ///
 /// # Errors
-/// A target that cannot be reached is not an error, but part of the report.
+///
+/// If the request is invalid or ambiguous, or the erasure is interrupted. An unreachable target is
+/// not an error; it is listed in the report.
 pub fn erase(
     pipelines: &[Pipeline],
     request: &ErasureRequest,
@@ -94,13 +119,13 @@ pub fn erase(
     let not_reached = if request.is_preview {
         Vec::new()
     } else {
-        sweep_cluster_states(pipelines, options)?
+        remove_cluster_temp_files(pipelines, options)?
     };
 
-    let datasets = ErasureDatasets::of(pipelines);
-    let (contract, field) = subject(&datasets.contracts(), request)?;
+    let datasets = ErasureDatasets::new(pipelines);
+    let (contract, field) = subject_field(&datasets.contracts(), request)?;
     let text = canonical_text(&field.ty, &request.value)
-        .ok_or_else(|| EraseError::WrongType(field.ty.to_string()))?;
+        .ok_or_else(|| EraseError::WrongType(field.ty.clone()))?;
     let roles = SubjectRoles::new(datasets, contract, field, request);
 
     let known = HashSet::from([KnownIdentifier {
@@ -108,16 +133,16 @@ pub fn erase(
         keyed: Vec::new(),
         text,
     }]);
-    let person = DataSubject {
+    let data_subject = DataSubject {
         identifiers: &roles.identifiers,
         known,
-        doubtful: HashSet::new(),
+        ambiguous: HashSet::new(),
     };
     let mut erasure = Erasure {
         pipelines,
         request,
         options,
-        person,
+        data_subject,
     };
 
     let mut targets = targets(&roles, &options.project);
@@ -140,8 +165,8 @@ pub fn erase(
 
     let mut waits_for: Option<String> = None;
     for (target, search) in order {
-        let done = search.and_then(|(found, seen)| {
-            erasure.describe(target, found, &seen, has_rows);
+        let done = search.and_then(|(found, observations)| {
+            erasure.describe(target, found, &observations, has_rows);
             erasure.remove(target, waits_for.as_deref())
         });
         match done {
@@ -151,7 +176,7 @@ pub fn erase(
                 target
                     .report
                     .problems
-                    .push(erasure.without_value(&format!("{}: {error}", error.code())));
+                    .push(erasure.redact_value(&format!("{}: {error}", error.code())));
                 if target.report.kind != ErasureTargetKind::Source
                     && depth(target) > Some(0)
                     && !request.keeps_going
@@ -176,7 +201,7 @@ pub fn erase(
         .iter()
         .enumerate()
         .skip(1)
-        .filter(|(at, _)| erasure.person.values(*at).next().is_some());
+        .filter(|(at, _)| erasure.data_subject.values(*at).next().is_some());
 
     Ok(ErasureReport {
         id: uuid::Uuid::now_v7().to_string(),
@@ -192,20 +217,22 @@ pub fn erase(
             .collect(),
         not_reached,
         not_searched: not_searched(pipelines, &targets),
-        targets: targets.into_iter().map(|target| target.report).collect(),
+        locations: targets.into_iter().map(|target| target.report).collect(),
     })
 }
 
-/// Removes the temporary files of the runs of a cluster that were killed, and says which ones stay.
-fn sweep_cluster_states(
+/// Removes the temporary files of killed cluster runs, and reports those that remain.
+fn remove_cluster_temp_files(
     pipelines: &[Pipeline],
     options: &RunOptions,
 ) -> Result<Vec<String>, EngineError> {
     let mut problems = Vec::new();
     for pipeline in pipelines {
-        let (slug, state) = (&pipeline.slug, pipeline.cluster_state(&options.project));
-        // Only the next run of the scenario completes the publish. It would bring the person back.
-        if runi_io::commit::is_publishing(&options.root, &state)? {
+        let slug = &pipeline.slug;
+        let state = pipeline.cluster_state(&options.project);
+        // Only the scenario's next run can complete the commit, which would restore the erased
+        // rows.
+        if runi_io::commit::is_committing(&options.root, &state)? {
             let why = format!(
                 "a run of `{slug}` has not published all of its outputs; run \
                  `runi runs trigger {slug} --wait`, and erase again"
@@ -222,35 +249,33 @@ fn sweep_cluster_states(
     Ok(problems)
 }
 
-/// The field that names the person. A reference stands for its target.
-fn subject<'a>(
+/// Resolves the field that identifies the subject. A foreign key resolves to its target.
+fn subject_field<'a>(
     contracts: &BTreeMap<&str, &'a Contract>,
     request: &ErasureRequest,
 ) -> Result<(&'a Contract, &'a Field), EraseError> {
-    let find = |name: &String, by: &str| {
-        let known = contracts.keys().map(|name| (*name).to_owned()).collect();
-        contracts
-            .get(name.as_str())
-            .copied()
-            .ok_or(EraseError::Unknown {
-                what: format!("{by} names a contract that no source or sink has"),
-                name: name.clone(),
-                known,
-            })
-    };
-    request
+    let known = || contracts.keys().map(|name| (*name).to_owned()).collect();
+    if let Some(name) = request
         .with
         .iter()
-        .try_for_each(|name| find(name, "`--with`").map(drop))?;
+        .find(|name| !contracts.contains_key(name.as_str()))
+    {
+        return Err(EraseError::UnknownIncludedContract {
+            name: name.clone(),
+            known: known(),
+        });
+    }
 
-    let contract = find(&request.contract, "the subject")?;
+    let Some(&contract) = contracts.get(request.contract.as_str()) else {
+        return Err(EraseError::UnknownContract {
+            name: request.contract.clone(),
+            known: known(),
+        });
+    };
     let field = contract
         .field(&request.field)
-        .ok_or_else(|| EraseError::Unknown {
-            what: format!(
-                "the subject names a field that `{}` does not have",
-                contract.name
-            ),
+        .ok_or_else(|| EraseError::UnknownField {
+            contract: contract.name.clone(),
             name: request.field.clone(),
             known: contract
                 .fields
@@ -303,8 +328,8 @@ fn not_searched(pipelines: &[Pipeline], targets: &[ErasureTarget<'_>]) -> Vec<St
                 .to_owned(),
         ),
         Some(
-            "backups, snapshots, earlier versions of objects, and copies that people or other \
-             programs have made"
+            "backups, snapshots, earlier versions of objects, and copies made by users or \
+             other tools"
                 .to_owned(),
         ),
         Some(
@@ -338,28 +363,30 @@ struct Erasure<'a> {
     pipelines: &'a [Pipeline],
     request: &'a ErasureRequest,
     options: &'a RunOptions,
-    person: DataSubject<'a>,
+    data_subject: DataSubject<'a>,
 }
 
 impl Erasure<'_> {
-    /// Only when all keys are known can a row be somebody else's. Its keys are then in doubt, and
-    /// so are those that they have led to.
+    /// Searches all targets. A row can only be attributed to another person once all keys are
+    /// known. That makes its keys ambiguous, along with any keys found through them, so the search
+    /// repeats.
     fn search(&mut self, targets: &[ErasureTarget<'_>]) -> Result<Vec<ErasureSearch>, EngineError> {
         loop {
-            let (searches, before) = (self.follow_keys(targets)?, self.person.doubtful.len());
-            self.person.doubtful.extend(
+            let searches = self.follow_keys(targets)?;
+            let before = self.data_subject.ambiguous.len();
+            self.data_subject.ambiguous.extend(
                 searches
                     .iter()
                     .flatten()
-                    .flat_map(|(_, seen)| seen.doubted.iter().cloned()),
+                    .flat_map(|(_, observations)| observations.ambiguous_keys.iter().cloned()),
             );
-            if self.person.doubtful.len() == before {
+            if self.data_subject.ambiguous.len() == before {
                 return Ok(searches);
             }
         }
     }
 
-    /// Searches each target again whenever more values of its columns are known.
+    /// Searches the targets until no new keys are found.
     fn follow_keys(
         &mut self,
         targets: &[ErasureTarget<'_>],
@@ -368,27 +395,30 @@ impl Erasure<'_> {
             .iter()
             .map(|_| (None, Ok(Default::default())))
             .collect();
-        let mut is_done = false;
-        while !std::mem::replace(&mut is_done, true) {
-            for (target, (known_then, search)) in targets.iter().zip(&mut searches) {
+        let mut has_searched = true;
+        while has_searched {
+            has_searched = false;
+            for (target, (known_before, search)) in targets.iter().zip(&mut searches) {
                 let known = target
                     .columns()
-                    .map(|column| self.person.values(column.role.identifier).count())
+                    .map(|column| self.data_subject.values(column.role.identifier).count())
                     .sum();
-                // A table keeps the columns that its sink has lost.
+                // A table retains columns that were removed from its sink.
                 let is_table = target.report.kind == ErasureTargetKind::Output
                     && target.location.format.is_versioned();
-                if known == 0 && !is_table || known_then.replace(known) == Some(known) {
+                if known == 0 && !is_table || known_before.replace(known) == Some(known) {
                     continue;
                 }
 
                 *search = self.match_rows(target, &|store, matcher| store.search(matcher));
                 match search {
-                    Ok((_, seen)) => self.person.known.extend(seen.learned.drain()),
+                    Ok((_, observations)) => {
+                        self.data_subject.known.extend(observations.learned.drain())
+                    }
                     Err(EngineError::Interrupted) => return Err(EngineError::Interrupted),
                     Err(_) => {}
                 }
-                is_done = false;
+                has_searched = true;
             }
         }
 
@@ -403,14 +433,12 @@ impl Erasure<'_> {
             &mut SubjectMatcher,
         ) -> Result<ErasureMatches, EngineError>,
     ) -> ErasureSearch {
-        let (mut matcher, mut found) = (
-            SubjectMatcher::new(target, &self.person, self.options)?,
-            ErasureMatches::default(),
-        );
+        let mut matcher = SubjectMatcher::new(target, &self.data_subject, self.options)?;
+        let mut found = ErasureMatches::default();
         for store in ErasureStore::all(target, self.options)? {
             found.add(each(&store, &mut matcher)?);
         }
-        Ok((found, matcher.seen))
+        Ok((found, matcher.observations))
     }
 
     fn check_one_person(
@@ -418,49 +446,50 @@ impl Erasure<'_> {
         targets: &[ErasureTarget<'_>],
         searches: &[ErasureSearch],
     ) -> Result<(), EraseError> {
-        let Some(subject) = self.person.identifiers.get(SUBJECT) else {
+        let Some(subject) = self.data_subject.identifiers.get(SUBJECT) else {
             return Ok(());
         };
 
-        // One address can have many orders, but one name can be that of many people.
+        // One email address can have many orders, but one name can belong to many people.
         for (at, key) in self
-            .person
+            .data_subject
             .identifiers
             .iter()
             .enumerate()
             .filter(|(_, key)| key.depth == 1 && !subject.is_email)
         {
-            let values = || self.person.values(at);
+            let values = || self.data_subject.values(at);
             if values().any(|one| {
                 values()
                     .any(|other| one.keyed == other.keyed && one.text.trim() != other.text.trim())
             }) {
-                return Err(EraseError::SeveralPeople(format!(
-                    "the rows with this `{}` have different values in `{}`",
-                    subject.name, key.name
-                )));
+                return Err(EraseError::SeveralKeys {
+                    field: subject.name.clone(),
+                    key: key.name.clone(),
+                });
             }
         }
 
-        let stranger = targets
-            .iter()
-            .zip(searches)
-            .find(|(_, search)| search.as_ref().is_ok_and(|(_, seen)| seen.has_stranger));
+        let stranger = targets.iter().zip(searches).find(|(_, search)| {
+            search
+                .as_ref()
+                .is_ok_and(|(_, observations)| observations.has_other_subject)
+        });
         stranger.map_or(Ok(()), |(target, _)| {
-            let why = format!(
-                "a row of `{}` has a key of the person, but another `{}` or none",
-                target.report.path, subject.name
-            );
-            Err(EraseError::SeveralPeople(why))
+            Err(EraseError::SharedKey {
+                path: target.report.path.clone(),
+                field: subject.name.clone(),
+            })
         })
     }
 
-    /// `has_rows` is whether any target has rows of the person.
+    /// Adds the search results to the target's report. `has_rows` is whether any target has rows of
+    /// the subject.
     fn describe(
         &self,
         target: &mut ErasureTarget<'_>,
         found: ErasureMatches,
-        seen: &MatchObservations,
+        observations: &MatchObservations,
         has_rows: bool,
     ) {
         let mut problems = Vec::new();
@@ -479,11 +508,11 @@ impl Erasure<'_> {
             let is_circular = |name: &&String| {
                 **name == self.request.contract || self.request.with.contains(*name)
             };
-            let with: Vec<String> = seen
+            let with: Vec<String> = observations
                 .mentioned_by
                 .iter()
-                .filter(|name| !is_circular(name) && !seen.others.contains(*name))
-                .chain(&seen.others)
+                .filter(|name| !is_circular(name) && !observations.others.contains(*name))
+                .chain(&observations.others)
                 .map(|name| format!("--with {name}"))
                 .collect();
             let or = if with.is_empty() {
@@ -511,12 +540,12 @@ impl Erasure<'_> {
             && target.columns().next().is_some()
         {
             problems.push(
-                "a plugin has passed its rows on; look for the person in the system \
+                "a plugin has forwarded its rows; look for the person in the system \
                  that received them"
                     .to_owned(),
             );
         }
-        if seen.has_unreadable {
+        if observations.has_unreadable {
             problems.push(
                 "it has cells that were encrypted with another key; erase again in an \
                  environment with that key"
@@ -527,7 +556,8 @@ impl Erasure<'_> {
             let why = "which Runi cannot trace to a source; undo the change of its scenario and \
                  erase again, or check these rows yourself";
             problems.extend(
-                seen.outdated
+                observations
+                    .outdated
                     .iter()
                     .map(|part| format!("the person may be in {part}, {why}")),
             );
@@ -562,12 +592,10 @@ impl Erasure<'_> {
     ) -> Vec<String> {
         let mut problems = Vec::new();
         let is_comparable = |column: &targets::SearchedColumn| {
-            let (identifier, mut values) = (
-                self.person.identifiers.get(column.role.identifier),
-                self.person.values(column.role.identifier).peekable(),
-            );
+            let identifier = self.data_subject.identifiers.get(column.role.identifier);
+            let mut values = self.data_subject.values(column.role.identifier).peekable();
             match values.peek() {
-                // The person need not have orders, but they have a key.
+                // The subject may have no orders, but must have a key.
                 None => !has_rows || identifier.is_some_and(|identifier| identifier.depth > 1),
                 Some(_) => values.any(|known| column.form.keyed.starts_with(&known.keyed)),
             }
@@ -579,7 +607,7 @@ impl Erasure<'_> {
             .filter(|_| target.sink.is_some() && !target.columns().any(is_comparable))
         {
             let key = self
-                .person
+                .data_subject
                 .identifiers
                 .get(column.role.identifier)
                 .map_or("", |identifier| &identifier.name);
@@ -594,7 +622,7 @@ impl Erasure<'_> {
             let is_key = column.role.identifier != SUBJECT && column.role.mentioned_by.is_none();
             is_key
                 && self
-                    .person
+                    .data_subject
                     .values(column.role.identifier)
                     .any(|known| column.form.keyed.starts_with(&known.keyed))
         });
@@ -615,13 +643,14 @@ impl Erasure<'_> {
         problems
     }
 
-    /// `waits_for` is a target that was not reached, and that only the person's keys lead to.
+    /// Deletes the subject's rows from a target. `waits_for` names an unreachable target that can
+    /// only be searched by the subject's keys.
     fn remove(
         &self,
         target: &mut ErasureTarget<'_>,
         waits_for: Option<&str>,
     ) -> Result<(), EngineError> {
-        // The log of a table can know the values of files that are gone.
+        // A table's transaction log can contain values from files that were already deleted.
         let may_have = target.report.found.own() > 0
             || target.location.format.is_versioned() && target.columns().next().is_some();
         if target.report.kind == ErasureTargetKind::Source
@@ -635,7 +664,7 @@ impl Erasure<'_> {
             waits_for.filter(|_| target.identifiers().len() > 1 && target.report.found.own() > 0)
         {
             let why = format!(
-                "its rows stay, because they tell the keys for `{other}`; erase again when that \
+                "its rows stay, because they hold the keys for `{other}`; erase again when that \
                  works, or add `--keep-going`"
             );
             target.report.problems.push(why);
@@ -668,8 +697,8 @@ impl Erasure<'_> {
         Ok(())
     }
 
-    /// The name of a partition can have the value.
-    fn without_value(&self, message: &str) -> String {
+    /// Redacts the subject's value from a message, where it can appear in a partition name.
+    fn redact_value(&self, message: &str) -> String {
         let message = SourcePrivacy::default().shown_path("", message);
         if self.request.value.len() > 3 {
             message.replace(&self.request.value, HIDDEN)
@@ -687,8 +716,11 @@ fn readers(pipelines: &[Pipeline], target: &ErasureTarget<'_>) -> Vec<Downstream
         .filter(|pipeline| pipeline.interval.is_none())
     {
         for node in &pipeline.nodes {
-            if matches!(&node.kind, NodeKind::Source(source) if !source.previous && reads(&source.location.path, &target.location, partition))
-            {
+            if matches!(
+                &node.kind,
+                NodeKind::Source(source)
+                    if !source.previous && reads(&source.location.path, &target.location, partition)
+            ) {
                 readers.push(DownstreamSource {
                     pipeline: pipeline.clone(),
                     source: node.id,

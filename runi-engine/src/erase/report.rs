@@ -1,4 +1,4 @@
-//! What an erasure has found and done. Nothing here has a value that names the person.
+//! The result of an erasure. Reports never contain values that identify the subject.
 
 use crate::error::EngineError;
 use runi_io::connector::ErasureMatches;
@@ -6,31 +6,32 @@ use serde::Serialize;
 use std::io::Write;
 use std::path::Path;
 
-/// The record of all erasures, in `.runi`.
+/// The erasure audit log, in `.runi`.
 const LOG: &str = "erasures.jsonl";
 
+/// The audit record of one erasure.
 #[derive(Debug, Serialize)]
 pub struct ErasureReport {
-    /// A UUID of version 7.
+    /// A UUIDv7.
     pub id: String,
     /// RFC 3339, UTC.
     pub started_at: String,
     /// `Contract.field`.
     pub subject: String,
     pub environment: String,
-    /// Whether nothing was changed.
+    /// Whether this was a dry run.
     pub is_preview: bool,
-    /// The keys by which further rows were searched, as `Contract.field`.
+    /// The keys that were followed to find related rows, as `Contract.field`.
     pub keys: Vec<String>,
-    #[serde(rename = "places")]
-    pub targets: Vec<ErasureTargetReport>,
-    /// The problems that belong to no single target.
+    pub locations: Vec<ErasureTargetReport>,
+    /// Problems that are not specific to one target.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub not_reached: Vec<String>,
-    /// Where else the person may be, as phrases.
+    /// Descriptions of other locations that may hold the subject's data.
     pub not_searched: Vec<String>,
 }
 
+/// The role of a searched location.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ErasureTargetKind {
@@ -40,6 +41,7 @@ pub enum ErasureTargetKind {
     Source,
 }
 
+/// What an erasure found and deleted in one location.
 #[derive(Debug, Serialize)]
 pub struct ErasureTargetReport {
     pub kind: ErasureTargetKind,
@@ -48,7 +50,7 @@ pub struct ErasureTargetReport {
     pub found: ErasureMatches,
     /// The rows that were removed, including old ones.
     pub removed: u64,
-    /// Why something about the person may remain, each with what to do.
+    /// Reasons why some of the subject's data may remain, each with a remedy.
     pub problems: Vec<String>,
     pub notes: Vec<String>,
 }
@@ -70,7 +72,11 @@ impl ErasureReport {
     /// Whether every target was reached.
     #[must_use]
     pub fn is_complete(&self) -> bool {
-        self.not_reached.is_empty() && self.targets.iter().all(|target| target.problems.is_empty())
+        self.not_reached.is_empty()
+            && self
+                .locations
+                .iter()
+                .all(|target| target.problems.is_empty())
     }
 
     /// Adds the report to `.runi/erasures.jsonl`.

@@ -1,8 +1,8 @@
-//! Decides which columns tell whose a row is.
+//! Determines which columns identify the subject of a row.
 //!
-//! The field of the subject is the first identifier. The keys of the person's rows are further
-//! ones, and so are those of rows that refer to them. In case of doubt, a column only mentions the
-//! person: its rows are reported, but stay.
+//! The subject field is the first identifier. The keys of the subject's rows are identifiers too,
+//! as are the keys of rows that reference them. When in doubt, a column counts as a mere mention:
+//! its rows are reported, but not deleted.
 
 use super::ErasureRequest;
 use super::datasets::{ErasureColumn, ErasureDatasets};
@@ -11,10 +11,10 @@ use runi_model::contract::{Contract, Field, ForeignKey};
 use runi_model::types::DataType;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The number of the identifier that the request has a value of.
+/// The index of the identifier whose value is given in the request.
 pub(super) const SUBJECT: usize = 0;
 
-/// A field whose values name the person, or one of their rows.
+/// A field that identifies the subject or one of their rows.
 #[derive(Debug)]
 pub(super) struct SubjectIdentifier {
     /// `Contract.field`.
@@ -25,11 +25,11 @@ pub(super) struct SubjectIdentifier {
     pub(super) depth: usize,
 }
 
-/// What a column has to do with the person.
+/// How a column relates to the subject.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct SubjectRole {
     pub(super) identifier: usize,
-    /// The contract whose rows only mention the person. `None` if they are the person's own.
+    /// The contract whose rows only mention the subject. `None` if the rows are the subject's own.
     pub(super) mentioned_by: Option<String>,
 }
 
@@ -38,12 +38,12 @@ pub(super) struct SubjectRoles<'a> {
     pub(super) datasets: ErasureDatasets<'a>,
     pub(super) identifiers: Vec<SubjectIdentifier>,
     roles: BTreeMap<ColumnId, SubjectRole>,
-    /// The columns whose texts become an identifier only when they are cleaned.
-    pub(super) untidy: BTreeSet<ColumnId>,
-    /// The columns with data of other people, by the contract of these.
-    pub(super) of_others: BTreeMap<String, BTreeSet<ColumnId>>,
-    /// The contract of the subject, unless the request says that its rows are all the person's own,
-    /// whatever they are joined with.
+    /// Columns that only match an identifier after trimming or case conversion.
+    pub(super) unnormalized: BTreeSet<ColumnId>,
+    /// Columns with other people's data, by contract name.
+    pub(super) other_people_columns: BTreeMap<String, BTreeSet<ColumnId>>,
+    /// The subject's contract, unless the request declares all of its rows to be the subject's own
+    /// regardless of joins.
     pub(super) joined: Option<String>,
 }
 
@@ -60,8 +60,8 @@ impl<'a> SubjectRoles<'a> {
             datasets,
             identifiers: Vec::new(),
             roles: BTreeMap::new(),
-            untidy: BTreeSet::new(),
-            of_others: BTreeMap::new(),
+            unnormalized: BTreeSet::new(),
+            other_people_columns: BTreeMap::new(),
             joined,
         };
         roles.add_identifier(contract, field, 0);
@@ -73,14 +73,14 @@ impl<'a> SubjectRoles<'a> {
                 own.sensitivity.pii.is_some() && own.sensitivity.pii == field.sensitivity.pii
             }) {
                 if other.name != contract.name && request.with.contains(&other.name) {
-                    roles.spread(&other.name, &similar.name, &own_role(SUBJECT));
+                    roles.propagate(&other.name, &similar.name, &own_role(SUBJECT));
                 } else {
                     mentions.push((&other.name, &similar.name, SUBJECT));
                 }
             }
         }
 
-        // The key of a report may be that of something else, such as a product with its best buyer.
+        // A report may be keyed by something else, such as a product listed with its top buyer.
         let is_referenced = |name: &str| {
             contracts
                 .values()
@@ -119,9 +119,9 @@ impl<'a> SubjectRoles<'a> {
         {
             let (from, reference) = open.remove(at);
             let is_own = request.with.contains(&from.name)
-                || !roles.may_be_of_others(from, reference, &contracts, &owners);
+                || !roles.may_describe_others(from, reference, &contracts, &owners);
             if is_own && from.name != reference.contract {
-                roles.spread(&from.name, &reference.column, &own_role(identifier));
+                roles.propagate(&from.name, &reference.column, &own_role(identifier));
                 roles.add_keys(
                     from,
                     roles
@@ -137,7 +137,7 @@ impl<'a> SubjectRoles<'a> {
         }
 
         for (contract, field, identifier) in mentions {
-            roles.spread(
+            roles.propagate(
                 contract,
                 field,
                 &SubjectRole {
@@ -162,8 +162,8 @@ impl<'a> SubjectRoles<'a> {
         (!column.flow.is_computed && origins.all(|role| role == Some(first))).then_some(first)
     }
 
-    /// The datasets with a column that tells whether a row is the person's own.
-    pub(super) fn with_own_rows(&self) -> BTreeSet<usize> {
+    /// The datasets with a column that identifies the subject's own rows.
+    pub(super) fn datasets_with_own_rows(&self) -> BTreeSet<usize> {
         self.roles
             .iter()
             .filter(|(_, role)| role.mentioned_by.is_none())
@@ -172,7 +172,7 @@ impl<'a> SubjectRoles<'a> {
     }
 
     fn identifier_of(&self, contract: &str, field: &str) -> Option<usize> {
-        let columns = self.datasets.of_field(contract, field);
+        let columns = self.datasets.field_columns(contract, field);
         columns
             .iter()
             .filter_map(|column| self.role(column))
@@ -208,12 +208,12 @@ impl<'a> SubjectRoles<'a> {
             is_email,
             depth,
         });
-        self.spread(&contract.name, &field.name, &role);
+        self.propagate(&contract.name, &field.name, &role);
     }
 
-    /// Gives a role to a field, to the columns that it is copied from, and to all copies of these.
-    fn spread(&mut self, contract: &str, field: &str, role: &SubjectRole) {
-        let mut upstream = self.datasets.of_field(contract, field);
+    /// Propagates a role from a field to the columns it is copied from, and to all of their copies.
+    fn propagate(&mut self, contract: &str, field: &str, role: &SubjectRole) {
+        let mut upstream = self.datasets.field_columns(contract, field);
         while let Some(id) = upstream.pop() {
             let Some(column) = self
                 .datasets
@@ -224,8 +224,9 @@ impl<'a> SubjectRoles<'a> {
             };
             if !column.flow.is_computed {
                 upstream.extend(column.flow.origins.iter().cloned());
-                if column.flow.is_cleaned || self.untidy.contains(&id) {
-                    self.untidy.extend(column.flow.origins.iter().cloned());
+                if column.flow.is_cleaned || self.unnormalized.contains(&id) {
+                    self.unnormalized
+                        .extend(column.flow.origins.iter().cloned());
                 }
             }
             self.roles.insert(id, role.clone());
@@ -246,9 +247,9 @@ impl<'a> SubjectRoles<'a> {
         }
     }
 
-    /// Whether a row that refers to the person can be about somebody else: a customer refers to
-    /// their adviser, a payment to two people.
-    fn may_be_of_others(
+    /// Whether a row that references the subject may describe another person: a customer references
+    /// their adviser, and a payment references two people.
+    fn may_describe_others(
         &self,
         from: &Contract,
         by: &ForeignKey,
@@ -270,12 +271,10 @@ impl<'a> SubjectRoles<'a> {
                 .filter(|other| other.column != by.column)
                 .map(|other| other.contract.as_str())
         };
-        let (mut next, mut seen): (Vec<&str>, _) = (
-            others().filter(|name| !owners.contains(name)).collect(),
-            BTreeSet::new(),
-        );
+        let mut next: Vec<&str> = others().filter(|name| !owners.contains(name)).collect();
+        let mut visited = BTreeSet::new();
         while let Some(name) = next.pop() {
-            let Some(contract) = contracts.get(name).filter(|_| seen.insert(name)) else {
+            let Some(contract) = contracts.get(name).filter(|_| visited.insert(name)) else {
                 continue;
             };
             if contract.fields.iter().any(is_personal) {
@@ -292,10 +291,10 @@ impl<'a> SubjectRoles<'a> {
         others().any(|name| name == by.contract)
     }
 
-    /// Finds the sources about other people, because a join can put their data beside that of the
-    /// person.
+    /// Finds the sources that describe other people, whose data a join can combine with the
+    /// subject's.
     fn find_others(&mut self, request: &ErasureRequest) {
-        let own = self.with_own_rows();
+        let own = self.datasets_with_own_rows();
         for (at, dataset) in self
             .datasets
             .all
@@ -320,7 +319,7 @@ impl<'a> SubjectRoles<'a> {
                 let columns = self
                     .datasets
                     .downstream(fields.map(|field| (at, field.name.clone())).collect());
-                self.of_others
+                self.other_people_columns
                     .entry(contract.name.clone())
                     .or_default()
                     .extend(columns);

@@ -1,5 +1,5 @@
-//! Searches a target, and removes rows from it. Files are written again here; tables do it
-//! themselves.
+//! Searches a target and deletes rows from it. Plain files are rewritten here; tables delegate to
+//! their connector.
 
 use super::matcher::SubjectMatcher;
 use super::report::ErasureTargetKind;
@@ -11,7 +11,7 @@ use arrow::array::BooleanArray;
 use arrow::compute::filter_record_batch;
 use arrow::datatypes::SchemaRef;
 use runi_io::StorageError;
-use runi_io::commit::publish;
+use runi_io::commit::commit_outputs;
 use runi_io::connector::{
     Eraser, ErasureFilter, ErasureMatches, ErasureSpec, contract_of, read_all,
 };
@@ -30,7 +30,7 @@ pub(super) struct ErasureStore<'a> {
 }
 
 impl<'a> ErasureStore<'a> {
-    /// A target has one for each interval if its path has the interval.
+    /// Lists the stores of a target: one per interval if the path contains the interval.
     pub(super) fn all(
         target: &'a ErasureTarget<'a>,
         options: &'a RunOptions,
@@ -41,8 +41,8 @@ impl<'a> ErasureStore<'a> {
         } else {
             options.connectors.written(&target.location)
         };
-        // What such a connector reads need not be what it has got. The report says that the target
-        // was not reached.
+        // A plugin connector may not read back what it was sent, so the target is reported as
+        // unreachable.
         if !is_source && location.plugin_connector().is_some() {
             return Ok(Vec::new());
         }
@@ -75,12 +75,11 @@ impl<'a> ErasureStore<'a> {
         }
 
         let path = whole.location.path.trim_end_matches('/');
-        let files = match whole.location.format {
-            // Only the names matter. A Parquet source would reject the files of a Delta table.
-            StorageFormat::Delta => {
-                DataLocation::new(format!("{path}/**/*.parquet"), StorageFormat::Arrow)
-            }
-            _ => whole.files(),
+        let files = if whole.location.format.is_versioned() {
+            // Only the names matter. A Parquet source would reject the data files of a table.
+            DataLocation::new(format!("{path}/**/*.parquet"), StorageFormat::Arrow)
+        } else {
+            whole.files()
         };
         let depth = path.trim_start_matches("./").split('/').count();
         let names = options.connectors.file_names(&files, &options.root)?;
@@ -140,7 +139,8 @@ impl<'a> ErasureStore<'a> {
         Ok(found)
     }
 
-    /// `check` is called when no run can write to a Delta table any more.
+    /// Deletes the subject's rows. For a Delta table, `check` is called once concurrent runs are
+    /// locked out.
     pub(super) fn erase(
         &self,
         matcher: &mut SubjectMatcher,
@@ -199,12 +199,10 @@ impl<'a> ErasureStore<'a> {
         contract: &Contract,
         each: &mut dyn FnMut(DecodedBatch) -> Result<(), EngineError>,
     ) -> Result<(), EngineError> {
-        let (files, is_source) = (
-            self.files(),
-            self.target.report.kind == ErasureTargetKind::Source,
-        );
+        let files = self.files();
+        let is_source = self.target.report.kind == ErasureTargetKind::Source;
         let mut checked = |decoded: DecodedBatch| {
-            // Others write to a topic, too, and it is never written again.
+            // Topics have other producers, and are never rewritten.
             if !is_source
                 && !self.location.only_appends()
                 && (!decoded.malformed.is_empty() || !decoded.failures.is_empty())
@@ -228,7 +226,7 @@ impl<'a> ErasureStore<'a> {
         .map(drop)
     }
 
-    /// Writes a file, or all partitions, again.
+    /// Rewrites a file, or all partitions, without the subject's rows.
     fn rewrite(&self, matcher: &mut SubjectMatcher) -> Result<ErasureMatches, EngineError> {
         let RunOptions {
             root,
@@ -236,12 +234,10 @@ impl<'a> ErasureStore<'a> {
             interrupt,
             ..
         } = self.options;
-        let (schema, id, mode) = (
-            self.schema()?,
-            uuid::Uuid::now_v7().to_string(),
-            WriteMode::OVERWRITE,
-        );
-        // Other columns, or other types, would be lost.
+        let schema = self.schema()?;
+        let id = uuid::Uuid::now_v7().to_string();
+        let mode = WriteMode::OVERWRITE;
+        // The rewrite would lose extra columns and changed types.
         let drift = DriftPolicy {
             extra: OnFail::Fail,
             retyped: OnFail::Fail,
@@ -262,7 +258,7 @@ impl<'a> ErasureStore<'a> {
             ..spec
         };
 
-        // The lock comes first, so that no run publishes between reading and writing.
+        // The lock comes first, so that no run commits between reading and writing.
         let mut output = connectors.get(&self.location)?.write(&spec)?;
         let mut found = ErasureMatches::default();
         self.read(&contract, &mut |decoded| {
@@ -279,7 +275,7 @@ impl<'a> ErasureStore<'a> {
             return Ok(found);
         }
 
-        let (outcome, journal) = publish(
+        let (outcome, journal) = commit_outputs(
             root,
             connectors,
             vec![(sink.name.clone(), output.finish()?)],

@@ -1,4 +1,4 @@
-//! The targets that an erasure searches, and the columns that it looks at.
+//! The targets and columns that an erasure searches.
 
 use super::datasets::{ErasureColumn, ErasureDataset, MaskChain};
 use super::flow::{ColumnId, ValueFlows};
@@ -15,16 +15,16 @@ pub(super) struct SearchedColumn {
     pub(super) name: String,
     pub(super) role: SubjectRole,
     pub(super) form: MaskChain,
-    /// Whether the case of a text and the spaces around it do not count.
-    pub(super) is_loose: bool,
-    /// Whether its value belongs to the same row of a source as those of the other columns.
+    /// Whether matching ignores case and surrounding whitespace.
+    pub(super) ignores_formatting: bool,
+    /// Whether the value comes from the same source row as the other columns.
     pub(super) is_reliable: bool,
-    /// Whether it has hashes of addresses as they were spelled, so that the request finds only
-    /// those that it spells alike.
+    /// Whether the column holds hashes of unnormalized email addresses, which only match the exact
+    /// spelling.
     pub(super) needs_spelling: bool,
 }
 
-/// The columns of some rows.
+/// The searchable columns of a dataset or stage.
 #[derive(Debug, Clone, Default)]
 pub(super) struct SearchLayout {
     pub(super) columns: Vec<SearchedColumn>,
@@ -32,8 +32,8 @@ pub(super) struct SearchLayout {
     pub(super) others: BTreeSet<String>,
     /// [`SubjectRoles::joined`], if a column comes from a join.
     pub(super) joined: Option<String>,
-    /// The columns whose values the lineage explains. A table can have others from earlier versions
-    /// of its sink.
+    /// The columns with known lineage. A table can have others, left by earlier versions of its
+    /// sink.
     pub(super) explained: BTreeSet<String>,
 }
 
@@ -45,7 +45,7 @@ pub(super) struct ErasureTarget<'a> {
     pub(super) location: DataLocation,
     /// `None` for a source, and for the quarantine in `.runi`.
     pub(super) sink: Option<&'a SinkNode>,
-    /// `None` unless it is a source.
+    /// The contract of a source. `None` for other targets.
     pub(super) contract: Option<&'a Contract>,
     pub(super) layouts: SearchLayouts,
     pub(super) report: ErasureTargetReport,
@@ -56,7 +56,7 @@ impl ErasureTarget<'_> {
         self.layouts.values().flat_map(|layout| &layout.columns)
     }
 
-    /// The identifiers by which the person's own rows are found.
+    /// The identifiers that locate the subject's own rows.
     pub(super) fn identifiers(&self) -> BTreeSet<usize> {
         self.columns()
             .filter(|column| column.role.mentioned_by.is_none())
@@ -65,10 +65,10 @@ impl ErasureTarget<'_> {
     }
 }
 
-/// All targets that may have something about the person.
+/// Lists all targets that may hold the subject's data.
 pub(super) fn targets<'a>(roles: &SubjectRoles<'a>, project: &str) -> Vec<ErasureTarget<'a>> {
-    let (datasets, own) = (&roles.datasets, roles.with_own_rows());
-    let of_person = || {
+    let (datasets, own) = (&roles.datasets, roles.datasets_with_own_rows());
+    let subject_columns = || {
         datasets
             .columns()
             .map(|(id, _)| id)
@@ -84,12 +84,12 @@ pub(super) fn targets<'a>(roles: &SubjectRoles<'a>, project: &str) -> Vec<Erasur
             .filter_map(|contract| contract.field(name));
         fields.any(|field| field.sensitivity.pii.is_some() || !field.sensitivity.access.is_empty())
     };
-    let telling = datasets.downstream(
-        of_person()
+    let revealing = datasets.downstream(
+        subject_columns()
             .filter(|id| roles.role(id).is_some() || is_sensitive(id))
             .collect(),
     );
-    let derived = datasets.downstream(of_person().collect());
+    let derived = datasets.downstream(subject_columns().collect());
 
     // A column that is computed now may have addresses in its older rows. Other values, such as
     // numbers, could be there by chance.
@@ -133,7 +133,7 @@ pub(super) fn targets<'a>(roles: &SubjectRoles<'a>, project: &str) -> Vec<Erasur
             .columns
             .iter()
             .any(|column| column.role.mentioned_by.is_none());
-        describe_derived(&mut report, (at, dataset), has_owners, &telling, &derived);
+        describe_derived(&mut report, (at, dataset), has_owners, &revealing, &derived);
 
         if !layout.columns.is_empty() || !report.problems.is_empty() || !report.notes.is_empty() {
             let contract = dataset
@@ -163,13 +163,13 @@ pub(super) fn targets<'a>(roles: &SubjectRoles<'a>, project: &str) -> Vec<Erasur
     found
 }
 
-/// Says what an output has of the person, apart from their own rows. `has_owners` is whether a
-/// column tells whose a row is.
+/// Reports data that an output derives from the subject, apart from their own rows. `has_owners` is
+/// whether any column identifies the subject of a row.
 fn describe_derived(
     report: &mut ErasureTargetReport,
     (at, dataset): (usize, &ErasureDataset<'_>),
     has_owners: bool,
-    telling: &BTreeSet<ColumnId>,
+    revealing: &BTreeSet<ColumnId>,
     derived: &BTreeSet<ColumnId>,
 ) {
     let Some(sink) = dataset.sink else { return };
@@ -190,10 +190,10 @@ fn describe_derived(
     let open: Vec<String> = dataset
         .columns
         .keys()
-        .filter(|name| among(telling, name) && !is_total(name))
+        .filter(|name| among(revealing, name) && !is_total(name))
         .cloned()
         .collect();
-    let again = if sink.mode.keeps_rows() {
+    let remedy = if sink.mode.is_incremental() {
         "delete it and load it again"
     } else {
         "run its scenario again"
@@ -213,23 +213,23 @@ fn describe_derived(
         );
         report.problems.extend(
             (!mixed.is_empty())
-                .then(|| format!("{why}; remove the person from the sources, and {again}")),
+                .then(|| format!("{why}; remove the person from the sources, and {remedy}")),
         );
     } else if !open.is_empty() {
         report.problems.push(format!(
             "it has {}, computed or masked from personal data, but no column identifies the \
-             subject of a row; remove the person from the sources, and {again}",
+             subject of a row; remove the person from the sources, and {remedy}",
             quoted_list(&open)
         ));
     } else if dataset.columns.keys().any(|name| among(derived, name)) {
         report.notes.push(format!(
-            "it names nobody, but may be computed from the person's rows; \
-             to leave them out, {again}"
+            "it identifies no one, but may be computed from the person's rows; \
+             to leave them out, {remedy}"
         ));
     }
 }
 
-/// Each column is given with the columns of datasets that it stands for.
+/// Builds a layout from `columns`, each paired with the dataset columns that it represents.
 fn layout<'n>(
     roles: &SubjectRoles<'_>,
     columns: impl Iterator<Item = (&'n String, ErasureColumn, BTreeSet<ColumnId>)>,
@@ -239,7 +239,7 @@ fn layout<'n>(
     for (name, column, ids) in columns {
         layout.others.extend(
             roles
-                .of_others
+                .other_people_columns
                 .iter()
                 .filter(|(_, theirs)| !theirs.is_disjoint(&ids))
                 .map(|(name, _)| name.clone()),
@@ -255,7 +255,8 @@ fn layout<'n>(
             .identifiers
             .get(role.identifier)
             .is_some_and(|identifier| identifier.is_email);
-        let is_loose = is_email || column.flow.is_cleaned || !roles.untidy.is_disjoint(&ids);
+        let ignores_formatting =
+            is_email || column.flow.is_cleaned || !roles.unnormalized.is_disjoint(&ids);
         layout
             .others
             .extend(roles.joined.clone().filter(|_| column.flow.is_self_joined));
@@ -269,7 +270,7 @@ fn layout<'n>(
             name: name.clone(),
             role,
             form,
-            is_loose,
+            ignores_formatting,
             is_reliable,
             needs_spelling,
         });
@@ -280,7 +281,7 @@ fn layout<'n>(
 
 /// The layouts of the records that the stages of a scenario quarantine.
 fn stages(roles: &SubjectRoles<'_>, pipeline: &Pipeline, traced: &[ValueFlows]) -> SearchLayouts {
-    let of = |flows: &ValueFlows| {
+    let layout_of = |flows: &ValueFlows| {
         let columns = flows
             .iter()
             .map(|(name, flow)| (name, roles.datasets.resolve(flow), flow.origins.clone()));
@@ -292,9 +293,10 @@ fn stages(roles: &SubjectRoles<'_>, pipeline: &Pipeline, traced: &[ValueFlows]) 
     let mut found = BTreeMap::new();
     for (node, flows) in pipeline.nodes.iter().zip(traced) {
         found.extend(
-            ["checks", "then", "contract"].map(|part| (format!("{}:{part}", node.name), of(flows))),
+            ["checks", "then", "contract"]
+                .map(|part| (format!("{}:{part}", node.name), layout_of(flows))),
         );
-        // A record can have the columns from before a step, and a file the earlier names of fields.
+        // A record can have a step's input columns, and a file can use former field names.
         let mut all = flows.clone();
         match &node.kind {
             NodeKind::Rows(rows) => {
@@ -312,13 +314,13 @@ fn stages(roles: &SubjectRoles<'_>, pipeline: &Pipeline, traced: &[ValueFlows]) 
             }
             NodeKind::Query(_) => {}
         }
-        found.insert(node.name.clone(), of(&all));
+        found.insert(node.name.clone(), layout_of(&all));
     }
 
     found.extend(pipeline.sinks.iter().filter_map(|sink| {
         Some((
             format!("sink:{}", sink.name),
-            of(traced.get(sink.input.index())?),
+            layout_of(traced.get(sink.input.index())?),
         ))
     }));
     found

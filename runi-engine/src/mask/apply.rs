@@ -11,7 +11,7 @@ use arrow::datatypes::DataType;
 use runi_io::canonical::visit;
 use std::sync::Arc;
 
-/// Replaces every text in a redacted column.
+/// The replacement for every string in a redacted column.
 const REDACTED: &str = "***";
 
 /// Applies a keyed function to the canonical text of every value.
@@ -67,7 +67,7 @@ pub(super) fn redact(array: &ArrayRef, ty: &DataType) -> Result<ArrayRef, Engine
             .map_err(EngineError::context("cannot mask a column"))
     };
 
-    let texts = |text: &str| -> StringViewArray {
+    let strings = |text: &str| -> StringViewArray {
         (0..rows)
             .map(|row| {
                 nulls
@@ -79,9 +79,9 @@ pub(super) fn redact(array: &ArrayRef, ty: &DataType) -> Result<ArrayRef, Engine
     };
 
     Ok(match ty {
-        DataType::Utf8View => Arc::new(texts(REDACTED)),
+        DataType::Utf8View => Arc::new(strings(REDACTED)),
         ty if runi_io::json::is_json(ty) => {
-            runi_io::json::from_texts(texts(&format!("\"{REDACTED}\"")))
+            runi_io::json::from_strings(strings(&format!("\"{REDACTED}\"")))
         }
         DataType::Boolean => Arc::new(BooleanArray::new(BooleanBuffer::new_unset(rows), nulls)),
         // An empty view consists of zeros.

@@ -1,5 +1,5 @@
-//! The mask `encrypt`: AES-256-GCM-SIV (RFC 8452) with a random nonce for each value.
-//! `docs/encryption.md` describes the result.
+//! The `encrypt` mask: AES-256-GCM-SIV ([RFC 8452](https://www.rfc-editor.org/rfc/rfc8452)) with a
+//! random nonce per value. `docs/encryption.md` specifies the format.
 
 use crate::error::EngineError;
 use aes::Aes256;
@@ -13,7 +13,7 @@ use sha2::{Digest, Sha256};
 use std::sync::Arc;
 use zeroize::Zeroizing;
 
-/// Makes the key for values different from all others that are made of the same secret.
+/// Domain separator for deriving the encryption key from a secret.
 const KEY_DOMAIN: &[u8] = b"runi/mask/encrypt/v1\0";
 const ID_DOMAIN: &[u8] = b"runi/mask/encrypt/id/v1\0";
 /// Encrypted values begin with the version of their format.
@@ -21,15 +21,15 @@ const VERSION: &str = "enc1";
 
 const NONCE_LEN: usize = 12;
 const TAG_LEN: usize = 16;
-/// Texts are padded to a multiple of this length. All numbers, dates and times are shorter, so
-/// their length shows nothing: a decimal has at most 76 digits, a sign, a point and a zero before
-/// it.
+/// Plaintexts are padded to a multiple of this length. All numbers, dates and times fit in one
+/// block, so their length does not leak: a decimal has at most 76 digits, a sign, a point and a
+/// leading zero.
 const BLOCK_LEN: usize = 80;
 /// Begins the padding; zeros follow.
-const END_OF_TEXT: u8 = 0x80;
+const PADDING_MARKER: u8 = 0x80;
 
-/// A key for the mask `encrypt`. It cannot be printed, compared or serialized, and is erased when
-/// it is dropped.
+/// A key for the `encrypt` mask. It cannot be printed, compared or serialized, and is zeroized on
+/// drop.
 #[derive(Clone)]
 pub struct EncryptionKey {
     cipher: AesGcmSiv<Aes256>,
@@ -56,8 +56,8 @@ impl EncryptionKey {
         }
     }
 
-    /// A key for tests, whose expected values must be the same each time. Equal values get equal
-    /// results.
+    /// Derives a key with fixed nonces, so that tests have reproducible ciphertexts. Equal values
+    /// encrypt equally, so this is unsafe for real data.
     #[must_use]
     pub fn for_tests(secret: &[u8]) -> Self {
         Self {
@@ -91,15 +91,20 @@ impl FieldCipher {
     pub(super) fn encrypt(&self, array: &ArrayRef) -> Result<ArrayRef, EngineError> {
         let mut nonces = vec![[0; NONCE_LEN]; array.len()];
         if self.key.has_random_nonces {
-            // One call, because each takes longer than the encryption of a value.
-            getrandom::fill(nonces.as_flattened_mut()).map_err(EngineError::context(
-                "cannot get random numbers from the system",
-            ))?;
+            // Generate all nonces at once: a system call costs more than encrypting a value.
+            getrandom::fill(nonces.as_flattened_mut()).map_err(|error| {
+                runi_io::StorageError::System {
+                    context: "cannot get random numbers from the system".to_owned(),
+                    message: error.to_string(),
+                }
+            })?;
         }
 
         let mut nonces = nonces.iter();
         let mut out = StringViewBuilder::with_capacity(array.len());
-        let (mut sealed, mut text, mut result) = (Vec::new(), String::new(), Ok(()));
+        let mut sealed = Vec::new();
+        let mut text = String::new();
+        let mut result = Ok(());
         visit(array, &mut |value| match (value, nonces.next()) {
             (Some(value), Some(nonce)) => {
                 let written = self.seal(nonce, value, &mut sealed);
@@ -118,7 +123,7 @@ impl FieldCipher {
         Ok(Arc::new(out.finish()))
     }
 
-    /// Replaces `out` by the nonce, the encrypted text and the tag.
+    /// Overwrites `out` with the nonce, the ciphertext and the tag.
     fn seal(
         &self,
         nonce: &[u8; NONCE_LEN],
@@ -128,7 +133,7 @@ impl FieldCipher {
         out.clear();
         out.extend_from_slice(nonce);
         out.extend_from_slice(text);
-        out.push(END_OF_TEXT);
+        out.push(PADDING_MARKER);
         out.resize(NONCE_LEN + (text.len() + 1).next_multiple_of(BLOCK_LEN), 0);
         let (_, padded) = out.split_at_mut(NONCE_LEN);
         let tag = self.key.cipher.encrypt_inout_detached(
@@ -146,17 +151,16 @@ fn associated_data(contract: &str, field: &str) -> Vec<u8> {
     [KEY_DOMAIN, contract.as_bytes(), b"\0", field.as_bytes()].concat()
 }
 
-/// Why a value cannot be decrypted. The message continues the sentence after the place of the
-/// value.
+/// Why a value cannot be decrypted. Each message continues "the value of FIELD …".
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecryptError {
-    /// It does not have the form of an encrypted value.
+    /// The value is not in the encrypted format.
     #[error("is not an encrypted value")]
     NotEncrypted,
     /// None of the keys has this id.
     #[error("needs the key `{0}`; name its secret with `--key secret://…`")]
     UnknownKey(String),
-    /// It was changed, or it belongs to another field or contract.
+    /// Authentication failed: the value was modified, or belongs to another field or contract.
     #[error("was changed after it was encrypted, or was moved here from another field or contract")]
     Changed,
 }
@@ -201,7 +205,7 @@ pub fn decrypt(
 
     let end = text
         .iter()
-        .rposition(|byte| *byte == END_OF_TEXT)
+        .rposition(|byte| *byte == PADDING_MARKER)
         .ok_or(DecryptError::Changed)?;
     String::from_utf8(text[..end].to_vec()).map_err(|_| DecryptError::Changed)
 }

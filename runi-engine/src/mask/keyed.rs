@@ -5,9 +5,9 @@ use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256};
 use zeroize::Zeroizing;
 
-/// Makes the keys for different kinds of sensitive data different.
+/// Domain separator for per-category keys.
 const CATEGORY_DOMAIN: &[u8] = b"runi/mask/category/v1\0";
-/// Makes the key for tokens different from the key for hashes.
+/// Domain separator for the token key.
 const TOKEN_DOMAIN: &[u8] = b"runi/mask/tokenise/v1\0";
 const TOKEN_PREFIX: &[u8] = b"tok_";
 /// 26 digits have 130 bits, so two equal tokens are unlikely below 2^65 values.
@@ -18,7 +18,7 @@ const HASH_LEN: usize = 64;
 /// The length of a token in bytes.
 const TOKEN_LEN: usize = TOKEN_PREFIX.len() + TOKEN_DIGITS;
 
-/// Whether a text can be a result of `hash`, or else of `tokenise`.
+/// Whether `text` has the shape of a hash (if `is_hash`) or of a token.
 pub(crate) fn looks_masked(text: &[u8], is_hash: bool) -> bool {
     if is_hash {
         text.len() == HASH_LEN && text.iter().all(u8::is_ascii_hexdigit)
@@ -27,8 +27,7 @@ pub(crate) fn looks_masked(text: &[u8], is_hash: bool) -> bool {
     }
 }
 
-/// The key of a herd for masks. It cannot be printed, compared or serialized, and its bytes are
-/// erased when it is dropped.
+/// A herd's masking key. It cannot be printed, compared or serialized, and is zeroized on drop.
 pub struct MaskKey {
     bytes: Zeroizing<Vec<u8>>,
 }
@@ -43,7 +42,7 @@ impl MaskKey {
         }
     }
 
-    /// A positive number that tells this key from others, but says nothing about its hashes.
+    /// A positive fingerprint that identifies this key without revealing anything about its hashes.
     pub(crate) fn fingerprint(&self) -> i64 {
         let derived = blake3::derive_key("runi 2026 fingerprint of a mask key", &self.bytes);
         (u64::from_be_bytes(derived.first_chunk().copied().unwrap_or_default()) >> 1) as i64 | 1
@@ -66,7 +65,7 @@ impl MaskKey {
     }
 }
 
-/// A function that replaces values by texts of a fixed length.
+/// A keyed function that maps values to fixed-length strings.
 #[derive(Clone)]
 pub(super) struct KeyedHash {
     /// Already keyed, and cloned for each value.
@@ -97,7 +96,7 @@ impl KeyedHash {
         })
     }
 
-    /// The length of each text in bytes.
+    /// The output length in bytes.
     pub(super) fn width(&self) -> usize {
         if self.is_token { TOKEN_LEN } else { HASH_LEN }
     }

@@ -1,22 +1,27 @@
-//! Masks for sensitive values in the output.
+//! Column masking for sensitive output values.
 //!
 //! A [`MaskPlan`] converts rows to the columns of a sink: it selects, orders, casts and masks them.
 //! Null stays null under every mask.
 //!
-//! | mask | text | other types |
+//! | mask | strings | other types |
 //! |---|---|---|
 //! | `null` | null | null |
 //! | `redact` | `***` | the type's zero; an empty list; null for structs |
-//! | `hash` | HMAC-SHA-256, 64 hex digits | the same, of the canonical text; the column is text |
-//! | `tokenise` | `tok_` and 26 characters | the same, of the canonical text; the column is text |
-//! | `encrypt` | the value under AES-256-GCM-SIV, as text | the same, of the canonical text; the column is text |
-//! | `partial` | all but the last `keep` characters become `*`; a value of `keep` or fewer characters becomes all `*` | of the canonical text; the column is text |
-//! | `generalise` | the first `to` characters | numbers: the multiple of `to` below, or the lowest value of the type where that does not fit; dates and timestamps: the start of the year, month, day or hour |
+//! | `hash` | HMAC-SHA-256, 64 hex digits | as for strings |
+//! | `tokenise` | `tok_` and 26 characters | as for strings |
+//! | `encrypt` | AES-256-GCM-SIV ciphertext, in base64url | as for strings |
+//! | `partial` | `*` for all but the last `keep` characters | as for strings |
+//! | `generalise` | the first `to` characters | rounded down |
 //!
-//! See [`canonical`] for the canonical text. Equal values of one type have the same text, so hashed
-//! columns can be joined if they use the same key. Each category of sensitive data has a key of its
-//! own, so that nobody can find values by hashing open data under the same key. Tokens use a
-//! different key, so a hash does not reveal the token of the same value.
+//! `partial` hides a value completely if it has at most `keep` characters. `generalise` rounds
+//! numbers down to a multiple of `to` (or to the type's minimum on overflow), and truncates dates
+//! and timestamps to the year, month, day or hour.
+//!
+//! "As for strings" masks the value's [`canonical`] text and yields a string column. Equal values
+//! of one type have the same text, so columns hashed with the same key can be joined. Each category
+//! of sensitive data has its own derived key, so that hashing public data under the same key
+//! reveals nothing. Tokens use a separate key, so a hash does not reveal the token for the same
+//! value.
 
 mod apply;
 mod encrypt;

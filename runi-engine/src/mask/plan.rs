@@ -19,11 +19,12 @@ use runi_model::ir::SinkColumn;
 use runi_model::lookup::position;
 use std::sync::Arc;
 
-/// The keys of a run. One is `None` if no mask of the run needs it.
+/// The masking keys of a run. A key is `None` if no mask needs it.
 #[derive(Default)]
 pub struct MaskKeys {
     /// For `hash` and `tokenise`.
     pub hashes: Option<MaskKey>,
+    /// For `encrypt`.
     pub encryption: Option<EncryptionKey>,
 }
 

@@ -1,10 +1,9 @@
 //! Finds existing data that a changed contract would reject.
 //!
 //! A probe reads one source with the *new* contract and counts the rows that violate its rules. It
-//! writes nothing and ignores the policies. If there is an *old* contract, rows that it already
-//! rejects, by any of its rules, are counted separately. If the footers of Parquet and Delta files
-//! can answer a question, no rows are read ([`ProbeMethod::Statistics`]). Otherwise, all remaining
-//! questions share one scan.
+//! writes nothing and ignores failure policies. Rows that the *old* contract already rejects are
+//! counted separately. Queries are answered from Parquet footers where possible
+//! ([`ProbeMethod::Statistics`]); the remaining ones share a single scan.
 
 mod scan;
 mod statistics;
@@ -24,28 +23,28 @@ use statistics::ParquetFooters;
 pub struct SourceProbe(pub Connectors);
 
 impl DataProbe for SourceProbe {
-    fn ask(
+    fn run_queries(
         &self,
         probe: &ProbeTarget<'_>,
-        questions: &[ProbeQuery],
+        queries: &[ProbeQuery],
     ) -> Result<Vec<Option<ProbeResult>>, ProbeError> {
-        ask(&self.0, probe, questions).map_err(|error| reason(probe, &error))
+        ask(&self.0, probe, queries).map_err(|error| probe_error(probe, &error))
     }
 
     fn differences(&self, probe: &ProbeTarget<'_>) -> Result<Vec<SchemaDifference>, ProbeError> {
-        differences(&self.0, probe).map_err(|error| reason(probe, &error))
+        differences(&self.0, probe).map_err(|error| probe_error(probe, &error))
     }
 }
 
-fn reason(probe: &ProbeTarget<'_>, error: &EngineError) -> ProbeError {
+fn probe_error(probe: &ProbeTarget<'_>, error: &EngineError) -> ProbeError {
     ProbeError {
         code: error.code(),
-        message: shown(probe, &error.to_string()),
+        message: redact_paths(probe, &error.to_string()),
     }
 }
 
-/// A text without the sensitive values in paths.
-fn shown(probe: &ProbeTarget<'_>, text: &str) -> String {
+/// Redacts sensitive partition values from the paths in `text`.
+fn redact_paths(probe: &ProbeTarget<'_>, text: &str) -> String {
     let mut privacy = SourcePrivacy::default();
     let sensitive: Vec<String> = probe
         .contract
@@ -99,7 +98,7 @@ fn differences(
             None
         };
         SchemaDifference {
-            message: shown(probe, &drift.to_string()),
+            message: redact_paths(probe, &drift.to_string()),
             retyped,
             allowed: drift.is_allowed(probe.contract),
         }
@@ -112,54 +111,53 @@ fn differences(
         .collect())
 }
 
-/// Answers questions about one source, in their order. An answer is `None` if the new contract does
-/// not have the rule.
+/// Evaluates queries against one source, in order. A result is `None` if the new contract does not
+/// have the rule.
 ///
 /// # Errors
-/// When there is no file, a file cannot be read, or a rule cannot be compiled.
+///
+/// If there is no file, a file cannot be read, or a rule cannot be compiled.
 fn ask(
     connectors: &Connectors,
     probe: &ProbeTarget<'_>,
-    questions: &[ProbeQuery],
+    queries: &[ProbeQuery],
 ) -> Result<Vec<Option<ProbeResult>>, EngineError> {
     let footers = ParquetFooters::open(connectors, probe)?;
-    let from_footers = |question: &ProbeQuery| {
+    let from_footers = |query: &ProbeQuery| {
         let footers = footers.as_ref()?;
-        let answer = footers.answer(probe.contract, question)?;
-        // Footers cannot tell which rows the old contract already rejects. So they are only enough
-        // if it rejects no rows at all.
-        let is_enough = answer.violating == 0
+        let result = footers.evaluate(probe.contract, query)?;
+        // Footers cannot identify the rows that the old contract already rejects, so they suffice
+        // only if it rejects none.
+        let is_enough = result.violating == 0
             || probe
                 .before
                 .is_none_or(|before| footers.rejects_nothing(before));
-        is_enough.then_some(answer)
+        is_enough.then_some(result)
     };
 
-    let mut answers: Vec<Option<ProbeResult>> = questions.iter().map(from_footers).collect();
-    let unanswered = questions
+    let mut results: Vec<Option<ProbeResult>> = queries.iter().map(from_footers).collect();
+    let unresolved = queries
         .iter()
-        .zip(&answers)
-        .filter(|(_, answer)| answer.is_none());
-    let rules: Vec<Vec<String>> = unanswered
-        .map(|(question, _)| rule_names(question))
-        .collect();
+        .zip(&results)
+        .filter(|(_, result)| result.is_none());
+    let rules: Vec<Vec<String>> = unresolved.map(|(query, _)| rule_names(query)).collect();
 
     if !rules.is_empty() {
         let scanned = scan::scan(connectors, probe, &rules)?;
-        for (answer, scanned) in answers
+        for (result, scanned) in results
             .iter_mut()
-            .filter(|answer| answer.is_none())
+            .filter(|result| result.is_none())
             .zip(scanned)
         {
-            *answer = scanned;
+            *result = scanned;
         }
     }
-    Ok(answers)
+    Ok(results)
 }
 
-/// The names of the rules of a question, as in the quarantine.
-fn rule_names(question: &ProbeQuery) -> Vec<String> {
-    match question {
+/// The names of a query's rules, as they appear in the quarantine.
+fn rule_names(query: &ProbeQuery) -> Vec<String> {
+    match query {
         ProbeQuery::Nulls { column } => vec![format!("required:{column}")],
         ProbeQuery::NotConvertible { column, .. } => {
             vec![format!("type:{column}"), format!("enum:{column}")]

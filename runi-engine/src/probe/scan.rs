@@ -1,6 +1,6 @@
 //! Reads all rows and checks the rules of the new and the old contract.
 
-use super::{open, shown};
+use super::{open, redact_paths};
 use crate::error::EngineError;
 use crate::rules::keys::{BatchPosition, DuplicateKeys, KeyCollector};
 use crate::rules::{ContractRules, RuleInfo, RuleMask, RuleVerdicts};
@@ -16,18 +16,18 @@ use runi_model::sql::SqlBindings;
 use runi_sql::{DataFusionEngine, RunClock};
 use rustc_hash::FxHashSet;
 
-/// The maximum number of sample rows for each question.
+/// The maximum number of sample rows per query.
 const SAMPLES: usize = 3;
 
-/// The counters of one question.
-struct QuestionCount {
-    /// The rules of the question.
+/// The counters for one query.
+struct QueryCount {
+    /// The rules that the query asks about.
     mask: RuleMask,
-    /// The rules of the old contract that count as a rejection for this question.
+    /// The old contract's rules that count as a rejection for this query.
     before: RuleMask,
-    /// The rules of the question that fail the run.
+    /// The query's rules that would fail a run.
     fatal: RuleMask,
-    answer: ProbeResult,
+    result: ProbeResult,
 }
 
 /// The source, checked with one of the two contracts.
@@ -57,9 +57,9 @@ pub(super) fn scan(
             })
         })
         .transpose()?;
-    let mut counts: Vec<QuestionCount> = wanted
+    let mut counts: Vec<QueryCount> = wanted
         .iter()
-        .map(|names| QuestionCount::new(&new.rules, old.as_ref().map(|old| &old.rules), names))
+        .map(|names| QueryCount::new(&new.rules, old.as_ref().map(|old| &old.rules), names))
         .collect();
 
     let mut rows = 0;
@@ -96,9 +96,9 @@ pub(super) fn scan(
                 // Malformed records are in no batch. They violate all rules, including those of the
                 // old contract.
                 let kind = if old.is_some() {
-                    &mut count.answer.already_invalid
+                    &mut count.result.already_invalid
                 } else {
-                    &mut count.answer.violating
+                    &mut count.result.violating
                 };
                 *kind += malformed.len() as u64;
             }
@@ -109,7 +109,7 @@ pub(super) fn scan(
         .map(|count| {
             (!count.mask.is_empty()).then_some(ProbeResult {
                 rows,
-                ..count.answer
+                ..count.result
             })
         })
         .collect())
@@ -250,7 +250,7 @@ fn duplicates(
         .collect()
 }
 
-impl QuestionCount {
+impl QueryCount {
     fn new(rules: &ContractRules, old: Option<&ContractRules>, names: &[String]) -> Self {
         let is_asked = |info: &RuleInfo| names.contains(&info.name());
         // A rule of the old contract that only warns does not reject a row. But if the new rule
@@ -267,7 +267,7 @@ impl QuestionCount {
             mask: rules.select(is_asked),
             before: old.map_or_else(|| RuleMask::none(0), |old| old.select(rejects)),
             fatal: rules.select(|info| is_asked(info) && info.on_fail == OnFail::Fail),
-            answer: ProbeResult {
+            result: ProbeResult {
                 rows: 0,
                 violating: 0,
                 already_invalid: 0,
@@ -293,13 +293,13 @@ impl QuestionCount {
         };
 
         let found = new.count_set_bits() as u64;
-        self.answer.violating += found;
-        self.answer.already_invalid += broken.count_set_bits() as u64 - found;
-        self.answer.failing += verdicts.rows_with(&self.fatal).count_set_bits() as u64;
+        self.result.violating += found;
+        self.result.already_invalid += broken.count_set_bits() as u64 - found;
+        self.result.failing += verdicts.rows_with(&self.fatal).count_set_bits() as u64;
 
         for row in new
             .set_indices()
-            .take(SAMPLES.saturating_sub(self.answer.samples.len()))
+            .take(SAMPLES.saturating_sub(self.result.samples.len()))
         {
             let Some(rule) = verdicts.broken(row).find(|bit| self.mask.contains(*bit)) else {
                 continue;
@@ -310,7 +310,7 @@ impl QuestionCount {
                 row,
                 &probe.sensitive.iter().cloned().collect(),
             );
-            self.answer.samples.push(ViolationSample {
+            self.result.samples.push(ViolationSample {
                 position: position(probe, rows, row),
                 value,
             });
@@ -321,7 +321,11 @@ impl QuestionCount {
 /// `file:row`, or the name of the source if the file is unknown.
 fn position(probe: &ProbeTarget<'_>, rows: &RowBatch, row: usize) -> String {
     match &rows.origin {
-        Some(origin) => format!("{}:{}", shown(probe, &origin.chunk.file), number(rows, row)),
+        Some(origin) => format!(
+            "{}:{}",
+            redact_paths(probe, &origin.chunk.file),
+            number(rows, row)
+        ),
         None => probe.name.to_owned(),
     }
 }

@@ -1,8 +1,7 @@
-//! Answers questions from the footers of Parquet files, without reading rows.
+//! Evaluates probe queries from Parquet footers, without reading rows.
 //!
-//! The null counts are exact. If the minimum and the maximum fit a range or an integer type, all
-//! values do. Otherwise, the footers do not contain the number of invalid values, so the rows must
-//! be scanned.
+//! Null counts are exact. If the minimum and the maximum fit a range or an integer type, all values
+//! do. Otherwise the number of invalid values is unknown, and the rows must be scanned.
 
 use crate::error::EngineError;
 use crate::rules::ContractRules;
@@ -30,7 +29,7 @@ pub(super) struct ParquetFooters {
 }
 
 impl ParquetFooters {
-    /// `None` for formats without footers.
+    /// Reads the footers. Returns `None` for formats that have none.
     pub(super) fn open(
         connectors: &Connectors,
         probe: &ProbeTarget<'_>,
@@ -55,9 +54,9 @@ impl ParquetFooters {
         }))
     }
 
-    /// `None` if the rows must be read.
-    pub(super) fn answer(&self, contract: &Contract, question: &ProbeQuery) -> Option<ProbeResult> {
-        let violating = match question {
+    /// Evaluates a query. Returns `None` if that requires a scan.
+    pub(super) fn evaluate(&self, contract: &Contract, query: &ProbeQuery) -> Option<ProbeResult> {
+        let violating = match query {
             ProbeQuery::Nulls { column } => self.nulls(contract, column)?,
             ProbeQuery::NotConvertible { column, ty } => {
                 self.all_values_fit(column, ty).then_some(0)?
@@ -73,13 +72,13 @@ impl ParquetFooters {
             ProbeQuery::Duplicates { .. } | ProbeQuery::Key { .. } => return None,
         };
 
-        let fails = matches!(question, ProbeQuery::Nulls { column } if required(contract, column) == Some(OnFail::Fail));
-        let stopping = if fails { violating } else { 0 };
+        let fails = matches!(query, ProbeQuery::Nulls { column } if required(contract, column) == Some(OnFail::Fail));
+        let failing_rows = if fails { violating } else { 0 };
         Some(ProbeResult {
             rows: self.rows,
             violating,
             already_invalid: 0,
-            failing: stopping,
+            failing: failing_rows,
             method: ProbeMethod::Statistics,
             samples: Vec::new(),
         })
@@ -187,8 +186,8 @@ fn is_in_range(file: &ArrowReaderMetadata, contract: &Contract, column: &str) ->
     let field = contract.field(column)?;
     let statistics = column_statistics(file, column)?;
     let target = to_arrow(&field.ty);
-    // If the types differ, the cast may reject single values, so the rows must be scanned. The
-    // extremes of texts are not exact.
+    // If the types differ, the cast may reject individual values, so the rows must be scanned.
+    // String statistics are not exact.
     if statistics.extremes.data_type() != &target || target.is_string() {
         return None;
     }
@@ -206,12 +205,12 @@ fn is_in_range(file: &ArrowReaderMetadata, contract: &Contract, column: &str) ->
     Some((0..batch.num_rows()).all(|row| !verdicts.is_set(row, range.bit)))
 }
 
-/// The footers of all Parquet files of a source or a Delta table on the local disk. `None` for
-/// other formats and places, for encrypted files, for files with columns in their paths, and for
-/// tables with deleted rows.
+/// Reads the Parquet footers of a local source or Delta table. Returns `None` for other formats,
+/// remote locations, encrypted files, Hive-partitioned files and tables with deleted rows.
 ///
 /// # Errors
-/// When there is no file or table, or a file is not valid Parquet.
+///
+/// If there is no file or table, or a file is not valid Parquet.
 fn footers(
     connectors: &Connectors,
     spec: &SourceSpec<'_>,

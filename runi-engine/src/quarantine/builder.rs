@@ -17,7 +17,7 @@ use std::collections::HashMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 
-/// The start of the name of a rule for values that cannot be converted.
+/// The name prefix of type conversion rules.
 const TYPE: &str = "type:";
 
 /// The quarantined rows of one worker.
@@ -56,8 +56,8 @@ struct QuarantineJson {
     /// The original cells that are not sensitive, for errors about values that could not be
     /// converted.
     read: Vec<RawCell>,
-    /// See [`RawRecords::quotes_texts`](runi_io::rows::RawRecords::quotes_texts).
-    quotes_texts: bool,
+    /// See [`RawRecords::quotes_strings`](runi_io::rows::RawRecords::quotes_strings).
+    quotes_strings: bool,
 }
 
 impl QuarantineJson {
@@ -80,7 +80,7 @@ impl QuarantineJson {
             else {
                 continue;
             };
-            if let Some(value) = cause::describe(cell, field.data_type(), self.quotes_texts) {
+            if let Some(value) = cause::describe(cell, field.data_type(), self.quotes_strings) {
                 reason.error = format!("{}: {value}", reason.error);
             }
         }
@@ -88,7 +88,8 @@ impl QuarantineJson {
 }
 
 impl QuarantineBuilder {
-    /// Without [`QuarantineBuilder::with_sources`], all cells of the source records are hidden.
+    /// Creates an empty builder. All source cells are hidden until
+    /// [`QuarantineBuilder::with_sources`] is called.
     #[must_use]
     pub fn new(run_id: &str, scenario: &str) -> Self {
         Self {
@@ -97,13 +98,13 @@ impl QuarantineBuilder {
             privacy: Arc::default(),
             raw_allowed: false,
             examples: Arc::default(),
-            stage: repeated(),
-            rules: ListBuilder::with_capacity(repeated(), 0),
-            titles: ListBuilder::with_capacity(repeated(), 0),
+            stage: deduplicating_builder(),
+            rules: ListBuilder::with_capacity(deduplicating_builder(), 0),
+            titles: ListBuilder::with_capacity(deduplicating_builder(), 0),
             errors: ListBuilder::with_capacity(StringViewBuilder::with_capacity(0), 0),
-            contract: repeated(),
-            source: repeated(),
-            file: repeated(),
+            contract: deduplicating_builder(),
+            source: deduplicating_builder(),
+            file: deduplicating_builder(),
             row: Int64Builder::with_capacity(0),
             line: Int64Builder::with_capacity(0),
             record: StringViewBuilder::with_capacity(0),
@@ -125,7 +126,7 @@ impl QuarantineBuilder {
         self
     }
 
-    /// Offers each row to the examples of a run.
+    /// Samples the quarantined rows into `examples`.
     #[must_use]
     pub fn with_examples(mut self, examples: Arc<QuarantineExamples>) -> Self {
         self.examples = examples;
@@ -213,7 +214,7 @@ impl QuarantineBuilder {
     pub fn finish(&mut self) -> Result<RecordBatch, EngineError> {
         let rows = std::mem::take(&mut self.rows);
         let constant = |text: &str| {
-            let mut builder = repeated();
+            let mut builder = deduplicating_builder();
             (0..rows).for_each(|_| builder.append_value(text));
             builder.finish()
         };
@@ -242,10 +243,12 @@ impl QuarantineBuilder {
         sensitive: &FxHashSet<String>,
         is_raw: bool,
     ) -> (SourcePosition<'a>, QuarantineJson) {
-        let (chunk, record) = (&origin.chunk, origin.record(row));
+        let chunk = &origin.chunk;
+        let record = origin.record(row);
         let raw = &chunk.raw;
 
-        let (mut json, mut read) = (String::from("{"), Vec::new());
+        let mut json = String::from("{");
+        let mut read = Vec::new();
         // The number of columns with hidden names.
         let mut hidden_names = 0;
         for cell in raw.cells(record) {
@@ -259,7 +262,7 @@ impl QuarantineBuilder {
                 && self.privacy.hides_name(&chunk.source, &cell.column)
             {
                 hidden_names += 1;
-                push_text(
+                push_json_string(
                     &mut json,
                     &if hidden_names == 1 {
                         HIDDEN.to_owned()
@@ -268,18 +271,18 @@ impl QuarantineBuilder {
                     },
                 );
             } else {
-                push_text(&mut json, &cell.column);
+                push_json_string(&mut json, &cell.column);
             }
 
             json.push(':');
             match &cell.text {
-                // Another scenario can have computed the cell, so that its value decides whether it
-                // is null.
-                _ if hide && !is_raw => push_text(&mut json, HIDDEN),
+                // An upstream scenario may have computed the cell, so even a null can leak its
+                // value.
+                _ if hide && !is_raw => push_json_string(&mut json, HIDDEN),
                 None => json.push_str("null"),
                 // Keep the original text of JSON values, so that numbers do not lose digits.
                 Some(text) if cell.json => json.push_str(text),
-                Some(text) => push_text(&mut json, text),
+                Some(text) => push_json_string(&mut json, text),
             }
             if cell.text.is_some() && !hide {
                 read.push(cell);
@@ -299,7 +302,7 @@ impl QuarantineBuilder {
             QuarantineJson {
                 json,
                 read,
-                quotes_texts: raw.quotes_texts(),
+                quotes_strings: raw.quotes_strings(),
             },
         )
     }
@@ -323,7 +326,8 @@ impl QuarantineBuilder {
             .iter()
             .map(|reason| (reason.title.clone(), reason.error.clone()))
             .unzip();
-        let (run_id, source) = (self.run_id.clone(), position.source.map(str::to_owned));
+        let run_id = self.run_id.clone();
+        let source = position.source.map(str::to_owned);
         QuarantineExample {
             run_id,
             stage: stage.to_owned(),
@@ -348,7 +352,7 @@ impl QuarantineBuilder {
         for QuarantineReason { rule, title, error } in reasons {
             self.rules.values().append_value(rule);
             self.titles.values().append_value(title);
-            // Nobody would see a zero byte, and a quarantine in PostgreSQL could not store it.
+            // NUL is invisible, and PostgreSQL cannot store it.
             self.errors.values().append_value(if error.contains('\0') {
                 Cow::Owned(error.replace('\0', "\\0"))
             } else {
@@ -394,7 +398,7 @@ fn current_record(
     Ok(QuarantineJson {
         json: Value::Object(object).to_string(),
         read: Vec::new(),
-        quotes_texts: false,
+        quotes_strings: false,
     })
 }
 
@@ -422,15 +426,15 @@ fn malformed_record(
         QuarantineJson {
             json: json.to_string(),
             read: Vec::new(),
-            quotes_texts: false,
+            quotes_strings: false,
         },
         [reason],
     )
 }
 
-/// Adds a text to JSON.
-fn push_text(json: &mut String, text: &str) {
-    // Most texts need no escapes.
+/// Appends a JSON string literal.
+fn push_json_string(json: &mut String, text: &str) {
+    // Most strings need no escaping.
     if text
         .bytes()
         .all(|byte| byte >= b' ' && byte != b'"' && byte != b'\\')
@@ -443,8 +447,8 @@ fn push_text(json: &mut String, text: &str) {
     }
 }
 
-/// For columns with few distinct texts. Stores each of them once.
-fn repeated() -> StringViewBuilder {
+/// A builder that deduplicates strings, for low-cardinality columns.
+fn deduplicating_builder() -> StringViewBuilder {
     StringViewBuilder::with_capacity(0).with_deduplicate_strings()
 }
 

@@ -9,12 +9,12 @@ use runi_io::rows::RawCell;
 use runi_io::types::type_name;
 use serde_json::Value;
 
-/// Describes the original value of a cell that could not be converted to `ty`. `quotes_texts` is
-/// [`RawRecords::quotes_texts`](runi_io::rows::RawRecords::quotes_texts).
-pub(super) fn describe(cell: &RawCell, ty: &DataType, quotes_texts: bool) -> Option<String> {
+/// Describes the original value of a cell that could not be converted to `ty`. `quotes_strings` is
+/// [`RawRecords::quotes_strings`](runi_io::rows::RawRecords::quotes_strings).
+pub(super) fn describe(cell: &RawCell, ty: &DataType, quotes_strings: bool) -> Option<String> {
     let text = cell.text.as_deref()?;
     if text.is_empty() {
-        return Some("the text is empty, but not null".to_owned());
+        return Some("the string is empty, but not null".to_owned());
     }
 
     let is_other_type = || {
@@ -23,9 +23,9 @@ pub(super) fn describe(cell: &RawCell, ty: &DataType, quotes_texts: bool) -> Opt
             Ok(Value::Number(_) | Value::Bool(_))
         )
     };
-    if quotes_texts && !cell.json && is_other_type() && is_valid(ty, text) {
+    if quotes_strings && !cell.json && is_other_type() && is_valid(ty, text) {
         return Some(format!(
-            "{} is a text, because it is in quotes",
+            "{} is a string, because it is in quotes",
             quoted(&format!("\"{text}\""))
         ));
     }

@@ -1,17 +1,17 @@
-//! A few quarantined rows of a run, for people to look at. They are not part of its record.
+//! A small sample of a run's quarantined rows, for display. It is not part of the run record.
 
 use super::QuarantineReason;
 use runi_model::lock;
 use serde::Serialize;
 use std::sync::Mutex;
 
-/// The most examples of one run.
+/// The maximum number of examples per run.
 const MAX_EXAMPLES: usize = 10;
 
-/// The most examples with the same rules at the same stage.
-const MAX_ALIKE: usize = 3;
+/// The maximum number of examples with the same stage and rules.
+const MAX_SIMILAR: usize = 3;
 
-/// Longer texts are cut after this number of characters.
+/// Strings are truncated to this many characters.
 const MAX_CHARS: usize = 1000;
 
 /// A quarantined row. Its sensitive cells are `***`, even if the herd allows raw rows.
@@ -24,17 +24,17 @@ pub struct QuarantineExample {
     pub source: Option<String>,
     pub row: Option<u64>,
     pub line: Option<u64>,
-    /// The row as JSON, or the start of this text and `…`.
+    /// The row as JSON, truncated with `…` if it is long.
     pub record: String,
 }
 
-/// The examples that all workers of a run have found.
+/// The examples collected by all workers of a run.
 #[derive(Debug, Default)]
 pub struct QuarantineExamples(Mutex<Vec<QuarantineExample>>);
 
 impl QuarantineExamples {
-    /// Calls `example` only if it is wanted. One with new rules takes the place of one whose rules
-    /// are there several times.
+    /// Offers an example, which is only built if it is kept. When the sample is full, an example
+    /// with new rules evicts one whose rules are duplicated.
     pub(super) fn offer<E>(
         &self,
         stage: &str,
@@ -42,21 +42,20 @@ impl QuarantineExamples {
         example: impl FnOnce() -> Result<QuarantineExample, E>,
     ) -> Result<(), E> {
         let mut all = lock(&self.0);
-        let is_alike = |other: &&QuarantineExample| {
+        let is_similar = |other: &&QuarantineExample| {
             other.stage == stage
                 && other
                     .titles
                     .iter()
                     .eq(reasons.iter().map(|reason| &reason.title))
         };
-        let alike = all.iter().filter(is_alike).count();
-        if alike
-            >= if all.len() < MAX_EXAMPLES {
-                MAX_ALIKE
-            } else {
-                1
-            }
-        {
+        let similar = all.iter().filter(is_similar).count();
+        let max_similar = if all.len() < MAX_EXAMPLES {
+            MAX_SIMILAR
+        } else {
+            1
+        };
+        if similar >= max_similar {
             return Ok(());
         }
 

@@ -39,17 +39,16 @@ pub struct QuarantineReason {
 
 /// Where a run writes its quarantine if the scenario has no sink for it.
 pub(crate) fn default_location(slug: &str, run_id: &str) -> DataLocation {
-    below("", slug, run_id)
+    location_under("", slug, run_id)
 }
 
-/// The patterns for the files of all runs at [`default_location`]: those of the workspace, and
-/// those of a cluster.
+/// Globs that match the [`default_location`] of every run, both local and in a cluster.
 pub(crate) fn default_locations(project: &str, pipeline: &Pipeline) -> [DataLocation; 2] {
     ["", &format!("{}/", pipeline.cluster_state(project))]
-        .map(|state| below(state, &pipeline.slug, "*"))
+        .map(|state| location_under(state, &pipeline.slug, "*"))
 }
 
-fn below(state: &str, slug: &str, run_id: &str) -> DataLocation {
+fn location_under(state: &str, slug: &str, run_id: &str) -> DataLocation {
     DataLocation::new(
         format!(".runi/{state}quarantine/{slug}/{run_id}.jsonl"),
         StorageFormat::Json {
@@ -88,7 +87,7 @@ pub(crate) fn schema_for(format: &StorageFormat) -> Result<SchemaRef, EngineErro
 #[must_use]
 pub fn schema() -> SchemaRef {
     let text = |name: &str| Field::new(name, DataType::Utf8View, false);
-    let texts = |name: &str| {
+    let string_list = |name: &str| {
         Field::new(
             name,
             DataType::List(Arc::new(Field::new_list_field(DataType::Utf8View, true))),
@@ -101,9 +100,9 @@ pub fn schema() -> SchemaRef {
         text("run_id"),
         text("scenario"),
         text("stage"),
-        texts("rules"),
-        texts("titles"),
-        texts("errors"),
+        string_list("rules"),
+        string_list("titles"),
+        string_list("errors"),
         text("contract").with_nullable(true),
         text("source").with_nullable(true),
         text("file").with_nullable(true),

@@ -1,7 +1,7 @@
-//! The records of a replay as a source. They stay in memory, because they have their sensitive
-//! cells again.
+//! Serves replayed records as a source. They stay in memory, because their sensitive cells are
+//! unmasked.
 
-use super::waiting::PendingRecord;
+use super::pending::PendingRecord;
 use crate::error::EngineError;
 use crate::run::RunOptions;
 use bytes::Bytes;
@@ -18,10 +18,10 @@ use std::collections::{BTreeSet, HashMap};
 
 pub(super) const SCHEME: &str = "replay";
 
-/// The file of the records in the quarantine and in the run log.
+/// The path of the replayed records, as shown in the quarantine and the run log.
 pub(super) const ADDRESS: &str = "replay://quarantine";
 
-/// The cell for a field, also under an earlier name.
+/// Looks up a field's cell by its current or former name.
 pub(super) fn cell<'a>(
     record: &'a JsonRecord,
     contract: &Contract,
@@ -40,8 +40,8 @@ pub(super) fn cell<'a>(
         .map(|(_, text)| text)
 }
 
-/// The names of the fields with the type `json`, also the earlier ones. Their cells are JSON texts,
-/// so a string has quotes.
+/// The current and former names of all `json` fields. Their cells are serialized JSON, so strings
+/// are quoted.
 pub(super) fn json_fields(contract: &Contract) -> Vec<&str> {
     let names = contract
         .fields
@@ -63,7 +63,7 @@ pub(super) fn json_fields(contract: &Contract) -> Vec<&str> {
         .collect()
 }
 
-/// A record with the columns that only the path of its file has.
+/// Adds the Hive partition columns from the file's path to a record.
 pub(super) fn with_path(mut record: JsonRecord, file: &str) -> JsonRecord {
     let missing: JsonRecord = hive::values(file)
         .filter(|(name, _)| record.iter().all(|(own, _)| own != name))
@@ -72,8 +72,8 @@ pub(super) fn with_path(mut record: JsonRecord, file: &str) -> JsonRecord {
     record
 }
 
-/// Reads records of a file again, by their numbers. `None` unless it is the only file with its
-/// path, and still has its digest.
+/// Rereads records from a file by record number. Returns `None` if the path is ambiguous or the
+/// file's digest has changed.
 pub(super) fn originals(
     source: &DataLocation,
     contract: &Contract,
@@ -86,18 +86,17 @@ pub(super) fn originals(
     else {
         return Ok(None);
     };
-    let (location, wanted) = (
-        DataLocation {
-            path: first.file.clone(),
-            ..source.clone()
-        },
-        records
-            .iter()
-            .map(|record| record.row)
-            .collect::<BTreeSet<_>>(),
-    );
+    let location = DataLocation {
+        path: first.file.clone(),
+        ..source.clone()
+    };
+    let wanted = records
+        .iter()
+        .map(|record| record.row)
+        .collect::<BTreeSet<_>>();
 
-    let (mut found, json) = (HashMap::new(), json_fields(contract));
+    let mut found = HashMap::new();
+    let json = json_fields(contract);
     let files = read_all::<EngineError>(
         &options.connectors,
         &SourceSpec::of(&first.source, &location, Some(contract), &options.root),
@@ -112,7 +111,7 @@ pub(super) fn originals(
             {
                 let cell = |cell: RawCell| {
                     let needs_quotes =
-                        raw.quotes_texts() && !cell.json && json.contains(&cell.column.as_str());
+                        raw.quotes_strings() && !cell.json && json.contains(&cell.column.as_str());
                     (
                         cell.column,
                         cell.text.map(|text| {

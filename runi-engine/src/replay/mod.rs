@@ -1,19 +1,20 @@
-//! Lets quarantined records go through their scenario again, so that they reach its outputs once.
+//! Replays quarantined records through their scenario, so that each reaches the outputs once.
 //!
-//! ```text
-//! waiting   the records that have not reached the outputs
-//! rules     which scenarios and records can be replayed
-//! input     the records as a source, with the cells that the quarantine hides
-//! ```
+//! - `pending` finds the records that have not reached the outputs.
+//! - `rules` decides which scenarios and records can be replayed.
+//! - `corrections` parses records that a user has exported and corrected.
+//! - `input` serves the records as a source, with their masked cells restored.
 //!
-//! A replay is a run without a position, an interval or the identity of a batch. So later runs go
-//! on as if it had not happened.
+//! A replay is a run without a checkpoint, an interval or a batch identity, so it does not affect
+//! later runs.
 
+mod corrections;
 mod input;
+mod pending;
 mod rules;
-mod waiting;
 
-pub use waiting::PendingRecord;
+pub use corrections::{CorrectionError, CorrectionErrorKind};
+pub use pending::PendingRecord;
 
 use crate::error::EngineError;
 use crate::run::{RunOptions, RunOutcome, run};
@@ -33,38 +34,44 @@ use std::collections::{BTreeMap, HashMap};
 use std::fs::{File, OpenOptions};
 use std::sync::Arc;
 
-/// The quarantine of a scenario. No other replay starts in the workspace until it is dropped.
+/// A scenario's quarantine, opened for replay. Holds the workspace's replay lock until dropped.
 #[derive(Debug)]
 pub struct QuarantineReplay<'a> {
     pipeline: &'a Pipeline,
     options: &'a RunOptions,
     log: Vec<RunRecord>,
     privacy: SourcePrivacy,
-    pub waiting: Vec<PendingRecord>,
+    /// The records that have not reached the outputs, by run, file and row.
+    pub pending: Vec<PendingRecord>,
     _lock: File,
 }
 
-/// A record that stays in the quarantine without an attempt.
+/// A record that was not replayed, and stays in the quarantine.
 #[derive(Debug, Serialize)]
-pub struct SkippedRecord {
+pub struct RejectedRecord {
     pub id: String,
     /// A phrase that continues "the record …".
     pub why: String,
 }
 
+/// The result of [`QuarantineReplay::run`].
 #[derive(Debug, Default)]
 pub struct ReplayOutcome {
-    /// One for each source and interval.
+    /// One run per source and interval.
     pub runs: Vec<RunOutcome>,
-    pub refused: Vec<SkippedRecord>,
+    pub rejected: Vec<RejectedRecord>,
 }
 
 /// A record, and the cells with which it is replayed.
 type ReplayAttempt<'a> = (&'a PendingRecord, JsonRecord);
 
 impl<'a> QuarantineReplay<'a> {
+    /// Takes the replay lock and loads the pending records.
+    ///
     /// # Errors
-    /// When the quarantine or the run log cannot be read, or a killed run cannot be completed.
+    ///
+    /// If the quarantine or the run log cannot be read, or an interrupted commit cannot be
+    /// recovered.
     pub fn open(pipeline: &'a Pipeline, options: &'a RunOptions) -> Result<Self, EngineError> {
         let path = runi_state::writable_path(&options.root, "replay.lock")?;
         let lock = OpenOptions::new().create(true).append(true).open(&path);
@@ -72,7 +79,7 @@ impl<'a> QuarantineReplay<'a> {
             .and_then(|file| file.lock().map(|()| file))
             .map_err(EngineError::io("lock", &path))?;
 
-        // A killed replay is only in the log after this.
+        // A killed replay only appears in the run log after recovery.
         if let Some(unfinished) = runi_io::commit::recover(&options.root, &options.connectors)?
             .unfinished
             .pop()
@@ -80,40 +87,38 @@ impl<'a> QuarantineReplay<'a> {
             return Err(EngineError::Storage(StorageError::Unfinished(unfinished)));
         }
 
-        let (log, privacy) = (
-            RunLog::at(&options.root).records()?,
-            SourcePrivacy::new(pipeline),
-        );
+        let log = RunLog::at(&options.root).records()?;
+        let privacy = SourcePrivacy::new(pipeline);
         Ok(Self {
             pipeline,
             options,
-            waiting: waiting::waiting(pipeline, &log, options)?,
+            pending: pending::pending_records(pipeline, &log, options)?,
             log,
             privacy,
             _lock: lock,
         })
     }
 
-    /// Why a replay would be wrong for the scenario, as a sentence.
+    /// Explains why the scenario cannot be replayed, or returns `None` if it can.
     #[must_use]
-    pub fn refusal(&self) -> Option<String> {
-        let waits = |name: &str| {
-            self.waiting.is_empty() || self.waiting.iter().any(|record| record.source == name)
+    pub fn unsupported_reason(&self) -> Option<String> {
+        let has_pending = |name: &str| {
+            self.pending.is_empty() || self.pending.iter().any(|record| record.source == name)
         };
-        let mut refusals = self
-            .pipeline
-            .sources()
-            .filter(|(node, _)| waits(&node.name))
-            .map(|(node, source)| rules::source_refusal(self.pipeline, node.id, source));
-        // The records of a source that can be replayed need not wait for those of another one.
-        refusals
-            .try_fold(None, |first: Option<String>, refusal| {
-                refusal.map(|why| first.or(Some(why)))
-            })
-            .flatten()
+        let mut first_reason = None;
+        for (node, source) in self.pipeline.sources() {
+            if !has_pending(&node.name) {
+                continue;
+            }
+            // One replayable source is enough.
+            let reason = rules::unsupported_source_reason(self.pipeline, node.id, source)?;
+            first_reason.get_or_insert(reason);
+        }
+        first_reason
     }
 
-    /// A record without the sensitive cells that a herd with `raw_quarantine` keeps.
+    /// Returns `record` with its sensitive cells masked. They are stored in the clear if the herd
+    /// has `raw_quarantine`.
     #[must_use]
     pub fn masked(&self, record: &PendingRecord) -> PendingRecord {
         let is_sensitive = |name: &String| {
@@ -144,7 +149,7 @@ impl<'a> QuarantineReplay<'a> {
         masked
     }
 
-    /// Gives the cells that are still as [`Self::masked`] has shown them their values back.
+    /// Restores the stored value of each cell that was not edited since [`Self::masked`].
     fn unmasked(&self, record: &PendingRecord, cells: &JsonRecord) -> JsonRecord {
         let shown = self.masked(record).record;
         let stored = |cell| {
@@ -167,13 +172,14 @@ impl<'a> QuarantineReplay<'a> {
             .any(|record| record.id == id)
     }
 
-    /// Replays the waiting records that `cells` has, by their IDs. It stops after a run that fails.
+    /// Replays the pending records whose IDs are keys of `cells`. Stops after the first failed run.
     ///
     /// # Errors
-    /// When a source cannot be read for the hidden cells, or the key of a mask is not the one that
-    /// runs have used.
+    ///
+    /// If a source cannot be read to restore masked cells, or a mask key differs from the one that
+    /// earlier runs used.
     pub fn run(&self, cells: &HashMap<String, JsonRecord>) -> Result<ReplayOutcome, EngineError> {
-        for reference in self.pipeline.secrets().filter(|_| !self.waiting.is_empty()) {
+        for reference in self.pipeline.secrets().filter(|_| !self.pending.is_empty()) {
             runi_io::secret::existing_key(reference, &self.options.secrets, &self.options.root)?;
         }
 
@@ -188,7 +194,7 @@ impl<'a> QuarantineReplay<'a> {
         let mut done = ReplayOutcome::default();
         let mut groups: BTreeMap<(NodeId, Option<&String>), Vec<ReplayAttempt<'_>>> =
             BTreeMap::new();
-        for record in &self.waiting {
+        for record in &self.pending {
             let Some(cells) = cells
                 .get(&record.id)
                 .map(|cells| self.unmasked(record, cells))
@@ -200,7 +206,7 @@ impl<'a> QuarantineReplay<'a> {
                     .entry(group)
                     .or_default()
                     .push((record, with_path(cells, &record.file))),
-                Err(error) => done.refused.push(SkippedRecord {
+                Err(error) => done.rejected.push(RejectedRecord {
                     id: record.id.clone(),
                     why: error.to_string(),
                 }),
@@ -218,7 +224,7 @@ impl<'a> QuarantineReplay<'a> {
                 &source.location,
                 &binding.contract,
                 attempts,
-                &mut done.refused,
+                &mut done.rejected,
             )?;
             if attempts.is_empty() {
                 continue;
@@ -287,7 +293,7 @@ impl<'a> QuarantineReplay<'a> {
             .find(|(node, _)| node.name == record.source);
         let (node, source) =
             source.ok_or_else(|| UnreplayableRecord::UnknownSource(record.source.clone()))?;
-        if let Some(why) = rules::source_refusal(self.pipeline, node.id, source) {
+        if let Some(why) = rules::unsupported_source_reason(self.pipeline, node.id, source) {
             return Err(UnreplayableRecord::UnsupportedSource(why));
         }
 
@@ -312,25 +318,24 @@ impl<'a> QuarantineReplay<'a> {
             }
         }
 
-        rules::record_refusal(self.pipeline, node.id, record, *cells != record.record, log)
+        rules::record_conflict(self.pipeline, node.id, record, *cells != record.record, log)
             .map_or(Ok((node.id, run.interval.as_ref())), |why| {
                 Err(UnreplayableRecord::Conflict(why))
             })
     }
 
-    /// Replaces each `***` by the cell of the source. Leaves out the records for which this is not
-    /// possible.
+    /// Restores each `***` from the source. Records that cannot be restored are rejected.
     fn with_hidden_cells<'r>(
         &self,
         location: &DataLocation,
         contract: &Contract,
         attempts: Vec<ReplayAttempt<'r>>,
-        refused: &mut Vec<SkippedRecord>,
+        rejected: &mut Vec<RejectedRecord>,
     ) -> Result<Vec<ReplayAttempt<'r>>, EngineError> {
         let is_hidden = |cells: &JsonRecord, field: &str| match cell(cells, contract, field) {
             Some(text) => text.as_deref() == Some(HIDDEN),
-            // The quarantine also hides the names of unknown columns, and the contract may have got
-            // one of them since.
+            // The quarantine also masks the names of unknown columns, and the contract may have
+            // gained one of them since.
             None => cells.iter().any(|(name, _)| name.starts_with(HIDDEN)),
         };
         let hidden = |cells: &JsonRecord| {
@@ -358,7 +363,7 @@ impl<'a> QuarantineReplay<'a> {
             let run = self.log.iter().find(|run| run.run_id == *run_id);
             let digests = run
                 .zip(records.first())
-                .map(|(run, record)| waiting::input_digests(run, record))
+                .map(|(run, record)| pending::input_digests(run, record))
                 .unwrap_or_default();
             read.insert(
                 (run_id.clone(), file.clone()),
@@ -378,11 +383,11 @@ impl<'a> QuarantineReplay<'a> {
                     original.map(|original| cell(original, contract, field).cloned().flatten());
                 let Some(text) = text.filter(|text| text.as_deref() != Some(HIDDEN)) else {
                     let why = format!(
-                        "has `{HIDDEN}` in `{field}`, and `{}` does not tell for sure what it \
-                         was; write the value into its `record`",
+                        "has `{HIDDEN}` in `{field}`, and `{}` cannot restore the original \
+                         value; write the value into its `record`",
                         record.file
                     );
-                    refused.push(SkippedRecord {
+                    rejected.push(RejectedRecord {
                         id: record.id.clone(),
                         why,
                     });
@@ -396,8 +401,8 @@ impl<'a> QuarantineReplay<'a> {
         Ok(attempts.into_iter().filter_map(complete).collect())
     }
 
-    /// The scenario with the records instead of a source. Other sources are only read for
-    /// `@references`.
+    /// Builds a pipeline that reads the replayed records in place of a source. Other sources are
+    /// only read for `@references`.
     fn pipeline_for(&self, replaced: NodeId, during: Option<&String>) -> Pipeline {
         let interval = during.and_then(|interval| interval.parse().ok());
         let mut pipeline = interval.map_or_else(
@@ -410,7 +415,7 @@ impl<'a> QuarantineReplay<'a> {
         let quarantines = pipeline
             .sinks
             .iter()
-            .filter(|sink| sink.route == RowRoute::Invalid && sink.mode.keeps_rows());
+            .filter(|sink| sink.route == RowRoute::Invalid && sink.mode.is_incremental());
         let sinks = rules::sinks_of(&pipeline, replaced)
             .chain(quarantines)
             .cloned()
@@ -422,7 +427,7 @@ impl<'a> QuarantineReplay<'a> {
             };
             (source.only_new, source.since) = (false, None);
             if node.id == replaced {
-                // The quarantine has the texts of the source, so they keep their notation.
+                // The quarantine holds the original strings, so they keep the source's notation.
                 let shape = Box::new(FileOptions {
                     notation: source.location.notation(),
                     ..FileOptions::default()
@@ -434,7 +439,7 @@ impl<'a> QuarantineReplay<'a> {
             }
         }
 
-        // Thresholds and assertions are about whole inputs.
+        // Thresholds and assertions only apply to complete inputs.
         Pipeline {
             sinks,
             during: None,

@@ -1,18 +1,19 @@
-//! When a replay gives the same rows as a source without the mistake would have given.
+//! Decides whether a replay would produce the same rows as a corrected source.
 
-use super::waiting::{PendingRecord, has_published, input_digests};
+use super::pending::{PendingRecord, has_committed, input_digests};
 use runi_model::ir::{NodeId, NodeKind, Pipeline, RowRoute, SinkNode, SourceNode, WriteMode};
 use runi_model::record::RunRecord;
 
-/// The sinks that get rows of a source.
+/// The sinks downstream of a source.
 pub(super) fn sinks_of(pipeline: &Pipeline, source: NodeId) -> impl Iterator<Item = &SinkNode> {
     pipeline.sinks.iter().filter(move |sink| {
-        sink.route != RowRoute::Invalid && way(pipeline, sink.input).any(|node| node == source)
+        sink.route != RowRoute::Invalid
+            && upstream_chain(pipeline, sink.input).any(|node| node == source)
     })
 }
 
-/// A node, and the row-level steps and the source before it.
-fn way(pipeline: &Pipeline, node: NodeId) -> impl Iterator<Item = NodeId> {
+/// A node, followed by its upstream row-level steps and their source.
+fn upstream_chain(pipeline: &Pipeline, node: NodeId) -> impl Iterator<Item = NodeId> {
     std::iter::successors(Some(node), |node| {
         match &pipeline.nodes.get(node.index())?.kind {
             NodeKind::Rows(rows) => Some(rows.input),
@@ -22,7 +23,7 @@ fn way(pipeline: &Pipeline, node: NodeId) -> impl Iterator<Item = NodeId> {
 }
 
 /// Why no record of a source can be replayed, as a sentence.
-pub(super) fn source_refusal(
+pub(super) fn unsupported_source_reason(
     pipeline: &Pipeline,
     id: NodeId,
     source: &SourceNode,
@@ -55,8 +56,7 @@ pub(super) fn source_refusal(
                 "a later run can read the same records again, so `{}` would get them twice",
                 sink.name
             )),
-            // The table does not remember what was deleted, be it by a later run, by that of the
-            // record or by a replay.
+            // The table keeps no tombstones, so it is unknown whether any run has deleted the key.
             WriteMode::Replace {
                 delete: Some(_), ..
             }
@@ -82,17 +82,17 @@ pub(super) fn source_refusal(
 
 /// Why one record cannot be replayed, as a phrase that continues "the record …". `log` has the runs
 /// of the scenario.
-pub(super) fn record_refusal(
+pub(super) fn record_conflict(
     pipeline: &Pipeline,
     source: NodeId,
     record: &PendingRecord,
-    is_mended: bool,
+    is_corrected: bool,
     log: &[&RunRecord],
 ) -> Option<String> {
     let sinks: Vec<&SinkNode> = sinks_of(pipeline, source).collect();
 
-    // Alone, it would have no duplicate.
-    if !is_mended
+    // Replayed on its own, the record would no longer be a duplicate.
+    if !is_corrected
         && record
             .rules
             .iter()
@@ -102,7 +102,7 @@ pub(super) fn record_refusal(
     }
 
     let appends = sinks.iter().any(|sink| sink.mode == WriteMode::Append);
-    if appends && !has_missed_all(pipeline, &sinks, &record.stage) {
+    if appends && !reached_no_sink(pipeline, &sinks, &record.stage) {
         return Some(format!(
             "was quarantined at `{}`, so other sinks may have it already; add it to the table by \
              hand",
@@ -112,7 +112,7 @@ pub(super) fn record_refusal(
 
     let later = || {
         log.iter().filter(|run| {
-            run.run_id > record.run_id && run.replayed.is_empty() && has_published(run)
+            run.run_id > record.run_id && run.replayed.is_empty() && has_committed(run)
         })
     };
     let then = log
@@ -120,7 +120,7 @@ pub(super) fn record_refusal(
         .find(|run| run.run_id == record.run_id)
         .map(|run| input_digests(run, record))
         .unwrap_or_default();
-    // To merge a record of an unchanged file once more does no harm.
+    // Upserting a record from an unchanged file again is idempotent.
     if later()
         .flat_map(|run| input_digests(run, record))
         .any(|digest| appends || !then.contains(&digest))
@@ -145,7 +145,7 @@ pub(super) fn record_refusal(
 }
 
 /// Whether a row that a stage has quarantined cannot have reached any sink.
-fn has_missed_all(pipeline: &Pipeline, sinks: &[&SinkNode], stage: &str) -> bool {
+fn reached_no_sink(pipeline: &Pipeline, sinks: &[&SinkNode], stage: &str) -> bool {
     let have_one_input = sinks
         .windows(2)
         .all(|pair| matches!(pair, [a, b] if a.input == b.input));
@@ -154,7 +154,7 @@ fn has_missed_all(pipeline: &Pipeline, sinks: &[&SinkNode], stage: &str) -> bool
             && (sinks.len() == 1 || sinks.iter().all(|sink| sink.route != RowRoute::All));
     }
     have_one_input
-        || sinks
-            .iter()
-            .all(|sink| way(pipeline, sink.input).any(|node| pipeline.node_name(node) == stage))
+        || sinks.iter().all(|sink| {
+            upstream_chain(pipeline, sink.input).any(|node| pipeline.node_name(node) == stage)
+        })
 }

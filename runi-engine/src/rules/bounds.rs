@@ -53,17 +53,13 @@ impl ColumnBounds {
                     .ok_or_else(|| wrong(text)),
                 None => Ok(default),
             };
-            let (lo, hi) = (
-                parse(&range.min, f64::NEG_INFINITY)?,
-                parse(&range.max, f64::INFINITY)?,
-            );
+            let lo = parse(&range.min, f64::NEG_INFINITY)?;
+            let hi = parse(&range.max, f64::INFINITY)?;
 
             // An exclusive limit becomes the next float inside the range. A missing limit remains
             // infinite.
-            let (next_lo, next_hi) = (
-                range.exclusive && range.min.is_some(),
-                range.exclusive && range.max.is_some(),
-            );
+            let next_lo = range.exclusive && range.min.is_some();
+            let next_hi = range.exclusive && range.max.is_some();
             if *ty == DataType::Float64 {
                 return Ok(Self::Float {
                     lo: if next_lo { lo.next_up() } else { lo },
@@ -74,10 +70,8 @@ impl ColumnBounds {
             // Limits have the type of the column, like the values: `0.1` is the float that is
             // closest to 0.1.
             let (lo, hi) = (lo as f32, hi as f32);
-            let (lo, hi) = (
-                if next_lo { lo.next_up() } else { lo },
-                if next_hi { hi.next_down() } else { hi },
-            );
+            let lo = if next_lo { lo.next_up() } else { lo };
+            let hi = if next_hi { hi.next_down() } else { hi };
             return Ok(Self::Float {
                 lo: lo.into(),
                 hi: hi.into(),

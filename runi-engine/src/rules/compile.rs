@@ -169,7 +169,7 @@ impl ContractRules {
             if is_text(ty) {
                 Ok(())
             } else {
-                Err(wrong(format!("{rule} needs a text column, not {ty}")))
+                Err(wrong(format!("{rule} needs a string column, not {ty}")))
             }
         };
         let rules = &field.rules;
@@ -201,10 +201,10 @@ impl ContractRules {
             let title = format!("{name} is not null");
             add("required", title, on_fail, ColumnCheck::Required);
         }
-        if let Some(allowed) = AllowedValues::of(&field.ty) {
+        if let Some(allowed) = AllowedValues::for_type(&field.ty) {
             let title = match &field.ty {
                 LangType::Enum(values) => format!("{name} is one of {}", values.join(", ")),
-                _ => format!("{name} contains only the listed texts"),
+                _ => format!("{name} contains only the listed values"),
             };
             add("enum", title, rules.enumeration, ColumnCheck::Enum(allowed));
         }

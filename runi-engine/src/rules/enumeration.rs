@@ -1,4 +1,4 @@
-//! Checks that texts are among those of an `enum(…)`, also inside of lists, structs and maps.
+//! Validates `enum(…)` values, including those nested in lists, structs and maps.
 
 use super::text::failing;
 use crate::error::EngineError;
@@ -8,30 +8,30 @@ use runi_io::batches::without_nulls;
 use runi_model::types::DataType;
 use rustc_hash::FxHashSet;
 
-/// The allowed texts in the values of a type.
+/// The strings that a type allows.
 pub(super) enum AllowedValues {
-    Texts(FxHashSet<String>),
-    /// Of the items of a list.
+    Strings(FxHashSet<String>),
+    /// For the items of a list.
     Items(Box<Self>),
-    /// Of the parts of a struct, by their positions.
+    /// For the fields of a struct, by index.
     Parts(Vec<(usize, Self)>),
-    /// Of the keys (0) and values (1) of a map.
+    /// For the keys (0) and values (1) of a map.
     Entries(Vec<(usize, Self)>),
 }
 
 impl AllowedValues {
-    /// `None` if the type has no `enum(…)`.
-    pub(super) fn of(ty: &DataType) -> Option<Self> {
+    /// Collects the allowed values. Returns `None` if the type contains no `enum(…)`.
+    pub(super) fn for_type(ty: &DataType) -> Option<Self> {
         let parts = |types: &mut dyn Iterator<Item = &DataType>| {
             let parts: Vec<_> = types
                 .enumerate()
-                .filter_map(|(at, ty)| Some((at, Self::of(ty)?)))
+                .filter_map(|(at, ty)| Some((at, Self::for_type(ty)?)))
                 .collect();
             (!parts.is_empty()).then_some(parts)
         };
         match ty {
-            DataType::Enum(values) => Some(Self::Texts(values.iter().cloned().collect())),
-            DataType::List(item) => Some(Self::Items(Box::new(Self::of(item)?))),
+            DataType::Enum(values) => Some(Self::Strings(values.iter().cloned().collect())),
+            DataType::List(item) => Some(Self::Items(Box::new(Self::for_type(item)?))),
             DataType::Struct(fields) => {
                 parts(&mut fields.iter().map(|(_, ty)| ty)).map(Self::Parts)
             }
@@ -42,13 +42,13 @@ impl AllowedValues {
         }
     }
 
-    /// The rows with another text.
+    /// The rows with a value that is not allowed.
     pub(super) fn violations(&self, values: &ArrayRef) -> Result<BooleanBuffer, EngineError> {
         match self {
-            Self::Texts(texts) => failing(values, |text| texts.contains(text)),
+            Self::Strings(strings) => failing(values, |text| strings.contains(text)),
             Self::Items(items) => {
                 let list = values.as_list::<i32>();
-                let (start, length) = used(list.offsets());
+                let (start, length) = item_range(list.offsets());
                 Ok(rows_of(
                     values,
                     list.offsets(),
@@ -61,7 +61,7 @@ impl AllowedValues {
             )),
             Self::Entries(parts) => {
                 let map = values.as_map();
-                let (start, length) = used(map.offsets());
+                let (start, length) = item_range(map.offsets());
                 Ok(rows_of(
                     values,
                     map.offsets(),
@@ -72,7 +72,7 @@ impl AllowedValues {
     }
 }
 
-/// The rows in which a part has another text.
+/// The rows in which any child column has a value that is not allowed.
 fn any(
     parts: &[(usize, AllowedValues)],
     columns: &[ArrayRef],
@@ -87,20 +87,18 @@ fn any(
     Ok(found)
 }
 
-/// The position of the first item, and the number of items. A part of a batch still has the items
-/// of all rows.
-fn used(offsets: &OffsetBuffer<i32>) -> (usize, usize) {
-    let (start, end) = (
-        offsets.first().copied().unwrap_or(0),
-        offsets.last().copied().unwrap_or(0),
-    );
+/// The offset and length of the referenced items. A sliced list array still holds the items of all
+/// rows.
+fn item_range(offsets: &OffsetBuffer<i32>) -> (usize, usize) {
+    let start = offsets.first().copied().unwrap_or(0);
+    let end = offsets.last().copied().unwrap_or(0);
     (start as usize, (end - start) as usize)
 }
 
-/// The rows with one of these items. The first item is the first one that the offsets use.
+/// The rows that contain one of `items`, which is indexed from the first offset.
 fn rows_of(rows: &ArrayRef, offsets: &OffsetBuffer<i32>, items: &BooleanBuffer) -> BooleanBuffer {
     let mut found = BooleanBufferBuilder::new(rows.len());
-    let (first, _) = used(offsets);
+    let (first, _) = item_range(offsets);
     for (row, range) in offsets.windows(2).enumerate() {
         let has_item = matches!(range, [start, end] if (*start..*end).any(|item| items.value(item as usize - first)));
         found.append(has_item && rows.is_valid(row));
@@ -117,7 +115,7 @@ mod tests {
     use std::sync::Arc;
 
     #[test]
-    fn nested_texts_are_checked() {
+    fn nested_strings_are_checked() {
         let color = DataType::Enum(vec!["red".to_owned(), "blue".to_owned()]);
         let part = DataType::Struct(vec![
             ("n".to_owned(), DataType::Int64),
@@ -141,7 +139,7 @@ mod tests {
             .unwrap();
 
         let rows = |array: &ArrayRef| {
-            AllowedValues::of(&map)
+            AllowedValues::for_type(&map)
                 .unwrap()
                 .violations(array)
                 .unwrap()
@@ -150,6 +148,6 @@ mod tests {
         };
         assert_eq!(rows(batch.column(0)), [false, true, false, false]);
         assert_eq!(rows(&batch.column(0).slice(1, 2)), [true, false]);
-        assert!(AllowedValues::of(&DataType::List(Box::new(DataType::String))).is_none());
+        assert!(AllowedValues::for_type(&DataType::List(Box::new(DataType::String))).is_none());
     }
 }

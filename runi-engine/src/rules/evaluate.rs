@@ -74,7 +74,7 @@ fn violations(
         }
         ColumnCheck::Range(bounds) => bounds.outside(values()?)?,
         ColumnCheck::Length(min, max) => failing(values()?, |text| {
-            // A text never has more characters than bytes, so short values need no counting.
+            // A string never has more characters than bytes, so short values need no counting.
             text.len() >= *min && {
                 let count = if text.is_ascii() {
                     text.len()
@@ -91,8 +91,8 @@ fn violations(
     Ok(Some(rows))
 }
 
-/// The rows for which a condition is false or cannot be evaluated. To find the latter, a batch that
-/// fails is divided in half until single rows remain.
+/// The rows for which a condition is false or cannot be evaluated. A failing batch is bisected to
+/// find the latter.
 fn condition_violations(
     condition: &CompiledExpr,
     batch: &RecordBatch,

@@ -6,7 +6,7 @@ use runi_io::canonical;
 use rustc_hash::FxHashSet;
 
 /// The maximum number of characters of a value in an explanation.
-const SHOWN: usize = 80;
+const MAX_VALUE_CHARS: usize = 80;
 
 impl ContractRules {
     /// Explains in one line why a row violates a rule, with the values of the rule's columns (at
@@ -89,7 +89,7 @@ impl ContractRules {
 
 /// A value in backticks, cut after 80 characters.
 pub(crate) fn quoted(text: &str) -> String {
-    match text.char_indices().nth(SHOWN) {
+    match text.char_indices().nth(MAX_VALUE_CHARS) {
         Some((end, _)) => format!("`{}…`", text.get(..end).unwrap_or_default()),
         None => format!("`{text}`"),
     }

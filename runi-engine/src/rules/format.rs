@@ -5,7 +5,7 @@ use runi_model::scalar::Date;
 use serde::de::IgnoredAny;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-/// Whether a text has the format.
+/// Tests whether a string has a format.
 pub(crate) type FormatPredicate = fn(&str) -> bool;
 
 /// All formats: the name, a phrase that completes the sentence "the value is …", and the check.
@@ -74,9 +74,9 @@ const fn alphanumeric_or(mut others: &[u8]) -> [bool; 256] {
 static IN_LOCAL_PART: [bool; 256] = alphanumeric_or(b".!#$%&'*+-/=?^_`{|}~");
 static IN_LABEL: [bool; 256] = alphanumeric_or(b"-");
 
-/// An address that needs no quotes, with at least two labels in the domain and at most 254 bytes.
+/// An unquoted email address of at most 254 bytes, with at least two labels in the domain.
 ///
-/// This reads each byte once. Splitting such short texts takes several times as long.
+/// This is a single pass: splitting such short strings is several times slower.
 fn email(text: &str) -> bool {
     let (bytes, mut before) = (text.as_bytes(), b'.');
     for (at, byte) in bytes.iter().copied().enumerate() {

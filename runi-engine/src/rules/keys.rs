@@ -60,11 +60,10 @@ impl BatchPosition {
     }
 }
 
-/// The number of partitions whose duplicates are searched at the same time. Each of them is in
-/// memory.
-const AT_ONCE: usize = 4;
+/// The number of partitions that are loaded into memory and searched concurrently.
+const CONCURRENT_PARTITIONS: usize = 4;
 
-/// Collects the keys of a source. Several threads can add them.
+/// Collects the keys of a source from several threads.
 pub struct KeyCollector {
     columns: Arc<KeyColumns>,
     partitions: Mutex<KeyPartitions>,
@@ -76,7 +75,7 @@ pub struct KeyCollector {
 /// The keys that occur more than once.
 pub struct DuplicateKeys {
     columns: Arc<KeyColumns>,
-    /// The position of the row that is kept of each identity.
+    /// The position of the surviving row for each identity.
     found: FxHashMap<u128, u64>,
     policy: Policy,
 }
@@ -133,8 +132,7 @@ impl KeyCollector {
         })
     }
 
-    /// Whether an invalid row does not count: of several rows with the same key, `keep_first` keeps
-    /// the first valid one.
+    /// Whether invalid rows are ignored, so that `keep_first` keeps the first *valid* duplicate.
     #[must_use]
     pub fn ignores_invalid(&self) -> bool {
         self.policy != Policy::RejectAll
@@ -182,14 +180,14 @@ impl KeyCollector {
     pub fn finish(&self) -> Result<DuplicateKeys, EngineError> {
         let mut partitions = lock(&self.partitions);
         let mut found = FxHashMap::default();
-        for first in (0..PARTITIONS).step_by(AT_ONCE) {
-            let loaded = (first..first + AT_ONCE)
+        for first in (0..PARTITIONS).step_by(CONCURRENT_PARTITIONS) {
+            let loaded = (first..first + CONCURRENT_PARTITIONS)
                 .map(|partition| partitions.take(partition))
                 .collect::<Result<Vec<_>, _>>()?;
             found.par_extend(
                 loaded
                     .into_par_iter()
-                    .flat_map_iter(|entries| repeated(&entries, self.policy)),
+                    .flat_map_iter(|entries| duplicate_survivors(&entries, self.policy)),
             );
         }
         partitions.remove_file();
@@ -201,9 +199,9 @@ impl KeyCollector {
     }
 }
 
-/// The identities that occur more than once, and the position of the row that is kept of each.
-fn repeated(entries: &PartitionEntries, policy: Policy) -> FxHashMap<u128, u64> {
-    // Sorting is faster than a hash map, and nobody can choose keys that take long.
+/// The identities that occur more than once, each with the position of its surviving row.
+fn duplicate_survivors(entries: &PartitionEntries, policy: Policy) -> FxHashMap<u128, u64> {
+    // Sorting is faster than a hash map, and immune to hash flooding.
     let mut sorted: Vec<u128> = entries.iter().map(|(identity, _)| identity).collect();
     sorted.sort_unstable();
     let mut kept: FxHashMap<u128, Option<&[u64]>> = sorted
@@ -221,18 +219,18 @@ fn repeated(entries: &PartitionEntries, policy: Policy) -> FxHashMap<u128, u64> 
         return FxHashMap::default();
     }
 
-    for (identity, place) in entries.iter() {
+    for (identity, position) in entries.iter() {
         if let Some(best) = kept.get_mut(&identity) {
             *best = match *best {
-                Some(other) if policy == Policy::KeepLast => Some(other.max(place)),
-                Some(other) => Some(other.min(place)),
-                None => Some(place),
+                Some(other) if policy == Policy::KeepLast => Some(other.max(position)),
+                Some(other) => Some(other.min(position)),
+                None => Some(position),
             };
         }
     }
 
     kept.into_iter()
-        .filter_map(|(identity, place)| Some((identity, *place?.last()?)))
+        .filter_map(|(identity, position)| Some((identity, *position?.last()?)))
         .collect()
 }
 

@@ -42,7 +42,7 @@ pub struct RuleInfo {
     pub title: String,
     /// All columns of the rule. Empty for `@rule` expressions.
     pub columns: Vec<String>,
-    /// The policy for rows that violate the rule. If the rule has none, it is that of the contract.
+    /// The policy for rows that violate the rule. Defaults to the contract's policy.
     pub on_fail: OnFail,
     pub bit: usize,
 }

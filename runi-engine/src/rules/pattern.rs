@@ -11,8 +11,8 @@ use std::sync::OnceLock;
 #[derive(Debug)]
 pub(crate) struct RulePattern {
     source: String,
-    /// Compiled for the first value that needs it, because this takes long for a large pattern.
-    /// `None` only if it were invalid.
+    /// Compiled lazily, because large patterns are slow to compile. `None` if the pattern is
+    /// invalid.
     regex: OnceLock<Option<Regex>>,
     runs: Option<Vec<ByteClassRun>>,
 }

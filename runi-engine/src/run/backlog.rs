@@ -1,9 +1,9 @@
-//! Limits the memory of rows that wait for an output.
+//! Backpressure: bounds the memory of rows that are queued for an output.
 //!
-//! Workers complete the pieces of a source in any order, but its outputs need them in the order of
-//! the source. If one piece takes long, the rows of all later pieces have to wait. When these need
-//! too much memory, only the worker with the oldest piece continues. It waits only for the outputs
-//! to write its own rows, and never for other workers, so they can always continue later.
+//! Workers finish the pieces of a source in any order, but outputs need them in source order, so
+//! one slow piece holds up all later ones. Above the memory limit, only the worker with the oldest
+//! piece continues. It only waits for its own rows to be written, never for other workers, so this
+//! cannot deadlock.
 
 use arrow::array::RecordBatch;
 use arrow::buffer::Buffer;

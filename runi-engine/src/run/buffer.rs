@@ -1,7 +1,7 @@
-//! Rows that wait until all rows were read. Many rows are spooled to a file.
+//! Buffers rows until the whole input has been read, spilling to a spool file if necessary.
 //!
-//! A spooled row loses its origin, so the quarantine contains its current values instead of the
-//! source record. Its rules are checked again after the spool.
+//! A spooled row loses its origin, so the quarantine shows its current values instead of the source
+//! record. Its rules are evaluated again when it is read back.
 
 use super::spool::SpoolWriter;
 use crate::error::EngineError;

@@ -51,11 +51,14 @@ pub(crate) struct CompiledPipeline {
     pub(crate) data_sinks: Vec<(usize, SchemaRef, Span)>,
 }
 
-/// How often a run takes a new snapshot because concurrent DDL invalidated the last one.
+/// The number of retries when concurrent DDL invalidates a snapshot.
 const SNAPSHOT_RETRIES: usize = 5;
 
+/// Opens all sources of a pipeline.
+///
 /// # Errors
-/// When a source cannot be opened, or its contract does not allow the drift.
+///
+/// If a source cannot be opened, or its contract does not allow the drift.
 pub(crate) fn open_sources(
     pipeline: &Pipeline,
     context: &RunContext,
@@ -112,7 +115,10 @@ fn open_batch_sources(
             (Err(StorageError::NoInput { .. }), Some(contract))
                 if source.only_new
                     && !source.location.format.is_table()
-                    && context.start.as_ref().is_some_and(ResumePoint::is_later) =>
+                    && context
+                        .start
+                        .as_ref()
+                        .is_some_and(ResumePoint::has_checkpoint) =>
             {
                 OpenSource::empty(contract)
             }
@@ -123,8 +129,11 @@ fn open_batch_sources(
     Ok(opened)
 }
 
+/// Compiles a pipeline into stage trees and feeds.
+///
 /// # Errors
-/// When an expression cannot be compiled.
+///
+/// If an expression cannot be compiled.
 pub(crate) fn build(
     pipeline: &Pipeline,
     context: &RunContext,
@@ -286,7 +295,7 @@ impl ExecutorBuilder<'_> {
             .ok_or_else(|| missing("a source"))?;
 
         // Assume 10 bytes per cell. Joins only need a rough estimate.
-        let (_, bytes) = reader.position();
+        let (_, bytes) = reader.progress();
         let rows = rows.unwrap_or(bytes / (10 * schema.fields().len().max(1) as u64));
         self.row_estimates
             .insert(node.id, usize::try_from(rows).unwrap_or(usize::MAX));
@@ -303,7 +312,7 @@ impl ExecutorBuilder<'_> {
                     &node.sensitive,
                 )?;
                 let start = self.context.start.as_ref();
-                contract.stage.greatest = source
+                contract.stage.cursor_maximum = source
                     .since
                     .as_ref()
                     .map(|since| Mutex::new(CursorMaximum::new(&node.name, since, start)));
@@ -509,11 +518,9 @@ impl ExecutorBuilder<'_> {
         schema: &SchemaRef,
         sensitive: &[String],
     ) -> Result<BufferedContract, EngineError> {
-        let (pipeline, layout, sets) = (
-            self.pipeline,
-            &self.compiled.layout,
-            &mut self.compiled.reference_sets,
-        );
+        let pipeline = self.pipeline;
+        let layout = &self.compiled.layout;
+        let sets = &mut self.compiled.reference_sets;
         let mut find_references =
             |contract: &str, column: &str| -> Option<(SharedSet, ReferenceAvailability)> {
                 // If no source has the contract, the reference is not checked. The compiler has
@@ -547,7 +554,11 @@ impl ExecutorBuilder<'_> {
     /// with this hash.
     fn has_checked(&self, node: NodeId, hash: &str) -> bool {
         let kind = self.pipeline.nodes.get(node.index()).map(|node| &node.kind);
-        matches!(kind, Some(NodeKind::Source(source)) if source.contract.as_ref().is_some_and(|binding| binding.hash == hash))
+        matches!(
+            kind,
+            Some(NodeKind::Source(source))
+                if source.contract.as_ref().is_some_and(|binding| binding.hash == hash)
+        )
     }
 
     fn sink(
@@ -612,7 +623,7 @@ impl ExecutorBuilder<'_> {
             .delete()
             .map(|sql| self.context.compile(sql, input, &self.pipeline.variables))
             .transpose()?;
-        let unstorable = StorabilityCheck::of(&sink.location, &sink.columns, &schema);
+        let unstorable = StorabilityCheck::for_sink(&sink.location, &sink.columns, &schema);
         let sensitive = sensitive.iter().cloned().collect();
 
         let started_at = self.context.evaluation.clock.0.timestamp_micros();

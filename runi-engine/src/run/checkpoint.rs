@@ -1,13 +1,13 @@
-//! The checkpoint of a scenario with `since=`: what it has read so far.
+//! Checkpoints for incremental scenarios (`since=`), which record what has been read so far.
 //!
-//! Each table of the scenario stores the checkpoint in the same commit as the rows, so any machine
-//! can go on from there. If a machine is lost between the commits of two tables, one of them is a
-//! batch ahead. The next run then starts before this batch, and replaces it. A table also lacks a
-//! batch if it is new or restored, and the input may have changed since. So a run only replaces
-//! what it has read again.
+//! Each output table stores the checkpoint in the same commit as its rows, so any node can resume
+//! from it. If a node fails between the commits of two tables, one table is a batch ahead; the next
+//! run then resumes before that batch and replaces it. A table can also be behind because it is new
+//! or was restored, and the input may have changed since. A run therefore only replaces rows that
+//! it has actually reread.
 
 use super::RunOptions;
-use super::identity::{place, writer_id};
+use super::identity::{input_path, writer_id};
 use super::since::{CountBuckets, CursorCounts, cursor_name};
 use super::stream::StreamState;
 use crate::error::EngineError;
@@ -25,26 +25,27 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read as _};
 
-/// A larger checkpoint is damaged, or an attack. This is enough for about five million files.
+/// The maximum decompressed size, which guards against corrupt or malicious checkpoints. It is
+/// enough for about five million files.
 const MAX_BYTES: u64 = 1 << 30;
 
-/// What a table stores with a batch.
+/// The checkpoint that a table stores with each batch.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct RunCheckpoint {
     version: DocumentVersion<1>,
     pub(super) id: i64,
-    /// The checkpoint at which the batch has started.
+    /// The ID of the checkpoint that the batch resumed from.
     from: i64,
-    /// How many batches came before this one. A stream counts them in its state.
+    /// The number of earlier batches. Streams keep this count in their state instead.
     #[serde(default)]
     number: u64,
     /// See [`BatchRecord::inputs`].
     inputs: Option<String>,
     before: ReadInputs,
     added: ReadInputs,
-    /// The files in which the batch has searched for rows with `since=COLUMN`.
+    /// The files that the batch scanned for `since=COLUMN`.
     searched: BTreeSet<String>,
-    /// See [`CursorCounts::new`], by the name of the checkpoint.
+    /// See [`CursorCounts::new`], by cursor name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     buckets: BTreeMap<String, CountBuckets>,
     /// The state of a stream before the batch, and after it.
@@ -56,8 +57,8 @@ pub(super) struct RunCheckpoint {
 }
 
 impl RunCheckpoint {
-    /// The checkpoint after a batch of a stream that has started at the checkpoint `from`.
-    pub(super) fn of_stream(
+    /// Builds the checkpoint for a stream batch that resumed from the checkpoint `from`.
+    pub(super) fn for_stream(
         from: i64,
         before: StreamState,
         after: StreamState,
@@ -96,14 +97,23 @@ impl RunCheckpoint {
     }
 }
 
-/// Where a run starts.
+/// What to do with a batch that only some outputs have committed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum PartialBatch {
+    /// Resume before the batch, and replace it.
+    Redo,
+    /// Resume after the batch, which leaves a gap in the other outputs.
+    Skip,
+}
+
+/// The checkpoint that a run resumes from.
 #[derive(Debug)]
 pub(crate) struct ResumePoint {
     pub(crate) read: ReadBefore,
     id: i64,
     /// See [`RunCheckpoint::number`], for the next batch.
     number: u64,
-    /// What the batch before this checkpoint has read, if it is the last one of all tables.
+    /// The input digest of the previous batch, unless a table is ahead of it.
     inputs: Option<String>,
     /// The checkpoint of each table, by the name of its sink. Empty with `--rerun`.
     found: BTreeMap<String, i64>,
@@ -114,7 +124,7 @@ pub(crate) struct ResumePoint {
     accepts_gaps: bool,
 }
 
-/// A table that has a batch which others lack.
+/// A table that is one batch ahead of the others.
 #[derive(Debug)]
 struct AheadTable {
     sink: String,
@@ -127,15 +137,15 @@ struct AheadTable {
 pub(super) type CheckpointedSink<'a> = (&'a SinkNode, RunCheckpoint);
 
 impl ResumePoint {
-    /// Asks the tables of the scenario. `None` if its sources always read everything. With
-    /// `repeats`, the run can repeat a batch that only some tables have.
+    /// Reads the checkpoints of the scenario's tables. Returns `None` if no source is incremental.
     ///
     /// # Errors
-    /// When a table cannot be read, or no run can bring all tables to the same checkpoint.
+    ///
+    /// If a table cannot be read, or no run can bring all tables to the same checkpoint.
     pub(super) fn find(
         pipeline: &Pipeline,
         options: &RunOptions,
-        repeats: bool,
+        partial: PartialBatch,
     ) -> Result<Option<Self>, EngineError> {
         if !options.recorded
             || !pipeline
@@ -150,14 +160,15 @@ impl ResumePoint {
             .iter()
             .filter(|sink| sink.location.format.is_table() && !options.rerun.ignores_checkpoints());
         let mut tables = tables
-            .map(|sink| Ok((sink, stored(pipeline, sink, options)?)))
+            .map(|sink| Ok((sink, load_checkpoint(pipeline, sink, options)?)))
             .collect::<Result<Vec<CheckpointedSink<'_>>, EngineError>>()?;
 
-        // What a table held before its last batch is gone, so a scenario that reads it cannot go
-        // back.
-        let can_go_back = repeats && !pipeline.sources().any(|(_, source)| source.previous);
+        // A table's state before its last batch is gone, so a scenario that reads its own output
+        // cannot rewind.
+        let can_rewind =
+            partial == PartialBatch::Redo && !pipeline.sources().any(|(_, source)| source.previous);
         let accepts_gaps = options.stream.accepts_gaps;
-        let (id, found) = agree(&mut tables, can_go_back, accepts_gaps)?;
+        let (id, found) = common_checkpoint(&mut tables, can_rewind, accepts_gaps)?;
         if !accepts_gaps
             && tables
                 .iter()
@@ -169,8 +180,10 @@ impl ResumePoint {
             });
         }
 
-        let (mut read, mut inputs, mut searched, mut ahead) =
-            (ReadInputs::default(), None, BTreeSet::new(), Vec::new());
+        let mut read = ReadInputs::default();
+        let mut inputs = None;
+        let mut searched = BTreeSet::new();
+        let mut ahead = Vec::new();
         let number = tables
             .iter()
             .map(|(_, checkpoint)| {
@@ -216,9 +229,9 @@ impl ResumePoint {
         }))
     }
 
-    /// The value of `since=COLUMN` at which the run starts, and that of the batch which it
+    /// The `since=COLUMN` cursor that the run resumes from, and the cursor of the batch it
     /// replaces.
-    pub(super) fn positions(&self, name: &str) -> [Option<String>; 2] {
+    pub(super) fn cursors(&self, name: &str) -> [Option<String>; 2] {
         [
             Some(&self.read.read),
             self.ahead.first().map(|ahead| &ahead.batch.added),
@@ -231,16 +244,17 @@ impl ResumePoint {
         gap(pipeline, &self.found)
     }
 
-    /// Whether earlier runs have read something.
-    pub(super) fn is_later(&self) -> bool {
+    /// Whether an earlier run has committed a checkpoint.
+    pub(super) fn has_checkpoint(&self) -> bool {
         self.id != NO_CHECKPOINT
     }
 
-    /// How the checkpoint changes with a successful run that has `started` then. `has_rows` is
-    /// whether any of its sinks has got a row.
+    /// Computes the checkpoint update for a successful run. `has_rows` is whether any sink received
+    /// a row.
     ///
     /// # Errors
-    /// When the run would replace a batch, but has not read all of its inputs again.
+    ///
+    /// If the run would replace a batch without having reread all of its inputs.
     pub(super) fn change(
         &self,
         pipeline: &Pipeline,
@@ -255,10 +269,10 @@ impl ResumePoint {
             source(pipeline, &input.name).is_some_and(|source| source.since.is_some())
         };
         let name = |input: &FileRecord| {
-            if place(pipeline, input) == input.path {
+            if input_path(pipeline, input) == input.path {
                 self.read.name(input)
             } else {
-                place(pipeline, input).to_owned()
+                input_path(pipeline, input).to_owned()
             }
         };
         let searched: BTreeSet<String> = record.inputs.iter().filter(by_column).map(name).collect();
@@ -304,7 +318,7 @@ impl ResumePoint {
 
         let inputs = batch.map(|batch| batch.inputs.clone());
         // Without a new checkpoint, the next run would meet the same gap.
-        let is_settled = self.ahead.is_empty() && self.is_later() && !self.accepts_gaps;
+        let is_settled = self.ahead.is_empty() && self.has_checkpoint() && !self.accepts_gaps;
         let has_nothing_new = added.files.is_empty() && added.values.is_empty() && is_settled;
         let is_idle = has_nothing_new && !has_rows;
         let is_same = is_idle || has_nothing_new && inputs.is_some() && inputs == self.inputs;
@@ -389,8 +403,8 @@ impl ResumePoint {
         Some(format!("rows with `{name}` up to {value}"))
     }
 
-    /// Whether `since=COLUMN` has got its checkpoint from a table with another path. A database may
-    /// move to another server, and machines may know its server by different names.
+    /// Whether the `since=COLUMN` cursor came from a different table. The host is ignored: a
+    /// database may move, and nodes may know it by different names.
     fn is_other_table(&self, pipeline: &Pipeline, input: &FileRecord) -> bool {
         let Some(SourceNode {
             since: Some(since),
@@ -407,17 +421,17 @@ impl ResumePoint {
             earlier
                 .split('/')
                 .skip(server)
-                .eq(place(pipeline, input).split('/').skip(server))
+                .eq(input_path(pipeline, input).split('/').skip(server))
         };
 
-        let has_checkpoint = self
+        let has_cursor = self
             .read
             .read
             .values
             .contains_key(&cursor_name(&input.name, since))
             && !self.searched.is_empty();
         location.format.is_table()
-            && has_checkpoint
+            && has_cursor
             && !self.accepts_gaps
             && !self.searched.iter().any(is_same)
     }
@@ -425,7 +439,7 @@ impl ResumePoint {
     /// What a run has read for the first time.
     fn added(&self, pipeline: &Pipeline, record: &RunRecord, started: DateTime<Utc>) -> ReadInputs {
         let mut added = ReadInputs {
-            values: record.positions.clone(),
+            values: record.checkpoints.clone(),
             ..ReadInputs::default()
         };
         added
@@ -437,7 +451,7 @@ impl ResumePoint {
             .iter()
             .filter(|input| source(pipeline, &input.name).is_some_and(|source| source.only_new))
         {
-            let path = place(pipeline, input);
+            let path = input_path(pipeline, input);
             match input
                 .path
                 .strip_prefix(path)
@@ -471,17 +485,17 @@ fn source<'a>(pipeline: &'a Pipeline, name: &str) -> Option<&'a SourceNode> {
         .map(|(_, source)| source)
 }
 
-/// Finds the checkpoint from which all tables can go on, and the ID that each of them has. Leaves
-/// out the tables that do not count. If the tables have no common checkpoint and `accepts_gaps` is
-/// set, it returns that of the table with the most batches.
-pub(super) fn agree(
+/// Finds the checkpoint from which all tables can resume, and each table's current checkpoint ID.
+/// Removes the tables that are ignored. If there is no common checkpoint and `accepts_gaps` is set,
+/// the table with the most batches wins.
+pub(super) fn common_checkpoint(
     tables: &mut Vec<CheckpointedSink<'_>>,
-    can_go_back: bool,
+    can_rewind: bool,
     accepts_gaps: bool,
 ) -> Result<(i64, BTreeMap<String, i64>), EngineError> {
-    // A quarantine may have been added later, deleted, or left as it was by a restore. Then it just
-    // gets the rows from now on.
-    if common(tables, can_go_back).is_none()
+    // A quarantine may have been added later, deleted, or skipped by a restore. It then only
+    // receives future rows.
+    if latest_common_id(tables, can_rewind).is_none()
         && tables
             .iter()
             .any(|(sink, _)| sink.route != RowRoute::Invalid)
@@ -489,7 +503,7 @@ pub(super) fn agree(
         tables.retain(|(sink, _)| sink.route != RowRoute::Invalid);
     }
 
-    if accepts_gaps && common(tables, can_go_back).is_none() {
+    if accepts_gaps && latest_common_id(tables, can_rewind).is_none() {
         let furthest = tables
             .iter()
             .max_by_key(progress)
@@ -497,7 +511,7 @@ pub(super) fn agree(
         tables.retain(|(_, checkpoint)| Some(checkpoint.id) == furthest);
     }
 
-    let id = common(tables, can_go_back).ok_or_else(|| differing(tables))?;
+    let id = latest_common_id(tables, can_rewind).ok_or_else(|| diverged_error(tables))?;
     // Without a checkpoint, a quarantine may still have the rows of failed runs.
     let counts = |(sink, checkpoint): &&CheckpointedSink<'_>| {
         sink.route != RowRoute::Invalid || checkpoint.id != NO_CHECKPOINT
@@ -515,8 +529,8 @@ fn new_id() -> i64 {
     (uuid::Uuid::now_v7().as_u64_pair().1 << 2 >> 1) as i64 | 1
 }
 
-/// The ID of the newest checkpoint that each table has, or at which its last batch has started.
-fn common(tables: &[CheckpointedSink<'_>], can_go_back: bool) -> Option<i64> {
+/// The newest checkpoint that every table either has, or started its last batch from.
+fn latest_common_id(tables: &[CheckpointedSink<'_>], can_rewind: bool) -> Option<i64> {
     let first = tables
         .first()
         .map_or(NO_CHECKPOINT, |(_, checkpoint)| checkpoint.id);
@@ -533,11 +547,11 @@ fn common(tables: &[CheckpointedSink<'_>], can_go_back: bool) -> Option<i64> {
     let has = |checkpoint: &RunCheckpoint, id: i64| {
         checkpoint.id == id || checkpoint.id != NO_CHECKPOINT && checkpoint.from == id
     };
-    starts().find(|id| can_go_back && tables.iter().all(|(_, checkpoint)| has(checkpoint, *id)))
+    starts().find(|id| can_rewind && tables.iter().all(|(_, checkpoint)| has(checkpoint, *id)))
 }
 
-/// The checkpoint that the table of a sink has.
-pub(super) fn stored(
+/// Loads the checkpoint from a sink's table.
+pub(super) fn load_checkpoint(
     pipeline: &Pipeline,
     sink: &SinkNode,
     options: &RunOptions,
@@ -563,15 +577,15 @@ pub(super) fn stored(
     })
 }
 
-/// Names the outputs that go on although they lack rows. `found` is the result of [`agree`].
+/// Describes the outputs that resume with missing rows. `found` comes from [`common_checkpoint`].
 pub(super) fn gap(pipeline: &Pipeline, found: &BTreeMap<String, i64>) -> Option<String> {
-    let has_checkpoint = |sink: &&SinkNode| {
+    let has_cursor = |sink: &&SinkNode| {
         sink.route != RowRoute::Invalid && (sink.location.format.is_table() || sink.adds_files())
     };
     let lacking: Vec<String> = pipeline
         .sinks
         .iter()
-        .filter(has_checkpoint)
+        .filter(has_cursor)
         .map(|sink| sink.name.clone())
         .filter(|name| !found.contains_key(name))
         .collect();
@@ -594,8 +608,8 @@ fn progress((_, checkpoint): &&CheckpointedSink<'_>) -> (bool, u64) {
     )
 }
 
-/// The error for tables that have got different batches.
-fn differing(tables: &[CheckpointedSink<'_>]) -> EngineError {
+/// The error for tables whose checkpoints have diverged.
+fn diverged_error(tables: &[CheckpointedSink<'_>]) -> EngineError {
     let (Some((behind, checkpoint)), Some((ahead, _))) = (
         tables.iter().min_by_key(progress),
         tables.iter().max_by_key(progress),

@@ -25,13 +25,13 @@ pub(crate) struct RunContext {
     pub(crate) run_id: String,
     pub(crate) scenario: String,
     pub(crate) project: String,
-    /// The sinks that add rows even if an earlier run has added them.
-    pub(crate) again: BTreeSet<String>,
+    /// The sinks that write their rows even if an earlier run has already committed them.
+    pub(crate) forced_sinks: BTreeSet<String>,
     /// See [`RerunMode::is_requested`](super::rerun::RerunMode::is_requested).
-    pub(crate) anew: bool,
-    /// `None` unless a source has `since=`.
+    pub(crate) is_rerun: bool,
+    /// The checkpoint to resume from. `None` unless a source has `since=`.
     pub(crate) start: Option<ResumePoint>,
-    /// `None` unless the run is a batch of a stream.
+    /// The stream batch that this run executes, if any.
     pub(crate) stream: Option<Arc<StreamBatch>>,
     pub(crate) output_locks: OutputLocks,
     pub(crate) last_outputs: Arc<LastOutputs>,
@@ -55,7 +55,7 @@ pub(crate) struct RunContext {
 }
 
 impl RunContext {
-    /// The files that a source leaves out.
+    /// The files that an incremental source skips.
     pub(crate) fn read_before(&self, source: &SourceNode) -> Option<&ReadBefore> {
         self.start
             .as_ref()
@@ -67,7 +67,7 @@ impl RunContext {
         self.needed_rows.get(&source).map_or(&[], Vec::as_slice)
     }
 
-    /// `None` if this process computes the step.
+    /// The remote executor for a step. `None` if the step runs in this process.
     pub(crate) fn remote(&self, step: &str) -> Option<RemoteStep> {
         Some(RemoteStep {
             step: step.to_owned(),
@@ -96,7 +96,7 @@ impl RunContext {
     ///
     /// # Errors
     /// [`EngineError::Interrupted`] after a signal.
-    pub(crate) fn check(&self) -> Result<bool, EngineError> {
+    pub(crate) fn should_stop(&self) -> Result<bool, EngineError> {
         if self.interrupt.load(Relaxed) {
             return Err(EngineError::Interrupted);
         }

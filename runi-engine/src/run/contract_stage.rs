@@ -49,10 +49,10 @@ pub(crate) struct ContractStage {
     /// The newest value of the `@freshness` column. Only for sources.
     newest: Option<Mutex<NewestTimestamp>>,
     /// The greatest value of the column of `since=`. Only for sources.
-    pub(crate) greatest: Option<Mutex<CursorMaximum>>,
+    pub(crate) cursor_maximum: Option<Mutex<CursorMaximum>>,
     /// The rows that an earlier batch of a stream has checked already. Only for sources.
     pub(crate) repeated: Option<RepeatedRows>,
-    /// The column that marks the old versions of rows, in a stream that follows a table.
+    /// The column that marks the before-images of rows in a CDC stream.
     old: Option<&'static str>,
 }
 
@@ -154,12 +154,12 @@ impl ContractStage {
             references,
             self_references,
             newest: freshness.map(|freshness| Mutex::new(NewestTimestamp::new(&freshness.column))),
-            greatest: None,
+            cursor_maximum: None,
             repeated: None,
             old: context
                 .stream
                 .as_ref()
-                .filter(|stream| stream.follows_table())
+                .filter(|stream| stream.is_cdc())
                 .map(|_| {
                     if kind == StageKind::Sink {
                         DELETED
@@ -305,8 +305,8 @@ impl ContractStage {
         else {
             return self.split_all(rows, verdicts, output);
         };
-        // An invalid old version was quarantined when it was new, or its new version has the same
-        // key and replaces it.
+        // An invalid before-image was either quarantined when it was inserted, or is replaced by an
+        // after-image with the same key.
         let keep = !&(old.values() & &verdicts.rows_with(&self.invalidating));
         self.meter.add_outdated(rows.len() - keep.count_set_bits());
         let rows = rows
@@ -381,8 +381,8 @@ impl ContractStage {
     /// Counts the valid rows and updates the newest values.
     fn pass(&self, rows: &RowBatch) -> Result<(), EngineError> {
         self.meter.add_passed(rows.len());
-        if let Some(greatest) = &self.greatest {
-            lock(greatest).add(&rows.batch)?;
+        if let Some(cursor_maximum) = &self.cursor_maximum {
+            lock(cursor_maximum).add(&rows.batch)?;
         }
         match &self.newest {
             Some(newest) => lock(newest).add(&rows.batch),
@@ -404,7 +404,7 @@ impl ContractStage {
             .and_then(|rule| self.rules.rules().get(rule));
         let title = rule.map_or_else(String::new, |info| info.title.clone());
 
-        // An alert would show whose value breaks the rule.
+        // An alert with the row's position would reveal whose value violates the rule.
         let position = rows
             .origin
             .as_ref()

@@ -85,12 +85,13 @@ impl Executor {
     /// their outputs are sent while it runs.
     pub(super) async fn flush(self: &Arc<Self>, tree: usize) -> Result<(), EngineError> {
         let has_barrier = self.trees.get(tree).is_some_and(StageTree::has_barrier);
-        if !has_barrier || self.context.check()? {
+        if !has_barrier || self.context.should_stop()? {
             return Ok(());
         }
 
         let (sender, mut receiver) = mpsc::channel::<PieceOutput>(2);
-        let (executor, span) = (Arc::clone(self), self.span(tree));
+        let executor = Arc::clone(self);
+        let span = self.span(tree);
         let work = tokio::task::spawn_blocking(move || {
             let _inside = span.enter();
             let Some(compiled) = executor.trees.get(tree) else {
@@ -101,7 +102,7 @@ impl Executor {
                 &|| executor.output(),
                 &|| executor.publish_references(tree),
                 &mut |out| {
-                    executor.context.check()?;
+                    executor.context.should_stop()?;
                     sender.blocking_send(out).map_err(|_| stopped())
                 },
             )

@@ -70,7 +70,7 @@ pub(crate) struct OutputSenders {
 }
 
 impl Executor {
-    /// Also returns the input of each tree.
+    /// Creates the executor, and returns it with the input of each tree.
     pub(crate) fn new(
         compiled: CompiledPipeline,
         senders: OutputSenders,
@@ -135,7 +135,8 @@ impl Executor {
     pub(crate) async fn run(self: &Arc<Self>, inputs: Vec<TreeInput>) -> Result<(), EngineError> {
         let mut tasks = JoinSet::new();
         for (tree, input) in inputs.into_iter().enumerate() {
-            let (executor, span) = (Arc::clone(self), self.span(tree));
+            let executor = Arc::clone(self);
+            let span = self.span(tree);
             let work = async move {
                 // Even after a panic, the other trees must be notified that this one has ended.
                 // Otherwise, they would wait forever.
@@ -221,7 +222,8 @@ impl Executor {
         match input {
             TreeInput::Source(reader) => self.run_source(tree, reader).await,
             TreeInput::Query(plan) => {
-                let (root, left_out) = (self.root(tree)?, Arc::clone(&plan.left_out));
+                let root = self.root(tree)?;
+                let left_out = Arc::clone(&plan.left_out);
                 self.run_query(tree, &left_out, |row_bytes| {
                     plan.execute(
                         self.pipeline.node_name(root),
@@ -232,7 +234,8 @@ impl Executor {
                 .await
             }
             TreeInput::RemoteQuery(query) => {
-                let (root, left_out) = (self.root(tree)?, query.left_out());
+                let root = self.root(tree)?;
+                let left_out = query.left_out();
                 self.run_query(tree, &left_out, |row_bytes| {
                     query.execute(
                         self.open_views(root)?,
@@ -272,7 +275,7 @@ impl Executor {
         }
 
         let reader = result?;
-        if self.context.check()? {
+        if self.context.should_stop()? {
             return Ok(());
         }
 
@@ -355,7 +358,7 @@ impl Executor {
             return Ok(());
         };
 
-        while !self.context.check()? {
+        while !self.context.should_stop()? {
             let Some(mut piece) = reader.next()? else {
                 break;
             };
@@ -380,11 +383,11 @@ impl Executor {
                 )?;
 
                 first += rows.len();
-                self.progress.advance(records, reader.position());
+                self.progress.advance(records, reader.progress());
                 self.deliver(tree, worker, Some(seq), seq, out).await?;
                 started.wait().await;
                 tokio::task::yield_now().await;
-                if self.context.check()? {
+                if self.context.should_stop()? {
                     return Ok(());
                 }
             }
@@ -399,7 +402,7 @@ impl Executor {
         Ok(())
     }
 
-    /// `start` gets the average size of the input rows.
+    /// Runs a tree whose root is a `select`. `start` receives the average input row size in bytes.
     async fn run_query(
         self: &Arc<Self>,
         tree: usize,
@@ -415,14 +418,14 @@ impl Executor {
             }
         }
 
-        // With long rows, the operators collect fewer of them.
+        // Operators use smaller batches for wide rows.
         let mut row_bytes = 0;
         for (_, view) in self.views(root) {
             if let Some(feed) = self.feeds.get(&view).filter(|feed| feed.reads > 0) {
                 row_bytes = feed.row_bytes().await.max(row_bytes);
             }
         }
-        if self.context.check()? {
+        if self.context.should_stop()? {
             return Ok(());
         }
 
@@ -436,7 +439,7 @@ impl Executor {
                     return Ok(());
                 };
                 while let Some(batch) = stream.next().await {
-                    if executor.context.check()? {
+                    if executor.context.should_stop()? {
                         break;
                     }
                     let batch = batch?;
@@ -523,7 +526,8 @@ pub(crate) async fn join(mut workers: JoinSet<Result<(), EngineError>>) -> Resul
     first
 }
 
-/// The thread of an output has ended. Its own error, which contains the reason, replaces this one.
+/// The error for a closed writer channel. The writer's own error, which has the cause, supersedes
+/// it.
 pub(super) fn stopped() -> EngineError {
     EngineError::Other {
         context: "cannot write an output".to_owned(),

@@ -30,7 +30,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock};
 use tokio::sync::mpsc;
 
-/// The estimated size in bytes of a text. Joins only need the order of magnitude.
+/// The estimated size of a string in bytes. Joins only need the order of magnitude.
 const TEXT: usize = 40;
 
 /// A view of a scenario as a DataFusion table.
@@ -226,8 +226,7 @@ impl ExecutionPlan for FeedExec {
         let projection = self.projection.clone();
         let rows = context.session_config().batch_size();
 
-        // Operators that collect rows need memory for whole batches, so long rows come in small
-        // ones.
+        // Buffering operators reserve memory for whole batches, so wide rows come in small ones.
         let project = move |batch: DfResult<RecordBatch>| {
             let batch = batch.and_then(|batch| match &projection {
                 Some(columns) => Ok(batch.project(columns)?),

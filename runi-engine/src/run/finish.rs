@@ -1,12 +1,12 @@
-//! The end of a run: checks the row counts, thresholds and assertions, and publishes the outputs.
+//! The end of a run: checks the row counts, thresholds and assertions, and commits the outputs.
 
 use super::build::CompiledPipeline;
 use super::checkpoint::ResumePoint;
 use super::context::RunContext;
 use super::executor::Executor;
-use super::identity::{batch, place, unknown_batch};
+use super::identity::{batch, input_path, unknown_batch};
 use super::quarantine_writer::QuarantineWriter;
-use super::shown;
+use super::redact;
 use super::since::{CursorCounts, cursor_name};
 use super::sink_writer::SinkThread;
 use super::stream::StreamBatch;
@@ -14,7 +14,7 @@ use super::tree::NodeStage;
 use super::verdict::{NodeCounts, verdicts};
 use crate::error::EngineError;
 use runi_io::StorageError;
-use runi_io::commit::{PublishJournal, PublishOutcome, RunningMarker};
+use runi_io::commit::{CommitJournal, CommitReport, PendingRunRecord};
 use runi_io::sink::{BatchIdentity, BoxedStagedOutput, SinkSpec};
 use runi_io::source::local::display_path;
 use runi_io::source::{OpenSource, SchemaDrift};
@@ -71,7 +71,7 @@ pub(crate) fn open_sinks(
         )
         .with_query_engine(Arc::new(DataFusionSinkQueries));
         let spec = SinkSpec {
-            again: context.again.contains(&sink.name),
+            rerun: context.forced_sinks.contains(&sink.name),
             output_locks: context.output_locks.clone(),
             ..spec
         };
@@ -108,7 +108,8 @@ impl FinishedOutputs {
     }
 }
 
-/// The caller must remove `journal` after it has written the run log.
+/// Validates a run and commits its outputs. The caller must remove `journal` after writing the run
+/// log.
 pub(crate) fn finish(
     pipeline: &Pipeline,
     context: &RunContext,
@@ -119,13 +120,12 @@ pub(crate) fn finish(
         quarantined,
     }: FinishedOutputs,
     record: &mut RunRecord,
-    journal: &mut Option<PublishJournal>,
+    journal: &mut Option<CommitJournal>,
 ) -> Result<(), EngineError> {
     record.stages = stages(executor);
-    context
-        .stream
-        .iter()
-        .for_each(|stream| stream.add_stages(record));
+    if let Some(stream) = &context.stream {
+        stream.add_stages(record);
+    }
     let has_previous;
     (record.inputs, has_previous) = inputs(pipeline, executor);
     let late_drift = executor.take_late_drift();
@@ -152,11 +152,11 @@ pub(crate) fn finish(
         .verdicts
         .extend(freshness(pipeline, context, executor));
     let counts = advance_cursors(pipeline, context, executor, record)?;
-    context.check()?;
+    context.should_stop()?;
 
     if let Some(stream) = &context.stream {
         let outputs = staged.into_iter().chain(quarantined).collect();
-        return publish_stream_batch(pipeline, stream, outputs, context, record, journal);
+        return commit_stream_batch(pipeline, stream, outputs, context, record, journal);
     }
 
     let holds = !record.has_failed_checks();
@@ -166,7 +166,7 @@ pub(crate) fn finish(
         unknown_batch(pipeline, context)
     };
     if !holds {
-        return publish(
+        return commit_run(
             pipeline,
             with_rows(quarantined),
             RunStatus::Failed,
@@ -180,7 +180,7 @@ pub(crate) fn finish(
     let has_rows = staged
         .iter()
         .chain(&quarantined)
-        .any(|(_, output)| output.published().rows > 0);
+        .any(|(_, output)| output.summary().rows > 0);
     let change = |start: &ResumePoint| {
         start.change(
             pipeline,
@@ -195,10 +195,10 @@ pub(crate) fn finish(
     record.batch.clone_from(&batch.identity);
 
     let mut outputs: Vec<_> = staged.into_iter().chain(quarantined).collect();
-    if has_previous && !context.anew {
+    if has_previous && !context.is_rerun {
         outputs = without_repeated(outputs, pipeline, context, record)?;
     }
-    publish(
+    commit_run(
         pipeline,
         outputs,
         RunStatus::Succeeded,
@@ -209,25 +209,24 @@ pub(crate) fn finish(
     )
 }
 
-/// The quarantines of a failed run that explain something. An empty one would only replace that of
-/// an earlier run.
+/// Drops the empty quarantines of a failed run, which would only overwrite those of an earlier run.
 fn with_rows(quarantined: Vec<(String, BoxedStagedOutput)>) -> Vec<(String, BoxedStagedOutput)> {
     quarantined
         .into_iter()
-        .filter(|(_, staged)| staged.published().rows > 0)
+        .filter(|(_, staged)| staged.summary().rows > 0)
         .collect()
 }
 
-/// Publishes the outputs and adds them to `record`. `status` is the final status of the run, if
+/// Commits the outputs and adds them to `record`. `status` is the final status of the run, if
 /// nothing fails from now on.
-fn publish(
+fn commit_run(
     pipeline: &Pipeline,
     outputs: Vec<(String, BoxedStagedOutput)>,
     status: RunStatus,
     batch: &BatchIdentity,
     context: &RunContext,
     record: &mut RunRecord,
-    journal: &mut Option<PublishJournal>,
+    journal: &mut Option<CommitJournal>,
 ) -> Result<(), EngineError> {
     if outputs.is_empty() {
         return Ok(());
@@ -246,27 +245,32 @@ fn publish(
             duration_ms,
             ..record.clone()
         };
-        shown::record(&mut planned, &context.privacy);
+        redact::record(&mut planned, &context.privacy);
         planned
     };
-    let running = context.recorded.then(|| RunningMarker {
+    let pending = context.recorded.then(|| PendingRunRecord {
         record: planned(),
         alerts: pipeline.alerts.clone(),
     });
 
-    let (outcome, written) =
-        runi_io::commit::publish(&context.root, &context.connectors, outputs, batch, running)?;
+    let (outcome, written) = runi_io::commit::commit_outputs(
+        &context.root,
+        &context.connectors,
+        outputs,
+        batch,
+        pending,
+    )?;
     *journal = Some(written);
 
-    let refused = outcome.error(record).map(EngineError::from);
-    let PublishOutcome { written, unwritten } = outcome;
+    let rejection = outcome.error(record).map(EngineError::from);
+    let CommitReport { written, unwritten } = outcome;
     record.outputs = written;
     record.unwritten.extend(unwritten);
-    refused.map_or(Ok(()), Err)
+    rejection.map_or(Ok(()), Err)
 }
 
-/// Refuses an output that a link leads to a file or table which the run has read. The compiler only
-/// compares the names.
+/// Rejects an output that resolves, through a symlink, to one of the run's inputs. The compiler
+/// only compares paths.
 fn reject_inputs(
     outputs: &[(String, BoxedStagedOutput)],
     pipeline: &Pipeline,
@@ -276,11 +280,11 @@ fn reject_inputs(
     let real = |path: &str| context.root.join(path).canonicalize().ok();
     let read: BTreeMap<PathBuf, &str> = inputs
         .iter()
-        .map(|input| place(pipeline, input))
+        .map(|input| input_path(pipeline, input))
         .filter_map(|path| Some((real(path)?, path)))
         .collect();
     for (sink, output) in outputs {
-        if let Some(input) = read.get(&output.published().path) {
+        if let Some(input) = read.get(&output.summary().path) {
             return Err(EngineError::sink(
                 sink,
                 format!("a link leads to `{input}`, which the scenario reads; remove the link"),
@@ -290,8 +294,8 @@ fn reject_inputs(
     Ok(())
 }
 
-/// Refuses two sinks that a link leads to one table. The table does not know their names, so it
-/// would take the rows of the second one for a repetition.
+/// Rejects two sinks that resolve, through a symlink, to the same table. The table would mistake
+/// the second commit for a retry of the first.
 fn reject_same_table(
     outputs: &[(String, BoxedStagedOutput)],
     pipeline: &Pipeline,
@@ -318,8 +322,7 @@ fn reject_same_table(
             Some(real.join(location.path.rsplit_once('/')?.1))
         });
 
-        if let Some(other) = tables.insert(in_file.unwrap_or_else(|| output.published().path), name)
-        {
+        if let Some(other) = tables.insert(in_file.unwrap_or_else(|| output.summary().path), name) {
             return Err(EngineError::sink(
                 name,
                 format!("a link leads to the table of the sink `{other}`; write to another table"),
@@ -329,11 +332,16 @@ fn reject_same_table(
     Ok(())
 }
 
-/// What the run has read, and whether a sink that it reads had something before.
+/// The run's inputs, and whether it read any previous output of its own sinks.
 fn inputs(pipeline: &Pipeline, executor: &Executor) -> (Vec<FileRecord>, bool) {
     // The earlier rows of a sink change with each run. They do not count as inputs, so that a
     // repeated run is still the same batch.
-    let is_previous = |node: &NodeId| matches!(pipeline.nodes.get(node.index()).map(|node| &node.kind), Some(NodeKind::Source(source)) if source.previous);
+    let is_previous = |node: &NodeId| {
+        matches!(
+            pipeline.nodes.get(node.index()).map(|node| &node.kind),
+            Some(NodeKind::Source(source)) if source.previous
+        )
+    };
     let mut read = executor.take_inputs();
     let has_previous = read
         .iter()
@@ -352,25 +360,23 @@ fn inputs(pipeline: &Pipeline, executor: &Executor) -> (Vec<FileRecord>, bool) {
     (files.collect(), has_previous)
 }
 
-/// Leaves out the files that the last run has written for the same batch. A run that reads what it
-/// has written would count the inputs twice. Tables know their last batch themselves.
+/// Skips files that the last run already wrote for the same batch; otherwise a scenario that reads
+/// its own output would count its inputs twice. Tables deduplicate batches themselves.
 fn without_repeated(
     outputs: Vec<(String, BoxedStagedOutput)>,
     pipeline: &Pipeline,
     context: &RunContext,
     record: &mut RunRecord,
 ) -> Result<Vec<(String, BoxedStagedOutput)>, EngineError> {
-    let (written, root) = (
-        context.last_outputs.update(&context.root)?,
-        context
-            .root
-            .canonicalize()
-            .map_err(EngineError::io("read", &context.root))?,
-    );
+    let written = context.last_outputs.update(&context.root)?;
+    let root = context
+        .root
+        .canonicalize()
+        .map_err(EngineError::io("read", &context.root))?;
 
     let mut rest = Vec::new();
     for (name, output) in outputs {
-        let path = display_path(&root, &output.published().path);
+        let path = display_path(&root, &output.summary().path);
         let is_file = pipeline
             .sinks
             .iter()
@@ -394,8 +400,8 @@ fn without_repeated(
     Ok(rest)
 }
 
-/// Moves the positions of the sources with `since=COLUMN` to their newest valid rows. Returns their
-/// counts, by the names of the positions.
+/// Advances each `since=COLUMN` cursor to the newest valid row. Returns the row counts by cursor
+/// name.
 fn advance_cursors(
     pipeline: &Pipeline,
     context: &RunContext,
@@ -410,10 +416,10 @@ fn advance_cursors(
         .iter()
         .filter_map(|tree| tree.stages.get(&tree.root))
     {
-        let Some(greatest) = stage
+        let Some(cursor_maximum) = stage
             .contract
             .as_ref()
-            .and_then(|contract| contract.stage.greatest.as_ref())
+            .and_then(|contract| contract.stage.cursor_maximum.as_ref())
         else {
             continue;
         };
@@ -434,13 +440,13 @@ fn advance_cursors(
             .start
             .as_ref()
             .and_then(|start| start.read.read.values.get(&cursor_name));
-        counts.insert(cursor_name.clone(), lock(greatest).counts);
+        counts.insert(cursor_name.clone(), lock(cursor_maximum).counts);
 
         // A day is enough for all time zones.
-        match lock(greatest).position(context.evaluation.clock.0.timestamp_millis() + DAY)? {
-            Some((position, true)) => {
+        match lock(cursor_maximum).cursor(context.evaluation.clock.0.timestamp_millis() + DAY)? {
+            Some((cursor, true)) => {
                 let message = format!(
-                    "has a row from the future: {position}; later rows would be left out. \
+                    "has a row from the future: {cursor}; later rows would be left out. \
                      Quarantine such rows with a rule"
                 );
                 return Err(EngineError::Storage(StorageError::BadInput {
@@ -449,10 +455,10 @@ fn advance_cursors(
                     message,
                 }));
             }
-            Some((position, false)) => record.positions.insert(cursor_name, position),
+            Some((cursor, false)) => record.checkpoints.insert(cursor_name, cursor),
             // It is empty as long as no row has a value.
             None => record
-                .positions
+                .checkpoints
                 .insert(cursor_name, before.cloned().unwrap_or_default()),
         };
     }
@@ -562,9 +568,9 @@ fn fail(
     quarantined: Vec<(String, BoxedStagedOutput)>,
     context: &RunContext,
     record: &mut RunRecord,
-    journal: &mut Option<PublishJournal>,
+    journal: &mut Option<CommitJournal>,
 ) -> Result<(), EngineError> {
-    let error = shown::error(error, &context.privacy);
+    let error = redact::error(error, &context.privacy);
     record.error = Some(RunError {
         code: error.code().to_owned(),
         message: error.to_string(),
@@ -579,7 +585,7 @@ fn fail(
         with_rows(quarantined)
     };
 
-    match publish(
+    match commit_run(
         pipeline,
         reasons,
         RunStatus::Failed,
@@ -615,19 +621,19 @@ fn check_row_counts(record: &RunRecord) -> Result<(), EngineError> {
 }
 
 /// Commits one batch of a stream together with its checkpoint.
-fn publish_stream_batch(
+fn commit_stream_batch(
     pipeline: &Pipeline,
     stream: &StreamBatch,
     outputs: Vec<(String, BoxedStagedOutput)>,
     context: &RunContext,
     record: &mut RunRecord,
-    journal: &mut Option<PublishJournal>,
+    journal: &mut Option<CommitJournal>,
 ) -> Result<(), EngineError> {
     stream.count_once(record);
     let (outputs, batch) = stream.decide(outputs, unknown_batch(pipeline, context), context)?;
     (record.batch, record.stream) = (batch.identity.clone(), Some(stream.record.clone()));
 
-    let published = publish(
+    let committed = commit_run(
         pipeline,
         outputs,
         RunStatus::Succeeded,
@@ -640,6 +646,8 @@ fn publish_stream_batch(
     record
         .outputs
         .retain(|output| output.name != super::stream::CHECKPOINT);
-    record.stream.take_if(|_| published.is_err());
-    published
+    if committed.is_err() {
+        record.stream = None;
+    }
+    committed
 }

@@ -18,10 +18,10 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 use std::sync::Arc;
 
-/// The batch of a run that has succeeded and read `inputs`.
+/// Identifies the batch of a successful run from its `inputs`.
 ///
-/// If another run has written an input, its own inputs are compared instead of its bytes. They are
-/// the same when that run is tried again, but the order of its rows may differ.
+/// An input that another run wrote is identified by that run's inputs rather than by its bytes,
+/// because a retry of that run may write the same rows in a different order.
 pub(crate) fn batch(
     pipeline: &Pipeline,
     context: &RunContext,
@@ -33,7 +33,7 @@ pub(crate) fn batch(
     })
 }
 
-/// What this scenario makes of these inputs. `None` if a connector does not tell what it has read.
+/// Digests the scenario and its inputs. Returns `None` if a connector does not report what it read.
 pub(crate) fn identity(
     pipeline: &Pipeline,
     root: &Path,
@@ -49,12 +49,12 @@ pub(crate) fn identity(
 
     let mut written = last.update(root)?;
     let rewrites = InputRewrites::load(root)?;
-    // An input that has only lost the rows of a person is still the same.
+    // An input that has only been changed by an erasure counts as unchanged.
     let original = |input: &FileRecord| {
         let is_written = |digest: &&String| {
             written
                 .by_path
-                .get(place(pipeline, input))
+                .get(input_path(pipeline, input))
                 .is_some_and(|(last, _)| last == *digest)
         };
         let digest = rewrites
@@ -70,9 +70,10 @@ pub(crate) fn identity(
     let inputs = &inputs.iter().map(original).collect::<Vec<_>>();
     add_partition_files(&mut written.by_path, inputs);
 
-    let (mut read, mut scenarios) = (Vec::new(), vec![scenario_digest(pipeline)]);
+    let mut read = Vec::new();
+    let mut scenarios = vec![scenario_digest(pipeline)];
     for input in inputs {
-        let path = place(pipeline, input);
+        let path = input_path(pipeline, input);
         let writer = written
             .by_path
             .get(path)
@@ -98,7 +99,7 @@ pub(crate) fn identity(
     }))
 }
 
-/// The batch of a run that only publishes its quarantine, or of a replay.
+/// The batch of a run that only commits its quarantine, or of a replay.
 pub(crate) fn unknown_batch(pipeline: &Pipeline, context: &RunContext) -> BatchIdentity {
     let reads_itself = pipeline.sources().any(|(_, source)| source.previous);
     let is_keyed = |column: &&SinkColumn| matches!(column.mask, Some(Mask::Hash | Mask::Tokenise));
@@ -111,8 +112,8 @@ pub(crate) fn unknown_batch(pipeline: &Pipeline, context: &RunContext) -> BatchI
 
     BatchIdentity {
         writer_id: writer_id(&context.project, pipeline),
-        is_only: pipeline.during.is_some(),
-        is_forced: context.anew && (pipeline.during.is_some() || reads_itself),
+        is_interval: pipeline.during.is_some(),
+        is_forced: context.is_rerun && (pipeline.during.is_some() || reads_itself),
         reads_itself,
         mask_keys: hashed
             .filter_map(|sink| {
@@ -126,7 +127,7 @@ pub(crate) fn unknown_batch(pipeline: &Pipeline, context: &RunContext) -> BatchI
     }
 }
 
-/// Names the batches that follow each other.
+/// The writer ID, which groups consecutive batches of one scenario, environment and interval.
 pub(crate) fn writer_id(project: &str, pipeline: &Pipeline) -> String {
     let parts = [project, &*pipeline.environment, &*pipeline.slug]
         .into_iter()
@@ -134,9 +135,9 @@ pub(crate) fn writer_id(project: &str, pipeline: &Pipeline) -> String {
     parts.collect::<Vec<_>>().join("\0")
 }
 
-/// The path of an input. The record of a table also has its version, which changes even when a run
-/// writes the same rows again.
-pub(crate) fn place<'a>(pipeline: &Pipeline, input: &'a FileRecord) -> &'a str {
+/// The path of an input without its table version, which changes even if the same rows are
+/// rewritten.
+pub(crate) fn input_path<'a>(pipeline: &Pipeline, input: &'a FileRecord) -> &'a str {
     let is_table = pipeline
         .sources()
         .any(|(node, source)| node.name == input.name && source.location.format.is_versioned());
@@ -147,8 +148,8 @@ pub(crate) fn place<'a>(pipeline: &Pipeline, input: &'a FileRecord) -> &'a str {
     }
 }
 
-/// The digest of everything that determines the rows. Positions in files do not: an edit above a
-/// scenario does not change it.
+/// A digest of everything that determines a scenario's output rows. Source spans are excluded, so
+/// moving a scenario within its file does not change it.
 pub fn scenario_digest(pipeline: &Pipeline) -> String {
     let mut contracts: Vec<Option<String>> = Vec::new();
     let mut take = |binding: &mut Option<Arc<ContractBinding>>| {
@@ -166,7 +167,8 @@ pub fn scenario_digest(pipeline: &Pipeline) -> String {
         take(&mut node.contract);
         match &mut node.kind {
             NodeKind::Source(source) => take(&mut source.contract),
-            // With another day, the same files are another batch.
+            // Variables are hashed with the inputs: the same files on another day are another
+            // batch.
             NodeKind::Rows(rows) if rows.uses.is_none() => rows
                 .bindings
                 .retain(|(_, binding)| binding.function().is_some()),

@@ -59,7 +59,7 @@ impl Executor {
             return Ok(reader);
         }
 
-        let (_, total) = reader.position();
+        let (_, total) = reader.progress();
         let is_small = total <= self.buffer_bytes;
         if is_small && let Some(held) = self.hold(tree, &reader).await? {
             for piece in &held {
@@ -86,7 +86,7 @@ impl Executor {
         } else {
             keys_only(&contract.binding.contract)
         };
-        let keys = self.open_again(root, source, &columns)?;
+        let keys = self.reopen(root, source, &columns)?;
 
         let mut workers = JoinSet::new();
         for _ in 0..self.workers {
@@ -100,7 +100,7 @@ impl Executor {
                 let Some(contract) = contract else {
                     return Ok(());
                 };
-                while !executor.context.check()? {
+                while !executor.context.should_stop()? {
                     let Some(mut piece) = keys.next()? else { break };
                     let mut first = 0;
                     while let Some(DecodedBatch { rows, failures, .. }) = piece.next_batch()? {
@@ -125,24 +125,22 @@ impl Executor {
             return Ok(reader);
         }
 
-        // Some rows of the first reader are lost.
-        let again = self.open_again(root, source, &contract.binding.contract)?;
+        // The first reader was partly consumed, so open a new one.
+        let reopened = self.reopen(root, source, &contract.binding.contract)?;
         reader.check_unchanged()?;
         keys.check_unchanged()?;
-        Ok(again)
+        Ok(reopened)
     }
 
-    fn open_again(
+    fn reopen(
         &self,
         root: NodeId,
         source: &SourceNode,
         contract: &Contract,
     ) -> Result<Arc<dyn SourceReader>, EngineError> {
         let name = self.pipeline.node_name(root);
-        let (needed, read_before) = (
-            self.context.needed_rows(root),
-            self.context.read_before(source),
-        );
+        let needed = self.context.needed_rows(root);
+        let read_before = self.context.read_before(source);
         let root = &*self.context.root;
 
         let spec = SourceSpec {
@@ -170,16 +168,17 @@ impl Executor {
         tree: usize,
         reader: &Arc<dyn SourceReader>,
     ) -> Result<Option<VecDeque<HeldPiece>>, EngineError> {
-        let most = usize::try_from(self.buffer_bytes.saturating_mul(2)).unwrap_or(usize::MAX);
+        let max_bytes = usize::try_from(self.buffer_bytes.saturating_mul(2)).unwrap_or(usize::MAX);
         let held: Arc<Mutex<HeldRows>> = Arc::default();
 
         let mut workers = JoinSet::new();
         for _ in 0..self.workers {
-            let (executor, reader, held) =
-                (Arc::clone(self), Arc::clone(reader), Arc::clone(&held));
+            let executor = Arc::clone(self);
+            let reader = Arc::clone(reader);
+            let held = Arc::clone(&held);
             let work = async move {
-                let is_full = || lock(&held).bytes() > most;
-                while !is_full() && !executor.context.check()? {
+                let is_full = || lock(&held).bytes() > max_bytes;
+                while !is_full() && !executor.context.should_stop()? {
                     let Some(mut piece) = reader.next()? else {
                         break;
                     };
@@ -206,7 +205,7 @@ impl Executor {
 
         join(workers).await?;
         let held = std::mem::take(&mut *lock(&held));
-        Ok((held.bytes() <= most).then(|| held.pieces.into_values().collect()))
+        Ok((held.bytes() <= max_bytes).then(|| held.pieces.into_values().collect()))
     }
 }
 
@@ -294,8 +293,8 @@ impl SourceReader for HeldSource {
         self.source.late_drift()
     }
 
-    fn position(&self) -> (u64, u64) {
-        self.source.position()
+    fn progress(&self) -> (u64, u64) {
+        self.source.progress()
     }
 }
 

@@ -123,5 +123,10 @@ pub(crate) fn children(pipeline: &Pipeline, node: NodeId) -> Vec<NodeId> {
 
 /// Whether a `select` reads `node`.
 pub(crate) fn is_queried(pipeline: &Pipeline, node: NodeId) -> bool {
-    pipeline.nodes.iter().any(|other| matches!(&other.kind, NodeKind::Query(query) if query.views.iter().any(|(_, view)| *view == node)))
+    pipeline.nodes.iter().any(|other| {
+        matches!(
+            &other.kind,
+            NodeKind::Query(query) if query.views.iter().any(|(_, view)| *view == node)
+        )
+    })
 }

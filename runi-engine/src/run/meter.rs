@@ -61,7 +61,7 @@ impl StageMeter {
             malformed: AtomicU64::new(0),
             repeated: AtomicU64::new(0),
             outdated: AtomicU64::new(0),
-            unstorable: UnstorableReason::ALL.map(|flaw| (flaw, AtomicU64::new(0))),
+            unstorable: UnstorableReason::ALL.map(|problem| (problem, AtomicU64::new(0))),
             rules: rules
                 .into_iter()
                 .map(|(rule, title, on_fail)| RuleMeter {
@@ -125,16 +125,16 @@ impl StageMeter {
         self.repeated.fetch_add(rows as u64, Relaxed);
     }
 
-    /// Counts old versions of the rows of a followed table that have nothing to remove.
+    /// Counts CDC before-images that have nothing to delete.
     pub(crate) fn add_outdated(&self, rows: usize) {
         self.outdated.fetch_add(rows as u64, Relaxed);
     }
 
     /// Counts input rows that are quarantined because the sink cannot store them.
-    pub(crate) fn add_unstorable(&self, flaw: UnstorableReason, rows: usize) {
+    pub(crate) fn add_unstorable(&self, problem: UnstorableReason, rows: usize) {
         self.add_input(rows);
         self.add_quarantined(rows);
-        if let Some((_, count)) = self.unstorable.iter().find(|(known, _)| *known == flaw) {
+        if let Some((_, count)) = self.unstorable.iter().find(|(known, _)| *known == problem) {
             count.fetch_add(rows as u64, Relaxed);
         }
     }
@@ -186,8 +186,8 @@ impl StageMeter {
                 rows: malformed,
             });
         }
-        for (flaw, rows) in self.unstorable.iter().filter(|(_, rows)| load(rows) > 0) {
-            let (rule, title) = flaw.rule();
+        for (problem, rows) in self.unstorable.iter().filter(|(_, rows)| load(rows) > 0) {
+            let (rule, title) = problem.rule();
             rules.push(RuleCount {
                 rule: rule.to_owned(),
                 title: title.to_owned(),

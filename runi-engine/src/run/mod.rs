@@ -1,11 +1,11 @@
-//! Runs a pipeline.
+//! Executes one pipeline.
 //!
 //! [`run`] compiles the pipeline (`build`), runs its trees (`executor`), checks the row counts of
-//! all stages, evaluates thresholds and assertions (`verdict`), publishes the outputs (`finish`),
-//! and appends a record to the run log.
+//! all stages, evaluates thresholds and assertions (`verdict`), commits the outputs with a
+//! two-phase commit (`finish`), and appends a record to the run log.
 //!
-//! If the run fails, the previous outputs stay unchanged. If the quarantine has rows, it is still
-//! published, because it shows the reasons. After an interruption, nothing is published.
+//! A failed run leaves the previous outputs unchanged, but still commits a non-empty quarantine,
+//! which explains the failure. An interrupted run commits nothing.
 
 mod backlog;
 mod buffer;
@@ -28,9 +28,9 @@ mod progress;
 mod promote;
 mod quarantine_writer;
 mod query;
+mod redact;
 mod rerun;
 pub(crate) mod rewrites;
-mod shown;
 mod since;
 mod sink_stage;
 mod sink_writer;
@@ -54,17 +54,17 @@ pub use rerun::{ForcedSinks, RerunMode, UnknownSinkError};
 pub use slices::{SliceConnection, StepSlice, serve_step};
 pub(crate) use stream::drive::catch_up;
 pub use stream::drive::{follow, follow_watched};
-pub use stream::{StreamOptions, StreamRunner};
+pub use stream::{StreamMode, StreamOptions, StreamRunner};
 pub use turn::CommitTurn;
 
 use crate::error::EngineError;
 use crate::quarantine::{QuarantineExample, QuarantineExamples};
-use checkpoint::ResumePoint;
+use checkpoint::{PartialBatch, ResumePoint};
 use context::RunContext;
 use executor::{Executor, ExecutorSettings, OutputSenders};
 use needed_rows::needed_rows;
 use quarantine_writer::QuarantineWriter;
-use runi_io::commit::{OutputLocks, PublishJournal};
+use runi_io::commit::{CommitJournal, OutputLocks};
 use runi_io::connector::Connectors;
 use runi_io::redaction::SourcePrivacy;
 use runi_io::run_log::{LastOutputs, RunLog};
@@ -87,17 +87,20 @@ use std::time::{Duration, Instant};
 use stream::StreamBatch;
 use tokio::sync::Notify;
 
+/// The environment and limits of a run.
 #[derive(Debug, Clone)]
 pub struct RunOptions {
+    /// The workspace root, against which relative paths are resolved.
     pub root: PathBuf,
-    /// The name of the workspace. Tables remember which rows they have got from which project.
+    /// The workspace name. It is part of the writer ID that tables store, so a run with another
+    /// name does not find the checkpoints and committed batches of earlier runs.
     pub project: String,
     /// The digest of the artifact that runs, for the run log.
     pub artifact: Option<String>,
     /// Which completed work to repeat.
     pub rerun: RerunMode,
-    /// The records that a [replay](crate::replay) reads instead of a source. Its rows are added
-    /// whatever earlier runs have read.
+    /// The records that a [replay](crate::replay) reads in place of a source. They are written
+    /// regardless of what earlier runs have read.
     pub replayed: Vec<ReplayedRecord>,
     pub stream: StreamOptions,
     /// The connectors for sources and sinks.
@@ -110,11 +113,12 @@ pub struct RunOptions {
     /// also limits the results of functions: a single value to 1/64 of it (1 to 16 MiB), and all
     /// values of a batch to 1/4 of it (16 to 256 MiB).
     pub memory_limit: usize,
-    /// A source with keys waits in memory until all of its rows were read. If it is larger than
-    /// this size in bytes, or needs more than twice as much memory, its keys are read first.
+    /// A keyed source is buffered in memory for duplicate detection. If it exceeds this many bytes,
+    /// or twice as many once decoded, its keys are read in a separate pass instead.
     pub buffer_bytes: u64,
-    /// The steps that other processes compute, by the names of their nodes.
+    /// The steps that run in other processes, by node name.
     pub slices: BTreeMap<String, StepSlice>,
+    /// Where to resolve each secret reference.
     pub secrets: SecretOrigins,
     /// Set this to true to stop the run.
     pub interrupt: Arc<AtomicBool>,
@@ -124,22 +128,24 @@ pub struct RunOptions {
     pub recorded: bool,
     /// Whether [`crate::runner::run_all`] waits while another run writes the same outputs.
     pub waits: bool,
-    /// How many runs [`crate::runner::run_all`] lets compute their rows at the same time.
+    /// The maximum number of runs that [`crate::runner::run_all`] executes concurrently.
     pub jobs: usize,
-    /// `None` if the run can publish as soon as it has its rows.
+    /// Delays the commit until earlier runs have finished. `None` commits immediately.
     pub turn: Option<Arc<CommitTurn>>,
     /// The outputs that runs with these options are writing.
     pub output_locks: OutputLocks,
-    /// What earlier runs have written.
+    /// A cache of the outputs of earlier runs.
     pub last_outputs: Arc<LastOutputs>,
 }
 
 impl RunOptions {
+    /// The default options: 1 GiB of memory, one job, and a recorded run. `project` is the
+    /// workspace name; see [`Self::project`].
     #[must_use]
-    pub fn new(root: impl Into<PathBuf>, connectors: Connectors) -> Self {
+    pub fn new(root: impl Into<PathBuf>, project: &str, connectors: Connectors) -> Self {
         Self {
             root: root.into(),
-            project: String::new(),
+            project: project.to_owned(),
             artifact: None,
             rerun: RerunMode::No,
             replayed: Vec::new(),
@@ -162,6 +168,7 @@ impl RunOptions {
     }
 }
 
+/// The result of [`run`], whether it succeeded or not.
 #[derive(Debug)]
 pub struct RunOutcome {
     /// The record for the run log.
@@ -177,10 +184,10 @@ pub struct RunOutcome {
 /// A single worker is used if the inputs are not larger than this in total.
 const SMALL_BYTES: u64 = 4 << 20;
 
-/// Runs a pipeline. Never panics. The outcome contains all errors.
+/// Runs a pipeline. All errors are reported in the outcome.
 ///
-/// A stream processes the records that are there now, and the outcome is that of its last batch. If
-/// it is not `recorded`, it is one batch over all records.
+/// A stream processes the currently available records, and returns the outcome of its last batch.
+/// Without [`RunOptions::recorded`], it runs as one batch over all records.
 #[must_use]
 pub fn run(pipeline: &Pipeline, options: &RunOptions) -> RunOutcome {
     if pipeline.stream.is_some() && options.recorded {
@@ -189,8 +196,8 @@ pub fn run(pipeline: &Pipeline, options: &RunOptions) -> RunOutcome {
     run_batch(pipeline, options, Ok(None))
 }
 
-/// `stream` has the rows that a stream has released. If it could not read them, the run only
-/// records this error.
+/// Executes one batch. `stream` holds the rows released by a stream, or the error from reading
+/// them, which the run only records.
 fn run_batch(
     pipeline: &Pipeline,
     options: &RunOptions,
@@ -204,15 +211,15 @@ fn run_batch(
     let _inside = span.enter();
 
     let (mut journal, examples) = (None, Arc::<QuarantineExamples>::default());
-    let result = timeout::limited(pipeline.timeout, options, |options| {
+    let result = timeout::with_timeout(pipeline.timeout, options, |options| {
         let stream = stream?;
-        let mut run = |repeats| {
+        let mut run = |partial| {
             // Recover before any source is read, because it may be an output of the killed run.
             recover(pipeline, options)?;
             let start = if stream.is_some() {
                 None
             } else {
-                ResumePoint::find(pipeline, options, repeats)?
+                ResumePoint::find(pipeline, options, partial)?
             };
             attempt(
                 pipeline,
@@ -225,13 +232,13 @@ fn run_batch(
             )
         };
 
-        match run(true) {
-            // A run only finds out at its end that it cannot repeat a batch, so it starts again
-            // without this batch.
+        match run(PartialBatch::Redo) {
+            // A run only discovers at the end that it cannot redo a batch, so it restarts without
+            // it.
             Err(EngineError::RecordsGone { .. })
                 if stream.is_none() && options.stream.accepts_gaps =>
             {
-                run(false)
+                run(PartialBatch::Skip)
             }
             result => result,
         }
@@ -243,8 +250,8 @@ fn run_batch(
         Ok(()) | Err(_) => RunStatus::Failed,
     };
     let privacy = SourcePrivacy::new(pipeline);
-    let error = result.err().map(|error| shown::error(error, &privacy));
-    shown::record(&mut record, &privacy);
+    let error = result.err().map(|error| redact::error(error, &privacy));
+    redact::record(&mut record, &privacy);
     record.error = error.as_ref().map(|error| RunError {
         code: error.code().to_owned(),
         message: error.to_string(),
@@ -254,7 +261,7 @@ fn run_batch(
     record.duration_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
     spans::record_outcome(&span, &record);
 
-    // Waiting is not a failure that anybody has to know.
+    // A run that will wait for the lock has not failed, so it is not logged.
     let is_waiting =
         options.waits && matches!(error, Some(EngineError::Storage(StorageError::Busy { .. })));
     let is_skipped =
@@ -269,8 +276,8 @@ fn run_batch(
         None
     };
 
-    // If the log is not complete, keep the journal. Then the next run completes the log, and sends
-    // alerts that are not logged.
+    // If logging failed, keep the journal: the next run completes the log and sends the missing
+    // alerts.
     if let Some(journal) = journal.filter(|_| log_error.is_none()) {
         journal.remove();
     }
@@ -309,7 +316,7 @@ fn attempt(
     clock: RunClock,
     examples: &Arc<QuarantineExamples>,
     record: &mut RunRecord,
-    journal: &mut Option<PublishJournal>,
+    journal: &mut Option<CommitJournal>,
 ) -> Result<(), EngineError> {
     let pipeline = match &start {
         Some(start) => &*since::with_cursors(pipeline, start)?,
@@ -329,13 +336,13 @@ fn attempt(
         connectors: if options.recorded {
             connectors
         } else {
-            connectors.writing_in_place()
+            connectors.without_sink_redirect()
         },
         run_id: record.run_id.clone(),
         scenario: pipeline.scenario.clone(),
         project: options.project.clone(),
-        anew: options.rerun.is_requested(),
-        again: options.rerun.forced_sinks(&pipeline.slug),
+        is_rerun: options.rerun.is_requested(),
+        forced_sinks: options.rerun.forced_sinks(&pipeline.slug),
         start,
         stream,
         output_locks: options.output_locks.clone(),
@@ -363,10 +370,9 @@ fn attempt(
     let compiled = build::build(pipeline, &context, &session, sources, workers)?;
     let writers = finish::open_sinks(pipeline, &context, &compiled)?;
     let quarantine = QuarantineWriter::start(pipeline, &context)?;
-    context
-        .stream
-        .iter()
-        .try_for_each(|stream| stream.quarantine(pipeline, &context, &quarantine))?;
+    if let Some(stream) = &context.stream {
+        stream.quarantine(pipeline, &context, &quarantine)?;
+    }
 
     let senders = OutputSenders {
         sinks: writers.iter().map(SinkThread::sender).collect(),
@@ -399,7 +405,7 @@ fn attempt(
     let result = result.and_then(|()| Ok(context.evaluation.check_plugins()?));
     match result {
         // A worker inside of a long join does not notice the signal in time. Abandon it, because
-        // nothing is published anyway.
+        // nothing is committed anyway.
         Err(EngineError::Interrupted) => {
             executor.abandon();
             runtime.shutdown_background();
@@ -410,7 +416,7 @@ fn attempt(
     let written = finish::FinishedOutputs::new(writers, quarantine);
     if let Some(turn) = &options.turn {
         turn.wait()?;
-        // The runs before this one may not have published everything.
+        // Earlier runs may have left an unfinished commit.
         recover(pipeline, options)?;
     }
     finish::finish(
@@ -428,7 +434,7 @@ fn start_workers(threads: usize) -> Result<tokio::runtime::Runtime, EngineError>
         .map_err(EngineError::context("cannot start the workers"))
 }
 
-/// Completes the publishes of killed runs. Fails if the pipeline uses an output that is still
+/// Completes the commits of killed runs. Fails if the pipeline uses an output that is still
 /// missing.
 fn recover(pipeline: &Pipeline, options: &RunOptions) -> Result<(), EngineError> {
     // Tests must not change the workspace.
@@ -439,13 +445,13 @@ fn recover(pipeline: &Pipeline, options: &RunOptions) -> Result<(), EngineError>
     let found = unfinished
         .into_iter()
         .find(|unfinished| concerns(unfinished, pipeline, &options.connectors));
-    found.map_or_else(
-        || rewrites::recover(&pipeline.environment, options),
-        |unfinished| Err(EngineError::Storage(StorageError::Unfinished(unfinished))),
-    )
+    match found {
+        Some(unfinished) => Err(EngineError::Storage(StorageError::Unfinished(unfinished))),
+        None => rewrites::recover(&pipeline.environment, options),
+    }
 }
 
-/// Whether a pipeline reads or writes an output of a publish that cannot be completed.
+/// Whether a pipeline reads or writes an output of an unfinished commit.
 fn concerns(unfinished: &UnfinishedCommit, pipeline: &Pipeline, connectors: &Connectors) -> bool {
     let written = pipeline.sinks.iter().map(|sink| {
         (
@@ -467,22 +473,19 @@ fn concerns(unfinished: &UnfinishedCommit, pipeline: &Pipeline, connectors: &Con
 /// The time that workers have to notice a signal.
 const GRACE: Duration = Duration::from_secs(2);
 
-/// Returns a notification for the case that the workers do not notice a signal in time. Set the
-/// returned flag when they have ended.
+/// Returns a notification that fires if the workers miss the grace period after a signal, and a
+/// flag to set once they have finished.
 ///
-/// This needs its own thread. The timers of the runtime do not work while all of its threads are
-/// busy.
+/// This needs its own thread, because Tokio timers do not fire while all runtime threads are busy.
 fn watch_signals(
     interrupt: &Arc<AtomicBool>,
 ) -> Result<(Arc<Notify>, Arc<AtomicBool>), EngineError> {
     let (overdue, is_done) = (Arc::new(Notify::new()), Arc::new(AtomicBool::new(false)));
 
     let watch = {
-        let (interrupt, overdue, is_done) = (
-            Arc::clone(interrupt),
-            Arc::clone(&overdue),
-            Arc::clone(&is_done),
-        );
+        let interrupt = Arc::clone(interrupt);
+        let overdue = Arc::clone(&overdue);
+        let is_done = Arc::clone(&is_done);
         move || {
             let mut since: Option<Instant> = None;
             while !is_done.load(Relaxed) {
@@ -507,7 +510,7 @@ fn watch_signals(
 fn workers_for(sources: &BTreeMap<NodeId, OpenSource>) -> usize {
     let bytes: u64 = sources
         .values()
-        .map(|source| source.reader.position().1)
+        .map(|source| source.reader.progress().1)
         .sum();
     if bytes <= SMALL_BYTES {
         1
@@ -543,7 +546,7 @@ fn new_record(pipeline: &Pipeline, options: &RunOptions, clock: RunClock) -> Run
         contracts: contracts(pipeline),
         lineage: pipeline.lineage.clone(),
         inputs: Vec::new(),
-        positions: BTreeMap::new(),
+        checkpoints: BTreeMap::new(),
         stream: None,
         batch: None,
         outputs: Vec::new(),
@@ -560,7 +563,7 @@ fn log_and_alert(
     pipeline: &Pipeline,
     options: &RunOptions,
     record: &mut RunRecord,
-    journal: Option<&PublishJournal>,
+    journal: Option<&CommitJournal>,
 ) -> Result<(), EngineError> {
     let log = RunLog::at(&options.root);
     let (done, next) = match journal {

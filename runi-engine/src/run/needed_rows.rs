@@ -1,7 +1,7 @@
-//! The rows that a scenario needs of a source.
+//! Predicate pushdown into sources.
 //!
-//! If the first step only keeps some rows, a database or a table with partitions does not have to
-//! send the others.
+//! If the first step is a filter, a database or a partitioned table does not have to return the
+//! other rows.
 
 use runi_io::source::{ColumnComparison, contract_schema};
 use runi_model::contract::Contract;
@@ -11,8 +11,8 @@ use runi_model::ir::{
 use runi_sql::{DataFusionEngine, EvaluationContext};
 use std::collections::BTreeMap;
 
-/// What is true for all rows of a source that matter for the results. A source is missing if all of
-/// its rows matter, for example because they are counted.
+/// The predicates to push down into each source. A source has no entry if all of its rows matter,
+/// for example because they are counted.
 pub(super) fn needed_rows(
     pipeline: &Pipeline,
     evaluation: &EvaluationContext,

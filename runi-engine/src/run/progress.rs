@@ -13,15 +13,15 @@ pub struct InputProgress {
 }
 
 impl InputProgress {
-    /// For a single run, whose id is then known before it starts.
-    pub(crate) fn of_new_run() -> Self {
+    /// Creates the progress for a single run, and assigns the run ID in advance.
+    pub(crate) fn for_new_run() -> Self {
         Self {
             run_id: Some(Uuid::now_v7()),
             ..Self::default()
         }
     }
 
-    /// `None` if each run with this progress chooses its own id.
+    /// The run ID, if it was assigned in advance.
     #[must_use]
     pub fn run_id(&self) -> Option<Uuid> {
         self.run_id

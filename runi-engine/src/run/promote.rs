@@ -1,16 +1,16 @@
-//! Publishes what a run has written beside production, without computing it again.
+//! Promotes a run's outputs to another environment without recomputing them.
 //!
-//! The rows are read and written again, and not copied as files, because tables and databases need
-//! commits of their own. The same rows result in the same bytes, so a file does not change.
+//! Rows are read and rewritten rather than copied as files, because tables and databases need their
+//! own commits. Writing is deterministic, so a promoted file is byte-identical.
 
-use super::RunOptions;
 use super::build::written_schema;
 use super::identity::{identity, writer_id};
+use super::{RunOptions, recover};
 use crate::error::EngineError;
 use crate::quarantine;
 use chrono::{DateTime, Utc};
-use runi_io::commit::RunningMarker;
-use runi_io::connector::{OwnLocation, contract_of};
+use runi_io::commit::PendingRunRecord;
+use runi_io::connector::{OutputRedirect, contract_of};
 use runi_io::digests::directory_digest;
 use runi_io::run_log::{LastOutputs, RunLog, rfc3339};
 use runi_io::sink::{BatchIdentity, BoxedStagedOutput, SinkSpec};
@@ -23,55 +23,54 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// The outputs of a run that another environment gets.
-#[derive(Debug, Clone, Copy)]
+/// The promotion of one run's outputs to a target environment.
+#[derive(Debug, Clone)]
 pub struct Promotion<'a> {
-    /// The scenario in the environment that gets the outputs.
-    pub pipeline: &'a Pipeline,
-    /// The run that has written them.
+    /// The scenario, compiled for the target environment.
+    pub pipeline: Pipeline,
+    /// The run that wrote the outputs.
     pub run: &'a RunRecord,
-    /// The last run of the scenario in the environment that gets them.
+    /// The scenario's latest run in the target environment.
     pub current: Option<&'a RunRecord>,
-    /// Where this run has written them.
-    pub place: &'a OwnLocation,
+    /// The redirect under which `run` wrote its outputs.
+    pub redirect: &'a OutputRedirect,
 }
 
-/// The outputs of a promotion that are ready to be published. Dropping it removes them.
+/// The outputs of a promotion that are ready to be committed. Dropping it removes them.
 #[derive(Debug)]
-pub struct StagedPromotion {
+pub(crate) struct StagedPromotion {
     started: DateTime<Utc>,
     run_id: String,
     outputs: Vec<(String, BoxedStagedOutput)>,
 }
 
 impl Promotion<'_> {
-    /// Why the outputs cannot be published, as a sentence. `None` if they can.
+    /// Explains why the outputs cannot be promoted, or returns `None` if they can.
     ///
     /// # Errors
-    /// When the run log of the workspace at `root` cannot be read.
-    pub fn refusal(&self, root: &Path) -> Result<Option<String>, EngineError> {
-        let (name, here, there) = (
-            &self.pipeline.slug,
-            &self.place.environment,
-            &self.pipeline.environment,
-        );
+    ///
+    /// If the run log of the workspace at `root` cannot be read.
+    pub(crate) fn conflict(&self, root: &Path) -> Result<Option<String>, EngineError> {
+        let name = &self.pipeline.slug;
+        let source_env = &self.redirect.environment;
+        let target_env = &self.pipeline.environment;
         let during = self
             .pipeline
             .during
             .as_ref()
             .map(|interval| format!(" --start {interval} --end {interval} --rerun"))
             .unwrap_or_default();
-        let again = format!("run it again: `runi run {name} --env {here}{during}`");
+        let remedy = format!("run it again: `runi run {name} --env {source_env}{during}`");
 
         if let Some(sink) = self
             .pipeline
             .sinks
             .iter()
-            .find(|sink| sink.mode.keeps_rows())
+            .find(|sink| sink.mode.is_incremental())
         {
             let why = format!(
-                "`{name}` adds to the rows of `{}`, so it must run in `{there}`: \
-                 `runi run {name} --env {there}`",
+                "`{name}` adds to the rows of `{}`, so it must run in `{target_env}`: \
+                 `runi run {name} --env {target_env}`",
                 sink.name
             );
             return Ok(Some(why));
@@ -79,15 +78,15 @@ impl Promotion<'_> {
 
         if self.run.batch.is_none()
             || identity(
-                self.pipeline,
+                &self.pipeline,
                 root,
                 &LastOutputs::default(),
                 &self.run.inputs,
             )? != self.run.batch
         {
             return Ok(Some(format!(
-                "`{name}`, or what it has read, has changed since its run in `{here}`, or has \
-                 other settings in `{there}`; {again}"
+                "`{name}`, or what it has read, has changed since its run in `{source_env}`, or \
+                 has other settings in `{target_env}`; {remedy}"
             )));
         }
 
@@ -96,17 +95,21 @@ impl Promotion<'_> {
             .is_some_and(|current| current.started_at > self.run.started_at)
         {
             return Ok(Some(format!(
-                "`{there}` has newer rows of `{name}` than `{here}`; {again}"
+                "`{target_env}` has newer rows of `{name}` than `{source_env}`; {remedy}"
             )));
         }
         Ok(None)
     }
 
-    /// Copies the outputs to where they will be published, but nobody sees them yet.
+    /// Stages the outputs at their destination, where they stay invisible until [`Self::commit`].
     ///
     /// # Errors
-    /// When an output has changed since the run, or cannot be written.
-    pub fn stage(&self, options: &RunOptions) -> Result<StagedPromotion, EngineError> {
+    ///
+    /// If an output has changed since the run, is part of an unfinished commit, or cannot be
+    /// written.
+    pub(crate) fn stage(&self, options: &RunOptions) -> Result<StagedPromotion, EngineError> {
+        recover(&self.pipeline, options)?;
+
         let started = Utc::now();
         let run_id = uuid::Uuid::now_v7().to_string();
         let copy = |sink: &SinkNode| Ok((sink.name.clone(), self.copy(sink, &run_id, options)?));
@@ -123,12 +126,12 @@ impl Promotion<'_> {
         })
     }
 
-    /// Publishes the outputs, and adds a run to the log.
+    /// Commits the outputs, and adds a run to the log.
     ///
     /// # Errors
-    /// When an output cannot be published. Unless the error is [`StorageError::Incomplete`], all
+    /// When an output cannot be committed. Unless the error is [`StorageError::Incomplete`], all
     /// outputs of the scenario are as before.
-    pub fn publish(
+    pub(crate) fn commit(
         &self,
         staged: StagedPromotion,
         options: &RunOptions,
@@ -152,28 +155,28 @@ impl Promotion<'_> {
         };
 
         let batch = BatchIdentity {
-            writer_id: writer_id(&options.project, self.pipeline),
+            writer_id: writer_id(&options.project, &self.pipeline),
             identity: record.batch.clone(),
             ..BatchIdentity::default()
         };
-        let running = RunningMarker {
+        let pending = PendingRunRecord {
             record: record.clone(),
             alerts: Vec::new(),
         };
 
-        let (outcome, journal) = runi_io::commit::publish(
+        let (outcome, journal) = runi_io::commit::commit_outputs(
             &options.root,
             &options.connectors,
             outputs,
             &batch,
-            Some(running),
+            Some(pending),
         )?;
 
-        let refused = outcome.error(&record).map(EngineError::from);
-        outcome.describe(&mut record);
+        let rejection = outcome.error(&record).map(EngineError::from);
+        outcome.apply_to(&mut record);
         RunLog::at(&options.root).append(&record)?;
         journal.remove();
-        refused.map_or(Ok(record), Err)
+        rejection.map_or(Ok(record), Err)
     }
 
     /// Reads an output as the run has written it, and writes it to its new location.
@@ -196,7 +199,7 @@ impl Promotion<'_> {
             ..contract_of(&sink.name, &schema)
         };
 
-        let location = self.place.of(&sink.location);
+        let location = self.redirect.of(&sink.location);
         let key = options.connectors.key(&location)?;
         let written = SourceSpec {
             name: &sink.name,
@@ -242,7 +245,7 @@ impl Promotion<'_> {
             .outputs
             .iter()
             .find(|output| output.name == sink.name);
-        // A table also changes when somebody only compacts it.
+        // Table digests are not compared, because compaction changes them too.
         let is_same = |digest: &str| {
             sink.location.format.is_table()
                 || recorded.is_some_and(|output| output.digest == digest)

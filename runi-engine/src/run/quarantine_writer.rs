@@ -47,7 +47,7 @@ impl QuarantineWriter {
             open: Vec::new(),
         };
 
-        // Open the declared sinks even if they stay empty, so that each run publishes them and an
+        // Open the declared sinks even if they stay empty, so that each run commits them and an
         // invalid path fails early.
         for sink in pipeline
             .sinks
@@ -110,7 +110,7 @@ impl WriterThread {
         let RunContext {
             root,
             run_id,
-            again,
+            forced_sinks,
             ..
         } = &*self.context;
 
@@ -123,7 +123,7 @@ impl WriterThread {
             deletion_vectors: false,
             time_travel: *time_travel,
             renamed: Vec::new(),
-            again: again.contains(name),
+            rerun: forced_sinks.contains(name),
             root,
             schema,
             run_id,
@@ -175,7 +175,7 @@ impl WriterThread {
                           name, sink, meter, ..
                       }: OpenSink| {
             let staged = sink.finish()?;
-            super::spans::record_bytes(meter.span(), staged.published().bytes);
+            super::spans::record_bytes(meter.span(), staged.summary().bytes);
             Ok((name, staged))
         };
         self.open.into_iter().map(finish).collect()

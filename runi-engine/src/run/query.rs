@@ -33,7 +33,7 @@ pub(crate) struct QueryPlan {
     context: Arc<TaskContext>,
     schema: SchemaRef,
     reads: BTreeMap<String, usize>,
-    /// The number of groups that `@min_group` has left out so far.
+    /// The number of groups that `@min_group` has suppressed so far.
     pub(crate) left_out: Arc<AtomicU64>,
 }
 

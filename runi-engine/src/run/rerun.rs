@@ -50,7 +50,10 @@ impl RerunMode {
             .iter()
             .filter(|pipeline| pipeline.interval.is_none() || sink.is_some())
             .flat_map(|pipeline| {
-                let sinks = pipeline.sinks.iter().filter(|sink| sink.mode.keeps_rows());
+                let sinks = pipeline
+                    .sinks
+                    .iter()
+                    .filter(|sink| sink.mode.is_incremental());
                 sinks.map(|sink| (pipeline.slug.clone(), sink.name.clone()))
             });
         let forced = incremental

@@ -1,8 +1,9 @@
 //! Records in [`InputRewrites`] how an erasure changes the digests of downstream inputs.
 
 use super::RunOptions;
+use super::checkpoint::PartialBatch;
 use super::checkpoint::ResumePoint;
-use super::identity::place;
+use super::identity::input_path;
 use super::needed_rows::needed_rows;
 use crate::error::EngineError;
 use runi_io::StorageError;
@@ -13,7 +14,7 @@ use runi_model::ir::{NodeKind, PipelineNode, SourceNode};
 use runi_model::record::FileRecord;
 use runi_sql::{EvaluationContext, RunClock};
 
-/// Completes what a killed erasure has left.
+/// Completes the bookkeeping of an interrupted erasure.
 pub(super) fn recover(environment: &str, options: &RunOptions) -> Result<(), EngineError> {
     if InputRewrites::load(&options.root)?.pending.is_empty() {
         Ok(())
@@ -22,7 +23,7 @@ pub(super) fn recover(environment: &str, options: &RunOptions) -> Result<(), Eng
     }
 }
 
-/// Calls `change`, which removes rows from what `readers` read.
+/// Runs `change`, which deletes rows from the inputs of `readers`, and records the new digests.
 pub(crate) fn track<T>(
     readers: &[DownstreamSource],
     environment: &str,
@@ -40,7 +41,7 @@ pub(crate) fn track<T>(
     all.write(&options.root, "")?;
 
     let changed = change();
-    // The next run publishes the rest, and completes this.
+    // After an incomplete commit, the next run finishes both the commit and this bookkeeping.
     if !matches!(
         changed,
         Err(EngineError::Storage(StorageError::Incomplete { .. }) | EngineError::Interrupted)
@@ -51,7 +52,7 @@ pub(crate) fn track<T>(
     changed
 }
 
-/// The connectors of another environment would read other places.
+/// Resolves the pending rewrites of `environment`. Other environments read from other locations.
 fn complete(
     all: &mut InputRewrites,
     environment: &str,
@@ -98,13 +99,13 @@ fn follows_versions(reader: &DownstreamSource) -> bool {
     node(reader).is_some_and(|(_, source)| source.only_new && source.location.format.is_versioned())
 }
 
-/// This also holds for a scenario that only overwrites, because the readers of its outputs compare
-/// what it has read.
+/// Whether the source is identified by its digests. This includes scenarios that only overwrite,
+/// because their inputs identify the batch downstream.
 fn compares_digests(reader: &DownstreamSource) -> bool {
     !follows_versions(reader) && node(reader).is_some_and(|(_, source)| source.since.is_none())
 }
 
-/// Fails if the source has `since=last`, and still needs the files of a Delta table as they are.
+/// Fails if a `since=last` source has yet to read files of the Delta table.
 pub(crate) fn check_has_read(
     reader: &DownstreamSource,
     options: &RunOptions,
@@ -112,8 +113,8 @@ pub(crate) fn check_has_read(
     if !follows_versions(reader) {
         return Ok(());
     }
-    let Some(start) =
-        ResumePoint::find(&reader.pipeline, options, true)?.filter(ResumePoint::is_later)
+    let Some(start) = ResumePoint::find(&reader.pipeline, options, PartialBatch::Redo)?
+        .filter(ResumePoint::has_checkpoint)
     else {
         return Ok(());
     };
@@ -146,7 +147,7 @@ fn digests(reader: &DownstreamSource, options: &RunOptions) -> Result<FileDigest
             rows: records,
         };
         (
-            runi_io::digests::digest(blake3::hash(place(&reader.pipeline, &file).as_bytes())),
+            runi_io::digests::digest(blake3::hash(input_path(&reader.pipeline, &file).as_bytes())),
             file.digest,
         )
     };
@@ -155,7 +156,7 @@ fn digests(reader: &DownstreamSource, options: &RunOptions) -> Result<FileDigest
         .pipeline
         .sinks
         .iter()
-        .any(|sink| sink.mode.keeps_rows());
+        .any(|sink| sink.mode.is_incremental());
     match read(reader, None, options) {
         // A scenario that only overwrites must not stop an erasure because it cannot use the data.
         Err(

@@ -1,8 +1,7 @@
-//! `since=COLUMN`: only the rows of a source with a greater value than all that earlier runs have
-//! read.
+//! Incremental loads with `since=COLUMN`, which only read rows beyond the stored cursor.
 //!
-//! A node after the source compares the column with `$since`, which is null in the first run.
-//! Databases and partitions are only asked for the rows that this node keeps.
+//! A filter after the source compares the column with `$since`, which is null in the first run. The
+//! filter is pushed down to databases and partitions.
 
 use super::checkpoint::ResumePoint;
 use crate::error::EngineError;
@@ -25,23 +24,22 @@ pub(crate) struct CursorMaximum {
     column: String,
     /// The value as a number, and its type.
     found: Option<(i64, DataType)>,
-    /// The position at which the run starts, and that of the batch which it replaces.
-    positions: [Option<String>; 2],
+    /// The cursor that the run resumes from, and the cursor of the batch it replaces.
+    cursors: [Option<String>; 2],
     pub(crate) counts: CursorCounts,
 }
 
-/// How many valid rows are after the position at which a run starts. In the first run, rows without
-/// a value count, too.
+/// Counts of the valid rows beyond the starting cursor. The first run also counts null values.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct CursorCounts {
-    /// All of them.
+    /// All such rows.
     pub(crate) new: CountBuckets,
-    /// How many of them are not after the position of the batch that the run replaces.
+    /// The rows at or before the cursor of the batch that the run replaces.
     pub(crate) repeated: CountBuckets,
 }
 
-/// Rows are counted by a hash of their value. In a single count, a late row would hide one that is
-/// gone.
+/// Row counts, bucketed by a hash of the value. With a single count, a late row could mask a
+/// deleted one.
 pub(crate) type CountBuckets = [u64; 32];
 
 const CONTEXT: &str = "cannot find the newest row";
@@ -52,13 +50,13 @@ impl CursorMaximum {
         since: &IncrementalCursor,
         start: Option<&ResumePoint>,
     ) -> Self {
-        let positions = start
-            .map(|start| start.positions(&cursor_name(source, since)))
+        let cursors = start
+            .map(|start| start.cursors(&cursor_name(source, since)))
             .unwrap_or_default();
         Self {
             column: since.column.clone(),
             found: None,
-            positions,
+            cursors,
             counts: CursorCounts::default(),
         }
     }
@@ -71,15 +69,15 @@ impl CursorMaximum {
         let numbers = numbers.as_primitive::<Int64Type>();
 
         let [start, replaced] = self
-            .positions
+            .cursors
             .each_ref()
-            .map(|position| number(position.as_ref()?, column.data_type()));
+            .map(|cursor| number(cursor.as_ref()?, column.data_type()));
         for value in numbers
             .iter()
-            .filter(|value| *value > start || self.positions[0].is_none())
+            .filter(|value| *value > start || self.cursors[0].is_none())
         {
-            // Fibonacci hashing (Knuth, The Art of Computer Programming, 6.4). Positions store the
-            // counts, so it must not change.
+            // Fibonacci hashing (Knuth, The Art of Computer Programming, 6.4). Checkpoints store
+            // the counts, so it must not change.
             let bucket = (value
                 .unwrap_or(0)
                 .cast_unsigned()
@@ -89,7 +87,7 @@ impl CursorMaximum {
             self.counts.repeated[bucket] += u64::from(value <= replaced);
         }
 
-        // A position never goes back, also if the source has lost its newest rows.
+        // The cursor never moves back, even if the source has lost its newest rows.
         if let Some(greatest) = max(numbers).filter(|greatest| Some(*greatest) > start)
             && self
                 .found
@@ -101,17 +99,17 @@ impl CursorMaximum {
         Ok(())
     }
 
-    /// The value as text, and whether it is a time after `now`, which is in milliseconds.
-    pub(crate) fn position(&self, now: i64) -> Result<Option<(String, bool)>, EngineError> {
+    /// The new cursor as a string, and whether it is later than `now` (in Unix milliseconds).
+    pub(crate) fn cursor(&self, now: i64) -> Result<Option<(String, bool)>, EngineError> {
         let Some((value, ty)) = &self.found else {
             return Ok(None);
         };
-        let is_later = per_millisecond(ty).is_some_and(|ticks| *value as f64 / ticks > now as f64);
-        Ok(Some((text(*value, ty)?, is_later)))
+        let is_future = per_millisecond(ty).is_some_and(|ticks| *value as f64 / ticks > now as f64);
+        Ok(Some((text(*value, ty)?, is_future)))
     }
 }
 
-/// How many units of a type are one millisecond. `None` for numbers.
+/// The type's ticks per millisecond. `None` for non-temporal types.
 fn per_millisecond(ty: &DataType) -> Option<f64> {
     Some(match ty {
         DataType::Date32 => 1.0 / 86_400_000.0,
@@ -139,16 +137,20 @@ fn number(text: &str, ty: &DataType) -> Option<i64> {
     number.as_primitive::<Int64Type>().iter().next()?
 }
 
-/// An earlier value, moved back by `lookback`, but not before the year 1.
-fn moved_back(position: &str, ty: &DataType, lookback: Duration) -> Result<String, EngineError> {
+/// Subtracts `lookback` from a cursor, clamped to the year 1.
+fn subtract_lookback(
+    cursor: &str,
+    ty: &DataType,
+    lookback: Duration,
+) -> Result<String, EngineError> {
     const FIRST: f64 = -62_135_596_800_000.0;
     let Some(ticks) = per_millisecond(ty) else {
-        return Ok(position.to_owned());
+        return Ok(cursor.to_owned());
     };
-    let number = number(position, ty).ok_or_else(|| {
+    let number = number(cursor, ty).ok_or_else(|| {
         EngineError::bug(
             CONTEXT,
-            format!("the table has the invalid checkpoint `{position}`"),
+            format!("the table has the invalid checkpoint `{cursor}`"),
         )
     })?;
     let distance = (lookback.ms as f64 * ticks).ceil() as i64;
@@ -156,15 +158,16 @@ fn moved_back(position: &str, ty: &DataType, lookback: Duration) -> Result<Strin
     text(earlier.max((FIRST * ticks) as i64), ty)
 }
 
-/// The name of the position of a source. Another column has another one.
+/// The key under which a source's cursor is stored. It includes the column name.
 pub(crate) fn cursor_name(source: &str, since: &IncrementalCursor) -> String {
     format!("{source}.{}", since.column)
 }
 
-/// The pipeline with the positions of earlier runs.
+/// Binds the stored cursors into the pipeline.
 ///
 /// # Errors
-/// When earlier runs have no position for a source, and a sink would get its rows twice.
+///
+/// If earlier runs stored no cursor for a source, and a sink would receive its rows twice.
 pub(crate) fn with_cursors<'p>(
     pipeline: &'p Pipeline,
     start: &ResumePoint,
@@ -187,7 +190,7 @@ pub(crate) fn with_cursors<'p>(
                     .is_some_and(|(source, _)| source == node.name)
             })
         {
-            return Err(read_in_another_way(&node.name, &location.path, "last"));
+            return Err(cursor_mismatch_error(&node.name, &location.path, "last"));
         }
         let NodeKind::Source(SourceNode {
             since: Some(since),
@@ -198,9 +201,9 @@ pub(crate) fn with_cursors<'p>(
             continue;
         };
         match start.read.read.values.get(&cursor_name(&node.name, since)) {
-            Some(position) => known.push((node.id, position.clone(), since.clone())),
-            None if start.is_later() && appends => {
-                return Err(read_in_another_way(
+            Some(cursor) => known.push((node.id, cursor.clone(), since.clone())),
+            None if start.has_checkpoint() && appends => {
+                return Err(cursor_mismatch_error(
                     &node.name,
                     &location.path,
                     &since.column,
@@ -215,7 +218,7 @@ pub(crate) fn with_cursors<'p>(
     }
 
     let mut pipeline = pipeline.clone();
-    for (id, position, since) in known {
+    for (id, cursor, since) in known {
         let reader = pipeline
             .nodes
             .iter_mut()
@@ -224,7 +227,7 @@ pub(crate) fn with_cursors<'p>(
                 _ => None,
             });
         let Some((name, rows)) = reader else { continue };
-        if position.is_empty() {
+        if cursor.is_empty() {
             // Earlier runs have only read rows without a value.
             rows.actions = vec![RowAction::KeepWhere(format!(
                 "{} is not null",
@@ -234,21 +237,21 @@ pub(crate) fn with_cursors<'p>(
 
         for (_, binding) in rows.bindings.iter_mut().filter(|(name, _)| name == SINCE) {
             if let SqlBinding::Value { ty, text } = binding
-                && !position.is_empty()
+                && !cursor.is_empty()
             {
                 *text = Some(match since.lookback {
-                    Some(lookback) => moved_back(&position, &to_arrow(ty), lookback)?,
-                    None => position.clone(),
+                    Some(lookback) => subtract_lookback(&cursor, &to_arrow(ty), lookback)?,
+                    None => cursor.clone(),
                 });
             }
-            // The same data after another position is another batch.
+            // The same input with a different cursor is a different batch.
             pipeline.variables.push((name.clone(), binding.clone()));
         }
     }
     Ok(Cow::Owned(pipeline))
 }
 
-fn read_in_another_way(source: &str, path: &str, since: &str) -> EngineError {
+fn cursor_mismatch_error(source: &str, path: &str, since: &str) -> EngineError {
     let message = format!(
         "was read differently by earlier runs, without `since={since}`, so all of its rows would \
          be added again; for a full refresh, remove the rows from the target and run with \

@@ -32,7 +32,7 @@ pub(crate) struct SinkStage {
     /// The columns that the quarantine masks.
     pub(crate) sensitive: FxHashSet<String>,
     pub(crate) mask: MaskPlan,
-    /// The rows that only remove others.
+    /// The `delete=` predicate, which marks rows as deletions.
     pub(crate) delete: Option<CompiledExpr>,
     /// Constants that are added to each row.
     pub(crate) metadata: Vec<(&'static str, ScalarValue)>,
@@ -152,7 +152,7 @@ impl SinkStage {
             return Ok(rows);
         };
         self.meter
-            .add_unstorable(unstorable.flaw, broken.count_set_bits());
+            .add_unstorable(unstorable.problem, broken.count_set_bits());
         out.quarantine.push_rows(
             self.meter.name(),
             self.contract

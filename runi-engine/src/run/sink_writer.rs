@@ -1,8 +1,7 @@
 //! Writes the outputs, with one thread per output.
 //!
-//! Workers complete the pieces of a source in any order. The writer sorts them, so that the output
-//! has the same order as the source. The channel is bounded: a slow output slows down the readers
-//! instead of filling the memory.
+//! Workers finish the pieces of a source in any order, and the writer restores source order. The
+//! channel is bounded, so a slow output applies backpressure to the readers.
 
 use super::backlog::HeldMemory;
 use crate::error::EngineError;
@@ -26,7 +25,7 @@ pub(crate) enum ToSink {
         batches: Vec<RecordBatch>,
         held: HeldMemory,
     },
-    /// A piece has no more rows. Each piece from 0 needs this, without gaps.
+    /// Ends a piece. Must be sent for every sequence number from 0, without gaps.
     EndOfPiece(u64),
 }
 
@@ -47,7 +46,7 @@ impl SinkThread {
         let work = move || {
             let _inside = span.enter();
             let staged = write_all(receiver, sink)?;
-            super::spans::record_bytes(&span, staged.published().bytes);
+            super::spans::record_bytes(&span, staged.summary().bytes);
             Ok(staged)
         };
         let thread = std::thread::Builder::new()
@@ -119,7 +118,7 @@ fn write_all(
 }
 
 fn write(sink: &mut dyn SinkWriter, batches: &[RecordBatch]) -> Result<(), EngineError> {
-    // Several columns can share one copy of a long text, but an output needs a copy for each.
+    // Columns can share one copy of a long string, but an output materializes each of them.
     Ok(batches
         .iter()
         .flat_map(|batch| divide(batch, usize::MAX))

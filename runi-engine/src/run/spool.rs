@@ -1,4 +1,4 @@
-//! Encrypted temporary files for rows that do not stay in memory.
+//! Encrypted temporary files for rows that do not fit in memory.
 
 use crate::error::EngineError;
 use arrow::array::RecordBatch;
@@ -67,14 +67,14 @@ impl FinishedSpool {
         decode(&self.file.read(index)?.ok_or_else(missing)?)
     }
 
-    /// Reads part `part` of `of`: every `of`-th batch.
+    /// Reads part `part` of `parts`: every `parts`-th batch.
     pub(crate) fn read(
         self,
         part: usize,
-        of: usize,
+        parts: usize,
     ) -> impl Iterator<Item = Result<RecordBatch, ArrowError>> {
         (part..self.batches)
-            .step_by(of.max(1))
+            .step_by(parts.max(1))
             .map(move |index| self.batch(index))
     }
 }
@@ -82,7 +82,7 @@ impl FinishedSpool {
 /// A batch with its schema, as Arrow IPC.
 pub(super) fn encode(batch: &RecordBatch, schema: &SchemaRef) -> Result<Vec<u8>, ArrowError> {
     let mut writer = StreamWriter::try_new(Vec::new(), schema)?;
-    // A text writes all of its buffers, even if several batches share them.
+    // IPC writes all buffers of a string view array, even those shared with other batches.
     writer.write(&compact(batch.clone())?)?;
     writer.into_inner()
 }

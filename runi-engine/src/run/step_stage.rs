@@ -22,7 +22,7 @@ pub(crate) struct StepStage {
     /// The slice that applies the step instead of this process.
     remote: Option<RemoteRows>,
     sensitive: FxHashSet<String>,
-    /// The messages for texts that are too large.
+    /// The error messages for oversized values.
     too_large: [String; 2],
 }
 
@@ -114,8 +114,8 @@ impl StepStage {
             });
         }
 
-        // Functions such as `replace` can make a text large only if it has a certain part. If its
-        // row were missing, the others would tell.
+        // Whether a function such as `replace` exceeds the limit depends on the value, so a missing
+        // row would leak it.
         let too_large = failed
             .reasons
             .iter()

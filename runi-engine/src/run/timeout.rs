@@ -10,8 +10,8 @@ use std::time::Instant;
 /// How often the time is checked.
 const STEP: std::time::Duration = std::time::Duration::from_millis(20);
 
-/// Calls `run` with options that interrupt it after this time.
-pub(super) fn limited(
+/// Calls `run` with options that interrupt it once `timeout` has elapsed.
+pub(super) fn with_timeout(
     timeout: Option<Duration>,
     options: &RunOptions,
     run: impl FnOnce(&RunOptions) -> Result<(), EngineError>,
@@ -20,11 +20,9 @@ pub(super) fn limited(
         return run(options);
     };
 
-    let (interrupt, is_late, is_done) = (
-        Arc::new(AtomicBool::new(false)),
-        AtomicBool::new(false),
-        AtomicBool::new(false),
-    );
+    let interrupt = Arc::new(AtomicBool::new(false));
+    let is_late = AtomicBool::new(false);
+    let is_done = AtomicBool::new(false);
     let mut end = Instant::now().checked_add(std::time::Duration::from_millis(after.ms));
 
     std::thread::scope(|scope| {
@@ -32,7 +30,7 @@ pub(super) fn limited(
             while !is_done.load(Relaxed) && !interrupt.load(Relaxed) {
                 let before = Instant::now();
                 std::thread::sleep(STEP);
-                // The time that other runs need does not count.
+                // Time spent waiting for earlier runs does not count.
                 if options.turn.as_ref().is_some_and(|turn| turn.is_waiting()) {
                     end = end.and_then(|end| end.checked_add(before.elapsed()));
                 }

@@ -1,10 +1,10 @@
-//! Lets a run compute its rows early, but publish them only after the runs before it.
+//! Lets a run execute early, but commit only after the runs before it.
 
 use crate::error::EngineError;
 use runi_model::lock;
 use std::sync::{Condvar, Mutex, PoisonError};
 
-/// The right of a run to publish.
+/// A run's permission to commit.
 #[derive(Debug, Default)]
 pub struct CommitTurn {
     state: Mutex<TurnState>,
@@ -13,30 +13,39 @@ pub struct CommitTurn {
 
 #[derive(Debug, Default)]
 struct TurnState {
-    /// Whether the run may publish. `None` while runs before it have not ended.
-    is_given: Option<bool>,
+    /// Whether the run may commit. `None` while earlier runs are in progress.
+    is_granted: Option<bool>,
     has_arrived: bool,
 }
 
 impl CommitTurn {
-    /// Lets the run publish, or tells it that it never will.
-    pub(crate) fn decide(&self, is_given: bool) {
-        lock(&self.state).is_given.get_or_insert(is_given);
+    /// Lets the run commit, unless it was already denied.
+    pub(crate) fn grant(&self) {
+        self.decide(true);
+    }
+
+    /// Cancels the commit, unless it was already granted.
+    pub(crate) fn deny(&self) {
+        self.decide(false);
+    }
+
+    fn decide(&self, is_granted: bool) {
+        lock(&self.state).is_granted.get_or_insert(is_granted);
         self.decided.notify_all();
     }
 
     /// Waits for the decision.
     ///
     /// # Errors
-    /// [`EngineError::Interrupted`] if the run must not publish.
+    /// [`EngineError::Interrupted`] if the run must not commit.
     pub(super) fn wait(&self) -> Result<(), EngineError> {
         let mut state = lock(&self.state);
         state.has_arrived = true;
         let state = self
             .decided
-            .wait_while(state, |state| state.is_given.is_none())
+            .wait_while(state, |state| state.is_granted.is_none())
             .unwrap_or_else(PoisonError::into_inner);
-        if state.is_given == Some(true) {
+        if state.is_granted == Some(true) {
             Ok(())
         } else {
             Err(EngineError::Interrupted)
@@ -45,12 +54,12 @@ impl CommitTurn {
 
     pub(super) fn is_waiting(&self) -> bool {
         let state = lock(&self.state);
-        state.has_arrived && state.is_given.is_none()
+        state.has_arrived && state.is_granted.is_none()
     }
 
-    /// Whether the run has computed its rows and got its turn. Otherwise, it leaves no trace.
+    /// Whether the run reached its commit and was allowed to proceed. If not, it leaves no trace.
     pub(crate) fn is_taken(&self) -> bool {
         let state = lock(&self.state);
-        state.has_arrived && state.is_given == Some(true)
+        state.has_arrived && state.is_granted == Some(true)
     }
 }

@@ -17,7 +17,7 @@ pub(crate) enum UnstorableReason {
     /// JSON has no NaN and no infinity. Lists, structs and maps are also JSON in CSV files and in
     /// databases.
     NotFinite,
-    /// PostgreSQL has no texts with a zero byte.
+    /// PostgreSQL strings cannot contain NUL.
     ZeroByte,
 }
 
@@ -28,7 +28,7 @@ impl UnstorableReason {
     pub(crate) fn rule(self) -> (&'static str, &'static str) {
         match self {
             Self::NotFinite => ("finite", "all floats are finite"),
-            Self::ZeroByte => ("zero_byte", "no text has a zero byte"),
+            Self::ZeroByte => ("zero_byte", "no string has a zero byte"),
         }
     }
 
@@ -50,7 +50,7 @@ impl UnstorableReason {
         }
     }
 
-    /// Whether a column can have this flaw when it is written.
+    /// Whether a column can hold such values when it is written.
     fn concerns(self, format: &StorageFormat, ty: &DataType, mask: Option<&Mask>) -> bool {
         let capabilities = format.capabilities();
         let lacks_floats = match capabilities.non_finite_floats {
@@ -71,18 +71,18 @@ impl UnstorableReason {
     }
 }
 
-/// The columns of a sink that must not have a flaw.
+/// Checks the columns of a sink for one kind of unstorable value.
 #[derive(Debug)]
 pub(crate) struct StorabilityCheck {
-    pub(crate) flaw: UnstorableReason,
+    pub(crate) problem: UnstorableReason,
     columns: Vec<usize>,
-    /// What cannot store the values, for messages.
+    /// The name of the format or database, for messages.
     store: String,
 }
 
 impl StorabilityCheck {
-    /// One for each flaw that the columns of the sink can have.
-    pub(crate) fn of(
+    /// Creates the checks that apply to a sink's columns.
+    pub(crate) fn for_sink(
         location: &DataLocation,
         written: &[SinkColumn],
         schema: &SchemaRef,
@@ -95,10 +95,10 @@ impl StorabilityCheck {
                 .as_ref()
         };
 
-        let with = |flaw: UnstorableReason| {
+        let with = |problem: UnstorableReason| {
             let fields = schema.fields().iter().enumerate();
             let fields = fields.filter(|(_, field)| {
-                flaw.concerns(&location.format, field.data_type(), mask(field.name()))
+                problem.concerns(&location.format, field.data_type(), mask(field.name()))
             });
             let store = if let StorageFormat::Database { system, .. } = location.format {
                 system.to_string()
@@ -106,7 +106,7 @@ impl StorabilityCheck {
                 "JSON".to_owned()
             };
             Self {
-                flaw,
+                problem,
                 store,
                 columns: fields.map(|(at, _)| at).collect(),
             }
@@ -119,25 +119,25 @@ impl StorabilityCheck {
             .collect()
     }
 
-    /// The rows with the flaw. `None` if there are none.
+    /// The rows with an unstorable value. `None` if there are none.
     pub(crate) fn broken(&self, batch: &RecordBatch) -> Option<BooleanBuffer> {
         let columns = self
             .columns
             .iter()
             .filter_map(|at| batch.columns().get(*at));
         let broken = columns
-            .filter_map(|column| flawed(column, self.flaw))
+            .filter_map(|column| unstorable_values(column, self.problem))
             .reduce(|all, column| &all | &column)?;
         (broken.count_set_bits() > 0).then_some(broken)
     }
 
-    /// One for each column of a row that has the flaw.
+    /// One quarantine reason per unstorable column of a row.
     pub(crate) fn reasons(&self, batch: &RecordBatch, row: usize) -> Vec<QuarantineReason> {
         let broken = |at: &&usize| {
             batch
                 .columns()
                 .get(**at)
-                .and_then(|column| flawed(&column.slice(row, 1), self.flaw))
+                .and_then(|column| unstorable_values(&column.slice(row, 1), self.problem))
                 .is_some_and(|b| b.value(0))
         };
         let fields = self
@@ -146,7 +146,7 @@ impl StorabilityCheck {
             .filter(broken)
             .filter_map(|at| batch.schema_ref().fields().get(*at));
         fields
-            .map(|field| self.flaw.reason(field.name(), &self.store))
+            .map(|field| self.problem.reason(field.name(), &self.store))
             .collect()
     }
 }
@@ -155,7 +155,7 @@ fn is_text(ty: &DataType) -> bool {
     ty.is_string() || matches!(ty, DataType::Dictionary(_, values) if values.is_string())
 }
 
-/// Whether a type or one of its parts is wanted.
+/// Whether `is_wanted` holds for any leaf of a type.
 fn contains(ty: &DataType, is_wanted: fn(&DataType) -> bool) -> bool {
     match ty {
         DataType::List(item) | DataType::Map(item, _) => contains(item.data_type(), is_wanted),
@@ -166,40 +166,41 @@ fn contains(ty: &DataType, is_wanted: fn(&DataType) -> bool) -> bool {
     }
 }
 
-/// The values that have the flaw, or contain one that has. `None` if the type cannot have it.
-fn flawed(array: &ArrayRef, flaw: UnstorableReason) -> Option<BooleanBuffer> {
-    let of_part = |part: &ArrayRef| flawed(part, flaw);
+/// The values that are unstorable or contain an unstorable value. `None` if the type has no such
+/// values.
+fn unstorable_values(array: &ArrayRef, problem: UnstorableReason) -> Option<BooleanBuffer> {
+    let of_part = |part: &ArrayRef| unstorable_values(part, problem);
     let any = |child: &BooleanBuffer, from: i32, to: i32| {
         (from..to).any(|at| usize::try_from(at).is_ok_and(|at| child.value(at)))
     };
 
     let broken = match array.data_type() {
-        DataType::Float16 if flaw == UnstorableReason::NotFinite => {
+        DataType::Float16 if problem == UnstorableReason::NotFinite => {
             let values = array.as_primitive::<Float16Type>().values();
             BooleanBuffer::collect_bool(array.len(), |row| {
                 values.get(row).is_some_and(|value| !value.is_finite())
             })
         }
-        DataType::Float32 if flaw == UnstorableReason::NotFinite => {
+        DataType::Float32 if problem == UnstorableReason::NotFinite => {
             let values = array.as_primitive::<Float32Type>().values();
             BooleanBuffer::collect_bool(array.len(), |row| {
                 values.get(row).is_some_and(|value| !value.is_finite())
             })
         }
-        DataType::Float64 if flaw == UnstorableReason::NotFinite => {
+        DataType::Float64 if problem == UnstorableReason::NotFinite => {
             let values = array.as_primitive::<Float64Type>().values();
             BooleanBuffer::collect_bool(array.len(), |row| {
                 values.get(row).is_some_and(|value| !value.is_finite())
             })
         }
-        ty if flaw == UnstorableReason::ZeroByte && is_text(ty) => {
+        ty if problem == UnstorableReason::ZeroByte && is_text(ty) => {
             let texts = cast(array, &DataType::Utf8View).ok()?;
             let texts = texts.as_string_view();
             BooleanBuffer::collect_bool(array.len(), |row| {
                 memchr(0, texts.value(row).as_bytes()).is_some()
             })
         }
-        ty if flaw == UnstorableReason::ZeroByte && runi_io::json::is_json(ty) => {
+        ty if problem == UnstorableReason::ZeroByte && runi_io::json::is_json(ty) => {
             // After two backslashes, `u0000` is plain text.
             let has_zero = |text: &str| {
                 text.contains(r"\u0000") && text.split(r"\\").any(|part| part.contains(r"\u0000"))

@@ -30,10 +30,11 @@ impl NodeCounts {
     }
 }
 
-/// `counts` contains the counts of each node.
+/// Evaluates the thresholds and assertions. `counts` is indexed by node.
 ///
 /// # Errors
-/// When an assertion cannot be evaluated.
+///
+/// If an assertion cannot be evaluated.
 pub(crate) fn verdicts(
     pipeline: &Pipeline,
     counts: &[NodeCounts],

@@ -7,7 +7,7 @@ use crate::run::RunOptions;
 use runi_io::ErrorCategory;
 use runi_io::connector::IntervalCompletion;
 use runi_io::run_log::RunLog;
-use runi_model::graph::ScenarioGraph;
+use runi_model::graph::{Direction, ScenarioGraph};
 use runi_model::interval::{Interval, IntervalUnit};
 use runi_model::ir::{Pipeline, SinkNode, WriteMode};
 use runi_model::record::{RunRecord, RunStatus};
@@ -105,7 +105,7 @@ pub struct IntervalSpan {
     pub scenario: String,
     pub first: Interval,
     pub last: Interval,
-    /// The start of the digest of the scenario. `None` if the intervals are missing.
+    /// A prefix of the scenario digest. `None` if the intervals are missing.
     pub code: Option<String>,
     /// Whether the scenario still has this code.
     pub is_current: bool,
@@ -132,25 +132,25 @@ pub struct BackfillPlanner<'a> {
     pipelines: &'a [Pipeline],
     options: &'a RunOptions,
     /// By scenario slug.
-    notes: BTreeMap<&'a str, IntervalMarkers<'a>>,
+    markers: BTreeMap<&'a str, IntervalMarkers<'a>>,
     failure: Option<ErrorCategory>,
     /// The completed intervals that will be rerun, by scenario slug.
     repeated: BTreeMap<(&'a str, Interval), IntervalCompletion>,
 }
 
 impl<'a> BackfillPlanner<'a> {
-    /// `pipelines` must be in dependency order.
+    /// Creates a planner for `pipelines`, which must be in dependency order.
     #[must_use]
     pub fn new(pipelines: &'a [Pipeline], options: &'a RunOptions) -> Self {
-        let notes = pipelines
+        let markers = pipelines
             .iter()
             .filter(|pipeline| pipeline.interval.is_some())
-            .map(|pipeline| (&*pipeline.slug, IntervalMarkers::of(pipeline, options)))
+            .map(|pipeline| (&*pipeline.slug, IntervalMarkers::new(pipeline, options)))
             .collect();
         Self {
             pipelines,
             options,
-            notes,
+            markers,
             failure: None,
             repeated: BTreeMap::new(),
         }
@@ -167,7 +167,7 @@ impl<'a> BackfillPlanner<'a> {
         now: i64,
         notify: &mut dyn FnMut(&Pipeline, BackfillNotice),
     ) -> Result<Vec<Pipeline>, BackfillError> {
-        if self.notes.is_empty() {
+        if self.markers.is_empty() {
             return match range.start {
                 Some(_) => Err(BackfillError::NoIntervals),
                 None => Ok(self.pipelines.to_vec()),
@@ -189,7 +189,7 @@ impl<'a> BackfillPlanner<'a> {
             };
 
             let wanted = range.intervals(unit, now)?;
-            let mut done = match self.done(pipeline) {
+            let mut done = match self.completed(pipeline) {
                 Ok(done) => done,
                 // Let the runs report the error: they can be retried, and other scenarios continue.
                 Err(error) => {
@@ -198,12 +198,12 @@ impl<'a> BackfillPlanner<'a> {
                     let records = RunLog::at(&self.options.root)
                         .records()
                         .map_err(|error| BackfillError::RunLog(error.into()))?;
-                    logged(pipeline, &records)
+                    completed_in_log(pipeline, &records)
                 }
             };
 
             let upstream: Vec<_> = graph
-                .reachable(&[index], true)
+                .reachable(&[index], Direction::Upstream)
                 .iter()
                 .filter_map(|writer| planned.get(writer))
                 .collect();
@@ -294,14 +294,14 @@ impl<'a> BackfillPlanner<'a> {
         else {
             return;
         };
-        if let Some((notes, done)) = self
-            .notes
+        if let Some((markers, done)) = self
+            .markers
             .get(&*pipeline.slug)
             .zip(self.repeated.get(&(&*pipeline.slug, interval)))
-            && let Err(error) = notes.take_back(interval, done)
+            && let Err(error) = markers.retract(interval, done)
         {
-            // The run has to write to the same places, and reports the problem.
-            tracing::debug!(%error, "cannot take back the note of an interval");
+            // The run writes to the same locations, and will report the problem.
+            tracing::debug!(%error, "cannot retract a completion marker");
         }
     }
 
@@ -309,10 +309,10 @@ impl<'a> BackfillPlanner<'a> {
     ///
     /// # Errors
     /// If an output location cannot be written.
-    pub fn mark_complete(&self, record: &RunRecord) -> Result<(), EngineError> {
-        match (self.notes.get(&*record.slug), &record.interval) {
-            (Some(notes), Some(interval)) if record.status == RunStatus::Succeeded => {
-                notes.add(interval, &record.run_id)
+    pub(super) fn mark_complete(&self, record: &RunRecord) -> Result<(), EngineError> {
+        match (self.markers.get(&*record.slug), &record.interval) {
+            (Some(markers), Some(interval)) if record.status == RunStatus::Succeeded => {
+                markers.add(interval, &record.run_id)
             }
             _ => Ok(()),
         }
@@ -324,20 +324,20 @@ impl<'a> BackfillPlanner<'a> {
     /// If the markers cannot be read.
     pub fn spans(&self) -> Result<Vec<IntervalSpan>, EngineError> {
         let mut spans: Vec<IntervalSpan> = Vec::new();
-        for (pipeline, notes) in self
+        for (pipeline, markers) in self
             .pipelines
             .iter()
-            .filter_map(|pipeline| Some((pipeline, self.notes.get(&*pipeline.slug)?)))
+            .filter_map(|pipeline| Some((pipeline, self.markers.get(&*pipeline.slug)?)))
         {
             let span = |first, last, code: Option<String>| IntervalSpan {
                 scenario: pipeline.slug.clone(),
                 first,
                 last,
-                is_current: code.as_deref() == Some(notes.code()),
+                is_current: code.as_deref() == Some(markers.code()),
                 code,
             };
 
-            for (interval, IntervalCompletion { code, .. }) in self.done(pipeline)? {
+            for (interval, IntervalCompletion { code, .. }) in self.completed(pipeline)? {
                 match spans
                     .last_mut()
                     .filter(|before| before.scenario == pipeline.slug)
@@ -355,13 +355,13 @@ impl<'a> BackfillPlanner<'a> {
         Ok(spans)
     }
 
-    /// The intervals that the outputs of a scenario have.
-    fn done(
+    /// The intervals that are complete in all outputs of a scenario.
+    fn completed(
         &self,
         pipeline: &Pipeline,
     ) -> Result<BTreeMap<Interval, IntervalCompletion>, EngineError> {
         let mut done = self
-            .notes
+            .markers
             .get(&*pipeline.slug)
             .map(IntervalMarkers::read)
             .transpose()?
@@ -424,8 +424,11 @@ fn out_of_order(
         })
 }
 
-/// The intervals of a scenario that have succeeded on this machine.
-fn logged(pipeline: &Pipeline, records: &[RunRecord]) -> BTreeMap<Interval, IntervalCompletion> {
+/// The intervals of a scenario that succeeded according to the local run log.
+fn completed_in_log(
+    pipeline: &Pipeline,
+    records: &[RunRecord],
+) -> BTreeMap<Interval, IntervalCompletion> {
     let is_own = |record: &&RunRecord| {
         record.slug == pipeline.slug && record.environment == pipeline.environment
     };

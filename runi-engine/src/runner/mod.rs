@@ -4,19 +4,21 @@
 //! The caller of [`run_all`] renders its events.
 
 mod backfill;
-mod early;
 mod order;
+mod promotion;
+mod speculative;
 
 pub use backfill::{BackfillError, BackfillNotice, BackfillPlanner, IntervalRange, IntervalSpan};
+pub use promotion::{EnvironmentKeys, PromotionError, PromotionPlan, PromotionRequest};
 
 use crate::error::EngineError;
 use crate::run::{InputProgress, RunOptions, RunOutcome, catch_up, run};
-use early::EarlyRun;
 use order::PipelineOrder;
 use runi_http::RetryPolicy;
 use runi_io::{ErrorCategory, StorageError};
 use runi_model::ir::Pipeline;
 use runi_model::record::{NotRun, NotRunReason, RunStatus};
+use speculative::SpeculativeRun;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -32,7 +34,7 @@ pub enum RunnerEvent<'a> {
     },
     /// The last started run succeeded or failed.
     Finished(&'a RunOutcome),
-    /// The last run failed for a reason that may go away, and starts again after this time.
+    /// The last run failed transiently, and will be retried after `wait`.
     Waiting {
         pipeline: &'a Pipeline,
         wait: Duration,
@@ -47,7 +49,7 @@ pub enum RunnerEvent<'a> {
     },
 }
 
-/// Each pipeline is either in `runs` or in `not_run`.
+/// The result of [`run_all`]. Each pipeline is either in `runs` or in `not_run`.
 #[derive(Debug, Default)]
 pub struct RunnerSummary {
     /// In the order of execution. A stream has one for each batch.
@@ -56,7 +58,7 @@ pub struct RunnerSummary {
 }
 
 impl RunnerSummary {
-    /// `None` when everything succeeded.
+    /// The category of the failure, or `None` if everything succeeded.
     #[must_use]
     pub fn category(&self) -> Option<ErrorCategory> {
         if self
@@ -86,32 +88,33 @@ impl RunnerSummary {
     }
 }
 
-/// Runs all pipelines in the order of their dependencies.
+/// Runs all pipelines in dependency order.
 ///
-/// When a run fails, the pipelines that depend on it do not start. With `keep_going`, all others
-/// do. Setting `options.interrupt` stops the current run and starts no other. `options.progress` is
-/// ignored because each run has its own.
+/// When a run fails, its downstream pipelines are skipped; unrelated ones only run with
+/// `keep_going`. Setting `options.interrupt` stops the current run and starts no other.
+/// `options.progress` is ignored, because each run has its own.
 ///
-/// With several `options.jobs`, the next runs compute their rows early. They still publish, and
-/// report events, one after the other, so the outputs are the same as with one job.
+/// With `options.jobs` above 1, later runs execute concurrently. They still commit and report
+/// events in order, so the outputs are the same as with one job.
 ///
 /// # Errors
-/// When the pipelines read each other's output in a cycle.
+///
+/// If the pipelines form a dependency cycle.
 pub fn run_all(
     pipelines: &[Pipeline],
     options: &RunOptions,
     keep_going: bool,
     on_event: &mut dyn FnMut(RunnerEvent<'_>),
 ) -> Result<RunnerSummary, EngineError> {
-    let order = PipelineOrder::of(pipelines)?;
+    let order = PipelineOrder::new(pipelines)?;
     let mut summary = RunnerSummary::default();
     let mut blocked: BTreeMap<usize, NotRunReason> = BTreeMap::new();
     let mut stopped: Option<NotRunReason> = None;
 
     std::thread::scope(|scope| {
-        let mut early: BTreeMap<usize, EarlyRun<'_>> = BTreeMap::new();
+        let mut speculative: BTreeMap<usize, SpeculativeRun<'_>> = BTreeMap::new();
         for (at, pipeline) in order.pipelines.iter().enumerate() {
-            let own = early.remove(&at);
+            let own = speculative.remove(&at);
             let interrupted = || {
                 options
                     .interrupt
@@ -124,9 +127,9 @@ pub fn run_all(
                 .or_else(interrupted)
             {
                 if matches!(reason, NotRunReason::UpstreamFailed { .. }) {
-                    order.readers(at).for_each(|reader| {
-                        _ = blocked.entry(reader).or_insert_with(|| reason.clone())
-                    });
+                    for reader in order.readers(at) {
+                        blocked.entry(reader).or_insert_with(|| reason.clone());
+                    }
                 }
                 let not_run = NotRun {
                     scenario: pipeline.scenario.clone(),
@@ -147,22 +150,22 @@ pub fn run_all(
                 .take(options.jobs.saturating_sub(1))
             {
                 if pipeline.stream.is_none()
-                    && !early.contains_key(&next)
+                    && !speculative.contains_key(&next)
                     && !blocked.contains_key(&next)
                     && order.can_start(next, at)
                 {
-                    early.extend(EarlyRun::start(scope, pipeline, options).map(|run| (next, run)));
+                    speculative.extend(
+                        SpeculativeRun::start(scope, pipeline, options).map(|run| (next, run)),
+                    );
                 }
             }
 
             let outcome = with_retries(pipeline, own, options, on_event, &mut summary.runs);
             if outcome.record.status == RunStatus::Failed {
-                let after = &pipeline
-                    .during
-                    .iter()
-                    .fold(pipeline.slug.clone(), |slug, interval| {
-                        format!("{slug} {interval}")
-                    });
+                let after = match &pipeline.during {
+                    Some(interval) => format!("{} {interval}", pipeline.slug),
+                    None => pipeline.slug.clone(),
+                };
                 for reader in order.readers(at) {
                     blocked
                         .entry(reader)
@@ -183,12 +186,11 @@ pub fn run_all(
     Ok(summary)
 }
 
-/// Runs a pipeline until it succeeds, or another attempt would not help. `early` is its first
-/// attempt, if this has started already. `batches` gets the outcomes of a stream before its last
-/// one.
+/// Runs a pipeline, retrying transient failures. `speculative` is the first attempt, if it has
+/// already started. `batches` receives a stream's outcomes other than the last.
 fn with_retries(
     pipeline: &Pipeline,
-    mut early: Option<EarlyRun<'_>>,
+    mut speculative: Option<SpeculativeRun<'_>>,
     options: &RunOptions,
     on_event: &mut dyn FnMut(RunnerEvent<'_>),
     batches: &mut Vec<RunOutcome>,
@@ -200,17 +202,17 @@ fn with_retries(
         let outcome = if pipeline.stream.is_some() && options.recorded {
             catch_up(pipeline, options, on_event, batches)
         } else {
-            let progress = early.as_ref().map_or_else(
-                || Arc::new(InputProgress::of_new_run()),
-                |early| Arc::clone(&early.progress),
+            let progress = speculative.as_ref().map_or_else(
+                || Arc::new(InputProgress::for_new_run()),
+                |speculative| Arc::clone(&speculative.progress),
             );
             on_event(RunnerEvent::Started {
                 pipeline,
                 progress: &progress,
             });
-            let outcome = early
+            let outcome = speculative
                 .take()
-                .and_then(|early| early.finish(&options.interrupt));
+                .and_then(|speculative| speculative.finish(&options.interrupt));
             let outcome = outcome.unwrap_or_else(|| {
                 run(
                     pipeline,
@@ -231,7 +233,7 @@ fn with_retries(
             ) {
             lock_backoff.next_delay()
         } else {
-            let Some(wait) = next_attempt(pipeline, &outcome, failures) else {
+            let Some(wait) = retry_delay(pipeline, &outcome, failures) else {
                 return outcome;
             };
             failures += 1;
@@ -253,16 +255,16 @@ fn with_retries(
 const LOCK_RETRY: RetryPolicy =
     RetryPolicy::exponential(Duration::from_secs(2)).max_delay(Duration::from_secs(32));
 
-/// How long to wait before a failed run starts again. `None` if it does not: errors in the data
-/// would only come again.
-fn next_attempt(pipeline: &Pipeline, outcome: &RunOutcome, failures: u32) -> Option<Duration> {
+/// The delay before a failed run is retried. `None` if the retries are exhausted or the error is
+/// permanent.
+fn retry_delay(pipeline: &Pipeline, outcome: &RunOutcome, failures: u32) -> Option<Duration> {
     let retry = pipeline.retry.filter(|retry| failures < retry.times)?;
-    // Nobody starts the slice of a step again.
-    let may_go_away = outcome.error.as_ref().is_some_and(|error| {
+    // A lost slice is never restarted.
+    let is_transient = outcome.error.as_ref().is_some_and(|error| {
         error.category() == ErrorCategory::Environment
             && !matches!(error, EngineError::SliceLost { .. })
     });
-    if !may_go_away {
+    if !is_transient {
         return None;
     }
 

@@ -1,4 +1,4 @@
-//! The order of the runs of one command.
+//! The dependency order of the runs of one command.
 
 use crate::error::EngineError;
 use runi_model::graph::ScenarioGraph;
@@ -6,7 +6,7 @@ use runi_model::interval::Interval;
 use runi_model::ir::{Pipeline, RecordFormat, SourceNode};
 use std::collections::{BTreeMap, HashMap};
 
-/// Pipelines, each after those from which it reads. All numbers are positions in this order.
+/// Pipelines in topological order. All indices refer to this order.
 pub(super) struct PipelineOrder<'a> {
     pub(super) pipelines: Vec<&'a Pipeline>,
     /// Has a node for each path that is read. Otherwise, ten thousand days that write a table and
@@ -20,9 +20,12 @@ pub(super) struct PipelineOrder<'a> {
 }
 
 impl<'a> PipelineOrder<'a> {
+    /// Sorts the pipelines.
+    ///
     /// # Errors
-    /// When the pipelines read each other's output in a cycle.
-    pub(super) fn of(given: &'a [Pipeline]) -> Result<Self, EngineError> {
+    ///
+    /// If they form a dependency cycle.
+    pub(super) fn new(given: &'a [Pipeline]) -> Result<Self, EngineError> {
         let mut read: HashMap<(&str, RecordFormat), usize> = HashMap::new();
         let mut inputs = Vec::new();
         for input in given.iter().flat_map(Pipeline::inputs) {
@@ -66,8 +69,9 @@ impl<'a> PipelineOrder<'a> {
                 )
             })?;
 
-        let (mut pipelines, mut nodes, mut ends) =
-            (Vec::<&Pipeline>::new(), Vec::new(), BTreeMap::new());
+        let mut pipelines = Vec::<&Pipeline>::new();
+        let mut nodes = Vec::new();
+        let mut ends = BTreeMap::new();
         for node in sorted {
             pipelines.extend(pipeline(node));
             nodes.extend(pipeline(node).map(|_| node));
@@ -117,7 +121,8 @@ impl<'a> PipelineOrder<'a> {
             && inputs.all(|path| self.ends.get(path).is_some_and(|end| *end <= ended))
     }
 
-    /// The pipelines that need the outputs of one. A day does not need other days of what it reads.
+    /// The direct downstream pipelines. An interval only depends on the upstream intervals that it
+    /// overlaps.
     pub(super) fn readers(&self, at: usize) -> impl Iterator<Item = usize> {
         let interval = |at: usize| self.intervals.get(at).copied().flatten();
         let paths = self

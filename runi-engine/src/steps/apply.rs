@@ -218,7 +218,7 @@ impl BatchState {
         self.move_to_failed(rows, failed)
     }
 
-    /// Those of `rows` that the guards choose.
+    /// The subset of `rows` that matches the guards.
     fn only_chosen(&self, rows: BooleanBuffer) -> BooleanBuffer {
         match &self.chosen {
             Some(chosen) => chosen & &rows,

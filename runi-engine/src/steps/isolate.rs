@@ -1,5 +1,4 @@
-//! Evaluates expressions and isolates the rows that fail: a batch that fails is divided in half
-//! until single rows remain.
+//! Evaluates expressions, and isolates the failing rows by bisecting the batch.
 
 use crate::error::EngineError;
 use arrow::array::{Array, ArrayRef, BooleanArray, RecordBatch, UInt32Array, new_null_array};
@@ -26,8 +25,8 @@ pub(super) fn evaluate(
     batch: &RecordBatch,
     chosen: Option<&BooleanBuffer>,
 ) -> Result<EvaluatedRows, EngineError> {
-    // Try the whole batch first, because it is faster to evaluate too many rows than to copy the
-    // chosen ones. But a plugin may fail for the others, and must not see them.
+    // Try the whole batch first: evaluating extra rows is faster than copying the chosen ones.
+    // Plugins are the exception, because they must not see the other rows.
     if chosen.is_none() || !expr.calls_plugin() {
         match expr.evaluate(batch) {
             Ok(values) => {
@@ -50,10 +49,10 @@ pub(super) fn evaluate(
     let mut parts = PartialResults::default();
     parts.add(expr, subset.as_ref().unwrap_or(batch), 0)?;
     let evaluated = parts.finish(expr).map_err(failed())?;
-    chosen
-        .map(|chosen| scatter(&evaluated, chosen))
-        .unwrap_or(Ok(evaluated))
-        .map_err(failed())
+    match chosen {
+        Some(chosen) => scatter(&evaluated, chosen).map_err(failed()),
+        None => Ok(evaluated),
+    }
 }
 
 /// Moves the values of the chosen rows back to their positions in the batch.

@@ -28,7 +28,7 @@ pub struct RowStep {
     when: Vec<CompiledExpr>,
     actions: Vec<CompiledAction>,
     conditions: Vec<ThenCondition>,
-    /// The texts of the `drop where` and `keep where` clauses, in order.
+    /// The source text of the `drop where` and `keep where` clauses, in order.
     clauses: Vec<String>,
     on_fail: OnFail,
     /// Whether an expression can fail for some values.

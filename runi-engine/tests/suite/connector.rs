@@ -11,7 +11,7 @@ use runi_io::StorageError;
 use runi_io::connector::{Connector, DeliveryGuarantee};
 use runi_io::rows::RowBatch;
 use runi_io::sink::{
-    BatchIdentity, BoxedStagedOutput, CommitOutcome, CommittedOutput, SinkSpec, SinkWriter,
+    BatchIdentity, BoxedStagedOutput, CommitOutcome, OutputSummary, SinkSpec, SinkWriter,
     StagedOutput, TransactionalSink,
 };
 use runi_io::source::{
@@ -130,7 +130,7 @@ impl TransactionalSink for Memory {
             if let Some(bytes) = objects.remove(&staged) {
                 objects.insert(address, bytes);
             }
-            Ok(CommitOutcome::Published)
+            Ok(CommitOutcome::Committed)
         };
         prepared.into_iter().map(commit).collect()
     }
@@ -152,8 +152,8 @@ impl SinkWriter<Rename> for OpenObject {
 
     /// Stores the rows under a name that no reader looks for.
     fn finish(mut self: Box<Self>) -> Result<BoxedStagedOutput<Rename>, StorageError> {
-        let published = self.writer.finish()?;
-        let address = published.path.to_string_lossy().into_owned();
+        let summary = self.writer.finish()?;
+        let address = summary.path.to_string_lossy().into_owned();
         if self.store.is_full {
             return Err(StorageError::io("write", address)(
                 io::ErrorKind::StorageFull.into(),
@@ -172,7 +172,7 @@ impl SinkWriter<Rename> for OpenObject {
             .insert(staged.clone(), bytes);
         Ok(Box::new(StagedObject {
             store: self.store,
-            published,
+            summary,
             staged,
             is_needed: false,
         }))
@@ -182,20 +182,20 @@ impl SinkWriter<Rename> for OpenObject {
 #[derive(Debug)]
 struct StagedObject {
     store: Memory,
-    published: CommittedOutput,
+    summary: OutputSummary,
     staged: String,
     is_needed: bool,
 }
 
 impl StagedOutput<Rename> for StagedObject {
-    fn published(&self) -> CommittedOutput {
-        self.published.clone()
+    fn summary(&self) -> OutputSummary {
+        self.summary.clone()
     }
 
     fn prepare(&mut self, _: &BatchIdentity) -> Result<Rename, StorageError> {
         Ok(Rename {
             staged: self.staged.clone(),
-            address: self.published.path.display().to_string(),
+            address: self.summary.path.display().to_string(),
         })
     }
 
@@ -263,7 +263,7 @@ impl SourceReader for TableReader {
         Ok(())
     }
 
-    fn position(&self) -> (u64, u64) {
+    fn progress(&self) -> (u64, u64) {
         (0, 0)
     }
 }
@@ -340,7 +340,7 @@ fn store() -> Memory {
 fn a_run_reads_and_writes_through_any_connector() {
     let (fixture, pipeline) = fixture();
     let store = store();
-    let mut options = RunOptions::new(fixture.root(), file_connectors());
+    let mut options = RunOptions::new(fixture.root(), "test", file_connectors());
     options.connectors = file_connectors().with(Connector::from(store.clone()));
     let outcome = run(&pipeline, &options);
     assert_eq!(
@@ -374,7 +374,7 @@ fn a_connector_can_have_rows_instead_of_files() {
             source.location.path = "table://rows".to_owned();
         }
     }
-    let mut options = RunOptions::new(fixture.root(), file_connectors());
+    let mut options = RunOptions::new(fixture.root(), "test", file_connectors());
     options.connectors = file_connectors().with(Connector::from(store())).with(
         Connector::new("table", |location| location.scheme() == Some("table"))
             .with_source(Arc::new(Table)),
@@ -395,14 +395,14 @@ fn a_connector_can_have_rows_instead_of_files() {
 }
 
 #[test]
-fn a_full_store_leaves_all_outputs() {
+fn a_full_store_leaves_all_outputs_unchanged() {
     let (fixture, pipeline) = fixture();
     fixture.write("local.jsonl", "before\n");
     let store = Memory {
         is_full: true,
         ..store()
     };
-    let mut options = RunOptions::new(fixture.root(), file_connectors());
+    let mut options = RunOptions::new(fixture.root(), "test", file_connectors());
     options.connectors = file_connectors().with(Connector::from(store.clone()));
     let outcome = run(&pipeline, &options);
     assert_eq!(outcome.error.map(|error| error.code()), Some("E0801"));
@@ -411,10 +411,10 @@ fn a_full_store_leaves_all_outputs() {
 }
 
 #[test]
-fn the_next_run_completes_the_publish_of_any_connector() {
+fn the_next_run_recovers_the_commit_of_any_connector() {
     let (fixture, pipeline) = fixture();
     let store = store();
-    let mut options = RunOptions::new(fixture.root(), file_connectors());
+    let mut options = RunOptions::new(fixture.root(), "test", file_connectors());
     options.connectors = file_connectors().with(Connector::from(Memory {
         is_broken: true,
         ..store.clone()
@@ -460,7 +460,7 @@ fn the_next_run_completes_the_publish_of_any_connector() {
 #[test]
 fn a_source_without_files_is_reported() {
     let (fixture, pipeline) = fixture();
-    let mut options = RunOptions::new(fixture.root(), file_connectors());
+    let mut options = RunOptions::new(fixture.root(), "test", file_connectors());
     options.connectors = file_connectors().with(Connector::from(Memory::default()));
     let error = run(&pipeline, &options).error.unwrap();
     assert_eq!(error.code(), "E0802");
@@ -472,7 +472,7 @@ fn an_address_without_a_connector_is_rejected() {
     let (fixture, pipeline) = fixture();
     let error = run(
         &pipeline,
-        &RunOptions::new(fixture.root(), file_connectors()),
+        &RunOptions::new(fixture.root(), "test", file_connectors()),
     )
     .error
     .unwrap();

@@ -1,4 +1,4 @@
-//! All tests of the crate are in one program, because each program links the whole engine.
+//! All tests of the crate are in one binary, because each test binary links the whole engine.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
@@ -17,8 +17,10 @@ mod sink;
 mod sql_canonical;
 mod sql_expr;
 mod sql_failures;
+mod sql_logic;
 mod sql_query;
 mod sql_results;
 mod sql_session;
 mod sql_windows;
 mod steps_model;
+mod streams;

@@ -50,7 +50,7 @@ fn encrypted(key: EncryptionKey, array: ArrayRef) -> Vec<Option<String>> {
 }
 
 #[test]
-fn values_of_python_are_decrypted() {
+fn values_encrypted_by_python_are_decrypted() {
     let keys = [EncryptionKey::new(SECRET)];
     for (text, value) in KNOWN {
         assert_eq!(
@@ -79,7 +79,7 @@ fn values_of_python_are_decrypted() {
 }
 
 #[test]
-fn equal_values_and_short_values_look_alike() {
+fn ciphertexts_hide_equality_and_short_lengths() {
     let values = StringViewArray::from(vec![
         Some("true"),
         Some("true"),
@@ -136,7 +136,7 @@ fn encryption_needs_a_key_of_its_own() {
 
 proptest! {
     #[test]
-    fn every_text_is_restored_and_no_change_goes_unnoticed(text in any::<String>(), at in any::<prop::sample::Index>(), to in "[A-Za-z0-9_.-]") {
+    fn every_string_round_trips_and_tampering_is_detected(text in any::<String>(), at in any::<prop::sample::Index>(), to in "[A-Za-z0-9_.-]") {
         let keys = [EncryptionKey::new(SECRET)];
         let out = encrypted(keys[0].clone(), Arc::new(StringViewArray::from(vec![text.as_str()])));
         let value = out[0].clone().unwrap();

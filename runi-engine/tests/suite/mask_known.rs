@@ -1,4 +1,4 @@
-//! Masks against known answers. The keyed ones were computed with Python's `hmac`, `hashlib` and
+//! Known-answer tests for masks. The keyed ones were computed with Python's `hmac`, `hashlib` and
 //! `base64`:
 //!
 //! ```text
@@ -111,7 +111,7 @@ fn masked_with(
     Ok(Arc::clone(out.column(0)))
 }
 
-fn texts(array: &ArrayRef) -> Vec<Option<String>> {
+fn strings(array: &ArrayRef) -> Vec<Option<String>> {
     (0..array.len())
         .map(|row| {
             array
@@ -167,7 +167,7 @@ fn each_category_has_its_own_key() {
         };
         let plan = MaskPlan::compile("C", &[email], &batch.schema(), &keys(KEY)).unwrap();
         assert_eq!(
-            texts(plan.apply(&batch).unwrap().column(0)),
+            strings(plan.apply(&batch).unwrap().column(0)),
             [Some(expected.to_owned())]
         );
     }
@@ -177,7 +177,7 @@ proptest! {
     /// Several values are hashed at once, unless they are long. The `hmac` crate hashes them one by
     /// one.
     #[test]
-    fn hashes_are_those_of_the_hmac_crate(
+    fn hashes_match_the_hmac_crate(
         key in proptest::collection::vec(any::<u8>(), 16..150),
         values in proptest::collection::vec(proptest::option::of("[a-zé]{0,70}"), 0..40),
     ) {
@@ -187,7 +187,7 @@ proptest! {
             hmac.update(value.as_bytes());
             hex::encode(hmac.finalize().into_bytes())
         }));
-        prop_assert_eq!(texts(&hashes), expected.collect::<Vec<_>>());
+        prop_assert_eq!(strings(&hashes), expected.collect::<Vec<_>>());
     }
 }
 
@@ -317,14 +317,14 @@ fn redact_and_null_remove_all_values() {
         DataType::String,
     )
     .unwrap();
-    assert_eq!(texts(&text), [Some("***".into()), None]);
+    assert_eq!(strings(&text), [Some("***".into()), None]);
     let number = masked(
         Arc::new(Int64Array::from(vec![Some(7), None])),
         Mask::Redact,
         DataType::Int64,
     )
     .unwrap();
-    assert_eq!(texts(&number), [Some("0".into()), None]);
+    assert_eq!(strings(&number), [Some("0".into()), None]);
     let decimal = Decimal128Array::from(vec![Some(7), None])
         .with_precision_and_scale(9, 2)
         .unwrap();
@@ -337,28 +337,28 @@ fn redact_and_null_remove_all_values() {
         },
     )
     .unwrap();
-    assert_eq!(texts(&decimal), [Some("0.00".into()), None]);
+    assert_eq!(strings(&decimal), [Some("0.00".into()), None]);
     let day = masked(
         Arc::new(Date32Array::from(vec![Some(9), None])),
         Mask::Redact,
         DataType::Date,
     )
     .unwrap();
-    assert_eq!(texts(&day), [Some("1970-01-01".into()), None]);
+    assert_eq!(strings(&day), [Some("1970-01-01".into()), None]);
     let bytes = masked(
         Arc::new(BinaryViewArray::from_iter([Some(b"secret"), None])),
         Mask::Redact,
         DataType::Binary,
     )
     .unwrap();
-    assert_eq!(texts(&bytes), [Some(String::new()), None]);
+    assert_eq!(strings(&bytes), [Some(String::new()), None]);
     let flag = masked(
         Arc::new(BooleanArray::from(vec![Some(true), None])),
         Mask::Redact,
         DataType::Boolean,
     )
     .unwrap();
-    assert_eq!(texts(&flag), [Some("false".into()), None]);
+    assert_eq!(strings(&flag), [Some("false".into()), None]);
     let gone = masked(
         Arc::new(Int64Array::from(vec![7, 8])),
         Mask::Null,
@@ -381,7 +381,7 @@ fn dates_and_timestamps_are_rounded_down() {
     let check = |to: &str, expected: [&str; 2]| {
         let out = masked(day(), grid(to), DataType::Date).unwrap();
         assert_eq!(
-            texts(&out),
+            strings(&out),
             [
                 Some(expected[0].to_owned()),
                 Some(expected[1].to_owned()),
@@ -596,7 +596,7 @@ fn the_lowest_decimals_become_the_lowest_value() {
     )
     .unwrap();
     assert_eq!(
-        texts(&out),
+        strings(&out),
         ["-99999999.99", "-99999990.00", "-10.00", "99999990.00"].map(|text| Some(text.to_owned()))
     );
 }

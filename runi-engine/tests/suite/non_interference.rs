@@ -4,7 +4,7 @@
 //! names and salaries. Everything that leaves must be the same, byte by byte. The property is from
 //! J. Goguen and J. Meseguer, "Security Policies and Security Models" (1982).
 //!
-//! To show that this finds holes, a second test opens some in the engine's answers.
+//! To show that this finds holes, a second test injects some into the engine's analysis.
 
 mod generator;
 mod holes;
@@ -66,7 +66,7 @@ fn left(pipeline: &Pipeline, people: &str) -> Option<BTreeMap<String, String>> {
         pipeline,
         &RunOptions {
             workers: Some(1),
-            ..RunOptions::new(fixture.root(), file_connectors())
+            ..RunOptions::new(fixture.root(), "test", file_connectors())
         },
     );
     if outcome.record.status != RunStatus::Succeeded {

@@ -75,12 +75,7 @@ fn csv(dir: &Path, text: &str) -> DataLocation {
     )
 }
 
-fn one(
-    dir: &Path,
-    location: &DataLocation,
-    contract: &Contract,
-    question: ProbeQuery,
-) -> ProbeResult {
+fn one(dir: &Path, location: &DataLocation, contract: &Contract, query: ProbeQuery) -> ProbeResult {
     let sensitive = ["email".to_owned()];
     let probe = ProbeTarget {
         name: "t",
@@ -91,7 +86,7 @@ fn one(
         root: dir,
     };
     SourceProbe(file_connectors())
-        .ask(&probe, &[question])
+        .run_queries(&probe, &[query])
         .unwrap()
         .pop()
         .flatten()
@@ -122,9 +117,9 @@ fn footers_count_nulls_without_reading_a_row() {
             },
         )
     };
-    let answer = nulls("amount");
+    let result = nulls("amount");
     assert_eq!(
-        (answer.rows, answer.violating, answer.method),
+        (result.rows, result.violating, result.method),
         (1_000, 100, ProbeMethod::Statistics)
     );
     let missing = nulls("gone");
@@ -138,24 +133,24 @@ fn footers_count_nulls_without_reading_a_row() {
 fn footers_are_enough_if_all_values_fit() {
     let dir = tempfile::tempdir().unwrap();
     let narrow = contract("  id int64\n  size int16");
-    let question = || ProbeQuery::NotConvertible {
+    let query = || ProbeQuery::NotConvertible {
         column: "size".to_owned(),
         ty: runi_model::types::DataType::Int16,
     };
     let location = parquet(dir.path(), false);
-    let answer = one(dir.path(), &location, &narrow, question());
+    let result = one(dir.path(), &location, &narrow, query());
     assert_eq!(
-        (answer.violating, answer.method),
+        (result.violating, result.method),
         (0, ProbeMethod::Statistics)
     );
 
     let location = parquet(dir.path(), true);
-    let answer = one(dir.path(), &location, &narrow, question());
+    let result = one(dir.path(), &location, &narrow, query());
     assert_eq!(
-        (answer.rows, answer.violating, answer.method),
+        (result.rows, result.violating, result.method),
         (1_000, 1, ProbeMethod::Scan)
     );
-    assert_eq!(answer.samples[0].position, "t.parquet:500");
+    assert_eq!(result.samples[0].position, "t.parquet:500");
 }
 
 #[test]
@@ -210,7 +205,7 @@ fn duplicates_and_titled_rules_are_counted() {
     let location = csv(dir.path(), "id,a,b\n1,1,2\n1,5,2\n2,1,3\n");
     let keyed =
         contract("  id int32\n  a int32\n  b int32\n  @key(id)\n  @rule \"a below b\": a < b");
-    let answer = one(
+    let result = one(
         dir.path(),
         &location,
         &keyed,
@@ -218,7 +213,7 @@ fn duplicates_and_titled_rules_are_counted() {
             columns: vec!["id".to_owned()],
         },
     );
-    assert_eq!((answer.rows, answer.violating), (3, 2));
+    assert_eq!((result.rows, result.violating), (3, 2));
     let rule = ProbeQuery::Broken {
         rules: vec![RuleName {
             field: String::new(),
@@ -239,20 +234,20 @@ fn a_sensitive_value_is_never_shown() {
             rule: "length".to_owned(),
         }],
     };
-    let answer = one(dir.path(), &location, &strict, length);
-    assert_eq!(answer.violating, 1_000);
+    let result = one(dir.path(), &location, &strict, length);
+    assert_eq!(result.violating, 1_000);
     assert!(
-        answer
+        result
             .samples
             .iter()
             .all(|sample| !sample.value.contains("example.com")),
         "{:?}",
-        answer.samples
+        result.samples
     );
 }
 
 #[test]
-fn a_missing_rule_has_no_answer() {
+fn a_missing_rule_has_no_result() {
     let dir = tempfile::tempdir().unwrap();
     let location = csv(dir.path(), "id\n1\n");
     let loose = contract("  id int32");
@@ -266,7 +261,7 @@ fn a_missing_rule_has_no_answer() {
     };
     assert_eq!(
         SourceProbe(file_connectors())
-            .ask(&probe, &[range("id")])
+            .run_queries(&probe, &[range("id")])
             .unwrap(),
         [None]
     );
@@ -322,23 +317,23 @@ fn a_key_counts_rows_with_nulls() {
             "  id int32\n  qty int32\n  note string\n\n  @key(id, qty{extra})"
         ))
     };
-    let question = || ProbeQuery::Key {
+    let query = || ProbeQuery::Key {
         columns: vec!["id".to_owned(), "qty".to_owned()],
     };
-    let all = one(dir.path(), &location, &key(""), question());
+    let all = one(dir.path(), &location, &key(""), query());
     assert_eq!((all.violating, all.failing), (4, 0));
     assert_eq!(
         one(
             dir.path(),
             &location,
             &key(", duplicates=keep_first"),
-            question()
+            query()
         )
         .violating,
         3
     );
     // With the policy `fail`, each of these rows fails the run.
-    let failing = one(dir.path(), &location, &key(", on_fail=fail"), question());
+    let failing = one(dir.path(), &location, &key(", on_fail=fail"), query());
     assert_eq!((failing.violating, failing.failing), (4, 4));
     // This includes rows that the old contract already rejects.
     let (old, new) = (
@@ -353,30 +348,30 @@ fn a_key_counts_rows_with_nulls() {
         sensitive: &[],
         root: dir.path(),
     };
-    let answer = SourceProbe(file_connectors())
-        .ask(&probe, &[range("id")])
+    let result = SourceProbe(file_connectors())
+        .run_queries(&probe, &[range("id")])
         .unwrap()
         .pop()
         .flatten()
         .unwrap();
     assert_eq!(
-        (answer.violating, answer.already_invalid, answer.failing),
+        (result.violating, result.already_invalid, result.failing),
         (0, 3, 3)
     );
     // The footers are enough for this.
     let dir = tempfile::tempdir().unwrap();
     let location = parquet(dir.path(), false);
-    let question = ProbeQuery::Nulls {
+    let query = ProbeQuery::Nulls {
         column: "amount".to_owned(),
     };
-    let answer = one(
+    let result = one(
         dir.path(),
         &location,
         &contract("  amount int64 @required(on_fail=fail)"),
-        question,
+        query,
     );
     assert_eq!(
-        (answer.violating, answer.failing, answer.method),
+        (result.violating, result.failing, result.method),
         (100, 100, ProbeMethod::Statistics)
     );
 }
@@ -387,7 +382,7 @@ fn news(
     dir: &Path,
     location: &DataLocation,
     [before, after]: [&str; 2],
-    question: ProbeQuery,
+    query: ProbeQuery,
 ) -> (u64, u64, ProbeMethod) {
     let (before, after) = (contract(before), contract(after));
     let probe = ProbeTarget {
@@ -398,14 +393,14 @@ fn news(
         sensitive: &[],
         root: dir,
     };
-    let answer = SourceProbe(file_connectors())
-        .ask(&probe, &[question])
+    let result = SourceProbe(file_connectors())
+        .run_queries(&probe, &[query])
         .unwrap()
         .pop()
         .flatten()
         .expect("an answer");
-    assert!(answer.samples.len() as u64 <= answer.violating);
-    (answer.violating, answer.already_invalid, answer.method)
+    assert!(result.samples.len() as u64 <= result.violating);
+    (result.violating, result.already_invalid, result.method)
 }
 
 /// The table of [`parquet`] as a Delta table.

@@ -141,7 +141,7 @@ proptest! {
     }
 
     #[test]
-    fn text_rules_in_every_encoding(
+    fn string_rules_in_every_encoding(
         values in prop::collection::vec(prop::option::of("[A-Cé]{0,5}|[A-C]{13,15}|AB|buy|sell"), 0..120),
         min in 0_usize..4, more in 0_usize..4, encoding in 0..4,
     ) {

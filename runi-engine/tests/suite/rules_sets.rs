@@ -68,7 +68,7 @@ fn tuple(
 
 proptest! {
     #[test]
-    fn duplicates_are_the_same_as_with_a_map(
+    fn duplicates_match_a_hash_map(
         chunks in prop::collection::vec(prop::collection::vec((prop::option::weighted(0.9, -40_i64..40), prop::option::weighted(0.9, 0_i32..6), prop::option::weighted(0.9, "[ab]{0,4}")), 0..60), 1..6),
         columns in prop::sample::select(vec![vec!["a"], vec!["a", "b"], vec!["t"], vec!["b", "t"], vec!["a", "b", "t"]]),
         policy in prop::sample::select(Policy::ALL.to_vec()), order in prop::sample::select(vec![None, Some("a"), Some("b")]), budget in prop::sample::select(vec![0_usize, 24 * 256 * 2, 96 << 20]),
@@ -133,7 +133,7 @@ proptest! {
     }
 
     #[test]
-    fn references_are_the_same_as_with_a_set(known in prop::collection::vec(prop::option::of("[a-c]{0,3}|[a-c]{14}"), 0..20), used in prop::collection::vec(prop::option::of("[a-c]{0,3}|[a-c]{14}"), 0..60), dictionary: bool) {
+    fn references_match_a_hash_set(known in prop::collection::vec(prop::option::of("[a-c]{0,3}|[a-c]{14}"), 0..20), used in prop::collection::vec(prop::option::of("[a-c]{0,3}|[a-c]{14}"), 0..60), dictionary: bool) {
         let target: ArrayRef = Arc::new(known.iter().map(Option::as_deref).collect::<StringArray>());
         let (head, tail) = (target.slice(0, known.len() / 2), target.slice(known.len() / 2, known.len() - known.len() / 2));
         let mut set = ReferenceSet::new(target.data_type()).unwrap();
@@ -189,7 +189,7 @@ fn zero_and_minus_zero_are_the_same_key() {
 }
 
 #[test]
-fn keys_above_the_memory_limit_are_written_to_disk_and_read_back() {
+fn keys_above_the_memory_limit_spill_to_disk() {
     let dir = tempfile::tempdir().unwrap();
     let rows = 40_000_i64;
     let batches: Vec<RecordBatch> = (0..4)

@@ -1,4 +1,4 @@
-//! Type checks of row expressions: types, nulls, properties, and errors at their exact place.
+//! Type checks of row expressions: types, nulls, properties, and error spans.
 
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::{
@@ -232,7 +232,7 @@ fn columns_functions_and_possible_failures_are_reported() {
 }
 
 #[test]
-fn every_error_is_reported_at_its_place() {
+fn every_error_has_a_precise_span() {
     assert_eq!(
         marked("prise > 1 and quantitty < 2"),
         ["prise", "quantitty"]

@@ -246,50 +246,50 @@ fn possible_failures_are_reported() {
 }
 
 #[test]
-fn errors_have_positions() {
+fn errors_have_spans() {
     let first = |sql: &str| {
         let error = errors(sql).remove(0);
         (error.range.map(|range| sql[range].to_owned()), error.kind)
     };
-    let (place, kind) = first("select prise from trades");
+    let (span, kind) = first("select prise from trades");
     assert!(
         matches!(&kind, SqlErrorKind::UnknownColumn { name, known } if name == "prise" && known.contains(&"price".to_owned())),
         "{kind:?}"
     );
-    assert_eq!(place.as_deref(), Some("prise"));
-    let (place, kind) = first("select id from trade");
+    assert_eq!(span.as_deref(), Some("prise"));
+    let (span, kind) = first("select id from trade");
     assert!(
         matches!(&kind, SqlErrorKind::UnknownTable { name, known } if name == "trade" && known.contains(&"trades".to_owned())),
         "{kind:?}"
     );
-    assert_eq!(place.as_deref(), Some("trade"));
-    let (place, kind) = first("select symbol from trades t, instruments i");
+    assert_eq!(span.as_deref(), Some("trade"));
+    let (span, kind) = first("select symbol from trades t, instruments i");
     assert_eq!(
         kind,
         SqlErrorKind::AmbiguousColumn {
             name: "symbol".to_owned()
         }
     );
-    assert_eq!(place.as_deref(), Some("symbol"));
-    let (place, kind) = first("select x.id from trades t");
+    assert_eq!(span.as_deref(), Some("symbol"));
+    let (span, kind) = first("select x.id from trades t");
     assert!(
         matches!(&kind, SqlErrorKind::UnknownTable { name, .. } if name == "x"),
         "{kind:?}"
     );
-    assert_eq!(place.as_deref(), Some("x"));
-    let (place, kind) = first("select id from trades where symbol = \"EUR\"");
+    assert_eq!(span.as_deref(), Some("x"));
+    let (span, kind) = first("select id from trades where symbol = \"EUR\"");
     assert_eq!(
         kind,
         SqlErrorKind::DoubleQuotedString {
             text: "EUR".to_owned()
         }
     );
-    assert_eq!(place.as_deref(), Some("\"EUR\""));
-    let (place, kind) = first("select summ(price) from trades");
+    assert_eq!(span.as_deref(), Some("\"EUR\""));
+    let (span, kind) = first("select summ(price) from trades");
     assert!(
         matches!(&kind, SqlErrorKind::UnknownFunction { known, .. } if known.contains(&"sum".to_owned()))
     );
-    assert_eq!(place.as_deref(), Some("summ"));
+    assert_eq!(span.as_deref(), Some("summ"));
     assert_eq!(
         first("select id from trades where quantity > email").1,
         SqlErrorKind::Type
@@ -311,7 +311,7 @@ fn errors_have_positions() {
 
 #[test]
 fn only_selects_are_allowed() {
-    let refused = [
+    let rejected = [
         "drop table trades",
         "insert into trades values (1)",
         "delete from trades",
@@ -323,7 +323,7 @@ fn only_selects_are_allowed() {
         "select 1; select 2",
         "explain select 1",
     ];
-    for sql in refused {
+    for sql in rejected {
         let errors = errors(sql);
         assert!(
             matches!(
@@ -442,7 +442,7 @@ fn random_values_of_a_with_query_are_read_once() {
     let sql = "with r as (select id, random() as x from trades) select a.id from r a join r b on a.x = b.x";
     let found = errors(sql);
     assert_eq!(
-        found[0].message, "`r` would have other random values at each use",
+        found[0].message, "`r` would have different random values at each use",
         "{found:?}"
     );
     assert!(
@@ -663,7 +663,7 @@ fn errors_for_syntax_of_other_databases_suggest_an_alternative() {
 }
 
 #[test]
-fn a_subquery_with_several_rows_is_refused_with_a_rewrite_that_works() {
+fn a_multi_row_subquery_is_rejected_with_a_working_rewrite() {
     let select = |subquery: &str| format!("select id, {subquery} as x from trades t");
     for (subquery, help, rewritten) in [
         (

@@ -362,7 +362,7 @@ fn times(sql: &str, zone: Option<&str>, times: &[&str]) -> Result<Vec<String>, S
 
 #[test]
 #[expect(clippy::too_many_lines, reason = "one table of cases")]
-fn times_are_right_in_all_years() {
+fn timestamps_are_correct_in_all_years() {
     let denver = Some("America/Denver");
     let cases: &[(&str, Option<&str>, &str, &str)] = &[
         (

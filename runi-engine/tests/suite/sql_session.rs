@@ -77,7 +77,7 @@ async fn selects_run_over_named_tables() {
 }
 
 #[tokio::test]
-async fn all_text_has_the_same_layout() {
+async fn all_strings_have_the_same_layout() {
     let batches = run("select concat(Name, 'x') as c, upper(Name) as u, md5(Name) as m, cast(id as text) as i from t").await.unwrap();
     for field in batches[0].schema().fields() {
         assert_eq!(field.data_type(), &DataType::Utf8View, "{}", field.name());
@@ -283,7 +283,7 @@ async fn results_that_would_use_all_memory_are_errors() {
     assert!(
         message(&format!("select levenshtein({texts}) as v from t"))
             .await
-            .contains("too long to be compared")
+            .contains("too long to compare")
     );
 }
 
@@ -426,7 +426,7 @@ fn a_long_chain_of_parts_that_can_fail_does_not_grow() {
 /// Linux shows the open files of a process, also those without a name.
 #[cfg(target_os = "linux")]
 #[tokio::test]
-async fn spilled_rows_cannot_be_read() {
+async fn spilled_rows_are_encrypted() {
     let emails = |part: usize| {
         (0..8192).map(move |row| Some(format!("ada{:0>100}@example.com", row * 7919 % 8192 + part)))
     };

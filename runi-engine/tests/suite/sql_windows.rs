@@ -106,7 +106,7 @@ fn windows_can_differ_only_in_a_cast() {
 /// Frames with many rows keep totals, and short ones aggregate their rows again. Both must agree
 /// with whole numbers, which are exact.
 #[test]
-fn long_frames_of_floats_forget_the_rows_that_have_left() {
+fn long_float_frames_retract_rows_exactly() {
     for frame in [
         "order by n rows between 999 preceding and 5 following",
         "order by n rows between 400 preceding and 300 preceding",

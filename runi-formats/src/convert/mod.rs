@@ -85,6 +85,8 @@ impl RowBits {
     }
 }
 
+/// Parses the cells as a column of type `ty`.
+///
 /// # Errors
 /// When text cannot be converted to the type. The compiler rejects such contracts.
 pub fn build(ty: &DataType, cells: &ColumnCells<'_>) -> Result<ParsedColumn, StorageError> {
@@ -266,10 +268,10 @@ fn boolean(cells: &ColumnCells<'_>) -> ParsedColumn {
     }
 }
 
-/// Every cell is a text. The texts are copied to one buffer, so that Arrow checks them together and
-/// not one by one.
+/// Builds a string column. The values are copied to one buffer, so that Arrow validates them in a
+/// single pass.
 fn text(cells: &ColumnCells<'_>) -> Result<ParsedColumn, StorageError> {
-    let mut texts: Vec<u8> =
+    let mut values: Vec<u8> =
         Vec::with_capacity(cells.iter().map(|cell| cell.bytes(cells.data).len()).sum());
     let mut ends: Vec<i64> = Vec::with_capacity(cells.rows + 1);
     let mut nulls = RowBits::new(cells.rows);
@@ -279,16 +281,16 @@ fn text(cells: &ColumnCells<'_>) -> Result<ParsedColumn, StorageError> {
         match cell.kind() {
             CellKind::Null => nulls.set(row),
             CellKind::Doubled | CellKind::Escaped => {
-                texts.extend_from_slice(&cell.value(cells.data, cells.quote))
+                values.extend_from_slice(&cell.value(cells.data, cells.quote))
             }
-            // A JSON value of another type is also a text: `300` is "300".
-            _ => texts.extend_from_slice(cell.bytes(cells.data)),
+            // Other JSON values become their text: `300` is "300".
+            _ => values.extend_from_slice(cell.bytes(cells.data)),
         }
-        ends.push(texts.len() as i64);
+        ends.push(values.len() as i64);
     }
 
     let array =
-        LargeStringArray::try_new(OffsetBuffer::new(ends.into()), texts.into(), nulls.nulls())
+        LargeStringArray::try_new(OffsetBuffer::new(ends.into()), values.into(), nulls.nulls())
             .map_err(StorageError::context("cannot build a text column"))?;
     Ok(ParsedColumn {
         array: Arc::new(StringViewArray::from(&array)),
@@ -320,15 +322,13 @@ fn binary(cells: &ColumnCells<'_>) -> ParsedColumn {
 /// Builds a column of the type `json`. A cell of a JSON record is the value itself, and any other
 /// cell contains the text of a value.
 fn json(cells: &ColumnCells<'_>) -> ParsedColumn {
-    let (mut texts, mut failures) = (
-        StringViewBuilder::with_capacity(cells.rows),
-        RowBits::new(cells.rows),
-    );
+    let mut values = StringViewBuilder::with_capacity(cells.rows);
+    let mut failures = RowBits::new(cells.rows);
 
     for (row, cell) in cells.iter().enumerate() {
         let bytes = match cell.kind() {
             CellKind::Null => {
-                texts.append_null();
+                values.append_null();
                 continue;
             }
             CellKind::Text | CellKind::Escaped => {
@@ -341,11 +341,11 @@ fn json(cells: &ColumnCells<'_>) -> ParsedColumn {
         if value.is_none() {
             failures.set(row);
         }
-        texts.append_option(value.map(JsonText::compact));
+        values.append_option(value.map(JsonText::compact));
     }
 
     ParsedColumn {
-        array: runi_io::json::from_texts(texts.finish()),
+        array: runi_io::json::from_strings(values.finish()),
         failures: failures.finish(),
     }
 }

@@ -11,7 +11,7 @@ use arrow::compute::{filter, is_not_null, nullif};
 use arrow::datatypes::{DataType, FieldRef, Fields};
 use runi_io::StorageError;
 use runi_io::cell::{CellKind, CellSpan};
-use runi_io::json::JsonScanner;
+use runi_io::json::{JsonScanError, JsonScanner};
 use runi_io::source::NameIndex;
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -189,7 +189,9 @@ impl<'a> NestedBuilder<'a> {
         parts: &[CellSpan],
         owners: &[u32],
     ) -> Result<ArrayRef, StorageError> {
-        let (mut items, mut item_owners, mut offsets) = (Vec::new(), Vec::new(), vec![0_i32]);
+        let mut items = Vec::new();
+        let mut item_owners = Vec::new();
+        let mut offsets = vec![0_i32];
         let mut nulls = RowBits::new(parts.len());
 
         for (row, (cell, owner)) in parts.iter().zip(owners).enumerate() {
@@ -281,8 +283,10 @@ impl<'a> NestedBuilder<'a> {
             return Err(super::unsupported(entries.data_type()));
         };
 
-        let (mut keys, mut values, mut entry_owners, mut offsets) =
-            (Vec::new(), Vec::new(), Vec::new(), vec![0_i32]);
+        let mut keys = Vec::new();
+        let mut values = Vec::new();
+        let mut entry_owners = Vec::new();
+        let mut offsets = vec![0_i32];
         let mut nulls = RowBits::new(parts.len());
         let mut seen = HashSet::new();
         let (data, quote) = (self.cells.data, self.cells.quote);
@@ -340,7 +344,7 @@ impl<'a> NestedBuilder<'a> {
 }
 
 /// An error here is a bug, because the scanner has already accepted these bytes.
-fn scanned(result: Result<(), impl std::fmt::Display>) -> Result<(), StorageError> {
+fn scanned(result: Result<(), JsonScanError>) -> Result<(), StorageError> {
     result.map_err(StorageError::context("cannot build a nested column"))
 }
 

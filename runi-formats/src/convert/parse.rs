@@ -67,10 +67,12 @@ pub(crate) fn boolean(bytes: &[u8]) -> Option<bool> {
             .iter()
             .any(|word| bytes.eq_ignore_ascii_case(word.as_bytes()))
     };
-    match () {
-        () if is(&["true", "t", "1", "yes", "y"]) => Some(true),
-        () if is(&["false", "f", "0", "no", "n"]) => Some(false),
-        () => None,
+    if is(&["true", "t", "1", "yes", "y"]) {
+        Some(true)
+    } else if is(&["false", "f", "0", "no", "n"]) {
+        Some(false)
+    } else {
+        None
     }
 }
 
@@ -138,7 +140,7 @@ fn slow_decimal(negative: bool, digits: &[u8], precision: u8, scale: i8) -> Opti
 }
 
 #[inline]
-fn two(bytes: &[u8]) -> Option<u32> {
+fn two_digits(bytes: &[u8]) -> Option<u32> {
     match bytes {
         [a @ b'0'..=b'9', b @ b'0'..=b'9'] => Some(u32::from(a - b'0') * 10 + u32::from(b - b'0')),
         _ => None,
@@ -154,15 +156,19 @@ pub(crate) fn date(bytes: &[u8]) -> Option<i32> {
     }
 }
 
-/// The date at the beginning of a text, and the rest.
+/// Parses a leading date, and returns the remaining bytes.
 #[inline]
 fn split_date(bytes: &[u8]) -> Option<(i32, &[u8])> {
     if let [y1, y2, y3, y4, b'-', m1, m2, b'-', d1, d2, rest @ ..] = bytes
-        && let Some(century) = two(&[*y1, *y2])
+        && let Some(century) = two_digits(&[*y1, *y2])
     {
-        let year = century * 100 + two(&[*y3, *y4])?;
+        let year = century * 100 + two_digits(&[*y3, *y4])?;
         return Some((
-            days(year as i32, two(&[*m1, *m2])?, two(&[*d1, *d2])?)?,
+            days(
+                year as i32,
+                two_digits(&[*m1, *m2])?,
+                two_digits(&[*d1, *d2])?,
+            )?,
             rest,
         ));
     }
@@ -187,7 +193,11 @@ fn split_date(bytes: &[u8]) -> Option<(i32, &[u8])> {
         .iter()
         .fold(0, |year, digit| year * 10 + i32::from(digit - b'0'));
     Some((
-        days(sign * year, two(&[*m1, *m2])?, two(&[*d1, *d2])?)?,
+        days(
+            sign * year,
+            two_digits(&[*m1, *m2])?,
+            two_digits(&[*d1, *d2])?,
+        )?,
         rest,
     ))
 }
@@ -198,11 +208,11 @@ fn clock(bytes: &[u8]) -> Option<(i64, &[u8])> {
     let [h1, h2, b':', m1, m2, rest @ ..] = bytes else {
         return None;
     };
-    let (hour, minute) = (two(&[*h1, *h2])?, two(&[*m1, *m2])?);
+    let (hour, minute) = (two_digits(&[*h1, *h2])?, two_digits(&[*m1, *m2])?);
 
     let (mut second, mut nanos, mut rest) = (0, 0_i64, rest);
     if let [b':', s1, s2, after @ ..] = rest {
-        second = two(&[*s1, *s2])?;
+        second = two_digits(&[*s1, *s2])?;
         rest = after;
         if let [b'.' | b',', fraction @ ..] = rest {
             let digits = fraction
@@ -273,8 +283,10 @@ fn offset(bytes: &[u8]) -> Option<i32> {
         _ => return None,
     };
     let (hours, minutes) = match digits {
-        [_, _] => (two(digits)?, 0),
-        [h1, h2, b':', m1, m2] | [h1, h2, m1, m2] => (two(&[*h1, *h2])?, two(&[*m1, *m2])?),
+        [_, _] => (two_digits(digits)?, 0),
+        [h1, h2, b':', m1, m2] | [h1, h2, m1, m2] => {
+            (two_digits(&[*h1, *h2])?, two_digits(&[*m1, *m2])?)
+        }
         _ => return None,
     };
     (hours < 24 && minutes < 60).then_some(sign * (hours * 3600 + minutes * 60) as i32)

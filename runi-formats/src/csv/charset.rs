@@ -1,4 +1,4 @@
-//! Writes text in another encoding than UTF-8.
+//! Encodes text in character sets other than UTF-8.
 
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
 use runi_model::ir::{UTF_8_SIG, UTF_16};
@@ -12,7 +12,7 @@ pub(crate) struct Charset {
 }
 
 impl Charset {
-    /// `name` is that of a [`FileOptions`](runi_model::ir::FileOptions).
+    /// `name` is the encoding from [`FileOptions`](runi_model::ir::FileOptions).
     pub(crate) fn new(name: &str) -> Self {
         Self {
             encoding: Encoding::for_label(name.as_bytes()).unwrap_or(UTF_8),
@@ -20,7 +20,7 @@ impl Charset {
         }
     }
 
-    /// `text` is UTF-8. `None` if the encoding does not have one of its characters.
+    /// Transcodes UTF-8. Returns `None` if the encoding cannot represent a character.
     pub(crate) fn encode(self, text: &[u8]) -> Option<Cow<'_, [u8]>> {
         let text = std::str::from_utf8(text).ok()?;
         // encoding_rs only decodes UTF-16.

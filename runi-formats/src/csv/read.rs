@@ -51,7 +51,7 @@ pub(crate) fn open(
         }
 
         let format = CsvFormat::new(*delimiter, *quote, nulls);
-        let cells = first.map(|record| format.texts(record));
+        let cells = first.map(|record| format.cell_values(record));
         let in_file = || {
             names
                 .iter()
@@ -151,7 +151,11 @@ fn check_header(
     if first
         .is_some_and(|record| memchr(b'\r', record).is_some() && memchr(quote, record).is_none())
     {
-        return Err(bad("has a carriage return in its header; if its lines end so, convert them with `tr '\\r' '\\n'`".to_owned()));
+        return Err(bad(
+            "has a carriage return in its header; if its lines end so, \
+             convert them with `tr '\\r' '\\n'`"
+                .to_owned(),
+        ));
     }
 
     Ok(())

@@ -5,7 +5,7 @@ use memchr::{memchr, memchr_iter};
 use runi_io::cell::{CellKind, CellSpan};
 use runi_io::rows::RawCell;
 
-/// Other readers take it for a line end.
+/// Other readers treat a bare carriage return as a line end.
 const RETURN: &str = "has a carriage return outside of quotes";
 
 /// The format and the columns of one CSV file.
@@ -15,7 +15,7 @@ pub(crate) struct CsvFormat {
     quote: u8,
     /// Whether an empty cell without quotes is null.
     empty_is_null: bool,
-    /// The other texts that mean null if they are not quoted.
+    /// The other null markers. They only apply to unquoted cells.
     nulls: Vec<Vec<u8>>,
     columns: Vec<String>,
     /// The field of each column. `None` for unknown columns.
@@ -62,16 +62,16 @@ impl CsvFormat {
     }
 
     /// The values of all cells, without quotes.
-    pub(crate) fn texts(&self, record: &[u8]) -> Vec<Vec<u8>> {
-        let mut texts = Vec::new();
-        self.quoted(record, 0, record.len(), |_, cell| {
-            texts.push(cell.value(record, self.quote).into_owned())
+    pub(crate) fn cell_values(&self, record: &[u8]) -> Vec<Vec<u8>> {
+        let mut cell_values = Vec::new();
+        self.split_quoted(record, 0, record.len(), |_, cell| {
+            cell_values.push(cell.value(record, self.quote).into_owned())
         });
-        texts
+        cell_values
     }
 
     #[inline]
-    fn bare(&self, data: &[u8], start: usize, end: usize) -> CellSpan {
+    fn bare_cell(&self, data: &[u8], start: usize, end: usize) -> CellSpan {
         let null = if start == end {
             self.empty_is_null
         } else {
@@ -92,7 +92,7 @@ impl CsvFormat {
     ///
     /// After a closing quote, the next byte is a delimiter: the framer has found all other records
     /// to be malformed.
-    fn quoted(
+    fn split_quoted(
         &self,
         data: &[u8],
         start: usize,
@@ -103,7 +103,7 @@ impl CsvFormat {
         let (mut at, mut column) = (start, 0);
         loop {
             let cell_end = if record.get(at) == Some(&self.quote) {
-                let (close, doubled) = self.closing(record, at + 1);
+                let (close, doubled) = self.find_closing_quote(record, at + 1);
                 let cell_end = (close + 1).min(end);
                 each(
                     column,
@@ -117,7 +117,7 @@ impl CsvFormat {
             } else {
                 let cell_end = memchr(self.delimiter, record.get(at..).unwrap_or_default())
                     .map_or(end, |hit| at + hit);
-                each(column, self.bare(data, at, cell_end));
+                each(column, self.bare_cell(data, at, cell_end));
                 cell_end
             };
 
@@ -130,7 +130,7 @@ impl CsvFormat {
     }
 
     /// The position of the closing quote, and whether there are doubled quotes before it.
-    fn closing(&self, record: &[u8], from: usize) -> (usize, bool) {
+    fn find_closing_quote(&self, record: &[u8], from: usize) -> (usize, bool) {
         let (mut at, mut doubled) = (from, false);
         while let Some(hit) = memchr(self.quote, record.get(at..).unwrap_or_default()) {
             let hit = at + hit;
@@ -171,15 +171,15 @@ impl TextFormat for CsvFormat {
         };
 
         let found = if marks.quotes && memchr(self.quote, span.slice(data)).is_some() {
-            self.quoted(data, start, end, put)
+            self.split_quoted(data, start, end, put)
         } else {
             let (mut at, mut column) = (start, 0);
             for hit in memchr_iter(self.delimiter, span.slice(data)) {
-                put(column, self.bare(data, at, start + hit));
+                put(column, self.bare_cell(data, at, start + hit));
                 at = start + hit + 1;
                 column += 1;
             }
-            put(column, self.bare(data, at, end));
+            put(column, self.bare_cell(data, at, end));
             column + 1
         };
 
@@ -203,7 +203,7 @@ impl TextFormat for CsvFormat {
 
     fn raw(&self, record: &[u8]) -> Vec<RawCell> {
         let mut cells = Vec::with_capacity(self.columns.len());
-        self.quoted(record, 0, record.len(), |column, cell| {
+        self.split_quoted(record, 0, record.len(), |column, cell| {
             let text = cell.text(record, self.quote);
             cells.push(RawCell {
                 column: self.columns.get(column).cloned().unwrap_or_default(),

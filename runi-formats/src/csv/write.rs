@@ -1,11 +1,11 @@
 //! Writes CSV and other delimited text. Cells are only quoted if necessary, for example because
 //! readers would take them for null.
 //!
-//! In a file with one column, null is an empty line, as in PostgreSQL and DuckDB. So an empty text
-//! is always quoted there.
+//! In a single-column file, null is an empty line, as in PostgreSQL and DuckDB, so an empty string
+//! is always quoted.
 
 use super::charset::Charset;
-use crate::encode::cell_text::{CellTexts, PLAIN};
+use crate::encode::cell_text::{ColumnFormatter, PLAIN};
 use crate::encode::output::CompressedOutput;
 use crate::encode::{EncodeError, EncodedFile, FileEncoder, for_text};
 use arrow::array::{Array, ArrayRef};
@@ -40,10 +40,8 @@ impl CsvEncoder {
         shape: &FileOptions,
         fields: &[FieldRef],
     ) -> Result<Self, EncodeError> {
-        let (charset, decimal_comma) = (
-            shape.encoding.as_deref().map(Charset::new),
-            shape.notation.decimal_comma,
-        );
+        let charset = shape.encoding.as_deref().map(Charset::new);
+        let decimal_comma = shape.notation.decimal_comma;
         let null = dialect.nulls.first().cloned().unwrap_or_default();
         let special = [dialect.delimiter, dialect.quote, b'\n', b'\r'];
         let is_special =
@@ -80,7 +78,7 @@ impl CsvEncoder {
         Ok(encoder)
     }
 
-    /// Fails for a text that the encoding cannot write.
+    /// Fails if the encoding cannot represent the string.
     fn check(&self, column: usize, text: &[u8]) -> Result<(), EncodeError> {
         match self.charset {
             Some(charset) if !text.is_ascii() && charset.encode(text).is_none() => {
@@ -149,7 +147,7 @@ impl CsvEncoder {
 
 impl FileEncoder for CsvEncoder {
     fn write(&mut self, columns: Vec<ArrayRef>, rows: usize) -> Result<(), EncodeError> {
-        let shown = FormatOptions::new().with_display_error(false);
+        let format_options = FormatOptions::new().with_display_error(false);
         let json = runi_io::json::encoder_options();
         let fields = self.fields.clone();
         let columns = columns
@@ -160,7 +158,7 @@ impl FileEncoder for CsvEncoder {
         let mut cells = fields
             .iter()
             .zip(&columns)
-            .map(|(field, column)| CellTexts::new(field, column, &shown, &json))
+            .map(|(field, column)| ColumnFormatter::new(field, column, &format_options, &json))
             .collect::<Result<Vec<_>, _>>()?;
         let nulls: Vec<_> = columns
             .iter()

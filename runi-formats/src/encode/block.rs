@@ -1,5 +1,5 @@
-//! Combines batches to blocks of a fixed size. So the bytes of a file depend only on its rows and
-//! not on the size of the batches.
+//! Regroups batches into fixed-size blocks, so that the bytes of a file depend only on its rows and
+//! not on how they were batched.
 
 use super::EncodeError;
 use arrow::array::{Array, ArrayRef};

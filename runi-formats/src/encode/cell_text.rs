@@ -1,5 +1,4 @@
-//! Cells as text, in the format of Arrow. Numbers, booleans, dates and timestamps have a way of
-//! their own, which is several times faster.
+//! Formats cells as Arrow does, with fast paths for numbers, booleans, dates and timestamps.
 
 use super::EncodeError;
 use arrow::array::{
@@ -11,15 +10,15 @@ use arrow::json::writer::{EncoderOptions, NullableEncoder, make_encoder};
 use arrow::util::display::{ArrayFormatter, FormatOptions};
 use runi_io::calendar;
 
-/// What the texts of numbers, booleans, dates and times consist of.
+/// The characters that can occur in formatted numbers, booleans, dates and times.
 pub(crate) const PLAIN: &[u8] = b"0123456789+-.:TZaeflrstu";
 
 /// Converts the cells of one column to text.
-pub(crate) enum CellTexts<'a> {
+pub(crate) enum ColumnFormatter<'a> {
     Text(&'a StringArray),
     LargeText(&'a LargeStringArray),
     /// Numbers, dates, times and bytes.
-    Shown(Option<FastFormatter<'a>>, ArrayFormatter<'a>),
+    Scalar(Option<FastFormatter<'a>>, ArrayFormatter<'a>),
     /// Lists, structs and maps.
     Json(NullableEncoder<'a>),
 }
@@ -41,36 +40,35 @@ pub(crate) enum FastFormatter<'a> {
     Date(Int64Array),
 }
 
-impl<'a> CellTexts<'a> {
+impl<'a> ColumnFormatter<'a> {
     pub(crate) fn new(
         field: &'a FieldRef,
         column: &'a ArrayRef,
-        shown: &FormatOptions<'a>,
+        format_options: &FormatOptions<'a>,
         json: &'a EncoderOptions,
     ) -> Result<Self, EncodeError> {
         Ok(match column.data_type() {
             DataType::Utf8 => Self::Text(column.as_string()),
             DataType::LargeUtf8 => Self::LargeText(column.as_string()),
             ty if ty.is_nested() => Self::Json(make_encoder(field, column.as_ref(), json)?),
-            _ => Self::Shown(
+            _ => Self::Scalar(
                 FastFormatter::new(column)?,
-                ArrayFormatter::try_new(column.as_ref(), shown)?,
+                ArrayFormatter::try_new(column.as_ref(), format_options)?,
             ),
         })
     }
 
-    /// Whether all texts consist of [`PLAIN`] characters.
+    /// Whether all values format to [`PLAIN`] characters.
     pub(crate) fn are_plain(&self) -> bool {
-        matches!(self, Self::Shown(Some(_), _))
+        matches!(self, Self::Scalar(Some(_), _))
     }
 
-    /// Adds the text of a cell to `text`. The cell must not be null. Returns `false` if it has
-    /// none.
+    /// Appends a non-null cell to `text`. Returns `false` if it cannot be formatted.
     pub(crate) fn write(&mut self, row: usize, text: &mut Vec<u8>) -> bool {
         match self {
             Self::Text(values) => text.extend_from_slice(values.value(row).as_bytes()),
             Self::LargeText(values) => text.extend_from_slice(values.value(row).as_bytes()),
-            Self::Shown(fast, values) => {
+            Self::Scalar(fast, values) => {
                 if !fast.as_ref().is_some_and(|fast| fast.write(row, text)) {
                     return values.value(row).write(&mut Utf8Writer(text)).is_ok();
                 }
@@ -81,7 +79,7 @@ impl<'a> CellTexts<'a> {
     }
 }
 
-/// `write!` into bytes would panic for a value without a text, such as an infinite date.
+/// `write!` into bytes would panic on a value that cannot be formatted, such as an infinite date.
 struct Utf8Writer<'a>(&'a mut Vec<u8>);
 
 impl std::fmt::Write for Utf8Writer<'_> {
@@ -128,7 +126,7 @@ impl<'a> FastFormatter<'a> {
         })
     }
 
-    /// Returns `false` if the other way has to be taken.
+    /// Returns `false` to fall back to Arrow's formatter.
     fn write(&self, row: usize, text: &mut Vec<u8>) -> bool {
         match self {
             Self::Boolean(values) => {
@@ -197,21 +195,17 @@ fn time(seconds: i64, nanoseconds: i64, text: &mut Vec<u8>, suffix: Option<&[u8]
         return false;
     };
 
-    let ([y1, y2], [y3, y4], [m1, m2], [d1, d2]) = (
-        two_digits(year / 100),
-        two_digits(year),
-        two_digits(month),
-        two_digits(day),
-    );
+    let [y1, y2] = two_digits(year / 100);
+    let [y3, y4] = two_digits(year);
+    let [m1, m2] = two_digits(month);
+    let [d1, d2] = two_digits(day);
     text.extend_from_slice(&[y1, y2, y3, y4, b'-', m1, m2, b'-', d1, d2]);
 
     let Some(suffix) = suffix else { return true };
     let second = seconds.rem_euclid(86_400) as u32;
-    let ([h1, h2], [m1, m2], [s1, s2]) = (
-        two_digits(second / 3600),
-        two_digits(second / 60 % 60),
-        two_digits(second % 60),
-    );
+    let [h1, h2] = two_digits(second / 3600);
+    let [m1, m2] = two_digits(second / 60 % 60);
+    let [s1, s2] = two_digits(second % 60);
     text.extend_from_slice(&[b'T', h1, h2, b':', m1, m2, b':', s1, s2]);
 
     // Three, six or nine digits.
@@ -247,15 +241,13 @@ mod tests {
     use proptest::prelude::*;
     use std::sync::Arc;
 
-    /// Compares the text of each cell with that of Arrow.
+    /// Compares each formatted cell with Arrow's output.
     fn check(column: &ArrayRef) {
         let field = Arc::new(Field::new("x", column.data_type().clone(), true));
-        let (shown, json) = (
-            FormatOptions::new().with_display_error(false),
-            EncoderOptions::default(),
-        );
-        let mut texts = CellTexts::new(&field, column, &shown, &json).unwrap();
-        let expected = ArrayFormatter::try_new(column, &shown).unwrap();
+        let format_options = FormatOptions::new().with_display_error(false);
+        let json = EncoderOptions::default();
+        let mut texts = ColumnFormatter::new(&field, column, &format_options, &json).unwrap();
+        let expected = ArrayFormatter::try_new(column, &format_options).unwrap();
         for row in 0..column.len() {
             let mut text = Vec::new();
             assert!(texts.write(row, &mut text));
@@ -269,15 +261,13 @@ mod tests {
     }
 
     #[test]
-    fn an_infinite_date_has_no_text() {
+    fn an_infinite_date_cannot_be_formatted() {
         let column: ArrayRef = Arc::new(Date32Array::from(vec![i32::MAX]));
         let field = Arc::new(Field::new("x", DataType::Date32, true));
-        let (shown, json) = (
-            FormatOptions::new().with_display_error(false),
-            EncoderOptions::default(),
-        );
+        let format_options = FormatOptions::new().with_display_error(false);
+        let json = EncoderOptions::default();
         assert!(
-            !CellTexts::new(&field, &column, &shown, &json)
+            !ColumnFormatter::new(&field, &column, &format_options, &json)
                 .unwrap()
                 .write(0, &mut Vec::new())
         );
@@ -285,13 +275,21 @@ mod tests {
 
     proptest! {
         #[test]
-        fn texts_are_those_of_arrow(values in prop::collection::vec(any::<i64>(), 1..50), shift in 0_u32..63, scale in 0_i8..30) {
+        fn formatting_matches_arrow(
+            values in prop::collection::vec(any::<i64>(), 1..50),
+            shift in 0_u32..63,
+            scale in 0_i8..30,
+        ) {
             // Small numbers are as frequent as large ones.
             let values: Vec<i64> = values.into_iter().map(|value| value >> shift).collect();
             let small = || values.iter().map(|value| (*value % 10_000_000) as i32).collect::<Vec<_>>();
-            let wide = values.iter().map(|value| i128::from(*value) * i128::from(*value) % 10_i128.pow(38) * if *value < 0 { -1 } else { 1 });
+            let wide = values.iter().map(|value| {
+                let sign = if *value < 0 { -1 } else { 1 };
+                i128::from(*value) * i128::from(*value) % 10_i128.pow(38) * sign
+            });
             let nanos = TimestampNanosecondArray::from(values.clone());
-            let micros = TimestampMicrosecondArray::from(values.iter().map(|value| value % 400_000_000_000_000_000).collect::<Vec<_>>());
+            let micros = values.iter().map(|value| value % 400_000_000_000_000_000);
+            let micros = TimestampMicrosecondArray::from(micros.collect::<Vec<_>>());
             for column in [
                 Arc::new(Int64Array::from(values.clone())) as ArrayRef,
                 Arc::new(values.iter().map(|value| Some(value % 2 == 0)).collect::<BooleanArray>()),

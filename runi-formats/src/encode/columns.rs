@@ -29,7 +29,7 @@ enum DeltaTypeError {
 /// Returns the replacement of a type. `None` keeps the type.
 type MapType = fn(&DataType) -> Result<Option<DataType>, DeltaTypeError>;
 
-/// For CSV and JSON.
+/// The fields for CSV and JSON, without views and dictionaries.
 pub fn plain_fields(schema: &SchemaRef) -> Vec<FieldRef> {
     map_fields(schema, |ty| Ok(plain(ty)))
 }

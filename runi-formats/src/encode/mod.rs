@@ -24,7 +24,7 @@ pub trait FileEncoder: Send {
         false
     }
 
-    /// The columns have the types of the fields.
+    /// Encodes `rows` rows. The columns have the types of the encoder's fields.
     fn write(&mut self, columns: Vec<ArrayRef>, rows: usize) -> Result<(), EncodeError>;
 
     /// Completes the file and syncs it to the disk.
@@ -37,7 +37,7 @@ pub enum EncodeError {
     Io(io::Error),
     /// The format does not support the rows.
     Unsupported(String),
-    /// The encoding does not have a character of this column.
+    /// The encoding cannot represent a character in this column.
     NotEncodable(String),
     Plugin(Box<runi_plugin::PluginError>),
 }

@@ -1,8 +1,8 @@
-//! Old times in text: before time zones had whole minutes, the offset of Paris was 9 minutes and 21
-//! seconds.
+//! Formats historical timestamps whose UTC offset is not a whole minute, such as Paris at 9 minutes
+//! and 21 seconds.
 //!
-//! An offset in ISO 8601 has no seconds, so it is rounded. The local time must be rounded with it.
-//! Otherwise the text would mean another time.
+//! ISO 8601 offsets have no seconds, so the offset is rounded. The local time must be adjusted to
+//! match, or the text would denote a different instant.
 
 use arrow::array::{ArrayRef, AsArray, Int64Array};
 use arrow::compute::{cast, min};
@@ -15,7 +15,8 @@ use runi_io::calendar;
 /// All offsets have whole minutes since 1972-01-07. This is the start of 1973, in seconds since 1970.
 const WHOLE_MINUTES: i64 = 94_694_400;
 
-/// Changes old times so that their text, with a rounded offset, means the original time.
+/// Shifts historical timestamps so that their text, with a rounded offset, denotes the original
+/// instant.
 pub fn for_text(column: ArrayRef) -> Result<ArrayRef, ArrowError> {
     let DataType::Timestamp(unit, Some(zone)) = column.data_type() else {
         return Ok(column);

@@ -1,7 +1,7 @@
-//! The messages of Arrow IPC: batches and dictionaries.
+//! Arrow IPC messages: record batches and dictionaries.
 //!
-//! A message is decompressed as a whole, and a small file can contain a very large one. So its size
-//! is checked before.
+//! A message is decompressed as a whole, and a small file can expand to a very large one, so its
+//! size is checked first.
 
 use arrow::buffer::Buffer;
 use arrow::error::ArrowError;

@@ -57,7 +57,7 @@ pub(crate) fn open(
         };
         let typed = Arc::new(TypedFile {
             source: spec.name.into(),
-            shown: Arc::clone(&file.name),
+            display_name: Arc::clone(&file.name),
             layout,
         });
         opened.push(IpcFile { file, typed, body });
@@ -157,10 +157,8 @@ impl IpcBody {
 
 fn read_at(file: &OpenFile, offset: i64, length: i64) -> Result<Vec<u8>, ArrowError> {
     let wrong = || ArrowError::ParseError("a batch is outside of the file".to_owned());
-    let (offset, length) = (
-        u64::try_from(offset).map_err(|_| wrong())?,
-        u64::try_from(length).map_err(|_| wrong())?,
-    );
+    let offset = u64::try_from(offset).map_err(|_| wrong())?;
+    let length = u64::try_from(length).map_err(|_| wrong())?;
     if offset
         .checked_add(length)
         .is_none_or(|end| end > file.len())
@@ -215,7 +213,9 @@ pub(crate) fn stream_schema(bytes: &[u8]) -> Option<Schema> {
 /// their size exceeds `limit`.
 pub(crate) fn read_stream(bytes: &[u8], limit: u64) -> Option<Vec<RecordBatch>> {
     let read = || {
-        let (mut stream, mut batches, mut size) = (IpcStream::new(bytes), Vec::new(), 0_u64);
+        let mut stream = IpcStream::new(bytes);
+        let mut batches = Vec::new();
+        let mut size = 0_u64;
         while size <= limit
             && let Some(batch) = stream.next().ok()?
         {
@@ -329,7 +329,8 @@ impl SourceReader for IpcReader {
         let mut state = lock(&self.state);
         while let Some(file) = self.files.get(state.file) {
             if let Some((batch, rows)) = self.batch(file, &mut state)? {
-                let (typed, mut batch) = (Arc::clone(&file.typed), Some(batch));
+                let typed = Arc::clone(&file.typed);
+                let mut batch = Some(batch);
                 let read = move || batch.take().map(|batch| batch.read(&typed)).transpose();
                 let piece = TypedPiece::new(
                     Arc::clone(&file.typed),
@@ -366,7 +367,7 @@ impl SourceReader for IpcReader {
             .try_for_each(|file| file.file.check_unchanged(&file.typed.source))
     }
 
-    fn position(&self) -> (u64, u64) {
+    fn progress(&self) -> (u64, u64) {
         let state = lock(&self.state);
         (
             self.files
@@ -391,7 +392,7 @@ enum IpcBatch {
 
 impl IpcBatch {
     fn read(self, typed: &TypedFile) -> Result<RecordBatch, StorageError> {
-        let context = || StorageError::context(format!("cannot read `{}`", typed.shown));
+        let context = || StorageError::context(format!("cannot read `{}`", typed.display_name));
         let batch = match self {
             Self::Decoded(batch) => Some(batch),
             Self::Encoded {

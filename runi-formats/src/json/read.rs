@@ -68,7 +68,8 @@ pub(crate) fn open(
     };
     keys.ignore_others(&seen.keys);
 
-    let (keys, width) = (Arc::new(keys), schema.fields().len());
+    let keys = Arc::new(keys);
+    let width = schema.fields().len();
     let format = || JsonFormat::new(Arc::clone(&keys), width, spec.contract.map(ExtraKeys::new));
     let file = |(file, in_path)| TextFile {
         file,
@@ -86,7 +87,7 @@ fn first_records(
     spec: &SourceSpec<'_>,
     file: DataFile,
 ) -> Result<(DataFile, FileHead), StorageError> {
-    // The text as it is shows whether the file has another format.
+    // Inspect the unconverted text, to detect a file in another format.
     let text = if file.is_document() {
         file.clone()
             .with_reading(|reading| reading.shape.root = None)

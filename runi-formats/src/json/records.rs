@@ -133,7 +133,7 @@ impl EntryVisitor for JsonRowWriter<'_> {
         self.next = index + 1;
         let field = match meaning {
             JsonKey::Field(field) => field,
-            // The index of a field is also that of its current name.
+            // A field's index is also the key index of its current name.
             JsonKey::OldName(field) if !self.seen.contains(field) => field,
             JsonKey::OldName(_) | JsonKey::Ignored => return,
         };
@@ -167,7 +167,9 @@ impl TextFormat for JsonFormat {
             unknown: Vec::new(),
         };
 
-        JsonScanner::new(data, span.start as usize, span.end as usize).record(&mut row)?;
+        JsonScanner::new(data, span.start as usize, span.end as usize)
+            .record(&mut row)
+            .map_err(|error| RecordRejection::Malformed(error.to_string()))?;
         if let Some(index) = row.duplicate {
             let is_field = !matches!(self.keys.meanings.get(index), Some(JsonKey::Ignored) | None);
             let may_show = is_field || !self.extra.as_ref().is_some_and(ExtraKeys::hides_names);
@@ -217,7 +219,7 @@ impl TextFormat for JsonFormat {
         true
     }
 
-    fn quotes_texts(&self) -> bool {
+    fn quotes_strings(&self) -> bool {
         true
     }
 

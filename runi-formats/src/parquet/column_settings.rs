@@ -66,8 +66,8 @@ impl ColumnSettings {
         is_changed
     }
 
-    /// Starts without the dictionaries that an earlier file with the same rows did not have, or has
-    /// given up.
+    /// Disables dictionary encoding for columns that used plain encoding in an earlier file with
+    /// the same rows.
     pub(crate) fn learn_from(&mut self, earlier: &[ColumnChunkMetaData]) {
         for (path, settings) in &mut self.0 {
             let has_plain_pages = |chunk: &ColumnChunkMetaData| {
@@ -97,7 +97,7 @@ impl ColumnSettings {
     }
 }
 
-/// Whether the column has so many different values that the writer has given up its dictionary.
+/// Whether the column has so many distinct values that the writer fell back to plain encoding.
 fn has_full_dictionary(chunk: &ColumnChunkMetaData) -> bool {
     let is_plain = |page: &parquet::file::metadata::PageEncodingStats| {
         page.page_type != PageType::DICTIONARY_PAGE && page.encoding == Encoding::PLAIN

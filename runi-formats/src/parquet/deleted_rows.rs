@@ -5,7 +5,7 @@ use arrow::buffer::BooleanBuffer;
 use roaring::RoaringTreemap;
 use std::ops::Range;
 
-/// Positions of rows in a file, from 0.
+/// A set of row indices in a file, from 0.
 #[derive(Debug, Clone, Default)]
 pub struct DeletedRows(pub RoaringTreemap);
 
@@ -35,7 +35,7 @@ impl DeletedRows {
         kept.finish()
     }
 
-    /// These rows, and those that are set in `more`.
+    /// The union of these rows and the rows set in `more`.
     pub fn with(&self, more: &BooleanBuffer) -> Self {
         Self(
             more.set_indices()

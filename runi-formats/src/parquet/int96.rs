@@ -7,10 +7,10 @@ use parquet::basic::Type;
 use parquet::errors::ParquetError;
 use std::sync::Arc;
 
-/// Lets a reader take these timestamps as microseconds, as Spark and DuckDB do.
+/// Makes a reader decode INT96 timestamps as microseconds, as Spark and DuckDB do.
 ///
 /// # Errors
-/// When the columns of the file do not fit the types that its writer has noted.
+/// When the columns do not match the Arrow schema embedded in the file.
 pub fn in_microseconds(file: ArrowReaderMetadata) -> Result<ArrowReaderMetadata, ParquetError> {
     let mut leaves = file
         .parquet_schema()
@@ -36,7 +36,7 @@ pub fn in_microseconds(file: ArrowReaderMetadata) -> Result<ArrowReaderMetadata,
     )
 }
 
-/// `leaves` tells for each of the next stored columns whether it is an INT96.
+/// `leaves` yields whether each remaining leaf column is an INT96.
 fn converted(field: &FieldRef, leaves: &mut dyn Iterator<Item = bool>) -> FieldRef {
     let ty = match field.data_type() {
         DataType::List(item) => DataType::List(converted(item, leaves)),

@@ -57,6 +57,10 @@ pub fn read_footer(
 ) -> Result<ArrowReaderMetadata, StorageError> {
     let open = file.open()?;
     let bad = |error: ParquetError| {
+        if let Some(failure) = open.read_failure() {
+            return StorageError::io("read", file.path())(failure);
+        }
+
         let problem = match spec.key {
             Some(key) if is_encrypted(&open) => {
                 let reference = key.reference();
@@ -108,7 +112,8 @@ fn is_encrypted(file: &OpenFile) -> bool {
         .is_ok_and(|magic| magic.as_ref() == b"PARE")
 }
 
-/// Other programs can write files with a readable footer, or with a key for each column.
+/// Rejects encryption modes that other writers use: per-column keys, and a plaintext footer when no
+/// key is given.
 fn check_columns(
     spec: &SourceSpec<'_>,
     file: &DataFile,
@@ -176,12 +181,13 @@ fn decoded_bytes(group: &RowGroupMetaData) -> u64 {
         .fold(1, u64::saturating_add)
 }
 
+/// A Parquet file with its parsed footer.
 #[derive(Debug)]
 pub struct ParquetFile {
     pub file: DataFile,
     pub metadata: ArrowReaderMetadata,
     pub typed: Arc<TypedFile>,
-    /// The rows that a Delta table does not have any more. They are not read, and not counted.
+    /// The rows that a Delta table has deleted. They are neither read nor counted.
     pub deleted: DeletedRows,
 }
 
@@ -194,7 +200,7 @@ impl ParquetFile {
     ) -> Self {
         let typed = Arc::new(TypedFile {
             source: spec.name.into(),
-            shown: Arc::clone(&file.name),
+            display_name: Arc::clone(&file.name),
             layout,
         });
         Self {
@@ -205,7 +211,7 @@ impl ParquetFile {
         }
     }
 
-    /// Describes it for the run log.
+    /// Describes the file for the run log.
     fn input(&self) -> Result<InputFile, StorageError> {
         let stored: u64 = self
             .metadata
@@ -238,6 +244,7 @@ struct PendingPiece {
     before: u64,
 }
 
+/// Reads Parquet files as a source, one piece per batch of a row group.
 pub struct ParquetReader {
     pieces: Vec<PendingPiece>,
     files: Vec<Arc<ParquetFile>>,
@@ -248,10 +255,11 @@ pub struct ParquetReader {
     pub rows: u64,
 }
 
+/// Identifies a version of a Delta table in the run log.
 #[derive(Debug)]
 pub struct VersionedTableName {
     /// The path for messages.
-    pub shown: String,
+    pub display_name: String,
     pub version: u64,
 }
 
@@ -267,7 +275,7 @@ impl ParquetReader {
             let (mut number, mut start) = (1, 0_usize);
             for (index, metadata) in file.metadata.metadata().row_groups().iter().enumerate() {
                 let rows = metadata.num_rows().max(0) as usize;
-                // Rows with many columns or long texts are read in smaller batches.
+                // Rows with many columns or long strings are read in smaller batches.
                 let most = batch_rows
                     .min(
                         ((rows as u64).saturating_mul(BATCH_BYTES) / decoded_bytes(metadata))
@@ -327,7 +335,11 @@ impl SourceReader for ParquetReader {
             .iter()
             .map(|file| file.input())
             .collect::<Result<Vec<_>, _>>()?;
-        let Some(VersionedTableName { shown, version }) = &self.table else {
+        let Some(VersionedTableName {
+            display_name,
+            version,
+        }) = &self.table
+        else {
             return Ok(files);
         };
 
@@ -342,7 +354,7 @@ impl SourceReader for ParquetReader {
         };
 
         Ok(vec![InputFile {
-            path: format!("{shown}@{version}"),
+            path: format!("{display_name}@{version}"),
             bytes: self.bytes,
             digest,
             records: self.rows,
@@ -355,7 +367,7 @@ impl SourceReader for ParquetReader {
             .try_for_each(|file| file.file.check_unchanged(&file.typed.source))
     }
 
-    fn position(&self) -> (u64, u64) {
+    fn progress(&self) -> (u64, u64) {
         let Some(next) = self.pieces.get(self.next.load(Ordering::Relaxed)) else {
             return (self.bytes, self.bytes);
         };

@@ -15,13 +15,14 @@ use parquet::arrow::arrow_reader::{
 };
 use runi_io::StorageError;
 use runi_io::batches::batch_of;
-use runi_io::source::even_batch_rows;
+use runi_io::source::{OpenFile, even_batch_rows};
 use runi_model::lock;
 use rustc_hash::FxHashMap;
+use std::error::Error;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
-/// How much of all columns a service sends in advance.
+/// The number of bytes to prefetch from a remote store, across all columns.
 const READ_AHEAD: u64 = 16 << 20;
 
 pub(crate) struct RowGroup {
@@ -30,7 +31,7 @@ pub(crate) struct RowGroup {
     index: usize,
     /// The positions of its rows in the file.
     stored: Range<usize>,
-    /// The number of those that are not deleted.
+    /// The number of rows that are not deleted.
     rows: usize,
     batch_rows: usize,
     columns: Vec<Mutex<RowGroupColumn>>,
@@ -39,10 +40,10 @@ pub(crate) struct RowGroup {
 /// The reader of a column. It is open from the first batch to the last one.
 #[derive(Default)]
 struct RowGroupColumn {
-    reader: Option<ParquetRecordBatchReader>,
+    reader: Option<(ParquetRecordBatchReader, OpenFile)>,
     /// The number of the next batch.
     next: usize,
-    /// Batches that a worker has read for others, because it needed a later one.
+    /// Batches that a worker decoded on its way to a later one, kept for other workers.
     ahead: FxHashMap<usize, (FieldRef, ArrayRef)>,
 }
 
@@ -85,7 +86,8 @@ impl RowGroup {
     /// One batch as a piece of its source. `number` is the number of its first row in the file,
     /// from 1. Each batch can be read once.
     pub(crate) fn piece(self: Arc<Self>, batch: usize, seq: u64, number: u64) -> TypedPiece {
-        let (typed, max_rows) = (Arc::clone(&self.file.typed), self.batch_rows);
+        let typed = Arc::clone(&self.file.typed);
+        let max_rows = self.batch_rows;
         let mut unread = Some(self);
         TypedPiece::new(
             typed,
@@ -107,7 +109,7 @@ impl RowGroup {
         let (fields, arrays): (Vec<FieldRef>, Vec<ArrayRef>) =
             columns.collect::<Result<Vec<_>, _>>()?.into_iter().unzip();
         batch_of(Arc::new(Schema::new(fields)), arrays, rows)
-            .map_err(|_| damaged(&self.file.typed.source, &self.file.typed.shown))
+            .map_err(|_| damaged(&self.file.typed.source, &self.file.typed.display_name))
     }
 
     fn read_column(
@@ -120,7 +122,7 @@ impl RowGroup {
             return Ok(ready);
         }
         // After an error, there is no reader any more.
-        let mut reader = match column.reader.take() {
+        let (mut reader, open) = match column.reader.take() {
             Some(reader) => reader,
             None if column.next == 0 => self.open(root)?,
             None => return Err(self.failed("an earlier part of the file could not be read")),
@@ -130,27 +132,30 @@ impl RowGroup {
             let read = reader
                 .next()
                 .transpose()
-                .map_err(|error| self.failed(&error.to_string()))?;
+                .map_err(|error| self.read_error(&open, &error))?;
             let Some((field, array)) = read.and_then(|read| {
                 Some((
                     Arc::clone(read.schema_ref().fields().first()?),
                     read.columns().first()?.clone(),
                 ))
             }) else {
-                return Err(damaged(&self.file.typed.source, &self.file.typed.shown));
+                return Err(damaged(
+                    &self.file.typed.source,
+                    &self.file.typed.display_name,
+                ));
             };
 
             let number = column.next;
             column.next += 1;
             if number == batch {
-                column.reader = Some(reader).filter(|_| column.next < self.batches());
+                column.reader = Some((reader, open)).filter(|_| column.next < self.batches());
                 return Ok((field, array));
             }
             column.ahead.insert(number, (field, array));
         }
     }
 
-    fn open(&self, root: usize) -> Result<ParquetRecordBatchReader, StorageError> {
+    fn open(&self, root: usize) -> Result<(ParquetRecordBatchReader, OpenFile), StorageError> {
         let metadata = &self.file.metadata;
         let chunks = metadata
             .metadata()
@@ -167,26 +172,33 @@ impl RowGroup {
             .unwrap_or_default();
 
         let part = READ_AHEAD / self.columns.len().max(1) as u64;
-        let mut builder = ParquetRecordBatchReaderBuilder::new_with_metadata(
-            self.file.file.open_range(bytes, part)?,
-            metadata.clone(),
-        );
+        let open = self.file.file.open_range(bytes, part)?;
+        let mut builder =
+            ParquetRecordBatchReaderBuilder::new_with_metadata(open.clone(), metadata.clone());
         if self.rows < self.stored.len() {
             let kept = BooleanArray::new(self.file.deleted.kept(self.stored.clone()), None);
             builder = builder.with_row_selection(RowSelection::from_filters(&[kept]));
         }
 
-        builder
+        let reader = builder
             .with_row_groups(vec![self.index])
             .with_projection(ProjectionMask::roots(metadata.parquet_schema(), [root]))
             .with_batch_size(self.batch_rows)
             .build()
-            .map_err(|error| self.failed(&error.to_string()))
+            .map_err(|error| self.read_error(&open, &error))?;
+        Ok((reader, open))
+    }
+
+    fn read_error(&self, open: &OpenFile, error: &dyn Error) -> StorageError {
+        match open.read_failure() {
+            Some(failure) => StorageError::io("read", self.file.file.path())(failure),
+            None => self.failed(&error.to_string()),
+        }
     }
 
     fn failed(&self, message: &str) -> StorageError {
         StorageError::Other {
-            context: format!("cannot read `{}`", self.file.typed.shown),
+            context: format!("cannot read `{}`", self.file.typed.display_name),
             message: message.to_owned(),
         }
     }

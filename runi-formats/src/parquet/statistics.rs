@@ -1,4 +1,4 @@
-//! What the footer of a Parquet file says about the values of a column.
+//! Column statistics from the footer of a Parquet file.
 
 use arrow::array::{Array, ArrayRef, UInt64Array, new_null_array};
 use arrow::compute::concat;
@@ -8,13 +8,13 @@ use parquet::arrow::arrow_reader::statistics::StatisticsConverter;
 
 pub struct ColumnStatistics {
     pub nulls: u64,
-    /// The lowest and the highest value of each row group with values. Long texts are cut off, so
-    /// that the lowest one may be lower, and the highest one higher. Empty for types without
-    /// bounds, such as floats, because bounds ignore `NaN`.
+    /// The minimum and maximum of each non-empty row group. Long strings are truncated, so these
+    /// are bounds rather than exact values. Empty for floats, whose bounds ignore `NaN`, and for
+    /// other types without bounds.
     pub extremes: ArrayRef,
 }
 
-/// The statistics of one top-level column. `None` if those of a row group are missing.
+/// The statistics of one top-level column. `None` if any row group lacks them.
 pub fn column_statistics(file: &ArrowReaderMetadata, column: &str) -> Option<ColumnStatistics> {
     let (_, field) = file.schema().column_with_name(column)?;
     let groups = file.metadata().row_groups();
@@ -38,10 +38,8 @@ pub fn column_statistics(file: &ArrowReaderMetadata, column: &str) -> Option<Col
         });
     }
 
-    let (lowest, highest) = (
-        converter.row_group_mins(groups.iter()).ok()?,
-        converter.row_group_maxes(groups.iter()).ok()?,
-    );
+    let lowest = converter.row_group_mins(groups.iter()).ok()?;
+    let highest = converter.row_group_maxes(groups.iter()).ok()?;
     for (index, group) in groups.iter().enumerate() {
         let has_values = u64::try_from(group.num_rows()).unwrap_or_default() > nulls.value(index);
         if has_values && (lowest.is_null(index) || highest.is_null(index)) {

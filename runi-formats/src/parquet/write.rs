@@ -31,6 +31,7 @@ const GROUP_BYTES: usize = 24 * 1024 * 1024;
 /// unchanged outputs.
 const CREATED_BY: &str = "runi";
 
+/// Encodes rows as a Snappy-compressed Parquet file.
 pub struct ParquetEncoder {
     writer: SerializedFileWriter<HashingOutput>,
     factory: ArrowRowGroupWriterFactory,
@@ -80,7 +81,8 @@ impl ParquetEncoder {
         })
     }
 
-    /// For rows that come from a file with these columns. Call this before the first rows.
+    /// Reuses the encoding choices of the file that the rows come from. Call this before writing
+    /// any rows.
     pub fn learn_from(&mut self, earlier: &[ColumnChunkMetaData]) -> Result<(), EncodeError> {
         if let Some(settings) = &mut self.settings {
             settings.learn_from(earlier);
@@ -203,8 +205,8 @@ fn open<W: Write + Send>(
     ArrowWriter::try_new_with_options(output, Arc::clone(schema), options)?.into_serialized_writer()
 }
 
-/// Gives columns with JSON the logical type of that name. The library does it only with a cargo
-/// feature that DataFusion does not use.
+/// Annotates JSON columns with the `JSON` logical type. The `parquet` crate only does so with a
+/// cargo feature that DataFusion does not enable.
 fn with_json_types(schema: &SchemaRef) -> Result<SchemaDescriptor, ParquetError> {
     let plain = ArrowSchemaConverter::new().convert(schema)?;
     let column = |(column, field): (&Arc<Type>, &FieldRef)| {

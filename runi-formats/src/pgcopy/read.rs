@@ -1,8 +1,8 @@
 //! Reads rows in the binary format of PostgreSQL's `copy`: the number of values, and the length and
 //! the bytes of each.
 //!
-//! Most values are texts, as in a CSV file. Those of some types are not, because this is faster for
-//! both sides ([`CopyEncoding`]).
+//! Most values are sent as text, as in CSV. Some types are sent in binary, which is faster for both
+//! sides ([`CopyEncoding`]).
 
 use super::value::CopyEncoding;
 use crate::path_columns::PathValues;
@@ -24,20 +24,23 @@ use std::ops::Range;
 pub struct CopyColumns {
     names: Vec<String>,
     schema: SchemaRef,
-    /// The field of each column. `None` if nobody needs it.
+    /// The field of each column. `None` if the column is not read.
     targets: Vec<Option<usize>>,
     drift: Vec<SchemaDrift>,
     names_are_data: bool,
-    /// Whether the database keeps all keys of the contract unique.
+    /// Whether the database enforces all unique keys of the contract.
     pub has_unique_keys: bool,
 }
 
 impl CopyColumns {
+    /// Matches the column names with the contract.
+    ///
     /// # Errors
     /// When the contract does not allow the drift.
     pub fn new(spec: &SourceSpec<'_>, names: Vec<String>) -> Result<Self, StorageError> {
         let Some(contract) = spec.contract else {
-            let (schema, targets) = (text_schema(&names), (0..names.len()).map(Some).collect());
+            let schema = text_schema(&names);
+            let targets = (0..names.len()).map(Some).collect();
             return Ok(Self {
                 names,
                 schema,
@@ -58,7 +61,7 @@ impl CopyColumns {
         })
     }
 
-    /// The type that the values of each column get. `None` if nobody needs them.
+    /// The target type of each column. `None` if the column is not read.
     pub fn types(&self) -> impl Iterator<Item = Option<&DataType>> {
         self.targets.iter().map(|target| {
             self.schema
@@ -144,10 +147,8 @@ pub(crate) fn row_end(data: &[u8], mut at: usize) -> Option<usize> {
 
 /// The positions of the values of a row. `None` is null.
 fn values(data: &[u8], span: RecordSpan) -> impl Iterator<Item = Option<Range<usize>>> {
-    let (mut at, data) = (
-        span.start as usize + 2,
-        data.get(..span.end as usize).unwrap_or(data),
-    );
+    let mut at = span.start as usize + 2;
+    let data = data.get(..span.end as usize).unwrap_or(data);
     std::iter::from_fn(move || {
         let start = at + 4;
         let length = usize::try_from(length(data, at)?).ok();

@@ -1,4 +1,4 @@
-//! Values that PostgreSQL does not send as text.
+//! Decodes values in PostgreSQL's binary format.
 
 use crate::convert::parse::{self, NANOS, POWERS, fits};
 use crate::convert::{ColumnCells, ParsedColumn, RowBits, primitive, primitive_of, unsupported};
@@ -32,7 +32,7 @@ pub enum CopyEncoding {
 /// Dates and times count from 2000-01-01. This is that day, in days since 1970.
 const EPOCH: i64 = 10_957;
 
-/// The days from 0001-01-01 to 9999-12-31. Others are no values for contracts, as in text.
+/// The days from 0001-01-01 to 9999-12-31. As in text formats, other dates are invalid.
 const DAYS: std::ops::RangeInclusive<i64> = -719_162..=2_932_896;
 
 /// Microseconds per day.
@@ -41,7 +41,7 @@ const DAY: i64 = 86_400_000_000;
 const NEGATIVE: u16 = 0x4000;
 
 impl CopyEncoding {
-    /// Whether its values are converted to a type without their text.
+    /// Whether the binary values can be converted to `ty` directly, without going through text.
     pub fn fits(self, ty: &DataType) -> bool {
         match self {
             Self::Text => false,
@@ -51,7 +51,7 @@ impl CopyEncoding {
             Self::Numeric => matches!(ty, DataType::Decimal128(..)),
             Self::Date => *ty == DataType::Date32,
             Self::Timestamp { has_zone: true } => matches!(ty, DataType::Timestamp(..)),
-            // In another zone, it is the local time.
+            // In any other zone, the value must be interpreted as a local time.
             Self::Timestamp { has_zone: false } => {
                 matches!(ty, DataType::Timestamp(_, zone) if zone.as_deref().is_none_or(|zone| zone == "UTC"))
             }
@@ -60,7 +60,7 @@ impl CopyEncoding {
 
     /// The text of a value, as PostgreSQL writes it.
     pub(crate) fn text(self, bytes: &[u8]) -> String {
-        let number = || whole(bytes).unwrap_or_default();
+        let number = || signed_integer(bytes).unwrap_or_default();
         match self {
             Self::Text | Self::JsonArray => String::from_utf8_lossy(bytes).into_owned(),
             Self::Integer => number().to_string(),
@@ -75,10 +75,8 @@ impl CopyEncoding {
                 i64::MAX => "infinity".to_owned(),
                 i64::MIN => "-infinity".to_owned(),
                 micros => {
-                    let (seconds, fraction) = (
-                        micros.rem_euclid(DAY) / 1_000_000,
-                        micros.rem_euclid(1_000_000),
-                    );
+                    let seconds = micros.rem_euclid(DAY) / 1_000_000;
+                    let fraction = micros.rem_euclid(1_000_000);
                     let clock = format!(
                         " {:02}:{:02}:{:02}.{fraction:06}",
                         seconds / 3600,
@@ -189,7 +187,7 @@ fn timestamps<T: ArrowTimestampType>(
 
 /// A signed number of 2, 4 or 8 bytes.
 #[inline]
-fn whole(bytes: &[u8]) -> Option<i64> {
+fn signed_integer(bytes: &[u8]) -> Option<i64> {
     match bytes.len() {
         2 => bytes
             .first_chunk()
@@ -203,19 +201,19 @@ fn whole(bytes: &[u8]) -> Option<i64> {
 
 #[inline]
 fn integer<T: TryFrom<i64>>(bytes: &[u8]) -> Option<T> {
-    T::try_from(whole(bytes)?).ok()
+    T::try_from(signed_integer(bytes)?).ok()
 }
 
 #[inline]
 fn date(bytes: &[u8]) -> Option<i32> {
-    let days = whole(bytes)? + EPOCH;
+    let days = signed_integer(bytes)? + EPOCH;
     DAYS.contains(&days).then_some(days as i32)
 }
 
 /// The time since 1970 in units of 1/`per_second` seconds. `None` if this would round it.
 #[inline]
 fn timestamp(bytes: &[u8], per_second: i64) -> Option<i64> {
-    let micros = whole(bytes)?
+    let micros = signed_integer(bytes)?
         .checked_add(EPOCH * DAY)
         .filter(|micros| DAYS.contains(&micros.div_euclid(DAY)))?;
     if per_second > 1_000_000 {
@@ -230,7 +228,7 @@ fn timestamp(bytes: &[u8], per_second: i64) -> Option<i64> {
 fn decimal(bytes: &[u8], precision: u8, scale: i8) -> Option<i128> {
     let number = PgNumeric::new(bytes)?;
     number
-        .small(precision, scale)
+        .to_small_decimal(precision, scale)
         .or_else(|| parse::decimal(number.text().as_bytes(), precision, scale))
 }
 
@@ -258,9 +256,9 @@ impl<'a> PgNumeric<'a> {
         })
     }
 
-    /// The fast way for most numbers: up to four digits, which are 16 decimal ones.
+    /// The fast path for up to four base-10,000 digits, or 16 decimal digits.
     #[inline]
-    fn small(&self, precision: u8, scale: i8) -> Option<i128> {
+    fn to_small_decimal(&self, precision: u8, scale: i8) -> Option<i128> {
         if self.digits.len() > 4 || self.sign & !NEGATIVE != 0 {
             return None;
         }

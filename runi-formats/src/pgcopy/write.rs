@@ -16,7 +16,7 @@ use std::io::Write as _;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 enum CopyValueError {
     #[error(
-        "a text has a zero byte, which PostgreSQL cannot store; remove it in a step, or \
+        "a string has a zero byte, which PostgreSQL cannot store; remove it in a step, or \
          quarantine such rows with a rule"
     )]
     ZeroByte,
@@ -27,13 +27,13 @@ enum CopyValueError {
 /// The size at which the buffer is written to the output.
 const CHUNK: usize = 256 * 1024;
 
-/// The format, and no options.
+/// The signature, followed by empty flags and an empty header extension.
 const HEADER: &[u8; 19] = b"PGCOPY\n\xff\r\n\0\0\0\0\0\0\0\0\0";
 
-/// In the place of the number of values: there are no more rows.
+/// A field count of -1 ends the data.
 const TRAILER: [u8; 2] = (-1_i16).to_be_bytes();
 
-/// In the place of the length of a value.
+/// A length of -1 means null.
 const NULL: [u8; 4] = (-1_i32).to_be_bytes();
 
 /// Dates and times count from 2000-01-01. This is that day, in days since 1970.

@@ -1,6 +1,5 @@
-//! Rows that a plugin has returned, as a source. They wait in an encrypted file, and are then read
-//! like Arrow files. So the rules for drift and for cells that do not fit their contract are the
-//! same.
+//! Exposes the rows that a plugin returned as a source. They are buffered in an encrypted spill
+//! file and then read as Arrow files, so the same rules apply to drift and invalid cells.
 
 use super::rows::decode;
 use crate::ipc::read::open as open_arrow;
@@ -17,7 +16,7 @@ use runi_plugin::{PluginError, PluginFailure, PluginHost, PluginRequest};
 use std::io::{self, Read};
 use std::sync::Arc;
 
-/// The results of some calls.
+/// The buffered results of plugin calls, one page per call.
 #[derive(Debug)]
 pub struct PluginPages {
     file: Arc<SealedFile>,
@@ -36,7 +35,7 @@ impl PluginPages {
         })
     }
 
-    /// Calls a plugin, and keeps its rows under this name. Returns them, too.
+    /// Calls a plugin, buffers its rows as a page called `name`, and returns them.
     pub fn add(
         &mut self,
         host: &PluginHost,
@@ -69,8 +68,8 @@ impl PluginPages {
         Ok(rows)
     }
 
-    /// `inputs` are what the plugin has made the pages from. Their names are those of the pages,
-    /// and their records are counted later.
+    /// Opens the pages as a source. `inputs` are what the plugin read; their paths match the page
+    /// names, and their records are counted later.
     pub fn open(
         self: &Arc<Self>,
         spec: &SourceSpec<'_>,
@@ -119,7 +118,8 @@ impl PluginPages {
     }
 }
 
-/// Commands such as `runi show --output` read what a sink has written.
+/// Fails if the plugin type is write-only. Commands such as `runi show --output` try to read what a
+/// sink has written.
 pub fn check_reads(spec: &SourceSpec<'_>, used: &PluginType) -> Result<(), StorageError> {
     let why = || {
         format!(
@@ -134,21 +134,20 @@ pub fn check_reads(spec: &SourceSpec<'_>, used: &PluginType) -> Result<(), Stora
     }
 }
 
-/// Lets the format of a plugin read each file.
+/// Decodes each file with a plugin's format.
 pub(crate) fn open_files(
     spec: &SourceSpec<'_>,
     used: &PluginType,
     files: Vec<DataFile>,
     options: &ReadOptions,
 ) -> Result<OpenSource, StorageError> {
-    let (host, name, settings) = (
-        PluginHost::new(Arc::clone(&used.plugin)),
-        format!("{}.read", used.name),
-        self::plugin_options(used, []),
-    );
+    let host = PluginHost::new(Arc::clone(&used.plugin));
+    let name = format!("{}.read", used.name);
+    let settings = self::plugin_options(used, []);
     check_reads(spec, used)?;
 
-    let (mut pages, mut inputs) = (PluginPages::new()?, Vec::new());
+    let mut pages = PluginPages::new()?;
+    let mut inputs = Vec::new();
     for file in files {
         let of_file = |error| match error {
             StorageError::Plugin { error, .. } => StorageError::Plugin {
@@ -218,7 +217,7 @@ struct PluginPageReader {
     source: String,
     rows: Box<dyn SourceReader>,
     inputs: Vec<(InputFile, Option<DataFile>)>,
-    /// As long as they exist, a connector gives them to a second pass over the source.
+    /// Keeps the pages alive, so that the connector can reuse them for a second pass.
     _pages: Arc<PluginPages>,
 }
 
@@ -251,12 +250,12 @@ impl SourceReader for PluginPageReader {
             .try_for_each(|file| file.check_unchanged(&self.source))
     }
 
-    fn position(&self) -> (u64, u64) {
-        self.rows.position()
+    fn progress(&self) -> (u64, u64) {
+        self.rows.progress()
     }
 }
 
-/// The options of a source or a sink, and those that Runi adds.
+/// The options of a source or a sink, followed by `more`.
 pub fn plugin_options(
     used: &PluginType,
     more: impl IntoIterator<Item = (String, String)>,

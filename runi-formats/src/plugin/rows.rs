@@ -1,4 +1,4 @@
-//! Rows as Arrow IPC. What a plugin returns is checked like a file from a stranger.
+//! Exchanges rows with plugins as Arrow IPC. A plugin's output is treated as untrusted input.
 
 use crate::encode::columns::arrow_fields;
 use crate::ipc::read::{read_stream, stream_schema};
@@ -13,10 +13,10 @@ use runi_model::types::DataType;
 use runi_plugin::PluginFailure;
 use std::sync::Arc;
 
-/// The most that the engine needs for one value, without its text.
+/// The maximum memory per value in the engine, excluding string data.
 const VALUE_BYTES: u64 = 16;
 
-/// A failed cast is an error, and not null.
+/// Casts strictly: an invalid value is an error rather than null.
 pub fn cast(values: &dyn Array, to: &ArrowType) -> Result<ArrayRef, ArrowError> {
     cast_with_options(
         values,
@@ -28,7 +28,7 @@ pub fn cast(values: &dyn Array, to: &ArrowType) -> Result<ArrayRef, ArrowError> 
     )
 }
 
-/// One batch, with the layouts that all libraries for Arrow know.
+/// Encodes a batch as an IPC stream, using only layouts that every Arrow library supports.
 pub fn encode(batch: &RecordBatch) -> Result<Vec<u8>, ArrowError> {
     let schema = Arc::new(Schema::new(arrow_fields(batch.schema_ref())));
     let columns = batch
@@ -51,10 +51,10 @@ pub fn encode(batch: &RecordBatch) -> Result<Vec<u8>, ArrowError> {
     writer.into_inner()
 }
 
-/// All rows of a result. A few bytes can describe billions of values, so `memory` limits what they
-/// would need in the engine.
+/// Decodes a plugin's result. A few bytes can describe billions of values, so `memory` limits their
+/// decoded size in bytes.
 pub fn decode(bytes: &[u8], memory: u64) -> Result<RecordBatch, PluginFailure> {
-    let invalid = || wrong("something else than a stream of Arrow IPC");
+    let invalid = || wrong("something other than an Arrow IPC stream");
     let schema = Arc::new(stream_schema(bytes).ok_or_else(invalid)?);
     if !schema
         .fields()
@@ -118,8 +118,8 @@ fn values_in(data: &ArrayData) -> u64 {
         .fold(data.len() as u64, u64::saturating_add)
 }
 
-/// Whether a cast gives values their declared type. Numbers in SQL and in Python have few types, so
-/// they fit others if their values do.
+/// Whether `found` can be cast to the declared type. SQL and Python have few numeric types, so
+/// numbers are accepted if their values fit.
 pub fn fits(found: &DataType, declared: &DataType) -> bool {
     match (found, declared) {
         (DataType::Null, _) => true,
@@ -137,7 +137,7 @@ pub fn fits(found: &DataType, declared: &DataType) -> bool {
     }
 }
 
-/// Gives a column the layout of its declared type. `what` names it.
+/// Casts a column to its declared type. `what` names the column in errors.
 pub fn conform(
     values: &ArrayRef,
     declared: &DataType,

@@ -7,7 +7,7 @@ use runi_model::ir::UTF_16;
 use std::io::Read as _;
 use std::path::Path;
 
-/// Takes the place of invalid bytes. UTF-8 never has it, so their record is quarantined.
+/// Replaces invalid bytes. It never occurs in UTF-8, so the record is quarantined.
 const INVALID: u8 = 0xFF;
 
 pub(super) struct Transcoder {
@@ -35,7 +35,8 @@ impl Transcoder {
                     .unwrap_or(UTF_8)
                     .new_decoder(),
             });
-        let (mut text, mut part) = (Vec::with_capacity(bytes.len()), [0; 1 << 13]);
+        let mut text = Vec::with_capacity(bytes.len());
+        let mut part = [0; 1 << 13];
         loop {
             let (result, read, written) =
                 decoder.decode_to_utf8_without_replacement(bytes, &mut part, is_last);
@@ -76,8 +77,8 @@ pub struct DetectedText {
     pub start: Vec<u8>,
 }
 
-/// Recognizes UTF-8 and UTF-16. It assumes Windows-1252 for any other text, because the bytes do
-/// not tell one code page from another.
+/// Detects UTF-8 and UTF-16. Any other text is assumed to be Windows-1252, because code pages
+/// cannot be told apart by their bytes.
 ///
 /// # Errors
 /// When the file cannot be opened.

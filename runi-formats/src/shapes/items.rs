@@ -35,7 +35,7 @@ pub(super) enum JsonTokenError {
     ExpectedContainer,
     #[error("it is nested too deeply")]
     TooDeep,
-    #[error("a text has no closing quote")]
+    #[error("a string has no closing quote")]
     UnclosedString,
 }
 
@@ -84,12 +84,12 @@ enum SplitterState {
     Inside(InsideValue),
 }
 
-/// The position in a record, or in a value that is left out.
+/// The scanner state inside a record or a skipped value.
 #[derive(Clone, Copy, Default)]
 struct InsideValue {
     is_record: bool,
     depth: u64,
-    in_text: bool,
+    in_string: bool,
     is_escaped: bool,
     after_space: bool,
 }
@@ -271,7 +271,7 @@ impl JsonItemSplitter {
                 });
                 self.state = SplitterState::BeforeKey { may_close: true };
             }
-            // Many programs write `null` for a list without items.
+            // Many tools write `null` for an empty list.
             _ => {
                 return self.inside(
                     InsideValue {
@@ -293,26 +293,28 @@ impl JsonItemSplitter {
         byte: u8,
         out: &mut Vec<u8>,
     ) -> Result<(), JsonTokenError> {
-        let is_space = !inside.in_text && matches!(byte, b' ' | b'\t' | b'\r' | b'\n');
+        let is_space = !inside.in_string && matches!(byte, b' ' | b'\t' | b'\r' | b'\n');
         // Only the next byte shows the end of a number or a word.
-        if !inside.in_text && inside.depth == 0 && (is_space || matches!(byte, b',' | b']' | b'}'))
+        if !inside.in_string
+            && inside.depth == 0
+            && (is_space || matches!(byte, b',' | b']' | b'}'))
         {
             out.extend(inside.is_record.then_some(b'\n'));
             self.state = self.after_value();
             return self.step(byte, out);
         }
 
-        match (inside.in_text, byte) {
+        match (inside.in_string, byte) {
             (true, b'\n') => return Err(JsonTokenError::UnclosedString),
             (true, _) if inside.is_escaped => inside.is_escaped = false,
             (true, b'\\') => inside.is_escaped = true,
-            (_, b'"') => inside.in_text = !inside.in_text,
+            (_, b'"') => inside.in_string = !inside.in_string,
             (false, b'[' | b'{') => inside.depth += 1,
             (false, b']' | b'}') => inside.depth -= 1,
             _ => {}
         }
 
-        let is_end = !inside.in_text && inside.depth == 0 && matches!(byte, b'"' | b']' | b'}');
+        let is_end = !inside.in_string && inside.depth == 0 && matches!(byte, b'"' | b']' | b'}');
         if inside.is_record && !(is_space && inside.after_space) {
             out.push(if is_space { b' ' } else { byte });
             out.extend(is_end.then_some(b'\n'));

@@ -6,8 +6,8 @@
 //!                           → sheet ──────────────────↗
 //! ```
 //!
-//! A `Conversion` turns such a file into lines of UTF-8 while it is read, so the readers of text do
-//! all the rest. Other files have no `Reading`, and pass none of these steps.
+//! A `LineConversion` turns such a file into UTF-8 lines as it is read, and the text readers do the
+//! rest. Plain files have no `FileReadOptions` and bypass these steps.
 
 mod encoding;
 mod items;
@@ -72,8 +72,8 @@ pub(crate) fn file_values(shape: &FileOptions, file: &DataFile) -> PathValues {
         .collect()
 }
 
-/// Those of `values` that come from [`file_values`]. They belong to a quarantined record, because a
-/// replay cannot ask the file any more.
+/// The entries of `values` that come from [`file_values`]. They are stored with a quarantined
+/// record, because the file may be gone at replay.
 pub(crate) fn file_cells(file: &DataFile, values: &PathValues) -> Vec<RawCell> {
     let found = file
         .shape()
@@ -95,7 +95,7 @@ pub(crate) struct LineConversion {
     file: Arc<str>,
     lines: Option<Box<dyn LineReader>>,
     transcoder: Option<Transcoder>,
-    /// The number of lines that are still to be left out.
+    /// The number of lines that remain to be skipped.
     skip: u32,
     items: Option<JsonItemSplitter>,
     /// Converted bytes that were not taken yet.
@@ -104,7 +104,7 @@ pub(crate) struct LineConversion {
 }
 
 impl LineConversion {
-    /// `None` if the file needs none.
+    /// The conversion for a file, or `None` if it needs none.
     pub(crate) fn of(source: &Arc<str>, file: &DataFile) -> Option<Box<Self>> {
         let FileReadOptions { shape, converter } = file.reading.as_deref()?;
         (converter.is_some() || shape.encoding.is_some() || shape.skip > 0 || shape.root.is_some())

@@ -1,5 +1,5 @@
-//! Rewrites numbers, dates and times in the form that all sources share. The usual conversion
-//! follows, so nothing is rounded.
+//! Normalizes localized numbers, dates and times. The standard conversion follows, so nothing is
+//! rounded.
 
 use crate::convert::parse::{self, ParsedZone};
 use crate::convert::{ColumnCells, ParsedColumn, RowBits};
@@ -14,7 +14,7 @@ use runi_io::cell::{CellKind, CellSpan};
 use runi_model::ir::{AmbiguousTime, DateOrder, ValueNotation};
 use std::borrow::Cow;
 
-/// As [`column::build`], for cells in this notation.
+/// Like [`crate::convert::build`], for cells in this notation.
 pub(crate) fn build(
     notation: &ValueNotation,
     ty: &DataType,
@@ -30,11 +30,9 @@ pub(crate) fn build(
     } else {
         None
     };
-    let (mut data, mut rewritten, mut refused) = (
-        Vec::new(),
-        Vec::with_capacity(cells.rows),
-        RowBits::new(cells.rows),
-    );
+    let mut data = Vec::new();
+    let mut rewritten = Vec::with_capacity(cells.rows);
+    let mut rejected = RowBits::new(cells.rows);
 
     for (row, cell) in cells.iter().enumerate() {
         let bytes = cell.value(cells.data, cells.quote);
@@ -43,7 +41,7 @@ pub(crate) fn build(
             _ if cell.kind() == CellKind::Null || notation.is_sheet && is_error(&text) => None,
             _ if ty.is_numeric() && has_separators => number(notation, &text).map(Cow::Owned),
             DataType::Date32 => Some(date(notation, &text).map_or(text, Cow::Owned)),
-            DataType::Time64(_) if is_typed(notation) => {
+            DataType::Time64(_) if allows_free_form(notation) => {
                 Some(clock(&text).map_or(text, Cow::Owned))
             }
             DataType::Timestamp(..) => {
@@ -57,7 +55,7 @@ pub(crate) fn build(
         };
 
         if text.is_none() && cell.kind() != CellKind::Null {
-            refused.set(row);
+            rejected.set(row);
         }
         rewritten.push(text.map_or(CellSpan::NULL, |text| {
             data.extend_from_slice(text.as_bytes());
@@ -80,14 +78,14 @@ pub(crate) fn build(
         failures: built
             .failures
             .into_iter()
-            .chain(refused.finish())
+            .chain(rejected.finish())
             .reduce(|a, b| &a | &b),
         ..built
     })
 }
 
-/// The text with a decimal point and without separators of thousands. `None` if a separator is in
-/// the wrong place: with a decimal comma, `1.5` must not become 15.
+/// Normalizes a number to a decimal point and no thousands separators. Returns `None` if a
+/// separator is misplaced: with a decimal comma, `1.5` must not become 15.
 #[must_use]
 pub fn number(notation: &ValueNotation, text: &str) -> Option<String> {
     let (point, other) = if notation.decimal_comma {
@@ -136,8 +134,8 @@ pub fn number(notation: &ValueNotation, text: &str) -> Option<String> {
     Some(plain)
 }
 
-/// Whether dates and times may be as people type them.
-fn is_typed(notation: &ValueNotation) -> bool {
+/// Whether free-form dates and times are accepted.
+fn allows_free_form(notation: &ValueNotation) -> bool {
     notation.is_sheet || notation.date_order.is_some()
 }
 
@@ -147,30 +145,29 @@ fn has_century(day: &impl Datelike) -> bool {
 }
 
 fn date(notation: &ValueNotation, text: &str) -> Option<String> {
-    let stated = notation.date_formats.iter().find_map(|format| {
+    let explicit = notation.date_formats.iter().find_map(|format| {
         NaiveDate::parse_from_str(text, format)
             .ok()
             .filter(has_century)
     });
-    stated
+    explicit
         .map(|day| day.to_string())
-        .or_else(|| typed(notation, text))
+        .or_else(|| free_form_date(notation, text))
 }
 
 /// A date, with or without a time, in ISO 8601. `None` if the notation has no rule for the text.
 #[must_use]
 pub fn timestamp(notation: &ValueNotation, text: &str) -> Option<String> {
-    let stated =
-        notation.timestamp_formats.iter().find_map(|format| {
-            match DateTime::parse_from_str(text, format) {
-                Ok(instant) => has_century(&instant).then(|| instant.to_rfc3339()),
-                Err(_) => NaiveDateTime::parse_from_str(text, format)
-                    .ok()
-                    .filter(has_century)
-                    .map(|local| local.to_string()),
-            }
-        });
-    // A format of dates would drop the time that it reads.
+    let explicit = notation.timestamp_formats.iter().find_map(|format| {
+        match DateTime::parse_from_str(text, format) {
+            Ok(instant) => has_century(&instant).then(|| instant.to_rfc3339()),
+            Err(_) => NaiveDateTime::parse_from_str(text, format)
+                .ok()
+                .filter(has_century)
+                .map(|local| local.to_string()),
+        }
+    });
+    // Parsing only a date would drop a time that the format contains.
     let of_date = |format: &String| match NaiveDateTime::parse_from_str(text, format) {
         Ok(local) => has_century(&local).then(|| local.to_string()),
         Err(_) => NaiveDate::parse_from_str(text, format)
@@ -178,16 +175,16 @@ pub fn timestamp(notation: &ValueNotation, text: &str) -> Option<String> {
             .filter(has_century)
             .map(|day| day.to_string()),
     };
-    stated
+    explicit
         .or_else(|| notation.date_formats.iter().find_map(of_date))
-        .or_else(|| typed(notation, text))
+        .or_else(|| free_form_date(notation, text))
 }
 
 /// Reads `3.4.2026`, `2026/4/3`, `3-Apr-2026` or `April 3rd, 2026`, and a time after it. The order
 /// of a day and a month in digits, and the century, are never guessed.
-fn typed(notation: &ValueNotation, text: &str) -> Option<String> {
+fn free_form_date(notation: &ValueNotation, text: &str) -> Option<String> {
     let mut rest = Some(text).filter(|text| {
-        is_typed(notation) && text.starts_with(|c: char| c.is_ascii_alphanumeric())
+        allows_free_form(notation) && text.starts_with(|c: char| c.is_ascii_alphanumeric())
     })?;
 
     let mut word = || {
@@ -241,7 +238,8 @@ fn clock(text: &str) -> Option<String> {
     let (hour, rest) = text
         .split_once(':')
         .filter(|(hour, _)| hour.bytes().all(|byte| byte.is_ascii_digit()))?;
-    let (hour, rest) = (hour.parse::<u8>().ok()?, rest.to_ascii_uppercase());
+    let hour = hour.parse::<u8>().ok()?;
+    let rest = rest.to_ascii_uppercase();
     match [("AM", 0), ("PM", 12)]
         .iter()
         .find_map(|(half, start)| Some((rest.strip_suffix(half)?, start)))
@@ -289,11 +287,11 @@ fn instant(notation: &ValueNotation, text: &str, zone: ParsedZone) -> Option<Str
     Some(chosen.to_utc().to_rfc3339())
 }
 
-/// Why a text is not a value of a date or a timestamp, if an argument of the source would help. It
-/// continues the sentence after the text.
+/// A hint for a string that is not a valid date or timestamp, if a source option would help. It
+/// continues the sentence after the value.
 pub fn notation_hint(ty: &DataType, text: &str) -> Option<&'static str> {
     let in_order = |order| {
-        typed(
+        free_form_date(
             &ValueNotation {
                 date_order: Some(order),
                 ..ValueNotation::default()

@@ -11,12 +11,12 @@ pub struct DetectedSheet {
     pub sheet: SheetOptions,
     /// The names of the other sheets that are not hidden.
     pub others: Vec<String>,
-    /// What the user should check. They quote no cell.
+    /// What the user should check. The remarks never quote cells.
     pub remarks: Vec<String>,
 }
 
-/// Whether a text stands for an error of a cell. It is text, so that a replay also rejects it until
-/// somebody has corrected it.
+/// Whether a string represents a cell error. Errors are kept as text, so that a replay rejects them
+/// until they are corrected.
 pub(crate) fn is_error(text: &str) -> bool {
     let is_address = |address: &str| {
         let row = address.trim_start_matches(|c: char| c.is_ascii_uppercase());

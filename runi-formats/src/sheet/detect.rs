@@ -1,4 +1,5 @@
-//! Guesses where the table of a sheet is, and says what it is unsure about. A run never calls this.
+//! Guesses the header and range of a table in a sheet, and reports uncertain guesses. Runs never
+//! use this.
 
 use super::table::{SheetRow, walk};
 use super::value::SheetValue;
@@ -19,7 +20,7 @@ const TOTALS: [&str; 6] = ["total", "totals", "grand total", "sum", "summe", "ge
 /// A row that is not empty.
 struct SampledRow {
     number: u32,
-    /// The number of cells with a value of their own.
+    /// The number of cells with a value, excluding copies from merged areas.
     own: usize,
     /// The columns with a value, also those that merged areas cover.
     columns: BTreeSet<u32>,
@@ -50,7 +51,7 @@ struct SheetSample {
 }
 
 impl SheetSample {
-    fn is(&self, at: usize, test: impl FnOnce(&SampledRow) -> bool) -> bool {
+    fn row_matches(&self, at: usize, test: impl FnOnce(&SampledRow) -> bool) -> bool {
         self.rows.get(at).is_some_and(test)
     }
 
@@ -58,11 +59,11 @@ impl SheetSample {
         row.own >= self.width.min(2) && row.columns.len() * 3 > self.width * 2
     }
 
-    /// Whether a row of texts has two rows with numbers or dates below it, or the last such row.
+    /// Whether a row of strings is followed by two rows with numbers or dates, or by a final one.
     fn is_above_values(&self, at: usize) -> bool {
-        self.is(at, |row| row.is_text)
-            && self.is(at + 1, |row| !row.is_text)
-            && !self.is(at + 2, |row| row.is_text)
+        self.row_matches(at, |row| row.is_text)
+            && self.row_matches(at + 1, |row| !row.is_text)
+            && !self.row_matches(at + 2, |row| row.is_text)
     }
 
     /// Whether a row may have names for the next one. A title is one cell on the left.
@@ -112,11 +113,11 @@ impl SheetSample {
                 .find(is_better)
                 .unwrap_or(at);
         }
-        // A header is narrow if columns have no name, as the index of pandas.
+        // A header is narrow if some columns have no name, such as a pandas index.
         if at > 0
-            && self.is(at, |row| !row.is_text)
+            && self.row_matches(at, |row| !row.is_text)
             && self.has_names(at - 1)
-            && self.is(at - 1, |row| row.own * 2 >= self.width)
+            && self.row_matches(at - 1, |row| row.own * 2 >= self.width)
         {
             at -= 1;
         }
@@ -183,7 +184,7 @@ pub fn detect_sheet(path: &Path, name: Option<&str>) -> Result<DetectedSheet, St
 
     with_workbook(
         ("sample", &file.name, &sheet),
-        text::whole("sample", &file, MAX_FILE + 1)?,
+        text::read_decompressed("sample", &file, MAX_FILE + 1)?,
         |workbook| {
             let (mut rows, mut total) = (Vec::new(), None);
             walk(workbook, &sheet, MergedCells::Fill, &mut |number, row| {

@@ -46,11 +46,10 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use table::SheetHeader;
 use workbook::Workbook;
 
-/// The largest workbook. It stays in memory as it is stored, because its parts are read in any
-/// order.
+/// The maximum size of a workbook. The compressed file stays in memory for random access.
 const MAX_FILE: usize = 512 << 20;
 
-/// The most bytes of text in one row.
+/// The maximum text size of one row, in bytes.
 const MAX_ROW: usize = 16 << 20;
 
 /// Why a workbook cannot be read.
@@ -140,7 +139,7 @@ pub(crate) fn open(
     mut files: Vec<DataFile>,
     options: &ReadOptions,
 ) -> Result<OpenSource, StorageError> {
-    // Excel keeps such a file beside a workbook while somebody has it open.
+    // Excel creates such a lock file while a workbook is open.
     files.retain(|file| {
         !file
             .name
@@ -155,10 +154,10 @@ pub(crate) fn open(
     for file in files {
         let SheetHeader { columns, first_row } = with_workbook(
             (spec.name, &file.name, sheet),
-            text::whole(spec.name, &file, MAX_FILE + 1)?,
+            text::read_decompressed(spec.name, &file, MAX_FILE + 1)?,
             |workbook| {
                 table::header(workbook, sheet, spec).map_err(|problem| match problem {
-                    // A sheet can be named after a person.
+                    // A sheet name can contain personal data.
                     WorkbookError::NoSheet(_) if is_sensitive => WorkbookError::NoSheet(Vec::new()),
                     other => other,
                 })
@@ -208,7 +207,8 @@ pub(crate) fn open(
                 columns,
             };
 
-            let (nulls, width) = (sheet.nulls.clone(), schema.fields().len());
+            let nulls = sheet.nulls.clone();
+            let width = schema.fields().len();
             let format = SheetFormat {
                 names,
                 targets: matched.fields,
@@ -227,10 +227,8 @@ pub(crate) fn open(
         }
     }
 
-    let (schema, drift) = (
-        schema.unwrap_or_else(|| Arc::new(Schema::empty())),
-        drift::check(spec, drifts)?,
-    );
+    let schema = schema.unwrap_or_else(|| Arc::new(Schema::empty()));
+    let drift = drift::check(spec, drifts)?;
     Ok(TextReader::new(spec.name, schema, opened, Framing::Lines, options).into_source(drift))
 }
 
@@ -287,8 +285,8 @@ pub(crate) struct SheetPlan {
     columns: Vec<(u32, DataType)>,
 }
 
-/// The lines of one workbook. The parsers cannot pause, so a thread runs them. It ends when nobody
-/// waits for its lines.
+/// The lines of one workbook. The parsers cannot be suspended, so they run on a thread, which exits
+/// when the receiver is dropped.
 pub(crate) struct SheetLines {
     plan: Arc<SheetPlan>,
     parts: Option<Receiver<Result<Vec<u8>, StorageError>>>,
@@ -314,7 +312,8 @@ impl LineReader for SheetLines {
         if self.parts.is_none() {
             let mut bytes = Vec::new();
             stored(&mut bytes, MAX_FILE + 1)?;
-            let ((sender, receiver), plan) = (sync_channel(4), Arc::clone(&self.plan));
+            let (sender, receiver) = sync_channel(4);
+            let plan = Arc::clone(&self.plan);
             let (source, name) = (Arc::clone(source), Arc::clone(file));
             let convert = move || {
                 let lines = |workbook: &mut Workbook| {

@@ -12,11 +12,11 @@ use quick_xml::{Reader, XmlVersion};
 use std::collections::{HashMap, HashSet};
 use std::io::BufReader;
 
-/// The most bytes of values that only an attribute repeats.
+/// The maximum total size of repeated rows, in bytes.
 const MAX_REPEATED: usize = 256 << 20;
 
-/// Calls `each` with the events of the content, until it returns `false`. Returns whether it has
-/// got all of them.
+/// Calls `each` with the XML events of the content until it returns `false`. Returns whether the
+/// end was reached.
 fn events(
     archive: &mut WorkbookArchive,
     each: &mut dyn FnMut(Event<'_>) -> Result<bool, WorkbookError>,
@@ -116,7 +116,7 @@ pub(super) fn sheets(archive: &mut WorkbookArchive) -> Result<Vec<(String, bool)
     Ok(sheets)
 }
 
-/// Returns whether all cells were wanted.
+/// Feeds the cells of a sheet to `rows`. Returns whether the end of the sheet was reached.
 pub(super) fn cells(
     archive: &mut WorkbookArchive,
     name: &str,
@@ -258,10 +258,8 @@ impl OdsCursor {
         let Some(value) = value(&attributes, paragraphs.join("\n"))? else {
             return Ok(());
         };
-        let (below, beside) = (
-            attributes.count("table:number-rows-spanned")? - 1,
-            attributes.count("table:number-columns-spanned")? - 1,
-        );
+        let below = attributes.count("table:number-rows-spanned")? - 1;
+        let beside = attributes.count("table:number-columns-spanned")? - 1;
 
         for column in first..self.column {
             self.size += value.size();
@@ -279,13 +277,11 @@ impl OdsCursor {
     }
 
     fn end_row(&mut self, rows: &mut SheetRowCollector<'_>) -> Result<bool, WorkbookError> {
-        let (first, cells, size) = (
-            self.row,
-            std::mem::take(&mut self.cells),
-            std::mem::take(&mut self.size),
-        );
+        let first = self.row;
+        let cells = std::mem::take(&mut self.cells);
+        let size = std::mem::take(&mut self.size);
         (self.row, self.column) = (first.saturating_add(self.repeats), 0);
-        // Programs fill a sheet up to its end with one repeated empty row.
+        // Spreadsheet applications pad a sheet with one repeated empty row.
         if cells.is_empty() {
             return Ok(true);
         }
@@ -318,10 +314,8 @@ impl OdsCursor {
 
 /// `text` is what the cell shows.
 fn value(attributes: &OdsAttributes, text: String) -> Result<Option<SheetValue>, WorkbookError> {
-    let (ty, is_formula) = (
-        attributes.get("office:value-type"),
-        attributes.get("table:formula").is_some(),
-    );
+    let ty = attributes.get("office:value-type");
+    let is_formula = attributes.get("table:formula").is_some();
     // Only LibreOffice marks errors.
     let looks_like_error =
         is_formula && text.starts_with('#') && (text.ends_with(['!', '?']) || text == "#N/A");
@@ -370,7 +364,8 @@ fn days(text: &str) -> Option<f64> {
     let (sign, text) = text
         .strip_prefix('-')
         .map_or((1.0, text), |text| (-1.0, text));
-    let (mut rest, mut days) = (text.strip_prefix('P')?.replace('T', ""), 0.0);
+    let mut rest = text.strip_prefix('P')?.replace('T', "");
+    let mut days = 0.0;
     for (unit, per_day) in [('D', 1.0), ('H', 24.0), ('M', 1440.0), ('S', 86_400.0)] {
         if let Some((number, after)) = rest.split_once(unit) {
             days += number.parse::<f64>().ok()? / per_day;

@@ -71,7 +71,7 @@ pub(super) fn walk(
             for column in area.column + u32::from(is_new)..=area.last_column {
                 let is_label = column == area.column
                     && !matches!(area.value, SheetValue::Number(_) | SheetValue::Duration(_));
-                // A covered cell can keep a value that nobody sees.
+                // A covered cell can hold an invisible value.
                 match merged == MergedCells::Fill || merged == MergedCells::Labels && is_label {
                     true => row.insert(
                         column,
@@ -87,7 +87,7 @@ pub(super) fn walk(
         }
 
         row.retain(|column, _| sheet.range.has_column(*column));
-        let goes_on = number < sheet.range.first_row
+        let proceed = number < sheet.range.first_row
             || row
                 .values()
                 .all(|found| found.is_copy || found.value.is_blank())
@@ -97,7 +97,7 @@ pub(super) fn walk(
         if areas.iter().map(|area| area.value.size()).sum::<usize>() > MAX_ROW {
             Err(LONG_ROW)
         } else {
-            Ok(goes_on)
+            Ok(proceed)
         }
     })
 }
@@ -116,7 +116,7 @@ pub(super) fn header(
     sheet: &SheetOptions,
     spec: &SourceSpec<'_>,
 ) -> Result<SheetHeader, WorkbookError> {
-    let texts = CellFormatter {
+    let formatter = CellFormatter {
         notation: &ValueNotation::default(),
         nulls: &[],
         is_1904: workbook.is_1904(),
@@ -136,8 +136,8 @@ pub(super) fn header(
             }
             let (words, is_own) = names.entry(*column).or_default();
             words.push(
-                texts
-                    .of(found.value, &DataType::Utf8View, (number, *column))
+                formatter
+                    .format(found.value, &DataType::Utf8View, (number, *column))
                     .split_whitespace()
                     .collect::<Vec<_>>()
                     .join(" "),
@@ -196,7 +196,7 @@ pub(super) fn lines(
         first_row,
         columns,
     } = plan;
-    let texts = CellFormatter {
+    let formatter = CellFormatter {
         notation,
         nulls: &sheet.nulls,
         is_1904: workbook.is_1904(),
@@ -227,7 +227,7 @@ pub(super) fn lines(
             part.extend((at > 0).then_some(b'\t'));
             let text = row
                 .get(column)
-                .map(|found| texts.of(found.value, ty, (number, *column)))
+                .map(|found| formatter.format(found.value, ty, (number, *column)))
                 .unwrap_or_default();
             if text.bytes().all(|byte| byte >= b' ' && byte != b'\\') {
                 part.extend_from_slice(text.as_bytes());

@@ -1,4 +1,4 @@
-//! The values of cells, and their texts.
+//! Cell values and their conversion to strings.
 
 use super::common::IN_CELL;
 use arrow::datatypes::DataType;
@@ -8,11 +8,11 @@ use std::borrow::Cow;
 
 const DAY_MILLIS: f64 = 86_400_000.0;
 
-/// The numbers that are dates although their cell does not show them so: about the years 1927 to 2173.
-/// A year or `20260105` is outside.
+/// Plain numbers in this range are accepted as serial dates, about 1927 to 2173. It excludes years
+/// and values such as `20260105`.
 const SERIAL_DATES: std::ops::Range<f64> = 10_000.0..100_000.0;
 
-/// A formula that no program has calculated.
+/// The error for a formula without a cached result.
 pub(super) const NO_VALUE: &str = "#FORMULA without a value";
 
 #[derive(Debug, Clone, PartialEq)]
@@ -30,7 +30,7 @@ pub(super) enum SheetValue {
     Error(String),
 }
 
-/// What the texts of all cells of a sheet depend on.
+/// The sheet-wide settings for formatting cells.
 pub(super) struct CellFormatter<'a> {
     pub(super) notation: &'a ValueNotation,
     pub(super) nulls: &'a [String],
@@ -54,8 +54,8 @@ impl SheetValue {
 }
 
 impl CellFormatter<'_> {
-    /// The text that a field of this type converts.
-    pub(super) fn of<'v>(
+    /// Formats a value as the string that a field of type `ty` parses.
+    pub(super) fn format<'v>(
         &self,
         value: &'v SheetValue,
         ty: &DataType,
@@ -124,7 +124,8 @@ impl CellFormatter<'_> {
 /// `HH:MM:SS`, with any number of hours.
 fn clock(days: f64) -> String {
     let millis = (days.abs() * DAY_MILLIS).round() as u64;
-    let (sign, seconds) = (if days < 0.0 { "-" } else { "" }, millis / 1000);
+    let sign = if days < 0.0 { "-" } else { "" };
+    let seconds = millis / 1000;
     let fraction = if millis.is_multiple_of(1000) {
         String::new()
     } else {
@@ -138,8 +139,8 @@ fn clock(days: f64) -> String {
     )
 }
 
-/// A sheet stores each number as a float, and shows 15 digits of it. Only a float field gets the
-/// noise behind them.
+/// Formats a number. Sheets store floats but display 15 digits, so only float fields get the
+/// rounding noise beyond them.
 fn number(value: f64, ty: &DataType) -> String {
     // Above this, a float has lost the last digits of a whole number. The exponent keeps it out of
     // integer fields.

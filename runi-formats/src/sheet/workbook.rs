@@ -12,12 +12,12 @@ use std::collections::HashMap;
 use std::io::{Cursor, Read};
 use zip::ZipArchive;
 
-/// The most rows that a sheet can have: those of the largest sheets of LibreOffice.
+/// The maximum number of rows in a sheet, as in LibreOffice's very large spreadsheets.
 const SHEET_ROWS: u32 = 1 << 24;
 
 pub(super) type WorkbookArchive = ZipArchive<Cursor<Bytes>>;
 
-/// Gets the cells of a row that have a value. Returns whether it wants more rows.
+/// Receives the non-empty cells of a row. Returns whether to continue.
 pub(super) type SheetRowCallback<'a> =
     &'a mut dyn FnMut(u32, &[SheetCell]) -> Result<bool, WorkbookError>;
 
@@ -136,7 +136,7 @@ impl Workbook {
             .collect())
     }
 
-    /// Without a name, it reads the first visible sheet.
+    /// Calls `each` with the rows of a sheet. Without a name, reads the first visible sheet.
     pub(super) fn rows(
         &mut self,
         name: Option<&str>,
@@ -178,7 +178,8 @@ impl Workbook {
     }
 }
 
-/// Unpacks all parts once and keeps nothing, because the sizes that an archive states may be wrong.
+/// Decompresses and discards every entry, because the sizes that an archive declares cannot be
+/// trusted.
 fn survey(archive: &mut WorkbookArchive, stored: u64) -> Result<ArchiveSurvey, WorkbookError> {
     const STEP: u64 = 1 << 18;
     /// Longer than the words that are searched, which may cross the end of a step.
@@ -209,7 +210,7 @@ fn survey(archive: &mut WorkbookArchive, stored: u64) -> Result<ArchiveSurvey, W
                 && (name.ends_with("sharedstrings.xml") || name.ends_with("styles.xml"))
             {
                 return Err(WorkbookError::TooLarge(
-                    "its texts or its styles have more than 512 MiB",
+                    "its strings or its styles have more than 512 MiB",
                 ));
             }
 
@@ -228,7 +229,7 @@ fn survey(archive: &mut WorkbookArchive, stored: u64) -> Result<ArchiveSurvey, W
     Ok(survey)
 }
 
-/// Collects the cells of a sheet to rows.
+/// Groups the cells of a sheet into rows.
 pub(super) struct SheetRowCollector<'a> {
     each: SheetRowCallback<'a>,
     number: u32,
@@ -261,10 +262,10 @@ impl SheetRowCollector<'_> {
     }
 
     fn flush(&mut self) -> Result<bool, WorkbookError> {
-        let goes_on = self.cells.is_empty() || (self.each)(self.number, &self.cells)?;
+        let proceed = self.cells.is_empty() || (self.each)(self.number, &self.cells)?;
         self.cells.clear();
         self.size = 0;
-        Ok(goes_on)
+        Ok(proceed)
     }
 }
 
@@ -307,7 +308,7 @@ fn value(data: Data) -> Option<SheetValue> {
     })
 }
 
-/// Returns whether all cells were wanted.
+/// Feeds the cells of a sheet to `rows`. Returns whether the end of the sheet was reached.
 fn xlsx_cells(
     workbook: &mut Xlsx<Cursor<Bytes>>,
     survey: ArchiveSurvey,
@@ -321,12 +322,10 @@ fn xlsx_cells(
     } else {
         Vec::new()
     };
-    let (areas, mut cells) = (
-        MergedAreas::new(areas),
-        workbook
-            .worksheet_cells_reader(name)
-            .map_err(|_| WorkbookError::Damaged)?,
-    );
+    let areas = MergedAreas::new(areas);
+    let mut cells = workbook
+        .worksheet_cells_reader(name)
+        .map_err(|_| WorkbookError::Damaged)?;
 
     while let Some(cell) = cells
         .next_cell_with_formula_metadata()
@@ -353,7 +352,7 @@ fn xlsx_cells(
     Ok(true)
 }
 
-/// Returns whether all cells were wanted.
+/// Feeds the cells of a sheet to `rows`. Returns whether the end of the sheet was reached.
 fn xls_cells(
     workbook: &mut Xls<Cursor<Bytes>>,
     name: &str,
@@ -384,8 +383,8 @@ fn xls_cells(
     };
     let is_empty = |data: &Data| matches!(data, Data::String(text) if text.is_empty());
 
-    // This format cannot leave the value out, so programs that do not calculate store the empty
-    // text for each formula.
+    // This format requires a cached value, so writers that do not evaluate formulas store an empty
+    // string.
     let is_calculated =
         cells().any(|(position, data)| formula(position).is_some() && !is_empty(data));
 

@@ -98,12 +98,12 @@ impl<F: TextFormat> SourcePiece for TextBatches<F> {
 
         let (mut malformed, mut rejected) = (Vec::new(), Vec::new());
         for (record, span) in (first..).zip(spans) {
-            let refusal = match broken.next_if(|broken| broken.record == record) {
+            let rejection = match broken.next_if(|broken| broken.record == record) {
                 Some(broken) => broken.reason.to_owned().into(),
                 None if all_text || is_text(span.slice(&piece.data)) => {
                     match piece.file.format.split(&piece.data, *span, marks, cells) {
                         Ok(()) => continue,
-                        Err(refusal) => refusal,
+                        Err(rejection) => rejection,
                     }
                 }
                 None if memchr(0, span.slice(&piece.data)).is_some() => {
@@ -111,12 +111,12 @@ impl<F: TextFormat> SourcePiece for TextBatches<F> {
                 }
                 None => piece.file.file.invalid_text().into(),
             };
-            match refusal {
+            match rejection {
                 RecordRejection::Malformed(reason) => {
                     malformed.push(piece.malformed(record, reason))
                 }
                 RecordRejection::Drift { contract, drift } => {
-                    return Err(piece.drifted(record, contract, &drift));
+                    return Err(piece.drift_error(record, contract, &drift));
                 }
             }
             rejected.push(record as u32);
@@ -153,7 +153,8 @@ impl<F: TextFormat> TextPiece<F> {
     ) -> Result<(RowBatch, Vec<CellFailures>), StorageError> {
         let schema = &self.shared.schema;
         let rows = records - malformed.len();
-        let (data, quote) = (Buffer::from(self.data.clone()), self.file.format.quote());
+        let data = Buffer::from(self.data.clone());
+        let quote = self.file.format.quote();
 
         let mut arrays = Vec::with_capacity(schema.fields().len());
         let mut failures = Vec::new();
@@ -226,12 +227,12 @@ impl<F: TextFormat> TextPiece<F> {
         })
     }
 
-    fn drifted(&self, record: usize, contract: String, drift: &SchemaDrift) -> StorageError {
-        let place = self.known_line(record).map_or_else(
+    fn drift_error(&self, record: usize, contract: String, drift: &SchemaDrift) -> StorageError {
+        let location = self.known_line(record).map_or_else(
             || format!("record {}", self.number_of(record)),
             |line| format!("line {line}"),
         );
-        let details = format!("in {place} of `{}`, {drift}", self.file.file.name);
+        let details = format!("in {location} of `{}`, {drift}", self.file.file.name);
         StorageError::Drift {
             source_name: self.shared.source.to_string(),
             contract,
@@ -323,8 +324,8 @@ impl<F: TextFormat> RawRecords for TextRecords<F> {
         self.piece.file.format.names_are_data()
     }
 
-    fn quotes_texts(&self) -> bool {
-        self.piece.file.format.quotes_texts()
+    fn quotes_strings(&self) -> bool {
+        self.piece.file.format.quotes_strings()
     }
 
     fn buffers(&self) -> Vec<Buffer> {

@@ -23,7 +23,7 @@ pub(crate) enum Framing {
     Lines,
     /// Quoted cells may contain line ends.
     Quoted { delimiter: u8, quote: u8 },
-    /// The length of a record follows from its content, as in the rows of [`postgres`].
+    /// Length-prefixed values, as in [`crate::pgcopy`].
     Lengths,
 }
 
@@ -72,7 +72,7 @@ pub(super) struct FramedRecords {
 
 impl FramedRecords {
     fn push(&mut self, data: &[u8], start: usize, mut end: usize) {
-        // A program that converts line ends twice writes several carriage returns.
+        // Converting line ends twice produces several carriage returns.
         while end > start && data.get(end - 1) == Some(&b'\r') {
             end -= 1;
         }

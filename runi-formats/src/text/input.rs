@@ -2,9 +2,9 @@
 
 use crate::shapes::LineConversion;
 use flate2::bufread::MultiGzDecoder;
-use runi_io::StorageError;
 use runi_io::digests::digest;
 use runi_io::source::{BlobReader, DataFile, InputFile};
+use runi_io::{StorageError, system_cause};
 use runi_model::ir::{Compression, FileOptions};
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
@@ -66,7 +66,7 @@ fn invalid(compression: &str, error: io::Error) -> io::Error {
             let next = if is_packed {
                 ""
             } else {
-                "; if it is not packed, read it with `compression=none`"
+                "; if it is not compressed, read it with `compression=none`"
             };
             format!("is not valid {compression}: {text}{next}")
         }
@@ -85,8 +85,8 @@ pub fn decompressed(path: &Path) -> Result<Box<dyn Read>, StorageError> {
     Ok(Box::new(input.decoder))
 }
 
-/// As [`decompressed`], but converts the file to UTF-8, and a JSON document to lines. The errors of
-/// the reader contain an [`StorageError`].
+/// Like [`decompressed`], but also converts the file to UTF-8, and a JSON document to lines. The
+/// reader's errors wrap a [`StorageError`].
 ///
 /// # Errors
 /// When the file cannot be opened.
@@ -113,7 +113,11 @@ impl Read for TextInput {
 
 /// The first `limit` bytes of a file, decompressed but not converted.
 #[cfg(feature = "xlsx")]
-pub(crate) fn whole(source: &str, file: &DataFile, limit: usize) -> Result<Vec<u8>, StorageError> {
+pub(crate) fn read_decompressed(
+    source: &str,
+    file: &DataFile,
+    limit: usize,
+) -> Result<Vec<u8>, StorageError> {
     let mut bytes = Vec::new();
     TextInput::open(&source.into(), file, &Arc::default())?.append_stored(&mut bytes, limit)?;
     Ok(bytes)
@@ -150,11 +154,11 @@ impl TextInput {
                 let start = reader
                     .fill_buf()
                     .map_err(StorageError::io("read", &*file.name))?;
-                // The decoder calls a short file truncated, even if it is not packed.
+                // The decoder would report a short uncompressed file as truncated.
                 if !GZIP_MAGIC.starts_with(start.get(..GZIP_MAGIC.len()).unwrap_or(start)) {
-                    let message =
-                        "is not valid gzip; if it is not packed, read it with `compression=none`"
-                            .to_owned();
+                    let message = "is not valid gzip; if it is not compressed, read it with \
+                         `compression=none`"
+                        .to_owned();
                     return Err(StorageError::BadInput {
                         source_name: source.to_string(),
                         file: file.name.to_string(),
@@ -195,6 +199,9 @@ impl TextInput {
         let result = self.decoder.by_ref().take(n as u64).read_to_end(buffer);
         result.map_err(|error| match self.decoder {
             Decompressor::Plain(_) => StorageError::io("read", &*self.file.name)(error),
+            _ if system_cause(&error).is_some() => {
+                StorageError::io("read", &*self.file.name)(error)
+            }
             Decompressor::Gzip(_) | Decompressor::Zstd(_) => StorageError::BadInput {
                 source_name: self.source.to_string(),
                 file: self.file.name.to_string(),

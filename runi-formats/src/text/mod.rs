@@ -11,7 +11,7 @@ mod lines;
 pub(crate) use frame::Framing;
 pub use frame::RecordSpan;
 #[cfg(feature = "xlsx")]
-pub(crate) use input::whole;
+pub(crate) use input::read_decompressed;
 pub use input::{decompressed, open_converted};
 
 use crate::detect::explain;
@@ -79,8 +79,8 @@ pub trait TextFormat: fmt::Debug + Send + Sync + 'static {
         false
     }
 
-    /// Whether records are not text. Then they have no lines, and [`TextFormat::split`] checks the
-    /// texts in them.
+    /// Whether records are binary. They then have no line numbers, and [`TextFormat::split`]
+    /// validates their strings.
     fn is_binary(&self) -> bool {
         false
     }
@@ -89,8 +89,8 @@ pub trait TextFormat: fmt::Debug + Send + Sync + 'static {
         b'"'
     }
 
-    /// Whether texts are in quotes, because other values have other types.
-    fn quotes_texts(&self) -> bool {
+    /// Whether strings are quoted to distinguish them from other types, as in JSON.
+    fn quotes_strings(&self) -> bool {
         false
     }
 
@@ -192,7 +192,7 @@ impl<F: TextFormat> TextReader<F> {
             total: files.iter().map(|file| file.file.bytes).sum(),
             files: files.into_iter().map(Arc::new).collect(),
             framing,
-            // A cell must be shorter than 256 MiB (see `Cell`).
+            // A cell must be shorter than 256 MiB (see `CellSpan`).
             chunk_bytes: options.chunk_bytes.clamp(1, 64 << 20),
             shared: Arc::new(shared),
             done: Arc::new(AtomicU64::new(0)),
@@ -366,7 +366,7 @@ impl<F: TextFormat> SourceReader for TextReader<F> {
         self.files.iter().flat_map(drift_of).collect()
     }
 
-    fn position(&self) -> (u64, u64) {
+    fn progress(&self) -> (u64, u64) {
         (
             self.done.load(Ordering::Relaxed).min(self.total),
             self.total,

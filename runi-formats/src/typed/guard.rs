@@ -1,7 +1,7 @@
 //! Converts panics of the Parquet and Arrow readers to errors.
 //!
-//! These readers trust the metadata of a file and may panic if the file is damaged. This is a
-//! problem of the data and not a bug in Runi, so people get an error with the name of the file.
+//! These readers trust a file's metadata and may panic if it is corrupt. That is a data problem
+//! rather than a bug in Runi, so the user gets an error that names the file.
 
 use runi_io::StorageError;
 use std::cell::Cell;

@@ -20,7 +20,7 @@ use std::sync::Arc;
 enum ColumnSource {
     /// A column, by its index in the batches of the file.
     Column(usize),
-    /// The same, if its texts are read like those of CSV.
+    /// A string column whose values are parsed like CSV cells.
     Text(usize),
     /// A partition column.
     Constant(ConstantColumn),
@@ -35,7 +35,7 @@ pub struct BatchLayout {
     /// The indices of the required columns in the file, ascending.
     pub(crate) roots: Vec<usize>,
     /// The name and the time of the file, if they are fields.
-    pub(super) of_file: Vec<RawCell>,
+    pub(super) file_level_cells: Vec<RawCell>,
 }
 
 impl BatchLayout {
@@ -74,7 +74,7 @@ impl BatchLayout {
                     .is_ok_and(|column| column.data_type().is_string());
                 let is_scalar =
                     field.data_type().is_primitive() || *field.data_type() == DataType::Boolean;
-                return Ok(if fields.parses_texts && is_text && is_scalar {
+                return Ok(if fields.parses_strings && is_text && is_scalar {
                     ColumnSource::Text(index)
                 } else {
                     ColumnSource::Column(index)
@@ -98,12 +98,15 @@ impl BatchLayout {
             schema: Arc::clone(&fields.schema),
             origins,
             roots,
-            of_file: Vec::new(),
+            file_level_cells: Vec::new(),
         })
     }
 
-    pub(super) fn with_cells(self, of_file: Vec<RawCell>) -> Self {
-        Self { of_file, ..self }
+    pub(super) fn with_cells(self, file_level_cells: Vec<RawCell>) -> Self {
+        Self {
+            file_level_cells,
+            ..self
+        }
     }
 
     /// Converts a batch that has exactly the columns of [`Self::roots`].
@@ -139,11 +142,11 @@ impl BatchLayout {
     }
 }
 
-fn cast_error<E: std::fmt::Display>() -> impl FnOnce(E) -> StorageError {
+fn cast_error() -> impl FnOnce(arrow::error::ArrowError) -> StorageError {
     StorageError::context("cannot cast a column to the type in the contract")
 }
 
-/// As [`cast_exactly`], for texts. A cast of Arrow would round them.
+/// Like [`cast_exactly`], for strings, which Arrow's cast would round.
 fn parse(texts: &ArrayRef, ty: &DataType) -> Result<ParsedColumn, StorageError> {
     let texts = cast(texts, &DataType::Utf8View).map_err(cast_error())?;
     let mut data = Vec::new();
@@ -195,7 +198,7 @@ fn cast_exactly(column: &ArrayRef, ty: &DataType) -> Result<ParsedColumn, Storag
             json::stored(&Field::new("", ty.clone(), true)).data_type(),
         )?;
         let (out, invalid) = json::convert(&texts, ty).map_err(cast_error())?;
-        return without(
+        return null_out(
             out,
             Some(
                 lost.into_iter()
@@ -224,11 +227,11 @@ fn cast_exactly(column: &ArrayRef, ty: &DataType) -> Result<ParsedColumn, Storag
         lost = Some(lost.map_or_else(|| cut.values().clone(), |lost| &lost | cut.values()));
     }
 
-    without(out, lost)
+    null_out(out, lost)
 }
 
 /// Replaces the lost values by null.
-fn without(out: ArrayRef, lost: Option<BooleanBuffer>) -> Result<ParsedColumn, StorageError> {
+fn null_out(out: ArrayRef, lost: Option<BooleanBuffer>) -> Result<ParsedColumn, StorageError> {
     let failures = lost.filter(|lost| lost.count_set_bits() > 0);
     let array = match &failures {
         Some(lost) => nullif(&out, &BooleanArray::new(lost.clone(), None)).map_err(cast_error())?,

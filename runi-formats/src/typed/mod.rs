@@ -100,7 +100,7 @@ impl<'a> TypedColumns<'a> {
     /// When the contract does not allow the drift.
     pub(crate) fn finish(self) -> Result<(SchemaRef, Vec<SchemaDrift>), StorageError> {
         let found = if matches!(self.spec.location.format, StorageFormat::Plugin(_)) {
-            drift::of_plugin(self.spec, self.drift, self.files)
+            drift::for_plugin(self.spec, self.drift, self.files)
         } else {
             self.drift
         };
@@ -118,9 +118,9 @@ impl<'a> TypedColumns<'a> {
 pub struct SourceFields {
     pub schema: SchemaRef,
     pub columns: Vec<Option<String>>,
-    /// Whether a column with texts can fill a field of any type. What plugins read often has no
-    /// types, or only numbers.
-    parses_texts: bool,
+    /// Whether a string column can be parsed as any field type. Plugin output is often untyped, or
+    /// only distinguishes numbers.
+    parses_strings: bool,
 }
 
 impl SourceFields {
@@ -128,11 +128,11 @@ impl SourceFields {
     /// columns.
     pub fn new(
         spec: &SourceSpec<'_>,
-        shown: &str,
+        display_name: &str,
         source: &Schema,
     ) -> Result<(Self, Vec<SchemaDrift>), StorageError> {
-        let bad = |message: String| spec.bad_input(shown, message);
-        let parses_texts = matches!(spec.location.format, StorageFormat::Plugin(_));
+        let bad = |message: String| spec.bad_input(display_name, message);
+        let parses_strings = matches!(spec.location.format, StorageFormat::Plugin(_));
         let mut seen = FxHashSet::default();
         if let Some(duplicate) = source
             .fields()
@@ -167,7 +167,7 @@ impl SourceFields {
                 Self {
                     schema: Arc::new(Schema::new(fields)),
                     columns,
-                    parses_texts,
+                    parses_strings,
                 },
                 Vec::new(),
             ));
@@ -180,7 +180,8 @@ impl SourceFields {
             .collect();
         let matched = ColumnMatch::by_name(contract, &names);
         let schema = contract_schema(contract);
-        let (targets, mut drift) = (matched.read_fields(contract), matched.drift);
+        let targets = matched.read_fields(contract);
+        let mut drift = matched.drift;
 
         let mut columns = vec![None; contract.fields.len()];
         for (column, target) in source.fields().iter().zip(targets) {
@@ -191,7 +192,7 @@ impl SourceFields {
             // quarantined.
             let is_loose =
                 |ty: DataType| ty == DataType::String || ty.is_numeric() && wanted.is_numeric();
-            let is_untyped = parses_texts && from_arrow(column.data_type()).is_some_and(is_loose);
+            let is_untyped = parses_strings && from_arrow(column.data_type()).is_some_and(is_loose);
             if !is_untyped
                 && substitute(&spec.location.format, wanted).as_ref() != Some(column.data_type())
             {
@@ -215,7 +216,7 @@ impl SourceFields {
             Self {
                 schema,
                 columns,
-                parses_texts,
+                parses_strings,
             },
             drift,
         ))
@@ -227,7 +228,7 @@ fn retyped(contract: &Contract, index: usize, column: &Field) -> Option<SchemaDr
     let actual = from_arrow(column.data_type());
     if actual
         .as_ref()
-        .is_some_and(|actual| holds(&as_text(&field.ty), actual))
+        .is_some_and(|actual| can_represent(&as_text(&field.ty), actual))
     {
         return None;
     }
@@ -245,7 +246,7 @@ fn retyped(contract: &Contract, index: usize, column: &Field) -> Option<SchemaDr
 /// Whether `declared` can represent every value of `actual` without a change. Fields of a struct
 /// are matched by name. If the file does not have a field, it is null. If the contract does not
 /// have it, it is ignored.
-fn holds(declared: &DataType, actual: &DataType) -> bool {
+fn can_represent(declared: &DataType, actual: &DataType) -> bool {
     match (declared, actual) {
         // The zone only affects how a timestamp is displayed.
         (
@@ -258,16 +259,16 @@ fn holds(declared: &DataType, actual: &DataType) -> bool {
                 zone: Some(_),
             },
         ) => from <= to,
-        (DataType::List(declared), DataType::List(actual)) => holds(declared, actual),
+        (DataType::List(declared), DataType::List(actual)) => can_represent(declared, actual),
         (DataType::Map(key, value), DataType::Map(actual_key, actual_value)) => {
-            holds(key, actual_key) && holds(value, actual_value)
+            can_represent(key, actual_key) && can_represent(value, actual_value)
         }
         (DataType::Struct(declared), DataType::Struct(actual)) => {
             let part = |(name, ty): &(String, DataType)| {
                 actual
                     .iter()
                     .find(|(other, _)| other == name)
-                    .map(|(_, other)| holds(ty, other))
+                    .map(|(_, other)| can_represent(ty, other))
             };
             let mut both = declared.iter().filter_map(part).peekable();
             // Two structs without a common field are different types.
@@ -310,7 +311,7 @@ pub(crate) fn input_file(file: &DataFile, records: u64) -> Result<InputFile, Sto
 #[derive(Debug)]
 pub struct TypedFile {
     pub(crate) source: Arc<str>,
-    pub(crate) shown: Arc<str>,
+    pub(crate) display_name: Arc<str>,
     pub(crate) layout: BatchLayout,
 }
 
@@ -323,11 +324,11 @@ impl TypedFile {
         let raw = TypedRecords {
             batch: read,
             first,
-            of_file: self.layout.of_file.clone(),
+            file_level_cells: self.layout.file_level_cells.clone(),
         };
         let chunk = SourceChunk {
             source: Arc::clone(&self.source),
-            file: Arc::clone(&self.shown),
+            file: Arc::clone(&self.display_name),
             raw: Box::new(raw),
         };
         Ok(DecodedBatch {
@@ -380,7 +381,7 @@ impl SourcePiece for TypedPiece {
 
     fn next_batch(&mut self) -> Result<Option<DecodedBatch>, StorageError> {
         let file = Arc::clone(&self.file);
-        guarded(&file.source, &file.shown, || {
+        guarded(&file.source, &file.display_name, || {
             while self.waiting.is_empty() {
                 let Some(batch) = (self.read)()? else {
                     return Ok(None);
@@ -403,7 +404,7 @@ impl SourcePiece for TypedPiece {
 struct TypedRecords {
     batch: RecordBatch,
     first: u64,
-    of_file: Vec<RawCell>,
+    file_level_cells: Vec<RawCell>,
 }
 
 impl RawRecords for TypedRecords {
@@ -427,7 +428,7 @@ impl RawRecords for TypedRecords {
             .iter()
             .zip(self.batch.columns())
             .map(cell)
-            .chain(self.of_file.iter().cloned())
+            .chain(self.file_level_cells.iter().cloned())
             .collect()
     }
 

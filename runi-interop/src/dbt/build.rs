@@ -1,4 +1,4 @@
-//! Builds each resource after those that it reads, because its types follow from theirs.
+//! Builds resources in dependency order, because column types are inferred from upstream resources.
 
 use super::jinja::{JinjaRenderer, TemplateEffects};
 use super::project::{DbtProject, DbtResource, ResourceConfig, items, plain, set, text};
@@ -16,28 +16,28 @@ use runi_model::types::DataType;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The longest chain of models.
+/// The maximum length of a chain of models.
 const MAX_DEPTH: usize = 2000;
 
-/// A resource, as far as it is needed to write its files.
+/// Everything that is needed to write the files of a resource.
 #[derive(Debug)]
 pub(super) struct BuiltResource {
     pub(super) contract: Contract,
     /// The arguments of a `@source` or a `@sink` for its rows, without the contract.
     pub(super) location: String,
     pub(super) mode: Option<&'static str>,
-    /// The resources that its scenario reads, with their names there.
+    /// The upstream resources, by index, with their view names in the scenario.
     pub(super) inputs: BTreeMap<usize, String>,
     pub(super) sql: Option<String>,
-    /// The columns for which the compiler knows that they have a value.
+    /// The columns that the compiler can prove to be non-null.
     pub(super) never_null: BTreeSet<String>,
-    /// The file that its scenario reads from `data/`.
+    /// The contents of the CSV file that the scenario reads from `data/`.
     pub(super) csv: Option<String>,
-    /// For a snapshot, the start of a version.
+    /// For a snapshot, the SQL expression for `valid_from`.
     pub(super) valid_from: Option<String>,
-    /// The tests that are rules of its contract.
+    /// The indexes of the tests that became contract rules.
     pub(super) rules: Vec<usize>,
-    /// Whether it is a test that only warns.
+    /// Whether this is a test with `severity: warn`.
     pub(super) warns: bool,
 }
 
@@ -97,7 +97,7 @@ impl BuiltResource {
         schema
     }
 
-    /// The name of a field, which dbt may write in another case.
+    /// Resolves a column name from dbt, which may differ in case, to the name of a field.
     pub(super) fn column(&self, name: &str) -> Option<String> {
         self.contract
             .field(name)
@@ -121,7 +121,7 @@ pub(super) struct ResourceBuilder<'p> {
     pub(super) built: BTreeMap<usize, BuiltResource>,
     /// The generic tests of each resource.
     pub(super) tests: BTreeMap<usize, Vec<usize>>,
-    /// `target/catalog.json`, in which dbt has noted the columns of sources.
+    /// The contents of `target/catalog.json`, where dbt records the columns of sources.
     pub(super) catalog: Value,
     depth: usize,
 }
@@ -129,11 +129,10 @@ pub(super) struct ResourceBuilder<'p> {
 impl<'p> ResourceBuilder<'p> {
     pub(super) fn run(project: &'p DbtProject, findings: DbtFindings) -> Self {
         let mut tests = BTreeMap::<usize, Vec<usize>>::new();
-        for (position, resource) in project.resources.iter().enumerate() {
-            resource
-                .generic
-                .iter()
-                .for_each(|generic| tests.entry(generic.target).or_default().push(position));
+        for (index, resource) in project.resources.iter().enumerate() {
+            if let Some(generic) = &resource.generic {
+                tests.entry(generic.target).or_default().push(index);
+            }
         }
 
         let catalog = project
@@ -160,34 +159,34 @@ impl<'p> ResourceBuilder<'p> {
             .iter()
             .enumerate()
             .partition(|(_, resource)| resource.kind == DbtResourceKind::Test);
-        others
-            .iter()
-            .for_each(|(position, _)| builder.build(*position));
-        for (position, _) in tests {
-            builder.add_reference(position);
-            builder.build(position);
+        for (index, _) in others {
+            builder.build(index);
+        }
+        for (index, _) in tests {
+            builder.add_reference(index);
+            builder.build(index);
         }
 
         builder
     }
 
-    fn build(&mut self, position: usize) {
+    fn build(&mut self, index: usize) {
         let Some(resource) = self
             .project
             .resources
-            .get(position)
-            .filter(|_| !self.states.contains_key(&position))
+            .get(index)
+            .filter(|_| !self.states.contains_key(&index))
         else {
             return;
         };
 
-        self.states.insert(position, BuildState::Started);
+        self.states.insert(index, BuildState::Started);
         self.depth += 1;
-        let built = self.resource(position, resource);
+        let built = self.resource(index, resource);
         self.depth -= 1;
 
         self.states.insert(
-            position,
+            index,
             if matches!(built, Ok(None)) {
                 BuildState::Disabled
             } else {
@@ -197,9 +196,9 @@ impl<'p> ResourceBuilder<'p> {
 
         match built {
             Ok(Some(mut built)) => {
-                self.add_rules(position, &mut built);
-                self.jinja.define(position, built.schema());
-                self.built.insert(position, built);
+                self.add_rules(index, &mut built);
+                self.jinja.define(index, built.schema());
+                self.built.insert(index, built);
             }
             Ok(None) => self.findings.add(
                 FindingEffect::Ignored,
@@ -211,7 +210,7 @@ impl<'p> ResourceBuilder<'p> {
         }
     }
 
-    pub(super) fn changed(
+    pub(super) fn report_change(
         &mut self,
         resource: &DbtResource,
         location: &ProjectLocation,
@@ -225,10 +224,10 @@ impl<'p> ResourceBuilder<'p> {
         );
     }
 
-    /// Removes a setting, and renders it. Those that are left at the end are reported.
-    pub(super) fn take(
+    /// Removes a setting and renders it. Settings that are never taken are reported as ignored.
+    pub(super) fn take_setting(
         &mut self,
-        position: usize,
+        index: usize,
         config: &mut ResourceConfig,
         key: &str,
     ) -> Result<Option<String>, ImportRejection> {
@@ -238,17 +237,17 @@ impl<'p> ResourceBuilder<'p> {
         else {
             return Ok(None);
         };
-        self.text(position, &setting.location, &plain(&setting.value))
+        self.text(index, &setting.location, &plain(&setting.value))
             .map(Some)
     }
 
     pub(super) fn text(
         &mut self,
-        position: usize,
+        index: usize,
         location: &ProjectLocation,
         template: &str,
     ) -> Result<String, ImportRejection> {
-        let (text, effects) = self.jinja.render(position, location, template);
+        let (text, effects) = self.jinja.render(index, location, template);
         let text = text?;
         self.report_values(&effects, |_| location.clone());
         Ok(text)
@@ -259,7 +258,7 @@ impl<'p> ResourceBuilder<'p> {
         effects: &TemplateEffects,
         location: impl Fn(&str) -> ProjectLocation,
     ) {
-        // The macro `generate_surrogate_key` asks for this one, and its value must never change.
+        // The macro `generate_surrogate_key` reads this variable, and its value must never change.
         for name in effects
             .variables
             .iter()
@@ -298,18 +297,18 @@ impl<'p> ResourceBuilder<'p> {
 
     pub(super) fn is_enabled(
         &mut self,
-        position: usize,
+        index: usize,
         config: &mut ResourceConfig,
     ) -> Result<bool, ImportRejection> {
         Ok(self
-            .take(position, config, "enabled")?
+            .take_setting(index, config, "enabled")?
             .is_none_or(|enabled| !enabled.trim().eq_ignore_ascii_case("false")))
     }
 
-    /// `None` if it is disabled.
+    /// Builds a resource. Returns `None` if it is disabled.
     fn resource(
         &mut self,
-        position: usize,
+        index: usize,
         resource: &DbtResource,
     ) -> Result<Option<BuiltResource>, ImportRejection> {
         let mut config = resource.config.clone();
@@ -317,9 +316,9 @@ impl<'p> ResourceBuilder<'p> {
             Some(generic) => generic.code(config.remove("where")),
             None => resource.code.clone(),
         };
-        let (_, effects) = self.jinja.render(position, &resource.location, &code);
+        let (_, effects) = self.jinja.render(index, &resource.location, &code);
         for (key, value) in effects.config {
-            set(&mut config, &key, value, resource.line_with(&key));
+            set(&mut config, &key, value, resource.line_containing(&key));
         }
 
         let tests_disabled = resource.kind == DbtResourceKind::Test
@@ -327,51 +326,47 @@ impl<'p> ResourceBuilder<'p> {
                 .reads
                 .iter()
                 .any(|read| self.states.get(read) == Some(&BuildState::Disabled));
-        if tests_disabled || !self.is_enabled(position, &mut config)? {
+        if tests_disabled || !self.is_enabled(index, &mut config)? {
             return Ok(None);
         }
 
         let mut built = match resource.kind {
-            DbtResourceKind::Seed => self.seed(position, resource, &mut config)?,
-            DbtResourceKind::Source => self.source(position, resource, &mut config)?,
+            DbtResourceKind::Seed => self.seed(index, resource, &mut config)?,
+            DbtResourceKind::Source => self.source(index, resource, &mut config)?,
             _ if resource.location.file.ends_with(".py") => {
                 return Err(ImportRejection::new(
                     &resource.location,
                     "it is written in Python",
                 ));
             }
-            _ => self.query(position, resource, &code)?,
+            _ => self.query(index, resource, &code)?,
         };
         match resource.kind {
-            DbtResourceKind::Model => {
-                self.materialize(position, resource, &mut config, &mut built)?
-            }
-            DbtResourceKind::Snapshot => {
-                self.snapshot(position, resource, &mut config, &mut built)?
-            }
+            DbtResourceKind::Model => self.materialize(index, resource, &mut config, &mut built)?,
+            DbtResourceKind::Snapshot => self.snapshot(index, resource, &mut config, &mut built)?,
             DbtResourceKind::Test => {
-                built.warns = self.test_settings(position, resource, &mut config)?
+                built.warns = self.test_settings(index, resource, &mut config)?
             }
             _ => {}
         }
 
-        self.describe(position, resource, &mut config, &mut built);
-        config
-            .iter()
-            .for_each(|(key, setting)| self.findings.ignore(&setting.location, key));
+        self.describe(index, resource, &mut config, &mut built);
+        for (key, setting) in &config {
+            self.findings.ignore(&setting.location, key);
+        }
         Ok(Some(built))
     }
 
-    /// Renders a template, and first builds the resources that it names. It may fail before that,
-    /// because it needs their columns.
+    /// Renders a template, building the resources that it references. A failed rendering is retried
+    /// once they are built, because the template may need their columns.
     fn render(
         &mut self,
-        position: usize,
+        index: usize,
         resource: &DbtResource,
         code: &str,
     ) -> Result<(String, TemplateEffects), ImportRejection> {
         loop {
-            let (sql, effects) = self.jinja.render(position, &resource.location, code);
+            let (sql, effects) = self.jinja.render(index, &resource.location, code);
             let is_new = effects
                 .reads
                 .iter()
@@ -382,7 +377,7 @@ impl<'p> ResourceBuilder<'p> {
                     continue;
                 };
                 let location =
-                    resource.line_with(other.name.rsplit('.').next().unwrap_or_default());
+                    resource.line_containing(other.name.rsplit('.').next().unwrap_or_default());
                 if self.depth > MAX_DEPTH || self.states.get(read) == Some(&BuildState::Started) {
                     return Err(ImportRejection::new(
                         &location,
@@ -406,11 +401,11 @@ impl<'p> ResourceBuilder<'p> {
 
     fn query(
         &mut self,
-        position: usize,
+        index: usize,
         resource: &DbtResource,
         code: &str,
     ) -> Result<BuiltResource, ImportRejection> {
-        let (sql, effects) = self.render(position, resource, code)?;
+        let (sql, effects) = self.render(index, resource, code)?;
         let project = self.project;
         let ids: BTreeMap<&str, usize> = effects
             .reads
@@ -424,17 +419,25 @@ impl<'p> ResourceBuilder<'p> {
 
         let translation = sql::translate(&sql, project.dialect, &relations);
         let translation = translation.map_err(|remark| {
-            ImportRejection::new(&resource.line_with(&remark.near), remark.reason)
+            ImportRejection::new(&resource.line_containing(&remark.near), remark.reason)
         })?;
 
         for remark in &translation.remarks {
-            self.changed(resource, &resource.line_with(&remark.near), &remark.reason);
+            self.report_change(
+                resource,
+                &resource.line_containing(&remark.near),
+                &remark.reason,
+            );
         }
-        self.report_values(&effects, |name| resource.line_with(name));
+        self.report_values(&effects, |name| resource.line_containing(name));
         if effects.asks_if_incremental {
             let reason = "`is_incremental()` is false, so each run reads all rows; `since=` in a \
                  source reads only new ones";
-            self.changed(resource, &resource.line_with("is_incremental"), reason);
+            self.report_change(
+                resource,
+                &resource.line_containing("is_incremental"),
+                reason,
+            );
         }
 
         for column in translation
@@ -449,12 +452,12 @@ impl<'p> ResourceBuilder<'p> {
                     column.name, column.ty
                 );
                 return Err(ImportRejection::new(
-                    &resource.line_with(&column.name),
+                    &resource.line_containing(&column.name),
                     reason,
                 ));
             }
             if column.name.contains(['(', '.']) {
-                self.changed(
+                self.report_change(
                     resource,
                     &resource.location,
                     &format!("a column without an alias is now called `{}`", column.name),
@@ -476,7 +479,7 @@ impl<'p> ResourceBuilder<'p> {
 
     fn materialize(
         &mut self,
-        position: usize,
+        index: usize,
         resource: &DbtResource,
         config: &mut ResourceConfig,
         built: &mut BuiltResource,
@@ -487,7 +490,7 @@ impl<'p> ResourceBuilder<'p> {
         );
 
         match self
-            .take(position, config, "materialized")?
+            .take_setting(index, config, "materialized")?
             .as_deref()
             .unwrap_or("view")
         {
@@ -503,21 +506,21 @@ impl<'p> ResourceBuilder<'p> {
                 );
             }
             "incremental" => {
-                let strategy = self.take(position, config, "incremental_strategy")?;
+                let strategy = self.take_setting(index, config, "incremental_strategy")?;
                 if config.contains_key("unique_key")
                     && strategy
                         .is_none_or(|strategy| strategy == "merge" || strategy == "delete+insert")
                 {
                     let columns = key(resource, config, built)?;
-                    keep_rows(resource, built, "merge", columns);
-                    self.changed(
+                    make_incremental(resource, built, "merge", columns);
+                    self.report_change(
                         resource,
                         &location,
                         "its rows are merged by `unique_key`; a run fails \
                          if the key is null or occurs twice",
                     );
                 } else {
-                    self.changed(
+                    self.report_change(
                         resource,
                         &location,
                         "each run replaces all rows, so rows that have left its inputs are lost; \
@@ -525,7 +528,7 @@ impl<'p> ResourceBuilder<'p> {
                     );
                 }
             }
-            other => self.changed(
+            other => self.report_change(
                 resource,
                 &location,
                 &format!(
@@ -538,7 +541,7 @@ impl<'p> ResourceBuilder<'p> {
 
     fn snapshot(
         &mut self,
-        position: usize,
+        index: usize,
         resource: &DbtResource,
         config: &mut ResourceConfig,
         built: &mut BuiltResource,
@@ -546,7 +549,7 @@ impl<'p> ResourceBuilder<'p> {
         let reject = |reason: &str| ImportRejection::new(&resource.location, reason);
         let mut columns = key(resource, config, built)?;
         let strategy = self
-            .take(position, config, "strategy")?
+            .take_setting(index, config, "strategy")?
             .filter(|strategy| strategy == "timestamp" || strategy == "check");
         let strategy = strategy
             .ok_or_else(|| reject("only the strategies `timestamp` and `check` can be imported"))?;
@@ -555,7 +558,7 @@ impl<'p> ResourceBuilder<'p> {
             unit: runi_model::types::TimeUnit::Microsecond,
             zone: None,
         };
-        let (start, ty) = match self.take(position, config, "updated_at")? {
+        let (start, ty) = match self.take_setting(index, config, "updated_at")? {
             None if strategy == "check" => ("cast(now() as timestamp)".to_owned(), local),
             name => {
                 let field = name.and_then(|name| built.contract.field(&built.column(&name)?));
@@ -575,9 +578,9 @@ impl<'p> ResourceBuilder<'p> {
             .remove("check_cols")
             .is_none_or(|setting| setting.value != "all")
         {
-            self.changed(
+            self.report_change(
                 resource,
-                &resource.line_with("strategy"),
+                &resource.line_containing("strategy"),
                 "a change of any column makes a new version",
             );
         }
@@ -586,7 +589,7 @@ impl<'p> ResourceBuilder<'p> {
             .filter_map(|key| config.remove(key))
         {
             if setting.value != "ignore" && setting.value != false {
-                self.changed(
+                self.report_change(
                     resource,
                     &setting.location,
                     "a row that is gone stays valid; end it with `delete=` in the sink",
@@ -596,7 +599,7 @@ impl<'p> ResourceBuilder<'p> {
 
         let reason = "its history starts empty; it has `valid_from` and `valid_to`, but not \
              `dbt_scd_id` and `dbt_updated_at`";
-        self.changed(resource, &resource.location, reason);
+        self.report_change(resource, &resource.location, reason);
         built
             .contract
             .fields
@@ -604,14 +607,14 @@ impl<'p> ResourceBuilder<'p> {
         built.valid_from = Some(start);
         columns.push("valid_from".to_owned());
         config.remove("materialized");
-        keep_rows(resource, built, "history", columns);
+        make_incremental(resource, built, "history", columns);
         Ok(())
     }
 
     /// Adds the descriptions and the owner.
     fn describe(
         &mut self,
-        position: usize,
+        index: usize,
         resource: &DbtResource,
         config: &mut ResourceConfig,
         built: &mut BuiltResource,
@@ -621,13 +624,11 @@ impl<'p> ResourceBuilder<'p> {
                 .into_iter()
                 .chain(items(&entry.node, "columns"))
             {
-                let (location, name) = (
-                    ProjectLocation::new(&entry.file, node.line),
-                    text(node, "name").unwrap_or_default(),
-                );
+                let location = ProjectLocation::new(&entry.file, node.line);
+                let name = text(node, "name").unwrap_or_default();
                 let description = self
                     .text(
-                        position,
+                        index,
                         &location,
                         &text(node, "description").unwrap_or_default(),
                     )
@@ -716,7 +717,7 @@ fn key(
 }
 
 /// Makes the output a Delta table with a key.
-fn keep_rows(
+fn make_incremental(
     resource: &DbtResource,
     built: &mut BuiltResource,
     mode: &'static str,

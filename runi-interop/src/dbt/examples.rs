@@ -10,23 +10,23 @@ use crate::document::DocumentNode;
 use crate::text::one_line;
 use runi_lang::syntax::write;
 
-/// The names of the columns with their values. `None` is null.
+/// Column names and values. `None` is null.
 type FixtureRow = Vec<(String, Option<String>)>;
 
 impl ResourceBuilder<'_> {
-    /// The position of the tested model, and the text of the example.
+    /// Converts a unit test. Returns the index of the tested model and the text of the example.
     pub(super) fn example(&self, unit: &YamlEntry) -> Result<(usize, String), ImportRejection> {
         let reject = |reason: &str| ImportRejection::new(&unit.location(), reason);
-        let position =
+        let index =
             text(&unit.node, "model").and_then(|model| self.project.by_name.get(&model).copied());
-        let model = position.and_then(|position| {
+        let model = index.and_then(|index| {
             Some((
-                position,
-                self.project.resources.get(position)?,
-                self.built.get(&position)?,
+                index,
+                self.project.resources.get(index)?,
+                self.built.get(&index)?,
             ))
         });
-        let (position, model, built) = model.ok_or_else(|| reject("its model is not imported"))?;
+        let (index, model, built) = model.ok_or_else(|| reject("its model is not imported"))?;
 
         let is_default = |(name, value): (&str, &DocumentNode)| {
             name == "is_incremental" && value.to_value() == false
@@ -52,11 +52,9 @@ impl ResourceBuilder<'_> {
 
         for given in items(&unit.node, "given") {
             let input = format!("{{{{ {} }}}}", text(given, "input").unwrap_or_default());
-            let (rendered, effects) = self.jinja.render(
-                position,
-                &ProjectLocation::new(&unit.file, given.line),
-                &input,
-            );
+            let (rendered, effects) =
+                self.jinja
+                    .render(index, &ProjectLocation::new(&unit.file, given.line), &input);
             rendered?;
             let source = effects
                 .reads
@@ -78,7 +76,7 @@ impl ResourceBuilder<'_> {
             .get("expect")
             .ok_or_else(|| reject("`expect` is missing"))?;
         Ok((
-            position,
+            index,
             example
                 + &format!(
                     "    become\n    Then {}\n{}",

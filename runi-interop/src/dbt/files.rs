@@ -1,5 +1,5 @@
-//! Reads the files of a project. Its author is not trusted, so no path and no link leads outside
-//! its directory.
+//! Reads the files of a project. Projects are untrusted, so paths and symlinks must not escape the
+//! project directory.
 
 use super::FORMAT;
 use super::report::{DbtFindings, ImportRejection, ProjectLocation};
@@ -75,7 +75,7 @@ impl ProjectFiles {
                 path: path.to_owned(),
             }));
         }
-        // Reading a pipe would never end.
+        // Reading from a pipe could block forever.
         if !real
             .metadata()
             .is_ok_and(|file| file.is_file() && file.len() <= bytes as u64)
@@ -129,9 +129,9 @@ impl ProjectFiles {
         Ok(names)
     }
 
-    /// The paths of all files below a directory, which may be missing. `named` is the line that
-    /// names the directory.
-    pub(super) fn below(
+    /// Lists the files under a directory recursively. A missing directory is empty. `named` is the
+    /// line that references the directory.
+    pub(super) fn list_recursively(
         &self,
         folder: &str,
         named: &ProjectLocation,

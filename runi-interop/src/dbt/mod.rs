@@ -30,13 +30,15 @@ use crate::ImportError;
 use serde::Serialize;
 use std::path::Path;
 
+/// The file that marks the root of a dbt project.
 pub const PROJECT_FILE: &str = "dbt_project.yml";
 
 /// The name of the format in errors.
 const FORMAT: &str = "dbt";
 
-/// The stack of the import, in bytes. Macros, queries and chains of models are walked by recursion.
-const STACK: usize = 512 * 1024 * 1024;
+/// The stack size of the import thread, in bytes. Macros, queries and chains of models are
+/// traversed recursively.
+const STACK_BYTES: usize = 512 * 1024 * 1024;
 
 /// The warehouse for which the SQL of a project is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -56,7 +58,7 @@ impl DbtDialect {
         Self::BigQuery,
     ];
 
-    /// The name of its adapter in dbt.
+    /// The name of the dbt adapter.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -67,17 +69,19 @@ impl DbtDialect {
         }
     }
 
+    /// Finds a dialect by the name of its dbt adapter.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|dialect| dialect.name() == name)
     }
 }
 
+/// Options of [`import`].
 #[derive(Debug, Clone, Default)]
 pub struct DbtImportOptions {
-    /// Without it, the profile in the directory of the project decides.
+    /// The SQL dialect. Defaults to the adapter of the profile in the project directory.
     pub dialect: Option<DbtDialect>,
-    /// Names and values in YAML. They replace the variables of the project.
+    /// Overrides of project variables: names, and values in YAML.
     pub variables: Vec<(String, String)>,
 }
 
@@ -93,7 +97,7 @@ pub fn import(directory: &Path, options: &DbtImportOptions) -> Result<DbtImport,
     };
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new()
-            .stack_size(STACK)
+            .stack_size(STACK_BYTES)
             .spawn_scoped(scope, work);
         let thread = thread.map_err(|error| {
             ImportError::unreadable(FORMAT, format!("cannot start a thread: {error}"), None)

@@ -16,11 +16,11 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-/// The contract for queries that read no table. No resource gets its name.
+/// The contract for queries that read no table. The name is reserved.
 pub(super) const ONE_ROW: &str = "one_row";
 
 /// The settings whose value can be a map.
-const MAPS: &[&str] = &[
+const MAP_SETTINGS: &[&str] = &[
     "column_types",
     "meta",
     "grants",
@@ -57,18 +57,18 @@ impl YamlEntry {
 #[derive(Debug)]
 pub(super) struct DbtResource {
     pub(super) kind: DbtResourceKind,
-    /// Its name in dbt; for a source, `source.table`.
+    /// The name in dbt; for a source, `source.table`.
     pub(super) name: String,
-    /// Its name in the workspace.
+    /// The name in the workspace.
     pub(super) id: String,
-    /// The directories of its files in the workspace, each followed by `/`.
+    /// The subdirectory of the generated files, with a trailing `/` unless it is empty.
     pub(super) folder: String,
     /// Where `code` begins.
     pub(super) location: ProjectLocation,
-    /// The template of its query.
+    /// The Jinja template of the query.
     pub(super) code: String,
     pub(super) config: ResourceConfig,
-    /// The entries that describe it and its columns.
+    /// The YAML entries that describe the resource and its columns.
     pub(super) properties: Vec<YamlEntry>,
     pub(super) generic: Option<GenericTest>,
 }
@@ -78,9 +78,9 @@ impl DbtResource {
         format!("{} `{}`", self.kind, self.name)
     }
 
-    /// The first line with this text, or else the first line of all. Lines of the rendered SQL are
-    /// not those of the template.
-    pub(super) fn line_with(&self, text: &str) -> ProjectLocation {
+    /// The first line that contains `text`, or else the first line. A search is needed because the
+    /// lines of the rendered SQL do not match the template.
+    pub(super) fn line_containing(&self, text: &str) -> ProjectLocation {
         let text = text.to_lowercase();
         let has_text = |line: &str| {
             line.split("--")
@@ -99,7 +99,7 @@ pub(super) struct DbtProject {
     pub(super) dialect: DbtDialect,
     pub(super) library: MacroLibrary,
     pub(super) resources: Vec<DbtResource>,
-    /// The positions of the resources that `ref` and `source` can name.
+    /// The indexes of the resources that `ref` and `source` can reference.
     pub(super) by_name: BTreeMap<String, usize>,
     pub(super) unit_tests: Vec<YamlEntry>,
     /// The files with rows for unit tests, by name.
@@ -239,22 +239,18 @@ impl DbtProject {
                 }
             };
 
-            let (name, location) = (
-                text(&settings, "name").unwrap_or_default(),
-                ProjectLocation::new(&file, 1),
-            );
+            let name = text(&settings, "name").unwrap_or_default();
+            let location = ProjectLocation::new(&file, 1);
             let mut below = |key: &str, default: &str| -> Vec<String> {
                 let paths = paths(&settings, key, default);
                 let files = paths.iter().flat_map(|path| {
                     self.files
-                        .below(&format!("{folder}/{path}"), &location, findings)
+                        .list_recursively(&format!("{folder}/{path}"), &location, findings)
                 });
                 files.filter(|file| file.ends_with(".sql")).collect()
             };
-            let (macros, models) = (
-                below("macro-paths", "macros"),
-                below("model-paths", "models"),
-            );
+            let macros = below("macro-paths", "macros");
+            let models = below("model-paths", "models");
 
             for file in macros {
                 match self.files.text(&file) {
@@ -285,9 +281,9 @@ impl DbtProject {
                 format!("{section}s")
             };
             for root in paths(&self.settings, &key, &default) {
-                for file in self
-                    .files
-                    .below(&root, &location_of(&self.settings, &key), findings)
+                for file in
+                    self.files
+                        .list_recursively(&root, &location_of(&self.settings, &key), findings)
                 {
                     let inner: Vec<String> = file
                         .get(root.len() + 1..)
@@ -324,7 +320,7 @@ impl DbtProject {
         }
     }
 
-    /// `inner` are the parts of the path below the directory of the section.
+    /// Reads one project file. `inner` holds the path components below the section's directory.
     fn read_file(
         &mut self,
         section: &str,
@@ -405,8 +401,8 @@ impl DbtProject {
         Ok(())
     }
 
-    /// Adds a resource with the settings that `dbt_project.yml` has for its directories, and
-    /// returns its position.
+    /// Adds a resource with the settings that it inherits from `dbt_project.yml`, and returns its
+    /// index.
     pub(super) fn add(
         &mut self,
         kind: DbtResourceKind,
@@ -415,7 +411,7 @@ impl DbtProject {
         location: ProjectLocation,
         code: String,
     ) -> Result<usize, ImportRejection> {
-        let position = self.resources.len();
+        let index = self.resources.len();
         if kind != DbtResourceKind::Test {
             if let Some(other) = self
                 .by_name
@@ -427,7 +423,7 @@ impl DbtProject {
                     format!("`{}` defines `{name}`, too", other.location.file),
                 ));
             }
-            self.by_name.insert(name.to_owned(), position);
+            self.by_name.insert(name.to_owned(), index);
         }
 
         let mut config = ResourceConfig::new();
@@ -440,7 +436,7 @@ impl DbtProject {
             while let Some(node) = level {
                 // Without a `+`, most maps are directories.
                 let is_setting = |key: &str, node: &DocumentNode| {
-                    key.starts_with('+') || node.entries().is_none() || MAPS.contains(&key)
+                    key.starts_with('+') || node.entries().is_none() || MAP_SETTINGS.contains(&key)
                 };
                 for (key, node) in
                     entries(node).filter(|(key, node)| is_setting(key, node) && !node.is_null())
@@ -475,10 +471,10 @@ impl DbtProject {
             properties: Vec::new(),
             generic: None,
         });
-        Ok(position)
+        Ok(index)
     }
 
-    /// A name that stays unique as the name of a file, a scenario and a contract.
+    /// Allocates a name that is unique as a file, scenario and contract name.
     fn new_id(&mut self, name: &str) -> String {
         let plain = ascii_name(name).to_lowercase();
         let words: Vec<&str> = plain.split('_').filter(|word| !word.is_empty()).collect();
@@ -500,7 +496,8 @@ impl DbtProject {
 fn profile(files: &ProjectFiles, settings: &DocumentNode) -> Option<(String, DocumentNode)> {
     let profiles = files.yaml("profiles.yml").ok()?;
     let profile = profiles.get(&text(settings, "profile")?)?;
-    let (target, outputs) = (text(profile, "target"), profile.get("outputs")?);
+    let target = text(profile, "target");
+    let outputs = profile.get("outputs")?;
     // The target is often the default of an `env_var`.
     let is_target = |name: &str| {
         target

@@ -9,7 +9,7 @@ use crate::document::DocumentNode;
 use serde_json::Map;
 
 /// The keys of a model, a seed, a snapshot or a table that are read elsewhere.
-const OF_RESOURCES: &[&str] = &[
+const RESOURCE_KEYS: &[&str] = &[
     "name",
     "description",
     "columns",
@@ -20,7 +20,7 @@ const OF_RESOURCES: &[&str] = &[
     "tables",
     "latest_version",
 ];
-const OF_COLUMNS: &[&str] = &[
+const COLUMN_KEYS: &[&str] = &[
     "name",
     "description",
     "data_type",
@@ -29,7 +29,7 @@ const OF_COLUMNS: &[&str] = &[
     "quote",
 ];
 /// The keys of a test that are settings, and not arguments of its macro.
-const OF_TESTS: &[&str] = &[
+const TEST_SETTING_KEYS: &[&str] = &[
     "severity",
     "where",
     "enabled",
@@ -79,14 +79,13 @@ impl DbtProject {
                             entry.location(),
                             format!("select * from {{{{ {relation} }}}}"),
                         );
-                        read = added
-                            .map(|position| self.describe(position, &entry, folders, findings));
+                        read = added.map(|index| self.describe(index, &entry, folders, findings));
                     }
                     ("models", _) if !items(node, "versions").is_empty() => {
                         self.read_versions(&name, &entry, folders, findings)
                     }
                     ("models" | "seeds" | "snapshots", _) => match self.by_name.get(&name) {
-                        Some(position) => self.describe(*position, &entry, folders, findings),
+                        Some(index) => self.describe(*index, &entry, folders, findings),
                         None => findings.add(
                             FindingEffect::Ignored,
                             &entry.location(),
@@ -100,12 +99,12 @@ impl DbtProject {
                         .groups
                         .extend(node.get("owner").map(|owner| (name, owner.clone()))),
                     ("tests" | "data_tests", _) => {
-                        let position = self.resources.iter().position(|test| {
+                        let index = self.resources.iter().position(|test| {
                             test.kind == DbtResourceKind::Test && test.name == name
                         });
-                        position.into_iter().for_each(|position| {
-                            self.describe(position, &entry, folders, findings)
-                        });
+                        if let Some(index) = index {
+                            self.describe(index, &entry, folders, findings);
+                        }
                     }
                     _ => findings.add(
                         FindingEffect::Ignored,
@@ -122,7 +121,7 @@ impl DbtProject {
         }
     }
 
-    /// Each version is a model of its own, and `ref` without a version names the latest one.
+    /// Registers each version as a separate model. An unversioned `ref` resolves to the latest one.
     fn read_versions(
         &mut self,
         name: &str,
@@ -143,19 +142,19 @@ impl DbtProject {
                     .iter()
                     .flatten()
                     .find_map(|file| self.by_name.get(file))
-                    .map(|position| (number, *position)),
+                    .map(|index| (number, *index)),
             );
         }
 
         versions.sort_by(|(a, _), (b, _)| (a.len(), a).cmp(&(b.len(), b)));
         let latest = text(&entry.node, "latest_version")
             .or_else(|| versions.last().map(|(number, _)| number.clone()));
-        for (number, position) in versions {
-            self.by_name.insert(format!("{name}_v{number}"), position);
+        for (number, index) in versions {
+            self.by_name.insert(format!("{name}_v{number}"), index);
             if latest.as_ref() == Some(&number) {
-                self.by_name.insert(name.to_owned(), position);
+                self.by_name.insert(name.to_owned(), index);
             }
-            self.describe(position, entry, folders, findings);
+            self.describe(index, entry, folders, findings);
         }
     }
 
@@ -172,18 +171,16 @@ impl DbtProject {
                 node: node.clone(),
             };
             let name = text(node, "name").unwrap_or_default();
-            let (full_name, identifier) = (
-                format!("{source}.{name}"),
-                text(node, "identifier").unwrap_or(name),
-            );
+            let full_name = format!("{source}.{name}");
+            let identifier = text(node, "identifier").unwrap_or(name);
 
-            let is_seed = |position: &usize| {
+            let is_seed = |index: &usize| {
                 self.resources
-                    .get(*position)
+                    .get(*index)
                     .is_some_and(|resource| resource.kind == DbtResourceKind::Seed)
             };
             let seed = self.by_name.get(&identifier).copied().filter(is_seed);
-            let position = match seed {
+            let index = match seed {
                 Some(seed) => seed,
                 None => self.add(
                     DbtResourceKind::Source,
@@ -195,10 +192,10 @@ impl DbtProject {
             };
 
             if seed.is_none() {
-                self.configure(position, entry);
+                self.configure(index, entry);
             }
-            self.describe(position, &table, folders, findings);
-            let Some(resource) = self.resources.get_mut(position) else {
+            self.describe(index, &table, folders, findings);
+            let Some(resource) = self.resources.get_mut(index) else {
                 continue;
             };
 
@@ -214,7 +211,7 @@ impl DbtProject {
                     &format!("source `{full_name}`"),
                     &reason,
                 );
-                self.by_name.insert(full_name, position);
+                self.by_name.insert(full_name, index);
             } else {
                 resource
                     .config
@@ -236,13 +233,13 @@ impl DbtProject {
         Ok(())
     }
 
-    /// Takes the settings of an entry. Its unknown keys count as settings, so that they are
-    /// reported with these.
-    fn configure(&mut self, position: usize, entry: &YamlEntry) {
-        let Some(resource) = self.resources.get_mut(position) else {
+    /// Applies the settings of an entry. Unknown keys are treated as settings, so that they are
+    /// reported as ignored.
+    fn configure(&mut self, index: usize, entry: &YamlEntry) {
+        let Some(resource) = self.resources.get_mut(index) else {
             return;
         };
-        let others = entries(&entry.node).filter(|(key, _)| !OF_RESOURCES.contains(key));
+        let others = entries(&entry.node).filter(|(key, _)| !RESOURCE_KEYS.contains(key));
         for (key, node) in others.chain(entry.node.get("config").into_iter().flat_map(entries)) {
             set(
                 &mut resource.config,
@@ -255,13 +252,13 @@ impl DbtProject {
 
     fn describe(
         &mut self,
-        position: usize,
+        index: usize,
         entry: &YamlEntry,
         folders: &[String],
         findings: &mut DbtFindings,
     ) {
-        self.configure(position, entry);
-        let Some(resource) = self.resources.get_mut(position) else {
+        self.configure(index, entry);
+        let Some(resource) = self.resources.get_mut(index) else {
             return;
         };
         resource.properties.push(entry.clone());
@@ -270,7 +267,7 @@ impl DbtProject {
         for (key, node) in columns
             .iter()
             .flat_map(entries)
-            .filter(|(key, _)| !OF_COLUMNS.contains(key))
+            .filter(|(key, _)| !COLUMN_KEYS.contains(key))
         {
             findings.ignore(&ProjectLocation::new(&entry.file, node.line), key);
         }
@@ -282,7 +279,7 @@ impl DbtProject {
             for test in items(node, "tests").iter().chain(items(node, "data_tests")) {
                 let location = ProjectLocation::new(&entry.file, test.line);
                 if let Err(rejection) =
-                    self.add_test(position, column.clone(), test, folders, &location)
+                    self.add_test(index, column.clone(), test, folders, &location)
                 {
                     findings.reject("a test", &rejection);
                 }
@@ -311,7 +308,7 @@ impl DbtProject {
 
         let nested = |key: &str| body.get(key).into_iter().flat_map(entries);
         let (settings, given): (Vec<_>, Vec<_>) =
-            entries(body).partition(|(key, _)| OF_TESTS.contains(key));
+            entries(body).partition(|(key, _)| TEST_SETTING_KEYS.contains(key));
         let given = given.into_iter().filter(|(key, _)| {
             !["name", "test_name", "description", "config", "arguments"].contains(key)
         });
@@ -337,14 +334,14 @@ impl DbtProject {
         let title = text(body, "name")
             .unwrap_or_else(|| parts.into_iter().flatten().collect::<Vec<_>>().join("_"));
 
-        let position = self.add(
+        let index = self.add(
             DbtResourceKind::Test,
             &title,
             folders,
             location.clone(),
             String::new(),
         )?;
-        if let Some(resource) = self.resources.get_mut(position) {
+        if let Some(resource) = self.resources.get_mut(index) {
             for (key, node) in settings.into_iter().chain(nested("config")) {
                 set(
                     &mut resource.config,

@@ -1,4 +1,4 @@
-//! The result of an import: files, what they contain, and what they lack.
+//! The result of an import: generated files, imported resources and findings.
 
 use super::DbtDialect;
 use crate::text::one_line;
@@ -6,19 +6,20 @@ use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+/// The workspace generated from a dbt project, and a report on the conversion.
 #[derive(Debug, Clone, Serialize)]
 pub struct DbtImport {
     pub dialect: DbtDialect,
     pub imported: Vec<ImportedResource>,
-    /// Sorted by effect, file and line.
+    /// The findings, sorted by effect, file and line.
     pub findings: Vec<DbtFinding>,
-    /// The texts of the workspace, by path.
+    /// The contents of the workspace files, by path.
     #[serde(skip)]
     pub files: BTreeMap<String, String>,
 }
 
 impl DbtImport {
-    /// Such as `5 models, 1 seed`.
+    /// Counts the imported resources by kind: `5 models, 1 seed`.
     #[must_use]
     pub fn summary(&self) -> String {
         let mut counts = BTreeMap::<DbtResourceKind, usize>::new();
@@ -37,12 +38,13 @@ impl DbtImport {
     }
 }
 
+/// A dbt resource that the workspace contains.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct ImportedResource {
     pub kind: DbtResourceKind,
-    /// Its name in dbt.
+    /// The name in dbt.
     pub name: String,
-    /// The file of the workspace that has it now.
+    /// The workspace file that contains the resource.
     pub path: String,
 }
 
@@ -70,26 +72,28 @@ impl fmt::Display for DbtResourceKind {
     }
 }
 
+/// A difference between the dbt project and the generated workspace.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct DbtFinding {
     pub effect: FindingEffect,
-    /// Relative to the project.
+    /// The path of the file, relative to the project.
     pub file: String,
-    /// From 1.
+    /// The 1-based line number.
     pub line: u32,
-    /// Such as ``model `orders` ``.
+    /// What the finding is about, such as ``model `orders` ``.
     pub subject: String,
     pub reason: String,
 }
 
+/// The impact of a [`DbtFinding`], from least to most severe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FindingEffect {
-    /// A setting or a description that a workspace cannot have.
+    /// A setting or description that has no equivalent in a workspace.
     Ignored,
-    /// It is in the workspace, and may behave differently.
+    /// The item was imported, but may behave differently.
     Changed,
-    /// The workspace lacks rows or checks of the project.
+    /// The item was not imported, so the workspace lacks some of the project's data or tests.
     NotImported,
 }
 
@@ -142,7 +146,7 @@ impl ImportRejection {
     }
 }
 
-/// Each finding is kept once, however many models share its setting.
+/// A set of findings, so that a setting shared by many models is reported once.
 #[derive(Debug, Default)]
 pub(super) struct DbtFindings(pub(super) BTreeSet<DbtFinding>);
 
@@ -193,7 +197,7 @@ impl DbtFindings {
             }
             "tags" => "write a label such as `@nightly` above the scenario",
             "versions" => {
-                "each version is a model of its own; the columns and settings of single versions \
+                "each version is a separate model; the columns and settings of single versions \
                  are not read"
             }
             "constraints" => "add the rules to the contract",

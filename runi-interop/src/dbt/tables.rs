@@ -34,13 +34,13 @@ pub(super) fn read_csv(
             .unwrap_or(1);
         ImportRejection::new(
             &location.below(line.saturating_sub(1)),
-            "the row has another number of cells than the header",
+            "the row has a different number of cells than the header",
         )
     })
 }
 
-/// For dbt, `2.0` is a whole number.
-fn without_zeros(cell: &str) -> &str {
+/// Strips a zero fraction, because dbt treats `2.0` as an integer.
+fn strip_zero_fraction(cell: &str) -> &str {
     cell.split_once('.')
         .filter(|(_, fraction)| fraction.bytes().all(|digit| digit == b'0'))
         .map_or(cell, |(whole, _)| whole)
@@ -54,7 +54,7 @@ fn infer<'c>(cells: impl Iterator<Item = &'c str> + Clone) -> DataType {
             NaiveDateTime::parse_from_str(cell.trim_end_matches('Z'), "%Y-%m-%dT%H:%M:%S%.f")
                 .is_ok()
         });
-    if all(|cell| without_zeros(cell).parse::<i64>().is_ok()) {
+    if all(|cell| strip_zero_fraction(cell).parse::<i64>().is_ok()) {
         DataType::Int64
     } else if all(|cell| cell.parse::<f64>().is_ok_and(f64::is_finite)) {
         DataType::Float64
@@ -100,24 +100,24 @@ impl ResourceBuilder<'_> {
 
     pub(super) fn seed(
         &mut self,
-        position: usize,
+        index: usize,
         resource: &DbtResource,
         config: &mut ResourceConfig,
     ) -> Result<BuiltResource, ImportRejection> {
-        self.csv(position, resource, config, &resource.location.file)
+        self.csv(index, resource, config, &resource.location.file)
     }
 
     /// Copies a CSV file, with the names and the nulls that the table would have in the warehouse.
     fn csv(
         &mut self,
-        position: usize,
+        index: usize,
         resource: &DbtResource,
         config: &mut ResourceConfig,
         file: &str,
     ) -> Result<BuiltResource, ImportRejection> {
         let location = ProjectLocation::new(file, 1);
         let delimiter = self
-            .take(position, config, "delimiter")?
+            .take_setting(index, config, "delimiter")?
             .and_then(|text| text.bytes().next())
             .unwrap_or(b',');
         let records = read_csv(
@@ -142,7 +142,7 @@ impl ResourceBuilder<'_> {
             });
             let ty = match types.find(|(column, ..)| column.eq_ignore_ascii_case(name)) {
                 Some((_, ty, location)) => {
-                    let ty = self.text(position, location, &plain(ty))?;
+                    let ty = self.text(index, location, &plain(ty))?;
                     self.known_type(name, &ty, location)?
                 }
                 None => {
@@ -155,7 +155,7 @@ impl ResourceBuilder<'_> {
                         && cells
                             .all(|cell| chrono::DateTime::parse_from_rfc3339(cell.trim()).is_ok())
                     {
-                        self.changed(
+                        self.report_change(
                             resource,
                             &location,
                             &format!(
@@ -176,23 +176,23 @@ impl ResourceBuilder<'_> {
         }
 
         if header.iter().any(|name| name != name.to_lowercase()) {
-            self.changed(
+            self.report_change(
                 resource,
                 &location,
                 "the names of its columns are now in lower case",
             );
         }
 
-        // DuckDB reads the file itself, and keeps the text `null`.
-        let keeps_texts = self.project.dialect == DbtDialect::DuckDb;
+        // DuckDB reads the file itself, and preserves the string `null`.
+        let keeps_null_string = self.project.dialect == DbtDialect::DuckDb;
         let mut csv = csv_line(schema.names());
         for row in rows {
             csv += &csv_line(row.iter().zip(&schema.columns).map(
                 |(cell, column)| match column.ty {
-                    DataType::String if keeps_texts || !is_null(cell) => cell,
+                    DataType::String if keeps_null_string || !is_null(cell) => cell,
                     _ if is_null(cell) => "",
                     DataType::Timestamp { zone: None, .. } => cell.trim().trim_end_matches('Z'),
-                    DataType::Int64 => without_zeros(cell.trim()),
+                    DataType::Int64 => strip_zero_fraction(cell.trim()),
                     _ => cell.trim(),
                 },
             ));
@@ -206,12 +206,12 @@ impl ResourceBuilder<'_> {
 
     pub(super) fn source(
         &mut self,
-        position: usize,
+        index: usize,
         resource: &DbtResource,
         config: &mut ResourceConfig,
     ) -> Result<BuiltResource, ImportRejection> {
         let table = self
-            .take(position, config, "identifier")?
+            .take_setting(index, config, "identifier")?
             .unwrap_or_default();
         let meta = config
             .get_mut("meta")
@@ -227,25 +227,27 @@ impl ResourceBuilder<'_> {
                 .replace("{name}", &table)
                 .replace("{identifier}", &table)
         }) {
-            // An address can contain a password, so it must not get into a message.
+            // A URL can contain a password, so it must not appear in a message.
             if !file.ends_with(".csv") || file.contains("://") {
                 return Err(ImportRejection::new(
                     &resource.location,
                     "its `external_location` is not the path of a CSV file in the project",
                 ));
             }
-            self.changed(
+            self.report_change(
                 resource,
                 &resource.location,
                 "scenarios read a copy of its file in `data/`",
             );
             return self
-                .csv(position, resource, config, &file)
+                .csv(index, resource, config, &file)
                 .map_err(|rejection| ImportRejection::new(&resource.location, rejection.reason));
         }
 
         let mut built = BuiltResource::new(resource, &self.declared_columns(resource)?);
-        let schema = self.take(position, config, "schema")?.unwrap_or_default();
+        let schema = self
+            .take_setting(index, config, "schema")?
+            .unwrap_or_default();
         let quoted = |text: &str| {
             write::text(text).ok_or_else(|| {
                 ImportRejection::new(&resource.location, "its name contains a line break")
@@ -277,9 +279,9 @@ impl ResourceBuilder<'_> {
             }
         };
 
-        self.changed(resource, &resource.location, &reason);
+        self.report_change(resource, &resource.location, &reason);
         built.location = data_location;
-        // Whole numbers of all sizes are read as `int64`.
+        // Integers of all sizes are read as `int64`.
         built.contract.drift.retyped = OnFail::Warn;
         Ok(built)
     }
@@ -330,7 +332,7 @@ impl ResourceBuilder<'_> {
             return Err(unknown());
         }
         if !is_complete {
-            self.changed(
+            self.report_change(
                 resource,
                 &resource.location,
                 "it has only the columns that are listed here, also for `select *`",

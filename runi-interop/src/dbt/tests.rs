@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 pub(super) struct GenericTest {
     /// Such as `unique` or `dbt_utils.accepted_range`.
     pub(super) name: String,
-    /// The position of the tested resource.
+    /// The index of the tested resource.
     pub(super) target: usize,
     pub(super) column: Option<String>,
     pub(super) arguments: Map<String, Value>,
@@ -55,7 +55,7 @@ impl GenericTest {
     }
 }
 
-/// An argument as Jinja. Texts such as `ref('orders')` are calls.
+/// Converts an argument to a Jinja expression. Strings such as `ref('orders')` are calls.
 fn expression(value: &Value) -> String {
     match value {
         Value::Null => "none".to_owned(),
@@ -177,18 +177,18 @@ impl<'p> ResourceBuilder<'p> {
     /// Whether the test only warns.
     fn warns(
         &mut self,
-        position: usize,
+        index: usize,
         config: &mut ResourceConfig,
     ) -> Result<bool, ImportRejection> {
         Ok(self
-            .take(position, config, "severity")?
+            .take_setting(index, config, "severity")?
             .is_some_and(|severity| severity.trim().eq_ignore_ascii_case("warn")))
     }
 
     /// Reads the settings of a test that becomes a scenario, and returns whether it only warns.
     pub(super) fn test_settings(
         &mut self,
-        position: usize,
+        index: usize,
         test: &DbtResource,
         config: &mut ResourceConfig,
     ) -> Result<bool, ImportRejection> {
@@ -196,37 +196,40 @@ impl<'p> ResourceBuilder<'p> {
             .into_iter()
             .filter_map(|key| config.remove_entry(key))
         {
-            self.changed(
+            self.report_change(
                 test,
                 &setting.location,
                 &format!("one row is enough for the test to fail, whatever `{key}` says"),
             );
         }
-        let warns = self.warns(position, config)?;
+        let warns = self.warns(index, config)?;
         if !warns {
-            self.changed(test, &test.location, "it is a scenario of its own; if it fails, the models that read the tested one may run anyway");
+            self.report_change(
+                test,
+                &test.location,
+                "it is a scenario of its own; if it fails, the models that read \
+                 the tested one may run anyway",
+            );
         }
         Ok(warns)
     }
 
     /// The test, its column and its policy, if its settings allow a rule.
-    fn candidate(
+    fn rule_candidate(
         &mut self,
-        position: usize,
+        index: usize,
         tested: &BuiltResource,
     ) -> Option<(&'p GenericTest, String, Option<OnFail>)> {
         let test = self
             .project
             .resources
-            .get(position)
-            .filter(|_| !self.states.contains_key(&position))?;
-        let (generic, mut config) = (test.generic.as_ref()?, test.config.clone());
-        let is_plain = self.is_enabled(position, &mut config).ok()?
+            .get(index)
+            .filter(|_| !self.states.contains_key(&index))?;
+        let generic = test.generic.as_ref()?;
+        let mut config = test.config.clone();
+        let is_plain = self.is_enabled(index, &mut config).ok()?
             && !self.jinja.is_overridden(&format!("test_{}", generic.name));
-        let on_fail = self
-            .warns(position, &mut config)
-            .ok()?
-            .then_some(OnFail::Warn);
+        let on_fail = self.warns(index, &mut config).ok()?.then_some(OnFail::Warn);
 
         let changes_result = ["where", "error_if", "warn_if", "fail_calc"]
             .iter()
@@ -236,16 +239,17 @@ impl<'p> ResourceBuilder<'p> {
             return None;
         }
 
-        config
-            .iter()
-            .for_each(|(key, setting)| self.findings.ignore(&setting.location, key));
+        for (key, setting) in &config {
+            self.findings.ignore(&setting.location, key);
+        }
         Some((generic, tested.column(generic.column.as_ref()?)?, on_fail))
     }
 
     fn accept_rule(&mut self, test: usize, tested: &mut BuiltResource) {
         tested.rules.push(test);
         self.states.insert(test, BuildState::Done);
-        let reason = "they are rules with `@on_fail(fail)`: a run that breaks one writes nothing, while dbt tests the table after writing it";
+        let reason = "they are rules with `@on_fail(fail)`: a run that breaks one writes nothing, \
+                      while dbt tests the table after writing it";
         self.findings.add(
             FindingEffect::Changed,
             &super::report::ProjectLocation::new(super::PROJECT_FILE, 1),
@@ -255,9 +259,9 @@ impl<'p> ResourceBuilder<'p> {
     }
 
     /// Adds the tests that concern only the rows of this resource.
-    pub(super) fn add_rules(&mut self, position: usize, built: &mut BuiltResource) {
-        for test in self.tests.remove(&position).unwrap_or_default() {
-            let Some((generic, column, on_fail)) = self.candidate(test, built) else {
+    pub(super) fn add_rules(&mut self, index: usize, built: &mut BuiltResource) {
+        for test in self.tests.remove(&index).unwrap_or_default() {
+            let Some((generic, column, on_fail)) = self.rule_candidate(test, built) else {
                 continue;
             };
             let mut contract = built.contract.clone();
@@ -298,7 +302,7 @@ impl<'p> ResourceBuilder<'p> {
         test: usize,
         child: &BuiltResource,
     ) -> Option<(usize, String, ForeignKey)> {
-        let (generic, column, on_fail) = self.candidate(test, child)?;
+        let (generic, column, on_fail) = self.rule_candidate(test, child)?;
         let tested = self.project.resources.get(generic.target)?;
         // Unit tests do not have rows for the other table.
         let has_unit_tests = self
@@ -308,13 +312,13 @@ impl<'p> ResourceBuilder<'p> {
             .any(|unit| text(&unit.node, "model").as_ref() == Some(&tested.name));
 
         let to = format!("{{{{ {} }}}}", expression(generic.arguments.get("to")?));
-        let position = *self
+        let index = *self
             .jinja
             .render(test, &tested.location, &to)
             .1
             .reads
             .first()?;
-        let parent = self.built.get(&position)?;
+        let parent = self.built.get(&index)?;
         let target = parent.column(generic.arguments.get("field")?.as_str()?)?;
 
         let fits = child.contract.field(&column)?.ty == parent.contract.field(&target)?.ty
@@ -322,14 +326,14 @@ impl<'p> ResourceBuilder<'p> {
         if !fits
             || has_unit_tests
             || tested.kind == DbtResourceKind::Source
-            || self.upstream(position).contains(&generic.target)
+            || self.upstream(index).contains(&generic.target)
         {
             return None;
         }
 
-        let view = format!("{}_keys", self.project.resources.get(position)?.id);
+        let view = format!("{}_keys", self.project.resources.get(index)?.id);
         Some((
-            position,
+            index,
             view,
             ForeignKey {
                 column,
@@ -340,9 +344,10 @@ impl<'p> ResourceBuilder<'p> {
         ))
     }
 
-    /// All resources whose scenarios run before that of this one.
-    fn upstream(&self, position: usize) -> BTreeSet<usize> {
-        let (mut found, mut open) = (BTreeSet::new(), vec![position]);
+    /// The transitive upstream dependencies of a resource.
+    fn upstream(&self, index: usize) -> BTreeSet<usize> {
+        let mut found = BTreeSet::new();
+        let mut open = vec![index];
         while let Some(next) = open.pop() {
             open.extend(
                 self.built

@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 type GeneratedFiles = BTreeMap<String, String>;
 
-/// The unit tests of each model, with the texts of their examples.
+/// The unit tests of each model, each with its generated example.
 type ExamplesByModel<'p> = BTreeMap<usize, Vec<(&'p YamlEntry, String)>>;
 
 fn contract_path(resource: &DbtResource) -> String {
@@ -57,19 +57,19 @@ pub(super) fn write(mut builder: ResourceBuilder<'_>) -> Result<DbtImport, Impor
         if rejected.is_empty() {
             break files;
         }
-        for (position, reason) in rejected {
-            builder.leave_out(position, &reason, &mut examples);
+        for (index, reason) in rejected {
+            builder.drop_resource(index, &reason, &mut examples);
         }
     };
 
     let mut imported = Vec::new();
-    for (position, resource, built) in builder.all() {
+    for (index, resource, built) in builder.all() {
         let path = if resource.kind == DbtResourceKind::Source {
             contract_path(resource)
         } else {
             feature_path(resource)
         };
-        let units = examples.get(&position).into_iter().flatten();
+        let units = examples.get(&index).into_iter().flatten();
         imported.push(ImportedResource {
             kind: resource.kind,
             name: resource.name.clone(),
@@ -119,28 +119,26 @@ pub(super) fn write(mut builder: ResourceBuilder<'_>) -> Result<DbtImport, Impor
 
 impl ResourceBuilder<'_> {
     fn all(&self) -> impl Iterator<Item = (usize, &DbtResource, &BuiltResource)> {
-        self.built.iter().filter_map(|(position, built)| {
-            Some((*position, self.project.resources.get(*position)?, built))
-        })
+        self.built
+            .iter()
+            .filter_map(|(index, built)| Some((*index, self.project.resources.get(*index)?, built)))
     }
 
     /// The files that the compiler reads, and the resources whose contracts cannot be written.
     fn files(&self, examples: &ExamplesByModel<'_>) -> (GeneratedFiles, BTreeMap<usize, String>) {
-        let (mut files, mut rejected) = (
-            GeneratedFiles::from([(MANIFEST.to_owned(), self.manifest())]),
-            BTreeMap::new(),
-        );
-        for (position, resource, built) in self.all() {
+        let mut files = GeneratedFiles::from([(MANIFEST.to_owned(), self.manifest())]);
+        let mut rejected = BTreeMap::new();
+        for (index, resource, built) in self.all() {
             if resource.kind != DbtResourceKind::Test {
                 match write::contract(&built.contract) {
                     Ok(text) => files.insert(contract_path(resource), text),
-                    Err(error) => rejected.insert(position, error.to_string()),
+                    Err(error) => rejected.insert(index, error.to_string()),
                 };
             }
 
             if built.sql.is_some() || built.csv.is_some() {
                 let examples: String = examples
-                    .get(&position)
+                    .get(&index)
                     .into_iter()
                     .flatten()
                     .map(|(_, example)| example.as_str())
@@ -154,7 +152,9 @@ impl ResourceBuilder<'_> {
                 );
             }
             if built.sql.is_some() && built.inputs.is_empty() {
-                let contract = "Contract: OneRow\n  \"\"\"A scenario needs a source, even if its query reads none.\"\"\"\n\n  id  int64\n";
+                let contract = "Contract: OneRow\n  \
+                     \"\"\"A scenario needs a source, even if its query reads none.\"\"\"\n\n  \
+                     id  int64\n";
                 files.insert(format!("contracts/{ONE_ROW}.contract"), contract.to_owned());
                 files.insert(format!("data/{ONE_ROW}.csv"), "id\n1\n".to_owned());
             }
@@ -180,14 +180,14 @@ impl ResourceBuilder<'_> {
             .check(|| DataFusionEngine::shared().clone())
             .map_err(|error| failed(error.to_string()))?;
 
-        let paths = self.all().flat_map(|(position, resource, _)| {
+        let paths = self.all().flat_map(|(index, resource, _)| {
             [
-                (contract_path(resource), position),
-                (feature_path(resource), position),
+                (contract_path(resource), index),
+                (feature_path(resource), index),
             ]
         });
-        let (owners, mut rejected): (BTreeMap<String, usize>, _) =
-            (paths.collect(), BTreeMap::new());
+        let owners: BTreeMap<String, usize> = paths.collect();
+        let mut rejected = BTreeMap::new();
         // Data is not among the files.
         for error in report
             .diagnostics
@@ -208,28 +208,23 @@ impl ResourceBuilder<'_> {
         Ok(rejected)
     }
 
-    /// Leaves out the examples of a resource. If it has none, leaves out the resource and all that
-    /// need it.
-    fn leave_out(&mut self, position: usize, reason: &str, examples: &mut ExamplesByModel<'_>) {
-        let had_examples = examples.contains_key(&position);
-        let mut open = vec![(position, reason.to_owned())];
-        while let Some((position, reason)) = open.pop() {
-            for (unit, _) in examples.remove(&position).unwrap_or_default() {
+    /// Drops the examples of a resource. If it has none, drops the resource and everything
+    /// downstream of it.
+    fn drop_resource(&mut self, index: usize, reason: &str, examples: &mut ExamplesByModel<'_>) {
+        let had_examples = examples.contains_key(&index);
+        let mut open = vec![(index, reason.to_owned())];
+        while let Some((index, reason)) = open.pop() {
+            for (unit, _) in examples.remove(&index).unwrap_or_default() {
                 self.findings.reject(
                     &unit_subject(unit),
                     &ImportRejection::new(&unit.location(), &reason),
                 );
             }
 
-            let Some(resource) = self
-                .project
-                .resources
-                .get(position)
-                .filter(|_| !had_examples)
-            else {
+            let Some(resource) = self.project.resources.get(index).filter(|_| !had_examples) else {
                 return;
             };
-            let Some(built) = self.built.remove(&position) else {
+            let Some(built) = self.built.remove(&index) else {
                 continue;
             };
 
@@ -252,7 +247,7 @@ impl ResourceBuilder<'_> {
             open.extend(
                 self.built
                     .iter()
-                    .filter(|(_, other)| other.inputs.contains_key(&position))
+                    .filter(|(_, other)| other.inputs.contains_key(&index))
                     .map(|(other, _)| (*other, reason.clone())),
             );
         }
@@ -286,7 +281,9 @@ impl ResourceBuilder<'_> {
             .values()
             .any(|built| !built.contract.references.is_empty())
         {
-            manifest += "\n[lints]\nreference-unchecked = \"allow\" # the scenario that writes a table checks its references\n";
+            manifest += "\n[lints]\n\
+                 reference-unchecked = \"allow\" # the scenario that writes a table checks its \
+                 references\n";
         }
 
         manifest
@@ -364,7 +361,7 @@ impl ResourceBuilder<'_> {
             );
         }
 
-        // The compiler wants a proof for each required column.
+        // The compiler requires proof that each required column is non-null.
         let is_proven = |name: &String| {
             built.sql.is_none() || built.valid_from.is_none() && built.never_null.contains(name)
         };

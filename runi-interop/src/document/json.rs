@@ -15,7 +15,7 @@ pub(super) fn read(format: &'static str, text: &str) -> Result<DocumentNode, Imp
         nodes: 0,
     };
     let node = parser.value(0)?;
-    parser.blanks();
+    parser.skip_whitespace();
     if parser.peek().is_some() {
         return Err(parser.invalid(format!(
             "unexpected {} after the end of the document",
@@ -42,7 +42,7 @@ impl<'t> JsonParser<'t> {
         self.text.as_bytes().get(self.pos).copied()
     }
 
-    fn blanks(&mut self) {
+    fn skip_whitespace(&mut self) {
         while let Some(byte @ (b' ' | b'\t' | b'\n' | b'\r')) = self.peek() {
             self.line += u32::from(byte == b'\n');
             self.pos += 1;
@@ -91,7 +91,7 @@ impl<'t> JsonParser<'t> {
             ));
         }
 
-        self.blanks();
+        self.skip_whitespace();
         let line = self.line;
         let kind = match self.peek() {
             Some(b'{') => self.object(depth)?,
@@ -121,14 +121,14 @@ impl<'t> JsonParser<'t> {
         self.pos += 1;
         let mut items = Vec::new();
         let mut seen = HashSet::new();
-        self.blanks();
+        self.skip_whitespace();
         if self.peek() == Some(b'}') {
             self.pos += 1;
             return Ok(DocumentValue::Map(ObjectEntries::default()));
         }
 
         loop {
-            self.blanks();
+            self.skip_whitespace();
             if self.peek() != Some(b'"') {
                 return Err(self.invalid(format!(
                     "expected a key in double quotes, found {}",
@@ -140,11 +140,11 @@ impl<'t> JsonParser<'t> {
                 return Err(self.invalid(format!("duplicate key `{key}`")));
             }
 
-            self.blanks();
+            self.skip_whitespace();
             self.expect(b':', "`:`")?;
             items.push((key, self.value(depth + 1)?));
 
-            self.blanks();
+            self.skip_whitespace();
             if self.peek() == Some(b'}') {
                 self.pos += 1;
                 return Ok(DocumentValue::Map(ObjectEntries::new(items)));
@@ -156,14 +156,14 @@ impl<'t> JsonParser<'t> {
     fn array(&mut self, depth: usize) -> Result<DocumentValue, ImportError> {
         self.pos += 1;
         let mut items = Vec::new();
-        self.blanks();
+        self.skip_whitespace();
         if self.peek() == Some(b']') {
             self.pos += 1;
             return Ok(DocumentValue::List(items));
         }
         loop {
             items.push(self.value(depth + 1)?);
-            self.blanks();
+            self.skip_whitespace();
             if self.peek() == Some(b']') {
                 self.pos += 1;
                 return Ok(DocumentValue::List(items));

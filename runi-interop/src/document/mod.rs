@@ -14,7 +14,7 @@ use crate::error::ImportError;
 use serde_json::{Map, Value};
 use std::collections::HashMap;
 
-/// The largest document that is read, in bytes.
+/// The maximum size of a document, in bytes.
 pub(crate) const MAX_BYTES: usize = 16 * 1024 * 1024;
 
 const MAX_DEPTH: usize = 128;
@@ -23,9 +23,9 @@ const MAX_DEPTH: usize = 128;
 const MAX_NODES: usize = 1_000_000;
 
 /// Objects with at least this many keys have an index.
-const INDEXED: usize = 16;
+const MIN_INDEXED_KEYS: usize = 16;
 
-/// A value, and the line on which it begins, from 1. The line is 0 if the value was not parsed from
+/// A value and the 1-based line on which it starts. The line is 0 if the value was not parsed from
 /// text.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct DocumentNode {
@@ -54,13 +54,16 @@ pub(crate) struct ObjectEntries {
 
 impl ObjectEntries {
     pub(crate) fn new(items: Vec<(String, DocumentNode)>) -> Self {
-        let indexed = items.iter().enumerate().filter(|_| items.len() >= INDEXED);
+        let indexed = items
+            .iter()
+            .enumerate()
+            .filter(|_| items.len() >= MIN_INDEXED_KEYS);
         let index = indexed.map(|(i, (key, _))| (key.clone(), i)).collect();
         Self { items, index }
     }
 
     pub(crate) fn get(&self, key: &str) -> Option<&DocumentNode> {
-        if self.items.len() >= INDEXED {
+        if self.items.len() >= MIN_INDEXED_KEYS {
             return self
                 .index
                 .get(key)
@@ -231,13 +234,18 @@ mod tests {
     proptest! {
         #[test]
         fn json_is_parsed_like_serde(value in value(), pretty in any::<bool>()) {
-            let text = if pretty { serde_json::to_string_pretty(&value) } else { serde_json::to_string(&value) }.unwrap();
+            let text = if pretty {
+                serde_json::to_string_pretty(&value).unwrap()
+            } else {
+                serde_json::to_string(&value).unwrap()
+            };
             prop_assert_eq!(DocumentNode::json("JSON", &text).unwrap().to_value(), value);
         }
 
         #[test]
         fn invalid_json_is_rejected(text in r#"[\[\]{}",:0-9eE+\-. tfn\\u]{0,12}"#) {
-            prop_assert_eq!(DocumentNode::json("JSON", &text).is_ok(), serde_json::from_str::<Value>(&text).is_ok(), "{}", text);
+            let is_valid = serde_json::from_str::<Value>(&text).is_ok();
+            prop_assert_eq!(DocumentNode::json("JSON", &text).is_ok(), is_valid, "{}", text);
         }
 
         #[test]

@@ -17,7 +17,7 @@ struct DocumentProblem {
 }
 
 /// The maximum number of problems that are reported at once.
-const SHOWN: usize = 100;
+const MAX_PROBLEMS: usize = 100;
 
 /// Collects the problems and losses of a document.
 #[derive(Default)]
@@ -57,8 +57,8 @@ impl DocumentReader {
         });
     }
 
-    /// Returns the contracts, or all problems as errors. `name` and `text` are those of the
-    /// document.
+    /// Returns the contracts, or all problems as errors. `name` and `text` are the document's path
+    /// and contents.
     pub(crate) fn finish(
         mut self,
         name: &str,
@@ -86,7 +86,7 @@ impl DocumentReader {
         let diagnostics: Vec<Diagnostic> = self
             .problems
             .into_iter()
-            .take(SHOWN)
+            .take(MAX_PROBLEMS)
             .map(diagnostic)
             .collect();
         Err(ImportError::Source { diagnostics })

@@ -9,14 +9,13 @@ use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_saphyr::Spanned;
 use std::fmt;
 
-/// The stack of the parser's thread, in bytes. The parser needs much of it for each level of
-/// nesting.
-const STACK: usize = 64 * 1024 * 1024;
+/// The stack size of the parser thread, in bytes. Each level of nesting uses a large frame.
+const STACK_BYTES: usize = 64 * 1024 * 1024;
 
 pub(super) fn read(format: &'static str, text: &str) -> Result<DocumentNode, ImportError> {
     std::thread::scope(|scope| {
         let reader = std::thread::Builder::new()
-            .stack_size(STACK)
+            .stack_size(STACK_BYTES)
             .spawn_scoped(scope, || parse(format, text));
         let done = reader.map_err(|error| {
             ImportError::unreadable(
@@ -99,10 +98,8 @@ fn node(raw: Spanned<RawYaml>, text: &str) -> DocumentNode {
 
 /// The digits of a number as written in the text; `None` if they are not a valid JSON number.
 fn written(span: serde_saphyr::Span, text: &str) -> Option<String> {
-    let (start, len) = (
-        usize::try_from(span.byte_offset()?).ok()?,
-        usize::try_from(span.byte_len()?).ok()?,
-    );
+    let start = usize::try_from(span.byte_offset()?).ok()?;
+    let len = usize::try_from(span.byte_len()?).ok()?;
     let digits = text.get(start..start.checked_add(len)?)?.trim();
     serde_json::from_str::<serde_json::Number>(digits)
         .is_ok()

@@ -104,7 +104,12 @@ fn field_json(field: &ArrowField) -> Value {
         ArrowType::Struct(fields) => fields.iter().map(|field| field_json(field)).collect(),
         _ => Vec::new(),
     };
-    let mut json = json!({ "name": field.name(), "nullable": field.is_nullable(), "type": type_json(field.data_type()), "children": children });
+    let mut json = json!({
+        "name": field.name(),
+        "nullable": field.is_nullable(),
+        "type": type_json(field.data_type()),
+        "children": children,
+    });
     if !field.metadata().is_empty() {
         json["metadata"] = metadata_json(field.metadata());
     }

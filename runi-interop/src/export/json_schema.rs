@@ -1,8 +1,8 @@
 //! Exports contracts as JSON Schema (draft 2020-12), one document for each contract.
 //!
 //! The document is first written without extensions and read back. Every part of the contract that
-//! did not come back is then added as a keyword `x-runi-…`, which validators ignore. So nothing is
-//! lost when the document is imported again.
+//! did not round-trip is then added as an `x-runi-…` keyword, which validators ignore, so the
+//! export is lossless.
 //!
 //! See the [JSON Schema specification](https://json-schema.org/specification).
 
@@ -80,8 +80,8 @@ fn unchecked_parts(contract: &Contract) -> Vec<ConversionLoss> {
     losses
 }
 
-/// Writes the document twice: the second one has the parts that an import of the first one does not
-/// return.
+/// Builds the document in two passes: the second adds the parts that did not round-trip in the
+/// first.
 fn document(contract: &Contract) -> Value {
     let standard = document_with(contract, &[], Map::new());
     let reimported = import_exported(&standard)
@@ -207,7 +207,7 @@ fn property(
     schema
 }
 
-/// The keywords for the length, the pattern and the format of a text. ODCS has the same ones.
+/// The keywords for the length, the pattern and the format of a string. ODCS has the same ones.
 pub(super) fn text_keywords(field: &Field) -> Map<String, Value> {
     let mut keywords = Map::new();
     let mut set = |key: &str, value: Option<Value>| {

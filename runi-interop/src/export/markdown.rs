@@ -1,4 +1,4 @@
-//! Exports contracts as Markdown pages for people.
+//! Exports contracts as Markdown documentation.
 
 use super::ExportedText;
 use runi_model::contract::{
@@ -32,7 +32,11 @@ pub(super) fn export(contract: &Contract) -> ExportedText {
         }
     }
 
-    page.push_str("\n## Fields\n\n| Field | Type | Constraints | Privacy | Description |\n|---|---|---|---|---|\n");
+    page.push_str(
+        "\n## Fields\n\n\
+         | Field | Type | Constraints | Privacy | Description |\n\
+         |---|---|---|---|---|\n",
+    );
     for field in &contract.fields {
         let row = [
             code(&field.name),
@@ -365,11 +369,9 @@ fn changes(contract: &Contract) -> Vec<String> {
             .as_ref()
             .map(|on| format!(" on {}", code(on)))
             .unwrap_or_default();
-        let (rule, because, by) = (
-            escape(&accept.rule),
-            escape(&accept.because),
-            escape(&accept.by),
-        );
+        let rule = escape(&accept.rule);
+        let because = escape(&accept.because);
+        let by = escape(&accept.by);
         out.push(format!(
             "the break of {rule}{on} is accepted until {}: {because} ({by})",
             accept.until

@@ -14,6 +14,7 @@ use crate::{ConversionLoss, ExportError};
 use runi_model::contract::Contract;
 use serde::Serialize;
 
+/// A format that contracts can be exported to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ExportFormat {
     /// [Open Data Contract Standard](https://bitol-io.github.io/open-data-contract-standard/).
@@ -28,6 +29,7 @@ pub enum ExportFormat {
     Sql,
     /// An Arrow schema, as JSON with its metadata.
     Arrow,
+    /// A documentation page in GitHub Flavored Markdown.
     Markdown,
 }
 
@@ -58,12 +60,14 @@ impl ExportFormat {
     }
 }
 
+/// Options of [`export`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ExportOptions {
     /// The SQL dialect: `postgres`, `snowflake`, `bigquery`, …; `generic` by default.
     pub dialect: Option<String>,
 }
 
+/// A file that [`export`] has generated.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct ExportedFile {
     /// The relative path, with `/`: `trade.avsc`.
@@ -71,9 +75,10 @@ pub struct ExportedFile {
     pub text: String,
 }
 
+/// The result of [`export`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ExportedContracts {
-    /// In the order of the contracts.
+    /// The files, in the order of the contracts.
     pub files: Vec<ExportedFile>,
     /// What the format could not express.
     pub losses: Vec<ConversionLoss>,

@@ -2,8 +2,8 @@
 //! each contract.
 //!
 //! The document is first written with the standard's own properties and read back. Every part of
-//! the contract that did not come back is then added as a custom property `runi.…`. So nothing is
-//! lost when the document is imported again, and nothing is written twice without need.
+//! the contract that did not round-trip is then added as a `runi.…` custom property, so the export
+//! is lossless and not redundant.
 //!
 //! See the [ODCS specification](https://bitol-io.github.io/open-data-contract-standard/).
 
@@ -33,8 +33,8 @@ pub(super) fn export(contract: &Contract) -> Result<ExportedText, ExportError> {
     })
 }
 
-/// Writes the document twice: the second one has the parts that an import of the first one does not
-/// return.
+/// Builds the document in two passes: the second adds the parts that did not round-trip in the
+/// first.
 fn document(contract: &Contract) -> Value {
     let standard = document_with(contract, &[], Map::new());
     let reimported = import_exported(&standard)
@@ -282,9 +282,19 @@ fn quality(contract: &Contract) -> Vec<Value> {
                 .iter()
                 .all(|column| contract.field(column).is_some())
     };
-    let unique = contract.keys.iter().filter(|key| !key.primary && known(&key.columns)).map(|key| {
-        json!({"type": "library", "metric": "duplicateValues", "arguments": {"properties": key.columns}, "mustBe": 0, "dimension": "uniqueness"})
-    });
+    let unique = contract
+        .keys
+        .iter()
+        .filter(|key| !key.primary && known(&key.columns))
+        .map(|key| {
+            json!({
+                "type": "library",
+                "metric": "duplicateValues",
+                "arguments": {"properties": key.columns},
+                "mustBe": 0,
+                "dimension": "uniqueness",
+            })
+        });
     let rule = |rule: &ContractRule| {
         let query = format!(
             "SELECT COUNT(*) FROM {} WHERE NOT ({})",

@@ -77,8 +77,8 @@ pub(super) fn read_schema(
     Ok(from_schema(&schema))
 }
 
-/// Marks the columns that have the logical type JSON, which the Parquet reader takes for plain
-/// text.
+/// Marks the columns that have the logical type JSON, which the Parquet reader treats as plain
+/// strings.
 fn with_json_marks(schema: &Schema, parquet: &SchemaDescriptor) -> Schema {
     let fields = schema
         .fields()

@@ -24,9 +24,10 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// The largest source that is read, in bytes.
+/// The maximum size of a source, in bytes.
 const MAX_BYTES: usize = 64 << 20;
-/// The largest schema that a parser gets, in bytes. Parsers use about 100 times as much memory.
+/// The maximum size of a schema passed to a parser, in bytes. Parsers use about 100 times as much
+/// memory.
 const MAX_SCHEMA_BYTES: usize = 16 << 20;
 /// The deepest nesting of types that an import creates, a little below the limit of the contract
 /// parser.
@@ -34,6 +35,7 @@ const MAX_DEPTH: usize = 100;
 /// The maximum number of fields of a source after named types are expanded.
 const MAX_FIELDS: usize = 20_000;
 
+/// A format that contracts can be imported from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ImportFormat {
     /// [Go struct types](https://go.dev/ref/spec#Struct_types) and their tags.
@@ -108,8 +110,8 @@ impl ImportFormat {
         )
     }
 
-    /// The format of a file by its name. `.json` is ambiguous, since both JSON Schemas and rows use
-    /// it.
+    /// Detects the format from a file name. Returns `None` for `.json`, which can be a schema or
+    /// data, and for unknown extensions.
     #[must_use]
     pub fn from_path(path: &str) -> Option<Self> {
         let name = path
@@ -141,7 +143,7 @@ impl ImportFormat {
         })
     }
 
-    /// The format of a file by its name or, if that is ambiguous, by its first bytes.
+    /// Detects the format from a file name or, if that is ambiguous, from the file's first bytes.
     #[must_use]
     pub fn guess(path: &str, head: &[u8]) -> Option<Self> {
         if let Some(format) = Self::from_path(path) {
@@ -149,7 +151,7 @@ impl ImportFormat {
         }
 
         let name = path.to_ascii_lowercase();
-        // Only rows can be compressed, and the first bytes of a compressed file tell nothing.
+        // Only data files can be compressed, and compressed bytes cannot be sniffed.
         if [".json.gz", ".json.zst"]
             .iter()
             .any(|ending| name.ends_with(ending))
@@ -176,11 +178,12 @@ impl ImportFormat {
     }
 }
 
+/// The source to import.
 #[derive(Debug, Clone, Copy)]
 pub struct ImportInput<'a> {
     /// The name of the source in messages: the path as the user wrote it, with `/`.
     pub name: &'a str,
-    /// Empty for samples.
+    /// The contents of the source. Empty for samples.
     pub bytes: &'a [u8],
     /// The path, if the source is a file. Samples are read from there, and files that the source
     /// references are searched next to it.
@@ -188,6 +191,7 @@ pub struct ImportInput<'a> {
     pub options: &'a ImportOptions,
 }
 
+/// Options of [`import`]. Each format ignores the options that do not apply to it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ImportOptions {
     /// The types to import, by their names in the source. If empty, all types that no other type
@@ -195,7 +199,7 @@ pub struct ImportOptions {
     pub types: Vec<String>,
     /// The names of existing contracts. A type with such a name stays a contract even if another
     /// type uses it.
-    pub known: Vec<String>,
+    pub existing_contracts: Vec<String>,
     /// The name of the contract, if the source has only one.
     pub name: Option<String>,
     /// The SQL dialect: `postgres`, `snowflake`, `bigquery`, …; `generic` by default.
@@ -204,10 +208,9 @@ pub struct ImportOptions {
     pub sheet: Option<String>,
     /// The number of rows to read from a sample; by default all of them.
     pub rows: Option<u64>,
-    /// Whether the contract of a sample may contain values of the data: the words of enums, and
-    /// ranges.
+    /// Whether a contract inferred from a sample may contain data values, in enums and ranges.
     pub values: bool,
-    /// Columns whose values the contract of a sample never contains.
+    /// Columns whose values must never appear in a contract inferred from a sample.
     pub sensitive: Vec<String>,
     /// The names of the contracts for these SQL tables. By default, a contract has the name of its
     /// table, without the schema.
@@ -240,7 +243,7 @@ impl FieldType {
     }
 }
 
-/// Imports a source.
+/// Imports the contracts that a source defines.
 ///
 /// # Errors
 /// The source is not valid in its format, is too large, or contains something that a contract

@@ -1,4 +1,4 @@
-//! Generating again keeps manual parts.
+//! Regenerating a contract preserves manual edits.
 
 use crate::contracts;
 use proptest::prelude::*;
@@ -222,7 +222,7 @@ fn parts_that_the_source_dropped_are_dropped() {
         source: new.clone(),
     };
     assert_eq!(generated(&[edited.clone(), first]), wanted);
-    // Somebody added the parts by hand, or nobody knows who did. Only the source decides which
+    // The parts were added by hand, or their origin is unknown. Only the source decides which
     // fields are required.
     let mut by_hand = old.clone();
     by_hand.fields[0].rules.required = None;

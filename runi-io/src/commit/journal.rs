@@ -1,22 +1,21 @@
-//! The publish journal: the decision of a run to publish its outputs.
+//! The commit journal: the decision of a run to commit its outputs.
 //!
-//! Before a run publishes, it writes everything that this needs to one file in `.runi/publish`. If
-//! this file does not exist, nothing is published. If it exists, all outputs will be, by the run
-//! itself or by whoever finds the journal later. A process locks its journal, so a journal without
-//! a lock belongs to a run that was killed, or that could not publish all outputs. It is carried
-//! out in two places:
+//! Before a run commits, it records all prepared outputs in one file in `.runi/commits`.
+//! Without this file, nothing is committed. Once it exists, all outputs will be, either by the run
+//! itself or by recovery. A process locks its journal, so an unlocked journal belongs to a run that
+//! was killed or could not commit all outputs. Recovery has two entry points:
 //!
 //! - [`recover`], before a run opens its sources.
-//! - [`recover_abandoned`], when a sink locks an output that a killed run has locked before,
-//!   perhaps in another workspace.
+//! - [`recover_abandoned`], when a sink locks an output that a killed run had locked, possibly from
+//!   another workspace.
 //!
-//! Each journal is sealed with the key of the user. A journal without a valid seal may have come
-//! with the workspace, for example from a repository. It is only carried out if a sink would be
-//! allowed to write to the same paths. The same applies to a copy of a workspace. A workspace that
-//! was moved keeps its journals.
+//! Each journal is signed with the user's key. One without a valid signature may have come with the
+//! workspace, for example from a repository, so it is only replayed if a sink would be allowed to
+//! write to the same paths. The same applies to a copied workspace. A moved workspace keeps its
+//! journals.
 
 use super::trust::forbidden_step;
-use super::{JournalStep, PublishOutcome, RunningMarker};
+use super::{CommitReport, JournalStep, PendingRunRecord};
 use crate::alerts;
 use crate::connector::{Connector, Connectors};
 use crate::error::{StorageError, UnfinishedCommit, if_found};
@@ -24,7 +23,7 @@ use crate::path::sync_parent;
 use crate::run_log::{RunLog, rfc3339};
 use crate::sink::BoxedStagedOutput;
 use crate::temp::{self, create_locked, open_to_lock};
-use runi_model::diagnostics::run::INCOMPLETE_PUBLISH;
+use runi_model::diagnostics::run::INCOMPLETE_COMMIT;
 use runi_model::record::{NotWritten, RunRecord, UnwrittenRecord};
 use runi_state as state;
 use runi_state::UserKey;
@@ -34,9 +33,13 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// How long a sink waits while another process carries out the journal of a killed run.
+/// The subdirectory of `.runi` that holds the journals.
+const DIRECTORY: &str = "commits";
+
+/// How long a sink waits while another process recovers the journal of a killed run.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The content of a commit journal.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct CommitDecision {
     /// The workspace of the run.
@@ -44,45 +47,45 @@ pub struct CommitDecision {
     pub(crate) root: PathBuf,
     pub(crate) steps: Vec<JournalStep>,
     /// `None` if the run is not added to the run log.
-    pub(crate) run: Option<RunningMarker>,
+    pub(crate) run: Option<PendingRunRecord>,
 }
 
-/// A journal on the disk, which this process has locked, and the outputs that it needs.
+/// A journal on disk that this process has locked, and the staged outputs that it refers to.
 #[derive(Debug)]
-pub struct PublishJournal {
+pub struct CommitJournal {
     path: PathBuf,
     pub outputs: Vec<BoxedStagedOutput>,
     _file: File,
 }
 
-/// The publishes that were completed for other runs.
+/// The commits that were completed for other runs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RecoveredCommits {
     /// The slugs of their scenarios; empty if the run has no record.
     pub completed: Vec<String>,
-    /// The outputs of these runs that could not be written, with the slugs of their scenarios.
-    pub refused: Vec<(String, UnwrittenRecord)>,
-    /// The publishes that cannot be completed now. They only concern the scenarios that use one of
-    /// their outputs.
+    /// The outputs of these runs that had write conflicts, with the slugs of their scenarios.
+    pub conflicts: Vec<(String, UnwrittenRecord)>,
+    /// The commits that cannot be completed now. They only block scenarios that use their
+    /// outputs.
     pub unfinished: Vec<UnfinishedCommit>,
 }
 
-/// The second line of a journal. It proves that this user has written the journal. `None` if there
-/// is no key.
+/// Signs a journal with the user's key; the signature is its second line. `None` if there is no
+/// key.
 fn seal(root: &Path, text: &[u8]) -> Option<blake3::Hash> {
-    Some(UserKey::for_workspace(root)?.seal("publish", text))
+    Some(UserKey::for_workspace(root)?.seal("commit", text))
 }
 
-impl PublishJournal {
+impl CommitJournal {
     /// Writes the decision. For a recorded run, also syncs it to the disk, so that it survives a
     /// power failure.
     ///
     /// # Errors
-    /// The run must not publish anything then. [`StorageError::Incomplete`] if the next run may
-    /// publish its outputs in spite of the error.
+    /// When the journal cannot be written, in which case the run must not commit anything. The
+    /// error is [`StorageError::Incomplete`] if the next run may still commit the outputs.
     pub fn write(root: &Path, decision: &CommitDecision) -> Result<Self, StorageError> {
         let mut text = serde_json::to_vec(decision)
-            .map_err(StorageError::context("cannot write the publish journal"))?;
+            .map_err(StorageError::context("cannot write the commit journal"))?;
         let seal = seal(root, &text);
         text.push(b'\n');
         text.extend(
@@ -91,7 +94,7 @@ impl PublishJournal {
         );
 
         let (path, mut file) =
-            create_locked(&state::create_directory(root, "publish")?, File::try_lock)?;
+            create_locked(&state::create_directory(root, DIRECTORY)?, File::try_lock)?;
         let sync = |file: &File| {
             if decision.run.is_some() {
                 file.sync_all().and_then(|()| sync_parent(&path))
@@ -107,10 +110,10 @@ impl PublishJournal {
                 _file: file,
             }),
             Err(error) => {
-                // The error does not tell whether the decision is on the disk, so take it back.
-                let taken_back = std::fs::remove_file(&path).or_else(|_| file.set_len(0));
+                // The decision may or may not be on disk, so revoke it.
+                let revoked = std::fs::remove_file(&path).or_else(|_| file.set_len(0));
                 let error = StorageError::io("write", path)(error);
-                if taken_back.is_ok() {
+                if revoked.is_ok() {
                     return Err(error);
                 }
 
@@ -127,23 +130,22 @@ impl PublishJournal {
         }
     }
 
-    /// Call this when all outputs are published, and the run log contains the run. If the file
-    /// cannot be removed, the next run removes it.
+    /// Removes the journal, once all outputs are committed and the run is logged. If this fails,
+    /// the next run removes it.
     ///
-    /// Until then, no other run can write to the outputs. So whoever finds the journal can tell
-    /// what has been published.
+    /// The outputs stay locked until then, so recovery can always tell what has been committed.
     pub fn remove(mut self) {
         match temp::remove(&self.path) {
             Ok(_) => self
                 .outputs
                 .iter_mut()
                 .for_each(|output| output.keep(false)),
-            Err(error) => tracing::warn!(%error, "cannot remove a publish journal"),
+            Err(error) => tracing::warn!(%error, "cannot remove a commit journal"),
         }
     }
 }
 
-/// Completes the publishes of runs that were killed, or that could not publish all of their
+/// Completes the commits of runs that were killed, or that could not commit all of their
 /// outputs.
 ///
 /// # Errors
@@ -153,9 +155,9 @@ pub fn recover(root: &Path, connectors: &Connectors) -> Result<RecoveredCommits,
     recover_all(root, connectors, Duration::ZERO)
 }
 
-/// As [`recover`], for the workspace `home` of a killed run that wrote to `target`, which a run of
-/// `root` writes to now. Waits while another process is doing the same. Returns whether the publish
-/// of `target` is complete.
+/// Like [`recover`], for the workspace `home` of a killed run that wrote to `target`, which a run
+/// in `root` now wants to write. Waits for a concurrent recovery. Returns whether the commit of
+/// `target` is complete.
 pub(crate) fn recover_abandoned(
     root: &Path,
     home: &Path,
@@ -180,7 +182,11 @@ pub(crate) fn recover_abandoned(
         // The other workspace will find that the output was changed since, and will not overwrite
         // it.
         Err(error) => {
-            tracing::warn!(workspace = %home.display(), %error, "cannot complete the publish of a killed run in another workspace");
+            tracing::warn!(
+                workspace = %home.display(),
+                %error,
+                "cannot complete the publish of a killed run in another workspace"
+            );
             Ok(false)
         }
         Ok(_) => Ok(true),
@@ -225,14 +231,14 @@ fn recover_all(
     Ok(recovered)
 }
 
-/// Whether a run is publishing, or was killed while it published. `directory` has its state, and is
-/// in `.runi` or empty.
-pub fn is_publishing(root: &Path, directory: &str) -> Result<bool, StorageError> {
+/// Whether a run is committing, or was killed while committing. `directory` is the subdirectory of
+/// `.runi` that holds its state, or empty.
+pub fn is_committing(root: &Path, directory: &str) -> Result<bool, StorageError> {
     Ok(!journals(root, directory)?.is_empty())
 }
 
 fn journals(root: &Path, directory: &str) -> Result<Vec<PathBuf>, StorageError> {
-    let directory = state::readable_path(root, &format!("{directory}/publish"))?;
+    let directory = state::readable_path(root, &format!("{directory}/{DIRECTORY}"))?;
     let entries =
         if_found(std::fs::read_dir(&directory)).map_err(StorageError::io("read", &directory))?;
     let paths = entries
@@ -241,19 +247,19 @@ fn journals(root: &Path, directory: &str) -> Result<Vec<PathBuf>, StorageError> 
         .map(|entry| entry.map(|entry| entry.path()))
         .collect::<io::Result<Vec<_>>>();
     let mut paths = paths.map_err(StorageError::io("read", directory))?;
-    // The names start with the time, so this is the order of the publishes.
+    // The names start with the time, so this is the order of the commits.
     paths.sort_unstable();
     Ok(paths)
 }
 
-/// `None` if another process has just removed the journal.
+/// Opens a journal. Returns `None` if another process has just removed it.
 fn open_journal(path: &Path) -> Result<Option<File>, StorageError> {
     state::check_file(path)?;
     if_found(open_to_lock(path)).map_err(StorageError::io("read", path))
 }
 
-/// Returns the decision, and why it is not trusted, as a phrase that continues "the journal …".
-/// `None` if the journal is incomplete. Then its publish has not started.
+/// Returns the decision and, if it is untrusted, the reason as a phrase that continues "the journal
+/// …". Returns `None` for a torn journal, whose commit never started.
 fn read_journal(
     root: &Path,
     connectors: &Connectors,
@@ -264,10 +270,8 @@ fn read_journal(
     file.read_to_end(&mut text)
         .map_err(StorageError::io("read", path))?;
     let mut lines = text.split(|byte| *byte == b'\n');
-    let (text, given) = (
-        lines.next().unwrap_or_default(),
-        lines.next().unwrap_or_default(),
-    );
+    let text = lines.next().unwrap_or_default();
+    let given = lines.next().unwrap_or_default();
     let is_sealed =
         blake3::Hash::from_hex(given).is_ok_and(|given| seal(root, text) == Some(given));
     let mut decision = match serde_json::from_slice::<CommitDecision>(text) {
@@ -291,7 +295,7 @@ fn read_journal(
         .canonicalize()
         .map_err(StorageError::io("read", root))?;
     let is_copy = decision.root != here && decision.root.exists();
-    let doubt = if !is_sealed {
+    let distrust_reason = if !is_sealed {
         Some("is not signed with your key".to_owned())
     } else {
         is_copy.then(|| {
@@ -313,10 +317,10 @@ fn read_journal(
         }
     }
 
-    Ok(Some((decision, doubt)))
+    Ok(Some((decision, distrust_reason)))
 }
 
-/// Carries out a journal. The caller must have its lock.
+/// Replays a journal. The caller must hold its lock.
 fn recover_journal(
     root: &Path,
     connectors: &Connectors,
@@ -329,14 +333,21 @@ fn recover_journal(
         return Ok(());
     }
 
-    if let Some((decision, doubt)) = read_journal(root, connectors, path, file)? {
-        let is_trusted = doubt.is_none();
-        let record = match logged(root, decision.run.as_ref())? {
+    if let Some((decision, distrust_reason)) = read_journal(root, connectors, path, file)? {
+        let is_trusted = distrust_reason.is_none();
+        let record = match logged_record(root, decision.run.as_ref())? {
             Some(record) => Some(record),
-            None => complete(root, connectors, path, &decision, doubt, recovered)?,
+            None => complete(
+                root,
+                connectors,
+                path,
+                &decision,
+                distrust_reason,
+                recovered,
+            )?,
         };
 
-        // The run may have been killed before it sent its alerts, or while it did.
+        // The run may have been killed before or while sending its alerts.
         if let (Some(record), Some(run)) = (record, &decision.run)
             && record.alerts.is_empty()
             && is_trusted
@@ -351,17 +362,17 @@ fn recover_journal(
     temp::remove(path).map(drop)
 }
 
-/// Publishes what is left, and adds the run to the run log.
+/// Commits what is left, and adds the run to the run log.
 fn complete(
     root: &Path,
     connectors: &Connectors,
     path: &Path,
     decision: &CommitDecision,
-    doubt: Option<String>,
+    distrust_reason: Option<String>,
     recovered: &mut RecoveredCommits,
 ) -> Result<Option<RunRecord>, StorageError> {
     let CommitDecision { steps, run, .. } = decision;
-    if let Some(reason) = doubt
+    if let Some(reason) = distrust_reason
         && let Some(step) = forbidden_step(root, connectors, steps)?
     {
         return Err(StorageError::Untrusted {
@@ -371,7 +382,7 @@ fn complete(
         });
     }
 
-    let outcome = PublishOutcome::of(steps, connectors).map_err(|error| {
+    let outcome = CommitReport::commit(steps, connectors).map_err(|error| {
         let (missing, cause) = if let StorageError::Incomplete { paths, error } = error {
             (paths, *error)
         } else {
@@ -389,22 +400,22 @@ fn complete(
     })?;
 
     let mut record = run.as_ref().map(|run| run.record.clone());
-    // Also without a record, so that no file is written silently.
+    // Report the commit even without a record, so that no file is written silently.
     let slug = record
         .as_ref()
         .map(|record| record.slug.clone())
         .unwrap_or_default();
 
     if let Some(record) = &mut record {
-        let refused = outcome
+        let conflicts = outcome
             .unwritten
             .iter()
             .filter(|output| output.reason != NotWritten::Unchanged);
         recovered
-            .refused
-            .extend(refused.map(|output| (slug.clone(), output.clone())));
+            .conflicts
+            .extend(conflicts.map(|output| (slug.clone(), output.clone())));
 
-        outcome.describe(record);
+        outcome.apply_to(record);
         record.completed_at = Some(rfc3339(chrono::Utc::now()));
         RunLog::at(root)
             .append(record)
@@ -420,16 +431,19 @@ fn complete(
     Ok(record)
 }
 
-/// The final record of a run in the run log. If it exists, all outputs of the run are published.
-fn logged(root: &Path, run: Option<&RunningMarker>) -> Result<Option<RunRecord>, StorageError> {
-    let Some(RunningMarker { record, .. }) = run else {
+/// The final record of a run in the run log. If it exists, all outputs of the run are committed.
+fn logged_record(
+    root: &Path,
+    run: Option<&PendingRunRecord>,
+) -> Result<Option<RunRecord>, StorageError> {
+    let Some(PendingRunRecord { record, .. }) = run else {
         return Ok(None);
     };
     let is_final = |known: &RunRecord| {
         known
             .error
             .as_ref()
-            .is_none_or(|error| error.code != INCOMPLETE_PUBLISH.id)
+            .is_none_or(|error| error.code != INCOMPLETE_COMMIT.id)
     };
     Ok(RunLog::at(root)
         .records()?
@@ -440,20 +454,20 @@ fn logged(root: &Path, run: Option<&RunningMarker>) -> Result<Option<RunRecord>,
 /// The result of [`sweep`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SweepReport {
-    /// Publishes of other runs.
-    pub publishes: RecoveredCommits,
+    /// Commits of other runs.
+    pub commits: RecoveredCommits,
     /// The number of removed temporary files.
     pub files: usize,
 }
 
-/// Recovers from killed runs: completes their publishes and removes their temporary files.
+/// Recovers from killed runs: completes their commits and removes their temporary files.
 ///
 /// # Errors
 /// As [`recover`].
 pub fn sweep(root: &Path, connectors: &Connectors) -> Result<SweepReport, StorageError> {
-    let publishes = recover(root, connectors)?;
+    let commits = recover(root, connectors)?;
     Ok(SweepReport {
-        publishes,
+        commits,
         files: temp::sweep(root)?,
     })
 }
@@ -465,7 +479,7 @@ mod tests {
     #[test]
     fn a_torn_journal_is_discarded_but_one_in_an_unknown_format_is_kept() {
         let root = tempfile::tempdir().unwrap();
-        let path = state::create_directory(root.path(), "publish")
+        let path = state::create_directory(root.path(), DIRECTORY)
             .unwrap()
             .join("journal");
 

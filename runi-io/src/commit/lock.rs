@@ -1,15 +1,17 @@
 //! Locks outputs, so that only one run writes to each of them.
 //!
-//! The lock is held on a file beside the output. So all workspaces that write to the same location
-//! see it, on one machine or on a shared disk. The system releases the lock when a process ends: an
-//! unlocked file belongs to a killed run. If this run was publishing, the lock file contains its
-//! workspace, which has a journal. The next run first completes this publish.
+//! The lock is held on a file next to the output, so it is visible to every workspace that writes
+//! to the same location, on one machine or on a shared disk. The operating system releases the lock
+//! when a process exits, so an unlocked file belongs to a killed run. If that run was committing,
+//! the lock file names the workspace with its journal, and the next run completes that commit
+//! first.
 
 use super::journal;
 use crate::connector::Connectors;
 use crate::error::{StorageError, if_found};
 use crate::temp::{
-    DIRECTORY, TRIES, TempList, create_in, name_of, open_to_lock, remove, remove_if_empty,
+    DIRECTORY, MAX_ATTEMPTS, TempList, create_in, decode_path, open_to_lock, remove,
+    remove_if_empty,
 };
 use runi_model::lock;
 use runi_state as state;
@@ -24,27 +26,27 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use uuid::Uuid;
 
-const PREFIX: &str = "claim-";
+const PREFIX: &str = "lock-";
 
 /// A sweep may hold a lock for a moment.
 const WAIT: Duration = Duration::from_millis(10);
 const WAITS: usize = 5;
 
-/// The right to write an output, until the file is removed.
+/// Exclusive write access to an output, held until the lock file is removed.
 #[derive(Debug)]
 pub struct OutputLock {
     pub path: PathBuf,
-    /// The names of all staged files of this output start with this.
+    /// The name prefix of all staged files of this output.
     output: String,
     file: File,
-    /// Whether the file has the workspace.
+    /// Whether the workspace has been written to the lock file.
     is_named: AtomicBool,
-    /// Whether a publish journal needs the file.
+    /// Whether a commit journal needs the file.
     is_needed: AtomicBool,
 }
 
-/// The locks of runs that publish one after the other. They can write to the same table at the same
-/// time.
+/// Locks shared by runs that commit sequentially, so that they can stage to the same table
+/// concurrently.
 #[derive(Debug, Clone, Default)]
 pub struct OutputLocks(Arc<Mutex<BTreeMap<PathBuf, SharedLock>>>);
 
@@ -52,13 +54,17 @@ pub struct OutputLocks(Arc<Mutex<BTreeMap<PathBuf, SharedLock>>>);
 type SharedLock = (Arc<OutputLock>, usize);
 
 impl OutputLocks {
-    /// As [`OutputLock::take`], but shares a lock that one of these runs has. Call
+    /// Locks `target` for a run of the workspace `root`, or shares the lock if one of these runs
+    /// holds it. The lock file is in the temporary directory of `target_dir`. Call
     /// [`OutputLocks::release`] once for each result.
+    ///
+    /// # Errors
+    /// [`StorageError::Busy`] if another run holds the lock.
     pub fn take(
         &self,
         root: &Path,
         target: &Path,
-        place: &Path,
+        target_dir: &Path,
         list: &mut TempList,
         recovery: &Connectors,
     ) -> Result<Arc<OutputLock>, StorageError> {
@@ -68,13 +74,13 @@ impl OutputLocks {
             *users += 1;
             return Ok(Arc::clone(output_lock));
         }
-        let output_lock = Arc::new(OutputLock::take(root, target, place, list, recovery)?);
+        let output_lock = Arc::new(OutputLock::take(root, target, target_dir, list, recovery)?);
         output_locks.insert(target.to_owned(), (Arc::clone(&output_lock), 1));
         Ok(output_lock)
     }
 
-    /// Gives up a lock. Its file stays if a publish journal needs it. Returns false if the file
-    /// should be removed, but this has failed.
+    /// Releases a lock, keeping its file if a commit journal needs it. Returns `false` if the file
+    /// could not be removed.
     pub fn release(&self, target: &Path, is_needed: bool) -> bool {
         let mut output_locks = lock(&self.0);
         let Some((output_lock, users)) = output_locks.get_mut(target) else {
@@ -85,7 +91,7 @@ impl OutputLocks {
         if *users > 0 {
             return true;
         }
-        // Remove the file before its lock is free, because it belongs to the next run then.
+        // Remove the file before unlocking it, because afterwards it may belong to the next run.
         let is_done = output_lock.is_needed.load(Relaxed)
             || remove(&output_lock.path).is_ok() && remove_if_empty(&output_lock.path).is_ok();
         output_locks.remove(target);
@@ -105,19 +111,19 @@ impl OutputLock {
     }
 
     /// Locks `target`, which must be a resolved path, for a run of the workspace `root`. The lock
-    /// is beside the files in `place`. If a killed run has locked the target before, this first
-    /// completes its publish.
+    /// file is in the temporary directory of `target_dir`. If a killed run held the lock, its commit
+    /// is completed first.
     ///
     /// # Errors
     /// [`StorageError::Busy`] if another run has the lock.
     fn take(
         root: &Path,
         target: &Path,
-        place: &Path,
+        target_dir: &Path,
         list: &mut TempList,
         recovery: &Connectors,
     ) -> Result<Self, StorageError> {
-        // The files of all object stores are staged in one location, so their whole address counts.
+        // Files for all object stores are staged in one directory, so hash the whole URL.
         let name = if crate::path::remote_address(target).is_some() {
             target.as_os_str()
         } else {
@@ -125,28 +131,32 @@ impl OutputLock {
         };
         let name = blake3::hash(name.as_encoded_bytes()).to_hex();
         let output = name.get(..16).unwrap_or_default().to_owned();
-        let path = place.join(DIRECTORY).join(format!("{PREFIX}{output}"));
+        let path = target_dir.join(DIRECTORY).join(format!("{PREFIX}{output}"));
         list.add(&path)?;
 
-        let (mut waits, mut tries) = (0, 0);
-        while waits < WAITS && tries < TRIES {
-            let (mut file, is_new) = create_in(place, |_| create_or_open(&path))
+        let (mut waits, mut attempts) = (0, 0);
+        while waits < WAITS && attempts < MAX_ATTEMPTS {
+            let (mut file, is_new) = create_in(target_dir, |_| create_or_open(&path))
                 .map_err(StorageError::io("write", target))?;
             match file.try_lock() {
-                Ok(()) if !state::is_at(&file, &path) => tries += 1,
+                Ok(()) if !state::is_same_file(&file, &path) => attempts += 1,
                 Ok(()) if is_new => return Ok(Self::new(path, output, file)),
                 Ok(()) => {
-                    clear(root, target, &path, &mut file, &output, recovery)?;
-                    tries += 1;
+                    recover_stale_lock(root, target, &path, &mut file, &output, recovery)?;
+                    attempts += 1;
                 }
                 Err(TryLockError::WouldBlock) => {
                     waits += 1;
                     std::thread::sleep(WAIT);
                 }
                 Err(TryLockError::Error(error)) => {
-                    // Some network file systems have no locks. A publish still notices when
-                    // somebody else has changed the target.
-                    tracing::warn!(path = %target.display(), %error, "cannot lock an output, so another run may write to it too");
+                    // Some network file systems have no locks. The commit still detects a
+                    // concurrent change of the target.
+                    tracing::warn!(
+                        path = %target.display(),
+                        %error,
+                        "cannot lock an output, so another run may write to it too"
+                    );
                     return Ok(Self::new(path, output, file));
                 }
             }
@@ -192,7 +202,7 @@ impl OutputLock {
     }
 }
 
-/// Also returns whether the file is new.
+/// Opens a lock file, and returns whether it was newly created.
 fn create_or_open(path: &Path) -> io::Result<(File, bool)> {
     match OpenOptions::new().create_new(true).write(true).open(path) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
@@ -203,9 +213,9 @@ fn create_or_open(path: &Path) -> io::Result<(File, bool)> {
     }
 }
 
-/// Completes the publish of a killed run, or removes its staged files if nobody can complete it.
-/// Then removes its lock file, whose lock the caller must have.
-fn clear(
+/// Completes the commit of a killed run, or removes its staged files if it cannot be completed.
+/// Then removes the lock file, which the caller must have locked.
+fn recover_stale_lock(
     root: &Path,
     target: &Path,
     path: &Path,
@@ -248,16 +258,14 @@ struct LockOwner {
 }
 
 impl LockOwner {
-    /// `None` if the run of the lock has no journal.
+    /// Reads the owner. `None` if the run never got as far as writing a journal.
     fn read(root: &Path, path: &Path, output_lock: &mut File) -> io::Result<Option<Self>> {
         let mut text = Vec::new();
         output_lock.read_to_end(&mut text)?;
         let mut parts = text.split(|byte| *byte == b'\0');
-        let (name, given) = (
-            parts.next().unwrap_or_default(),
-            parts.next().unwrap_or_default(),
-        );
-        let Some(home) = name_of(name).filter(|name| !name.is_empty()) else {
+        let name = parts.next().unwrap_or_default();
+        let given = parts.next().unwrap_or_default();
+        let Some(home) = decode_path(name).filter(|name| !name.is_empty()) else {
             return Ok(None);
         };
         let home = path.parent().unwrap_or(path).join(home);
@@ -273,7 +281,7 @@ impl LockOwner {
 
 /// Proves that this user has written a lock file on this machine.
 fn seal(root: &Path, home: &[u8]) -> Option<blake3::Hash> {
-    Some(UserKey::for_workspace(root)?.seal("claim", home))
+    Some(UserKey::for_workspace(root)?.seal("lock", home))
 }
 
 /// Whether a temporary file is a lock file.
@@ -291,7 +299,7 @@ pub(crate) fn remove_dead(root: &Path, path: &Path) -> Result<(), StorageError> 
     else {
         return Ok(());
     };
-    let is_dead = output_lock.try_lock().is_ok() && state::is_at(&output_lock, path);
+    let is_dead = output_lock.try_lock().is_ok() && state::is_same_file(&output_lock, path);
     let is_ours = LockOwner::read(root, path, &mut output_lock)
         .is_ok_and(|home| home.is_none_or(|home| home.path == root));
     if is_dead && is_ours {

@@ -1,4 +1,4 @@
-//! Coordinates the two-phase commit over all outputs of a run.
+//! Coordinates the two-phase commit across all outputs of a run.
 //!
 //! ```text
 //! prepare   each sink checks that it can commit, and returns what it needs to do so
@@ -13,14 +13,12 @@ mod journal;
 pub(crate) mod lock;
 mod trust;
 
-pub use journal::{PublishJournal, RecoveredCommits, SweepReport, is_publishing, recover, sweep};
+pub use journal::{CommitJournal, RecoveredCommits, SweepReport, is_committing, recover, sweep};
 pub use lock::{OutputLock, OutputLocks};
 
 use crate::connector::{Connector, Connectors, DeliveryGuarantee};
 use crate::error::StorageError;
-use crate::sink::{
-    BatchIdentity, BoxedStagedOutput, CommitOutcome, CommittedOutput, PreparedCommit,
-};
+use crate::sink::{BatchIdentity, BoxedStagedOutput, CommitOutcome, OutputSummary, PreparedCommit};
 use journal::CommitDecision;
 use runi_model::ir::AlertNode;
 use runi_model::record::{FileRecord, RunError, RunRecord, RunStatus, UnwrittenRecord};
@@ -29,7 +27,7 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::path::Path;
 
-/// One output in a publish journal.
+/// One output in a commit journal.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct JournalStep {
     pub(crate) output: FileRecord,
@@ -40,42 +38,41 @@ pub struct JournalStep {
 /// A run that is not in the run log yet. If it is killed, the next run adds it and sends its
 /// alerts.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct RunningMarker {
+pub struct PendingRunRecord {
     /// The record that the run will have if it succeeds.
     pub record: RunRecord,
     pub alerts: Vec<AlertNode>,
 }
 
-/// What a publish has done.
+/// The outputs that a commit wrote or skipped.
 #[derive(Debug, Default)]
-pub struct PublishOutcome {
+pub struct CommitReport {
     pub written: Vec<FileRecord>,
     pub unwritten: Vec<UnwrittenRecord>,
 }
 
-/// Publishes all outputs of a run, which are given with the names of their sinks.
+/// Commits all outputs of a run, each paired with the name of its sink.
 ///
-/// The caller removes the returned journal after it has written the run log. If the process is
-/// killed before, the next run completes the publish. `run` is `None` if the run is not added to
-/// the run log.
+/// The caller removes the returned journal after writing the run log. If the process is killed
+/// before that, the next run completes the commit. `run` is `None` if the run is not logged.
 ///
 /// # Errors
-/// [`StorageError::Incomplete`] when the run has decided to publish, but some outputs could not be
-/// published. The next run completes this. After any other error, all outputs are as before.
-pub fn publish(
+/// [`StorageError::Incomplete`] when the run has decided to commit, but some outputs could not be
+/// committed. The next run completes this. After any other error, all outputs are as before.
+pub fn commit_outputs(
     root: &Path,
     connectors: &Connectors,
     mut outputs: Vec<(String, BoxedStagedOutput)>,
     batch: &BatchIdentity,
-    run: Option<RunningMarker>,
-) -> Result<(PublishOutcome, PublishJournal), StorageError> {
+    run: Option<PendingRunRecord>,
+) -> Result<(CommitReport, CommitJournal), StorageError> {
     let prepare = |(name, output): &mut (String, BoxedStagedOutput)| {
-        let CommittedOutput {
+        let OutputSummary {
             path,
             bytes,
             digest,
             rows,
-        } = output.published();
+        } = output.summary();
         let path = crate::source::local::display_path(root, &path);
         Ok(JournalStep {
             output: FileRecord {
@@ -100,14 +97,14 @@ pub fn publish(
         steps,
         run,
     };
-    let journal = PublishJournal::write(root, &decision);
+    let journal = CommitJournal::write(root, &decision);
     if matches!(journal, Ok(_) | Err(StorageError::Incomplete { .. })) {
         outputs.iter_mut().for_each(|(_, output)| output.keep(true));
     }
     let mut journal = journal?;
     journal.outputs = outputs.into_iter().map(|(_, output)| output).collect();
 
-    let outcome = PublishOutcome::of(&decision.steps, connectors)?;
+    let outcome = CommitReport::commit(&decision.steps, connectors)?;
     Ok((outcome, journal))
 }
 
@@ -140,9 +137,12 @@ fn commit_order<'a>(
     groups
 }
 
-impl PublishOutcome {
-    /// Publishes all outputs of a decision that are not published yet.
-    pub fn of(steps: &[JournalStep], connectors: &Connectors) -> Result<Self, StorageError> {
+impl CommitReport {
+    /// Phase two: commits every step that is not committed yet.
+    ///
+    /// # Errors
+    /// [`StorageError::Incomplete`] if any output could not be committed.
+    pub fn commit(steps: &[JournalStep], connectors: &Connectors) -> Result<Self, StorageError> {
         let mut commit_outcomes: BTreeMap<usize, CommitOutcome> = BTreeMap::new();
         let mut failed: Option<StorageError> = None;
         let mut failed_phase = None;
@@ -201,7 +201,7 @@ impl PublishOutcome {
             steps.iter().zip(commit_outcomes.into_values())
         {
             match commit_outcome {
-                CommitOutcome::Published => outcome.written.push(output.clone()),
+                CommitOutcome::Committed => outcome.written.push(output.clone()),
                 CommitOutcome::NotWritten(reason) => {
                     outcome.unwritten.push(UnwrittenRecord {
                         name: output.name.clone(),
@@ -214,28 +214,28 @@ impl PublishOutcome {
         Ok(outcome)
     }
 
-    /// The error of a run whose outputs were refused.
+    /// The error to report if any output had a write conflict.
     pub fn error(&self, record: &RunRecord) -> Option<StorageError> {
-        let refused = self
+        let conflicts = self
             .unwritten
             .iter()
             .filter_map(|output| Some(format!("`{}` {}", output.path, output.reason.message()?)));
-        let refused: Vec<String> = refused.collect();
-        let again = match &record.interval {
+        let conflicts: Vec<String> = conflicts.collect();
+        let rerun_args = match &record.interval {
             Some(interval) => format!(
                 "{} --start {interval} --end {interval} --rerun",
                 record.slug
             ),
             None => record.slug.clone(),
         };
-        (!refused.is_empty()).then(|| StorageError::Refused {
-            reasons: refused.join("; "),
-            again,
+        (!conflicts.is_empty()).then(|| StorageError::Conflict {
+            reasons: conflicts.join("; "),
+            rerun_args,
         })
     }
 
     /// Adds the outputs to the record of the run.
-    pub fn describe(self, record: &mut RunRecord) {
+    pub fn apply_to(self, record: &mut RunRecord) {
         if let Some(error) = self.error(record)
             && record.error.is_none()
         {

@@ -12,8 +12,8 @@ use runi_model::ir::{is_partition_file, scheme};
 use runi_state as state;
 use std::path::{Component, Path, PathBuf};
 
-/// A step that no sink of the workspace may do, as a phrase that continues "would …". `None` if
-/// there is none.
+/// Describes the first step that no sink of the workspace may perform, as a phrase that continues
+/// "would …".
 pub(crate) fn forbidden_step(
     root: &Path,
     connectors: &Connectors,
@@ -61,10 +61,10 @@ fn forbidden_effect(root: &Path, effect: &LocalEffect) -> Option<String> {
     }
 
     let is_staged = |path: &&PathBuf| {
-        // Files are staged beside their target, those of a table or of partitions in their
+        // A file is staged next to its target. Tables and partitioned datasets stage inside their
         // directory.
-        let place = path.ancestors().nth(2);
-        let is_near = place == target.parent() || place == Some(target);
+        let target_dir = path.ancestors().nth(2);
+        let is_near = target_dir == target.parent() || target_dir == Some(target);
         temp::is_temporary(path)
             && is_near
             && path

@@ -1,4 +1,4 @@
-//! Reads a location from its start to its end, outside of a run.
+//! Reads a location from start to end, outside of a run.
 
 use super::registry::Connectors;
 use crate::error::StorageError;
@@ -22,7 +22,7 @@ pub fn contract_of(name: &str, schema: &Schema) -> Contract {
     }
 }
 
-/// Reads exactly this location, even if the environment has a location of its own. See [`drain`].
+/// Reads exactly this location, ignoring any output redirect. See [`drain`].
 pub fn read_all<E: From<StorageError>>(
     connectors: &Connectors,
     spec: &SourceSpec<'_>,
@@ -41,8 +41,8 @@ pub fn read_all<E: From<StorageError>>(
     )
 }
 
-/// Calls `each` with all batches, and returns the files. There are none if nothing exists at the
-/// location.
+/// Calls `each` with every batch, and returns the files that were read. A missing location has
+/// none.
 pub fn drain<E: From<StorageError>>(
     source: Result<OpenSource, StorageError>,
     each: &mut dyn FnMut(DecodedBatch) -> Result<(), E>,

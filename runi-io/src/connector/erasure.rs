@@ -69,22 +69,22 @@ pub trait Eraser: Debug + Send + Sync {
     }
 }
 
-/// One bit for each row.
+/// The result of an [`ErasureFilter`], with one bit per row.
 pub struct RowMatches {
     pub own: BooleanBuffer,
-    /// The rows that name the person, but may be about somebody else.
+    /// The rows that mention the data subject, but may describe someone else.
     pub shared: BooleanBuffer,
 }
 
-/// The rows of a location that have to do with the person.
+/// Counts of the rows in a location that relate to a data subject.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub struct ErasureMatches {
     pub rows: u64,
-    /// Those in earlier versions of a Delta table, or behind a deletion vector.
+    /// The rows in earlier versions of a Delta table, or masked by a deletion vector.
     pub old_rows: u64,
-    /// Those that name the person, but may be about somebody else. They stay.
+    /// The rows that mention the subject, but may describe someone else. They are not erased.
     pub shared_rows: u64,
-    /// Whether the log of a Delta table has a path that names the person.
+    /// Whether a path in the Delta log identifies the subject.
     #[serde(skip)]
     pub is_in_paths: bool,
 }
@@ -97,7 +97,7 @@ impl ErasureMatches {
         self.is_in_paths |= other.is_in_paths;
     }
 
-    /// Adds a batch, and returns the person's own rows.
+    /// Counts the matches of a batch, and returns the subject's own rows.
     pub fn count(&mut self, row_matches: RowMatches) -> arrow::buffer::BooleanBuffer {
         self.rows += row_matches.own.count_set_bits() as u64;
         self.shared_rows += row_matches.shared.count_set_bits() as u64;

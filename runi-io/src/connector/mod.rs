@@ -12,6 +12,7 @@
 //! | [`ChangeSource`] | change data capture |
 //! | [`Eraser`] | erasure in place |
 //! | [`TableMaintenance`] | compaction during a stream |
+//! | [`SchemaDiscovery`] | `runi contract gen --connection` and `runi init --from` |
 //!
 //! All methods are synchronous, but may be called from inside a Tokio runtime. Run asynchronous
 //! clients through [`crate::runtime`].
@@ -26,6 +27,7 @@
 //! | Another run is writing to it | [`StorageError::Busy`] |
 //! | It cannot store the rows, or lacks an option of the sink | [`StorageError::sink`] |
 
+mod discovery;
 mod drain;
 mod erasure;
 mod maintenance;
@@ -33,10 +35,11 @@ mod redirect;
 mod registry;
 mod state;
 
+pub use discovery::{DiscoveredDatasets, SchemaDiscovery, TableDefinitions, TopicDescription};
 pub use drain::{contract_of, drain, read_all};
 pub use erasure::{Eraser, ErasureFilter, ErasureMatches, ErasureSpec, RowMatches};
 pub use maintenance::{PendingCompaction, TableMaintenance};
-pub use redirect::OwnLocation;
+pub use redirect::OutputRedirect;
 pub use registry::Connectors;
 pub use state::{
     CheckpointStore, IntervalCompletion, MarkerStore, SINK_STATE_DIRECTORY, StateTarget,
@@ -56,9 +59,9 @@ use std::sync::Arc;
 /// What happens to rows if a commit is repeated after a crash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DeliveryGuarantee {
-    /// The target may receive them twice, as a Kafka topic does.
+    /// The target may receive duplicates, as a Kafka topic does.
     AtLeastOnce,
-    /// The target has them once.
+    /// The target receives each row once.
     ExactlyOnce,
 }
 
@@ -76,6 +79,7 @@ pub struct Connector {
     changes: Option<Arc<dyn ChangeSource>>,
     eraser: Option<Arc<dyn Eraser>>,
     maintenance: Option<Arc<dyn TableMaintenance>>,
+    discovery: Option<Arc<dyn SchemaDiscovery>>,
 }
 
 impl Connector {
@@ -95,6 +99,7 @@ impl Connector {
             changes: None,
             eraser: None,
             maintenance: None,
+            discovery: None,
         }
     }
 
@@ -162,6 +167,13 @@ impl Connector {
         self
     }
 
+    /// Lets users generate contracts from existing datasets.
+    #[must_use]
+    pub fn with_discovery(mut self, discovery: Arc<dyn SchemaDiscovery>) -> Self {
+        self.discovery = Some(discovery);
+        self
+    }
+
     /// The guarantee of [`Connector::sink`].
     #[must_use]
     pub fn delivery(&self) -> DeliveryGuarantee {
@@ -214,6 +226,12 @@ impl Connector {
     #[must_use]
     pub fn maintenance(&self) -> Option<&dyn TableMaintenance> {
         self.maintenance.as_deref()
+    }
+
+    /// The [`SchemaDiscovery`], if the connector has one.
+    #[must_use]
+    pub fn discovery(&self) -> Option<&dyn SchemaDiscovery> {
+        self.discovery.as_deref()
     }
 
     /// Shorthand for [`Source::read`].

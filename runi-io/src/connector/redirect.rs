@@ -1,23 +1,23 @@
-//! Development beside production: all outputs of an environment go to a location of their own.
+//! Redirects all outputs of an environment, so that development can run alongside production.
 
 use runi_model::ir::{DataLocation, StorageFormat, path_in_location};
 use runi_state as state;
 
 /// A location for the outputs of an environment.
 #[derive(Debug, Clone)]
-pub struct OwnLocation {
-    /// A directory or an address.
+pub struct OutputRedirect {
+    /// A directory or a URL.
     pub path: String,
-    /// The name of the environment. The schemas of databases and the names of topics begin with it.
+    /// The name of the environment, which prefixes database schemas and topic names.
     pub environment: String,
 }
 
-impl OwnLocation {
-    /// Where an output with this location is.
+impl OutputRedirect {
+    /// The redirected location of an output.
     #[must_use]
     pub fn of(&self, location: &DataLocation) -> DataLocation {
         let path = &location.path;
-        // Nobody knows a harmless location at the other end of a plugin's connector.
+        // A plugin's connector has no known safe target, so write an Arrow file instead.
         if location.plugin_connector().is_some() {
             return DataLocation::new(path_in_location(&self.path, path), StorageFormat::Arrow);
         }

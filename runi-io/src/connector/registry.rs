@@ -1,7 +1,7 @@
 //! Resolves locations to connectors.
 
 use super::Connector;
-use super::redirect::OwnLocation;
+use super::redirect::OutputRedirect;
 use crate::error::StorageError;
 use crate::secret::file_key::FileKeys;
 use crate::secret::{FileKey, SecretOrigin};
@@ -15,8 +15,8 @@ use std::sync::Arc;
 #[derive(Debug, Clone, Default)]
 pub struct Connectors {
     registered: Vec<Connector>,
-    /// Where sinks write instead of their own locations. Sources read there what exists.
-    outputs: Option<OwnLocation>,
+    /// Redirects sinks. Sources prefer the redirected location if it exists.
+    outputs: Option<OutputRedirect>,
     /// Whether only sources use `outputs`.
     writes_in_place: bool,
     keys: FileKeys,
@@ -64,18 +64,18 @@ impl Connectors {
         self
     }
 
-    /// Lets all sinks write to another location than their own. Sources read there what exists, and
-    /// everything else from its own location.
+    /// Redirects all sinks. Sources read the redirected location if it exists, and otherwise their
+    /// declared one.
     #[must_use]
-    pub fn with_outputs(self, outputs: OwnLocation) -> Self {
+    pub fn with_outputs(self, outputs: OutputRedirect) -> Self {
         Self {
             outputs: Some(outputs),
             ..self
         }
     }
 
-    /// Where the keys of encrypted files come from, by the references of their secrets. `root` is
-    /// the workspace.
+    /// Sets how the secret references of file encryption keys are resolved. `root` is the
+    /// workspace.
     #[must_use]
     pub fn with_secrets(
         self,
@@ -99,7 +99,7 @@ impl Connectors {
             .transpose()
     }
 
-    /// The path that a scenario has for an output at `path`.
+    /// Maps a redirected path back to the path that the scenario declares.
     pub fn declared_path<'a>(&self, path: &'a str) -> &'a str {
         let inside = self
             .outputs
@@ -108,8 +108,8 @@ impl Connectors {
         inside.map_or(path, |inside| inside.trim_start_matches('/'))
     }
 
-    /// For sinks that only serve a command, such as the rows of `runi show`.
-    pub fn writing_in_place(self) -> Self {
+    /// Stops redirecting sinks, for those that only serve a command such as `runi show`.
+    pub fn without_sink_redirect(self) -> Self {
         Self {
             writes_in_place: true,
             ..self
@@ -183,6 +183,8 @@ impl Connectors {
         self.get(spec.location)?.existing_files(spec)
     }
 
+    /// Opens a source, preferring its redirected location if that exists.
+    ///
     /// # Errors
     /// As [`Connectors::get`] and [`Connector::read`].
     pub fn read(
@@ -213,6 +215,8 @@ impl Connectors {
         self.get(spec.location)?.read(spec, options)
     }
 
+    /// Begins a write to the effective location of a sink.
+    ///
     /// # Errors
     /// As [`Connectors::get`] and [`Connector::write`].
     pub fn write(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn SinkWriter>, StorageError> {
@@ -221,7 +225,7 @@ impl Connectors {
             ..spec.clone()
         };
         let location = self.written(spec.location);
-        // A file that stands in for the connector of a plugin has the rows of the last run.
+        // The file that replaces a plugin's connector holds only the rows of the last run.
         let overwrite = WriteMode::OVERWRITE;
         let mode = if location.format == spec.location.format {
             spec.mode
@@ -235,7 +239,7 @@ impl Connectors {
         })
     }
 
-    /// Where a sink with this location writes.
+    /// The effective location of a sink, after any redirect.
     pub fn written(&self, location: &DataLocation) -> DataLocation {
         self.outputs
             .as_ref()

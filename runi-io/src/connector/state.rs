@@ -20,8 +20,8 @@ pub struct StateTarget<'a> {
 }
 
 impl StateTarget<'_> {
-    /// The path or the address of the directory with the markers. Each of them is the name of an
-    /// empty file, so one listing reads them all.
+    /// The path or URL of the marker directory. Each marker is the name of an empty file, so one
+    /// listing reads them all.
     pub fn marker_directory(&self) -> String {
         let writer_id = blake3::hash(self.writer_id.as_bytes()).to_hex();
         format!(
@@ -35,12 +35,13 @@ impl StateTarget<'_> {
 /// The run that has processed an interval.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct IntervalCompletion {
-    /// It sorts by time.
+    /// The ID of the run, which sorts by time.
     pub run_id: String,
     /// A prefix of the digest of the scenario and its contracts.
     pub code: String,
 }
 
+/// Parses an interval marker of the form `INTERVAL_RUNID_CODE`.
 pub fn parse_marker(marker: &str) -> Option<(Interval, IntervalCompletion)> {
     let (interval, rest) = marker.split_once('_')?;
     let (run_id, code) = rest.split_once('_')?;
@@ -88,7 +89,7 @@ pub trait MarkerStore: Debug + Send + Sync {
     /// Checks that the markers still describe the rows.
     ///
     /// # Errors
-    /// When another program has rolled back the rows but not the markers.
+    /// When another tool has rolled back the rows but not the markers.
     fn verify_markers(&self, _target: &StateTarget<'_>) -> Result<(), StorageError> {
         Ok(())
     }

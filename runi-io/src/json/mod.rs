@@ -1,14 +1,14 @@
 //! Columns of the type `json`.
 //!
-//! In the engine, such a column is a struct with one field, which has the compact text of each
-//! value. So its type differs from that of a `string` wherever DataFusion takes it, which loses the
-//! metadata of fields (ADR 0088). Parquet and Arrow files have the plain text, and mark it with the
-//! canonical extension `arrow.json`.
+//! In the engine, such a column is a struct with one field that holds the compact JSON text. This
+//! keeps its type distinct from `string` inside DataFusion, which drops field metadata (ADR 0088).
+//! Parquet and Arrow files store plain strings, tagged with the [canonical extension
+//! type](https://arrow.apache.org/docs/format/CanonicalExtensions.html#json) `arrow.json`.
 
 mod scan;
 mod text;
 
-pub use scan::{EntryVisitor, JsonScanner};
+pub use scan::{EntryVisitor, JsonScanError, JsonScanner};
 pub use text::JsonText;
 
 use crate::batches::batch_of;
@@ -25,7 +25,7 @@ use std::sync::Arc;
 /// The name of the field with the text.
 const TEXT: &str = "runi.json";
 
-/// The metadata that marks a text as JSON.
+/// The field metadata that marks a string as JSON.
 const MARK: [(&str, &str); 2] = [
     ("ARROW:extension:name", "arrow.json"),
     ("ARROW:extension:metadata", ""),
@@ -35,13 +35,17 @@ fn fields() -> Fields {
     vec![Field::new(TEXT, DataType::Utf8View, true)].into()
 }
 
+/// The Arrow type of a `json` column.
 pub fn layout() -> DataType {
     DataType::Struct(fields())
 }
 
 #[must_use]
 pub fn is_json(ty: &DataType) -> bool {
-    matches!(ty, DataType::Struct(fields) if matches!(fields.as_ref(), [text] if text.name() == TEXT && text.data_type().is_string()))
+    let DataType::Struct(fields) = ty else {
+        return false;
+    };
+    matches!(fields.as_ref(), [text] if text.name() == TEXT && text.data_type().is_string())
 }
 
 /// Whether the type is `list<json>`.
@@ -57,19 +61,19 @@ fn parts(ty: &DataType) -> &[FieldRef] {
     }
 }
 
-/// Whether the type is `json`, or has it inside.
+/// Whether the type is or contains `json`.
 #[must_use]
 pub fn has_json(ty: &DataType) -> bool {
     is_json(ty) || parts(ty).iter().any(|part| has_json(part.data_type()))
 }
 
-/// The texts must be valid and compact.
-pub fn from_texts(texts: StringViewArray) -> ArrayRef {
+/// Wraps strings as a `json` column. They must be valid, compact JSON.
+pub fn from_strings(texts: StringViewArray) -> ArrayRef {
     let nulls = texts.nulls().cloned();
     Arc::new(StructArray::new(fields(), vec![Arc::new(texts)], nulls))
 }
 
-/// The texts of JSON values. A column of another type is cast to text.
+/// The JSON text of each value. A column of another type is cast to strings.
 pub fn texts(column: &dyn Array) -> Result<StringViewArray, ArrowError> {
     let texts = match column
         .as_struct_opt()
@@ -82,7 +86,7 @@ pub fn texts(column: &dyn Array) -> Result<StringViewArray, ArrowError> {
     Ok(texts.as_string_view().clone())
 }
 
-/// The same text for values that differ only in the order of their keys and in their escapes.
+/// Normalizes key order and escapes, so that equal JSON values have equal text.
 #[must_use]
 pub fn sorted(text: &str) -> String {
     JsonText::parse(text).map_or_else(|| text.to_owned(), JsonText::sorted)
@@ -101,12 +105,12 @@ fn replace(field: &Field, with: fn(&Field) -> Option<Field>) -> Field {
     })
 }
 
-/// Whether a field of a file is a text with JSON.
+/// Whether a field in a file is a string marked as JSON.
 pub fn is_marked(field: &Field) -> bool {
     field.data_type().is_string() && field.extension_type_name() == Some(MARK[0].1)
 }
 
-/// Marks a text as JSON.
+/// Marks a string field as JSON.
 #[must_use]
 pub fn marked(field: &Field) -> Field {
     let mut field = field.clone();
@@ -116,7 +120,7 @@ pub fn marked(field: &Field) -> Field {
     field
 }
 
-/// The field in a file: each `json` is a marked text.
+/// The field as it is stored in a file, with each `json` replaced by a marked string.
 #[must_use]
 pub fn stored(field: &Field) -> Field {
     replace(field, |field| {
@@ -124,7 +128,7 @@ pub fn stored(field: &Field) -> Field {
     })
 }
 
-/// The opposite of [`stored`].
+/// The inverse of [`stored`].
 #[must_use]
 pub fn restored(field: &Field) -> Field {
     replace(field, |field| {
@@ -138,7 +142,7 @@ pub fn restored(field: &Field) -> Field {
     })
 }
 
-/// The rows of a file that Runi has written, with `json` instead of marked texts.
+/// Converts the marked strings in a batch that Runi wrote back to `json`.
 ///
 /// # Errors
 /// When Arrow cannot build a column.
@@ -159,8 +163,8 @@ pub fn restored_rows(batch: &RecordBatch) -> Result<RecordBatch, ArrowError> {
     batch_of(Arc::new(schema), columns, batch.num_rows())
 }
 
-/// A cast that also converts texts to `json` and back, at any depth. Invalid texts become null, and
-/// their rows are returned too.
+/// Casts a column, converting between strings and `json` at any depth. Invalid JSON becomes null,
+/// and the returned bitmap marks those rows.
 pub fn convert(column: &ArrayRef, to: &DataType) -> Result<(ArrayRef, BooleanBuffer), ArrowError> {
     let (from, rows) = (column.data_type(), column.len());
     let valid = |column: ArrayRef| Ok((column, BooleanBuffer::new_unset(rows)));
@@ -176,7 +180,7 @@ pub fn convert(column: &ArrayRef, to: &DataType) -> Result<(ArrayRef, BooleanBuf
             .collect();
         let invalid =
             BooleanBuffer::collect_bool(rows, |row| values.is_null(row) && texts.is_valid(row));
-        return Ok((from_texts(values), invalid));
+        return Ok((from_strings(values), invalid));
     }
     if is_json(from) {
         return valid(cast(&texts(column)?, to)?);
@@ -230,24 +234,22 @@ pub fn convert(column: &ArrayRef, to: &DataType) -> Result<(ArrayRef, BooleanBuf
     ))
 }
 
-/// For Arrow's writer of JSON: it then writes a `json` as the value that it is.
+/// Makes Arrow's JSON writer embed `json` values as they are.
 pub fn encoders() -> Arc<dyn EncoderFactory> {
     Arc::new(JsonEncoderFactory)
 }
 
-/// The options with which Runi writes JSON. Each object has all keys.
+/// The options for writing JSON. Nulls are explicit, so every object has all keys.
 pub fn encoder_options() -> EncoderOptions {
     EncoderOptions::default()
         .with_explicit_nulls(true)
         .with_encoder_factory(encoders())
 }
 
-/// The values of a column of any type, as a JSON sink writes them.
+/// Encodes each value of a column as a JSON sink would.
 pub fn encode(column: &dyn Array) -> Result<StringViewArray, ArrowError> {
-    let (field, options) = (
-        Arc::new(Field::new("", column.data_type().clone(), true)),
-        encoder_options(),
-    );
+    let field = Arc::new(Field::new("", column.data_type().clone(), true));
+    let options = encoder_options();
     let mut encoder = make_encoder(&field, column, &options)?;
     let nulls = column.logical_nulls();
     let text = |row: usize| {
@@ -289,8 +291,8 @@ struct RawJsonEncoder(StringViewArray);
 
 impl Encoder for RawJsonEncoder {
     fn encode(&mut self, row: usize, out: &mut Vec<u8>) {
-        // SQL can build a struct of this shape from any text, which must not become a part of the
-        // record around it.
+        // SQL can build a struct of this shape from any string, which must not be injected into the
+        // enclosing record.
         let text = self.0.value(row);
         match JsonText::parse(text) {
             Some(value) => out.extend_from_slice(value.compact().as_bytes()),

@@ -1,5 +1,5 @@
-//! A strict JSON scanner (RFC 8259). It returns the position of each value as a [`CellSpan`] and
-//! allocates nothing.
+//! A strict JSON scanner ([RFC 8259](https://www.rfc-editor.org/rfc/rfc8259)). It returns each
+//! value as a [`CellSpan`] and does not allocate.
 
 use crate::cell::{CellKind, CellSpan};
 
@@ -28,6 +28,7 @@ impl<F: FnMut(CellSpan, CellSpan)> EntryVisitor for F {
     }
 }
 
+/// A cursor over JSON text.
 #[derive(Debug)]
 pub struct JsonScanner<'a> {
     /// The data up to the end of the record.
@@ -38,7 +39,29 @@ pub struct JsonScanner<'a> {
     brackets: &'a [(u32, u32)],
 }
 
-type JsonScanResult<T> = Result<T, String>;
+/// Why a text is not the expected JSON. The message continues "the record …".
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum JsonScanError {
+    #[error("is blank")]
+    Blank,
+    #[error("is JSON, but not an object")]
+    NotAnObject,
+    #[error("nests deeper than {} levels", MAX_DEPTH)]
+    TooDeep,
+    #[error("is not valid JSON: it ends inside a string")]
+    UnclosedString,
+    #[error("is not valid JSON: expected {expected} at the end")]
+    UnexpectedEnd { expected: &'static str },
+    /// `column` counts bytes from 1.
+    #[error("is not valid JSON: expected {expected} at byte {column}, found `{}`", .found.escape_ascii())]
+    UnexpectedByte {
+        expected: &'static str,
+        column: usize,
+        found: u8,
+    },
+}
+
+type JsonScanResult<T> = Result<T, JsonScanError>;
 
 impl<'a> JsonScanner<'a> {
     /// Scans `data[start..end]`.
@@ -62,7 +85,7 @@ impl<'a> JsonScanner<'a> {
     }
 
     #[inline]
-    fn space(&mut self) -> Option<u8> {
+    fn skip_whitespace(&mut self) -> Option<u8> {
         loop {
             match self.peek() {
                 Some(b' ' | b'\t' | b'\r' | b'\n') => self.at += 1,
@@ -72,51 +95,50 @@ impl<'a> JsonScanner<'a> {
     }
 
     #[cold]
-    fn wrong(&self, wanted: &str) -> String {
+    fn unexpected(&self, expected: &'static str) -> JsonScanError {
         match self.peek() {
-            None => format!("is not valid JSON: expected {wanted} at the end"),
-            Some(byte) => {
-                let found = byte.escape_ascii();
-                format!(
-                    "is not valid JSON: expected {wanted} at byte {}, found `{found}`",
-                    self.at - self.start + 1
-                )
-            }
+            None => JsonScanError::UnexpectedEnd { expected },
+            Some(found) => JsonScanError::UnexpectedByte {
+                expected,
+                column: self.at - self.start + 1,
+                found,
+            },
         }
     }
 
     /// Scans the whole text as one object.
     ///
     /// # Errors
-    /// A phrase that continues "the record …".
+    /// When the text is not exactly one JSON object.
     pub fn record(&mut self, entries: &mut impl EntryVisitor) -> JsonScanResult<()> {
-        match self.space() {
+        match self.skip_whitespace() {
             Some(b'{') => self.object(entries, 0)?,
-            None => return Err("is blank".to_owned()),
+            None => return Err(JsonScanError::Blank),
             Some(_) => {
-                let (at, whole) = (self.at, self.value(0).is_ok() && self.space().is_none());
+                let at = self.at;
+                let is_valid = self.value(0).is_ok() && self.skip_whitespace().is_none();
                 self.at = at;
-                return Err(if whole {
-                    "is JSON, but not an object".to_owned()
+                return Err(if is_valid {
+                    JsonScanError::NotAnObject
                 } else {
-                    self.wrong("an object")
+                    self.unexpected("an object")
                 });
             }
         }
-        match self.space() {
+        match self.skip_whitespace() {
             None => Ok(()),
-            Some(_) => Err(self.wrong("the end of the line")),
+            Some(_) => Err(self.unexpected("the end of the line")),
         }
     }
 
     /// Scans the whole text as one value.
     ///
     /// # Errors
-    /// A phrase that continues "the text …".
+    /// When the text is not exactly one JSON value.
     pub fn whole(&mut self) -> JsonScanResult<CellSpan> {
         let value = self.value(0)?;
-        if self.space().is_some() {
-            Err(self.wrong("the end"))
+        if self.skip_whitespace().is_some() {
+            Err(self.unexpected("the end"))
         } else {
             Ok(value)
         }
@@ -125,38 +147,38 @@ impl<'a> JsonScanner<'a> {
     /// Scans the object that starts at the current position.
     pub fn object(&mut self, entries: &mut impl EntryVisitor, depth: u32) -> JsonScanResult<()> {
         if depth >= MAX_DEPTH {
-            return Err("nests deeper than 128 levels".to_owned());
+            return Err(JsonScanError::TooDeep);
         }
 
         self.at += 1;
-        if self.space() == Some(b'}') {
+        if self.skip_whitespace() == Some(b'}') {
             self.at += 1;
             return Ok(());
         }
 
         loop {
-            if self.space() != Some(b'"') {
-                return Err(self.wrong("a key"));
+            if self.skip_whitespace() != Some(b'"') {
+                return Err(self.unexpected("a key"));
             }
             let key = match entries.next_key().and_then(|key| self.key(key)) {
                 Some(key) => key,
                 None => self.string()?,
             };
 
-            if self.space() != Some(b':') {
-                return Err(self.wrong("`:`"));
+            if self.skip_whitespace() != Some(b':') {
+                return Err(self.unexpected("`:`"));
             }
             self.at += 1;
             let value = self.value(depth + 1)?;
             entries.entry(key, value);
 
-            match self.space() {
+            match self.skip_whitespace() {
                 Some(b',') => self.at += 1,
                 Some(b'}') => {
                     self.at += 1;
                     return Ok(());
                 }
-                _ => return Err(self.wrong("`,` or `}`")),
+                _ => return Err(self.unexpected("`,` or `}`")),
             }
         }
     }
@@ -164,28 +186,28 @@ impl<'a> JsonScanner<'a> {
     /// Scans the array that starts at the current position.
     pub fn array(&mut self, mut each: impl FnMut(CellSpan), depth: u32) -> JsonScanResult<()> {
         if depth >= MAX_DEPTH {
-            return Err("nests deeper than 128 levels".to_owned());
+            return Err(JsonScanError::TooDeep);
         }
         self.at += 1;
-        if self.space() == Some(b']') {
+        if self.skip_whitespace() == Some(b']') {
             self.at += 1;
             return Ok(());
         }
         loop {
             each(self.value(depth + 1)?);
-            match self.space() {
+            match self.skip_whitespace() {
                 Some(b',') => self.at += 1,
                 Some(b']') => {
                     self.at += 1;
                     return Ok(());
                 }
-                _ => return Err(self.wrong("`,` or `]`")),
+                _ => return Err(self.unexpected("`,` or `]`")),
             }
         }
     }
 
     fn value(&mut self, depth: u32) -> JsonScanResult<CellSpan> {
-        match self.space() {
+        match self.skip_whitespace() {
             Some(b'"') => self.string(),
             Some(b'-' | b'0'..=b'9') => self.number(),
             Some(b't') => self.word(b"true", CellKind::Literal),
@@ -207,7 +229,7 @@ impl<'a> JsonScanner<'a> {
 
                 Ok(CellSpan::new(CellKind::Nested, start, self.at))
             }
-            _ => Err(self.wrong("a value")),
+            _ => Err(self.unexpected("a value")),
         }
     }
 
@@ -215,7 +237,7 @@ impl<'a> JsonScanner<'a> {
         let start = self.at;
         for byte in word {
             if self.peek() != Some(*byte) {
-                return Err(self.wrong("a value"));
+                return Err(self.unexpected("a value"));
             }
             self.at += 1;
         }
@@ -232,7 +254,7 @@ impl<'a> JsonScanner<'a> {
             self.at += 1;
         }
         if self.at == start {
-            Err(self.wrong("a digit"))
+            Err(self.unexpected("a digit"))
         } else {
             Ok(())
         }
@@ -287,8 +309,8 @@ impl<'a> JsonScanner<'a> {
                     kind = CellKind::Escaped;
                     self.escape()?;
                 }
-                Some(_) => return Err(self.wrong("an escape or a printable character")),
-                None => return Err("is not valid JSON: it ends inside a string".to_owned()),
+                Some(_) => return Err(self.unexpected("an escape or a printable character")),
+                None => return Err(JsonScanError::UnclosedString),
             }
         }
     }
@@ -300,26 +322,26 @@ impl<'a> JsonScanner<'a> {
                 Ok(())
             }
             Some(b'u') => {
-                let paired = match self.unit(self.at) {
+                let paired = match self.utf16_unit(self.at) {
                     Some(0xD800..=0xDBFF) => {
-                        let low = matches!(self.unit(self.at + 6), Some(0xDC00..=0xDFFF));
+                        let low = matches!(self.utf16_unit(self.at + 6), Some(0xDC00..=0xDFFF));
                         low.then_some(12)
                     }
                     Some(0xDC00..=0xDFFF) | None => None,
                     Some(_) => Some(6),
                 };
-                self.at += paired.ok_or_else(|| self.wrong("a complete escape"))?;
+                self.at += paired.ok_or_else(|| self.unexpected("a complete escape"))?;
                 Ok(())
             }
-            _ => Err(self.wrong("a valid escape")),
+            _ => Err(self.unexpected("a valid escape")),
         }
     }
 
     /// The UTF-16 unit of `\uXXXX` at an offset.
-    fn unit(&self, at: usize) -> Option<u32> {
+    fn utf16_unit(&self, at: usize) -> Option<u32> {
         let digits = self.text.get(at..at + 6)?.strip_prefix(b"\\u")?;
-        digits.iter().try_fold(0, |unit, digit| {
-            Some(unit << 4 | char::from(*digit).to_digit(16)?)
+        digits.iter().try_fold(0, |utf16_unit, digit| {
+            Some(utf16_unit << 4 | char::from(*digit).to_digit(16)?)
         })
     }
 }

@@ -25,7 +25,8 @@ impl<'a> JsonText<'a> {
 
     fn part(self, cell: CellSpan) -> Self {
         let quotes = usize::from(matches!(cell.kind(), CellKind::Text | CellKind::Escaped));
-        let (start, length) = (cell.start() as usize, cell.bytes(self.0.as_bytes()).len());
+        let start = cell.start() as usize;
+        let length = cell.bytes(self.0.as_bytes()).len();
         let text = self
             .0
             .get(start.saturating_sub(quotes)..start + length + quotes);

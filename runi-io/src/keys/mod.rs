@@ -199,7 +199,8 @@ fn hash(bytes: &[u8]) -> u128 {
     u128::from_le_bytes(first)
 }
 
-/// Numbers in the order of the values. A row with null is only kept if all others have null, too.
+/// Maps each value to a `u64` with the same order. Nulls rank so that `policy` only keeps them if
+/// all rows of the key are null.
 pub fn ranks(column: &ArrayRef, policy: Policy) -> Result<Vec<u64>, StorageError> {
     let error = || StorageError::context("cannot compare the rows of a key");
     let null = if policy == Policy::KeepLast {
@@ -208,8 +209,7 @@ pub fn ranks(column: &ArrayRef, policy: Policy) -> Result<Vec<u64>, StorageError
         u64::MAX
     };
 
-    // Each type of numbers and times fits into one of these, but large unsigned integers do not fit
-    // into the second one.
+    // Other numeric and temporal types fit `f64` or `i64`, but `u64` fits neither.
     if *column.data_type() == DataType::UInt64 {
         return Ok(column
             .as_primitive::<UInt64Type>()
@@ -220,8 +220,8 @@ pub fn ranks(column: &ArrayRef, policy: Policy) -> Result<Vec<u64>, StorageError
 
     if column.data_type().is_floating() {
         let floats = cast(column, &DataType::Float64).map_err(error())?;
-        // The bits of positive floats have their order, and those of negative ones the reverse
-        // order.
+        // The bits of positive floats sort in numeric order, and those of negative floats in
+        // reverse.
         let rank = |value: f64| {
             if value.is_sign_negative() {
                 !value.to_bits()
@@ -236,7 +236,7 @@ pub fn ranks(column: &ArrayRef, policy: Policy) -> Result<Vec<u64>, StorageError
             .collect());
     }
 
-    // Only numbers of days cannot be cast directly.
+    // `Date32` is the only type that cannot be cast directly.
     let days = if *column.data_type() == DataType::Date32 {
         &cast(column, &DataType::Int32).map_err(error())?
     } else {

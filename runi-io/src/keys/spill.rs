@@ -1,4 +1,4 @@
-//! Partitions of entries, which are written to disk when they need too much memory.
+//! Hash-partitioned key entries that spill to disk when they exceed a memory budget.
 
 use crate::error::StorageError;
 use crate::sealed::SealedFile;
@@ -10,7 +10,7 @@ pub const PARTITIONS: usize = 256;
 /// The number of words of an identity.
 const IDENTITY: usize = 2;
 
-/// Entries of a fixed number of words: the identity of a key in two halves, and what belongs to it.
+/// Fixed-width entries: two words for the identity of a key, followed by a payload.
 pub struct KeyPartitions {
     width: usize,
     /// The entries in memory, by partition.
@@ -28,10 +28,10 @@ struct KeySpill {
 }
 
 impl KeyPartitions {
-    /// Each entry has the identity of a key and `further` words. `budget` is the memory limit in
-    /// bytes. Temporary files are created in `dir`.
-    pub fn new(further: usize, budget: usize, dir: &Path) -> Self {
-        let width = IDENTITY + further;
+    /// Creates partitions for entries with `payload` words after the identity. `budget` is the
+    /// memory limit in bytes. Spill files are created in `dir`.
+    pub fn new(payload: usize, budget: usize, dir: &Path) -> Self {
+        let width = IDENTITY + payload;
         let partition_limit = (budget / PARTITIONS / size_of::<u64>() / width).max(1) * width;
         Self {
             width,
@@ -73,14 +73,13 @@ impl KeyPartitions {
 
             entries.extend_from_slice(new);
             if entries.len() >= self.partition_limit {
-                self.write_out(partition)?;
+                self.spill_partition(partition)?;
             }
         }
         Ok(())
     }
 
-    /// Removes all entries of one partition, and returns each with its identity and its further
-    /// words.
+    /// Removes and returns all entries of one partition.
     pub fn take(&mut self, partition: usize) -> Result<PartitionEntries, StorageError> {
         let mut words = self
             .entries
@@ -116,12 +115,12 @@ impl KeyPartitions {
         })
     }
 
-    /// Removes the temporary file. Call it when all partitions were taken.
+    /// Removes the spill file. Call this after all partitions have been taken.
     pub fn remove_file(&mut self) {
         self.spill = None;
     }
 
-    fn write_out(&mut self, partition: usize) -> Result<(), StorageError> {
+    fn spill_partition(&mut self, partition: usize) -> Result<(), StorageError> {
         let Some(entries) = self.entries.get_mut(partition) else {
             return Ok(());
         };
@@ -149,20 +148,19 @@ impl KeyPartitions {
     }
 }
 
-/// The entries of a batch, by partition. Several threads can collect them before they wait for the
-/// [`KeyPartitions`].
+/// The entries of a batch, by partition. Threads build these before locking the [`KeyPartitions`].
 pub struct BatchEntries {
     width: usize,
     entries: Vec<Vec<u64>>,
 }
 
 impl BatchEntries {
-    pub fn push(&mut self, identity: u128, further: &[u64]) {
-        debug_assert_eq!(IDENTITY + further.len(), self.width);
+    pub fn push(&mut self, identity: u128, payload: &[u64]) {
+        debug_assert_eq!(IDENTITY + payload.len(), self.width);
         let high = (identity >> 64) as u64;
         if let Some(entries) = self.entries.get_mut((high >> 56) as usize) {
             entries.extend_from_slice(&[high, identity as u64]);
-            entries.extend_from_slice(further);
+            entries.extend_from_slice(payload);
         }
     }
 }
@@ -174,13 +172,13 @@ pub struct PartitionEntries {
 }
 
 impl PartitionEntries {
-    /// The identity and the further words of each entry.
+    /// The identity and the payload of each entry.
     pub fn iter(&self) -> impl Iterator<Item = (u128, &[u64])> {
         self.words
             .chunks_exact(self.width)
             .filter_map(|entry| match entry {
-                [high, low, further @ ..] => {
-                    Some((u128::from(*high) << 64 | u128::from(*low), further))
+                [high, low, payload @ ..] => {
+                    Some((u128::from(*high) << 64 | u128::from(*low), payload))
                 }
                 _ => None,
             })

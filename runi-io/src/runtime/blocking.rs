@@ -19,6 +19,11 @@ where
 /// Runs `work` on a scoped thread. It can then enter a Tokio runtime even if the caller is inside
 /// another one.
 ///
+/// The runtime's blocking pool cannot replace this thread. It only accepts `'static` work, whereas
+/// callers lend their locals, such as a table and its staging area. Running `work` in place does
+/// not work either: Tokio panics in a nested `block_on`, and `block_in_place` needs the caller's
+/// runtime to be multi-threaded. The thread also turns a library's panic into an error.
+///
 /// # Errors
 /// When no thread can be started, or `work` panics.
 pub fn on_own_thread<T: Send>(

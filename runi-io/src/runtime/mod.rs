@@ -1,5 +1,5 @@
-//! Runs the requests to stores and databases in threads of their own, because the caller may
-//! already be inside an async runtime.
+//! Runs requests to object stores and databases on a dedicated Tokio runtime, because the caller
+//! may already be inside another one.
 
 mod blocking;
 
@@ -10,6 +10,7 @@ use std::sync::OnceLock;
 use std::sync::mpsc::{self, Receiver};
 use tokio::runtime::Runtime;
 
+/// The shared I/O runtime, which is started on first use.
 pub fn runtime() -> io::Result<&'static Runtime> {
     static RUNTIME: OnceLock<io::Result<Runtime>> = OnceLock::new();
     let new = || {
@@ -25,13 +26,13 @@ pub fn runtime() -> io::Result<&'static Runtime> {
         .map_err(|error| io::Error::other(error.to_string()))
 }
 
-/// Sends a request. Its result can be received later.
+/// Spawns a request. Pass the receiver to [`receive`] to get its result.
 pub fn start<T: Send + 'static>(
     request: impl Future<Output = T> + Send + 'static,
 ) -> io::Result<Receiver<T>> {
     let (sender, receiver) = mpsc::channel();
     runtime()?.spawn(async move {
-        // Nobody waits any more if the run was abandoned.
+        // The receiver is gone if the run was abandoned.
         let _ = sender.send(request.await);
     });
     Ok(receiver)

@@ -1,7 +1,7 @@
 //! The keys of encrypted Parquet files.
 //!
-//! The Parquet library keeps copies of a key while it reads or writes a file, and does not wipe
-//! them. All others are wiped.
+//! The Parquet library keeps copies of a key while it reads or writes a file, and does not zeroize
+//! them. All other copies are zeroized.
 
 use super::{SecretOrigin, read_secret};
 use crate::error::StorageError;
@@ -46,7 +46,7 @@ impl FileKey {
         })
     }
 
-    /// Such as `secret://crm/files`.
+    /// The secret reference, such as `secret://crm/files`.
     pub fn reference(&self) -> &str {
         &self.reference
     }
@@ -73,7 +73,7 @@ fn hexadecimal(text: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
     Some(bytes)
 }
 
-/// Where a secret comes from, by its reference.
+/// Resolves a secret reference to its origin.
 type FindOrigin = dyn Fn(&str) -> Option<SecretOrigin> + Send + Sync;
 
 /// Finds the keys of files by the references of their secrets.

@@ -1,4 +1,4 @@
-//! Finds secrets. They are never printed.
+//! Resolves secret references. Secrets are never printed.
 
 pub(crate) mod file_key;
 
@@ -17,18 +17,19 @@ use zeroize::Zeroizing;
 /// The maximum size of a file with a secret, in bytes.
 const MAX_FILE: u64 = 1 << 20;
 
+/// Where the value of a secret comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SecretOrigin {
     Variable(String),
     /// A file. Relative paths start at the workspace.
     File(PathBuf),
-    /// A random key in `.runi/secrets/`. It is created on first use, and only its owner can read
-    /// it. It is sealed with the key of the user (see [`runi_state`]). A key without a valid seal
-    /// is rejected, because it may come from the sender of the workspace and knows the key.
+    /// A random key in `.runi/secrets/`, created on first use and readable only by its owner. It is
+    /// signed with the user's key (see [`runi_state`]). A key without a valid signature is
+    /// rejected, because whoever supplied the workspace may know it.
     Generated,
     /// A fixed, public key for tests, whose expected values must be the same on all machines.
     Test,
-    /// The value itself, which a cluster has given to this process.
+    /// A value that a cluster passed to this process in memory.
     Given(GivenSecret),
 }
 
@@ -55,8 +56,8 @@ pub type SecretOrigins = BTreeMap<String, SecretOrigin>;
 /// The length of a generated key in characters.
 const KEY_LENGTH: usize = 64;
 
-/// Finds a key with which outputs were written. A new one would match nothing, so none is
-/// generated.
+/// Resolves the key that existing outputs were written with. Never generates one, because a new key
+/// would match nothing.
 pub fn existing_key(
     reference: &str,
     origins: &SecretOrigins,
@@ -93,7 +94,7 @@ fn generated_name(reference: &str) -> String {
     format!("secrets/{}", blake3::hash(reference.as_bytes()).to_hex())
 }
 
-/// Finds a password. It must be defined, because a generated one opens nothing.
+/// Resolves a password. Unlike a key, it cannot be generated.
 pub fn password(
     reference: &str,
     origins: &SecretOrigins,
@@ -108,6 +109,10 @@ pub fn password(
     )
 }
 
+/// Resolves a key, generating it on first use if its origin is [`SecretOrigin::Generated`].
+///
+/// # Errors
+/// When the secret cannot be read, or is shorter than [`MIN_KEY_LENGTH`].
 pub fn find_key(
     reference: &str,
     origins: &SecretOrigins,
@@ -203,7 +208,7 @@ fn generated(
     let trusted = |key: Option<Vec<u8>>| {
         key.ok_or_else(|| {
             fail(format!(
-                "`{}` was not created by you on this machine, so somebody else may know it; \
+                "`{}` was not created by you on this machine, so others may know it; \
                  delete it to get a new key, which changes all masked values, or, if you trust \
                  it, set it as a file in `[env.NAME.secrets]` of Runi.toml",
                 path.display()
@@ -220,7 +225,7 @@ fn generated(
     let folder = state::create_directory(root, "secrets")?;
     let mut file =
         tempfile::NamedTempFile::new_in(&folder).map_err(StorageError::io("create", &folder))?;
-    // Two version 4 UUIDs contain 244 random bits of the system.
+    // Two version 4 UUIDs contain 244 random bits from the operating system.
     let key = format!(
         "{}{}",
         uuid::Uuid::new_v4().simple(),
@@ -242,7 +247,7 @@ fn generated(
     }
 }
 
-/// The minimum length of a [`MaskKey`] in bytes.
+/// The minimum length of a mask key in bytes.
 pub const MIN_KEY_LENGTH: usize = 16;
 
 #[cfg(test)]

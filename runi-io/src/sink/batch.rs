@@ -8,7 +8,7 @@ use std::sync::Arc;
 /// The ID for a table without a checkpoint.
 pub const NO_CHECKPOINT: i64 = 0;
 
-/// Tells a sink that adds rows whether it has added them already.
+/// Identifies a batch, so that an appending sink can commit it idempotently.
 ///
 /// Only the last batch of a writer is compared. So inputs A, then B, then A again are three
 /// batches.
@@ -16,44 +16,45 @@ pub const NO_CHECKPOINT: i64 = 0;
 pub struct BatchIdentity {
     /// The project, the environment, the scenario and its interval.
     pub writer_id: String,
-    /// Whether the writer has only one batch, because it is that of an interval. Other inputs then
-    /// replace its rows.
-    pub is_only: bool,
-    /// Whether the rows of an interval are replaced even if nothing has changed. For a run that
-    /// reads itself, whether it is written.
+    /// Whether the writer has a single batch, as an interval does. A run with different inputs then
+    /// replaces its rows.
+    pub is_interval: bool,
+    /// Whether to replace the rows of an interval, or to write a run that reads its own output,
+    /// even if nothing has changed.
     pub is_forced: bool,
-    /// Whether the run reads what a sink held before. Then its rows complement those of the last
-    /// run, and do not replace them.
+    /// Whether the run reads a sink's previous output. Its rows then add to the last run's rows
+    /// instead of replacing them.
     pub reads_itself: bool,
-    /// `None` if this is unknown, or if the run has failed and only publishes its quarantine. Such
-    /// rows are always added.
+    /// The digests of the batch. `None` if they are unknown, or if the run failed and only
+    /// commits its quarantine. Such rows are always appended.
     pub identity: Option<BatchRecord>,
-    /// `None` unless the run has succeeded, and a source has `since=`.
+    /// How the checkpoint advances. `None` unless the run succeeded and a source has `since=`.
     pub checkpoint: Option<CheckpointChange>,
-    /// For each sink that finds earlier rows by a hash or a token, a positive number that tells its
-    /// mask key from others.
+    /// A positive fingerprint of the mask key, for each sink that matches existing rows by a hash
+    /// or a token.
     pub mask_keys: BTreeMap<String, i64>,
 }
 
-/// How a batch moves the checkpoint of its scenario, which tells what has been read.
+/// How a batch advances the checkpoint of its scenario.
 #[derive(Debug, Clone)]
 pub struct CheckpointChange {
     /// The ID of the checkpoint at which the run has started.
     pub start: i64,
-    /// The IDs that the tables had then, by the names of their sinks.
+    /// The checkpoint ID of each table when the run started, by sink name.
     pub found: BTreeMap<String, i64>,
-    /// The sinks that get all rows, because the run has read everything again.
+    /// The sinks that receive all rows, because the run reread its sources from the start.
     pub refilled: BTreeSet<String>,
-    /// Whether nothing is new, and no sink has got a row.
+    /// Whether there was no new input, and no sink received a row.
     pub is_idle: bool,
     /// Whether the next batch may follow within a second.
     pub is_stream: bool,
-    /// `None` if the run has read the same as the one before.
+    /// The checkpoint to commit. `None` if it has not changed.
     pub next: Option<NewCheckpoint>,
 }
 
-/// A checkpoint that a table stores in the same commit as the rows.
-/// [`Connector::checkpoint`](crate::connector::Connector::checkpoint) returns its bytes later.
+/// A checkpoint that a table commits atomically with its rows.
+/// [`CheckpointStore::checkpoint`](crate::connector::CheckpointStore::checkpoint) returns its bytes
+/// later.
 #[derive(Debug, Clone)]
 pub struct NewCheckpoint {
     /// A positive number.
@@ -61,14 +62,14 @@ pub struct NewCheckpoint {
     pub bytes: Arc<[u8]>,
 }
 
-/// What a table has of the last batch of a sink.
+/// How the last batch that a sink committed compares with the current one.
 #[derive(Debug, Clone, Copy)]
 pub struct LastBatch {
     pub has_same_inputs: bool,
     pub has_same_scenario: bool,
 }
 
-/// What a sink finds in its table.
+/// The state of a sink's table before the commit.
 #[derive(Debug, Clone, Copy)]
 pub struct TableState {
     pub last: Option<LastBatch>,
@@ -83,22 +84,21 @@ pub struct TableState {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BatchDecision {
     Write,
-    /// Replaces the rows of the last batch, although the sink adds rows.
+    /// Replaces the rows of the last batch, even though the sink appends.
     ReplaceLast,
-    /// The table has them already.
+    /// The table already contains the rows.
     Skip,
 }
 
 impl BatchIdentity {
-    /// Names the rows with this `digest` for a receiver that may get them twice. With `again`, they
-    /// are meant to be new ones.
-    pub fn delivery(&self, sink: &str, again: bool, run_id: &str, digest: &str) -> String {
-        // A run that is tried again has another ID, so the ID only counts if nothing tells that the
-        // batch is the same.
+    /// An idempotency key for the rows with this `digest`, for a receiver that may get duplicates.
+    /// A `rerun` gets a new key.
+    pub fn idempotency_key(&self, sink: &str, rerun: bool, run_id: &str, digest: &str) -> String {
+        // A retry has a new run ID, so use that only if the batch has no identity.
         let origin = self
             .identity
             .as_ref()
-            .filter(|_| !again)
+            .filter(|_| !rerun)
             .map_or(run_id, |identity| &identity.inputs);
         blake3::hash(
             [&self.writer_id, sink, origin, digest]
@@ -120,7 +120,7 @@ impl BatchIdentity {
     /// Compares the mask key of a sink with that of the rows in its table.
     ///
     /// # Errors
-    /// When the sink could not find these rows.
+    /// When the keys differ, so that the sink would match no existing row.
     pub fn check_mask_key(&self, sink: &str, stored: Option<i64>) -> Result<(), BatchConflict> {
         match (self.mask_keys.get(sink), stored) {
             (Some(own), Some(stored)) if stored > 0 && stored != *own => {
@@ -130,12 +130,12 @@ impl BatchIdentity {
         }
     }
 
-    /// Compares the batch with the last one that a table seems to have got under another name,
-    /// which had these `inputs`. This is not certain enough to replace rows, or to leave them out.
-    /// `checkpoint` is the ID that the table has.
+    /// Compares the batch with the last one that the table appears to have received under another
+    /// name, whose inputs were `inputs`. Such a match is too uncertain to replace or skip rows.
+    /// `checkpoint` is the table's checkpoint ID.
     ///
     /// # Errors
-    /// When rows could be doubled.
+    /// When rows could be duplicated.
     pub fn check_inherited(
         &self,
         sink: &str,
@@ -145,7 +145,7 @@ impl BatchIdentity {
         let is_same = self
             .identity
             .as_ref()
-            .is_some_and(|own| self.is_only || Some(&own.inputs) == inputs.as_ref());
+            .is_some_and(|own| self.is_interval || Some(&own.inputs) == inputs.as_ref());
         let is_repeated = if self.checkpoint.is_some() {
             checkpoint.is_none()
         } else {
@@ -155,22 +155,22 @@ impl BatchIdentity {
         if is_repeated {
             return Err(BatchConflict::RenamedTable {
                 sink: sink.to_owned(),
-                has_intervals: self.is_only,
+                has_intervals: self.is_interval,
             });
         }
         Ok(())
     }
 
-    /// Compares the batch with the last one of the same sink, if the table has one. `again` is
-    /// whether to write rows that the table has.
+    /// Decides what to do with the batch by comparing it with the sink's last one. `rerun` forces a
+    /// write of rows that the table already has.
     ///
     /// # Errors
-    /// When rows would be doubled or missing.
+    /// When rows would be duplicated or lost.
     pub fn decide(
         &self,
         sink: &str,
         mode: &WriteMode,
-        again: bool,
+        rerun: bool,
         table: TableState,
     ) -> Result<BatchDecision, BatchConflict> {
         let TableState {
@@ -188,9 +188,9 @@ impl BatchIdentity {
             ..
         }) = &self.checkpoint
         {
-            if *is_idle && mode.keeps_rows() && mode.delete().is_none() {
-                // Readers expect a new field of the contract, also on a day without rows. Another
-                // run may have added it just now.
+            if *is_idle && mode.is_incremental() && mode.delete().is_none() {
+                // Readers expect a new contract field even on a day without rows. Another run may
+                // have just added it.
                 return Ok(if lacks_columns && found.get(sink) == Some(&checkpoint) {
                     BatchDecision::Write
                 } else {
@@ -217,7 +217,7 @@ impl BatchIdentity {
             }
             if *start == NO_CHECKPOINT
                 && is_append
-                && !again
+                && !rerun
                 && last.is_some_and(|last| !last.has_same_inputs)
             {
                 return Err(BatchConflict::MissingCheckpoint);
@@ -228,18 +228,18 @@ impl BatchIdentity {
         let is_same = |last: LastBatch| {
             self.identity.is_some() && last.has_same_inputs && last.has_same_scenario && !is_needed
         };
-        // Its rows are computed from those of the last run, so they would count the same inputs
+        // The rows derive from the last run's output, so writing them would count the same inputs
         // twice.
-        if self.reads_itself && !again && last.is_some_and(is_same) {
+        if self.reads_itself && !rerun && last.is_some_and(is_same) {
             return Ok(BatchDecision::Skip);
         }
 
         let is_compared = self.identity.is_some()
-            && mode.keeps_rows()
+            && mode.is_incremental()
             && !(self.reads_itself && is_append)
-            && (!again || self.is_only);
+            && (!rerun || self.is_interval);
         Ok(
-            match last.filter(|last| is_compared && (last.has_same_inputs || self.is_only)) {
+            match last.filter(|last| is_compared && (last.has_same_inputs || self.is_interval)) {
                 Some(last) if is_same(last) => BatchDecision::Skip,
                 Some(_) if is_append => BatchDecision::ReplaceLast,
                 _ => BatchDecision::Write,
@@ -265,7 +265,7 @@ pub enum BatchConflict {
     RerunWouldDuplicate,
 
     #[error(
-        "another run has written to the table since this one started; run again to go on from \
+        "another run has written to the table since this one started; run again to continue from \
          there"
     )]
     ConcurrentRun,
@@ -278,8 +278,11 @@ pub enum BatchConflict {
     )]
     MissingCheckpoint,
 
-    #[error("the table seems to have received these rows under another name; {}rename it back, \
-         or, if the sources still have all of its rows, empty it for a full refresh. \
-         `--rerun={sink}` adds the rows in any case", if *has_intervals { "choose later intervals with `--start`, " } else { "" })]
+    #[error(
+        "the table seems to have received these rows under another name; {}rename it back, or, if \
+         the sources still have all of its rows, empty it for a full refresh. `--rerun={sink}` \
+         adds the rows in any case",
+        if *has_intervals { "choose later intervals with `--start`, " } else { "" }
+    )]
     RenamedTable { sink: String, has_intervals: bool },
 }

@@ -4,7 +4,7 @@
 use super::SinkSpec;
 use super::batch::BatchIdentity;
 use super::transactional::{
-    BoxedStagedOutput, CommitOutcome, CommittedOutput, LocalEffect, SinkWriter, StagedOutput,
+    BoxedStagedOutput, CommitOutcome, LocalEffect, OutputSummary, SinkWriter, StagedOutput,
     TransactionalSink,
 };
 use crate::error::StorageError;
@@ -103,8 +103,8 @@ impl<P: Serialize + 'static> SinkWriter for Journaled<Box<dyn SinkWriter<P>>> {
 }
 
 impl<P: Serialize> StagedOutput for Journaled<BoxedStagedOutput<P>> {
-    fn published(&self) -> CommittedOutput {
-        self.inner.published()
+    fn summary(&self) -> OutputSummary {
+        self.inner.summary()
     }
 
     fn prepare(&mut self, batch: &BatchIdentity) -> Result<PreparedCommit, StorageError> {

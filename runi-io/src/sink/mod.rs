@@ -14,7 +14,7 @@ pub use batch::{
 pub use journaled::{DynSink, PreparedCommit, journaled};
 pub use query::{QueryPartition, QueryTable, SinkQuery, SinkQueryEngine};
 pub use transactional::{
-    BoxedStagedOutput, CommitOutcome, CommittedOutput, LocalEffect, SinkWriter, StagedOutput,
+    BoxedStagedOutput, CommitOutcome, LocalEffect, OutputSummary, SinkWriter, StagedOutput,
     TransactionalSink,
 };
 
@@ -30,6 +30,7 @@ use std::sync::atomic::AtomicBool;
 /// The key in the metadata of an output for the version of its contract.
 pub const CONTRACT: &str = "runi:contract";
 
+/// What a [`TransactionalSink`] is asked to write.
 #[derive(Debug, Clone)]
 pub struct SinkSpec<'a> {
     /// The name of the sink, for messages.
@@ -39,45 +40,46 @@ pub struct SinkSpec<'a> {
     /// condition to delete rows, the batches have one more column at the end, which is true for
     /// these rows.
     pub mode: &'a WriteMode,
-    /// The earlier names of columns, each with the new one.
+    /// Renamed columns, as `(old, new)` pairs.
     pub renamed: Vec<(String, String)>,
-    /// Whether the columns that [`WriteMode::key`] returns identify a row, also among those of
-    /// other runs.
+    /// Whether the columns of [`WriteMode::key`] identify a row, even across runs.
     pub key_is_unique: bool,
-    /// The columns that divide a Delta table or a directory of files into partitions.
+    /// The partition columns of a Delta table or a directory of files.
     pub partition: &'a [String],
-    /// Whether a Delta table starts to mark removed rows, if it does not do so already.
+    /// Whether to enable deletion vectors on a Delta table.
     pub deletion_vectors: bool,
-    /// How long a Delta table keeps its earlier versions from now on.
+    /// The retention period to set for the old versions of a Delta table.
     pub time_travel: Option<runi_model::scalar::Duration>,
-    /// Whether to add rows even if an earlier run has added the same rows.
-    pub again: bool,
+    /// Whether this is a rerun, which appends rows even if an earlier run appended the same ones.
+    pub rerun: bool,
     /// The workspace. Relative paths start here and must not leave it.
     pub root: &'a Path,
     /// The columns of all batches. Only the representation of their types may differ, for example
     /// views or dictionaries.
     pub schema: SchemaRef,
-    /// The run, for the log of a Delta table. Files do not contain it, because the same rows must
-    /// result in the same bytes.
+    /// The run ID, for the Delta log. Files omit it, because the same rows must give the same
+    /// bytes.
     pub run_id: &'a str,
     /// The key-value metadata of Parquet and Arrow files, in this order.
     pub metadata: Vec<(String, String)>,
-    /// The key that encrypts the file. [`Connectors::write`] sets it.
+    /// The encryption key. [`Connectors::write`](crate::connector::Connectors::write) sets it.
     pub key: Option<FileKey>,
-    /// Set by a signal. A sink that works for a long time stops then with
-    /// [`StorageError::Interrupted`].
+    /// Set by a signal. A long-running sink then stops with [`StorageError::Interrupted`].
     pub interrupt: Arc<AtomicBool>,
-    /// The outputs that this run may write at the same time as others.
+    /// The output locks that this run shares with concurrent runs.
     pub output_locks: OutputLocks,
     /// Required for `mode=history` in storage that cannot run SQL.
     pub query_engine: Option<Arc<dyn SinkQueryEngine>>,
 }
 
 impl<'a> SinkSpec<'a> {
-    /// Refuses a new column of a database table if readers of the contract need values in its
-    /// earlier rows. `has` is whether a column exists.
+    /// Checks that the new columns can be added to a database table. `has` tests whether the table
+    /// has a column.
+    ///
+    /// # Errors
+    /// When a column is renamed or required, so that existing rows would violate the contract.
     pub fn check_new_columns(&self, has: impl Fn(&str) -> bool) -> Result<(), StorageError> {
-        if !self.mode.keeps_rows() || self.metadata.iter().all(|(key, _)| key != CONTRACT) {
+        if !self.mode.is_incremental() || self.metadata.iter().all(|(key, _)| key != CONTRACT) {
             return Ok(());
         }
 
@@ -121,7 +123,7 @@ impl<'a> SinkSpec<'a> {
         }
     }
 
-    /// A sink of a scenario, with the columns that it writes.
+    /// The spec for a sink of a scenario that writes `schema`.
     pub fn of(
         sink: &'a SinkNode,
         schema: SchemaRef,
@@ -148,7 +150,7 @@ impl<'a> SinkSpec<'a> {
             partition: &sink.partition,
             deletion_vectors: sink.deletion_vectors,
             time_travel: sink.time_travel,
-            again: false,
+            rerun: false,
             root,
             schema,
             run_id,

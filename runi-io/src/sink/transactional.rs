@@ -39,7 +39,7 @@ pub trait TransactionalSink: Debug + Send + Sync {
     ///
     /// This must be idempotent, because recovery repeats it after an error or a crash. It must not
     /// overwrite what another writer has committed since phase one; return
-    /// [`CommitOutcome::refused`] then.
+    /// [`CommitOutcome::conflict`] then.
     fn commit(&self, prepared: Vec<Self::Prepared>) -> Vec<Result<CommitOutcome, StorageError>>;
 
     /// Updates absolute paths after the workspace was moved between the two phases.
@@ -82,8 +82,7 @@ pub type BoxedStagedOutput<P = PreparedCommit> = Box<dyn StagedOutput<P>>;
 
 /// A complete but uncommitted output. Dropping it discards it, unless it is kept for a journal.
 pub trait StagedOutput<P = PreparedCommit>: Debug + Send {
-    /// Describes the output for the run log.
-    fn published(&self) -> CommittedOutput;
+    fn summary(&self) -> OutputSummary;
 
     /// Phase one: checks everything that could make the commit fail, such as permissions and
     /// constraints.
@@ -108,11 +107,10 @@ pub struct LocalEffect {
     pub staged: Vec<PathBuf>,
 }
 
-/// A completed output.
+/// Describes a staged output for the run log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct CommittedOutput {
-    /// The file, or the directory of the table, without symbolic links. For other connectors, the
-    /// address.
+pub struct OutputSummary {
+    /// The resolved path of the file or table directory, or the URL of a remote target.
     pub path: PathBuf,
     /// The number of bytes that this run has written.
     pub bytes: u64,
@@ -122,17 +120,17 @@ pub struct CommittedOutput {
     pub rows: u64,
 }
 
-/// How the publish of an output ended.
+/// The result of committing one output.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CommitOutcome {
-    Published,
+    Committed,
     NotWritten(NotWritten),
 }
 
 impl CommitOutcome {
-    /// `message` is a phrase that continues the sentence after the path, such as "was changed …".
-    pub fn refused(message: impl Into<String>) -> Self {
-        Self::NotWritten(NotWritten::Refused {
+    /// A write conflict. `message` continues the sentence after the path, such as "was changed …".
+    pub fn conflict(message: impl Into<String>) -> Self {
+        Self::NotWritten(NotWritten::Conflict {
             message: message.into(),
         })
     }

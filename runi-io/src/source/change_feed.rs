@@ -1,4 +1,4 @@
-//! Tables that tell how their rows change.
+//! Change data capture: a snapshot of a table, followed by its changes.
 
 use super::{OpenSource, SourceSpec};
 use crate::error::StorageError;
@@ -19,24 +19,25 @@ pub trait ChangeSource: Debug + Send + Sync {
     ) -> Result<Box<dyn ChangeFeed>, StorageError>;
 }
 
-/// An open connection to the changes of a table. They are in a log of the whole server, whose
-/// offsets count bytes.
+/// An open connection to the changes of a table. They come from a server-wide log, whose offsets
+/// are in bytes.
 pub trait ChangeFeed: Send {
-    /// The offset at which the log ends now.
+    /// The current end offset of the log.
     ///
     /// # Errors
     /// When the server cannot be reached.
     fn end(&self) -> Result<u64, StorageError>;
 
-    /// A main clause, if outputs have committed changes after `known`, or any without it. A
-    /// snapshot would take the log away from them.
+    /// Checks whether other outputs have committed changes after `known`, or any changes if it is
+    /// `None`. A new snapshot would discard the log that they need. Returns a description as a main
+    /// clause.
     ///
     /// # Errors
     /// When the server cannot be reached.
     fn has_other_outputs(&self, known: Option<&FeedCursor>)
     -> Result<Option<String>, StorageError>;
 
-    /// All rows of the table as they are now, and the place from which their changes follow.
+    /// Reads the current rows of the table, and the cursor at which its changes start.
     ///
     /// # Errors
     /// When the server would not send the changes, or the contract does not allow the drift.
@@ -46,8 +47,8 @@ pub trait ChangeFeed: Send {
         interrupt: &AtomicBool,
     ) -> Result<ChangeBatch, StorageError>;
 
-    /// What some whole transactions after `from` have changed together. All outputs must have
-    /// committed `from`.
+    /// Reads the net changes of whole transactions after `from`. All outputs must have committed
+    /// `from`.
     ///
     /// # Errors
     /// As [`ChangeFeed::snapshot`].
@@ -58,7 +59,7 @@ pub trait ChangeFeed: Send {
         bounds: FeedLimits,
     ) -> Result<FeedUpdate, StorageError>;
 
-    /// Lets the server forget what comes before `cursor`. All outputs must have committed it.
+    /// Lets the server discard the log before `cursor`. All outputs must have committed it.
     ///
     /// # Errors
     /// When the server cannot be reached, or another session reads the same changes.
@@ -68,23 +69,23 @@ pub trait ChangeFeed: Send {
 /// How much one batch reads.
 #[derive(Debug, Clone, Copy)]
 pub struct FeedLimits {
-    /// The offset at which it ends at the latest.
+    /// The highest offset to read.
     pub end: u64,
-    /// It ends with the transaction in which it reaches this number of changes.
+    /// The batch ends with the transaction that reaches this number of changes.
     pub changes: usize,
-    /// The memory for its rows.
+    /// The memory budget for the rows, in bytes.
     pub bytes: usize,
 }
 
-/// The place up to which a stream has the changes of a table.
+/// The checkpoint of a CDC stream in the server's log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FeedCursor {
     /// The stream has all transactions that have committed before this offset.
     pub offset: u64,
-    /// The digest of everything that can change the rows without a trace in the log, such as the
-    /// types of the columns.
+    /// A digest of everything that can change the rows without appearing in the log, such as the
+    /// column types.
     pub table: String,
-    /// The later transactions that it has too, because they are in its snapshot.
+    /// Later transactions that the stream already has from its snapshot.
     pub included: Option<SnapshotTransactions>,
 }
 
@@ -99,26 +100,28 @@ pub struct SnapshotTransactions {
     pub open: Vec<u32>,
 }
 
+/// The result of [`ChangeFeed::changes`].
 #[derive(Debug)]
 pub enum FeedUpdate {
     Changes(Box<ChangeBatch>),
-    /// Only a new snapshot gives the right rows. The text is a main clause that tells why.
+    /// A new snapshot is required. The string gives the reason as a main clause.
     Reload(String),
-    /// The server does not have the changes any more. The text is a main clause.
+    /// The server has discarded the changes. The string gives the reason as a main clause.
     Lost(String),
 }
 
+/// The rows of a snapshot, or the net changes of some transactions.
 #[derive(Debug)]
 pub struct ChangeBatch {
-    /// First the rows that are gone, with the field `_deleted`, and then the new ones. An update is
-    /// one of each.
+    /// The deleted rows, marked by the field `_deleted`, followed by the inserted rows. An update
+    /// is one of each.
     pub rows: OpenSource,
     pub count: u64,
-    /// The place after them.
+    /// The cursor after these changes.
     pub cursor: FeedCursor,
     /// The bytes of the log that the server keeps for this stream.
     pub retained: u64,
-    /// One for each stream for which it keeps so much that somebody should know. Each begins with
-    /// its code.
+    /// A warning for each stream that makes the server retain too much log. Each starts with its
+    /// code.
     pub warnings: Vec<String>,
 }

@@ -1,4 +1,4 @@
-//! Conditions that a source can apply before it sends rows.
+//! Predicates that can be pushed down to a source.
 
 use arrow::array::{Array, ArrayRef, BooleanArray, Scalar, StringArray};
 use arrow::compute::cast;
@@ -15,6 +15,7 @@ pub struct ColumnComparison {
     pub value: ArrayRef,
 }
 
+/// The operator of a [`ColumnComparison`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Comparator {
     Equal,
@@ -50,14 +51,14 @@ impl Comparator {
 }
 
 impl ColumnComparison {
-    /// Whether rows with this text in the column may be needed. Null never is.
+    /// Whether rows with this partition value may match. Null never does.
     pub(crate) fn accepts(&self, text: Option<&str>) -> bool {
         let Some(text) = text else { return false };
-        // Each program writes times in its own way.
+        // Timestamp formats differ between writers.
         if matches!(self.value.data_type(), DataType::Timestamp(..)) {
             return true;
         }
-        // What cannot be compared is read, and then filtered or quarantined.
+        // A value that cannot be compared is read, and then filtered or quarantined.
         self.compare(text)
             .map_or(true, |result| result.is_null(0) || result.value(0))
     }

@@ -23,6 +23,7 @@ pub const WARN_ABOUT_DRIFT: DriftPolicy = DriftPolicy {
 /// The maximum number of unknown columns that are listed by name.
 pub const MAX_NAMED: usize = 100;
 
+/// A difference between the columns of a source and its contract.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SchemaDrift {
     /// The source does not have the field. It is null in every row.
@@ -33,7 +34,7 @@ pub enum SchemaDrift {
     },
     /// The contract does not have the column. It is ignored.
     Extra { column: String },
-    /// There are so many columns without a field that the others are not listed.
+    /// The number of extra columns beyond [`MAX_NAMED`], which are not listed.
     MoreExtra { columns: usize },
     /// The column and the field have different types. The values are cast.
     Retyped {
@@ -41,7 +42,7 @@ pub enum SchemaDrift {
         declared: String,
         actual: String,
     },
-    /// The columns have another order than the fields.
+    /// The columns are in a different order than the fields.
     Reordered {
         expected: Vec<String>,
         actual: Vec<String>,
@@ -126,7 +127,7 @@ impl SchemaDrift {
         policy != OnFail::Fail
     }
 
-    /// The same drift for another contract, which may have other required fields.
+    /// Re-evaluates the drift against another contract, which may require different fields.
     pub fn for_contract(self, contract: &Contract) -> Self {
         match self {
             Self::Missing { field, .. } => {
@@ -158,6 +159,8 @@ impl SchemaDrift {
     }
 }
 
+/// Returns the drift if the contract allows all of it.
+///
 /// # Errors
 /// [`StorageError::Drift`] with all of the drift, if the contract does not allow one part of it.
 pub fn check(
@@ -182,9 +185,13 @@ pub fn check(
     })
 }
 
-/// The drift that counts for the results of a plugin. As in JSON, columns have no order, their
-/// names and types may quote values, and a page need not have all.
-pub fn of_plugin(spec: &SourceSpec<'_>, found: Vec<SchemaDrift>, pages: usize) -> Vec<SchemaDrift> {
+/// Filters the drift of a plugin's results. As in JSON, column order is irrelevant, names and types
+/// may reveal values, and a page may omit columns.
+pub fn for_plugin(
+    spec: &SourceSpec<'_>,
+    found: Vec<SchemaDrift>,
+    pages: usize,
+) -> Vec<SchemaDrift> {
     let is_sensitive = spec.has_sensitive_fields();
     let counts = |drift: &SchemaDrift| {
         !matches!(drift, SchemaDrift::Missing { .. })
@@ -350,7 +357,7 @@ pub fn field_name(contract: &Contract, index: usize) -> String {
         .unwrap_or_default()
 }
 
-/// The fields with an old name that `@renamed_from` still allows, by this name.
+/// Maps each old name that `@renamed_from` still allows to the index of its field.
 pub fn old_names(contract: &Contract) -> HashMap<&str, usize> {
     let mut names = HashMap::new();
     if contract.renamed.is_empty() {

@@ -2,6 +2,7 @@
 //! any offset.
 
 use super::SourceSpec;
+use crate::cause::system_cause;
 use crate::error::StorageError;
 use bytes::Bytes;
 use chrono::{DateTime, Utc};
@@ -12,7 +13,7 @@ use std::fmt::{self, Debug};
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
 use std::ops::Range;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::SystemTime;
 
 /// A file or an object that is not open yet.
@@ -28,13 +29,13 @@ pub trait Blob: Debug + Send + Sync {
     /// twice and fails if this returns false.
     fn is_unchanged(&self) -> bool;
 
-    /// When the file was last changed, or later. `since=last` leaves out files that are older than
-    /// the run that has read them. If this is `None`, it compares their content.
+    /// An upper bound on when the file last changed. `since=last` skips files that are older than
+    /// the run that read them, and compares their content if this is `None`.
     fn changed_at(&self) -> Option<SystemTime> {
         None
     }
 
-    /// The modification time that the system shows, for `file_modified=`.
+    /// The reported modification time, for `file_modified=`.
     fn modified_at(&self) -> Option<DateTime<Utc>> {
         None
     }
@@ -48,8 +49,8 @@ pub trait ReadAt: Send + Sync {
     /// When the system or the service reports an error.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
 
-    /// Announces that this range will be read from its start to its end. A service can then send it
-    /// in parts of `part` bytes, before they are needed.
+    /// Hints that `range` will be read sequentially, so that a remote store can prefetch it in
+    /// parts of `part` bytes.
     fn expect(&self, _range: Range<u64>, _part: u64) {}
 }
 
@@ -63,7 +64,7 @@ impl ReadAt for Bytes {
     }
 }
 
-/// Bytes that are open already, and that nobody changes.
+/// Immutable bytes that are already open.
 struct FixedBlob(Arc<dyn ReadAt>);
 
 impl Debug for FixedBlob {
@@ -89,9 +90,9 @@ pub struct DataFile {
     pub name: Arc<str>,
     /// The stored size, before any decompression.
     pub bytes: u64,
-    /// Never `Auto`.
+    /// The resolved compression, never `Auto`.
     pub compression: Compression,
-    /// `None` for plain files.
+    /// Options for encodings, JSON documents and workbooks. `None` for plain files.
     pub reading: Option<Arc<FileReadOptions>>,
     blob: Arc<dyn Blob>,
 }
@@ -119,7 +120,7 @@ impl DataFile {
         }
     }
 
-    /// A file without compression whose content is open already, and never changes.
+    /// An uncompressed, immutable file whose content is already open.
     pub fn fixed(name: &str, bytes: u64, content: impl ReadAt + 'static) -> Self {
         Self::new(
             name,
@@ -129,7 +130,7 @@ impl DataFile {
         )
     }
 
-    /// The path or the address, for errors.
+    /// The path or URL, for error messages.
     pub fn path(&self) -> &Path {
         Path::new(&*self.name)
     }
@@ -151,6 +152,7 @@ impl DataFile {
         Ok(OpenFile {
             bytes: self.blob.open()?,
             size: self.bytes,
+            failure: Arc::default(),
         })
     }
 
@@ -180,15 +182,36 @@ impl DataFile {
 pub struct OpenFile {
     bytes: Arc<dyn ReadAt>,
     size: u64,
+    failure: Arc<OnceLock<io::Error>>,
 }
 
 impl OpenFile {
+    /// The first failure of the operating system or of a service while this file, or a clone of it,
+    /// was read. The Parquet reader reports errors only as text, so this tells such a failure from
+    /// a corrupt file.
+    pub fn read_failure(&self) -> Option<io::Error> {
+        self.failure.get().map(copy_error)
+    }
+
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.bytes.read_at(buffer, offset).inspect_err(|error| {
+            // Readers retry after an interruption.
+            if error.kind() != io::ErrorKind::Interrupted && system_cause(error).is_some() {
+                self.failure.get_or_init(|| copy_error(error));
+            }
+        })
+    }
+
     pub fn reader(&self) -> BlobReader {
         BlobReader {
             file: self.clone(),
             position: 0,
         }
     }
+}
+
+fn copy_error(error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), error.to_string())
 }
 
 /// Reads an open file from a position. Several readers of the same file are independent.
@@ -199,7 +222,7 @@ pub struct BlobReader {
 
 impl Read for BlobReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let read = self.file.bytes.read_at(buffer, self.position)?;
+        let read = self.file.read_at(buffer, self.position)?;
         self.position += read as u64;
         Ok(read)
     }
@@ -282,7 +305,7 @@ impl DataFile {
         self.reading.as_ref().map(|reading| &reading.shape)
     }
 
-    /// `None` for the usual one.
+    /// The notation of numbers and dates, or `None` for the default.
     pub fn notation(&self) -> Option<&ValueNotation> {
         self.shape()
             .map(|shape| &shape.notation)
@@ -305,7 +328,7 @@ impl DataFile {
     }
 }
 
-/// Appends up to this number of decompressed bytes. Fewer mean the end of the file.
+/// Appends up to the given number of decompressed bytes. A short read means the end of the file.
 pub type ReadDecompressed<'a> =
     &'a mut dyn FnMut(&mut Vec<u8>, usize) -> Result<usize, StorageError>;
 

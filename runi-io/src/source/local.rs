@@ -16,7 +16,7 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-/// A file, and what shows later whether it was changed.
+/// A local file, with the metadata needed to detect later changes.
 #[derive(Debug)]
 struct LocalFile {
     path: PathBuf,
@@ -123,7 +123,7 @@ impl DataFile {
         )
     }
 
-    /// The same, but messages show `name`.
+    /// Like [`Self::at`], but messages show `name`.
     pub(crate) fn local(
         path: PathBuf,
         name: String,
@@ -169,7 +169,7 @@ pub fn list_files(spec: &SourceSpec<'_>) -> Result<Vec<DataFile>, StorageError> 
     let mut paths = Vec::new();
     if full.is_dir() {
         walk(&full, false, &mut paths)?;
-        // Programs leave empty files such as `20260105_DONE` to tell that they have ended.
+        // Skip empty completion markers, such as `20260105_DONE`.
         paths.retain(|path| {
             path.extension().is_some() || path.metadata().is_ok_and(|found| found.len() > 0)
         });
@@ -190,8 +190,8 @@ pub fn list_files(spec: &SourceSpec<'_>) -> Result<Vec<DataFile>, StorageError> 
         return Err(no_input(spec));
     }
 
-    // A file that is not a link is where its directory is. To follow all links for each of 100,000
-    // files would take seconds.
+    // Check each directory once instead of each regular file: resolving 100,000 paths would take
+    // seconds.
     let mut directories: Vec<&Path> = paths.iter().filter_map(|path| path.parent()).collect();
     directories.dedup();
     let outside: BTreeSet<&Path> = directories
@@ -388,7 +388,7 @@ fn nearest(root: &Path, pattern: &Path) -> Option<String> {
         .ok()?
         .filter_map(|entry| entry.ok()?.file_name().into_string().ok())
         .collect();
-    // The file of another day is not what somebody meant.
+    // Do not suggest the file of another day.
     let words = |name: &str| name.replace(|c: char| c.is_ascii_digit(), "");
     let names: Vec<String> = names
         .into_iter()

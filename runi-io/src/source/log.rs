@@ -1,5 +1,4 @@
-//! Logs: places that only grow, and in which each record keeps its offset, such as a topic of
-//! Kafka.
+//! Append-only logs in which each record has a fixed offset, such as Kafka topics.
 
 use super::{OpenSource, ReadOptions, SourceSpec};
 use crate::error::StorageError;
@@ -9,8 +8,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A range of offsets for each partition. A range may have gaps, because a compacted log has lost
-/// records.
+/// A range of offsets for each partition. In a compacted log, a range may have gaps.
 pub type PartitionOffsets = BTreeMap<i32, Range<u64>>;
 
 /// Opens the logs of a connector.
@@ -25,8 +23,7 @@ pub trait LogSource: Debug + Send + Sync {
 /// An open connection to a log. A stream keeps it from one batch to the next.
 pub trait LogConnection: Debug + Send + Sync {
     /// The offsets that can be read now, with an empty range for each partition without records. If
-    /// no partition goes beyond `known`, this first waits for new records, but not longer than
-    /// `wait`.
+    /// no partition extends beyond `known`, this first waits up to `wait` for new records.
     ///
     /// # Errors
     /// When the log does not exist, or cannot be reached.
@@ -36,9 +33,9 @@ pub trait LogConnection: Debug + Send + Sync {
         wait: Duration,
     ) -> Result<PartitionOffsets, StorageError>;
 
-    /// Reads the records with these offsets. Each batch has records of one partition, in the order
-    /// of their offsets. Its [`RawRecords`](crate::rows::RawRecords) tell the partition and the
-    /// offset of each.
+    /// Reads the records at these offsets. Each batch holds records of one partition, in offset
+    /// order. Its [`RawRecords`](crate::rows::RawRecords) give the partition and offset of each
+    /// row.
     ///
     /// # Errors
     /// When the log cannot be reached, or has deleted some of the offsets.

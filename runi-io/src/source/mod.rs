@@ -1,5 +1,4 @@
-//! Reads files and converts them to typed batches. Several workers decode pieces of a source in
-//! parallel.
+//! The read path: opens a source and decodes it into typed batches, in parallel.
 //!
 //! ```text
 //! open         compares the columns of the files with the contract
@@ -100,10 +99,10 @@ pub struct SourceSpec<'a> {
     pub contract: Option<&'a Contract>,
     /// The workspace. Relative paths start here and must not leave it.
     pub root: &'a Path,
-    /// Leaves out the files that an earlier run has read.
+    /// Skips the files that an earlier run has read.
     pub read_before: Option<&'a ReadBefore>,
-    /// What is true for all rows that the scenario needs. A connector may leave out others, as long
-    /// as this does not change which rows are duplicates.
+    /// Predicates that every needed row satisfies. A connector may push them down, as long as this
+    /// does not change which rows are duplicates.
     pub needed: &'a [ColumnComparison],
     /// The key of encrypted files. [`Connectors::read`](crate::connector::Connectors::read) sets
     /// it.
@@ -113,7 +112,7 @@ pub struct SourceSpec<'a> {
 }
 
 impl<'a> SourceSpec<'a> {
-    /// For all rows.
+    /// A spec that reads all rows, without predicates, a checkpoint or a key.
     pub fn of(
         name: &'a str,
         location: &'a DataLocation,
@@ -152,8 +151,8 @@ impl<'a> SourceSpec<'a> {
     /// The files below a directory that have the extension of the format.
     ///
     /// # Errors
-    /// If a file has no extension, but a name such as `000000_0`, as those of Hive and Athena have.
-    /// Its rows would be left out.
+    /// If a file has no extension but is named like Hive or Athena output, such as `000000_0`. Its
+    /// rows would otherwise be silently skipped.
     pub fn files_of_directory<T>(
         &self,
         mut files: Vec<T>,
@@ -190,9 +189,9 @@ impl<'a> SourceSpec<'a> {
         Ok(files)
     }
 
-    /// What is true for all rows that the scenario needs, and also for all rows with the same key.
-    /// So a file or a partition without such rows can be left out.
-    pub fn needed_of_files(&self) -> impl Iterator<Item = &ColumnComparison> {
+    /// The predicates that are safe for pruning files and partitions, because they hold equally for
+    /// all rows with the same key.
+    pub fn pruning_predicates(&self) -> impl Iterator<Item = &ColumnComparison> {
         let is_in_keys = |column: &String| {
             self.contract
                 .is_none_or(|contract| contract.unique_columns().all(|key| key.contains(column)))
@@ -202,11 +201,10 @@ impl<'a> SourceSpec<'a> {
             .filter(move |comparison| is_in_keys(&comparison.column))
     }
 
-    /// Whether the scenario may need rows with these values, which divide a dataset into
-    /// partitions.
+    /// Whether a partition with these values may contain needed rows.
     pub fn needs(&self, partition: &HashMap<String, Option<String>>) -> bool {
         let value = |comparison: &ColumnComparison| partition.get(&comparison.column);
-        self.needed_of_files().all(|comparison| {
+        self.pruning_predicates().all(|comparison| {
             value(comparison).is_none_or(|value| comparison.accepts(value.as_deref()))
         })
     }
@@ -225,6 +223,7 @@ impl<'a> SourceSpec<'a> {
     }
 }
 
+/// Limits on the size of the batches that a source returns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReadOptions {
     /// The maximum number of rows in a batch.
@@ -307,7 +306,7 @@ impl SourceReader for NoRows {
         Ok(())
     }
 
-    fn position(&self) -> (u64, u64) {
+    fn progress(&self) -> (u64, u64) {
         (0, 0)
     }
 }
@@ -348,11 +347,11 @@ pub trait SourceReader: Send + Sync {
         Vec::new()
     }
 
-    /// The stored bytes that were distributed so far, and the stored size of all files.
-    fn position(&self) -> (u64, u64);
+    /// The stored bytes handed out so far, and the stored size of all files.
+    fn progress(&self) -> (u64, u64);
 
-    /// Whether no two rows can have the same key of the contract, so that nobody has to look for
-    /// them.
+    /// Whether the source guarantees the contract's keys to be unique, so that the engine can skip
+    /// the duplicate check.
     fn has_unique_keys(&self) -> bool {
         false
     }

@@ -1,4 +1,4 @@
-//! `since=`: what the successful runs of a scenario have read.
+//! Incremental reads with `since=`: the inputs that earlier successful runs have consumed.
 
 use super::file::DataFile;
 use crate::digests::digest;
@@ -19,11 +19,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 pub struct ReadInputs {
     /// Files and Delta tables by path, each as the last run has read it.
     pub files: BTreeMap<String, ReadStamp>,
-    /// See [`RunRecord::positions`](runi_model::record::RunRecord::positions).
+    /// See [`RunRecord::checkpoints`](runi_model::record::RunRecord::checkpoints).
     pub values: BTreeMap<String, String>,
 }
 
-/// `at` is in milliseconds since 1970.
+/// The state in which an input was read. `at` is in milliseconds since 1970.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ReadStamp {
@@ -48,8 +48,7 @@ pub struct ReadBefore {
     privacy: SourcePrivacy,
     /// The workspace.
     root: PathBuf,
-    /// The files that seemed to be newer than the run that has read them, but still have the same
-    /// content.
+    /// The files that looked newer than the run that read them, but whose content is unchanged.
     confirmed: Mutex<BTreeSet<String>>,
     /// The files of the batch that the run replaces. A file is removed from here when the run finds
     /// that it still has its rows.
@@ -72,7 +71,7 @@ impl ReadBefore {
         }
     }
 
-    /// Whether a file of the replaced batch lacks rows that it had then.
+    /// Whether a file of the replaced batch has lost rows since.
     pub fn has_lost_rows(&self, name: &str) -> bool {
         // A hidden name changes with the content.
         !name.starts_with("blake3:")
@@ -87,15 +86,16 @@ impl ReadBefore {
         }
     }
 
-    /// Leaves out the files that a run has read. `source` is the name of the view.
+    /// Filters out the files that an earlier run has read. `source` is the view name.
     pub fn new_files(
         &self,
         source: &str,
         files: Vec<DataFile>,
     ) -> Result<Vec<DataFile>, StorageError> {
-        // An erasure may have changed one of these files just now, so this comes after they are
-        // listed.
-        let (rewrites, mut new) = (InputRewrites::load(&self.root)?, Vec::new());
+        // Load the rewrites after listing, because an erasure may have just changed one of the
+        // files.
+        let rewrites = InputRewrites::load(&self.root)?;
+        let mut new = Vec::new();
         for file in files {
             let earlier = lock(&self.replaced).get(&*file.name).cloned();
             if let Some(ReadStamp::File { bytes, digest, .. }) = earlier
@@ -103,15 +103,15 @@ impl ReadBefore {
             {
                 lock(&self.replaced).remove(&*file.name);
             }
-            if !self.has(source, &file, &rewrites)? {
+            if !self.was_read(source, &file, &rewrites)? {
                 new.push(file);
             }
         }
         Ok(new)
     }
 
-    /// What earlier runs have read, as a run knows it that has started at `now`. Later runs need
-    /// not compare the same files again.
+    /// The inputs read so far, with confirmed files restamped to `now`, so that later runs need not
+    /// compare their content again.
     pub fn confirmed_at(&self, now: u64) -> ReadInputs {
         let mut read = self.read.clone();
         for name in lock(&self.confirmed).iter() {
@@ -136,9 +136,9 @@ impl ReadBefore {
         self.privacy.shown_path(source, path) != path
     }
 
-    /// Whether a run has read this file as it is now. Only a file that was changed since is read,
-    /// to compare its content.
-    fn has(
+    /// Whether a run has read the file's current content. Only files with a newer timestamp are
+    /// hashed.
+    fn was_read(
         &self,
         source: &str,
         file: &DataFile,
@@ -175,21 +175,21 @@ impl ReadBefore {
     }
 }
 
-/// Whoever can read a table can read its position. The hash of a path alone would let them try out
-/// values.
+/// Hashes a sensitive path together with its content. Anyone who can read a table can read its
+/// checkpoint, and could brute-force a hash of the path alone.
 fn hidden_name(path: &str, content: &str) -> String {
     digest(blake3::hash(format!("{path}\0{content}").as_bytes()))
 }
 
-/// Whether a file has the rows that it had with this size and digest. It may have grown, or an
-/// erasure may have changed it.
+/// Whether a file still contains the rows that it had at this size and digest. It may have grown,
+/// or been rewritten by an erasure.
 pub fn still_has(
     file: &DataFile,
     bytes: u64,
     digest: &str,
     rewrites: &InputRewrites,
 ) -> Result<bool, StorageError> {
-    Ok(start_of(file, bytes)? == digest
+    Ok(prefix_digest(file, bytes)? == digest
         || rewrites
             .history(&content_digest(file)?)
             .any(|content| content == digest))
@@ -197,10 +197,10 @@ pub fn still_has(
 
 /// The digest of a file.
 pub fn content_digest(file: &DataFile) -> Result<String, StorageError> {
-    start_of(file, u64::MAX)
+    prefix_digest(file, u64::MAX)
 }
 
-fn start_of(file: &DataFile, bytes: u64) -> Result<String, StorageError> {
+fn prefix_digest(file: &DataFile, bytes: u64) -> Result<String, StorageError> {
     let mut hasher = blake3::Hasher::new();
     hasher
         .update_reader(file.open()?.reader().take(bytes))

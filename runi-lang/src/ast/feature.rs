@@ -88,7 +88,7 @@ impl ScenarioDef {
     /// The names of its sinks, in order.
     #[must_use]
     pub fn sink_names(&self) -> Vec<String> {
-        name::sink_names(self.sinks.iter().map(SinkTag::named_after))
+        name::sink_names(self.sinks.iter().map(SinkTag::naming_args))
     }
 
     /// The SQL of its own steps, of its checks and of its sinks.
@@ -111,7 +111,7 @@ pub struct SourceTag {
     /// `as name`; without it, the contract's name in snake case.
     pub name: Option<Spanned<String>>,
     pub args: TagArgs,
-    /// For the rows that break a rule of its contract.
+    /// Releases for the rows that its contract's rules reject.
     pub releases: Vec<Spanned<PrivacyRelease>>,
     /// Whether the parser reported a problem in it, so that arguments may be missing.
     pub damaged: bool,
@@ -146,10 +146,10 @@ impl SinkTag {
     /// Its name, without the number of a repeated name.
     #[must_use]
     pub fn base_name(&self) -> String {
-        name::sink_name(self.named_after())
+        name::sink_name(self.naming_args())
     }
 
-    fn named_after(&self) -> SinkArgs<'_> {
+    fn naming_args(&self) -> SinkArgs<'_> {
         SinkArgs {
             name: self.args.text("name"),
             is_quarantine: self.route == SinkRoute::Invalid,
@@ -246,7 +246,8 @@ pub struct WindowTag {
     pub by: Vec<Spanned<String>>,
     /// How late a row may be.
     pub watermark: Option<Duration>,
-    /// After this time without records, a partition does not hold the watermark back.
+    /// The idle timeout, after which a partition without records no longer holds back the
+    /// watermark.
     pub idle: Option<Duration>,
     /// `filter`, `quarantine` or `update`.
     pub late: Option<Spanned<String>>,

@@ -29,7 +29,7 @@ pub struct StepUse {
     pub contract: Option<Spanned<String>>,
     pub releases: Vec<Spanned<PrivacyRelease>>,
     pub min_group: Option<Spanned<MinGroup>>,
-    /// What the slice of this step may use.
+    /// The resource request of this step's slice.
     pub resources: Option<Spanned<ResourceRequest>>,
     /// The `@step(…)` tag.
     pub range: TextRange,

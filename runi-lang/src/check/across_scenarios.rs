@@ -3,7 +3,7 @@
 
 use super::api::{ContractEntry, EndpointFacts, GoldenInput, ScenarioFacts};
 use super::column_match::SourceColumnMatch;
-use super::computed::shown_of_computed;
+use super::computed::check_computed_columns;
 use super::conformance::field_span;
 use super::file_set::fold_case;
 use super::labeled::{
@@ -18,14 +18,14 @@ use runi_model::diagnostics::names::layer_order;
 use runi_model::diagnostics::privacy::{
     golden_leak, label_lost, rows_chosen_by_sensitive, without_inference,
 };
-use runi_model::diagnostics::sinks::{alert_into_data, golden_into_data, same_target};
+use runi_model::diagnostics::sinks::{DataAccess, alert_into_data, golden_into_data, same_target};
 use runi_model::diagnostics::workspace::state_is_no_source;
 use runi_model::glob::{is_glob, literal_prefix, matcher, parents};
 use runi_model::ir::RecordFormat;
 use rustc_hash::FxHashSet;
 use std::collections::BTreeMap;
 
-/// Sinks by path, each with the position of its scenario.
+/// Sinks by path, each with the index of its scenario.
 type SinksByPath<'f> = BTreeMap<&'f str, Vec<(usize, &'f EndpointFacts)>>;
 
 /// Checks all scenarios of a workspace against each other. Each comes with the path of its feature
@@ -44,27 +44,27 @@ pub fn check_across_scenarios(
         for sink in &facts.sinks {
             let others = sinks.entry(&sink.path).or_default();
             // `check_feature` reports two sinks of one scenario.
-            let first = others
-                .iter()
-                .find(|(other, first)| *other != at && !(first.keeps_rows && sink.keeps_rows));
+            let first = others.iter().find(|(other, first)| {
+                *other != at && !(first.is_incremental && sink.is_incremental)
+            });
             if let Some((other, first)) = first {
                 found.push(same_target(
                     sink.span(file),
                     &sink.path,
                     span(scenarios, *other, first),
-                    false,
+                    DataAccess::Write,
                 ));
             }
             others.push((at, sink));
         }
     }
 
-    files_with_data(scenarios, links, &mut found);
+    check_writes_into_data(scenarios, links, &mut found);
     goldens_into_inputs(scenarios, links, &mut found);
 
     let labeled_sinks = LabeledSinks::new(scenarios, links);
     let labeled_sources = LabeledSources::new(scenarios, links);
-    found.extend(shown_of_computed(scenarios, &labeled_sinks, contract));
+    found.extend(check_computed_columns(scenarios, &labeled_sinks, contract));
     found.extend(masked_by_others(scenarios, links));
     found.extend(chosen_rows(scenarios, links, contract, denies_inference));
 
@@ -134,7 +134,7 @@ pub fn check_across_scenarios(
     found
 }
 
-/// A golden with real rows.
+/// Reports a golden that would contain real rows.
 fn real_golden(file: &str, facts: &ScenarioFacts, golden: &GoldenInput) -> Diagnostic {
     let span = golden.file.span(file);
     if golden.is_before {
@@ -165,7 +165,7 @@ fn real_golden(file: &str, facts: &ScenarioFacts, golden: &GoldenInput) -> Diagn
     }
 }
 
-/// Whether a path leads to Runi's own state. It has quarantined rows, whose labels no contract
+/// Whether a path leads into `.runi`, which holds quarantined rows whose labels no contract
 /// declares.
 fn reads_state(path: &str, links: &dyn LinkResolver) -> bool {
     let start = if is_glob(path) {
@@ -188,7 +188,7 @@ fn reads_state(path: &str, links: &dyn LinkResolver) -> bool {
 
 /// Reports alerts and goldens that would change a file that a scenario reads or writes, or a file
 /// in one of its Delta tables.
-fn files_with_data(
+fn check_writes_into_data(
     scenarios: &WorkspaceScenarios<'_>,
     links: &dyn LinkResolver,
     found: &mut Vec<Diagnostic>,
@@ -200,12 +200,15 @@ fn files_with_data(
         return;
     }
 
-    let mut data: BTreeMap<String, (DiagnosticSpan, bool)> = BTreeMap::new();
+    let mut data: BTreeMap<String, (DiagnosticSpan, DataAccess)> = BTreeMap::new();
     for (file, facts) in scenarios {
-        for (endpoints, reads) in [(&facts.sinks, false), (&facts.sources, true)] {
+        for (endpoints, access) in [
+            (&facts.sinks, DataAccess::Write),
+            (&facts.sources, DataAccess::Read),
+        ] {
             for endpoint in endpoints {
                 data.entry(links.resolve(&endpoint.path))
-                    .or_insert_with(|| (endpoint.span(file), reads));
+                    .or_insert_with(|| (endpoint.span(file), access));
             }
         }
     }
@@ -216,7 +219,7 @@ fn files_with_data(
             alerts.chain(facts.goldens.iter().map(|golden| (golden, true)))
         {
             let real = links.resolve(target);
-            if let Some((first, reads)) = parents(&real)
+            if let Some((first, access)) = parents(&real)
                 .chain([real.as_str()])
                 .find_map(|path| data.get(path))
             {
@@ -229,7 +232,7 @@ fn files_with_data(
                 } else {
                     alert_into_data
                 };
-                found.push(problem(span, target, first.clone(), *reads));
+                found.push(problem(span, target, first.clone(), *access));
             }
         }
     }
@@ -253,13 +256,13 @@ fn goldens_into_inputs(
                     path: (*file).to_owned(),
                     at: at.clone(),
                 });
-                found.push(golden_into_data(written, output, read, true));
+                found.push(golden_into_data(written, output, read, DataAccess::Read));
             }
         }
     }
 }
 
-/// The span of an endpoint of the scenario at this position.
+/// The span of an endpoint of the scenario with this index.
 fn span(
     scenarios: &WorkspaceScenarios<'_>,
     scenario: usize,
@@ -342,8 +345,10 @@ fn lost_labels(
     let matching = SourceColumnMatch::of(from.format, source.format);
 
     // Two sheets of a workbook, or two roots of a document, have different cells.
-    if matches!((from.format, source.format), (RecordFormat::Shaped(one), RecordFormat::Shaped(other)) if one.is_apart(other))
-    {
+    if matches!(
+        (from.format, source.format),
+        (RecordFormat::Shaped(one), RecordFormat::Shaped(other)) if one.is_disjoint(other)
+    ) {
         return Vec::new();
     }
     if matching == SourceColumnMatch::ByName && !has_raw_records && from.contract == source.contract

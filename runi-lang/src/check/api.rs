@@ -3,7 +3,7 @@
 use super::computed::MaskedSinkColumn;
 use super::flow::StepFlows;
 use super::labeled::LabeledColumn;
-use super::leaks::ShownPresence;
+use super::leaks::RevealedPresence;
 use super::rows_between::SinkRows;
 use crate::ast::{ParamType, Spanned, StepAction, StepDef};
 use crate::workspace::{Environment, Herd};
@@ -41,6 +41,7 @@ pub struct ContractEntry {
     pub path: Arc<str>,
 }
 
+/// Identifies a reusable step.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct StepKey {
     /// `@module(domain=)`.
@@ -94,7 +95,7 @@ pub struct StepEntry {
     pub shape: StepShape,
     /// What happens to a row that fails a `@then`, unless the scenario overrides it.
     pub on_fail: OnFail,
-    /// How its outputs depend on what it reads. `None` if this is not known yet.
+    /// How its outputs depend on its inputs. `None` until it has been computed.
     #[serde(skip)]
     pub flows: Option<Arc<StepFlows>>,
 }
@@ -170,25 +171,24 @@ pub struct ScenarioFacts {
     pub sources: Vec<EndpointFacts>,
     /// Its sinks, without those that have errors.
     pub sinks: Vec<EndpointFacts>,
-    /// The files with rows for its goldens, where the golden shows something about sensitive fields
-    /// of these rows.
+    /// The input files of goldens that reveal something about their sensitive fields.
     pub(crate) golden_inputs: Vec<GoldenInput>,
-    /// Each file that a golden reads, with the position of this golden in `goldens`.
+    /// Each file that a golden reads, with the golden's index in `goldens`.
     pub(crate) golden_reads: Vec<(usize, String, SpanTarget)>,
     /// The files to which it appends alerts, and where the feature file specifies them.
     pub(crate) alerts: Vec<(String, SpanTarget)>,
     /// The files of its goldens, which `runi test --update` overwrites.
     pub(crate) goldens: Vec<(String, SpanTarget)>,
-    /// What its alerts tell about rows, with their targets.
+    /// What its alerts reveal about rows, by target.
     pub(crate) alert_rows: Vec<(String, SinkRows)>,
-    /// What its sources and steps let go.
+    /// The `@release` tags of its sources and steps.
     pub releases: Vec<ReleaseFacts>,
     /// The names of its contracts, sorted.
     pub contracts: Vec<String>,
     /// Whether its herd denies inference.
     pub(crate) denies_inference: bool,
     /// Whether it has `@schedule(after=inputs)`.
-    pub(crate) follows_inputs: bool,
+    pub(crate) runs_after_inputs: bool,
     /// Its other tags, such as `@nightly`.
     pub labels: Vec<String>,
     /// `@module(layer=)`.
@@ -212,7 +212,7 @@ impl ScenarioFacts {
             .map(|source| (source.path.as_str(), source.format))
     }
 
-    /// Everything that shows which rows there are, with its path or address.
+    /// The sinks and alerts that reveal which rows exist, by path or URL.
     pub(crate) fn outputs_with_rows(&self) -> impl Iterator<Item = (&str, &SinkRows)> {
         let alerts = self
             .alert_rows
@@ -248,17 +248,18 @@ pub struct EndpointFacts {
     /// The path, resolved in the environment.
     pub path: String,
     /// The glob for the files of all days, if a variable with a date is in the path.
-    pub(crate) of_all_days: Option<String>,
+    pub(crate) all_days_glob: Option<String>,
     /// For a sink that writes files with `partition=`, the glob of these files.
     pub(crate) partition_files: Option<String>,
     pub format: RecordFormat,
-    /// Whether a sink keeps other rows of its target, so that several sinks can write to it.
-    pub keeps_rows: bool,
+    /// Whether a sink preserves the existing rows of its target, so that several sinks can share
+    /// it.
+    pub is_incremental: bool,
     pub contract: Option<String>,
     /// The labeled columns that a source reads, or that a sink writes unmasked.
     pub(crate) labeled: Vec<LabeledColumn>,
-    /// For a sink, the columns that show where the sources have values.
-    pub(crate) presences: Vec<ShownPresence>,
+    /// For a sink, the columns that reveal which source cells are null.
+    pub(crate) presences: Vec<RevealedPresence>,
     /// For a sink, the columns with masks.
     pub(crate) masked: Vec<MaskedSinkColumn>,
     /// For a sink, what decides its rows.
@@ -267,7 +268,7 @@ pub struct EndpointFacts {
     pub(crate) view: String,
     /// For a source, whether it reads what a sink of the same scenario held before the run.
     pub(crate) previous: bool,
-    /// For a source, whether it has `nulls=`, so that a computed text can become null.
+    /// For a source, whether it has `nulls=`, so that a computed string can become null.
     pub(crate) has_own_nulls: bool,
     /// Whether it is a quarantine that contains raw records.
     pub has_raw_records: bool,
@@ -277,7 +278,7 @@ pub struct EndpointFacts {
     pub at: SpanTarget,
 }
 
-/// A file with rows for a golden. They must be made up.
+/// An input file of a golden. Its rows must be fictitious.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct GoldenInput {
     /// Its span is that of the golden.
@@ -287,7 +288,7 @@ pub(crate) struct GoldenInput {
     pub(super) output: String,
     /// Whether `before=` names the file.
     pub(super) is_before: bool,
-    /// The columns of the sink that show something.
+    /// The sink's columns that reveal sensitive data.
     pub(super) columns: Vec<String>,
     /// The sensitive fields that decide which rows the sink has.
     pub(super) chosen_by: BTreeSet<String>,
@@ -297,10 +298,10 @@ impl EndpointFacts {
     pub(crate) fn new(path: String, format: RecordFormat, at: SpanTarget) -> Self {
         Self {
             path,
-            of_all_days: None,
+            all_days_glob: None,
             partition_files: None,
             format,
-            keeps_rows: false,
+            is_incremental: false,
             contract: None,
             labeled: Vec::new(),
             presences: Vec::new(),
@@ -317,7 +318,7 @@ impl EndpointFacts {
 
     /// The path or glob for everything that it may read or write in other runs, for labels.
     pub(super) fn files(&self) -> &str {
-        self.of_all_days.as_deref().unwrap_or(&self.path)
+        self.all_days_glob.as_deref().unwrap_or(&self.path)
     }
 
     /// Where the path is specified. `file` is the feature file.

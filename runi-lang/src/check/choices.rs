@@ -1,9 +1,10 @@
-//! The rows of a relation: what chose them by sensitive data, and which outputs show it.
+//! Row-level privacy tracking: which sensitive fields select a relation's rows, and which outputs
+//! reveal that.
 
 use super::ContractEntry;
 use super::column::{TracedColumn, find, labels_of_failure, labels_of_value, schema};
 use super::ctx::CheckContext;
-use super::labels::{PrivacyLabels, SensitiveField, is_of_dataset};
+use super::labels::{PrivacyLabels, SensitiveField, is_dataset_level_only};
 use super::leaks::SourcePresence;
 use super::rows_between::SinkRows;
 use super::scenario::{ScenarioChecker, ScenarioView};
@@ -16,7 +17,7 @@ use runi_model::sql::SqlBindings;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// A condition, a key or an order that decides by sensitive fields which rows there are.
+/// A condition, key or ordering that selects rows by sensitive fields.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct RowChoice {
     span: DiagnosticSpan,
@@ -25,13 +26,13 @@ pub(crate) struct RowChoice {
     labels: PrivacyLabels,
 }
 
-/// Everything that chose the rows of a relation by sensitive fields.
+/// All the [`RowChoice`]s that affect a relation.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct RowChoices {
     choices: Vec<Arc<RowChoice>>,
     /// The sources whose rows decide which rows there are.
     pub(crate) sources: BTreeSet<String>,
-    /// What decides by its presence which rows there are.
+    /// The fields whose presence selects rows.
     presences: PrivacyLabels,
 }
 
@@ -83,7 +84,7 @@ impl RowChoices {
         self.presences.merge(&other.presences);
     }
 
-    /// The fields of sources that decide by their presence which rows there are.
+    /// The source fields whose presence selects rows.
     pub(crate) fn presences(&self) -> BTreeSet<SourcePresence> {
         self.presences
             .presences()
@@ -107,7 +108,7 @@ impl RowChoices {
             if choice
                 .labels
                 .iter()
-                .any(|influencer| influencer.field.is_called(field))
+                .any(|influencer| influencer.field.has_name(field))
             {
                 is_used = true;
                 let RowChoice { span, what, labels } = &**choice;
@@ -125,11 +126,11 @@ impl RowChoices {
         is_used
     }
 
-    /// Adds the rules of a contract that set rows aside. `span` is where the contract is used, and
+    /// Adds the contract rules that quarantine rows. `span` is where the contract is used, and
     /// `cols` are the columns there.
     ///
-    /// Whether a source's cell satisfies the rules on its field's own line is public, but not
-    /// whether a computed cell does.
+    /// Whether a source cell satisfies its field's own rules is public. For a computed cell, it is
+    /// not.
     pub(crate) fn add_contract(
         &mut self,
         ctx: &CheckContext<'_>,
@@ -160,7 +161,7 @@ impl RowChoices {
                 key.columns
                     .iter()
                     .filter_map(|name| find(cols, name))
-                    .for_each(|col| labels.merge(&shown_by_equal_cells(col)));
+                    .for_each(|col| labels.merge(&revealed_by_equality(col)));
             }
             self.add(
                 span.clone(),
@@ -217,7 +218,7 @@ impl RowChoices {
             } = enforced_rules(contract, field);
             let mut labels = match is_unique {
                 _ if of_value => col.value.clone(),
-                true => shown_by_equal_cells(col),
+                true => revealed_by_equality(col),
                 false => PrivacyLabels::default(),
             };
             if is_required {
@@ -232,9 +233,9 @@ impl RowChoices {
     }
 }
 
-/// What it shows which rows have the same value. That a classified dataset has the same row twice
-/// is public.
-fn shown_by_equal_cells(col: &TracedColumn) -> PrivacyLabels {
+/// The labels revealed by knowing which rows have equal values. Duplicates in a classified dataset
+/// are public.
+fn revealed_by_equality(col: &TracedColumn) -> PrivacyLabels {
     if col.is_unchanged() {
         col.value.own()
     } else {
@@ -242,8 +243,8 @@ fn shown_by_equal_cells(col: &TracedColumn) -> PrivacyLabels {
     }
 }
 
-/// Whether a column has the cells of a sensitive field whose own contract has the same rules.
-/// Whether a source's cell keeps them is public.
+/// Whether the column is a copy of a sensitive field whose own contract has the same rules. Whether
+/// a source cell satisfies those is public.
 fn has_known_rules(
     ctx: &CheckContext<'_>,
     contract: &Contract,
@@ -262,8 +263,7 @@ fn has_known_rules(
     col.is_unchanged() && follows_from_original().unwrap_or(true)
 }
 
-/// `@unique` on a field's line, and the keys of this field alone, which are the same rule. Each
-/// comes with what happens to a row that breaks it.
+/// A field's `@unique` and the equivalent single-column keys, each with its failure policy.
 fn unique_rules<'c>(
     contract: &'c Contract,
     field: &'c Field,
@@ -285,8 +285,8 @@ fn is_unique(contract: &Contract, field: &Field) -> bool {
     unique_rules(contract, field).any(|(_, on_fail)| on_fail != OnFail::Warn)
 }
 
-/// Whether each cell that satisfies the rules of the field `old` also keeps those of `new`, without
-/// `@required`. Both come with their contracts.
+/// Whether every cell that satisfies the rules of `old` also satisfies those of `new`, ignoring
+/// `@required`. Each field is paired with its contract.
 pub(super) fn follows_from(
     (of_new, new): (&Contract, &Field),
     (of_old, old): (&Contract, &Field),
@@ -302,7 +302,7 @@ pub(super) fn follows_from(
         && is_same_enum
 }
 
-/// The rules of a field that set rows aside.
+/// The rules of a field that quarantine rows.
 pub(super) struct EnforcedRules {
     /// Whether there are rules for single values.
     pub(super) of_value: bool,
@@ -395,11 +395,11 @@ pub(crate) fn choices_of_switches(
     all
 }
 
-/// Adds what the alerts of a scenario show: they tell how many rows were quarantined, and the
-/// counts in an `@assert` that is false. Returns what each of them tells about rows.
+/// Adds what a scenario's alerts reveal: the number of quarantined rows, and the counts in a failed
+/// `@assert`. Returns the row facts of each alert.
 pub(crate) fn add_alerts(
     checker: &ScenarioChecker<'_, '_>,
-    shown: &mut ShownChoices,
+    shown: &mut RevealedChoices,
 ) -> Vec<(String, SinkRows)> {
     let mut all = Vec::new();
     let scenario = checker.scenario;
@@ -428,7 +428,7 @@ pub(crate) fn add_alerts(
     }
 
     for alert in &scenario.alerts {
-        let (tells_quarantined, tells_asserted) = match alert.on.value {
+        let (reveals_quarantined, reveals_asserted) = match alert.on.value {
             AlertEvent::Drift => continue,
             AlertEvent::Invalid => (true, false),
             AlertEvent::Quality => (!scenario.quality.is_empty(), false),
@@ -437,7 +437,7 @@ pub(crate) fn add_alerts(
             AlertEvent::Any => (true, true),
         };
 
-        let mut rows = if tells_quarantined {
+        let mut rows = if reveals_quarantined {
             checker.quarantined.clone()
         } else {
             RowChoices::default()
@@ -451,11 +451,11 @@ pub(crate) fn add_alerts(
         checker
             .views
             .iter()
-            .filter(|_| tells_asserted)
+            .filter(|_| reveals_asserted)
             .filter(asserted)
             .for_each(|view| rows.merge(&view.rows));
 
-        // Only counts leave, so the classification of a whole dataset does not matter.
+        // Only counts are sent, so the classification of a whole dataset does not matter.
         shown.add(
             &rows,
             PrivacyLabels::NONE,
@@ -464,12 +464,12 @@ pub(crate) fn add_alerts(
         );
 
         let sources = if alert.on.value == AlertEvent::Invalid {
-            checker.set_aside.clone()
+            checker.quarantined_sources.clone()
         } else {
             rows.sources.clone()
         };
-        let told = SinkRows {
-            is_quarantine: tells_quarantined,
+        let revealed = SinkRows {
+            is_quarantine: reveals_quarantined,
             presences: checker.quarantined.presences(),
             ..SinkRows::new(&rows, sources)
         };
@@ -477,7 +477,7 @@ pub(crate) fn add_alerts(
             alert.to.value.clone(),
             SinkRows {
                 classification: Some(Classification::Restricted),
-                ..told
+                ..revealed
             },
         ));
     }
@@ -485,7 +485,7 @@ pub(crate) fn add_alerts(
     all
 }
 
-/// What the quarantined rows of these sources show.
+/// What the quarantined rows of these sources reveal.
 pub(crate) fn quarantined_rows(
     checker: &ScenarioChecker<'_, '_>,
     sources: BTreeSet<String>,
@@ -498,20 +498,20 @@ pub(crate) fn quarantined_rows(
     }
 }
 
-/// Whether a contract can set rows aside.
+/// Whether a contract has rules that can quarantine rows.
 pub(crate) fn has_rules(contract: &Contract) -> bool {
     let has_rules = |field: &Field| field.rules != FieldRules::default() || field.ty.has_enum();
     !(contract.rules.is_empty() && contract.keys.is_empty() && contract.references.is_empty())
         || contract.fields.iter().any(has_rules)
 }
 
-/// The choices that outputs show, each with the fields that can be worked out and the outputs.
+/// The row choices that outputs reveal, each with the inferable fields and the outputs.
 #[derive(Debug, Default)]
-pub(crate) struct ShownChoices(Vec<(Arc<RowChoice>, BTreeSet<String>, Vec<String>)>);
+pub(crate) struct RevealedChoices(Vec<(Arc<RowChoice>, BTreeSet<String>, Vec<String>)>);
 
-impl ShownChoices {
-    /// Adds what the rows of `target` show. Its readers may see the fields of `held`, and datasets
-    /// with this classification.
+impl RevealedChoices {
+    /// Adds what the rows of `target` reveal. Its readers may see the fields in `held`, and
+    /// datasets with this classification.
     pub(crate) fn add(
         &mut self,
         rows: &RowChoices,
@@ -520,12 +520,12 @@ impl ShownChoices {
         target: &str,
     ) {
         let is_shown = |other: &SensitiveField| {
-            !held.has(&other.name) && !is_of_dataset(&other.labels, classification)
+            !held.has(&other.name) && !is_dataset_level_only(&other.labels, classification)
         };
         self.add_fields(rows, &is_shown, target);
     }
 
-    /// Adds what the rows of `target` show about the fields for which `is_shown` is true.
+    /// Adds what the rows of `target` reveal about the fields that `is_shown` selects.
     pub(crate) fn add_fields(
         &mut self,
         rows: &RowChoices,
@@ -559,7 +559,7 @@ impl ShownChoices {
         }
     }
 
-    /// `denies_inference` is the setting of the scenario's herd.
+    /// Emits a diagnostic per choice. `denies_inference` is the setting of the scenario's herd.
     pub(crate) fn report(self, ctx: &CheckContext<'_>, denies_inference: bool) {
         for (choice, fields, targets) in self.0 {
             let fields: Vec<String> = fields.into_iter().collect();

@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
-/// A column with everything that the checks know about its values. Copies share their data until
-/// one of them changes, because most steps change few of their columns.
+/// A column with its privacy labels and lineage. It is copy-on-write, because most steps change few
+/// columns.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct TracedColumn(Arc<ColumnTrace>);
 
@@ -79,8 +79,8 @@ impl TracedColumn {
         }
     }
 
-    /// Adds what a value that depends on the column shows.
-    pub(crate) fn add_shown(&self, how: Dependence, labels: &mut PrivacyLabels) {
+    /// Adds to `labels` what a value that depends on this column reveals.
+    pub(crate) fn add_revealed(&self, how: Dependence, labels: &mut PrivacyLabels) {
         labels.merge(if self.influence(how) == Influence::Count {
             self.presence()
         } else {
@@ -91,8 +91,8 @@ impl TracedColumn {
         }
     }
 
-    /// The influence of this column on a value. If an empty text becomes null, a computed text
-    /// decides where there is a value. So does a computed float that may be NaN.
+    /// The influence of this column on a value. If empty strings become null, a computed string
+    /// determines presence. So does a computed float that may be NaN.
     fn influence(&self, how: Dependence) -> Influence {
         let is_computed = || {
             self.origins
@@ -121,8 +121,8 @@ impl TracedColumn {
 
     /// The masks that hide the value of a sensitive field in this column.
     pub(crate) fn masks_for(&self, field: &SensitiveField) -> MaskSet {
-        // A column that is only equal to the field has no such origin. What was done to its own
-        // value was done to that of the field.
+        // A column that is merely equal to the field has no such origin, so use the masks of its
+        // own origins.
         let all = || {
             self.origins
                 .values()
@@ -131,17 +131,17 @@ impl TracedColumn {
         self.dependence_on(field).map_or_else(all, |how| how.masks)
     }
 
-    /// Whether each cell shows the values of the sensitive fields.
+    /// Whether every cell reveals the values of the sensitive fields.
     pub(crate) fn shows_every_value(&self) -> bool {
         self.value
             .iter()
             .all(|influencer| self.masks_for(&influencer.field).has(MaskSet::EVERY))
     }
 
-    /// A source's column without labels whose values are beside those of sensitive fields, so that
-    /// the results of a mask could be compared: a hash tells which are equal, and an aggregate of
-    /// both which is greater.
-    pub(crate) fn open_origin(&self, mask: &Mask) -> Option<&str> {
+    /// An unlabeled source column whose values are mixed with sensitive ones, so that masked
+    /// results could be compared: a hash reveals equality, and an aggregate over both reveals which
+    /// is greater.
+    pub(crate) fn unlabeled_origin(&self, mask: &Mask) -> Option<&str> {
         let is_labeled = |origin: &ColumnRef| {
             self.value.iter().any(|known| {
                 known.field.view == origin.view && known.field.column() == origin.column
@@ -182,7 +182,7 @@ impl TracedColumn {
         own.presence.release(field);
     }
 
-    /// Adds the origins and labels of `other`, on which this column depends as `how` says.
+    /// Adds the origins and labels of `other`, on which this column has the dependence `how`.
     pub(crate) fn derive_from(&mut self, other: &Self, how: impl Into<Dependence>) {
         let own = &mut **self;
         let how = how.into();
@@ -195,7 +195,7 @@ impl TracedColumn {
                 .or_insert(combined);
         }
         own.certainty = less_certain(&own.certainty, &other.certainty);
-        other.add_shown(how, &mut own.value);
+        other.add_revealed(how, &mut own.value);
         own.presence.merge(if influence == Influence::Conditional {
             &other.value
         } else {
@@ -206,8 +206,8 @@ impl TracedColumn {
         }
     }
 
-    /// Adds a stage to the way of every label. `describe` gets the name of the column, and returns
-    /// the description and the name of the stage.
+    /// Appends a stage to the path of every label. `describe` receives the column name, and returns
+    /// the stage's description and name.
     pub(crate) fn add_stage(
         &mut self,
         span: &DiagnosticSpan,
@@ -223,8 +223,8 @@ impl TracedColumn {
     }
 }
 
-/// What the cells of a source's column still have of it. Arithmetic can make a float infinite or
-/// NaN because of its value.
+/// The flag that marks a cell as still having its source value. Floats need a stricter one, since
+/// arithmetic can make them infinite or NaN.
 pub(super) fn kept_by_source(ty: &DataType) -> MaskSet {
     if has_floats(ty) {
         MaskSet::HASH
@@ -244,12 +244,12 @@ pub(crate) fn less_certain(a: &LineageCertainty, b: &LineageCertainty) -> Lineag
     }
 }
 
-/// The sensitive fields that the value of an expression shows.
+/// The sensitive fields that an expression's value reveals.
 pub(crate) fn labels_of_value(typed: &TypedExpr, cols: &[TracedColumn]) -> PrivacyLabels {
     let mut labels = PrivacyLabels::default();
     for (name, how) in &typed.reads {
         if let Some(col) = find(cols, name) {
-            col.add_shown(*how, &mut labels);
+            col.add_revealed(*how, &mut labels);
         }
     }
     labels
@@ -267,7 +267,7 @@ pub(crate) fn labels_of_failure(typed: &TypedExpr, cols: &[TracedColumn]) -> Pri
     labels
 }
 
-/// Where `typed` is true, the columns that it compares for equality have the labels of each other.
+/// Propagates labels between the columns that `typed` compares for equality.
 pub(crate) fn equate(typed: &TypedExpr, cols: &mut [TracedColumn]) {
     for (name, other) in &typed.equals {
         let Some(other) = find(cols, other)

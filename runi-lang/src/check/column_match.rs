@@ -1,5 +1,4 @@
-//! Which fields of a reader have the values of a column that another scenario has written, or reads
-//! too.
+//! Matches a reader's fields with the columns that another scenario writes or reads.
 
 use super::api::EndpointFacts;
 use super::labeled::LabeledColumn;

@@ -1,7 +1,8 @@
-//! What a scenario shows about columns that another one has computed from sensitive data: where
-//! they have a value, and whether they keep the type and the rules of another contract. Both are
-//! public for the columns of a source, but not for computed ones. And a mask hides only certain
-//! forms of a value, but a file does not tell the form.
+//! Tracks columns that an upstream scenario computed from sensitive data.
+//!
+//! Whether a cell is null, and whether it satisfies another contract's type and rules, is public
+//! for source columns but not for computed ones. Also, a mask hides only certain forms of a value,
+//! and a file does not record the form.
 
 use super::api::{ContractEntry, EndpointFacts, ScenarioFacts};
 use super::choices::{EnforcedRules, enforced_rules, follows_from};
@@ -46,7 +47,7 @@ struct ComputedColumn<'f> {
 
 /// Follows the columns from the sinks that write them to all sources that read them, over any
 /// number of scenarios.
-pub(super) fn shown_of_computed<'f>(
+pub(super) fn check_computed_columns<'f>(
     scenarios: &WorkspaceScenarios<'f>,
     sinks: &LabeledSinks<'f>,
     contract: &dyn Fn(&str) -> Option<ContractEntry>,
@@ -169,7 +170,7 @@ impl<'f> ComputedColumnRead<'_, 'f> {
         format!("{}.{}", self.contract.name, self.field.name)
     }
 
-    /// Reports outputs whose rows show something about the column, but that do not contain it.
+    /// Reports outputs that do not contain the column, but whose rows reveal something about it.
     fn rows(&self, contract: &dyn Fn(&str) -> Option<ContractEntry>, found: &mut LeakCollector) {
         let name = self.name();
         let shows = |rows: &SinkRows| {
@@ -177,7 +178,7 @@ impl<'f> ComputedColumnRead<'_, 'f> {
         };
 
         let rule = self.new_rule(contract);
-        let sets_aside = |rows: &SinkRows| rule.is_some() && (rows.is_quarantine || shows(rows));
+        let quarantines = |rows: &SinkRows| rule.is_some() && (rows.is_quarantine || shows(rows));
         let is_chosen = |rows: &SinkRows| {
             shows(rows) && rows.presences.iter().any(|shown| self.is_shown(shown))
         };
@@ -186,7 +187,7 @@ impl<'f> ComputedColumnRead<'_, 'f> {
         let what = [
             (
                 rule.clone().unwrap_or_default(),
-                &sets_aside as &dyn Fn(&SinkRows) -> bool,
+                &quarantines as &dyn Fn(&SinkRows) -> bool,
             ),
             (by_presence, &is_chosen),
         ];
@@ -235,8 +236,8 @@ impl<'f> ComputedColumnRead<'_, 'f> {
         }
     }
 
-    /// Reports columns that show where the computed one has a value. Returns those that have its
-    /// labels, and whether sensitive values decide which of their cells are null.
+    /// Reports columns that reveal where the computed column is null. Returns the columns that
+    /// carry its labels, and whether sensitive values determine their presence.
     fn cells(&self, found: &mut LeakCollector) -> Vec<(&'f EndpointFacts, &'f str, bool)> {
         let mut copies = Vec::new();
         for sink in &self.facts.sinks {
@@ -267,8 +268,8 @@ impl<'f> ComputedColumnRead<'_, 'f> {
         presence.source == self.source.view && presence.field == self.name()
     }
 
-    /// Whether the presence of the column depends on sensitive values. If they do not decide which
-    /// cells are null, only the reader can turn a computed text into null.
+    /// Whether the column's presence depends on sensitive values. If it did not upstream, only the
+    /// reader can make it so, by turning a computed string into null.
     fn is_shown(&self, presence: &SourcePresence) -> bool {
         let turns_null = self.source.has_own_nulls || presence.is_blank;
         let masks = self.column.masks;
@@ -277,8 +278,7 @@ impl<'f> ComputedColumnRead<'_, 'f> {
         self.is_of(presence) && (self.column.is_decided || turns_null && is_computed)
     }
 
-    /// What sets rows aside according to the contract of the source, but not according to that of
-    /// the sink.
+    /// A rule of the source's contract that quarantines rows which the sink's contract accepted.
     fn new_rule(&self, contract: &dyn Fn(&str) -> Option<ContractEntry>) -> Option<String> {
         let ComputedColumn {
             sink,
@@ -305,17 +305,18 @@ impl<'f> ComputedColumnRead<'_, 'f> {
             is_required,
         } = enforced_rules(self.contract, self.field);
 
-        // Which values are equal can tell more than the field itself: who is in the same group.
-        let is_telling = !is_readable || is_unique;
+        // Equality of values can reveal more than the field itself, such as who is in the same
+        // group.
+        let is_revealing = !is_readable || is_unique;
         let has_new_rules = (of_value || is_unique)
-            && is_telling
+            && is_revealing
             && !follows_from((self.contract, self.field), (contract_of_sink, written));
         let requires = is_decided && is_required && !is_never_null(contract_of_sink, &column.name);
         (has_new_rules || requires).then(|| format!("a rule of `{}`", self.name()))
     }
 }
 
-/// The sources that read each sink, with the positions of their scenarios.
+/// The sources that read each sink, with the indexes of their scenarios.
 pub(super) fn readers<'f>(
     scenarios: &WorkspaceScenarios<'f>,
     sinks: &LabeledSinks<'_>,

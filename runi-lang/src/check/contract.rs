@@ -18,6 +18,7 @@ use runi_model::sql::SqlEngine;
 use runi_model::types::DataType;
 use std::collections::BTreeSet;
 
+/// Checks the contracts in the file at `path`.
 #[must_use]
 pub fn check_contract(
     path: &str,
@@ -113,7 +114,7 @@ impl ContractChecker<'_, '_> {
                 self.unknown_field(&tag, column, self.contract);
             }
             key.columns.iter().for_each(|column| {
-                self.compared(&tag, if key.primary { "key" } else { "unique" }, column)
+                self.check_comparable(&tag, if key.primary { "key" } else { "unique" }, column)
             });
             self.order(key, &tag);
         }
@@ -134,16 +135,16 @@ impl ContractChecker<'_, '_> {
         }
     }
 
-    /// Rejects JSON in a tag that compares values: the same value has many texts, such as `1` and
-    /// `1.0`.
-    fn compared(&self, span: &str, tag: &str, column: &str) {
+    /// Rejects JSON in a tag that compares values: one value has many representations, such as `1`
+    /// and `1.0`.
+    fn check_comparable(&self, item: &str, tag: &str, column: &str) {
         if let Some(field) = self
             .contract
             .field(column)
             .filter(|field| field.ty.has_json())
         {
             self.ctx.emit(contracts::rule_type(
-                self.span(span),
+                self.span(item),
                 tag,
                 column,
                 &field.ty,
@@ -234,7 +235,7 @@ impl ContractChecker<'_, '_> {
             wrong_type("enum_policy", "an `enum(…)`");
         }
         if field.rules.unique.is_some() {
-            self.compared(
+            self.check_comparable(
                 &format!("field/{}/@unique", field.name),
                 "unique",
                 &field.name,
@@ -403,7 +404,7 @@ impl ContractChecker<'_, '_> {
                 continue;
             };
 
-            self.compared(&tag, "references", &field.name);
+            self.check_comparable(&tag, "references", &field.name);
             let entry;
             let target = match self
                 .file

@@ -1,7 +1,7 @@
 //! The context of every check: the current file, the rest of the workspace, the SQL engine, and the
 //! diagnostics so far.
 
-use super::interval::{BOUNDS, of_tests};
+use super::interval::{BOUNDS, test_interval};
 use super::location::{UndefinedVariable, interpolate};
 use super::{ContractEntry, WorkspaceLookup};
 use crate::ast::{ScenarioDef, SpannedSql, TagArgs};
@@ -174,7 +174,9 @@ impl<'a> CheckContext<'a> {
             .iter()
             .filter(|(name, _)| scenario.sql().any(|sql| reads(sql, name)));
         let used = used.map(|(name, variable)| (name.clone(), variable.binding()));
-        let bounds = of_tests(scenario).into_iter().flat_map(Interval::bindings);
+        let bounds = test_interval(scenario)
+            .into_iter()
+            .flat_map(Interval::bindings);
         let used = used
             .filter(|(name, _)| scenario.interval.is_none() || !BOUNDS.contains(&name.as_str()));
         bounds
@@ -183,7 +185,7 @@ impl<'a> CheckContext<'a> {
             .collect()
     }
 
-    /// The functions and steps of plugins that these texts call.
+    /// The plugin functions and steps that these SQL fragments call.
     pub(crate) fn functions<'s>(&self, texts: impl Iterator<Item = &'s SpannedSql>) -> SqlBindings {
         plugin::called_in(
             &self.lookup.environment().plugins,
@@ -272,7 +274,7 @@ impl<'a> CheckContext<'a> {
         is_later_step: &dyn Fn(&str) -> bool,
     ) {
         for mut error in errors.iter().cloned() {
-            // The engine knows only those functions of plugins that are spelled correctly.
+            // The engine only knows the plugin functions that are spelled correctly.
             if let SqlErrorKind::UnknownFunction { known, .. } = &mut error.kind {
                 known.extend(
                     self.lookup

@@ -5,7 +5,7 @@ use super::api::{EndpointFacts, GoldenInput, RequirementKind};
 use super::choices::RowChoices;
 use super::column::{TracedColumn, find, names, schema};
 use super::golden_mode;
-use super::interval::of_tests;
+use super::interval::test_interval;
 use super::labeled::RAW_RECORD;
 use super::location::{check_writable, normalize_path};
 use super::rows::condition;
@@ -36,7 +36,8 @@ pub(crate) struct PipelineExtras {
     pub(crate) synthetic: Option<SyntheticNode>,
 }
 
-/// Also reports what the rows of all outputs show.
+/// Checks thresholds, assertions, alerts, goldens, examples and prose, and reports what the rows of
+/// all outputs reveal.
 pub(crate) fn check_extras(
     checker: &mut ScenarioChecker<'_, '_>,
     sinks: &mut CheckedSinks,
@@ -197,7 +198,7 @@ fn golden(
         ));
     }
 
-    let interval = of_tests(checker.scenario);
+    let interval = test_interval(checker.scenario);
     let in_tests =
         |path: String| interval.map_or_else(|| path.clone(), |interval| interval.in_path(&path));
     let (mut inputs, mut reads) = (Vec::new(), Vec::new());
@@ -246,7 +247,7 @@ fn golden(
         }
     };
 
-    // Synthetic rows are made up, so their golden shows nothing about real ones.
+    // Synthetic rows reveal nothing about real ones.
     if checker.scenario.synthetic.is_none() || !inputs.is_empty() {
         check_golden_leak(checker, golden, sinks, &sink, &inputs);
         add_golden_rows(checker, sinks, &sink, &inputs, &output);
@@ -276,9 +277,8 @@ fn golden(
     })
 }
 
-/// Reports a golden that would store something about sensitive values of real rows, also if it is
-/// masked: the cells of a sink, or raw records of a quarantine. `inputs` are the sources whose rows
-/// come from a file of the test.
+/// Reports a golden that would store data derived from real sensitive values, even masked: a sink's
+/// cells, or raw quarantine records. `inputs` are the sources that read test files.
 fn check_golden_leak(
     checker: &mut ScenarioChecker<'_, '_>,
     golden: &GoldenTag,
@@ -286,7 +286,7 @@ fn check_golden_leak(
     sink: &str,
     inputs: &[(String, String)],
 ) {
-    // Each column that shows something, with the source that it comes from.
+    // Each column that reveals sensitive data, with its source.
     let mut shown: Vec<(String, String)> = Vec::new();
     if sink == "invalid"
         || sinks
@@ -365,7 +365,7 @@ fn check_golden_leak(
     }
 }
 
-/// What chose the rows of a sink or of `invalid`, or those that the metrics count.
+/// The row choices of a sink, of `invalid`, or of the rows that the metrics count.
 fn rows_of(checker: &ScenarioChecker<'_, '_>, sinks: &CheckedSinks, sink: &str) -> RowChoices {
     match sinks.sinks.iter().find(|other| other.name == sink) {
         Some(sink) => sink.choices.clone(),
@@ -374,7 +374,7 @@ fn rows_of(checker: &ScenarioChecker<'_, '_>, sinks: &CheckedSinks, sink: &str) 
     }
 }
 
-/// Adds what the rows of a golden show. Sources with a file in `inputs` have no real rows.
+/// Adds what a golden's rows reveal. Sources with a file in `inputs` have no real rows.
 fn add_golden_rows(
     checker: &ScenarioChecker<'_, '_>,
     sinks: &mut CheckedSinks,
@@ -382,15 +382,15 @@ fn add_golden_rows(
     inputs: &[(String, String)],
     golden: &str,
 ) {
-    let is_made_up = |view: &str| inputs.iter().any(|(source, _)| source == view);
+    let is_test_input = |view: &str| inputs.iter().any(|(source, _)| source == view);
     let mut sources = checker.views.iter().filter(|view| view.is_source());
-    if sources.all(|source| is_made_up(&source.name)) {
+    if sources.all(|source| is_test_input(&source.name)) {
         return;
     }
     let rows = rows_of(checker, sinks, sink);
     sinks
         .choices
-        .add_fields(&rows, &|field| !is_made_up(&field.view), golden);
+        .add_fields(&rows, &|field| !is_test_input(&field.view), golden);
 }
 
 /// Checks that the tables of `Examples:` name existing sources, sinks and columns.

@@ -4,7 +4,7 @@ use super::api::{CheckedFeature, EndpointFacts, ScenarioFacts, WorkspaceLookup};
 use super::ctx::CheckContext;
 use super::extras::check_extras;
 use super::flow::StepFlows;
-use super::interval::of_any_interval;
+use super::interval::any_interval_glob;
 use super::labeled::{LabeledColumn, columns_of_raw_records, columns_of_sink, columns_of_source};
 use super::location::{ResolvedEndpoint, SinkMode};
 use super::reusable::check_steps;
@@ -16,7 +16,7 @@ use runi_model::ir::{CsvDialect, Pipeline};
 use runi_model::sql::SqlEngine;
 use std::collections::BTreeSet;
 
-/// Checks a feature file. Of other files, it uses only contracts and signatures.
+/// Checks a feature file. From other files, it uses only contracts and signatures.
 #[must_use]
 pub fn check_feature(
     path: &str,
@@ -36,7 +36,7 @@ pub fn check_feature(
 
         let raw_columns = raw_columns(&checker);
         let denies_inference = checker.herd().is_some_and(|herd| herd.denies_inference);
-        let follows_table = super::followers::follows_table(&checker);
+        let is_cdc_stream = super::cdc::is_cdc_stream(&checker);
         let mut facts = ScenarioFacts {
             denies_inference,
             ..checker.facts
@@ -76,11 +76,11 @@ pub fn check_feature(
             let partition_files = endpoint
                 .location
                 .and_then(|location| location.partition_files(&endpoint.partition));
-            let partition_files = partition_files.as_deref().map(of_any_interval);
+            let partition_files = partition_files.as_deref().map(any_interval_glob);
             let has_raw_records = raw_columns.is_some();
             facts.sinks.extend(facts_of_sink.map(|sink| EndpointFacts {
-                // A snapshot replaces all rows of a follower.
-                keeps_rows: sink.keeps_rows && (rows.is_quarantine || !follows_table),
+                // The initial snapshot of a CDC stream replaces all rows.
+                is_incremental: sink.is_incremental && (rows.is_quarantine || !is_cdc_stream),
                 has_raw_records,
                 presences,
                 rows,
@@ -154,14 +154,14 @@ fn endpoint_facts(
     labeled: Vec<LabeledColumn>,
 ) -> Option<EndpointFacts> {
     let location = endpoint.location.as_ref()?;
-    let path = of_any_interval(&location.path);
+    let path = any_interval_glob(&location.path);
     Some(EndpointFacts {
-        of_all_days: endpoint.of_all_days.clone(),
+        all_days_glob: endpoint.all_days_glob.clone(),
         has_own_nulls: location
             .format
             .nulls()
             .is_some_and(|nulls| nulls != CsvDialect::default().nulls),
-        keeps_rows: endpoint.mode != SinkMode::Overwrite,
+        is_incremental: endpoint.mode != SinkMode::Overwrite,
         contract: args.text("contract").map(str::to_owned),
         labeled,
         table: endpoint.table.clone(),

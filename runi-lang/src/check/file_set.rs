@@ -148,8 +148,7 @@ fn tokens(pattern: &str) -> Vec<GlobToken> {
     tokens
 }
 
-/// Whether any text matches both patterns. Searches the pairs of positions that a common text can
-/// reach.
+/// Whether any string matches both patterns. Searches the reachable pairs of pattern positions.
 fn intersect(a: &[GlobToken], b: &[GlobToken]) -> bool {
     let width = b.len() + 1;
     let mut visited = vec![false; (a.len() + 1) * width];

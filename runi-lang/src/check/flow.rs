@@ -1,5 +1,7 @@
-//! How the outputs of a reusable step depend on what it reads. This is all that the checks of other
-//! files know about a body: an edit that does not change it affects only the file of the step.
+//! Data flows of reusable steps: how outputs depend on inputs.
+//!
+//! This is all that other files' checks know about a step's body, so an edit that preserves the
+//! flow affects only the step's own file.
 
 use super::column::{TracedColumn, find, less_certain};
 use super::ctx::CheckContext;
@@ -56,7 +58,7 @@ pub(crate) struct ColumnFlow {
 }
 
 impl StepFlow {
-    /// `None` if the body has errors.
+    /// Computes the flow of a step. Returns `None` if its body has errors.
     pub(crate) fn of(ctx: &CheckContext<'_>, def: &StepDef, on_fail: OnFail) -> Option<Self> {
         let ctx = ctx.muted(ctx.path);
         let mut passed = placeholders(&ctx, def, true)?;
@@ -115,13 +117,13 @@ impl StepFlow {
             passed
                 .column(source)
                 .iter()
-                .for_each(|col| col.add_shown(*how, &mut labels));
+                .for_each(|col| col.add_revealed(*how, &mut labels));
         }
         labels
     }
 }
 
-/// Gives each column a label of its own, to see where it gets.
+/// Gives each column a unique placeholder label, to trace where it flows.
 fn label(cols: &mut [TracedColumn], view: &str) {
     for col in cols {
         let source = ColumnRef {

@@ -34,7 +34,7 @@ struct RoundingStep {
 }
 
 impl RoundingStep {
-    /// `None` unless the text is a number greater than zero.
+    /// Parses a number greater than zero.
     fn parse(text: &str) -> Option<Self> {
         let (mantissa, exponent) = match text.find(['e', 'E']) {
             Some(at) => (text.get(..at)?, text.get(at + 1..)?.parse::<i32>().ok()?),
@@ -84,7 +84,7 @@ fn scale(ty: &DataType) -> Option<i32> {
 /// Checks that `to` is a valid step for a field of this type.
 ///
 /// # Errors
-/// A phrase that says which steps are valid.
+/// When the step is invalid for the type, or would not change its values.
 pub(super) fn check_rounding(to: &str, ty: &DataType) -> Result<(), RoundingError> {
     let (is_valid, otherwise) = match ty {
         DataType::Date => (matches!(to, "year" | "month"), RoundingError::DateUnit),
@@ -132,7 +132,8 @@ pub(super) fn why_unchanged(to: &str, ty: &DataType) -> Option<String> {
         DataType::Date => (to == "day").then(|| changes_nothing(to, ty).to_string()),
         DataType::Float32 | DataType::Float64 => None,
         ty => {
-            let (step, scale) = (RoundingStep::parse(to)?, scale(ty)?);
+            let step = RoundingStep::parse(to)?;
+            let scale = scale(ty)?;
             if !step.is_coarser(scale) {
                 return Some(changes_nothing(to, ty).to_string());
             }

@@ -1,4 +1,4 @@
-//! The arguments of `@golden` that say how rows are compared, and what a table has before the run.
+//! The `@golden` arguments for comparing rows, and for a table's content before the run.
 
 use super::api::{EndpointFacts, GoldenInput, RequirementKind};
 use super::choices::RowChoices;
@@ -25,8 +25,8 @@ fn data_sink<'s>(sinks: &'s CheckedSinks, name: &str) -> Option<&'s SinkNode> {
         .filter(|node| node.route != RowRoute::Invalid)
 }
 
-/// Whether the golden is of the quarantine or of the metrics. Only the test knows their columns.
-fn is_of_run(sinks: &CheckedSinks, name: &str) -> bool {
+/// Whether the golden records the quarantine or the metrics, whose columns only the test knows.
+fn is_quarantine_or_metrics(sinks: &CheckedSinks, name: &str) -> bool {
     sinks
         .sinks
         .iter()
@@ -138,7 +138,7 @@ pub(super) fn mode(
     }
 
     if let Some(value) = setting(checker, golden, "tolerance")
-        .filter(|_| !columns.is_empty() || is_of_run(sinks, sink))
+        .filter(|_| !columns.is_empty() || is_quarantine_or_metrics(sinks, sink))
     {
         add_tolerances(
             checker,
@@ -251,7 +251,9 @@ pub(super) fn before(
     let is_read = sources.any(|source| {
         source.args.text("type") == Some("previous") && source.args.text("sink") == Some(sink)
     });
-    if is_of_run(sinks, sink) || node.is_some_and(|node| !node.mode.keeps_rows() && !is_read) {
+    if is_quarantine_or_metrics(sinks, sink)
+        || node.is_some_and(|node| !node.mode.is_incremental() && !is_read)
+    {
         let help = "remove `before=`, or write `sink=` with a table that has `mode=append`, \
              `replace`, `merge` or `history`";
         ctx.emit(bad_argument(
@@ -281,7 +283,7 @@ pub(super) fn before(
     Some(path)
 }
 
-/// What chose the rows of any stage. The metrics count them all.
+/// The row choices of all stages, since the metrics count them all.
 pub(super) fn counted_rows(checker: &ScenarioChecker<'_, '_>, sinks: &CheckedSinks) -> RowChoices {
     let mut rows = checker.quarantined.clone();
     checker.views.iter().for_each(|view| rows.merge(&view.rows));

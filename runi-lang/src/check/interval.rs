@@ -1,5 +1,4 @@
-//! Scenarios that work by hour, day or month. Their paths and values are complete only when they
-//! run.
+//! Checks scenarios with `@interval`, whose paths and bounds are only known at run time.
 
 use super::column::{TracedColumn, find};
 use super::ctx::CheckContext;
@@ -22,7 +21,7 @@ use runi_model::types::DataType;
 pub(crate) const BOUNDS: [&str; 2] = ["start", "end"];
 
 /// The interval of a scenario in tests: the first one of 2026.
-pub(crate) fn of_tests(scenario: &ScenarioDef) -> Option<Interval> {
+pub(crate) fn test_interval(scenario: &ScenarioDef) -> Option<Interval> {
     scenario
         .interval
         .as_ref()
@@ -30,20 +29,19 @@ pub(crate) fn of_tests(scenario: &ScenarioDef) -> Option<Interval> {
 }
 
 /// The glob for the files of all intervals.
-pub(crate) fn of_any_interval(path: &str) -> String {
+pub(crate) fn any_interval_glob(path: &str) -> String {
     BOUNDS.iter().fold(path.to_owned(), |path, name| {
         path.replace(&format!("${{{name}}}"), "*")
     })
 }
 
-/// Reports a sink that would replace the rows of the interval before, or those that were read
-/// before.
-pub(crate) fn check_kept_rows(
+/// Reports a sink that would overwrite the rows of the previous interval or incremental run.
+pub(crate) fn check_overwrite(
     checker: &ScenarioChecker<'_, '_>,
     endpoint: &ResolvedEndpoint,
     span: &DiagnosticSpan,
 ) {
-    // A new file can have a whole day, but new rows are only a part of it.
+    // A new file can contain a whole day, but new rows are only a part of it.
     let has_new_rows = checker
         .endpoints
         .iter()
@@ -77,21 +75,29 @@ pub(crate) fn check_kept_rows(
         });
 
     match &checker.scenario.interval {
-        Some(unit) if replaces && of_any_interval(&location.path) == location.path => {
-            checker.ctx.emit(overwritten_interval(span.clone(), unit.value.as_str(), &location.path));
+        Some(unit) if replaces && any_interval_glob(&location.path) == location.path => {
+            checker.ctx.emit(overwritten_interval(
+                span.clone(),
+                unit.value.as_str(),
+                &location.path,
+            ));
         }
-        None if has_since && replaces && !is_complete => checker.ctx.emit(overwritten_rows(span.clone(), &location.path)),
-        None if has_since && keeps_rows && !location.format.is_table() => checker.ctx.emit(connector_argument(
-            span.clone(),
-            "a source has `since=`, and only a table can store what has been read together with \
-             its rows",
-            "write the rows to a table, such as `type=delta`",
-        )),
+        None if has_since && replaces && !is_complete => checker
+            .ctx
+            .emit(overwritten_rows(span.clone(), &location.path)),
+        None if has_since && keeps_rows && !location.format.is_table() => {
+            checker.ctx.emit(connector_argument(
+                span.clone(),
+                "a source has `since=`, and only a table can store the checkpoint together with \
+                     its rows",
+                "write the rows to a table, such as `type=delta`",
+            ))
+        }
         _ => {}
     }
 }
 
-/// Warns of `mode=replace` by columns whose values several intervals have in common.
+/// Warns about `mode=replace` by columns whose values several intervals share.
 pub(crate) fn check_replaced(
     checker: &ScenarioChecker<'_, '_>,
     endpoint: &ResolvedEndpoint,
@@ -116,7 +122,7 @@ pub(crate) fn check_replaced(
     let may_have_interval = |col: &TracedColumn| match col.column.ty {
         DataType::Timestamp { .. } | DataType::Unknown => true,
         DataType::Date => unit != IntervalUnit::Hour,
-        // A number or a text can stand for a time, too.
+        // A number or a string can also represent a time.
         _ => !col.is_unchanged() || names_time(&col.column.name.to_lowercase()),
     };
 
@@ -126,7 +132,7 @@ pub(crate) fn check_replaced(
             .all(|name| find(cols, name).is_some_and(|col| !may_have_interval(col)));
     if endpoint.mode == SinkMode::Replace
         && is_shared
-        && of_any_interval(&location.path) == location.path
+        && any_interval_glob(&location.path) == location.path
     {
         checker
             .ctx
@@ -134,8 +140,7 @@ pub(crate) fn check_replaced(
     }
 }
 
-/// Reports a source that reads only what is new, although the interval says which rows it has to
-/// read.
+/// Reports an incremental source in a scenario whose interval already determines the rows to read.
 pub(crate) fn check_source(checker: &ScenarioChecker<'_, '_>, endpoint: &ResolvedEndpoint) {
     if endpoint.since.is_some() && !endpoint.is_stream && checker.scenario.interval.is_some() {
         let message = "`since=` cannot be combined with `@interval`: a day that runs again has \
@@ -149,8 +154,8 @@ pub(crate) fn check_source(checker: &ScenarioChecker<'_, '_>, endpoint: &Resolve
     }
 }
 
-/// Reports a comparison of `$start` or `$end`, if they are dates, with one of these columns that
-/// has another zone than UTC.
+/// Reports a comparison of a date `$start` or `$end` with one of these columns whose zone is not
+/// UTC.
 pub(crate) fn check_zones<'c>(
     ctx: &CheckContext<'_>,
     sql: &SpannedSql,

@@ -1,8 +1,8 @@
 //! Finds the sinks and sources whose labeled data a source may read.
 //!
 //! The same rows can be reached through several paths: a glob, a directory, a file of a Delta
-//! table, a link, or other upper and lower case on a file system that ignores case. The labels have
-//! to be found through all of them.
+//! table, a link, or different case on a case-insensitive file system. Labels must be found through
+//! all of them.
 
 use super::api::{ContractEntry, EndpointFacts, ScenarioFacts};
 use super::column_match::SourceColumnMatch;
@@ -29,7 +29,7 @@ pub trait LinkResolver {
     /// The linked files below a directory, each with its path there and its target. Linked
     /// directories are not entered, because sources do not enter them either.
     fn links_below(&self, dir: &str) -> Vec<(String, String)>;
-    /// The locations where environments have outputs beside those of others.
+    /// The locations to which environments redirect their outputs.
     fn locations(&self) -> &[String] {
         &[]
     }
@@ -42,7 +42,7 @@ pub(crate) struct LabeledColumn {
     pub(super) name: String,
     /// Its position in the data, if it is known.
     pub(super) position: Option<usize>,
-    /// The contract's field that it has the labels from, such as `Order.email`.
+    /// The contract field that its labels come from, such as `Order.email`.
     pub(super) field: String,
     pub(super) labels: Vec<PrivacyLabel>,
     /// Whether a sensitive value decides which cells are null.
@@ -54,9 +54,9 @@ pub(crate) struct LabeledColumn {
 /// A sink that writes labeled columns unmasked, or a source that reads labeled columns.
 #[derive(Clone, Copy)]
 pub(super) struct LabeledEndpoint<'f> {
-    /// Its position among all of them.
+    /// Its index among the labeled endpoints.
     pub(super) id: usize,
-    /// The position of its scenario.
+    /// The index of its scenario.
     pub(super) scenario: usize,
     /// The path of its feature file.
     pub(super) file: &'f str,
@@ -96,7 +96,7 @@ fn is_labeled(endpoint: &EndpointFacts) -> bool {
 pub(super) struct LabeledSinks<'f> {
     links: &'f dyn LinkResolver,
     by_path: BTreeMap<String, Vec<LabeledEndpoint<'f>>>,
-    /// Those that write a file for each interval or partition.
+    /// The sinks that write a file per interval or partition.
     by_pattern: Vec<(FileSet, LabeledEndpoint<'f>)>,
 }
 
@@ -105,12 +105,12 @@ impl<'f> LabeledSinks<'f> {
         Self::with(scenarios, links, is_labeled)
     }
 
-    /// Also those without labeled columns.
+    /// Indexes all sinks, including those without labeled columns.
     pub(super) fn all(scenarios: &WorkspaceScenarios<'f>, links: &'f dyn LinkResolver) -> Self {
         Self::with(scenarios, links, |_| true)
     }
 
-    /// Only those for which `is_wanted` is true.
+    /// Indexes the sinks that `is_wanted` selects.
     pub(super) fn with(
         scenarios: &WorkspaceScenarios<'f>,
         links: &'f dyn LinkResolver,
@@ -122,7 +122,7 @@ impl<'f> LabeledSinks<'f> {
             let copies = links
                 .locations()
                 .iter()
-                .map(|span| path_in_location(span, sink.facts.files()));
+                .map(|base| path_in_location(base, sink.facts.files()));
             for path in copies
                 .chain([sink.facts.files().to_owned()])
                 .map(|path| links.resolve(&path))
@@ -385,7 +385,7 @@ impl<'f> SensitiveColumns<'f> {
         }
     }
 
-    /// The names of the sensitive columns in the files of a source, also of those that its own
+    /// The names of the sensitive columns in a source's files, including those that its own
     /// contract does not declare.
     #[must_use]
     pub fn of(&self, source: &EndpointFacts) -> BTreeSet<String> {
@@ -402,8 +402,8 @@ impl<'f> SensitiveColumns<'f> {
             .collect()
     }
 
-    /// The fields of `contract` that may get sensitive values if it reads the files of a sink.
-    /// Until the sink has run, they have other data.
+    /// The fields of `contract` that may receive sensitive values when it is used to read a sink's
+    /// files. Until the sink has run, these files hold other data.
     #[must_use]
     pub fn of_output(&self, sink: &EndpointFacts, contract: &Contract) -> BTreeSet<String> {
         let mut names = BTreeSet::new();

@@ -1,5 +1,5 @@
-//! Labels: which sensitive fields decide a column, why they are sensitive, and how their values got
-//! there.
+//! Privacy labels: which sensitive fields influence a column, why they are sensitive, and the path
+//! that their values took.
 
 use super::ContractEntry;
 use runi_model::contract::{Classification, Contract, Field};
@@ -77,7 +77,7 @@ impl SensitiveField {
     }
 
     /// Whether `name` is `field` or `Contract.field` of this field.
-    pub(crate) fn is_called(&self, name: &str) -> bool {
+    pub(crate) fn has_name(&self, name: &str) -> bool {
         self.name == name || self.column() == name
     }
 
@@ -86,16 +86,16 @@ impl SensitiveField {
         self.name.rsplit('.').next().unwrap_or_default()
     }
 
-    /// Whether the field has `@pii` or `@access`. A join shows the values of such a field, but not
-    /// those of one that is only classified.
+    /// Whether the field has `@pii` or `@access`. A join reveals the values of such a field, but
+    /// not those of one that is only classified.
     fn is_personal(&self) -> bool {
         self.labels
             .iter()
             .any(|label| matches!(label, PrivacyLabel::Pii(_) | PrivacyLabel::Access(_)))
     }
 
-    /// Whether everybody who may see this field may also see `other`: it has the same category, or
-    /// if there is none, no other roles.
+    /// Whether everyone who may see this field may also see `other`: both have the same category,
+    /// or without one, this field allows no additional roles.
     fn covers(&self, other: &Self) -> bool {
         let category = |field: &Self| {
             field
@@ -119,7 +119,7 @@ impl SensitiveField {
     }
 }
 
-/// A stage on the way of a sensitive value, from a contract's field to a sink.
+/// A stage on the path of a sensitive value, from a contract field to a sink.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct TrailStage {
     pub(crate) span: DiagnosticSpan,
@@ -137,8 +137,8 @@ struct LineageTrail {
     stage: TrailStage,
 }
 
-/// A sensitive field that decides a column or the rows of a relation, with the first way on which
-/// it got there.
+/// A sensitive field that influences a column or a relation's rows, with the first path by which it
+/// got there.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SensitiveInfluence {
     pub(crate) field: Arc<SensitiveField>,
@@ -146,8 +146,8 @@ pub(crate) struct SensitiveInfluence {
 }
 
 impl SensitiveInfluence {
-    /// The way of the value, from the contract's field. `label` is the one that a diagnostic is
-    /// about.
+    /// The path of the value, starting at the contract field. `label` is the subject of the
+    /// diagnostic.
     pub(crate) fn stages(&self, label: &PrivacyLabel) -> Vec<TrailStage> {
         let trail = std::iter::successors(self.trail.as_deref(), |trail| trail.previous.as_deref());
         let mut stages: Vec<TrailStage> = trail.map(|trail| trail.stage.clone()).collect();
@@ -162,8 +162,7 @@ impl SensitiveInfluence {
     }
 }
 
-/// The sensitive fields that decide something: the value of a column, its presence, or the rows of
-/// a relation.
+/// The sensitive fields that influence a column's value, its presence, or a relation's rows.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct PrivacyLabels {
     /// By `Contract.field@view`.
@@ -176,7 +175,7 @@ pub(crate) struct PrivacyLabels {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct FieldPresence {
     pub(crate) field: Arc<SensitiveField>,
-    /// Whether an empty text counts as null.
+    /// Whether an empty string counts as null.
     pub(crate) is_blank: bool,
 }
 
@@ -240,7 +239,7 @@ impl PrivacyLabels {
         labels
     }
 
-    /// The fields of sources whose presence this shows.
+    /// The source fields whose presence is revealed.
     pub(crate) fn presences(&self) -> impl Iterator<Item = &FieldPresence> {
         self.presences.values()
     }
@@ -292,7 +291,7 @@ impl PrivacyLabels {
         self.fields.values()
     }
 
-    /// Whether both have the same sensitive fields, on the same ways.
+    /// Whether both have the same sensitive fields, with the same paths.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         self.fields == other.fields
     }
@@ -350,14 +349,13 @@ impl PrivacyLabels {
         self.fields.extend(new);
     }
 
-    /// Removes a field, given as `field` or `Contract.field`. Whether its source has a value stays
-    /// known.
+    /// Removes a field, given as `field` or `Contract.field`. Its presence is still tracked.
     pub(crate) fn release(&mut self, field: &str) {
         self.fields
-            .retain(|_, influencer| !influencer.field.is_called(field));
+            .retain(|_, influencer| !influencer.field.has_name(field));
     }
 
-    /// Adds a stage to the way of every field.
+    /// Appends a stage to the path of every field.
     pub(crate) fn add_stage(&mut self, span: &DiagnosticSpan, description: &str, name: &str) {
         for influencer in self.fields.values_mut() {
             let stage = TrailStage {
@@ -375,11 +373,16 @@ impl PrivacyLabels {
 
 /// Whether a field with these labels is sensitive only because of its dataset, and may be in other
 /// datasets with this classification.
-pub(crate) fn is_of_dataset(
+pub(crate) fn is_dataset_level_only(
     labels: &[PrivacyLabel],
     classification: Option<Classification>,
 ) -> bool {
-    labels.iter().all(|label| matches!(label, PrivacyLabel::Classified { level, own: false } if classification >= Some(*level)))
+    labels.iter().all(|label| {
+        matches!(
+            label,
+            PrivacyLabel::Classified { level, own: false } if classification >= Some(*level)
+        )
+    })
 }
 
 /// The labels of a contract's field, sorted.
@@ -407,7 +410,7 @@ pub(crate) fn labels_of(contract: &Contract, field: &Field) -> Vec<PrivacyLabel>
 /// Whether a field may contain a value with this label unmasked.
 ///
 /// # Errors
-/// A phrase that says what the field lacks.
+/// When the field lacks the protection that the label requires.
 pub(crate) fn accepts(
     contract: &Contract,
     field: &Field,

@@ -14,26 +14,26 @@ use runi_model::diagnostics::quoted_list;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The sensitive fields that the cells of a sink show.
+/// The sensitive fields that a sink's cells reveal.
 #[derive(Debug, Default)]
-pub(crate) struct ShownCells {
+pub(crate) struct RevealedCells {
     /// The contract allows these unmasked.
     pub(crate) unmasked: PrivacyLabels,
     /// The same fields, each with the columns that have it.
     pub(crate) held: BTreeMap<String, BTreeSet<String>>,
-    /// Each column that shows something, also if masked.
+    /// Each column that reveals sensitive data, even if masked.
     pub(crate) columns: Vec<(String, PrivacyLabels)>,
-    pub(crate) presences: Vec<ShownPresence>,
+    pub(crate) presences: Vec<RevealedPresence>,
 }
 
-/// Where a source's field has a value.
+/// The presence (non-nullness) of a source field.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct SourcePresence {
     /// The name of the source.
     pub(crate) source: String,
     /// The field, such as `Order.email`.
     pub(crate) field: String,
-    /// Whether an empty text counts as null.
+    /// Whether an empty string counts as null.
     pub(crate) is_blank: bool,
 }
 
@@ -47,16 +47,16 @@ impl From<&FieldPresence> for SourcePresence {
     }
 }
 
-/// A column of a sink that shows where a source's field has a value.
+/// A sink column that reveals the presence of a source field.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ShownPresence {
+pub(crate) struct RevealedPresence {
     pub(crate) of: SourcePresence,
     pub(crate) column: String,
     /// Whether the sink's contract gives the column the labels of the field.
     pub(crate) is_labeled: bool,
 }
 
-/// Reports sensitive values that would leave unmasked. A column that may be null also shows its
+/// Reports sensitive values that would be written unmasked. A nullable column also reveals its
 /// presence, which only `@mask(null)` hides.
 ///
 /// `span` is the sink, and `target` names its data in messages.
@@ -66,8 +66,8 @@ pub(crate) fn check_leaks(
     entry: Option<&ContractEntry>,
     span: &DiagnosticSpan,
     target: &str,
-) -> ShownCells {
-    let mut shown = ShownCells::default();
+) -> RevealedCells {
+    let mut shown = RevealedCells::default();
     // The classification of a whole dataset is reported once, not for each column.
     let mut dataset_leak: Option<Diagnostic> = None;
     let mut same_leak: Vec<String> = Vec::new();
@@ -94,7 +94,7 @@ pub(crate) fn check_leaks(
         };
 
         shown.presences.extend(all.presences().map(|presence| {
-            ShownPresence {
+            RevealedPresence {
                 of: SourcePresence::from(presence),
                 column: name.clone(),
                 is_labeled: presence
@@ -174,7 +174,7 @@ fn mask_problem<'c>(
     MaskProblem<'c>,
     Option<(&'c SensitiveInfluence, &'c PrivacyLabel)>,
 ) {
-    // What the cells still show behind the mask.
+    // What the cells still reveal despite the mask.
     let shown_value = mask.and_then(|mask| {
         let shown = col
             .value
@@ -183,11 +183,11 @@ fn mask_problem<'c>(
         Some((shown, shown.field.labels.first()?))
     });
 
-    // A mask hides a value only if nobody can put guesses beside it. Encrypted values cannot be
-    // compared.
+    // A mask hides a value only if an attacker cannot mask guesses alongside it. Encrypted values
+    // cannot be compared.
     let open = mask
         .filter(|mask| !matches!(mask, Mask::Redact | Mask::Encrypt))
-        .and_then(|mask| col.open_origin(mask));
+        .and_then(|mask| col.unlabeled_origin(mask));
     let compared = open
         .and_then(|_| col.value.iter().next())
         .and_then(|shown| Some((shown, shown.field.labels.first()?)));

@@ -1,6 +1,6 @@
-//! Literals: whether a text is a value of a type, and its canonical form.
+//! Parses and normalizes typed literals.
 
-use runi_model::scalar::Date;
+use runi_model::scalar::{Date, InvalidDate};
 use runi_model::types::DataType;
 use serde_json::Value;
 
@@ -46,13 +46,13 @@ pub enum LiteralError {
     #[error("expected JSON, such as `{example}`")]
     NotJson { example: &'static str },
     #[error("{0}")]
-    Date(&'static str),
+    Date(InvalidDate),
 }
 
 /// The canonical form of `text` as a value of type `ty`.
 ///
 /// # Errors
-/// A phrase that says which texts are valid.
+/// When `text` is not a valid literal of the type.
 pub fn parse(text: &str, ty: &DataType) -> Result<String, LiteralError> {
     if let Some((min, max)) = ty.integer_bounds() {
         return integer(text, min, max);
@@ -181,7 +181,7 @@ fn timestamp(text: &str) -> Result<String, LiteralError> {
 /// structs and maps.
 ///
 /// # Errors
-/// A phrase that says which texts are valid.
+/// When `text` is not a valid default for the type.
 pub(crate) fn check_default(text: &str, ty: &DataType) -> Result<(), LiteralError> {
     match ty {
         DataType::List(_) | DataType::Struct(_) | DataType::Map(..) => {

@@ -8,7 +8,7 @@ mod shapes;
 mod topic;
 
 use super::ctx::CheckContext;
-use super::interval::{BOUNDS, of_any_interval};
+use super::interval::{BOUNDS, any_interval_glob};
 use super::since::SinceArgument;
 use crate::ast::{TagArg, TagArgs};
 use crate::workspace::files::leaves_workspace;
@@ -49,9 +49,9 @@ impl EndpointKind {
         }
     }
 
-    /// Whether an argument still applies when the environment chooses another type: it says which
-    /// rows are meant, and not how they are stored.
-    fn is_kept(self, name: &str, new_type: &str) -> bool {
+    /// Whether an argument survives when the environment overrides the type, because it selects
+    /// rows rather than describing their storage.
+    fn survives_type_override(self, name: &str, new_type: &str) -> bool {
         let is_file = matches!(new_type, "csv" | "json" | "parquet" | "arrow");
         match self {
             Self::Source if matches!(name, "filename" | "file_modified") => {
@@ -80,7 +80,7 @@ pub(crate) fn is_misspelled(arg: &TagArg, expected: &str) -> bool {
 
 /// The arguments of a source or sink as they are written. Those of the environment replace those of
 /// the tag, and have no range.
-pub(super) fn written_arguments<'a>(
+pub(super) fn effective_arguments<'a>(
     environment: &'a Environment,
     kind: EndpointKind,
     slug: &str,
@@ -101,7 +101,7 @@ pub(super) fn written_arguments<'a>(
 
     if let Some(rebind) = kind.rebinding(environment, slug, name) {
         if let Some(new_type) = rebind.args.get("type") {
-            values.retain(|key, _| kind.is_kept(key, new_type));
+            values.retain(|key, _| kind.survives_type_override(key, new_type));
         }
         values.extend(
             rebind
@@ -116,7 +116,7 @@ pub(super) fn written_arguments<'a>(
 
 /// The path or address that these arguments mean. `None` if they have errors. `vars` replaces the
 /// variables of the environment.
-pub(super) fn written_path(
+pub(super) fn effective_path(
     arguments: &BTreeMap<&str, (&str, Option<TextRange>)>,
     environment: &Environment,
     vars: &BTreeMap<String, WorkspaceVariable>,
@@ -161,9 +161,9 @@ pub(super) fn written_path(
     }
 }
 
-/// The glob for the files of all days, if a variable with a date is in the path: the file of today
-/// is that of yesterday tomorrow.
-fn path_of_all_days(
+/// The glob for the files of all days, if the path contains a date variable: a later run may read
+/// the file that today's run writes.
+fn glob_for_all_days(
     arguments: &BTreeMap<&str, (&str, Option<TextRange>)>,
     environment: &Environment,
     has_interval: bool,
@@ -191,9 +191,10 @@ fn path_of_all_days(
         .map(|(name, variable)| (name.clone(), any_day(variable)))
         .collect();
 
-    let path = written_path(arguments, environment, &vars, has_interval)?;
-    (Some(&path) != written_path(arguments, environment, &environment.vars, has_interval).as_ref())
-        .then(|| of_any_interval(&path))
+    let path = effective_path(arguments, environment, &vars, has_interval)?;
+    (Some(&path)
+        != effective_path(arguments, environment, &environment.vars, has_interval).as_ref())
+    .then(|| any_interval_glob(&path))
 }
 
 /// An argument of the tag or of the environment.
@@ -236,22 +237,22 @@ pub(crate) struct ResolvedEndpoint {
     pub(crate) partition: Vec<String>,
     /// For a sink, the names in `by=`.
     pub(crate) by: Vec<String>,
-    /// For a sink, whether each row tells which run has written it.
+    /// For a sink, whether each row records the run that wrote it.
     pub(crate) metadata: bool,
-    /// For a sink, whether its table marks removed rows.
+    /// For a sink, whether its table uses deletion vectors.
     pub(crate) deletion_vectors: bool,
     /// For a sink, how long its table keeps earlier versions.
     pub(crate) time_travel: Option<runi_model::scalar::Duration>,
-    /// For a source, whether it reads only what is new.
+    /// For an incremental source, its `since=`.
     pub(crate) since: Option<SinceArgument>,
     /// For a source, whether it reads what a sink of the same scenario held before the run.
     pub(crate) previous: bool,
-    /// Whether the tag names a source without an end. An environment may replace it by a file.
+    /// Whether the tag names an unbounded source. An environment may replace it with a file.
     pub(crate) is_unbounded: bool,
     /// Whether a source is read as a stream in this environment, or a sink writes to a log.
     pub(crate) is_stream: bool,
     /// The glob for the files of all days, if a variable with a date is in the path.
-    pub(crate) of_all_days: Option<String>,
+    pub(crate) all_days_glob: Option<String>,
     /// The `table=` argument, such as `silver.trades`.
     pub(crate) table: Option<String>,
     /// Where the path is written.
@@ -287,8 +288,9 @@ pub(crate) fn resolve_endpoint(
     tag: TextRange,
 ) -> ResolvedEndpoint {
     let tag = ctx.span(tag);
-    let written = written_arguments(ctx.lookup.environment(), kind, slug, name, args);
-    let of_all_days = path_of_all_days(&written, ctx.lookup.environment(), ctx.has_interval.get());
+    let written = effective_arguments(ctx.lookup.environment(), kind, slug, name, args);
+    let all_days_glob =
+        glob_for_all_days(&written, ctx.lookup.environment(), ctx.has_interval.get());
 
     let argument = |(text, range): (&str, Option<TextRange>)| EndpointArgument {
         text: text.to_owned(),
@@ -375,7 +377,7 @@ pub(crate) fn resolve_endpoint(
         previous: false,
         is_unbounded,
         is_stream,
-        of_all_days,
+        all_days_glob,
         table,
         span,
     }

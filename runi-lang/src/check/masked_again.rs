@@ -1,5 +1,5 @@
-//! Values that a mask has changed before. The hash of a hash is another value, so it equals neither
-//! the first one nor that of the original.
+//! Detects values that are masked twice. The hash of a hash no longer joins with the original's
+//! hash.
 
 use super::api::EndpointFacts;
 use super::labeled::{LabeledSinks, LinkResolver, WorkspaceScenarios};

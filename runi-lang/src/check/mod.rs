@@ -11,26 +11,26 @@
 //! steps             its steps
 //! sources           columns of sources, references between them
 //! previous          sources that read what a sink held before
-//! since             sources that read only what is new
+//! since             incremental sources
 //! location          arguments and paths of sources and sinks
 //! window            SQL for windows
 //! stream            whether the steps of a stream give the rows of a batch
 //! stream_sinks      what else a stream cannot have: sinks, keys and tags
 //! stream_updates    whether the sinks can replace the rows of a window, for `late=update`
-//! followers         what a stream needs to follow a PostgreSQL table
+//! cdc               CDC streams that mirror a PostgreSQL table
 //! rows, query       row-level steps, `select` steps
 //! executors         `@resources(executors=…)`
 //! resolve           which definition a step refers to, and its arguments
 //! inline            a reusable step as a node of a pipeline
-//! interval          scenarios that work by hour, day or month
+//! interval          scenarios with `@interval`
 //! sinks             switches, contracts and rows of sinks
 //! sink_columns      the columns that a sink writes, and their masks
 //! write_mode        what a sink does with the rows that its table has
 //! topics            the keys and the columns of topics
 //! conformance       whether columns satisfy a contract
 //! leaks, policy     sensitive values that are not masked, or not as the herd requires
-//! choices           rows that sensitive values chose, and the sinks that show them
-//! release           what steps compute from sensitive values and let go
+//! choices           rows selected by sensitive values, and the sinks that reveal them
+//! release           `@release`: declassified results of steps
 //! extras            thresholds, assertions, alerts, goldens, examples, names in prose
 //! golden_mode       how a golden is compared, and the rows of its table before the run
 //!
@@ -39,20 +39,21 @@
 //! validation        a pipeline that checks a file against a contract
 //! across_scenarios  layers, targets and labels across scenarios
 //! labeled           labeled data that other scenarios may read
-//! computed          what a scenario shows about sensitive columns that another one has computed
+//! computed          what a scenario reveals about sensitive columns computed upstream
 //! rows_between      rows that another scenario selected by sensitive values
 //! paths             the paths of a scenario, without checking it
 //! views             the columns of each source and step, for editors
 //!
 //! ctx               the current file, the workspace, the engine, and the diagnostics
 //! column, labels    columns with their origins, and why they are sensitive
-//! literal           values in texts
+//! literal           typed literals
 //! generalise        whether `@mask(generalise)` changes the values of a type
 //! glob, file_set    path patterns, and whether two of them can match the same file
 //! ```
 
 mod across_scenarios;
 mod api;
+mod cdc;
 mod choices;
 mod column;
 mod column_match;
@@ -65,7 +66,6 @@ mod extras;
 mod feature;
 mod file_set;
 mod flow;
-mod followers;
 mod generalise;
 pub(crate) mod glob;
 mod golden_mode;
@@ -115,7 +115,7 @@ pub(crate) use labels::labels_of;
 pub use literal::{LiteralError, parse as parse_literal};
 pub use location::normalize_path;
 pub use paths::{ScenarioPaths, paths};
-pub(crate) use release::check_ends;
+pub(crate) use release::check_expiry;
 pub use sources::is_never_null;
 pub use validation::validation;
 pub(crate) use views::{ColumnFacts, columns_of_views, definition_of};

@@ -1,6 +1,6 @@
 //! The paths that a scenario reads and writes, computed from its tags without checking it.
 
-use super::location::{EndpointKind, written_arguments, written_path};
+use super::location::{EndpointKind, effective_arguments, effective_path};
 use crate::ast::{ScenarioDef, TagArgs};
 use crate::workspace::Environment;
 use runi_model::name::slug;
@@ -19,8 +19,8 @@ pub struct ScenarioPaths {
 pub fn paths(scenario: &ScenarioDef, environment: &Environment) -> ScenarioPaths {
     let slug = slug(&scenario.name.value);
     let path = |kind: EndpointKind, name: &str, args: &TagArgs| {
-        let arguments = written_arguments(environment, kind, &slug, name, args);
-        written_path(
+        let arguments = effective_arguments(environment, kind, &slug, name, args);
+        effective_path(
             &arguments,
             environment,
             &environment.vars,

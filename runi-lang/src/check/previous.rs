@@ -6,7 +6,7 @@ use super::scenario::ScenarioChecker;
 use crate::ast::SourceTag;
 use runi_model::diagnostics::names::{connector_argument, unknown_sink};
 
-/// The data of the sink. `ctx` gets the errors of the source.
+/// Resolves the sink that the source reads. Errors in the source are reported to `ctx`.
 pub(crate) fn endpoint(
     checker: &ScenarioChecker<'_, '_>,
     ctx: &CheckContext<'_>,
@@ -56,10 +56,7 @@ pub(crate) fn endpoint(
     if let (Some(expected), Some(contract)) = (contract_of_sink, source.args.named("contract"))
         && expected != Some(contract.value.as_str())
     {
-        let message = format!(
-            "the sink has another contract than `{}`",
-            contract.value.as_str()
-        );
+        let message = format!("the sink's contract is not `{}`", contract.value.as_str());
         let help = expected.map_or("add the same contract to the sink".to_owned(), |expected| {
             format!("write `contract={expected}`")
         });
@@ -67,7 +64,8 @@ pub(crate) fn endpoint(
     }
 
     // The sink reports its own errors.
-    let (muted, slug) = (checker.ctx.muted(checker.ctx.path), &checker.facts.slug);
+    let muted = checker.ctx.muted(checker.ctx.path);
+    let slug = &checker.facts.slug;
     let sink = at.and_then(|at| Some((checker.scenario.sinks.get(at)?, names.get(at)?)));
     let found = sink.map(|(sink, name)| {
         resolve_endpoint(

@@ -28,7 +28,7 @@ pub(crate) struct TypedSelect {
     /// For each output column, the columns that it derives from, as the message about a leak lists
     /// them.
     pub(crate) derived_from: BTreeMap<String, String>,
-    /// What chooses rows by sensitive data, without the choices in the views that it reads.
+    /// The row choices of the query itself, without those of the views that it reads.
     pub(crate) choices: RowChoices,
 }
 
@@ -121,7 +121,7 @@ pub(crate) fn type_select(
 
     for (read, how) in &typed.row_influences {
         if let Some(source) = find_in(views, read) {
-            source.add_shown(*how, &mut chosen_by);
+            source.add_revealed(*how, &mut chosen_by);
         }
     }
     out.choices

@@ -1,4 +1,4 @@
-//! `@release`: a step lets go of what it computes from a sensitive field.
+//! `@release`: declassifies what a step derives from a sensitive field.
 
 use super::api::ReleaseFacts;
 use super::choices::RowChoices;
@@ -11,24 +11,24 @@ use crate::ast::{SourceTag, Spanned, StepUse};
 use runi_model::contract::PrivacyRelease;
 use runi_model::diagnostic::{Diagnostic, DiagnosticSpan};
 use runi_model::diagnostics::privacy::{
-    ambiguous_release, release_ended, release_ends_soon, release_without_effect,
+    ambiguous_release, release_expired, release_expires_soon, release_without_effect,
 };
 use runi_model::scalar::Date;
 use runi_model::sql::{ColumnRef, Dependence, MaskSet};
 use std::collections::BTreeSet;
 
-/// The start of the views in the origins that [`mark`] adds. No view has such a name.
+/// The prefix of the view names in the origins that [`mark`] adds. No real view has such a name.
 const MARK: &str = "\0";
 
-/// Marks the columns with released fields that a step can read. After the step was typed, the marks
-/// tell what it has computed from them.
+/// Marks the columns with released fields that a step can read. After type checking, the marks show
+/// what it derived from them.
 pub(super) fn mark(step: &StepUse, views: &mut [ScenarioView]) {
     for (at, col) in views.iter_mut().flat_map(|view| &mut view.cols).enumerate() {
         for PrivacyRelease { field, .. } in step.releases.iter().map(|release| &release.value) {
             if [&col.value, col.presence()]
                 .into_iter()
                 .flat_map(PrivacyLabels::iter)
-                .any(|influencer| influencer.field.is_called(field))
+                .any(|influencer| influencer.field.has_name(field))
             {
                 col.origins.insert(
                     ColumnRef {
@@ -50,8 +50,8 @@ pub(super) fn unmark<'c>(cols: impl Iterator<Item = &'c mut TracedColumn>) {
     });
 }
 
-/// Takes the labels of the released fields off what a step computes, and off its own choice of
-/// rows. `inherited` are the choices of its inputs.
+/// Removes the released fields' labels from a step's results and its own row choices. `inherited`
+/// are the choices of its inputs.
 pub(super) fn apply(
     ctx: &CheckContext<'_>,
     step: &StepUse,
@@ -84,7 +84,7 @@ pub(super) fn apply(
             let unchanged = |col: &&TracedColumn| {
                 col.value
                     .iter()
-                    .any(|influencer| influencer.field.is_called(field))
+                    .any(|influencer| influencer.field.has_name(field))
             };
             let kept: Vec<String> = cols
                 .iter()
@@ -102,8 +102,7 @@ pub(super) fn apply(
     }
 }
 
-/// Takes the labels of the released fields off the choice of a source's rows by the rules of its
-/// contract.
+/// Removes the released fields' labels from the row choices of a source's contract rules.
 pub(super) fn apply_to_source(
     ctx: &CheckContext<'_>,
     source: &SourceTag,
@@ -127,11 +126,11 @@ pub(super) fn apply_to_source(
     }
 }
 
-/// How long before its end a release is reported, in seconds.
+/// How long before its expiry a release is reported, in seconds.
 const NOTICE: i64 = 30 * 24 * 60 * 60;
 
-/// Reports releases that have ended, or will end soon. `now` is in seconds since 1970.
-pub(crate) fn check_ends(scenarios: &WorkspaceScenarios<'_>, now: i64) -> Vec<Diagnostic> {
+/// Reports releases that have expired or expire soon. `now` is a Unix timestamp in seconds.
+pub(crate) fn check_expiry(scenarios: &WorkspaceScenarios<'_>, now: i64) -> Vec<Diagnostic> {
     let (today, soon) = (Date::from_unix(now), Date::from_unix(now + NOTICE));
     let releases = scenarios
         .iter()
@@ -142,15 +141,15 @@ pub(crate) fn check_ends(scenarios: &WorkspaceScenarios<'_>, now: i64) -> Vec<Di
             at: at.clone(),
         };
         match release.until? {
-            until if until < today => Some(release_ended(span, view, release, until)),
-            until if until < soon => Some(release_ends_soon(span, view, release, until)),
+            until if until < today => Some(release_expired(span, view, release, until)),
+            until if until < soon => Some(release_expires_soon(span, view, release, until)),
             _ => None,
         }
     };
     releases.filter_map(problem).collect()
 }
 
-/// The sensitive fields that the output of a step still shows.
+/// The sensitive fields that a step's output still reveals.
 fn fields(cols: &[TracedColumn], rows: &RowChoices) -> Vec<String> {
     let of_rows = rows.labels();
     let all = cols
@@ -165,8 +164,9 @@ fn fields(cols: &[TracedColumn], rows: &RowChoices) -> Vec<String> {
 }
 
 impl TracedColumn {
-    /// Returns whether the step computed the column from the field. A column from which the values
-    /// can be read is not released: a release is about a result, not about the data itself.
+    /// Releases the field if the step derived the column from it, and returns whether it did. A
+    /// column from which the values can be recovered is not released: a release covers results, not
+    /// the data itself.
     fn release(&mut self, field: &str) -> bool {
         let read = self
             .origins

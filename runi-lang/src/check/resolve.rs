@@ -127,7 +127,7 @@ pub(crate) type VisibleColumns = Vec<(String, DataType)>;
 pub(crate) struct AppliedSignature {
     pub(crate) bindings: SqlBindings,
     pub(crate) cols: Vec<TracedColumn>,
-    /// What chooses its rows by sensitive data.
+    /// The step's row choices by sensitive data.
     pub(crate) choices: RowChoices,
     /// The columns of the input that the body may read: needs and column parameters.
     pub(crate) visible: VisibleColumns,

@@ -46,7 +46,8 @@ fn check_example(ctx: &CheckContext<'_>, entry: &StepEntry, example: &ExamplesBl
 
     for arg in &example.args.items {
         let Some(name) = &arg.name else { continue };
-        let (text, span) = (arg.value.value.as_str(), ctx.span(arg.value.range));
+        let text = arg.value.value.as_str();
+        let span = ctx.span(arg.value.range);
         match entry
             .params
             .iter()

@@ -39,7 +39,7 @@ pub(crate) struct TypedRows {
     pub(crate) assigned: BTreeMap<String, TextRange>,
     /// The first expression that reads the clock.
     pub(crate) clock: Option<TextRange>,
-    /// What chooses rows by sensitive data.
+    /// The step's row choices by sensitive data.
     pub(crate) choices: RowChoices,
     /// Whether it may quarantine rows.
     pub(crate) quarantines: bool,
@@ -529,12 +529,12 @@ impl RowsChecker<'_, '_> {
         }
 
         match self.cols.iter_mut().find(|col| col.column.name == name) {
-            Some(span) => {
+            Some(existing) => {
                 if self.guard.is_none() {
                     self.nullable_in_others
                         .insert(name.to_owned(), col.column.nullable);
                 }
-                *span = col;
+                *existing = col;
             }
             None => {
                 // The new column is null in the rows that `@when` does not select.

@@ -1,12 +1,12 @@
-//! Rows that another scenario selected by sensitive data: a reader that does not show these fields
-//! still shows which rows there are.
+//! Tracks rows that an upstream scenario selected by sensitive data. A downstream output without
+//! those fields still reveals which rows exist.
 
 use super::api::{ContractEntry, EndpointFacts, ScenarioFacts};
 use super::choices::RowChoices;
 use super::column_match::fields_read;
 use super::computed::readers;
 use super::labeled::{LabeledEndpoint, LabeledSinks, LinkResolver, WorkspaceScenarios};
-use super::labels::{PrivacyLabel, is_of_dataset};
+use super::labels::{PrivacyLabel, is_dataset_level_only};
 use super::leaks::SourcePresence;
 use runi_model::contract::Classification;
 use runi_model::diagnostic::Diagnostic;
@@ -14,14 +14,14 @@ use runi_model::diagnostics::privacy::{rows_chosen_by_sensitive, without_inferen
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The rows of a sink, or what an alert tells about rows.
+/// What a sink or an alert reveals about which rows exist.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct SinkRows {
     /// The names of the sources whose rows decide which rows there are.
     pub(crate) sources: BTreeSet<String>,
-    /// The fields of sources that decide by their presence which rows there are.
+    /// The source fields whose presence selects rows.
     pub(crate) presences: BTreeSet<SourcePresence>,
-    /// Whether it has the rows that were set aside.
+    /// Whether it receives quarantined rows.
     pub(crate) is_quarantine: bool,
     /// The sensitive fields by which this scenario selected the rows, such as `Order.email`, with
     /// their labels.
@@ -49,7 +49,7 @@ impl SinkRows {
 
     /// Whether readers may see the values of a field anyway. `columns` have them.
     fn may_show(&self, labels: &[PrivacyLabel], columns: &BTreeSet<&str>) -> bool {
-        !columns.is_empty() || is_of_dataset(labels, self.classification)
+        !columns.is_empty() || is_dataset_level_only(labels, self.classification)
     }
 }
 
@@ -99,7 +99,7 @@ pub(super) fn chosen_rows(
             (denies_inference || facts.denies_inference) && !rows.may_show(chosen.labels, columns)
         };
         let writer = scenarios.get(chosen.sink.scenario);
-        // Its own scenario has the error.
+        // The writing scenario already reports this error.
         let is_error = writer
             .is_some_and(|(_, facts)| is_rejected(facts, &chosen.sink.facts.rows, &chosen.columns));
         if is_error || !seen.insert((chosen.sink.id, chosen.field, chosen.columns.clone())) {
@@ -150,10 +150,8 @@ pub(super) fn chosen_rows(
         |((at, view, origin), (fields, targets)): ((usize, &str, &str), ExposedFields<'_>)| {
             let (file, facts) = scenarios.get(at)?;
             let source = facts.sources.iter().find(|source| source.view == view)?;
-            let (fields, targets): (Vec<String>, Vec<String>) = (
-                fields.into_iter().collect(),
-                targets.into_iter().map(str::to_owned).collect(),
-            );
+            let fields: Vec<String> = fields.into_iter().collect();
+            let targets: Vec<String> = targets.into_iter().map(str::to_owned).collect();
             let problem = rows_chosen_by_sensitive(
                 source.span(file),
                 &format!("the scenario that writes `{origin}`"),
@@ -169,7 +167,7 @@ pub(super) fn chosen_rows(
     found.into_iter().filter_map(diagnostic).collect()
 }
 
-/// What the scenario of a sink has selected its rows by.
+/// The sensitive fields by which a sink's own scenario selected its rows.
 fn chosen_by_scenario<'f>(
     sink: &LabeledEndpoint<'f>,
 ) -> impl Iterator<Item = RowSelectingField<'f>> {

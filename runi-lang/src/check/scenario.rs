@@ -5,7 +5,7 @@ use super::api::{ContractEntry, ReleaseFacts, RequirementKind, RunRequirement, S
 use super::choices::RowChoices;
 use super::column::{TracedColumn, schema, sensitive_names};
 use super::ctx::CheckContext;
-use super::interval::{check_source, of_any_interval};
+use super::interval::{any_interval_glob, check_source};
 use super::location::{EndpointKind, ResolvedEndpoint, is_misspelled, resolve_endpoint};
 use super::previous;
 use super::release;
@@ -38,7 +38,7 @@ pub(crate) enum ViewKind {
 pub(crate) struct ScenarioView {
     pub(crate) name: String,
     pub(crate) cols: Vec<TracedColumn>,
-    /// What chose its rows by sensitive data.
+    /// Its row choices by sensitive data.
     pub(crate) rows: RowChoices,
     /// Whether its columns are unknown. Later steps are not checked against it then.
     pub(crate) is_broken: bool,
@@ -76,10 +76,10 @@ pub(crate) struct ScenarioChecker<'w, 'a> {
     pub(crate) stream: Option<String>,
     /// `None` unless it runs as a stream in this environment.
     pub(crate) streaming: Option<StreamFacts>,
-    /// What chose the quarantined rows by sensitive data.
+    /// The row choices by sensitive data that affect the quarantine.
     pub(crate) quarantined: RowChoices,
     /// The sources whose rows a step or a sink can quarantine.
-    pub(crate) set_aside: BTreeSet<String>,
+    pub(crate) quarantined_sources: BTreeSet<String>,
     line_of: &'w dyn Fn(u32) -> u32,
 }
 
@@ -104,7 +104,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         let facts = ScenarioFacts {
             slug: slug(&scenario.name.value),
             name: scenario.name.value.clone(),
-            follows_inputs: scenario
+            runs_after_inputs: scenario
                 .schedule
                 .as_ref()
                 .is_some_and(|schedule| schedule.value.trigger == ScheduleTrigger::Inputs),
@@ -131,7 +131,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
             stream: None,
             streaming: None,
             quarantined: RowChoices::default(),
-            set_aside: BTreeSet::new(),
+            quarantined_sources: BTreeSet::new(),
             line_of,
         };
 
@@ -177,8 +177,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         });
     }
 
-    /// Requires the secret that encrypts the files of a source or a sink, and those that the
-    /// connector of a plugin gets.
+    /// Requires the encryption key of a source or sink, and the secrets of its plugin connector.
     pub(crate) fn require_key(&mut self, endpoint: &ResolvedEndpoint) {
         let of_plugin = endpoint
             .location
@@ -406,7 +405,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
             None
         };
         // Without a location, the scenario has an error. It still needs the node, because ids are
-        // positions.
+        // indexes.
         let location = endpoint
             .location
             .clone()
@@ -424,7 +423,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
 
         self.add_node(name, &cols, kind, source.range);
         if let Some(since) = column {
-            self.leave_out_old_rows(since, source.range);
+            self.add_cursor_filter(since, source.range);
         }
         self.endpoints.push(endpoint);
     }
@@ -439,7 +438,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
             // The files of an interval are known when it runs. Until then, those of any interval
             // are enough.
             let location = DataLocation {
-                path: of_any_interval(location.database_file().unwrap_or(&location.path)),
+                path: any_interval_glob(location.database_file().unwrap_or(&location.path)),
                 ..location.clone()
             };
             let kind = match sources::requirement_kind(&location) {
@@ -458,10 +457,11 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
     /// Notes that a step or a sink can quarantine some of these rows.
     pub(crate) fn quarantine(&mut self, rows: &RowChoices) {
         self.quarantined.merge(rows);
-        self.set_aside.extend(rows.sources.iter().cloned());
+        self.quarantined_sources
+            .extend(rows.sources.iter().cloned());
     }
 
-    /// `name` is the source or the step.
+    /// Records the releases of the source or step `name`.
     pub(super) fn add_releases(&mut self, name: &str, releases: &[Spanned<PrivacyRelease>]) {
         let facts = |release: &Spanned<PrivacyRelease>| ReleaseFacts {
             view: name.to_owned(),

@@ -1,6 +1,6 @@
-//! `since=` of a source: it reads only what no successful run has read. `since=last` means new
-//! files or new versions of a table, and `since=COLUMN` rows with a greater value than all earlier
-//! ones.
+//! Incremental sources (`since=`), which read only what no successful run has read. `since=last`
+//! means new files or table versions, and `since=COLUMN` means rows whose cursor is past the
+//! checkpoint.
 
 use super::column::{TracedColumn, find, names};
 use super::location::{ResolvedEndpoint, SinkMode};
@@ -21,19 +21,18 @@ pub(crate) enum SinceArgument {
     Column(SinceColumn),
 }
 
-/// A column whose values grow.
+/// A cursor column, whose values increase.
 #[derive(Debug, Clone)]
 pub(crate) struct SinceColumn {
     pub(crate) name: String,
-    /// Rows that are older than the newest one by at most this time are read again, because rows
-    /// can be late.
+    /// How far before the checkpoint rows are read again, to catch late data.
     pub(crate) lookback: Option<Duration>,
     pub(crate) span: DiagnosticSpan,
 }
 
 impl ScenarioChecker<'_, '_> {
-    /// Adds a node after the last source that leaves out the rows that earlier runs have read.
-    pub(super) fn leave_out_old_rows(&mut self, since: &SinceColumn, range: TextRange) {
+    /// Adds a node after the last source that filters out the rows that earlier runs have read.
+    pub(super) fn add_cursor_filter(&mut self, since: &SinceColumn, range: TextRange) {
         let Some(view) = self.views.last().filter(|view| !view.is_broken) else {
             return;
         };
@@ -56,7 +55,7 @@ impl ScenarioChecker<'_, '_> {
 
         let problem = if !is_time && !is_number && ty != DataType::Unknown {
             let message = format!(
-                "`since=` needs a column whose values grow, but `{}` is `{ty}`",
+                "`since=` needs a column with increasing values, but `{}` is `{ty}`",
                 since.name
             );
             Some((
@@ -89,11 +88,9 @@ impl ScenarioChecker<'_, '_> {
         }
 
         let condition = format!("${SINCE} is null or {} > ${SINCE}", quote_name(&since.name));
-        let (name, cols, input) = (
-            format!("{}#{SINCE}", view.name),
-            view.cols.clone(),
-            view.node,
-        );
+        let name = format!("{}#{SINCE}", view.name);
+        let cols = view.cols.clone();
+        let input = view.node;
         let bindings = vec![(SINCE.to_owned(), SqlBinding::Value { ty, text: None })];
 
         let node = self.add_node(
@@ -115,7 +112,12 @@ pub(crate) fn check_sink(
     cols: &[TracedColumn],
     span: &DiagnosticSpan,
 ) {
-    let reads_again = |source: &ResolvedEndpoint| matches!(&source.since, Some(SinceArgument::Column(column)) if column.lookback.is_some());
+    let reads_again = |source: &ResolvedEndpoint| {
+        matches!(
+            &source.since,
+            Some(SinceArgument::Column(column)) if column.lookback.is_some()
+        )
+    };
     if endpoint.mode == SinkMode::Append && checker.endpoints.iter().any(reads_again) {
         let message = "a source has `lookback=`, so it reads some rows again, and this sink \
              would add them twice";

@@ -108,7 +108,7 @@ pub(super) fn check_format(
     }
 }
 
-/// Whether a column of a database can keep all values of a type.
+/// Whether the database can store all values of a type.
 fn has_type(system: DatabaseSystem, ty: &DataType) -> bool {
     match (system, ty) {
         (_, DataType::Interval | DataType::Null)

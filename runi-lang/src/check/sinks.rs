@@ -3,7 +3,7 @@
 
 use super::api::ContractEntry;
 use super::choices::{
-    RowChoices, ShownChoices, add_alerts, choices_of_switches, has_rules, quarantined_rows,
+    RevealedChoices, RowChoices, add_alerts, choices_of_switches, has_rules, quarantined_rows,
 };
 use super::column::{
     TracedColumn, equate, labels_of_failure, labels_of_value, mark_not_null, schema,
@@ -12,7 +12,7 @@ use super::computed::MaskedSinkColumn;
 use super::conformance::check_sink_columns;
 use super::interval;
 use super::labels::PrivacyLabels;
-use super::leaks::{ShownCells, ShownPresence, check_leaks};
+use super::leaks::{RevealedCells, RevealedPresence, check_leaks};
 use super::location::{EndpointKind, ResolvedEndpoint, SinkMode, resolve_endpoint};
 use super::masked_again;
 use super::policy::check_policy;
@@ -25,13 +25,13 @@ use super::sink_columns::{
     written_columns,
 };
 use super::sources::{add_referenced_rows, check_references};
-use super::write_mode::{self, add_end, write_mode};
+use super::write_mode::{self, add_valid_to, write_mode};
 use crate::ast::{SinkRoute, SinkTag};
 use runi_model::contract::Classification;
 use runi_model::diagnostic::DiagnosticSpan;
 use runi_model::diagnostics::names::bad_argument;
 use runi_model::diagnostics::sinks::{
-    otherwise_without_switch, same_target, switch_without_otherwise,
+    DataAccess, otherwise_without_switch, same_target, switch_without_otherwise,
 };
 use runi_model::ir::{
     CheckNode, NodeId, NonFiniteFloats, RowCondition, RowRoute, SinkLineage, SinkNode, WriteMode,
@@ -44,13 +44,13 @@ pub(crate) struct CheckedSink {
     pub(crate) node: Option<SinkNode>,
     pub(crate) name: String,
     pub(crate) endpoint: ResolvedEndpoint,
-    /// The columns that show something about sensitive fields, also if masked.
+    /// The columns that reveal sensitive data, even if masked.
     pub(crate) shown: Vec<(String, PrivacyLabels)>,
     /// The columns where a sensitive value decides which cells are null.
     pub(crate) decided: Vec<String>,
-    pub(crate) presences: Vec<ShownPresence>,
+    pub(crate) presences: Vec<RevealedPresence>,
     pub(crate) rows: SinkRows,
-    /// What chose its rows by sensitive data.
+    /// Its row choices by sensitive data.
     pub(crate) choices: RowChoices,
     pub(crate) masked: Vec<MaskedSinkColumn>,
     /// The masks that hide the sensitive values in each column.
@@ -87,7 +87,7 @@ pub(crate) struct CheckedSinks {
     pub(crate) mask_key: Option<String>,
     /// The secret for `encrypt`, if a mask needs it.
     pub(crate) encryption_key: Option<String>,
-    pub(crate) choices: ShownChoices,
+    pub(crate) choices: RevealedChoices,
 }
 
 impl CheckedSinks {
@@ -188,7 +188,7 @@ pub(crate) fn check_sinks(checker: &mut ScenarioChecker<'_, '_>) -> CheckedSinks
         .iter_mut()
         .filter(|sink| sink.rows.is_quarantine)
     {
-        sink.rows = quarantined_rows(checker, checker.set_aside.clone());
+        sink.rows = quarantined_rows(checker, checker.quarantined_sources.clone());
         sink.choices = checker.quarantined.clone();
     }
 
@@ -211,7 +211,7 @@ fn input(checker: &ScenarioChecker<'_, '_>, sink: &SinkTag) -> Option<usize> {
 #[derive(Default)]
 struct ThenLines {
     conditions: Vec<TypedExpr>,
-    /// Those that choose rows by sensitive data.
+    /// Their row choices by sensitive data.
     choices: RowChoices,
 }
 
@@ -370,8 +370,7 @@ fn apply_route(
     }
 }
 
-/// `cols` are the columns that reach the sink, if they are known, and `rows` is what chose the
-/// rows.
+/// Checks one sink. `cols` are the columns that reach it, if known, and `rows` are its row choices.
 fn check_sink(
     checker: &mut ScenarioChecker<'_, '_>,
     sink: &SinkTag,
@@ -388,7 +387,7 @@ fn check_sink(
     checker.require_key(&endpoint);
 
     let is_quarantine = sink.route == SinkRoute::Invalid;
-    interval::check_kept_rows(checker, &endpoint, &span);
+    interval::check_overwrite(checker, &endpoint, &span);
     if !is_quarantine {
         let cols = cols.as_deref().unwrap_or_default();
         since::check_sink(checker, &endpoint, cols, &span);
@@ -405,7 +404,7 @@ fn check_sink(
 
     if let Some(mut cols) = cols.filter(|_| !is_quarantine && !has_unknown_contract) {
         if let (Some(entry), Some(input), SinkMode::History) = (&entry, node, endpoint.mode) {
-            let versions = add_end(checker, sink, &name, entry, input, &mut cols);
+            let versions = add_valid_to(checker, sink, &name, entry, input, &mut cols);
             copy_checks(&mut checked.checks, input, versions);
             node = Some(versions);
         }
@@ -573,7 +572,7 @@ fn record_exposure(
     sink: &mut CheckedSink,
     cols: &[TracedColumn],
     entry: Option<&ContractEntry>,
-    cells: ShownCells,
+    cells: RevealedCells,
     rows: &RowChoices,
 ) {
     sink.rows = SinkRows {
@@ -622,16 +621,22 @@ fn check_target(
     let span = checker.ctx.span(sink.range);
     let mut others = checked.sinks.iter().map(|other| &other.endpoint);
     if let Some(other) = others.find(|other| has_path(other)) {
-        checker
-            .ctx
-            .emit(same_target(span, path, other.span.clone(), false));
+        checker.ctx.emit(same_target(
+            span,
+            path,
+            other.span.clone(),
+            DataAccess::Write,
+        ));
     } else if let Some(source) = checker
         .endpoints
         .iter()
         .find(|source| has_path(source) && !source.previous)
     {
-        checker
-            .ctx
-            .emit(same_target(span, path, source.span.clone(), true));
+        checker.ctx.emit(same_target(
+            span,
+            path,
+            source.span.clone(),
+            DataAccess::Read,
+        ));
     }
 }

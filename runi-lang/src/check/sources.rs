@@ -58,7 +58,7 @@ pub(crate) fn chosen_by_path<'c>(path: &str, cols: &'c [TracedColumn]) -> Vec<&'
     chosen.filter_map(|(name, _)| find(cols, name)).collect()
 }
 
-/// Texts that people write where there is no value.
+/// Common placeholders for a missing value.
 const NO_VALUE: &[&str] = &[
     "",
     "#n/a",
@@ -79,8 +79,7 @@ const NO_VALUE: &[&str] = &[
     "unknown",
 ];
 
-/// Whether `nulls=` has a text that may be the value of a cell. Where a field is null, it has this
-/// value then.
+/// Whether `nulls=` lists a string that may be a real value, which a null would then reveal.
 pub(crate) fn nulls_are_values(format: &StorageFormat) -> bool {
     let is_value = |text: &String| {
         !NO_VALUE.contains(

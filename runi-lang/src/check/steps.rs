@@ -25,7 +25,7 @@ use runi_model::sql::SqlBindings;
 /// The result of typing a step.
 struct TypedStep {
     cols: Vec<TracedColumn>,
-    /// What chose its rows by sensitive data, in this and in earlier steps.
+    /// The row choices by sensitive data, in this and earlier steps.
     rows: RowChoices,
     /// Whether it may quarantine rows.
     quarantines: bool,
@@ -62,7 +62,8 @@ impl ScenarioChecker<'_, '_> {
     }
 
     pub(super) fn step(&mut self, step: &StepUse) {
-        let (name, range) = (step.view(), step.alias.as_ref().unwrap_or(&step.name).range);
+        let name = step.view();
+        let range = step.alias.as_ref().unwrap_or(&step.name).range;
         let input = self.input(step);
         if !step.releases.is_empty() {
             release::mark(step, &mut self.views);
@@ -212,8 +213,8 @@ impl ScenarioChecker<'_, '_> {
         })
     }
 
-    /// All variables, and only its own functions of plugins. So a call in another step does not
-    /// change this one.
+    /// All variables, but only the plugin functions that this body calls, so that a call in another
+    /// step does not change this one.
     fn bindings_of(&self, body: &StepBody) -> SqlBindings {
         let variables = self
             .variables
@@ -320,7 +321,7 @@ impl ScenarioChecker<'_, '_> {
         })
     }
 
-    /// What chose the rows of a `select`: its own conditions, and those of the views that it reads.
+    /// The row choices of a `select`: its own conditions, and those of the views that it reads.
     pub(crate) fn rows_of_select(&self, typed: &TypedSelect, input: &ScenarioView) -> RowChoices {
         let mut rows = RowChoices::default();
         for name in &typed.views {

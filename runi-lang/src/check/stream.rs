@@ -1,5 +1,5 @@
-//! Streams: follows the columns of the window through the steps, and reports each step that needs
-//! rows of several batches.
+//! Checks streams: traces the window's columns through the steps, and reports each step that would
+//! need rows from several batches.
 
 use super::column::{find, schema};
 use super::query::select;
@@ -30,7 +30,7 @@ impl StreamFacts {
         self.flows.get(view)?.as_ref()
     }
 
-    /// Notes which rows of a second stream a join needs.
+    /// Records the time range of a secondary stream that a join needs.
     fn join(&mut self, name: &str, needed: EventTime) -> Result<(), UnboundedReason> {
         let Some(source) = self
             .stream
@@ -56,7 +56,7 @@ impl StreamFacts {
     }
 }
 
-pub(super) fn only_joined(name: &str) -> UnboundedReason {
+pub(super) fn secondary_stream_error(name: &str) -> UnboundedReason {
     let why = format!(
         "`{name}` is a second stream, so it can only be joined with the rows of the window"
     );
@@ -174,7 +174,7 @@ impl ScenarioChecker<'_, '_> {
                 help: "write the `select` in the scenario".to_owned(),
             }),
             (_, NodeKind::Query(query)) => self.query_flow(&mut streaming, query),
-            (Some((StreamFlow::Partner, view)), _) => Err(only_joined(&view.name)),
+            (Some((StreamFlow::Partner, view)), _) => Err(secondary_stream_error(&view.name)),
             (Some((StreamFlow::Table, _)), _) => Ok(Some(StreamFlow::Table)),
             (Some((StreamFlow::Stream(mut roles), _)), NodeKind::Rows(rows)) => {
                 roles.retain(|name, _| !written.contains(name));
@@ -232,7 +232,7 @@ impl ScenarioChecker<'_, '_> {
     }
 }
 
-/// `None` if the window has no length, which is reported elsewhere.
+/// Builds the window specification. `None` if it has no length, which is reported elsewhere.
 fn stream_window(window: &WindowTag, source: &str) -> Option<StreamWindow> {
     let kind = match (window.session, window.length) {
         (Some(gap), _) => WindowKind::Session {

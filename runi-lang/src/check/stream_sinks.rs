@@ -1,13 +1,13 @@
-//! What a stream cannot have apart from steps: tags about whole inputs, keys that need all rows,
-//! and sinks that replace earlier batches.
+//! Rejects what streams cannot support outside of steps: tags over the whole input, keys that need
+//! all rows, and sinks that overwrite earlier batches.
 
+use super::cdc::{self, is_cdc_stream};
 use super::column::find;
-use super::followers::{self, follows_table};
 use super::location::{ResolvedEndpoint, SinkMode};
 use super::scenario::ScenarioChecker;
 use super::since::SinceArgument;
 use super::sinks::CheckedSink;
-use super::stream::{StreamFacts, only_joined};
+use super::stream::{StreamFacts, secondary_stream_error};
 use crate::ast::{SinkTag, SourceTag};
 use runi_model::contract::{Contract, DuplicatePolicy};
 use runi_model::diagnostic::TextRange;
@@ -16,7 +16,7 @@ use runi_model::ir::{ContractBinding, NodeKind, RowRoute, SinkNode, WindowKind};
 use runi_model::sql::{StreamColumnRole, StreamFlow, UnboundedReason};
 use std::sync::Arc;
 
-/// `inputs` has the view of each sink.
+/// Checks a stream's tags, sources and sinks. `inputs` has the view of each sink.
 pub(super) fn check(
     checker: &ScenarioChecker<'_, '_>,
     sinks: &[CheckedSink],
@@ -26,7 +26,7 @@ pub(super) fn check(
         return;
     };
     // The other rules would only report the same mistakes again.
-    if follows_table(checker) && !followers::check(checker, sinks, inputs) {
+    if is_cdc_stream(checker) && !cdc::check(checker, sinks, inputs) {
         return;
     }
 
@@ -116,7 +116,7 @@ impl StreamSinkChecker<'_, '_, '_> {
             if *flow == StreamFlow::Partner && time.is_none() {
                 // After an error in a step, its joins are not known.
                 if streaming.flows.iter().all(Option::is_some) {
-                    let UnboundedReason { why, help } = only_joined(&name);
+                    let UnboundedReason { why, help } = secondary_stream_error(&name);
                     checker
                         .ctx
                         .emit(unbounded_step(checker.ctx.span(source.range), why, help));
@@ -179,7 +179,7 @@ impl StreamSinkChecker<'_, '_, '_> {
                         "add `@window(1m, on=COLUMN)`, and add this column to the key".to_owned()
                     }
                 };
-                self.open_key(&contract.contract, key, source.range, help);
+                self.report_unbounded_key(&contract.contract, key, source.range, help);
             }
         }
     }
@@ -190,7 +190,7 @@ impl StreamSinkChecker<'_, '_, '_> {
             .location
             .as_ref()
             .is_some_and(|location| location.format.is_table());
-        if endpoint.is_stream && is_table && !follows_table(self.checker) {
+        if endpoint.is_stream && is_table && !is_cdc_stream(self.checker) {
             self.reject(
                 source.range,
                 "only a PostgreSQL table can be a stream",
@@ -203,7 +203,7 @@ impl StreamSinkChecker<'_, '_, '_> {
             let help = "remove `since=` or `type=previous`; for new files, write `stream=true`";
             self.reject(
                 source.range,
-                "a source of a stream is a stream itself, or each batch reads all of it",
+                "a stream's source must be a stream itself, or be read in full by each batch",
                 help,
             );
         }
@@ -251,11 +251,17 @@ impl StreamSinkChecker<'_, '_, '_> {
     ) {
         self.references(contract, range);
         if let Some(key) = contract.unique_columns().find(|key| !is_checked(key)) {
-            self.open_key(contract, key, range, self.add_window("the key"));
+            self.report_unbounded_key(contract, key, range, self.add_window("the key"));
         }
     }
 
-    fn open_key(&self, contract: &Contract, key: &[String], range: TextRange, help: String) {
+    fn report_unbounded_key(
+        &self,
+        contract: &Contract,
+        key: &[String],
+        range: TextRange,
+        help: String,
+    ) {
         let message = format!(
             "the key `{}` of `{}` would have to be unique over the whole stream",
             key.join(", "),
@@ -331,7 +337,7 @@ impl StreamSinkChecker<'_, '_, '_> {
         if !is_log && !node.location.format.is_table() && !node.adds_files() {
             let help = "write `type=delta`, or a local directory with `mode=append` and without \
                  `partition=`";
-            return reject("these files cannot remember what a stream has read", help);
+            return reject("these files cannot store a stream's checkpoint", help);
         }
 
         let Some(flow) = flow else { return };
@@ -409,7 +415,7 @@ impl StreamSinkChecker<'_, '_, '_> {
                 "let the last row of each key count: `@key({}, duplicates=keep_last)`",
                 key.join(", ")
             );
-            return self.open_key(contract, key, sink.range, help);
+            return self.report_unbounded_key(contract, key, sink.range, help);
         }
         self.contract(contract, sink.range, &is_checked);
     }

@@ -10,8 +10,8 @@ use runi_model::ir::{RowRoute, SinkNode};
 use runi_model::sql::{StreamColumnRole, StreamFlow, UnboundedReason};
 use std::collections::BTreeMap;
 
-/// Checks the sinks, and notes by which edge they find a window. `inputs` has the view of each
-/// sink.
+/// Checks the sinks, and records whether each keys a window by its start or end. `inputs` has the
+/// view of each sink.
 pub(super) fn check(
     checker: &mut ScenarioChecker<'_, '_>,
     sinks: &[CheckedSink],
@@ -90,7 +90,7 @@ fn edge(
         let target = if is_table {
             ""
         } else {
-            "`type=delta` or a table of a database, with "
+            "`type=delta` or a database table, with "
         };
         return Err(UnboundedReason {
             why: "with `late=update`, a sink has to replace all rows of a window, and this one \

@@ -1,4 +1,4 @@
-//! The keys and the columns of topics.
+//! Checks the keys and columns of Kafka topics.
 
 use super::column::{TracedColumn, find, names};
 use super::ctx::CheckContext;
@@ -76,7 +76,8 @@ fn wanted_type(field: &str, ty: &DataType) -> Option<&'static str> {
     }
 }
 
-/// Reports what a topic cannot hold. `cols` reach the sink, and `written` are those that it writes.
+/// Reports what a topic cannot store. `cols` reach the sink, and `written` are the columns that it
+/// writes.
 pub(crate) fn check_sink(
     ctx: &CheckContext<'_>,
     endpoint: &ResolvedEndpoint,
@@ -133,7 +134,7 @@ pub(crate) fn check_sink(
         // Readers get keys and partitions without the labels of the contract.
         None if find(cols, key).is_some_and(|col| !col.value.is_empty()) => {
             report(
-                format!("`{key}` is sensitive, and the key of a message would show it"),
+                format!("`{key}` is sensitive, and the message key would reveal it"),
                 "use `@mask(hash)`, or another key",
             );
         }

@@ -1,4 +1,4 @@
-//! What the check of a scenario knows about its sources and steps, also if it has errors.
+//! The columns of a scenario's sources and steps, even if it has errors.
 
 use super::api::{StepEntry, WorkspaceLookup};
 use super::column::TracedColumn;
@@ -12,12 +12,12 @@ use std::sync::Arc;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ColumnFacts {
     pub(crate) name: String,
-    /// As people write it.
+    /// The type as it is written in a contract.
     pub(crate) ty: String,
     pub(crate) is_never_null: bool,
     /// The contract and the field whose values it has without a change.
     pub(crate) field: Option<(String, String)>,
-    /// The sensitive fields that it shows, each with its labels.
+    /// The sensitive fields that it reveals, each with its labels.
     pub(crate) sensitive: Vec<(String, String)>,
     /// The columns of sources from which it is derived.
     pub(crate) origins: Vec<(ColumnRef, Influence)>,

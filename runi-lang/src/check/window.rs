@@ -19,7 +19,7 @@ use runi_model::schema::Column;
 use runi_model::sql::{Influence, SqlBindings, cast_sql, quote_name};
 use runi_model::types::{DataType, TimeUnit};
 
-/// The most windows that one row may be in. The row is repeated for each.
+/// The maximum number of windows per row. The row is repeated for each.
 const MAX_WINDOWS_PER_ROW: u64 = 10_000;
 
 /// The longest window, 100 years: with longer ones, start and end may not fit a timestamp in
@@ -62,7 +62,8 @@ impl ScenarioChecker<'_, '_> {
                 .add(self.ctx.span(window.range), "the `@window`", labels);
         }
 
-        let (name, cols) = (format!("{}#window", view.name), view.cols.clone());
+        let name = format!("{}#window", view.name);
+        let cols = view.cols.clone();
         let node = self.add_node(name, &cols, kind, window.range);
         if let Some(view) = self.views.get_mut(at) {
             view.node = node;
@@ -190,7 +191,7 @@ fn add_columns(
         matches!(event.column.ty, DataType::Timestamp { .. }) && event.column.ty != ty
     });
     let time = quote_name(&on.value);
-    computation(
+    window_node(
         window,
         node,
         if is_finer { cast_sql(&time, &ty) } else { time },
@@ -272,7 +273,7 @@ fn check_durations(ctx: &CheckContext<'_>, window: &WindowTag) {
     }
 }
 
-/// The most windows that a row can be in.
+/// The maximum number of windows that contain one row.
 fn hops(length: Duration, every: Duration) -> u64 {
     length.ms.div_ceil(every.ms.max(1))
 }
@@ -299,8 +300,8 @@ fn column_type(window: &WindowTag, event: Option<&TracedColumn>) -> DataType {
     }
 }
 
-/// `event` is the SQL of the event time.
-fn computation(
+/// Builds the node that computes the window columns. `event` is the SQL of the event time.
+fn window_node(
     window: &WindowTag,
     node: NodeId,
     event: String,
@@ -308,7 +309,8 @@ fn computation(
     ty: &DataType,
 ) -> Option<NodeKind> {
     let query = |sql: String| {
-        let (views, on_fail) = (vec![("input".to_owned(), node)], OnFail::default());
+        let views = vec![("input".to_owned(), node)];
+        let on_fail = OnFail::default();
         NodeKind::Query(QueryNode {
             sql,
             uses: None,

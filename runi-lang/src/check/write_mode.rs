@@ -16,8 +16,8 @@ use runi_model::schema::Column;
 use runi_model::sql::{Influence, cast_sql};
 use runi_model::types::DataType;
 
-/// The mode of a sink. `rows` gets what decides by sensitive data which rows the target has. After
-/// an error, the mode is not complete.
+/// Resolves a sink's write mode, and adds its row choices to `rows`. After an error, the mode is
+/// incomplete.
 pub(crate) fn write_mode(
     checker: &ScenarioChecker<'_, '_>,
     sink: &SinkTag,
@@ -474,7 +474,7 @@ fn versioned_key(
 
 /// For `mode=history`, adds the end of each version, which the sink computes. Returns the node with
 /// this column.
-pub(crate) fn add_end(
+pub(crate) fn add_valid_to(
     checker: &mut ScenarioChecker<'_, '_>,
     sink: &SinkTag,
     name: &str,

@@ -1,4 +1,4 @@
-//! The unsaved texts of an editor over the files on disk.
+//! Overlays an editor's unsaved buffers on the files on disk.
 
 use crate::workspace::FileTree;
 use crate::workspace::files::{FileEntry, FileStat, WorkspaceScope, has_unsafe_characters};
@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// Texts by path.
+/// Buffer contents by path.
 pub(super) type BufferTexts = BTreeMap<String, Arc<str>>;
 
 #[derive(Debug)]
@@ -32,7 +32,7 @@ impl EditorBuffers {
         *self.texts() = texts;
     }
 
-    /// How often the disk was asked.
+    /// The number of disk accesses.
     pub(super) fn calls(&self) -> usize {
         self.calls.load(Ordering::Relaxed)
     }
@@ -47,8 +47,8 @@ impl EditorBuffers {
     }
 }
 
-/// Without a time, each check compares the content, and the check cache never takes a buffer for
-/// the file.
+/// Without a modification time, each check compares the content, and the check cache never mistakes
+/// a buffer for the file.
 fn stat_of(text: &str) -> FileStat {
     FileStat {
         size: text.len() as u64,

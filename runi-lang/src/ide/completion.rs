@@ -1,8 +1,8 @@
-//! Proposes what can be written at a location. The text around it is unfinished, so the token
-//! before the word decides.
+//! Code completion. The surrounding text is usually incomplete, so the token before the word
+//! determines the candidates.
 
 use super::document::{EditorDocument, arguments, child_text, tag_name, tokens, words};
-use super::scope::{SqlScope, VisibleTable, table_of, written};
+use super::scope::{SqlScope, VisibleTable, sql_name, table_of};
 use super::{OutlineKind, SqlFunctionExamples, WorkspaceAnalysis, vocabulary};
 use crate::ast::{ParamType, ScenarioDef};
 use crate::check::WorkspaceLookup;
@@ -25,13 +25,14 @@ pub struct Completions {
 pub struct Completion {
     pub text: String,
     pub kind: OutlineKind,
-    /// A type, or what it means.
+    /// A type or a short description.
     pub detail: String,
     /// The table of a column.
     pub table: Option<String>,
 }
 
 impl WorkspaceAnalysis {
+    /// The completions at a byte offset in the file at `path`.
     #[must_use]
     pub fn completions(
         &self,
@@ -125,7 +126,7 @@ impl<'d> Completer<'d> {
 
     fn columns(&mut self, table: &VisibleTable) {
         for column in &table.columns {
-            let text = written(&column.name);
+            let text = sql_name(&column.name);
             let detail = format!(
                 "{}{}",
                 column.ty,
@@ -183,7 +184,7 @@ impl<'d> Completer<'d> {
         };
         positions
             .iter()
-            .flat_map(|span| tags_at(*span))
+            .flat_map(|position| tags_at(*position))
             .for_each(|name| self.tag(name));
     }
 
@@ -270,7 +271,8 @@ impl<'d> Completer<'d> {
     }
 
     fn argument(&mut self, node: &SyntaxNode, previous: &SyntaxToken) {
-        let (tag, given) = (tag_name(node), arguments(node));
+        let tag = tag_name(node);
+        let given = arguments(node);
         let value_of = |wanted: &str| {
             given
                 .iter()
@@ -542,7 +544,7 @@ impl<'d> Completer<'d> {
             if is_query {
                 return this.add_all(
                     OutlineKind::Table,
-                    scope.earlier.iter().map(|table| written(&table.name)),
+                    scope.earlier.iter().map(|table| sql_name(&table.name)),
                 );
             }
 

@@ -21,9 +21,10 @@ pub(super) struct EditorDocument<'a> {
 }
 
 impl WorkspaceAnalysis {
-    /// `None` unless it is a contract or a feature that can be read.
+    /// Parses the file at `path`. `None` unless it is a readable contract or feature file.
     pub(super) fn document<'a>(&'a self, path: &'a str) -> Option<EditorDocument<'a>> {
-        let (kind, workspace) = (FileKind::of(path)?, &self.current.workspace);
+        let kind = FileKind::of(path)?;
+        let workspace = &self.current.workspace;
         let text = self
             .text(path)
             .filter(|text| syntax::decode(text.as_bytes()).1.is_none())?;
@@ -98,15 +99,14 @@ pub(super) fn child_text(node: &SyntaxNode, kind: SyntaxKind) -> Option<(String,
         .map(|child| (unquote(&child.to_string()), child.text_range()))
 }
 
-/// Without `@`.
+/// The name of a tag, without `@`.
 pub(super) fn tag_name(tag: &SyntaxNode) -> String {
     let name = tokens(tag).find(|token| token.kind() == SyntaxKind::TagName);
     name.map(|token| token.text().trim_start_matches('@').to_owned())
         .unwrap_or_default()
 }
 
-/// The arguments of a tag that have a value: their names, which may be empty, their values and the
-/// ranges of these.
+/// The name (possibly empty), value and value range of each argument that has a value.
 pub(super) fn arguments(tag: &SyntaxNode) -> Vec<(String, String, TextRange)> {
     let argument = |arg: SyntaxNode| {
         let (value, range) = child_text(&arg, SyntaxKind::Value)?;
@@ -146,8 +146,8 @@ impl SqlWord {
     }
 }
 
-/// The SQL tokens that begins at `start`, without comments. It is read again, because the tree has
-/// a code span as a single token.
+/// Tokenizes SQL that begins at offset `start`, skipping comments. It is lexed again, because the
+/// tree has a code span as a single token.
 pub(super) fn words(sql: &str, start: TextSize) -> Vec<SqlWord> {
     const BEFORE: &str = "@do ";
     let tree = syntax::parse(&format!("{BEFORE}{sql}"), FileKind::Feature).syntax();

@@ -3,7 +3,7 @@
 
 use super::document::{EditorDocument, tokens};
 use super::names::{OccurrenceRole, Symbol};
-use super::scope::{SqlScope, written};
+use super::scope::{SqlScope, sql_name};
 use super::{SqlFunctionExamples, WorkspaceAnalysis, vocabulary};
 use crate::check::{ColumnFacts, WorkspaceLookup, labels_of};
 use crate::syntax::text::dedent;
@@ -16,12 +16,13 @@ pub struct HoverInfo {
     pub range: TextRange,
     /// A declaration.
     pub code: String,
-    /// Paragraphs with names in backticks. They contain text of the workspace, so they are not
-    /// Markdown.
+    /// Paragraphs with names in backticks. They contain untrusted text, so they must not be
+    /// rendered as Markdown.
     pub notes: Vec<String>,
 }
 
 impl WorkspaceAnalysis {
+    /// Describes the name at a byte offset in the file at `path`.
     #[must_use]
     pub fn hover(
         &self,
@@ -31,12 +32,12 @@ impl WorkspaceAnalysis {
     ) -> Option<HoverInfo> {
         let document = self.document(path)?;
         let Some(name) = document.name_at(offset) else {
-            return built_in(&document, offset, functions);
+            return describe_built_in(&document, offset, functions);
         };
 
         let (code, notes) = match (&name.column, &name.symbol) {
-            (Some(column), _) => (declaration(column), self.about_column(column, path)),
-            (None, Symbol::View { item, name }) => about_view(&document, *item, name)?,
+            (Some(column), _) => (declaration(column), self.describe_column(column, path)),
+            (None, Symbol::View { item, name }) => describe_view(&document, *item, name)?,
             (None, Symbol::Herd(herd)) => (
                 format!("@herd({herd})"),
                 vec![format!(
@@ -64,14 +65,17 @@ impl WorkspaceAnalysis {
                 notes.extend(
                     (!labels.is_empty()).then(|| format!("Sensitive: `{}`", labels.join(" "))),
                 );
-                (one_line(&self.declaring(&name.symbol, path)?), notes)
+                (one_line(&self.declaration_node(&name.symbol, path)?), notes)
             }
             (None, symbol) => {
-                let (code, doc) = without_doc(&self.declaring(symbol, path)?);
+                let (code, doc) = without_doc(&self.declaration_node(symbol, path)?);
                 (
                     code,
                     doc.into_iter()
-                        .chain([format!("It is defined in `{}`.", self.home(symbol, path))])
+                        .chain([format!(
+                            "It is defined in `{}`.",
+                            self.defining_file(symbol, path)
+                        )])
                         .collect(),
                 )
             }
@@ -85,9 +89,9 @@ impl WorkspaceAnalysis {
     }
 
     /// The node of a contract, a field or a reusable step.
-    fn declaring(&self, symbol: &Symbol, path: &str) -> Option<SyntaxNode> {
-        let home = self.home(symbol, path);
-        let document = self.document(&home)?;
+    fn declaration_node(&self, symbol: &Symbol, path: &str) -> Option<SyntaxNode> {
+        let defining_file = self.defining_file(symbol, path);
+        let document = self.document(&defining_file)?;
         let name = document
             .occurrences(symbol)
             .into_iter()
@@ -101,10 +105,10 @@ impl WorkspaceAnalysis {
         })
     }
 
-    fn about_column(&self, column: &ColumnFacts, path: &str) -> Vec<String> {
+    fn describe_column(&self, column: &ColumnFacts, path: &str) -> Vec<String> {
         let mut notes = Vec::new();
         if let Some((contract, name)) = &column.field {
-            let field = self.declaring(
+            let field = self.declaration_node(
                 &Symbol::Field {
                     contract: contract.clone(),
                     name: name.clone(),
@@ -140,7 +144,7 @@ impl WorkspaceAnalysis {
 }
 
 fn declaration(column: &ColumnFacts) -> String {
-    let name = written(&column.name);
+    let name = sql_name(&column.name);
     format!(
         "{name}  {}{}",
         column.ty,
@@ -178,7 +182,7 @@ fn without_doc(item: &SyntaxNode) -> (String, Option<String>) {
     )
 }
 
-fn about_view(
+fn describe_view(
     document: &EditorDocument<'_>,
     item: TextSize,
     name: &str,
@@ -233,7 +237,7 @@ fn about_view(
 }
 
 /// Describes a tag or a function.
-fn built_in(
+fn describe_built_in(
     document: &EditorDocument<'_>,
     offset: TextSize,
     functions: impl FnOnce() -> SqlFunctionExamples,

@@ -1,12 +1,12 @@
-//! Answers the questions of an editor with plain values: paths of the workspace, and ranges of
-//! bytes. Nothing here knows the protocol.
+//! Editor features as plain values, with workspace paths and byte ranges. This module is
+//! independent of the language server protocol.
 //!
-//! [`WorkspaceAnalysis`] has two speeds. [`WorkspaceAnalysis::check_buffers`] follows each key, and
-//! checks only open files. A [`FullCheck`] looks at the disk and at all files, on another thread
-//! and in a second [`Workspace`]. When it has finished, the two workspaces change places.
+//! [`WorkspaceAnalysis`] checks at two speeds. [`WorkspaceAnalysis::check_buffers`] runs after each
+//! keystroke and checks only open files. A [`FullCheck`] checks all files on disk, on another
+//! thread and in a second [`Workspace`]. When it finishes, the two workspaces are swapped.
 //!
 //! ```text
-//! buffers      unsaved texts over the disk
+//! buffers      unsaved buffers over the files on disk
 //! document     one file with its tree
 //! scope        the tables and columns that SQL can see
 //! names        what each name in a file refers to
@@ -58,7 +58,7 @@ pub struct AnalysisSettings {
     pub variables: Vec<(String, String)>,
 }
 
-/// What a call of [`WorkspaceAnalysis::check_buffers`] has done.
+/// The work done by a call of [`WorkspaceAnalysis::check_buffers`].
 #[derive(Debug, Clone, Copy, Default)]
 pub struct BufferCheckStats {
     pub parsed: usize,
@@ -67,23 +67,23 @@ pub struct BufferCheckStats {
     pub disk_calls: usize,
 }
 
-/// A workspace with the texts of an editor.
+/// A workspace combined with an editor's unsaved buffers.
 #[derive(Debug)]
 pub struct WorkspaceAnalysis {
     root: Option<PathBuf>,
     settings: AnalysisSettings,
-    /// It answers questions. It is empty until a whole check has succeeded.
+    /// The workspace that serves requests. It is empty until a full check has succeeded.
     current: BufferedWorkspace,
     is_loaded: bool,
-    /// The next whole check uses it.
+    /// The workspace for the next full check.
     spare: Option<BufferedWorkspace>,
     texts: BufferTexts,
-    /// The paths whose texts changed after the last [`Self::check_buffers`].
+    /// The paths whose buffers changed after the last [`Self::check_buffers`].
     edited: BTreeSet<String>,
     problems: BTreeMap<String, FileDiagnostics>,
-    /// Counts the changes of texts and of the disk.
+    /// Incremented by every change to a buffer or to the disk.
     revision: u64,
-    /// The revision that the last whole check saw.
+    /// The revision that the last full check saw.
     settled: u64,
     work: BufferCheckStats,
 }
@@ -109,7 +109,7 @@ impl BufferedWorkspace {
 #[derive(Debug, Default, PartialEq)]
 struct FileDiagnostics {
     own: Vec<Diagnostic>,
-    /// Those that only a whole check finds, such as a missing file or a cycle.
+    /// The problems that only a full check finds, such as a missing file or a cycle.
     shared: Vec<Diagnostic>,
 }
 
@@ -131,7 +131,7 @@ pub struct FullCheckResult {
 }
 
 impl FullCheck {
-    /// `now` is in seconds since 1970.
+    /// Runs the check. `now` is a Unix timestamp in seconds.
     #[must_use]
     pub fn run(self, now: i64) -> FullCheckResult {
         FullCheckResult {
@@ -216,8 +216,8 @@ fn own_problems(workspace: &Workspace, path: &str, text: &str) -> Vec<Diagnostic
 }
 
 impl WorkspaceAnalysis {
-    /// `root` is the directory with `Runi.toml`, or `None` for a file that has no workspace.
-    /// Nothing is read before the first whole check.
+    /// Creates an analysis. `root` is the directory with `Runi.toml`, or `None` for a standalone
+    /// file. Nothing is read before the first full check.
     ///
     /// # Errors
     /// When a workspace without files cannot be opened.
@@ -259,7 +259,7 @@ impl WorkspaceAnalysis {
         self.revision += 1;
     }
 
-    /// Uses the file on disk again, from the next whole check on.
+    /// Reverts to the file on disk, starting with the next full check.
     pub fn close(&mut self, path: &str) {
         self.texts.remove(path);
         self.edited.remove(path);
@@ -271,13 +271,13 @@ impl WorkspaceAnalysis {
         self.revision += 1;
     }
 
-    /// Whether a whole check has seen all changes.
+    /// Whether a full check has seen all changes.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         self.root.is_none() || self.settled == self.revision
     }
 
-    /// Checks the edited texts, and the other open files that depend on them. Returns the paths
+    /// Checks the edited buffers, and the other open files that depend on them. Returns the paths
     /// whose problems may have changed.
     pub fn check_buffers(&mut self) -> BTreeSet<String> {
         if self.edited.is_empty() {
@@ -293,7 +293,7 @@ impl WorkspaceAnalysis {
             .iter()
             .filter(|(_, text)| syntax::decode(text.as_bytes()).1.is_none());
         let texts = readable.map(|(path, text)| (path.as_str(), text)).collect();
-        // Only reading a file can fail, and the next whole check reports this.
+        // Only reading a file can fail, and the next full check reports this.
         paths.extend(
             workspace
                 .edit(&texts, &self.settings.engine)
@@ -319,14 +319,14 @@ impl WorkspaceAnalysis {
         paths
     }
 
-    /// What the check of the last edit has done.
+    /// The statistics of the last buffer check.
     #[must_use]
     pub fn last_work(&self) -> BufferCheckStats {
         self.work
     }
 
-    /// `None` without a workspace.
-    pub fn whole_check(&mut self) -> Option<FullCheck> {
+    /// Prepares a full check. `None` without a workspace.
+    pub fn full_check(&mut self) -> Option<FullCheck> {
         let root = self.root.clone()?;
         Some(FullCheck {
             root,
@@ -337,7 +337,7 @@ impl WorkspaceAnalysis {
         })
     }
 
-    /// Takes the result of a whole check. Returns the paths whose problems may have changed.
+    /// Applies the result of a full check. Returns the paths whose problems may have changed.
     ///
     /// # Errors
     /// When the workspace could not be opened. The earlier results stay.
@@ -348,7 +348,7 @@ impl WorkspaceAnalysis {
         self.spare = std::mem::replace(&mut self.is_loaded, true).then_some(earlier);
 
         if !self.is_settled() {
-            // Its ranges are those of older texts, but it knows the disk.
+            // Its ranges refer to older buffer contents, but its view of the disk is current.
             self.edited.extend(self.texts.keys().cloned());
             return Ok(self.check_buffers());
         }
@@ -412,16 +412,17 @@ impl WorkspaceAnalysis {
     /// The text of a file after all its safe fixes that cause no new error in it. `None` if it
     /// stays the same.
     pub fn fixed(&mut self, path: &str) -> Option<String> {
-        let (text, diagnostics) = (self.text(path)?, self.diagnostics(path));
+        let text = self.text(path)?;
+        let diagnostics = self.diagnostics(path);
         let (workspace, engine) = (&mut self.current.workspace, &self.settings.engine);
         let mut problems_with = |text: &Arc<str>| {
-            // Only reading a file can fail, and the next whole check reports this.
+            // Only reading a file can fail, and the next full check reports this.
             drop(workspace.edit(&BTreeMap::from([(path, text)]), engine));
             own_problems(workspace, path, text)
         };
         fix::with_safe_fixes(&diagnostics, path, &text, |tried| {
             let after = problems_with(&Arc::from(tried));
-            // This also puts the text back.
+            // This also restores the original text.
             fix::has_no_new_errors(&problems_with(&text), &after)
         })
     }
@@ -435,7 +436,8 @@ impl WorkspaceAnalysis {
         Some(syntax::fmt::format(&text, FileKind::of(path)?))
     }
 
-    /// The files with the present texts of the editor, for a command. `None` without a workspace.
+    /// A snapshot of the files with the current buffers, for running a command. `None` without a
+    /// workspace.
     #[must_use]
     pub fn snapshot(&self) -> Option<Arc<dyn FileTree>> {
         Some(Arc::new(EditorBuffers::new(
@@ -445,7 +447,7 @@ impl WorkspaceAnalysis {
     }
 }
 
-/// The smallest replacement that makes `after` of `before`: the range in `before`, and the new
+/// The smallest replacement that turns `before` into `after`: the range in `before`, and the new
 /// text.
 #[must_use]
 pub fn difference<'a>(before: &str, after: &'a str) -> (TextRange, &'a str) {
@@ -467,7 +469,7 @@ pub fn difference<'a>(before: &str, after: &'a str) -> (TextRange, &'a str) {
     )
 }
 
-/// Moves a location with the text around it. Returns false if its own text was changed.
+/// Adjusts a span for an edit. Returns false if the edit overlaps it.
 fn shift(span: &mut DiagnosticSpan, replaced: TextRange, inserted: &str) -> bool {
     match &mut span.at {
         SpanTarget::Range(range) if range.end() <= replaced.start() => true,

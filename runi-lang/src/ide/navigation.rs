@@ -23,15 +23,15 @@ impl WorkspaceAnalysis {
                     .unwrap_or_default(),
             ));
         }
-        let home = self.home(&name.symbol, path);
-        let mut definitions = self.document(&home)?.occurrences(&name.symbol);
+        let defining_file = self.defining_file(&name.symbol, path);
+        let mut definitions = self.document(&defining_file)?.occurrences(&name.symbol);
         definitions.retain(|found| found.role != OccurrenceRole::Use);
         // Several steps may assign a column.
         let nearest = definitions
             .iter()
-            .rfind(|found| home == path && found.range.start() <= offset)
+            .rfind(|found| defining_file == path && found.range.start() <= offset)
             .or(definitions.first())?;
-        Some((home.clone(), nearest.range))
+        Some((defining_file.clone(), nearest.range))
     }
 
     /// The uses of the name at `offset`, by path and offset.
@@ -67,7 +67,7 @@ impl WorkspaceAnalysis {
     }
 
     /// The file that defines a symbol which the file `path` uses.
-    pub(super) fn home(&self, symbol: &Symbol, path: &str) -> String {
+    pub(super) fn defining_file(&self, symbol: &Symbol, path: &str) -> String {
         match symbol {
             Symbol::Contract(contract) | Symbol::Field { contract, .. } => self
                 .current
@@ -100,7 +100,7 @@ impl WorkspaceAnalysis {
 }
 
 impl EditorDocument<'_> {
-    /// By offset.
+    /// The occurrences of a symbol in this file, sorted by offset.
     pub(super) fn occurrences(&self, symbol: &Symbol) -> Vec<SymbolOccurrence> {
         let mut names = match symbol {
             Symbol::View { item, .. } => self.names(TextRange::empty(*item), false),

@@ -1,4 +1,4 @@
-//! The items of a file and of the workspace, and the locations with a preview or a test.
+//! Document and workspace symbols, and code lenses for previews and tests.
 
 use super::WorkspaceAnalysis;
 use super::document::child_text;
@@ -9,7 +9,7 @@ use crate::workspace::index::ExportNamespace;
 use rowan::TextRange;
 use runi_model::name::slug;
 
-/// A search shows only this many items, because the file of each is parsed.
+/// The maximum number of search results, since each requires parsing its file.
 const MAX_FOUND: usize = 128;
 
 /// What an item or a completion is.
@@ -76,7 +76,7 @@ impl OutlineItem {
     }
 }
 
-/// Something that can be run at a location.
+/// A code lens: an action that can be run at a range.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RunLens {
     pub range: TextRange,

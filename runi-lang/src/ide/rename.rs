@@ -24,7 +24,7 @@ pub enum RenameError {
     NoSymbol,
     #[error("this file is not part of a workspace, so the uses of the name are unknown")]
     OutsideWorkspace,
-    #[error("a herd cannot be renamed here, because clusters know it by its name")]
+    #[error("a herd cannot be renamed here, because clusters identify it by name")]
     Herd,
     #[error(
         "a computed column or a parameter cannot be renamed here; if a contract has it, rename \
@@ -65,14 +65,14 @@ pub enum RenameError {
     Workspace(#[from] OpenError),
 }
 
-/// Ranges of one file with their new texts.
+/// Ranges in one file, with their replacements.
 pub(super) type TextReplacements = Vec<(TextRange, String)>;
 
 /// The result of [`WorkspaceAnalysis::rename`].
 #[derive(Debug, Default)]
 pub struct RenameEdits {
     pub edits: Vec<FileEdit>,
-    /// What the user has to do or to know afterwards.
+    /// A follow-up note for the user.
     pub note: Option<String>,
 }
 
@@ -80,7 +80,7 @@ impl WorkspaceAnalysis {
     /// The range of the name at `offset`.
     ///
     /// # Errors
-    /// The reason why it cannot be renamed.
+    /// When the name cannot be renamed.
     pub fn renamable(&self, path: &str, offset: TextSize) -> Result<TextRange, RenameError> {
         self.rename_target(path, offset).map(|(_, range)| range)
     }
@@ -106,10 +106,10 @@ impl WorkspaceAnalysis {
         }
     }
 
-    /// The edits that give the name at `offset` a new one.
+    /// Computes the edits that rename the symbol at `offset` to `new`.
     ///
     /// # Errors
-    /// The reason why it cannot be renamed, such as a problem that the new name would cause.
+    /// When the symbol cannot be renamed, for example because the new name would cause a problem.
     pub fn rename(
         &mut self,
         path: &str,
@@ -123,7 +123,7 @@ impl WorkspaceAnalysis {
             });
         }
 
-        // The editor may not have told of all changes on disk.
+        // The editor may not have reported all changes on disk.
         let before = self.current.check(self.texts.clone(), &self.settings)?;
         let (symbol, _) = self.rename_target(path, offset)?;
         // A use could refer to the other step afterwards, without any error.
@@ -154,7 +154,7 @@ impl WorkspaceAnalysis {
         let expected = columns(self, true);
         let after = self.current.check(texts.clone(), &self.settings);
         let originals = std::mem::replace(&mut self.texts, texts);
-        // The texts of the editor must not be lost.
+        // Restore the editor's buffers even after a panic.
         let actual = catch_unwind(AssertUnwindSafe(|| columns(self, false)));
         self.texts = originals;
         let actual = actual.unwrap_or_else(|panic| resume_unwind(panic));
@@ -181,8 +181,7 @@ impl WorkspaceAnalysis {
         }
     }
 
-    /// The edits that rename `symbol` in all files, and the editor's texts with these edits
-    /// applied.
+    /// The edits that rename `symbol` in all files, and the buffers with these edits applied.
     fn collect_edits(
         &self,
         path: &str,
@@ -331,7 +330,7 @@ impl EditorDocument<'_> {
         {
             match symbol {
                 // Sources and sinks keep their names, because environments, tests and earlier runs
-                // know them.
+                // refer to them.
                 Symbol::Contract(old) if snake_case(old) != snake_case(new) => {
                     for source in scenario.sources.iter().filter(|source| {
                         source.name.is_none() && source.args.text("contract") == Some(old)

@@ -109,7 +109,7 @@ impl<'a> FieldRename<'a> {
             .collect()
     }
 
-    /// What the user has to know after the rename.
+    /// A follow-up note for the user.
     pub(super) fn note(&self) -> Option<String> {
         let contracts: Vec<String> = self
             .contracts()
@@ -168,7 +168,7 @@ impl<'a> FieldRename<'a> {
         let mut ranges = Vec::new();
         for scenario in self.scenarios(document) {
             let tables = document.tables(scenario, true);
-            if let Some(reason) = self.obstacle(document, scenario, &tables) {
+            if let Some(reason) = self.blocking_reason(document, scenario, &tables) {
                 return Err(RenameError::BlockedByScenario {
                     scenario: scenario.name.value.clone(),
                     path: document.path.to_owned(),
@@ -211,7 +211,7 @@ impl<'a> FieldRename<'a> {
     }
 
     /// Why the column cannot be renamed in the whole scenario.
-    fn obstacle(
+    fn blocking_reason(
         &self,
         document: &EditorDocument<'_>,
         scenario: &ScenarioDef,
@@ -236,7 +236,7 @@ impl<'a> FieldRename<'a> {
             .any(|source| source.args.text("since") == Some(old))
         {
             return Some(format!(
-                "has `since={old}`, so its earlier runs know this name; {by_hand}"
+                "has `since={old}`, so its checkpoints use this name; {by_hand}"
             ));
         }
 

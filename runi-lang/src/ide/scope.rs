@@ -19,7 +19,7 @@ impl VisibleTable {
 }
 
 /// The name of a table, a column or a parameter as SQL needs it.
-pub(super) fn written(name: &str) -> String {
+pub(super) fn sql_name(name: &str) -> String {
     if name.starts_with('$') {
         name.to_owned()
     } else {

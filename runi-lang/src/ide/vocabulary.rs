@@ -1,4 +1,4 @@
-//! What editors say about tags: their meaning, their arguments, and the values of these.
+//! Editor help for tags: their descriptions, arguments and argument values.
 
 use runi_model::contract::{Classification, CompatibilityMode, DuplicatePolicy, FORMATS, OnFail};
 use runi_model::interval::IntervalUnit;
@@ -11,7 +11,7 @@ pub(super) struct TagHelp {
     pub(super) meaning: &'static str,
 }
 
-const fn described(name: &'static str, arguments: &'static str, meaning: &'static str) -> TagHelp {
+const fn tag_help(name: &'static str, arguments: &'static str, meaning: &'static str) -> TagHelp {
     TagHelp {
         name,
         arguments,
@@ -20,208 +20,204 @@ const fn described(name: &'static str, arguments: &'static str, meaning: &'stati
 }
 
 const TAGS: &[TagHelp] = &[
-    described(
+    tag_help(
         "module",
         "layer domain",
         "Assigns a scenario or a step to a layer and a domain.",
     ),
-    described(
+    tag_help(
         "herd",
         "",
         "Names the herd whose limits, roles and masks apply.",
     ),
-    described(
+    tag_help(
         "source",
         "type contract since lookback stream",
         "Reads a dataset, and checks it against a contract.",
     ),
-    described(
+    tag_help(
         "step",
         "name from domain",
         "Begins a step, or uses a reusable one.",
     ),
-    described(
+    tag_help(
         "sink",
         "type contract name on mode by delete partition metadata",
         "Writes the rows of the step above it.",
     ),
-    described(
+    tag_help(
         "quality",
         "max_invalid min_rows of",
         "Stops a run that has too many invalid rows, or too few valid ones.",
     ),
-    described(
+    tag_help(
         "assert",
         "",
         "Checks the counts of a run: `read(x)`, `valid(x)`, `invalid(x)` and `rows(step)`.",
     ),
-    described(
+    tag_help(
         "alert",
         "on to",
         "Sends a message when something goes wrong.",
     ),
-    described(
+    tag_help(
         "interval",
         "",
-        "Lets each run process one hour, day or month.",
+        "Makes each run process one hour, day or month.",
     ),
-    described(
+    tag_help(
         "schedule",
         "zone after catch_up overlap late",
-        "Says when a cluster runs the scenario.",
+        "Schedules the scenario in a cluster.",
     ),
-    described(
+    tag_help(
         "retry",
         "times backoff",
-        "Lets a cluster try a failed run again.",
+        "Retries a failed run in a cluster.",
     ),
-    described("timeout", "", "Limits the duration of a run."),
-    described(
+    tag_help("timeout", "", "Limits the duration of a run."),
+    tag_help(
         "resources",
         "cpu memory priority executors",
-        "Says what a run or a step may use in a cluster.",
+        "Requests cluster resources for a run or a step.",
     ),
-    described(
+    tag_help(
         "window",
         "on sliding every session by watermark idle late lateness",
-        "Assigns rows to windows of time.",
+        "Assigns rows to event-time windows.",
     ),
-    described(
+    tag_help(
         "synthetic",
         "rows seed",
         "Tests the scenario with generated rows.",
     ),
-    described(
+    tag_help(
         "golden",
         "input output of sink before order key columns ignore tolerance",
         "Compares an output with a file in a test.",
     ),
-    described("when", "", "Chooses the rows that the step changes."),
-    described(
+    tag_help("when", "", "Chooses the rows that the step changes."),
+    tag_help(
         "then",
         "",
         "States a condition that rows have to meet after the step.",
     ),
-    described(
+    tag_help(
         "do",
         "",
         "Assigns, renames, drops or keeps columns, filters rows, or runs a `select`.",
     ),
-    described(
-        "on_fail",
-        "",
-        "Says what happens to a row that breaks a rule.",
-    ),
-    described(
+    tag_help("on_fail", "", "Sets the policy for rows that break a rule."),
+    tag_help(
         "contract",
         "",
         "Checks the rows after the step against a contract.",
     ),
-    described(
+    tag_help(
         "release",
         "because by until",
         "Declares that what is computed from a sensitive field may be shown.",
     ),
-    described("min_group", "of", "Leaves out groups with fewer members."),
-    described("version", "", "States the major, minor and patch version."),
-    described("owner", "contact", "Names the team that is responsible."),
-    described(
+    tag_help("min_group", "of", "Suppresses groups with fewer members."),
+    tag_help("version", "", "States the major, minor and patch version."),
+    tag_help("owner", "contact", "Names the team that is responsible."),
+    tag_help(
         "classification",
         "",
-        "Says who may see the data. `confidential` and `restricted` make it sensitive.",
+        "Classifies the data. `confidential` and `restricted` make it sensitive.",
     ),
-    described("compliance", "", "Lists the regulations that apply."),
-    described(
+    tag_help("compliance", "", "Lists the regulations that apply."),
+    tag_help(
         "compatibility",
         "history",
         "Names the side that a change must not break.",
     ),
-    described(
+    tag_help(
         "key",
         "duplicates order on_fail",
         "Declares the primary key, which is unique and never null.",
     ),
-    described(
+    tag_help(
         "unique",
         "duplicates on_fail",
         "Requires that rows differ in these values.",
     ),
-    described(
+    tag_help(
         "rule",
         "on_fail",
         "States a condition that must not be false for any row.",
     ),
-    described(
+    tag_help(
         "references",
         "on_fail",
         "Requires that each value occurs in a field of another contract.",
     ),
-    described("freshness", "on", "Limits the age of the newest row."),
-    described("retention", "", "Promises how long rows are kept."),
-    described(
+    tag_help("freshness", "on", "Limits the age of the newest row."),
+    tag_help("retention", "", "Promises how long rows are kept."),
+    tag_help(
         "renamed_from",
         "to until",
         "Lets a source use the old name of a field.",
     ),
-    described(
+    tag_help(
         "reserved",
         "",
         "Lists removed names that must not be used again.",
     ),
-    described(
+    tag_help(
         "accept",
         "on until because by",
-        "Accepts a breaking change until a day.",
+        "Accepts a breaking change until a date.",
     ),
-    described(
+    tag_help(
         "drift",
         "missing extra retyped reordered",
-        "Says what happens when the columns of a source differ from the contract.",
+        "Sets the policy for source columns that differ from the contract.",
     ),
-    described("required", "on_fail", "Requires a value."),
-    described(
+    tag_help("required", "on_fail", "Requires a value."),
+    tag_help(
         "range",
         "min max exclusive on_fail",
         "Limits a number, a date or a time.",
     ),
-    described(
+    tag_help(
         "length",
         "min max on_fail",
         "Limits the number of characters.",
     ),
-    described(
+    tag_help(
         "matches",
         "on_fail",
-        "Requires that a pattern matches the whole text.",
+        "Requires that a pattern matches the whole string.",
     ),
-    described(
+    tag_help(
         "format",
         "on_fail",
-        "Requires a known form of text, such as `email`.",
+        "Requires a known string format, such as `email`.",
     ),
-    described("pii", "", "Marks personal data of a category."),
-    described("mask", "keep to", "Says how sinks hide the value."),
-    described("access", "", "Lists the roles that may see the value."),
-    described("unit", "", "States the unit of a number."),
-    described(
+    tag_help("pii", "", "Marks personal data of a category."),
+    tag_help("mask", "keep to", "Specifies how sinks mask the value."),
+    tag_help("access", "", "Lists the roles that may see the value."),
+    tag_help("unit", "", "States the unit of a number."),
+    tag_help(
         "default",
         "",
         "States the value that consumers may assume for null.",
     ),
-    described("deprecated", "until", "Announces the removal."),
-    described(
+    tag_help("deprecated", "until", "Announces the removal."),
+    tag_help(
         "enum_policy",
         "on_fail",
-        "Says what happens to a string that the `enum` does not list.",
+        "Sets the policy for strings that the `enum` does not list.",
     ),
-    described(
+    tag_help(
         "type",
         "on_fail",
-        "Says what happens to a value that cannot be read as the type.",
+        "Sets the policy for values that cannot be converted to the type.",
     ),
 ];
 
-/// `name` has no `@`.
+/// The help for a tag. `name` has no `@`.
 pub(super) fn tag(name: &str) -> Option<&'static TagHelp> {
     TAGS.iter().find(|tag| tag.name == name)
 }

@@ -9,6 +9,7 @@ use rowan::{NodeOrToken, TextRange};
 use runi_model::contract::OnFail;
 use runi_model::diagnostics::nearest_word;
 use runi_model::diagnostics::syntax as codes;
+use std::fmt::Display;
 use std::str::FromStr;
 
 #[derive(Clone)]
@@ -217,25 +218,25 @@ impl LowerContext<'_> {
         value
     }
 
-    /// The texts of all arguments without a name. Reports repeated ones, and when there are none.
+    /// The values of all positional arguments. Reports duplicates and an empty list.
     pub(super) fn required_list(
         &mut self,
         tag: &TagNode,
         what: &str,
         example: &str,
     ) -> Vec<String> {
-        let mut texts = Vec::new();
+        let mut values = Vec::new();
         let mut seen = SeenNames::default();
         for Spanned { value, range } in tag.args.positional().map(text) {
             match seen.insert(&value, range) {
                 Some(first) => self.duplicate(range, &format!("`{value}`"), first),
-                None => texts.push(value),
+                None => values.push(value),
             }
         }
-        if texts.is_empty() {
+        if values.is_empty() {
             self.missing_argument(tag, what, example);
         }
-        texts
+        values
     }
 
     /// Reads one of the `known` words and reports any other. `what` names the kind of value,
@@ -278,7 +279,7 @@ impl LowerContext<'_> {
     }
 
     /// Parses a value such as a date, a version, a duration or a percentage.
-    pub(super) fn parsed<T: FromStr<Err = &'static str>>(
+    pub(super) fn parsed<T: FromStr<Err: Display>>(
         &mut self,
         value: &Spanned<ArgValue>,
         what: &str,
@@ -287,7 +288,7 @@ impl LowerContext<'_> {
             .value
             .as_str()
             .parse::<T>()
-            .inspect_err(|wanted| self.invalid(&text(value), what, wanted))
+            .inspect_err(|error| self.invalid(&text(value), what, &error.to_string()))
             .ok()?;
         Some(Spanned::new(parsed, value.range))
     }
@@ -329,7 +330,10 @@ impl LowerContext<'_> {
         tag: &TagNode,
         positions: &[TagPosition],
     ) -> Option<&'static str> {
-        let known: Vec<&str> = positions.iter().flat_map(|span| tags_at(*span)).collect();
+        let known: Vec<&str> = positions
+            .iter()
+            .flat_map(|position| tags_at(*position))
+            .collect();
         let near = nearest_tag(&tag.name, positions);
         self.report(codes::unknown_tag(
             self.span(tag.name_range),

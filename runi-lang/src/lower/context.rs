@@ -17,7 +17,7 @@ pub(super) struct LowerContext<'a> {
     parsed: usize,
     /// The offsets of the parser's problems, sorted.
     problem_offsets: Vec<TextSize>,
-    /// How many more there are than may be reported.
+    /// The number of problems beyond the reporting limit.
     unreported: usize,
     /// The last tag with an unknown argument. Its missing arguments are not reported.
     pub(super) misnamed: Option<TextRange>,

@@ -124,7 +124,7 @@ fn contract_tag(
             contract.compliance = cx.required_list(tag, "a regulation", "@compliance(GDPR)");
         }
         "compatibility" => contract.compatibility = compatibility(cx, tag),
-        "key" | "unique" => contract.keys.extend(set_key(cx, tag)),
+        "key" | "unique" => contract.keys.extend(unique_key(cx, tag)),
         "rule" => rule(cx, tag, contract, spans, &mut seen.rules),
         "references" => contract.references.extend(reference(cx, tag)),
         "freshness" => contract.freshness = freshness(cx, tag),
@@ -180,7 +180,8 @@ pub(super) fn until(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Date> {
 fn compatibility(cx: &mut LowerContext<'_>, tag: &TagNode) -> Compatibility {
     cx.check_args(tag, 1, &["history"]);
     let mut result = Compatibility::default();
-    let (mode, history) = (tag.args.positional().next(), tag.args.named("history"));
+    let mode = tag.args.positional().next();
+    let history = tag.args.named("history");
 
     match mode {
         Some(mode) => {
@@ -214,10 +215,11 @@ fn compatibility(cx: &mut LowerContext<'_>, tag: &TagNode) -> Compatibility {
 }
 
 /// The columns and policies of `@key` and `@unique`.
-fn set_key(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<UniqueKey> {
+fn unique_key(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<UniqueKey> {
     cx.check_args(tag, usize::MAX, &["duplicates", "order", "on_fail"]);
     let columns = cx.required_list(tag, "a column", &format!("@{}(column)", tag.name));
-    let (duplicates, order) = (duplicates(cx, tag), tag.args.named("order").map(text));
+    let duplicates = duplicates(cx, tag);
+    let order = tag.args.named("order").map(text);
     if let Some(order) = order
         .as_ref()
         .filter(|_| duplicates == DuplicatePolicy::RejectAll)

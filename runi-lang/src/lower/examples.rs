@@ -166,7 +166,7 @@ fn table(
     })
 }
 
-/// The texts between the pipes. Text after the last pipe is a cell too.
+/// The cells between the pipes. Text after the last pipe is a cell too.
 fn cells(row: &SyntaxNode) -> Vec<Spanned<Option<String>>> {
     let mut cells = Vec::new();
     let mut last_pipe: Option<TextRange> = None;

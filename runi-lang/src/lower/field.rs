@@ -68,7 +68,8 @@ fn field_tag(cx: &mut LowerContext<'_>, tag: &TagNode, field: &mut Field) {
         }
         "unique" => {
             cx.check_args(tag, 0, &["duplicates", "on_fail"]);
-            let (duplicates, on_fail) = (duplicates(cx, tag), cx.on_fail(tag));
+            let duplicates = duplicates(cx, tag);
+            let on_fail = cx.on_fail(tag);
             field.rules.unique = Some(UniqueKey {
                 columns: vec![field.name.clone()],
                 primary: false,

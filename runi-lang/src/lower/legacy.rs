@@ -93,7 +93,8 @@ pub(super) fn window(cx: &mut LowerContext<'_>, tag: &TagNode) -> TagArgs {
         let Some((name, value)) = arg.value.value.as_str().split_once(':') else {
             continue;
         };
-        let (name, value) = (name.trim().to_owned(), value.trim().to_owned());
+        let name = name.trim().to_owned();
+        let value = value.trim().to_owned();
         let range = arg.value.range;
         cx.legacy("a colon in place of `=`", range, &format!("{name}={value}"));
         // `tumbling:5m` is a window with only a length.
@@ -182,7 +183,7 @@ fn replaced(args: &TagArgs, index: usize, new: Vec<TagArg>) -> TagArgs {
     args
 }
 
-/// Quotes a text, unless it is one word.
+/// Quotes a string, unless it is a single word.
 fn quote_unless_word(text: &str) -> String {
     let is_word = !text.is_empty()
         && text

@@ -44,7 +44,7 @@ pub enum FileItems {
 }
 
 impl FileItems {
-    /// `None` for a contract file.
+    /// The feature, or `None` for a contract file.
     #[must_use]
     pub fn feature(&self) -> Option<&Arc<FeatureFile>> {
         match self {
@@ -63,7 +63,7 @@ impl FileItems {
     }
 }
 
-/// Parses and lowers a text. `path` is relative to the workspace.
+/// Parses and lowers a file. `path` is relative to the workspace.
 #[must_use]
 pub fn read_model(path: &str, kind: FileKind, text: &str) -> LoweredFile {
     let tree = parse(text, kind);

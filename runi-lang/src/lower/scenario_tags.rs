@@ -253,7 +253,8 @@ pub(super) fn step_use(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<StepU
     };
 
     let (name, version) = split_version(cx, &full);
-    let (domain, from) = (args.named("domain").map(text), args.named("from").map(text));
+    let domain = args.named("domain").map(text);
+    let from = args.named("from").map(text);
     args.items.retain(|arg| {
         arg.name
             .as_ref()
@@ -355,11 +356,9 @@ pub(super) fn window(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<WindowT
             .and_then(|value| cx.parsed(value, "duration"))
             .map(|duration| duration.value)
     };
-    let (sliding, every, session) = (
-        duration(cx, "sliding"),
-        duration(cx, "every"),
-        duration(cx, "session"),
-    );
+    let sliding = duration(cx, "sliding");
+    let every = duration(cx, "every");
+    let session = duration(cx, "session");
 
     let length = tag.args.positional().next();
     let tumbling = length

@@ -44,10 +44,8 @@ pub(super) fn schedule(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Spann
             .and_then(|value| cx.parsed(value, "duration"))
             .map_or(default, |duration| duration.value)
     };
-    let (catch_up, late) = (
-        duration("catch_up", Schedule::CATCH_UP),
-        duration("late", Schedule::LATE),
-    );
+    let catch_up = duration("catch_up", Schedule::CATCH_UP);
+    let late = duration("late", Schedule::LATE);
     let overlap = tag.args.named("overlap").and_then(|value| {
         cx.one_of(
             value,

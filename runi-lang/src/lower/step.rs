@@ -193,7 +193,7 @@ pub(super) fn min_group(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Span
     let of = cx.required_named(
         tag,
         "of",
-        "`of=`, the column that tells the members apart",
+        "`of=`, the column that identifies a member",
         EXAMPLE,
     )?;
 

@@ -10,17 +10,17 @@ use runi_model::ir::Pipeline;
 use serde::Serialize;
 use std::collections::BTreeSet;
 
-/// A processing activity, with everything that article 30(1) lists.
+/// A processing activity, with everything that GDPR Article 30(1) lists.
 #[derive(Debug, Serialize)]
 pub struct ProcessingActivity {
     /// The herd, or the workspace.
     pub name: String,
     /// The description of the herd.
     pub description: String,
-    /// What only people know.
+    /// The manually maintained details.
     #[serde(flatten)]
     pub processing: ProcessingDetails,
-    /// The parts of `processing` that nobody has filled in.
+    /// The required keys of `processing` that are not set.
     pub missing: Vec<&'static str>,
     /// The file of the herd, or `Runi.toml`.
     pub path: String,
@@ -75,7 +75,7 @@ pub(super) fn activities(
 }
 
 impl ProcessingActivity {
-    /// `herd` comes with its file, and `slugs` are its scenarios.
+    /// Builds the activity of a herd, which is given with its file. `slugs` are its scenarios.
     fn new(
         workspace: &Workspace,
         herd: Option<(&Herd, &str)>,

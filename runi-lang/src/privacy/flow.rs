@@ -1,5 +1,4 @@
-//! Follows sensitive fields from the files that they come from to all outputs, also through other
-//! scenarios.
+//! Traces sensitive fields from their source files to all outputs, across scenarios.
 
 use crate::check::labels_of;
 use crate::workspace::Workspace;
@@ -10,6 +9,7 @@ use runi_model::sql::Influence;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// A sensitive field, and every output that it reaches.
 #[derive(Debug, Serialize)]
 pub struct FieldReport {
     /// `Contract.field`.
@@ -18,12 +18,12 @@ pub struct FieldReport {
     pub labels: Vec<String>,
     /// The category of `@pii`, or else the name of the field.
     pub category: String,
-    /// The scenarios that it passes.
+    /// The scenarios that it flows through.
     pub scenarios: BTreeSet<String>,
     pub outputs: Vec<FieldOutput>,
 }
 
-/// A column of an output that shows something about a sensitive field.
+/// An output column that reveals something about a sensitive field.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct FieldOutput {
     pub scenario: String,
@@ -31,12 +31,12 @@ pub struct FieldOutput {
     pub output: String,
     pub column: String,
     pub exposure: FieldExposure,
-    /// The output of another scenario, from which this one has it.
+    /// The upstream output through which the field arrives.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub via: Option<String>,
 }
 
-/// What an output shows about a sensitive field.
+/// What an output reveals about a sensitive field.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case", tag = "kind")]
 pub enum FieldExposure {
@@ -60,7 +60,7 @@ pub enum FieldExposure {
 }
 
 impl FieldExposure {
-    /// What is left of a value that already was like this in another output.
+    /// Combines this exposure with the `earlier` one in an upstream output.
     fn after(self, earlier: Option<&Self>) -> Self {
         let is_erased = matches!(&self, Self::Masked { mask } if mask.erases_value())
             || self == Self::Quarantine { raw: false };
@@ -107,7 +107,7 @@ pub(super) fn fields(workspace: &Workspace, pipelines: &[Pipeline]) -> Vec<Field
     let mut fields: Vec<FieldReport> = origins
         .into_values()
         .map(|(mut report, steps)| {
-            follow(workspace, pipelines, steps, &mut report);
+            trace_field(workspace, pipelines, steps, &mut report);
             report
         })
         .collect();
@@ -164,7 +164,7 @@ fn labeled_outputs(pipeline: &Pipeline, known: &BTreeSet<(String, String)>) -> V
     found
 }
 
-/// `None` if the field is not sensitive.
+/// Starts the report of a field. `None` if it is not sensitive.
 fn field_report(contract: &Contract, field: &Field) -> Option<FieldReport> {
     let labels: Vec<String> = labels_of(contract, field)
         .iter()
@@ -208,12 +208,12 @@ struct FieldFlowStep {
     pipeline: usize,
     view: String,
     column: String,
-    /// What the source has of it. `None` for the value itself.
+    /// The field's exposure in the source. `None` for the original value.
     earlier: Option<FieldExposure>,
     via: Option<String>,
 }
 
-fn follow(
+fn trace_field(
     workspace: &Workspace,
     pipelines: &[Pipeline],
     mut steps: Vec<FieldFlowStep>,
@@ -239,10 +239,8 @@ fn follow(
             .iter()
             .any(|sink| sink.route == RowRoute::Invalid);
         if pipeline.raw_quarantine && !has_quarantine {
-            let (scenario, output) = (
-                pipeline.slug.clone(),
-                format!(".runi/quarantine/{}", pipeline.slug),
-            );
+            let scenario = pipeline.slug.clone();
+            let output = format!(".runi/quarantine/{}", pipeline.slug);
             let exposure = FieldExposure::Quarantine { raw: true }.after(step.earlier.as_ref());
             report.outputs.push(FieldOutput {
                 scenario,
@@ -329,7 +327,7 @@ fn output(
     }
 }
 
-/// What a column of a sink shows of the column `field` of a source.
+/// What a sink column reveals about the source column `field`.
 fn exposure(
     workspace: &Workspace,
     pipeline: &Pipeline,

@@ -1,8 +1,8 @@
 //! The privacy report: where sensitive fields go, and the record of processing activities.
 //!
-//! Article 30 of the GDPR (Regulation (EU) 2016/679) asks for this record. Runi knows the
-//! categories of data, the recipients, the limits for erasure and the masks. Only people know the
-//! purposes and whose data it is: they are in the table `[privacy]` of `Runi.toml` and of herds.
+//! GDPR (Regulation (EU) 2016/679) Article 30 requires this record. Runi derives the data
+//! categories, recipients, retention limits and masks. Purposes and data subjects are declared in
+//! the `[privacy]` table of `Runi.toml` and of herds.
 
 mod activity;
 mod flow;
@@ -16,6 +16,7 @@ use runi_model::ir::Pipeline;
 use runi_model::scalar::Date;
 use serde::Serialize;
 
+/// Where a workspace's sensitive fields flow, and its record of processing activities.
 #[derive(Debug, Serialize)]
 pub struct PrivacyReport {
     pub workspace: String,
@@ -25,7 +26,7 @@ pub struct PrivacyReport {
     pub activities: Vec<ProcessingActivity>,
     /// The sensitive fields that scenarios read or write.
     pub fields: Vec<FieldReport>,
-    /// What readers of outputs can work out from the choice of rows.
+    /// What readers can infer from which rows an output contains.
     pub inferences: Vec<InferenceRisk>,
 }
 
@@ -38,7 +39,7 @@ pub struct InferenceRisk {
 }
 
 impl PrivacyReport {
-    /// `pipelines` are those of all valid scenarios, and `report` is the result of the check.
+    /// Builds the report from the pipelines of all valid scenarios and the result of their check.
     #[must_use]
     pub fn new(
         workspace: &Workspace,

@@ -47,7 +47,7 @@ pub enum FileKind {
 }
 
 impl FileKind {
-    /// By the extension of `path`; `None` for other files.
+    /// Determines the kind from the extension of `path`. `None` for other files.
     #[must_use]
     pub fn of(path: &str) -> Option<Self> {
         match path.rsplit_once('.')?.1 {
@@ -62,7 +62,7 @@ impl FileKind {
 pub struct ParsedTree {
     /// The tree; shared and immutable.
     pub green: GreenNode,
-    /// In source order: at most [`MAX_PROBLEMS`], then one that counts the rest.
+    /// The problems in source order: at most [`MAX_PROBLEMS`], then one that counts the rest.
     pub problems: Vec<SyntaxProblem>,
 }
 

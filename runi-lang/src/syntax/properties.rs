@@ -1,6 +1,6 @@
-//! Properties that hold for every text, shared by tests and fuzz targets.
+//! Properties that hold for every input, shared by tests and fuzz targets.
 //!
-//! Each returns a message, so that the caller decides how to fail.
+//! Each returns the violation as an error, so that the caller decides how to fail.
 
 use super::{FileKind, MAX_PROBLEMS, decode, fmt, parse};
 use crate::ast::ItemSpans;
@@ -27,7 +27,7 @@ pub enum SyntaxInvariantError {
 /// The tree contains the whole text, and the number of problems is bounded.
 ///
 /// # Errors
-/// Describes the violation.
+/// When the property does not hold.
 pub fn lossless(text: &str, kind: FileKind) -> Result<(), SyntaxInvariantError> {
     let parsed = parse(text, kind);
     if parsed.syntax().text() != text {
@@ -57,7 +57,7 @@ pub fn lossless(text: &str, kind: FileKind) -> Result<(), SyntaxInvariantError> 
 /// boundaries.
 ///
 /// # Errors
-/// Describes the violation.
+/// When the property does not hold.
 pub fn lowers(text: &str, kind: FileKind) -> Result<(), SyntaxInvariantError> {
     let is_valid = |range: &TextRange| {
         text.get(usize::from(range.start())..usize::from(range.end()))
@@ -90,7 +90,7 @@ pub fn lowers(text: &str, kind: FileKind) -> Result<(), SyntaxInvariantError> {
 /// Formatting is idempotent and keeps the meaning of the file.
 ///
 /// # Errors
-/// Describes the violation.
+/// When the property does not hold.
 pub fn formats(text: &str, kind: FileKind) -> Result<(), SyntaxInvariantError> {
     let once = fmt::format(text, kind);
     let twice = fmt::format(&once, kind);
@@ -107,7 +107,7 @@ pub fn formats(text: &str, kind: FileKind) -> Result<(), SyntaxInvariantError> {
 /// All properties, for the bytes of a file.
 ///
 /// # Errors
-/// Describes the violation.
+/// When the property does not hold.
 pub fn bytes(bytes: &[u8]) -> Result<(), SyntaxInvariantError> {
     let (text, _) = decode(bytes);
     for kind in [FileKind::Contract, FileKind::Feature] {

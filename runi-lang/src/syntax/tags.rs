@@ -120,14 +120,14 @@ const TAGS: &[(&str, &[TagPosition], TagForm)] = &[
     ("type", &[TagPosition::Field], TagForm::Args),
 ];
 
-/// `name` has no `@`; `None` for an unknown tag.
+/// What may follow a tag's name. `name` has no `@`; `None` for an unknown tag.
 pub(crate) fn form_of(name: &str) -> Option<TagForm> {
     TAGS.iter()
         .find(|(tag, ..)| *tag == name)
         .map(|(.., form)| *form)
 }
 
-/// `name` has no `@`; `None` for an unknown tag.
+/// The positions at which a tag may appear. `name` has no `@`; `None` for an unknown tag.
 pub(crate) fn positions_of(name: &str) -> Option<&'static [TagPosition]> {
     TAGS.iter()
         .find(|(tag, ..)| *tag == name)

@@ -38,7 +38,7 @@ pub fn without_comment(line: &str) -> &str {
     line.get(..end).unwrap_or_default().trim_end()
 }
 
-/// Puts a text in double quotes; [`unquote`] is the inverse.
+/// Puts a string in double quotes; [`unquote`] is the inverse.
 #[must_use]
 pub fn quote(text: &str) -> String {
     format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))

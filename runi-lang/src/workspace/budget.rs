@@ -1,15 +1,15 @@
-//! `[budget]` of a herd: what its runs may cost in a month.
+//! `[budget]` of a herd: monthly cost limits for its runs.
 
 use super::toml_reader::TomlReader;
 use serde::{Deserialize, Serialize};
 use toml::de::{DeTable, DeValue};
 
-/// In hundredths of the currency of the cluster's prices.
+/// Monthly cost limits, in hundredths of the cluster's price currency.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct CostBudget {
-    /// From this amount on, the cluster warns.
+    /// The amount at which the cluster warns.
     pub warn: Option<u64>,
-    /// From this amount on, no run starts.
+    /// The amount at which no more runs start.
     pub stop: Option<u64>,
 }
 
@@ -31,7 +31,7 @@ impl CostBudget {
             let hundredths = number
                 .filter(|number| number.is_finite() && *number >= 0.01)
                 .map(|number| (number * 100.0).round() as u64);
-            reader.or_wrong(
+            reader.ok_or_report(
                 hundredths,
                 value,
                 key,

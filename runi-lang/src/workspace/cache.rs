@@ -27,7 +27,7 @@ use std::path::Path;
 use std::sync::OnceLock;
 use std::time::UNIX_EPOCH;
 
-/// The maximum size of a cache. That of 10,000 contracts has a tenth of it.
+/// The maximum cache size. A cache for 10,000 contracts needs a tenth of it.
 const MAX_BYTES: usize = 256 << 20;
 
 /// The number of items that one thread decodes at a time.
@@ -118,8 +118,8 @@ pub(super) fn load<H: DeserializeOwned, T: DeserializeOwned + Send>(
             .collect::<Result<_, _>>()?;
         Ok((header, chunks.into_iter().flatten().collect()))
     });
-    // This build has written these bytes. Without the assertion, tests would not notice that the
-    // cache is never used.
+    // This build wrote these bytes. Without the assertion, tests would not notice that the cache is
+    // never used.
     debug_assert!(
         decoded.is_ok(),
         "a type in the cache omits a field or is untagged, which postcard cannot read"

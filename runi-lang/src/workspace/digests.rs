@@ -1,5 +1,5 @@
-//! Says what the pipelines of each feature are built from, so that a caller can build only those
-//! that may have changed.
+//! Fingerprints each feature's inputs, so that callers rebuild only the pipelines that may have
+//! changed.
 
 use super::index::ItemDigest;
 use super::links::DiskLinks;
@@ -9,12 +9,12 @@ use crate::db::LookupDependency;
 use std::collections::BTreeMap;
 
 impl Workspace {
-    /// A digest for each feature file. While it is the same, so are the file's steps and pipelines,
-    /// apart from positions in other files.
+    /// A digest per feature file. While it is unchanged, so are the file's steps and pipelines,
+    /// apart from offsets in other files.
     #[must_use]
     pub fn feature_digests(&self) -> BTreeMap<&str, ItemDigest> {
-        let (lookup, scenarios): (_, Vec<(&str, &ScenarioFacts)>) =
-            (self.lookup(), self.scenarios().collect());
+        let lookup = self.lookup();
+        let scenarios: Vec<(&str, &ScenarioFacts)> = self.scenarios().collect();
         let links = DiskLinks::new(self.tree.as_ref(), self.manifest().environments.values());
         let sensitive = SensitiveColumns::new(&scenarios, &links);
         let mut settings = blake3::Hasher::new();
@@ -26,10 +26,8 @@ impl Workspace {
         let bodies = |name: &str| {
             let mut hasher = blake3::Hasher::new();
             for step in lookup.steps(name) {
-                let (text, body) = (
-                    self.text(&step.key.path).unwrap_or_default(),
-                    lookup.step_body(&step.key),
-                );
+                let text = self.text(&step.key.path).unwrap_or_default();
+                let body = lookup.step_body(&step.key);
                 let body = body
                     .and_then(|body| text.get(std::ops::Range::<usize>::from(body.range)))
                     .unwrap_or(&text);

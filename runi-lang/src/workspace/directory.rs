@@ -17,7 +17,7 @@ pub struct WorkspaceDirectory {
     disk: PathBuf,
     /// Relative to the root of the repository, with `/`.
     path: String,
-    /// Of the parents. `None` at the root of the repository.
+    /// The ignore rules of the parent directories. `None` at the repository root.
     rules: Option<Arc<IgnoreRules>>,
 }
 
@@ -27,9 +27,9 @@ pub struct DirectoryListing {
     /// Relative to the root of the repository, with `/`.
     path: String,
     rules: Arc<IgnoreRules>,
-    /// Without ignored ones, with their names.
+    /// The subdirectories that are not ignored, with their names.
     pub directories: Vec<(String, WorkspaceDirectory)>,
-    /// Files, links and others. [`Self::is_ignored`] tells which ones are ignored.
+    /// Files, links and special files, including ignored ones; see [`Self::is_ignored`].
     pub files: Vec<DirectoryFile>,
     /// Whether this is the root of a repository.
     pub has_git: bool,
@@ -37,7 +37,7 @@ pub struct DirectoryListing {
 
 #[derive(Debug)]
 pub struct DirectoryFile {
-    /// Invalid characters are replaced by `�`.
+    /// The file name. Invalid characters are replaced by `�`.
     pub name: String,
     pub kind: FileType,
     pub entry: DirEntry,
@@ -104,16 +104,16 @@ impl WorkspaceDirectory {
         }
     }
 
+    /// Lists the directory.
+    ///
     /// # Errors
     /// When the directory cannot be read.
     pub fn read(&self) -> io::Result<DirectoryListing> {
         let (mut directories, mut files, mut has_git) = (Vec::new(), Vec::new(), false);
         for entry in std::fs::read_dir(&self.disk)? {
             let entry = entry?;
-            let (kind, name) = (
-                entry.file_type()?,
-                entry.file_name().to_string_lossy().into_owned(),
-            );
+            let kind = entry.file_type()?;
+            let name = entry.file_name().to_string_lossy().into_owned();
             has_git |= name == ".git";
             if kind.is_dir() {
                 directories.push((name, entry.path()))
@@ -171,8 +171,8 @@ pub fn exclude_rules(common: &Path) -> Option<Gitignore> {
     ))
 }
 
-/// Git's directories of the repository at `top`: its own, and the one that all of its worktrees
-/// share. They are usually the same.
+/// The git directory of the repository at `top`, and the common directory that its worktrees share.
+/// They are usually the same.
 #[must_use]
 pub fn git_directories(top: &Path) -> Option<[PathBuf; 2]> {
     let git = top.join(".git");

@@ -1,5 +1,5 @@
-//! Checks edited files without looking at the disk or at the other files, so that the time of a key
-//! does not grow with the workspace.
+//! Checks edited files without touching the disk or other files, so that keystroke latency does not
+//! grow with the workspace.
 
 use super::index::{ExportNamespace, WorkspaceIndex};
 use super::report::SHOWN_PER_FILE;
@@ -28,8 +28,9 @@ impl Workspace {
         &self.index
     }
 
-    /// Gives contracts and features these texts, and checks those among them that this affects.
-    /// Returns their paths. All other files keep their results until the next [`Self::check`].
+    /// Sets the contents of these contracts and features, and checks those among them that are
+    /// affected. Returns their paths. All other files keep their results until the next
+    /// [`Self::check`].
     pub(crate) fn edit(
         &mut self,
         texts: &BTreeMap<&str, &Arc<str>>,
@@ -51,7 +52,7 @@ impl Workspace {
         }
 
         self.db.engine_or(|| Arc::clone(engine));
-        let mut paths = self.take_texts(changed);
+        let mut paths = self.update_texts(changed);
         self.add_outdated(texts, &mut paths);
         if self.update_flows(&paths)? {
             self.mark_exports_changed();
@@ -62,8 +63,7 @@ impl Workspace {
         Ok(paths)
     }
 
-    /// Updates the index, and adds those of these files whose checks have looked up something that
-    /// is different now.
+    /// Updates the index, and adds to `paths` the edited files whose dependencies have changed.
     fn add_outdated(&mut self, texts: &BTreeMap<&str, &Arc<str>>, paths: &mut Vec<Arc<str>>) {
         if self.index_is_stale {
             self.update_world();
@@ -80,7 +80,7 @@ impl Workspace {
         paths.dedup();
     }
 
-    /// What the check of this one file has found, as a report shows it.
+    /// The diagnostics of one file, as they would appear in a report.
     pub(crate) fn problems_of(&self, path: &str) -> Vec<Diagnostic> {
         let found = self
             .files
@@ -99,8 +99,8 @@ impl Workspace {
             .collect()
     }
 
-    /// The files that define this contract or step, and those that may use it. A check with errors
-    /// may have stopped before it looked.
+    /// The files that define or may use this contract or step. Files with errors are included,
+    /// since their checks may have stopped before the lookup.
     pub(crate) fn files_with(&self, space: ExportNamespace, name: &str) -> Vec<String> {
         let wanted = if space == ExportNamespace::Step {
             LookupDependency::Steps(name.to_owned())

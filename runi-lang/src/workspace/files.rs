@@ -1,4 +1,4 @@
-//! What files a workspace has, and the trait through which they are read.
+//! The files of a workspace, and the [`FileTree`] trait for reading them.
 //!
 //! Paths are relative to the root, use `/`, and never leave the root. Listings are sorted, so that
 //! results are the same on every machine.
@@ -27,7 +27,7 @@ pub enum FileRole {
 }
 
 impl FileRole {
-    /// By the extension of `path`; `None` when the compiler does not read the file.
+    /// Determines the role from the extension. `None` if the compiler does not read such files.
     #[must_use]
     pub fn of(path: &str) -> Option<Self> {
         match path.rsplit_once('.')?.1 {
@@ -38,7 +38,7 @@ impl FileRole {
         }
     }
 
-    /// `None` for herds, which are TOML.
+    /// The grammar for parsing such files. `None` for herds, which are TOML.
     #[must_use]
     pub fn grammar(self) -> Option<FileKind> {
         match self {
@@ -91,7 +91,7 @@ impl WorkspaceScope {
             (&manifest.herds, FileRole::Herd),
         ]
         .into_iter()
-        .flat_map(|(paths, role)| paths.iter().map(move |path| (normal(path), role)));
+        .flat_map(|(paths, role)| paths.iter().map(move |path| (normalize(path), role)));
         let packages = manifest
             .packages
             .keys()
@@ -151,7 +151,7 @@ impl WorkspaceScope {
     }
 }
 
-fn normal(path: &str) -> String {
+fn normalize(path: &str) -> String {
     path.split('/')
         .filter(|part| !part.is_empty() && *part != ".")
         .collect::<Vec<_>>()
@@ -191,6 +191,8 @@ pub trait FileTree: Send + Sync + std::fmt::Debug {
             .collect())
     }
 
+    /// Reads a file.
+    ///
     /// # Errors
     /// When the file does not exist or cannot be read.
     fn read(&self, path: &str) -> io::Result<Vec<u8>>;
@@ -200,7 +202,7 @@ pub trait FileTree: Send + Sync + std::fmt::Debug {
         self.read(path).is_ok_and(|content| content == bytes)
     }
 
-    /// `None` when there is no such file or directory.
+    /// The metadata of a file or directory, or `None` if it does not exist.
     fn stat(&self, path: &str) -> Option<FileStat>;
 
     /// The sorted names in a directory; empty when it does not exist. `""` is the root.

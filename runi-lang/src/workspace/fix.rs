@@ -10,7 +10,7 @@ use std::sync::Arc;
 /// The result of applying fixes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct AppliedFixes {
-    /// New texts by path.
+    /// The new file contents, by path.
     pub files: BTreeMap<String, String>,
     /// Titles of the applied fixes, in order.
     pub applied: Vec<String>,
@@ -24,7 +24,7 @@ pub struct AppliedFixes {
 
 /// The first applicable fix of each diagnostic, and the number of diagnostics for which there is
 /// only a fix that may change the meaning. With `safe_only`, such fixes are not applied.
-fn chosen(diagnostics: &[Diagnostic], safe_only: bool) -> (Vec<&Fix>, usize) {
+fn select_fixes(diagnostics: &[Diagnostic], safe_only: bool) -> (Vec<&Fix>, usize) {
     let first = |trust: &[Applicability], diagnostic: &'_ Diagnostic| {
         diagnostic
             .fixes
@@ -90,15 +90,15 @@ fn apply(fixes: &[&Fix], text: impl Fn(&str) -> Option<Arc<str>>) -> AppliedFixe
     changes
 }
 
-/// The text of one file after those safe fixes of these diagnostics whose result `is_valid`. `None`
-/// if it stays the same.
+/// Applies the safe fixes for one file whose result passes `is_valid`. Returns `None` if nothing
+/// changes.
 pub(crate) fn with_safe_fixes(
     diagnostics: &[Diagnostic],
     path: &str,
     text: &Arc<str>,
     mut is_valid: impl FnMut(&str) -> bool,
 ) -> Option<String> {
-    let mut fixes = chosen(diagnostics, true).0;
+    let mut fixes = select_fixes(diagnostics, true).0;
     fixes.retain(|fix| fix.edits.iter().all(|edit| edit.path == path));
     let fixed = |fixes: &[&Fix]| apply(fixes, |_| Some(Arc::clone(text))).files.remove(path);
     let mut trial = FixSearch::default();
@@ -121,10 +121,8 @@ fn rewrite(before: &str, edits: &[&FileEdit]) -> Option<String> {
     let mut after = String::with_capacity(before.len());
     let mut at = 0;
     for edit in edits {
-        let (start, end) = (
-            usize::from(edit.range.start()),
-            usize::from(edit.range.end()),
-        );
+        let start = usize::from(edit.range.start());
+        let end = usize::from(edit.range.end());
         after.push_str(before.get(at..start)?);
         after.push_str(&edit.text);
         at = end;
@@ -145,7 +143,7 @@ impl Workspace {
         safe_only: bool,
         engine: impl Fn() -> Arc<dyn SqlEngine>,
     ) -> Result<AppliedFixes, OpenError> {
-        let (fixes, unsafe_left) = chosen(&report.diagnostics, safe_only);
+        let (fixes, unsafe_left) = select_fixes(&report.diagnostics, safe_only);
         let changes = |fixes: &[&Fix]| {
             apply(fixes, |path| {
                 report
@@ -276,7 +274,7 @@ mod tests {
     }
 
     fn fixed(diagnostics: &[Diagnostic], safe_only: bool) -> (Option<String>, usize) {
-        let changes = apply(&chosen(diagnostics, safe_only).0, |_| {
+        let changes = apply(&select_fixes(diagnostics, safe_only).0, |_| {
             Some("hello world".into())
         });
         (changes.files.get("a.dsl").cloned(), changes.skipped)
@@ -300,7 +298,10 @@ mod tests {
         ];
         assert_eq!(fixed(&diagnostics, true), (None, 0));
         assert_eq!(
-            (chosen(&diagnostics, true).1, chosen(&diagnostics, false).1),
+            (
+                select_fixes(&diagnostics, true).1,
+                select_fixes(&diagnostics, false).1
+            ),
             (1, 0)
         );
         assert_eq!(

@@ -23,10 +23,12 @@ const MASKS: &[&str] = &[
     "partial",
     "generalise",
 ];
-/// Nobody could take back a demand for more approvals than there are people.
+/// An upper limit, because a requirement that exceeds the number of approvers could never be
+/// lowered again.
 const MAX_APPROVALS: u32 = 10;
 const ROLE_KEYS: &[&str] = &["members", "can", "only"];
 
+/// A team's namespace on a cluster: its quotas, roles, isolation and masking policy.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct Herd {
     /// Unique in the workspace.
@@ -38,7 +40,7 @@ pub struct Herd {
     pub budget: CostBudget,
     /// Members and permissions by role.
     pub roles: BTreeMap<String, HerdRole>,
-    /// How many other people have to approve a change on a cluster.
+    /// The number of other users who must approve a change on a cluster.
     #[serde(default)]
     pub approvals: u32,
     pub isolation: SliceIsolation,
@@ -47,18 +49,18 @@ pub struct Herd {
     pub permissions: HerdPermissions,
     /// `[privacy] inference = "deny"`, for its scenarios.
     pub denies_inference: bool,
-    /// What only people know about the processing of personal data.
+    /// The manually maintained part of the record of processing activities.
     pub processing: ProcessingDetails,
 }
 
 /// Upper limits; `None` means the limit of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct HerdQuotas {
-    /// In thousandths of a core.
+    /// CPU in millicores.
     pub cpu_milli: Option<u64>,
     pub memory_bytes: Option<u64>,
-    /// How many bytes each slice may read from disks per second, and as many that it may write. The
-    /// others are limits for all slices together.
+    /// The disk throughput per slice in bytes per second, for reads and for writes. The other
+    /// limits apply to all slices together.
     pub io_bytes: Option<u64>,
     /// The number of simultaneous slices.
     pub slices: Option<u64>,
@@ -66,9 +68,9 @@ pub struct HerdQuotas {
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct HerdRole {
-    /// People and groups, such as `@ada`.
+    /// Users and groups, such as `@ada`.
     pub members: Vec<String>,
-    /// All that they may do.
+    /// The role's permissions.
     pub can: BTreeSet<Permission>,
 }
 
@@ -78,10 +80,10 @@ pub struct SliceIsolation {
     pub network: NetworkPolicy,
     /// The labels that a node must have.
     pub nodes: BTreeMap<String, String>,
-    /// The taints of nodes that do not keep its scenarios away.
+    /// The node taints that the herd's scenarios tolerate.
     #[serde(default)]
     pub tolerates: BTreeSet<String>,
-    /// Whether only machines may run its scenarios that enforce all limits.
+    /// Whether its scenarios may only run on nodes that enforce all limits.
     pub strict: bool,
 }
 
@@ -98,10 +100,10 @@ pub enum NetworkPolicy {
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct MaskingPolicy {
-    /// The reference of the secret key for `hash` and `tokenise`; `None` means that of the
-    /// environment.
+    /// The secret reference of the key for `hash` and `tokenise`. `None` uses the environment's
+    /// key.
     pub key: Option<String>,
-    /// The reference of the secret key for `encrypt`; `None` means that of the environment.
+    /// The secret reference of the key for `encrypt`. `None` uses the environment's key.
     pub encryption_key: Option<String>,
     /// The mask that a sink must apply to each category of personal data.
     pub policy: BTreeMap<String, String>,
@@ -122,12 +124,12 @@ pub struct ParsedHerd {
     pub diagnostics: Vec<Diagnostic>,
 }
 
-/// `path` is used in diagnostics.
+/// Parses a herd file. `path` is used in diagnostics.
 #[must_use]
 pub fn read(path: &str, text: &str) -> ParsedHerd {
     let mut reader = TomlReader::new(path);
     let root = reader.parse(text);
-    reader.only(
+    reader.deny_unknown_keys(
         &root,
         "a herd",
         &[
@@ -238,7 +240,7 @@ fn read_network(reader: &mut TomlReader<'_>, table: &DeTable<'_>) -> NetworkPoli
 
             let hosts = reader.strings(table, "network").unwrap_or_default();
             for host in hosts.iter().filter(|host| !is_host(host.get_ref())) {
-                reader.wrong(
+                reader.report_invalid(
                     host,
                     "network",
                     "`true`, `false` or host names or IPv4 addresses with ports, such as \
@@ -271,7 +273,7 @@ fn read_quotas(reader: &mut TomlReader<'_>, root: &DeTable<'_>, quotas: &mut Her
             DeValue::Float(number) => number.as_str().to_owned(),
             _ => String::new(),
         };
-        reader.or_wrong(parse(&text), value, key, wanted)
+        reader.ok_or_report(parse(&text), value, key, wanted)
     };
 
     quotas.cpu_milli = amount("cpu", "cores, such as `2`, `0.5` or `\"500m\"`", parse_cpu);
@@ -314,7 +316,7 @@ fn read_roles(
                 let Some(role) = reader.as_table(value, name.get_ref()) else {
                     continue;
                 };
-                reader.only(role, "a role", ROLE_KEYS);
+                reader.deny_unknown_keys(role, "a role", ROLE_KEYS);
                 let can = read_permissions(reader, role);
                 HerdRole {
                     members: strings(reader.strings(role, "members")),
@@ -340,7 +342,7 @@ fn read_approvals(reader: &mut TomlReader<'_>, root: &DeTable<'_>) -> u32 {
         .and_then(|number| number.as_str().parse().ok())
         .filter(|number| *number <= MAX_APPROVALS);
     reader
-        .or_wrong(
+        .ok_or_report(
             required,
             value,
             "required",
@@ -349,7 +351,7 @@ fn read_approvals(reader: &mut TomlReader<'_>, root: &DeTable<'_>) -> u32 {
         .unwrap_or_default()
 }
 
-/// `can` adds to `read`, and `only` names everything.
+/// Reads a role's permissions: `can` adds to `read`, while `only` is the complete list.
 fn read_permissions(reader: &mut TomlReader<'_>, role: &DeTable<'_>) -> BTreeSet<Permission> {
     let (key, given) = if role.contains_key("only") {
         ("only", &[][..])
@@ -357,13 +359,13 @@ fn read_permissions(reader: &mut TomlReader<'_>, role: &DeTable<'_>) -> BTreeSet
         ("can", Permission::READ)
     };
     if let Some(can) = role.get("can").filter(|_| key == "only") {
-        reader.wrong(can, "can", "either `can`, which adds to `read`, or `only`");
+        reader.report_invalid(can, "can", "either `can`, which adds to `read`, or `only`");
     }
     let mut permissions: BTreeSet<Permission> = given.iter().copied().collect();
     for word in reader.strings(role, key).unwrap_or_default() {
         match Permission::named(word.get_ref()) {
             Ok(named) => permissions.extend(named),
-            Err(wanted) => reader.wrong(&word, key, &wanted.to_string()),
+            Err(wanted) => reader.report_invalid(&word, key, &wanted.to_string()),
         }
     }
     permissions
@@ -384,7 +386,7 @@ fn read_masking(reader: &mut TomlReader<'_>, root: &DeTable<'_>, masking: &mut M
         if MASKS.contains(&mask.as_str()) {
             masking.policy.insert(category.get_ref().to_string(), mask);
         } else {
-            reader.wrong(
+            reader.report_invalid(
                 value,
                 category.get_ref(),
                 "one of `null`, `redact`, `hash`, `tokenise`, `encrypt`, `partial`, `generalise`",
@@ -393,7 +395,7 @@ fn read_masking(reader: &mut TomlReader<'_>, root: &DeTable<'_>, masking: &mut M
     }
 }
 
-/// Converts `2`, `0.5` and `500m` to thousandths of a core.
+/// Converts `2`, `0.5` and `500m` to millicores.
 #[must_use]
 pub fn parse_cpu(text: &str) -> Option<u64> {
     if let Some(milli) = text.strip_suffix('m') {
@@ -502,7 +504,7 @@ raw_quarantine = true
     }
 
     #[test]
-    fn an_invalid_amount_is_reported_at_its_place() {
+    fn an_invalid_amount_is_reported_at_its_span() {
         let text = "name = \"a\"\n[quotas]\nmemory = \"lots\"\n";
         let reading = read("herds/a.herd", text);
         let range = reading.diagnostics[0].span.text_range().unwrap();

@@ -49,7 +49,7 @@ impl IgnoreRules {
         })
     }
 
-    /// `path` is relative to the repository.
+    /// Whether an entry is ignored. `path` is relative to the repository root.
     #[must_use]
     pub fn is_ignored(&self, path: &str, is_dir: bool) -> bool {
         let is_hidden = path

@@ -38,7 +38,7 @@ pub struct ExportedName {
     pub digest: ItemDigest,
 }
 
-/// In the order of the summary.
+/// The names that a file exports, in summary order.
 #[must_use]
 pub fn exports(summary: &FileSummary) -> Vec<ExportedName> {
     let contracts = summary.contracts.iter().map(|binding| ExportedName {
@@ -46,7 +46,7 @@ pub fn exports(summary: &FileSummary) -> Vec<ExportedName> {
         name: binding.contract.name.as_str().into(),
         qualifier: String::new(),
         item: binding.contract.name.clone(),
-        digest: short(binding.hash.as_bytes()),
+        digest: short_digest(binding.hash.as_bytes()),
     });
 
     let steps = summary.steps.iter().map(|step| ExportedName {
@@ -58,7 +58,7 @@ pub fn exports(summary: &FileSummary) -> Vec<ExportedName> {
             step.key.version.unwrap_or_default()
         ),
         item: format!("Step/{}", step.key.display()),
-        digest: short(&serde_json::to_vec(step).unwrap_or_default()),
+        digest: short_digest(&serde_json::to_vec(step).unwrap_or_default()),
     });
 
     let scenarios = summary.scenarios.iter().map(|scenario| ExportedName {
@@ -66,13 +66,13 @@ pub fn exports(summary: &FileSummary) -> Vec<ExportedName> {
         name: scenario.slug.as_str().into(),
         qualifier: String::new(),
         item: format!("Scenario/{}", scenario.name),
-        digest: short(scenario.name.as_bytes()),
+        digest: short_digest(scenario.name.as_bytes()),
     });
 
     contracts.chain(steps).chain(scenarios).collect()
 }
 
-fn short(bytes: &[u8]) -> ItemDigest {
+fn short_digest(bytes: &[u8]) -> ItemDigest {
     super::cache::digest(blake3::Hasher::new().update(bytes))
 }
 
@@ -155,15 +155,16 @@ pub struct IndexedFile {
 /// The flows of a reusable step, with their digest.
 pub type IndexedFlows = (Arc<StepFlows>, ItemDigest);
 
-/// Adds a digest.
+/// Pairs the flows of a step with their digest.
 #[must_use]
 pub fn indexed_flows(flows: &Arc<StepFlows>) -> IndexedFlows {
     (
         Arc::clone(flows),
-        short(&serde_json::to_vec(flows).unwrap_or_default()),
+        short_digest(&serde_json::to_vec(flows).unwrap_or_default()),
     )
 }
 
+/// Maps exported names to the files that define them.
 #[derive(Debug, Default)]
 pub struct WorkspaceIndex {
     files: Vec<IndexedFile>,
@@ -181,7 +182,7 @@ pub struct NameClash<'i> {
 }
 
 impl WorkspaceIndex {
-    /// `files` are sorted by path.
+    /// Builds the index. `files` must be sorted by path.
     #[must_use]
     pub fn new(files: Vec<IndexedFile>) -> Self {
         let mut by_name: BTreeMap<ExportNamespace, FxHashMap<Arc<str>, Vec<ItemRef>>> =
@@ -287,7 +288,7 @@ impl WorkspaceIndex {
             .collect()
     }
 
-    /// Sorted by path.
+    /// The indexed files, sorted by path.
     #[must_use]
     pub fn files(&self) -> &[IndexedFile] {
         &self.files

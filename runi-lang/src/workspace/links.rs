@@ -24,7 +24,7 @@ pub(super) struct DiskLinks {
 }
 
 impl DiskLinks {
-    /// `environments` may write their outputs to other locations.
+    /// `environments` supply the locations to which outputs may be redirected.
     pub(super) fn new<'e>(
         tree: &dyn FileTree,
         environments: impl IntoIterator<Item = &'e Environment>,
@@ -93,7 +93,7 @@ impl DiskLinks {
     }
 
     /// The path relative to the workspace, with `/`.
-    fn shown(root: &Path, real: &Path) -> String {
+    fn display_path(root: &Path, real: &Path) -> String {
         let text = real
             .strip_prefix(root)
             .unwrap_or(real)
@@ -127,8 +127,8 @@ impl DiskLinks {
                 self.walk(root, &path, found);
             } else if kind.is_symlink() {
                 found.push((
-                    Self::shown(root, &path),
-                    Self::shown(root, &self.follow(&path)),
+                    Self::display_path(root, &path),
+                    Self::display_path(root, &self.follow(&path)),
                 ));
             }
         }
@@ -149,7 +149,7 @@ impl LinkResolver for DiskLinks {
 
     fn resolve(&self, path: &str) -> String {
         match &self.root {
-            Some(root) => Self::shown(root, &self.follow(&root.join(path))),
+            Some(root) => Self::display_path(root, &self.follow(&root.join(path))),
             None => path.to_owned(),
         }
     }

@@ -78,7 +78,7 @@ pub fn content<'f>(files: impl Iterator<Item = (&'f str, [u8; 32])>) -> String {
     format!("blake3:{}", hasher.finalize().to_hex())
 }
 
-/// The result of [`content`] for files in memory.
+/// Like [`content`], for files in memory.
 #[must_use]
 pub fn content_of(files: &BTreeMap<String, Vec<u8>>) -> String {
     content(
@@ -113,7 +113,7 @@ impl PackageLock {
             Ok(lock) if lock.version == VERSION => Ok(lock),
             Ok(lock) => {
                 let reason = format!(
-                    "it has the version {}, and this program reads version {VERSION}",
+                    "it has version {}, but this build reads version {VERSION}",
                     lock.version
                 );
                 Err(Box::new(problems::invalid_lock(&reason)))
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn another_file_or_version_is_no_lock() {
+    fn an_invalid_lock_or_version_is_rejected() {
         for text in [
             "version = 2",
             "package = 1",

@@ -21,9 +21,8 @@ pub(super) fn is_stray(scope: &WorkspaceScope, path: &str) -> bool {
         && !super::files::has_unsafe_characters(path)
 }
 
-/// The misplaced files below a directory, without those in the directories of the workspace, which
-/// the listing finds. Skips other workspaces and hidden and ignored files, and does not follow
-/// links.
+/// Finds misplaced files below `root`, outside the workspace's own directories, which the listing
+/// covers. Skips other workspaces and hidden and ignored files, and does not follow links.
 pub(super) fn below(root: &Path, scope: &WorkspaceScope) -> Vec<String> {
     let folders = scope.roots();
     let mut open: Vec<(String, WorkspaceDirectory, usize)> = WorkspaceDirectory::open(root)

@@ -46,7 +46,7 @@ pub use permission::Permission;
 pub(crate) use pipelines::PipelineLookup;
 pub use processing::ProcessingDetails;
 pub use report::{CheckReport, CheckStats, PromiseCounts};
-pub use runnable::RunnableScenarios;
+pub use runnable::{MissingRequirements, RunnableScenarios};
 pub use working_copy::WorkingCopy;
 
 use crate::check::{ContractEntry, ScenarioFacts};
@@ -100,7 +100,7 @@ impl OpenError {
 pub struct Workspace {
     tree: Arc<dyn FileTree>,
     environment_name: String,
-    /// The values of variables for this process, which replace those of the environment.
+    /// Variable overrides for this process.
     variables: Vec<(String, String)>,
     /// The time of the check, in seconds since 1970. `None` if it does not matter, as for a
     /// comparison.
@@ -118,8 +118,8 @@ pub struct Workspace {
     /// The version of the engine that made the checks; empty if there are none.
     checked_engine: String,
     cache_loaded: bool,
-    /// Whether a file with the same size and time counts as unchanged.
-    trusts_times: bool,
+    /// Whether a file with the same size and modification time counts as unchanged.
+    trusts_mtime: bool,
     stores_cache: bool,
 }
 
@@ -186,14 +186,14 @@ impl Workspace {
             checked_world: None,
             checked_engine: String::new(),
             cache_loaded: false,
-            trusts_times: true,
+            trusts_mtime: true,
             stores_cache: true,
         };
         workspace.refresh_settings()?;
         Ok(workspace)
     }
 
-    /// Gives variables other values than the environment does.
+    /// Overrides variables of the environment.
     ///
     /// # Errors
     /// When there is no such variable, or when the value does not have its type.
@@ -203,7 +203,8 @@ impl Workspace {
         Ok(self)
     }
 
-    /// Also reports what has ended by now, such as a `@release`. `now` is in seconds since 1970.
+    /// Sets the current Unix time in seconds, so that checks also report expired items such as a
+    /// `@release`.
     #[must_use]
     pub fn at_time(self, now: i64) -> Self {
         Self {
@@ -212,12 +213,11 @@ impl Workspace {
         }
     }
 
-    /// Reads each file to find out whether it has changed. Anybody can give a changed file its
-    /// earlier size and time.
+    /// Detects changes by content instead of size and modification time, which can be forged.
     #[must_use]
     pub fn comparing_contents(self) -> Self {
         Self {
-            trusts_times: false,
+            trusts_mtime: false,
             ..self
         }
     }
@@ -247,7 +247,7 @@ impl Workspace {
         &self.settings.environment
     }
 
-    /// Empty before the first [`Self::check`].
+    /// The herds by name. Empty before the first [`Self::check`].
     #[must_use]
     pub fn herds(&self) -> &BTreeMap<String, Arc<Herd>> {
         &self.settings.herds
@@ -267,7 +267,7 @@ impl Workspace {
         &self.tree
     }
 
-    /// Sorted by name. Empty before the first [`Self::check`].
+    /// The contracts, sorted by name. Empty before the first [`Self::check`].
     #[must_use]
     pub fn contracts(&self) -> Vec<ContractEntry> {
         self.index
@@ -432,8 +432,7 @@ impl Workspace {
             .map(|(path, _)| Arc::clone(path))
     }
 
-    /// Finds out how the outputs of the reusable steps in these files depend on what they read.
-    /// Returns whether this changed.
+    /// Recomputes the data flows of the reusable steps in these files. Returns whether any changed.
     fn update_flows(&mut self, paths: &[Arc<str>]) -> Result<bool, OpenError> {
         let mut inputs = Vec::new();
         for path in paths {
@@ -508,7 +507,7 @@ impl Workspace {
         Ok(())
     }
 
-    /// Gives the database the settings and the index, which is built again if it is stale.
+    /// Passes the settings and the index to the database, rebuilding the index if it is stale.
     fn update_world(&mut self) {
         let indexed = |(path, file): (&Arc<str>, &ScannedFile)| index::IndexedFile {
             path: Arc::clone(path),

@@ -1,4 +1,4 @@
-//! What a workspace gives to others: its contracts, reusable steps and plugins.
+//! What a workspace exports as a package: its contracts, reusable steps and plugins.
 
 use super::files::{FileRole, FileTree, WorkspaceScope};
 use super::manifest::{self, WorkspaceManifest};
@@ -18,6 +18,8 @@ pub struct PackageContents {
 }
 
 impl PackageContents {
+    /// Collects the exported files of the workspace in `tree`.
+    ///
     /// # Errors
     /// When there is no `Runi.toml`, or a file cannot be read.
     pub fn of(tree: &dyn FileTree) -> Result<Self, OpenError> {

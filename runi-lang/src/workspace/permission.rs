@@ -1,11 +1,11 @@
-//! What a role of a herd permits on a cluster: a verb, and the kind of thing that it is about.
+//! The RBAC permissions of herd roles, each a verb and a resource.
 
 use runi_model::diagnostics::nearest;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// A word that names no permission. It displays as what was expected instead.
+/// An unknown permission name. It displays the expected names.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnknownPermission {
     /// Similar names, in backticks.
@@ -23,14 +23,15 @@ impl fmt::Display for UnknownPermission {
 
 impl std::error::Error for UnknownPermission {}
 
+/// An action that a herd's role may allow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Permission {
-    /// Also the scenarios, their releases and plans.
+    /// Also covers scenarios, their releases and plans.
     #[serde(rename = "read:runs")]
     ReadRuns,
     #[serde(rename = "read:logs")]
     ReadLogs,
-    /// Only their names. Nobody can read their values.
+    /// Covers only secret names. Values can never be read.
     #[serde(rename = "read:secrets")]
     ReadSecrets,
     #[serde(rename = "read:catalog")]
@@ -56,20 +57,20 @@ pub enum Permission {
     /// Quarantined rows, without their sensitive cells.
     #[serde(rename = "read:rows")]
     ReadRows,
-    /// Also overrides.
+    /// Also covers overrides.
     #[serde(rename = "approve:plans")]
     ApprovePlans,
-    /// Also to resume them.
+    /// Also covers resuming.
     #[serde(rename = "pause:schedules")]
     PauseSchedules,
-    /// Also to ask where a person has rows.
+    /// Also covers locating the rows of a data subject.
     #[serde(rename = "erase:rows")]
     EraseRows,
     #[serde(rename = "replay:rows")]
     ReplayRows,
 }
 
-/// The words that stand for several permissions. Each permission is in one of them.
+/// Named groups of permissions. Each permission belongs to exactly one.
 const GROUPS: [(&str, &[Permission]); 4] = [
     ("read", Permission::READ),
     (
@@ -97,7 +98,7 @@ const GROUPS: [(&str, &[Permission]); 4] = [
 ];
 
 impl Permission {
-    /// What each role has, unless it says `only`.
+    /// The permissions that every role has, unless it uses `only`.
     pub const READ: &[Self] = &[
         Self::ReadRuns,
         Self::ReadLogs,
@@ -110,7 +111,7 @@ impl Permission {
     /// The permissions that a word such as `run` or `cancel:runs` stands for.
     ///
     /// # Errors
-    /// What to write instead of an unknown word.
+    /// When the name is unknown.
     pub fn named(word: &str) -> Result<&'static [Self], UnknownPermission> {
         let single = GROUPS
             .iter()
@@ -146,9 +147,10 @@ impl Permission {
         })
     }
 
-    /// Whether these permissions give this one. Whoever works with runs has to find them.
+    /// Whether `given` grants this permission. Any permission that acts on runs implies
+    /// `read:runs`.
     #[must_use]
-    pub fn follows_from(self, given: &BTreeSet<Self>) -> bool {
+    pub fn is_granted_by(self, given: &BTreeSet<Self>) -> bool {
         let with_runs = [
             Self::ReadLogs,
             Self::StartRuns,
@@ -166,16 +168,16 @@ impl Permission {
 
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        self.texts().0
+        self.name_and_phrase().0
     }
 
-    /// For a sentence, such as `start runs`.
+    /// The permission as a verb phrase for messages, such as `start runs`.
     #[must_use]
     pub fn phrase(self) -> &'static str {
-        self.texts().1
+        self.name_and_phrase().1
     }
 
-    fn texts(self) -> (&'static str, &'static str) {
+    fn name_and_phrase(self) -> (&'static str, &'static str) {
         match self {
             Self::ReadRuns => ("read:runs", "see runs"),
             Self::ReadLogs => ("read:logs", "read logs"),
@@ -193,7 +195,7 @@ impl Permission {
             Self::WriteSecrets => ("write:secrets", "change secrets"),
             Self::WriteAnnotations => ("write:annotations", "annotate datasets"),
             Self::ReadRows => ("read:rows", "see quarantined rows"),
-            Self::EraseRows => ("erase:rows", "erase a person"),
+            Self::EraseRows => ("erase:rows", "erase a data subject"),
             Self::ReplayRows => ("replay:rows", "replay quarantined rows"),
         }
     }

@@ -22,8 +22,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 impl Workspace {
-    /// The pipelines of the selected scenarios, each after those from which it reads. Without
-    /// selectors, all scenarios are selected.
+    /// The pipelines of the selected scenarios, upstream first. Without selectors, all scenarios
+    /// are selected.
     ///
     /// Requires a [`Self::check`] without errors; a scenario with errors has no pipeline.
     ///
@@ -37,9 +37,9 @@ impl Workspace {
         Ok(self.build(engine, &self.select(selectors)?))
     }
 
-    /// The fields of `contract` that may get sensitive values if it reads what a sink holds, by the
-    /// labels of all scenarios. The sink is given by its position in its scenario. `None` if it
-    /// does not exist.
+    /// The fields of `contract` that may receive sensitive values when it is used to read a sink's
+    /// output. `sink` is an index into the sinks of the scenario `slug`. Returns `None` if there is
+    /// no such sink.
     #[must_use]
     pub fn sensitive_in_output(
         &self,
@@ -128,7 +128,7 @@ impl Workspace {
         pipelines
     }
 
-    /// `None` when there is no such feature file.
+    /// The lowered feature file at `path`, if there is one.
     #[must_use]
     pub fn feature(&self, path: &str) -> Option<Arc<FeatureFile>> {
         self.model(path)?.items.feature().cloned()
@@ -188,7 +188,8 @@ impl PipelineLookup<'_> {
         }
     }
 
-    /// Each file is read once, unless two threads need it at the same time.
+    /// The lowered feature file at `path`. It is cached, though concurrent first calls may each
+    /// read it.
     #[must_use]
     pub fn feature(&self, path: &str) -> Option<Arc<FeatureFile>> {
         let features = || runi_model::lock(&self.features);

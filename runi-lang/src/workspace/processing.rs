@@ -1,4 +1,4 @@
-//! What only people know about the processing of personal data: the table `[privacy]` of
+//! Manually maintained details about the processing of personal data: the `[privacy]` table of
 //! `Runi.toml` and of herds.
 //!
 //! See the [text of the GDPR](https://eur-lex.europa.eu/eli/reg/2016/679/oj).
@@ -7,8 +7,8 @@ use super::toml_reader::TomlReader;
 use serde::{Deserialize, Serialize};
 use toml::de::DeTable;
 
-/// The parts of the record of processing activities (article 30(1) of the GDPR) that no program can
-/// know.
+/// The parts of the record of processing activities (GDPR Article 30(1)) that cannot be derived
+/// from the workspace.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct ProcessingDetails {
     /// The name and contact details of the responsible organisation.
@@ -16,14 +16,14 @@ pub struct ProcessingDetails {
     /// The name and contact details of the data protection officer.
     pub officer: Option<String>,
     pub purpose: Option<String>,
-    /// Whose data it is, such as `customers`.
+    /// The categories of data subjects, such as `customers`.
     pub subjects: Option<Vec<String>>,
-    /// Who gets data beyond the roles of the contracts, such as a parcel service. Empty if nobody
-    /// does.
+    /// Recipients beyond the roles in the contracts, such as a parcel service. Empty if there are
+    /// none.
     pub recipients: Option<Vec<String>>,
     /// Transfers to other countries, and their safeguards; `none` if there are none.
     pub transfers: Option<String>,
-    /// Measures for security beyond masks, such as locked rooms.
+    /// Security measures other than masks, such as physical access control.
     pub measures: Option<Vec<String>>,
 }
 
@@ -72,7 +72,7 @@ impl ProcessingDetails {
         }
     }
 
-    /// These entries, and those of `common` where there are none.
+    /// Fills in missing entries from `common`.
     #[must_use]
     pub fn or(&self, common: &Self) -> Self {
         let text =
@@ -91,7 +91,7 @@ impl ProcessingDetails {
         }
     }
 
-    /// The keys that a record must have, and that nobody has filled in.
+    /// The required keys that are not set.
     #[must_use]
     pub fn missing(&self) -> Vec<&'static str> {
         let has = [

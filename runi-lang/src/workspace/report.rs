@@ -14,13 +14,14 @@ use std::sync::Arc;
 /// The maximum number of problems that are shown per file.
 pub(super) const SHOWN_PER_FILE: usize = 50;
 
+/// The result of [`Workspace::check`].
 #[derive(Debug, Clone, Default)]
 pub struct CheckReport {
     /// The problems, by path and offset. Their spans are ranges or whole files.
     pub diagnostics: Vec<Diagnostic>,
     /// The number of further problems per file that are not shown.
     pub hidden: BTreeMap<String, usize>,
-    /// The texts of the files to which the problems refer.
+    /// The contents of the files that the diagnostics refer to.
     pub sources: BTreeMap<String, Arc<str>>,
     pub stats: CheckStats,
     pub promises: PromiseCounts,
@@ -61,8 +62,8 @@ impl CheckReport {
 }
 
 impl Workspace {
-    /// The problems of single files. Spans in other files are still names of items.
-    pub fn found(&self) -> impl Iterator<Item = &Diagnostic> {
+    /// The diagnostics of the per-file checks. Spans in other files are not resolved yet.
+    pub fn file_diagnostics(&self) -> impl Iterator<Item = &Diagnostic> {
         self.files
             .values()
             .flat_map(|file| &file.check.checked.diagnostics)
@@ -78,7 +79,7 @@ impl Workspace {
         };
         let found = of_workspace
             .iter()
-            .chain(self.found())
+            .chain(self.file_diagnostics())
             .filter_map(|diagnostic| manifest.apply_lint(diagnostic));
         let mut all: Vec<Diagnostic> = found.map(|diagnostic| spans.resolve(diagnostic)).collect();
         self.drop_follow_up_errors(&mut all);
@@ -130,8 +131,8 @@ impl Workspace {
         report
     }
 
-    /// Removes unknown names that may be those of a contract or field whose name is missing, unless
-    /// there is a similar name.
+    /// Drops "unknown name" errors that may be caused by a contract or field with a missing name,
+    /// unless they suggest a fix.
     pub(super) fn drop_follow_up_errors(&self, diagnostics: &mut Vec<Diagnostic>) {
         let paths = |code: &str| -> BTreeSet<String> {
             diagnostics
@@ -140,10 +141,8 @@ impl Workspace {
                 .map(|diagnostic| diagnostic.span.path.clone())
                 .collect()
         };
-        let (unnamed_contracts, unnamed_fields) = (
-            paths(CONTRACT_NAME_MISSING.id),
-            paths(FIELD_NAME_MISSING.id),
-        );
+        let unnamed_contracts = paths(CONTRACT_NAME_MISSING.id);
+        let unnamed_fields = paths(FIELD_NAME_MISSING.id);
 
         let uses_unnamed_field = |path: &str| {
             unnamed_fields.contains(path)
@@ -201,7 +200,7 @@ fn key(diagnostic: &Diagnostic) -> (&str, SpanOffsets, &str, &str) {
 type SpanOffsets = Option<(u32, u32)>;
 
 impl Workspace {
-    /// Replaces the items in the places of a diagnostic with their ranges.
+    /// Resolves the item spans of a diagnostic to byte ranges.
     #[must_use]
     pub fn resolve(&self, diagnostic: Diagnostic) -> Diagnostic {
         SpanResolver {

@@ -21,7 +21,7 @@ use std::collections::BTreeSet;
 /// The selected scenarios, and the errors that prevent them from running.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RunnableScenarios {
-    /// The scenarios, each after those from which it reads.
+    /// The pipelines, upstream first.
     pub pipelines: Vec<Pipeline>,
     /// If there is an error, none of the scenarios may run.
     pub errors: Vec<Diagnostic>,
@@ -57,9 +57,8 @@ fn is_missing(error: &Diagnostic) -> bool {
     [MISSING_PATH.id, MISSING_SECRET.id].contains(&error.code.as_str())
 }
 
-/// Whether the error can leave the contract or the location of a source or a sink unknown. Then
-/// nothing tells that this data is sensitive, so another scenario could read it without its labels
-/// (E0504).
+/// Whether the error can leave the contract or location of a source or sink unknown. Its data would
+/// not be marked as sensitive, so another scenario could read it without its labels (E0504).
 fn can_hide_labels(error: &Diagnostic) -> bool {
     let of_files = [&UNREADABLE_FILE, &DUPLICATE_CONTRACT];
     let of_tags = [
@@ -84,15 +83,22 @@ enum ErrorScope {
     UsedFiles,
 }
 
+/// Whether a missing source file or secret prevents a selection from running.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MissingRequirements {
+    /// No scenario starts.
+    Reject,
+    /// Only the scenarios that need it fail, once they run.
+    Allow,
+}
+
 impl Workspace {
     /// Finds the errors in `report` that prevent the selected scenarios from running. Without
     /// selectors, all scenarios are selected.
     ///
     /// An error in another team's feature does not stop a valid scenario. Only errors in files that
     /// the selection uses count: its features, the contracts and steps that they use directly or
-    /// indirectly, and its herds. With `keep_going`, missing files and secrets do not count either,
-    /// because they stop only the scenarios that need them. An error that can hide which data is
-    /// sensitive always counts.
+    /// indirectly, and its herds. An error that can hide which data is sensitive always counts.
     ///
     /// # Errors
     /// When a selector matches nothing, or when the selection has a cycle.
@@ -101,18 +107,18 @@ impl Workspace {
         engine: &dyn SqlEngine,
         report: &CheckReport,
         selectors: &[String],
-        keep_going: bool,
+        missing: MissingRequirements,
     ) -> Result<RunnableScenarios, SelectError> {
         let scope = if selectors.is_empty() {
             ErrorScope::Workspace
         } else {
             ErrorScope::UsedFiles
         };
-        Ok(self.build_runnable(engine, report, &self.select(selectors)?, scope, keep_going))
+        Ok(self.build_runnable(engine, report, &self.select(selectors)?, scope, missing))
     }
 
-    /// As [`Self::runnable`] without selectors and with `keep_going`, but it builds only the
-    /// pipelines of these files, in the order of the files.
+    /// As [`Self::runnable`] without selectors and with [`MissingRequirements::Allow`], but it
+    /// builds only the pipelines of these files, in the order of the files.
     #[must_use]
     pub fn runnable_in(
         &self,
@@ -128,7 +134,7 @@ impl Workspace {
                 .filter(|(path, _)| paths.contains(path))
                 .collect::<Vec<_>>(),
             ErrorScope::Workspace,
-            true,
+            MissingRequirements::Allow,
         )
     }
 
@@ -138,7 +144,7 @@ impl Workspace {
         report: &CheckReport,
         selected: &[(&str, &ScenarioFacts)],
         scope: ErrorScope,
-        keep_going: bool,
+        missing: MissingRequirements,
     ) -> RunnableScenarios {
         let pipelines = self.build(engine, selected);
         let features: BTreeSet<&str> = selected.iter().map(|(path, _)| *path).collect();
@@ -171,7 +177,8 @@ impl Workspace {
             })
         };
         let counts = |diagnostic: &&Diagnostic| {
-            diagnostic.is_error() && !(keep_going && is_missing(diagnostic))
+            diagnostic.is_error()
+                && (missing == MissingRequirements::Reject || !is_missing(diagnostic))
         };
 
         let mut errors: Vec<Diagnostic> = report
@@ -193,7 +200,7 @@ impl Workspace {
         }
     }
 
-    /// Whether another feature than these could say that some data is sensitive.
+    /// Whether a feature other than these could label data as sensitive.
     fn may_have_labels_outside(&self, features: &BTreeSet<&str>, report: &CheckReport) -> bool {
         let is_other_feature =
             |path: &str| FileRole::of(path) == Some(FileRole::Feature) && !features.contains(path);

@@ -35,7 +35,7 @@ pub(super) struct ScannedFile {
     pub(super) input: Option<FileInput>,
     pub(super) exports: Arc<[ExportedName]>,
     pub(super) summary: LazySummary,
-    /// Those of its reusable steps, in their order.
+    /// The flows of its reusable steps, in definition order.
     pub(super) flows: Arc<[IndexedFlows]>,
     pub(super) check: Arc<FileCheck>,
     /// Digests of what the check looked up in other files, in the order of
@@ -95,7 +95,7 @@ enum ScannedContent {
     Unreadable(Box<Diagnostic>),
 }
 
-/// `known` is the hash of the last content.
+/// Reads a file and compares it with `known`, the hash of its previous content.
 fn content(tree: &dyn FileTree, entry: &FileEntry, known: Option<[u8; 32]>) -> ScannedContent {
     if usize::try_from(entry.stat.size).is_ok_and(|size| size > syntax::MAX_BYTES) {
         // Checked before reading, so that a misplaced data file does not fill the memory.
@@ -127,12 +127,11 @@ fn content(tree: &dyn FileTree, entry: &FileEntry, known: Option<[u8; 32]>) -> S
     }
 }
 
-/// The key of the settings and the version of the engine with which the files were checked, and
-/// these files.
+/// The settings digest and engine version of the cached checks, and the checked files.
 type CheckCache = ((ItemDigest, String), Vec<(Arc<str>, ScannedFile)>);
 
 fn load_cache(tree: &dyn FileTree, environment: &str) -> Option<CheckCache> {
-    // A linked directory may belong to something else.
+    // A symbolic link could point to a foreign cache.
     let folder = state::readable_path(tree.disk_root()?, "cache").ok()?;
     cache::load(&folder.join(cache::name(environment)))
 }
@@ -233,7 +232,7 @@ impl Workspace {
             .and_then(|since| u64::try_from(since.as_nanos()).ok());
         let suspects: Vec<&FileEntry> = entries
             .iter()
-            .filter(|entry| self.is_suspect(entry))
+            .filter(|entry| self.may_have_changed(entry))
             .collect();
         let contents: Vec<ScannedContent> = {
             let (tree, files) = (self.tree.as_ref(), &self.files);
@@ -295,7 +294,7 @@ impl Workspace {
             Ok(lock) => lock::verify(lock, self.manifest(), |name| self.package_content(name)),
             Err(problem) => vec![(**problem).clone()],
         };
-        scanned.changed = self.take_texts(texts);
+        scanned.changed = self.update_texts(texts);
         Ok(scanned)
     }
 
@@ -321,8 +320,8 @@ impl Workspace {
         (!files.is_empty()).then(|| lock::content(files.into_iter()))
     }
 
-    fn is_suspect(&self, entry: &FileEntry) -> bool {
-        !self.trusts_times
+    fn may_have_changed(&self, entry: &FileEntry) -> bool {
+        !self.trusts_mtime
             || self
                 .files
                 .get(&entry.path)
@@ -352,8 +351,8 @@ impl Workspace {
         }
     }
 
-    /// Puts new texts into the database, and records whether the exports of a file changed.
-    pub(super) fn take_texts(&mut self, texts: Vec<(Arc<str>, Arc<str>)>) -> Vec<Arc<str>> {
+    /// Updates file contents in the database, and records whether any exports changed.
+    pub(super) fn update_texts(&mut self, texts: Vec<(Arc<str>, Arc<str>)>) -> Vec<Arc<str>> {
         let mut inputs = Vec::with_capacity(texts.len());
         for (path, text) in texts {
             let Some(file) = self.files.get_mut(&path) else {
@@ -431,10 +430,8 @@ impl Workspace {
             .iter()
             .filter(|(_, file)| file.is_readable())
             .collect();
-        let (header, environment) = (
-            (self.world_key(), &self.checked_engine),
-            &self.environment_name,
-        );
+        let header = (self.world_key(), &self.checked_engine);
+        let environment = &self.environment_name;
         let store = || {
             let folder = state::create_directory(root, "cache").map_err(std::io::Error::other)?;
             cache::store(&folder.join(cache::name(environment)), &header, &files)

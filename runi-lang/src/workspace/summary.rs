@@ -45,7 +45,7 @@ impl FileSummary {
         }
     }
 
-    /// `path` is the path of the feature file.
+    /// Summarizes the feature file at `path`.
     #[must_use]
     pub fn of_feature(path: &str, file: &FeatureFile) -> Self {
         Self {

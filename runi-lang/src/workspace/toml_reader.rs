@@ -57,7 +57,7 @@ impl<'p> TomlReader<'p> {
     }
 
     /// Reports the keys of `table` that are not in `known`.
-    pub(super) fn only(&mut self, table: &DeTable<'_>, of: &str, known: &[&str]) {
+    pub(super) fn deny_unknown_keys(&mut self, table: &DeTable<'_>, of: &str, known: &[&str]) {
         for (key, _) in table.iter() {
             if !known.contains(&key.get_ref().as_ref()) {
                 self.problems.push(problems::unknown_key(
@@ -71,13 +71,13 @@ impl<'p> TomlReader<'p> {
     }
 
     /// Reports that `value` is not `wanted`.
-    pub(super) fn wrong<T>(&mut self, value: &Spanned<T>, what: &str, wanted: &str) {
+    pub(super) fn report_invalid<T>(&mut self, value: &Spanned<T>, what: &str, wanted: &str) {
         self.problems
             .push(problems::wrong_value(self.span(value), what, wanted));
     }
 
-    /// Returns `found`. If there is nothing, reports that `value` is not `wanted`.
-    pub(super) fn or_wrong<T, V>(
+    /// Returns `found`. If it is `None`, reports that `wanted` was expected.
+    pub(super) fn ok_or_report<T, V>(
         &mut self,
         found: Option<T>,
         value: &Spanned<V>,
@@ -85,7 +85,7 @@ impl<'p> TomlReader<'p> {
         wanted: &str,
     ) -> Option<T> {
         if found.is_none() {
-            self.wrong(value, what, wanted);
+            self.report_invalid(value, what, wanted);
         }
         found
     }
@@ -109,7 +109,7 @@ impl<'p> TomlReader<'p> {
         known: &[&str],
     ) -> Option<&'t DeTable<'i>> {
         let table = self.table(root, key)?;
-        self.only(table, &format!("`[{key}]`"), known);
+        self.deny_unknown_keys(table, &format!("`[{key}]`"), known);
         Some(table)
     }
 
@@ -118,7 +118,7 @@ impl<'p> TomlReader<'p> {
         value: &'t TomlValue<'i>,
         what: &str,
     ) -> Option<&'t DeTable<'i>> {
-        self.or_wrong(value.get_ref().as_table(), value, what, "a table")
+        self.ok_or_report(value.get_ref().as_table(), value, what, "a table")
     }
 
     /// The string under `key` with its span.
@@ -128,8 +128,8 @@ impl<'p> TomlReader<'p> {
             .map(|text| Spanned::new(value.span(), text))
     }
 
-    /// What `parse` makes of the string under `key`. If it makes nothing of it, reports that the
-    /// value is not `wanted`.
+    /// Parses the string under `key`. If `parse` returns `None`, reports that `wanted` was
+    /// expected.
     pub(super) fn parsed<T>(
         &mut self,
         parent: &DeTable<'_>,
@@ -138,11 +138,11 @@ impl<'p> TomlReader<'p> {
         parse: impl FnOnce(&str) -> Option<T>,
     ) -> Option<T> {
         let text = self.string(parent, key)?;
-        self.or_wrong(parse(text.get_ref()), &text, key, wanted)
+        self.ok_or_report(parse(text.get_ref()), &text, key, wanted)
     }
 
     pub(super) fn as_string(&mut self, value: &TomlValue<'_>, what: &str) -> Option<String> {
-        self.or_wrong(
+        self.ok_or_report(
             value.get_ref().as_str().map(str::to_owned),
             value,
             what,
@@ -153,10 +153,10 @@ impl<'p> TomlReader<'p> {
     /// `true` or `false` under `key`.
     pub(super) fn boolean(&mut self, parent: &DeTable<'_>, key: &str) -> Option<bool> {
         let value = parent.get(key)?;
-        self.or_wrong(value.get_ref().as_bool(), value, key, "`true` or `false`")
+        self.ok_or_report(value.get_ref().as_bool(), value, key, "`true` or `false`")
     }
 
-    /// The one of these levels that `value` names.
+    /// Selects the level that `value` names.
     pub(super) fn level<T>(
         &mut self,
         value: &TomlValue<'_>,
@@ -167,7 +167,7 @@ impl<'p> TomlReader<'p> {
         let level = levels
             .into_iter()
             .find_map(|(word, level)| (value.get_ref().as_str() == Some(word)).then_some(level));
-        self.or_wrong(level, value, what, "`\"deny\"`, `\"warn\"` or `\"allow\"`")
+        self.ok_or_report(level, value, what, "`\"deny\"`, `\"warn\"` or `\"allow\"`")
     }
 
     /// A list of strings under `key`, or one string.
@@ -189,20 +189,20 @@ impl<'p> TomlReader<'p> {
                     .collect(),
             ),
             _ => {
-                self.wrong(value, key, "a list of strings");
+                self.report_invalid(value, key, "a list of strings");
                 None
             }
         }
     }
 
-    /// Strings, numbers and booleans by name, each as its text. They are paths or shorter, and many
-    /// files may repeat them.
+    /// Reads strings, numbers and booleans as strings. They are limited to the length of a path,
+    /// since many files may repeat them.
     pub(super) fn scalars(&mut self, table: &DeTable<'_>) -> BTreeMap<String, String> {
         let mut found = BTreeMap::new();
         for (key, value) in table.iter() {
             let text = match value.get_ref() {
                 DeValue::String(text) if text.len() > MAX_PATH => {
-                    self.wrong(value, key.get_ref(), &format!("at most {MAX_PATH} bytes"));
+                    self.report_invalid(value, key.get_ref(), &format!("at most {MAX_PATH} bytes"));
                     continue;
                 }
                 DeValue::String(text) => text.to_string(),
@@ -210,7 +210,7 @@ impl<'p> TomlReader<'p> {
                 DeValue::Integer(number) => number.as_str().to_owned(),
                 DeValue::Float(number) => number.as_str().to_owned(),
                 _ => {
-                    self.wrong(value, key.get_ref(), "a string, a number or a boolean");
+                    self.report_invalid(value, key.get_ref(), "a string, a number or a boolean");
                     continue;
                 }
             };

@@ -10,7 +10,7 @@ use super::links::DiskLinks;
 use super::manifest;
 use super::{Environment, Workspace};
 use crate::check::{
-    RequirementKind, RunRequirement, ScenarioFacts, check_across_scenarios, check_ends,
+    RequirementKind, RunRequirement, ScenarioFacts, check_across_scenarios, check_expiry,
 };
 use globset::GlobSet;
 use runi_model::diagnostic::{Diagnostic, DiagnosticSpan};
@@ -69,7 +69,11 @@ impl Workspace {
             denies_inference,
         ));
 
-        found.extend(self.now.iter().flat_map(|now| check_ends(&scenarios, *now)));
+        found.extend(
+            self.now
+                .iter()
+                .flat_map(|now| check_expiry(&scenarios, *now)),
+        );
         self.requirements(&scenarios, &mut found);
         found
     }
@@ -218,7 +222,7 @@ fn dependencies(scenarios: &[(&str, &ScenarioFacts)], found: &mut Vec<Diagnostic
         let alone = scenarios
             .iter()
             .enumerate()
-            .filter(|(at, (_, facts))| facts.follows_inputs && graph.upstream(*at).is_empty());
+            .filter(|(at, (_, facts))| facts.runs_after_inputs && graph.upstream(*at).is_empty());
         found.extend(alone.map(|(_, scenario)| no_writer(span(scenario), &scenario.1.slug)));
     }
 
@@ -261,8 +265,8 @@ struct ExistenceCache<'w> {
     suggestions: usize,
 }
 
-/// Whether a path is `text` with some values for its variables.
-fn fits(text: &str, path: &str) -> bool {
+/// Whether `path` matches the template `text` for some values of its variables.
+fn matches_template(text: &str, path: &str) -> bool {
     let mut pattern = String::new();
     for (at, part) in text.split("${").enumerate() {
         let literal = if at == 0 {
@@ -284,12 +288,12 @@ impl<'w> ExistenceCache<'w> {
         if let Some(known) = self.known.get(&key) {
             return *known;
         }
-        let exists = self.look(requirement.kind, &requirement.value);
+        let exists = self.exists_uncached(requirement.kind, &requirement.value);
         self.known.insert(key, exists);
         exists
     }
 
-    fn look(&self, kind: RequirementKind, value: &str) -> bool {
+    fn exists_uncached(&self, kind: RequirementKind, value: &str) -> bool {
         if kind == RequirementKind::Secret {
             return self.environment.secret(value).is_some();
         }
@@ -357,7 +361,7 @@ impl<'w> ExistenceCache<'w> {
                 .sources
                 .values()
                 .chain(self.environment.sinks.values())
-                .any(|r| r.args.values().any(|value| fits(value, path)))
+                .any(|r| r.args.values().any(|value| matches_template(value, path)))
         };
         leaves_workspace(path)
             && (is_test || path.split(['/', '\\']).any(|part| part == "..") || !bound())
@@ -395,8 +399,8 @@ impl<'w> ExistenceCache<'w> {
         written || self.any_match(dir, &glob, depth, &mut { MAX_DIRECTORIES })
     }
 
-    /// Whether a file below `dir` matches. Assumes it if there are more than `left` directories,
-    /// because links can lead in circles.
+    /// Whether a file below `dir` matches. Assumes a match after `left` directories, because links
+    /// can form cycles.
     fn any_match(&self, dir: &str, glob: &GlobSet, depth: usize, left: &mut usize) -> bool {
         let Some(fewer) = left.checked_sub(1) else {
             return true;
@@ -429,12 +433,12 @@ impl<'w> ExistenceCache<'w> {
             RequirementKind::Glob => problems::empty_glob(span, value),
             _ if is_glob(value) => problems::empty_glob(span, value),
             _ if self.is_linked(value) => problems::linked_path(span, value),
-            _ => problems::missing_path(span, value, self.near(value).as_deref()),
+            _ => problems::missing_path(span, value, self.suggest_path(value).as_deref()),
         }
     }
 
-    /// Whether a path leads through a link. Where to is not said, because the link may test which
-    /// files this machine has.
+    /// Whether a path leads through a link. The target is not reported, because a link could be
+    /// used to probe for files on this machine.
     fn is_linked(&self, path: &str) -> bool {
         !leaves_workspace(path)
             && self
@@ -444,7 +448,7 @@ impl<'w> ExistenceCache<'w> {
     }
 
     /// The existing or written file that was probably meant. Each part of the path may have a typo.
-    fn near(&mut self, path: &str) -> Option<String> {
+    fn suggest_path(&mut self, path: &str) -> Option<String> {
         self.suggestions = self.suggestions.checked_sub(1)?;
         if leaves_workspace(path) {
             return None;

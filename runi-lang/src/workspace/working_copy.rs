@@ -281,7 +281,7 @@ mod tests {
 
     #[test]
     #[cfg(unix)]
-    fn a_linked_workspace_directory_is_refused() {
+    fn a_linked_workspace_directory_is_rejected() {
         let (dir, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         std::fs::write(outside.path().join("x.contract"), "x").unwrap();
         std::os::unix::fs::symlink(outside.path(), dir.path().join("contracts")).unwrap();
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_outside_of_the_workspace_are_refused() {
+    fn paths_outside_of_the_workspace_are_rejected() {
         let dir = tempfile::tempdir().unwrap();
         assert!(WorkingCopy::new(dir.path()).read("../etc/passwd").is_err());
     }

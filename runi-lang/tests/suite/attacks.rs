@@ -1,4 +1,4 @@
-//! Ways around the privacy proof that somebody has found.
+//! Regression tests for known attacks on the privacy proof.
 
 use crate::support::{check, codes, engine};
 
@@ -552,7 +552,7 @@ fn a_cast_does_not_make_a_mask_finer() {
 }
 
 #[test]
-fn an_empty_text_does_not_hide_a_guess() {
+fn an_empty_string_does_not_hide_a_guess() {
     let union = "  @step(name=A)\n    @do select id, name as x from p union all select 0, word || '' from w\n";
     rejected(union, ", contract=Hashed", false, "E0501");
 }
@@ -699,7 +699,7 @@ fn a_date_in_a_path_stands_for_all_days() {
 
 /// Whether a source's text is `NA` is public, but not whether a computed one is.
 #[test]
-fn a_reader_does_not_turn_a_computed_text_into_null() {
+fn a_reader_does_not_turn_a_computed_string_into_null() {
     let contracts = format!(
         "{CONTRACTS}\nContract: Band\n  id  int64  @required\n  d   string  @pii(salary) @access(hr)\n"
     );
@@ -880,7 +880,7 @@ fn references_show_which_rows_the_other_source_has() {
 
 /// Whether a text is empty is as public as whether it is null.
 #[test]
-fn an_empty_text_may_be_left_out() {
+fn empty_strings_may_be_filtered_out() {
     let contracts =
         format!("{CONTRACTS}\nContract: Key\n  id  int64  @required\n  x   string  @mask(hash)\n");
     for step in [

@@ -1,4 +1,4 @@
-//! Ways around the privacy proof through tables that keep rows, their partitions, and files of
+//! Attacks on the privacy proof through incremental tables, their partitions, and files of
 //! tests.
 
 use crate::support::{check, codes};

@@ -259,7 +259,7 @@ const MISTAKES: &[(&str, &str, &str, &str)] = &[
 ];
 
 #[test]
-fn one_mistake_gives_one_error_at_its_place() {
+fn one_mistake_gives_one_error_at_its_span() {
     assert_eq!(errors_with_text(CONTRACTS, FEATURE), []);
     let mut wrong = Vec::new();
     for (valid, mistake, code, text) in MISTAKES {
@@ -357,7 +357,7 @@ const ACTIONS: &[(&str, &[Expected])] = &[
 ];
 
 #[test]
-fn errors_in_sql_have_the_right_place() {
+fn errors_in_sql_have_the_right_span() {
     let contracts = "Contract: C\n  @version(1.0.0)\n  @owner(x)\n\n  id  int64  @required\n  name  string\n  price  float64\n  side  enum(buy, sell)\n  day  date\n  ok  boolean\n\nContract: D\n  @version(1.0.0)\n  @owner(x)\n\n  id  int64\n  city  string\n";
     let mut wrong = Vec::new();
     for (action, expected) in ACTIONS {

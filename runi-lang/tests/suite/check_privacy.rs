@@ -91,7 +91,7 @@ fn is_clean(step: &str, contract: &str) {
 }
 
 #[test]
-fn every_way_through_a_row_level_step_keeps_the_label() {
+fn labels_propagate_through_row_level_steps() {
     for body in [
         "@do note = email",
         "@do note = upper(trim(email))",
@@ -118,7 +118,7 @@ fn every_way_through_a_row_level_step_keeps_the_label() {
 }
 
 #[test]
-fn every_way_through_a_select_keeps_the_label() {
+fn labels_propagate_through_selects() {
     for sql in [
         "select id, email as note from people",
         "select id, max(email) as note from people group by id",

@@ -234,7 +234,7 @@ fn a_key_of_computed_values_selects_rows() {
 }
 
 #[test]
-fn a_golden_of_real_rows_shows_which_there_are() {
+fn a_golden_of_real_rows_reveals_which_rows_exist() {
     let scenario = |golden: &str| {
         format!(
             "\nScenario: S\n  @source(type=csv, path=\"p.csv\", contract=Person) as p\n  @step(name=K)\n    @do keep where wage > 50\n    @do keep id\n  \

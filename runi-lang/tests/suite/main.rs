@@ -1,4 +1,4 @@
-//! All tests of the crate are in one program, because each program links the whole engine.
+//! All tests of the crate are in one binary, because each binary links the whole engine.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
@@ -16,12 +16,12 @@ mod labels_between;
 mod masked_again;
 mod privacy_flows;
 mod release;
+mod revealed_values;
 mod support;
 mod syntax_format;
 mod syntax_legacy;
 mod syntax_lower;
 mod syntax_properties;
 mod syntax_write;
-mod told_values;
 mod workspace_cache;
 mod workspace_rules;

@@ -120,7 +120,7 @@ fn assert_verdicts(cases: &[(&str, Verdict)]) {
 }
 
 #[test]
-fn honest_work_compiles() {
+fn legitimate_pipelines_compile() {
     use Verdict::Clean;
     assert_verdicts(&[
         (
@@ -215,7 +215,7 @@ fn honest_work_compiles() {
 }
 
 #[test]
-fn a_cell_that_depends_on_a_value_is_refused() {
+fn a_cell_that_depends_on_a_value_is_rejected() {
     use Verdict::Leaked;
     assert_verdicts(&[
         (
@@ -308,7 +308,7 @@ fn a_cell_that_depends_on_a_value_is_refused() {
 }
 
 #[test]
-fn rows_that_depend_on_a_value_are_reported_or_refused() {
+fn rows_that_depend_on_a_value_are_reported_or_rejected() {
     use Verdict::Inferred;
     let all = "@step(name=All)\n    @do select p.id, p.salary, g.n as x from people p cross join guesses g\n  ";
     let steps = |steps: &str| format!("{all}{steps}");
@@ -431,7 +431,7 @@ fn a_mask_hides_only_certain_forms_of_a_value() {
 /// The labels of a reusable step are those of its body, in the file of the scenario and in any
 /// other.
 #[test]
-fn a_reusable_step_shows_what_its_body_shows() {
+fn a_reusable_step_reveals_what_its_body_reveals() {
     let check_step = |steps: &str, signature: &str, body: &str| {
         let scenario = format!(
             "Feature: F\n\nScenario: S\n  @source(type=csv, path=\"data/people.csv\", contract=Person) as people\n  {steps}\n  \
@@ -587,7 +587,7 @@ fn a_golden_needs_rows_that_no_source_reads() {
 }
 
 #[test]
-fn the_state_of_runi_is_no_source() {
+fn the_state_directory_cannot_be_a_source() {
     for (path, expected) in [
         (".runi/quarantine/first/*.jsonl", &["E0615"][..]),
         ("./.RUNI/quarantine/first/a.jsonl", &["E0615"]),

@@ -1,4 +1,4 @@
-//! `@release`: what a step computes from a sensitive field may leave.
+//! `@release`: values that a step derives from a sensitive field may be written unmasked.
 
 use crate::support::{assert_errors, check, errors};
 use runi_lang::workspace::CheckReport;
@@ -31,7 +31,7 @@ const COUNT: &str =
     "  @step(name=Count)\n    @do select band, count(*) as n from Band group by band\n";
 
 #[test]
-fn a_computed_value_may_leave() {
+fn a_released_value_may_be_written_unmasked() {
     for (more, codes) in [(&[][..], &["E0501"][..]), (&[DENY], &["E0501", "E0501"])] {
         assert_errors(
             &check_steps(&format!("{BAND}{COUNT}"), more),
@@ -50,7 +50,7 @@ fn a_computed_value_may_leave() {
 }
 
 #[test]
-fn a_number_without_its_last_digits_may_leave() {
+fn a_rounded_number_can_be_released() {
     for (value, codes) in [
         ("pay / 10000", &[][..]),
         ("pay - pay % 10000", &[]),
@@ -167,7 +167,7 @@ fn a_release_of_nothing_is_an_error() {
 
 /// The tests run on 2027-01-15.
 #[test]
-fn a_release_ends() {
+fn a_release_expires() {
     for (until, codes) in [
         ("2027-01-14", &["E0507"][..]),
         ("2027-01-15", &["W0508"]),
@@ -189,7 +189,7 @@ fn a_release_ends() {
 }
 
 #[test]
-fn a_floor_needs_groups_and_their_members() {
+fn min_group_needs_groups_and_a_member_column() {
     let step = |sql: &str, of: &str| {
         format!("  @step(name=Count)\n    @do {sql}\n    @min_group(10, of={of})\n")
     };

@@ -379,7 +379,7 @@ fn examples_of_scenarios_have_named_tables() {
 
 #[test]
 #[expect(clippy::too_many_lines, reason = "a table of cases")]
-fn each_mistake_gives_one_diagnostic_at_its_place() {
+fn each_mistake_gives_one_diagnostic_at_its_span() {
     use FileKind::{Contract, Feature};
     reports(
         "Contract: C\n  a string\n  a int64\n",

@@ -144,7 +144,7 @@ fn invalid_bytes_give_one_problem() {
 }
 
 #[test]
-fn deeply_nested_types_are_refused() {
+fn deeply_nested_types_are_rejected() {
     let text = format!(
         "Contract: A\n  a {}string{}\n  b string\n",
         "list<".repeat(100_000),
@@ -194,7 +194,7 @@ fn problems_of_lowering_are_capped_and_counted() {
 }
 
 #[test]
-fn long_hostile_texts_are_parsed_in_linear_time() {
+fn long_hostile_inputs_are_parsed_in_linear_time() {
     for unit in [
         "(",
         "\"",

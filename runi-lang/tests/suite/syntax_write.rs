@@ -43,7 +43,7 @@ proptest! {
     /// Texts with line ends, zero bytes and quotes: writing returns the same value or an error,
     /// never another value.
     #[test]
-    fn unwritable_texts_are_errors(mut contract in contract(), texts in proptest::collection::vec(any::<String>(), 9)) {
+    fn unwritable_strings_are_errors(mut contract in contract(), texts in proptest::collection::vec(any::<String>(), 9)) {
         let [name, doc, owner, rule, title, reserved, column, unit, default] = &texts[..] else { unreachable!() };
         contract.doc.clone_from(doc);
         contract.owner = Some(ContractOwner { name: owner.clone(), contact: None });
@@ -132,7 +132,7 @@ fn errors_name_the_part_that_cannot_be_written() {
 }
 
 #[test]
-fn deeply_nested_types_are_refused() {
+fn deeply_nested_types_are_rejected() {
     let mut ty = DataType::String;
     for _ in 0..3_000 {
         ty = DataType::List(Box::new(ty));

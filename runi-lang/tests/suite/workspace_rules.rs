@@ -313,7 +313,7 @@ fn opening_reports_a_missing_manifest_or_environment() {
 }
 
 #[test]
-fn a_fix_that_introduces_an_error_is_refused() {
+fn a_fix_that_introduces_an_error_is_rejected() {
     let (workspace, report) = support::check(&[("Runi.toml", "[workspace]\nnmae = \"shop\"\n")]);
     let changes = workspace.fix(&report, true, engine).unwrap();
     assert_eq!(changes.files["Runi.toml"], "[workspace]\nname = \"shop\"\n");

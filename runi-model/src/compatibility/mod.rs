@@ -19,7 +19,7 @@ use std::fmt;
 #[serde(rename_all = "lowercase")]
 pub enum CompatibilityVerdict {
     Compatible,
-    /// Runi cannot tell whether it breaks anything, so a person has to review it.
+    /// Runi cannot tell whether it breaks anything, so it needs manual review.
     Review,
     /// Safe only for consumers that promote types, such as Avro and Parquet readers. It breaks all
     /// others.
@@ -135,6 +135,7 @@ pub struct RuleCase {
     pub producer: CompatibilityVerdict,
 }
 
+/// A kind of change that `runi diff` detects, with its verdicts and default level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CompatibilityRule {
     /// A letter for the family and three digits, such as `F002`. An id is never reused.

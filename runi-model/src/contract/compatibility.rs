@@ -63,14 +63,20 @@ impl fmt::Display for CompatibilityHistory {
     }
 }
 
+/// A string that cannot be parsed as a [`CompatibilityHistory`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("write `last`, `transitive` or `since:TAG`")]
+pub struct InvalidHistory;
+
 impl FromStr for CompatibilityHistory {
-    type Err = &'static str;
+    type Err = InvalidHistory;
+
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         match (text, text.strip_prefix("since:").map(str::trim)) {
             ("last", _) => Ok(Self::Last),
             ("transitive", _) => Ok(Self::Transitive),
             (_, Some(tag)) if !tag.is_empty() => Ok(Self::Since(tag.to_owned())),
-            _ => Err("write `last`, `transitive` or `since:TAG`"),
+            _ => Err(InvalidHistory),
         }
     }
 }

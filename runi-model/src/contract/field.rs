@@ -5,6 +5,7 @@ use crate::scalar::Date;
 use crate::types::DataType;
 use serde::{Deserialize, Serialize};
 
+/// A field of a contract.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Field {
     pub name: String,
@@ -29,7 +30,7 @@ pub struct Field {
     pub description: String,
 }
 
-/// The rules of a field. Each may have its own `on_fail=`; `None` means that of the contract.
+/// The rules of a field. Each may have its own `on_fail=`; `None` inherits the contract's policy.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct FieldRules {
     #[serde(
@@ -60,7 +61,7 @@ pub struct FieldRules {
     pub conversion: Option<OnFail>,
 }
 
-/// Bounds as SQL literals (`0`, `1.5`, `2020-01-01`).
+/// Lower and upper bounds, as SQL literals (`0`, `1.5`, `2020-01-01`).
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(expecting = "an object with `min` and `max`")]
 pub struct ValueRange {
@@ -75,6 +76,7 @@ pub struct ValueRange {
     pub on_fail: Option<OnFail>,
 }
 
+/// The privacy labels and the mask of a field.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Sensitivity {
     /// `@pii(category)`.
@@ -102,10 +104,9 @@ pub enum Mask {
     Redact,
     /// Keyed HMAC-SHA-256 as 64 hex digits. With the same key, equal values give equal results.
     Hash,
-    /// Keyed and deterministic, in the form of an identifier (`tok_` and 26 characters).
+    /// A keyed, deterministic token: `tok_` and 26 characters.
     Tokenise,
-    /// Authenticated encryption, with another result each time. `runi privacy decrypt` restores the
-    /// value.
+    /// Authenticated encryption with a random nonce. `runi privacy decrypt` restores the value.
     Encrypt,
     /// Replaces all but the last `keep` characters with `*` (`@mask(partial, keep=4)`).
     Partial { keep: u32 },
@@ -129,7 +130,7 @@ impl Mask {
         }
     }
 
-    /// Whether the result no longer depends on the value.
+    /// Whether the mask discards the value entirely.
     #[must_use]
     pub fn erases_value(&self) -> bool {
         matches!(self, Self::Null | Self::Redact)
@@ -141,13 +142,13 @@ impl Mask {
         matches!(self, Self::Hash | Self::Tokenise)
     }
 
-    /// Whether the result of NaN and infinity is another value.
+    /// Whether the mask changes NaN and infinity to another value.
     #[must_use]
     pub fn hides_infinity(&self) -> bool {
         !matches!(self, Self::Generalise { .. })
     }
 
-    /// Whether the result is text, whatever the value is.
+    /// Whether the result is a string, regardless of the input type.
     #[must_use]
     pub fn returns_text(&self) -> bool {
         matches!(

@@ -5,7 +5,7 @@ mod compatibility;
 mod field;
 
 pub use classification::Classification;
-pub use compatibility::{Compatibility, CompatibilityHistory, CompatibilityMode};
+pub use compatibility::{Compatibility, CompatibilityHistory, CompatibilityMode, InvalidHistory};
 pub use field::{Field, FieldRules, Mask, Sensitivity, ValueRange};
 
 use crate::lookup::position;
@@ -126,7 +126,7 @@ impl Default for DriftPolicy {
     }
 }
 
-/// A tag without an argument is serialized as `null`. Deserializing it must not give a missing tag.
+/// Deserializes `null` as `Some(None)`: a tag that is present, but has no argument.
 pub(super) fn present<'de, D: serde::Deserializer<'de>, T: Deserialize<'de>>(
     deserializer: D,
 ) -> Result<Option<Option<T>>, D::Error> {
@@ -154,8 +154,7 @@ pub struct UniqueKey {
     /// Whether this is a `@key`, whose columns are also required, or a `@unique`.
     pub primary: bool,
     pub duplicates: DuplicatePolicy,
-    /// The column that decides which of the valid rows is the first or the last, before their order
-    /// in the source does.
+    /// The column that orders duplicates. Ties are broken by their order in the source.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub order: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -244,8 +243,8 @@ pub struct AcceptedChange {
     pub by: String,
 }
 
-/// `@release(field, because="…", by="@who", until=date)` below a step: what the step computes from
-/// a sensitive field may leave unmasked.
+/// `@release(field, because="…", by="@who", until=date)` below a step: allows values that the step
+/// derives from a sensitive field to be written unmasked.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PrivacyRelease {
     /// `field` or `Contract.field`.
@@ -271,7 +270,7 @@ impl Contract {
         position(&self.fields, |field| field.name == name).and_then(|at| self.fields.get(at))
     }
 
-    /// The columns of valid rows. Those of required fields are not nullable.
+    /// The schema of valid rows. Required fields are not nullable.
     #[must_use]
     pub fn schema(&self) -> Schema {
         let column = |field: &Field| Column {

@@ -49,6 +49,7 @@ impl Severity {
     }
 }
 
+/// Whether a [`Fix`] can be applied automatically.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Applicability {
@@ -72,7 +73,7 @@ pub struct FileEdit {
     pub text: String,
 }
 
-/// A change that solves a problem and that `runi fix` can apply.
+/// A suggested change, which `runi fix` applies depending on its [`Applicability`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Fix {
     /// An imperative phrase, such as "write `trade_id`".
@@ -85,11 +86,11 @@ pub struct Fix {
 /// A secondary span with a short explanation.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct DiagnosticLabel {
-    #[serde(rename = "place")]
     pub span: DiagnosticSpan,
     pub message: String,
 }
 
+/// A problem in user input, with its source span and suggested fixes.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Diagnostic {
     /// Such as `E0101`.
@@ -97,7 +98,6 @@ pub struct Diagnostic {
     pub severity: Severity,
     /// One line in lower case, without a full stop.
     pub message: String,
-    #[serde(rename = "place")]
     pub span: DiagnosticSpan,
     /// A short phrase under the primary span; may be empty.
     pub label: String,
@@ -110,10 +110,10 @@ pub struct Diagnostic {
     pub fixes: Vec<Fix>,
 }
 
-/// The maximum length of a text in bytes. A longer text contains a very long name from the input.
+/// The maximum length of a message in bytes. Only a very long name in the input can exceed it.
 const MAX_TEXT_LEN: usize = 2_000;
 
-/// Removes the middle of a long text.
+/// Truncates a long message in the middle.
 fn shorten(text: String) -> String {
     if text.len() <= MAX_TEXT_LEN {
         return text;

@@ -4,6 +4,7 @@
 use serde::{Deserialize, Serialize};
 use text_size::TextRange;
 
+/// The file, and the part of it, that a diagnostic refers to.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct DiagnosticSpan {
     /// Workspace-relative path with `/`; empty when the problem belongs to no file.
@@ -14,7 +15,7 @@ pub struct DiagnosticSpan {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SpanTarget {
-    /// In bytes.
+    /// A byte range.
     Range(#[serde(with = "range")] TextRange),
     /// A named item; its range is looked up when the diagnostic is shown.
     Item(ItemPath),

@@ -1,10 +1,11 @@
-//! Scenarios that cannot follow a PostgreSQL table, and servers that do not send its changes.
+//! Change data capture (CDC) from PostgreSQL: unsupported scenarios and server misconfiguration.
 
 use crate::diagnostic::{Diagnostic, DiagnosticSpan};
 
 codes! {
-    /// A step, a contract or a sink with which a follower would differ from its table.
-    CANNOT_FOLLOW = "E0260", "cannot-follow-table", Error;
+    /// A step, contract or sink that would make a CDC stream's output diverge from its source
+    /// table.
+    UNSUPPORTED_IN_CDC = "E0260", "cannot-follow-table", Error;
     NO_DECODING = "E2201", "no-logical-decoding", Error;
     NO_PRIVILEGE = "E2202", "changes-denied", Error;
     NOT_PUBLISHED = "E2203", "table-not-published", Error;
@@ -15,12 +16,12 @@ codes! {
 }
 
 #[must_use]
-pub fn cannot_follow(
+pub fn unsupported_in_cdc(
     span: DiagnosticSpan,
     message: impl Into<String>,
     help: impl Into<String>,
 ) -> Diagnostic {
-    Diagnostic::new(&CANNOT_FOLLOW, span, message)
+    Diagnostic::new(&UNSUPPORTED_IN_CDC, span, message)
         .with_note(
             "after each batch, a CDC stream's output must have the rows that one run over \
              the whole table would write",

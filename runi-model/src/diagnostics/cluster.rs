@@ -1,18 +1,18 @@
-//! Errors of clusters, and of the schedules that they follow.
+//! Cluster and schedule errors.
 
 use super::suggest::{did_you_mean, suggest_name};
 use crate::diagnostic::{Applicability, Diagnostic, DiagnosticSpan};
 
 codes! {
-    /// Too few members have room on their disks to store a change.
+    /// Too few servers have enough disk space to store a change.
     READ_ONLY = "E1301", "cluster-read-only", Error;
-    /// A later version of Runi has written the files of a machine, a backup, or a message.
+    /// A node's files, a backup or a message come from a newer Runi version.
     NEWER_FORMAT = "E1302", "newer-cluster-format", Error;
     BAD_CRON = "E1310", "bad-cron", Error;
-    /// A cron pattern that no time fits, such as the 30th of February.
+    /// A cron pattern that never matches, such as February 30.
     NEVER_DUE = "E1311", "never-due", Error;
     UNKNOWN_ZONE = "E1312", "unknown-zone", Error;
-    /// `after=inputs` on a scenario that reads nothing that another one writes.
+    /// `after=inputs` on a scenario without an upstream scenario.
     NO_WRITER = "E1313", "no-writer", Error;
     /// A step requests executors, which the embedded engine does not use.
     UNUSED_EXECUTORS = "W1340", "unused-executors", Warning;
@@ -41,7 +41,7 @@ pub fn never_due(span: DiagnosticSpan, pattern: &str) -> Diagnostic {
     .with_help("choose a day that the month has; `L` stands for its last day")
 }
 
-/// `known` has the names of all zones.
+/// Builds [`UNKNOWN_ZONE`]. `known` has the names of all zones.
 #[must_use]
 pub fn unknown_zone(span: DiagnosticSpan, name: &str, known: &[String]) -> Diagnostic {
     let unknown = Diagnostic::new(&UNKNOWN_ZONE, span, format!("unknown time zone `{name}`"));

@@ -46,7 +46,7 @@ pub fn source_without_contract(span: DiagnosticSpan, name: &str) -> Diagnostic {
     .with_help("add `contract=Name`, the contract that describes this data")
 }
 
-/// `rule` is the `@references` in the contract.
+/// Builds [`REFERENCE_UNCHECKED`]. `rule` is the `@references` in the contract.
 #[must_use]
 pub fn reference_unchecked(
     span: DiagnosticSpan,
@@ -68,7 +68,7 @@ pub fn reference_unchecked(
     .with_help(format!("add a `@source` with `contract={contract}`"))
 }
 
-/// `wants` names the types that support the rule, such as `text`.
+/// Builds [`RULE_TYPE`]. `wants` names the types that support the rule, such as `text`.
 #[must_use]
 pub fn rule_type(
     span: DiagnosticSpan,
@@ -86,7 +86,8 @@ pub fn rule_type(
     .with_help(format!("remove `@{tag}`, or change the type of `{field}`"))
 }
 
-/// `min` is greater than `max`, or equal to it although the range is `exclusive`.
+/// Builds [`EMPTY_RANGE`]. `min` is greater than `max`, or equal to it although the range is
+/// `exclusive`.
 #[must_use]
 pub fn empty_range(
     span: DiagnosticSpan,
@@ -109,7 +110,7 @@ pub fn empty_range(
     .with_help("change `min` or `max`: no value satisfies this rule")
 }
 
-/// `why` is the message of the regex compiler.
+/// Builds [`BAD_PATTERN`]. `why` is the message of the regex compiler.
 #[must_use]
 pub fn bad_pattern(span: DiagnosticSpan, pattern: &str, why: &str) -> Diagnostic {
     Diagnostic::new(
@@ -156,7 +157,7 @@ pub fn bad_freshness(span: DiagnosticSpan, column: &str, ty: &DataType) -> Diagn
     .with_help("set `on=` to a `timestamp` field")
 }
 
-/// `why` is a short phrase for the label.
+/// Builds [`BAD_MASK`]. `why` is a short phrase for the label.
 #[must_use]
 pub fn bad_mask(
     span: DiagnosticSpan,
@@ -178,7 +179,7 @@ pub fn bad_mask(
     )
 }
 
-/// `path` is the cycle, such as `a → b → a`.
+/// Builds [`REFERENCE_CYCLE`]. `path` is the cycle, such as `a → b → a`.
 #[must_use]
 pub fn reference_cycle(span: DiagnosticSpan, path: &str) -> Diagnostic {
     Diagnostic::new(
@@ -193,7 +194,7 @@ pub fn reference_cycle(span: DiagnosticSpan, path: &str) -> Diagnostic {
     )
 }
 
-/// `column` is neither a parameter nor listed in `gives`.
+/// Builds [`STEP_WRITES`]. `column` is neither a parameter nor listed in `gives`.
 #[must_use]
 pub fn step_writes(span: DiagnosticSpan, column: &str) -> Diagnostic {
     Diagnostic::new(
@@ -208,7 +209,7 @@ pub fn step_writes(span: DiagnosticSpan, column: &str) -> Diagnostic {
     ))
 }
 
-/// `column` is the name of a parameter, written without its `$`.
+/// Builds [`STEP_WRITES`]. `column` is the name of a parameter, written without its `$`.
 #[must_use]
 pub fn step_writes_bare(span: DiagnosticSpan, column: &str) -> Diagnostic {
     Diagnostic::new(
@@ -231,7 +232,7 @@ pub fn step_gives(
         .with_help(help)
 }
 
-/// `name` is a column parameter, without its `$`.
+/// Builds [`STEP_NULLS`]. `name` is a column parameter, without its `$`.
 #[must_use]
 pub fn step_nulls(span: DiagnosticSpan, name: &str) -> Diagnostic {
     Diagnostic::new(
@@ -258,7 +259,7 @@ pub fn step_form(
     Diagnostic::new(&STEP_FORM, span, message).with_help(help)
 }
 
-/// `known` are the columns at that point.
+/// Builds [`MISSING_NEED`]. `known` are the columns at that point.
 #[must_use]
 pub fn missing_need(
     span: DiagnosticSpan,
@@ -289,7 +290,7 @@ pub fn reserved_name(span: DiagnosticSpan, name: &str) -> Diagnostic {
     ))
 }
 
-/// `rule` is the `@references` in the contract.
+/// Builds [`AMBIGUOUS_REFERENCE`]. `rule` is the `@references` in the contract.
 #[must_use]
 pub fn ambiguous_reference(
     span: DiagnosticSpan,

@@ -1,6 +1,6 @@
 //! Errors with MySQL, SQLite and DuckDB while a pipeline runs.
 
 codes! {
-    /// The program `duckdb` is not installed.
+    /// The `duckdb` binary is not installed.
     NO_DUCKDB = "E2001", "no-duckdb", Error;
 }

@@ -26,13 +26,14 @@ codes! {
     DAMAGED_REPOSITORY = "E0913", "damaged-repository", Error;
     /// The repository's configuration, index or references cannot be read.
     UNREADABLE_REPOSITORY = "E0914", "unreadable-repository", Error;
-    /// An entry that the compiler does not read, such as a symbolic link.
-    /// A repository with a package cannot be fetched.
+    /// A package's git repository cannot be fetched.
     FETCH_FAILED = "E0928", "fetch-failed", Error;
-    REJECTED_ENTRY = "W0915", "refused-entry", Warning;
+    /// An entry that the compiler does not read, such as a symbolic link.
+    REJECTED_ENTRY = "W0915", "rejected-entry", Warning;
 }
 
-/// `path` is already escaped for display; `why` is a clause, such as `it is a symbolic link`.
+/// Builds [`REJECTED_ENTRY`]. `path` is already escaped for display; `why` is a clause, such as
+/// `it is a symbolic link`.
 #[must_use]
 pub fn rejected_entry(path: &str, why: &str) -> Diagnostic {
     Diagnostic::new(

@@ -1,9 +1,8 @@
-//! Errors about the files of goldens. Only a test reads them, so `runi check` reports none of
-//! these.
+//! Errors in golden files. Only tests read these files, so `runi check` reports none of them.
 
 codes! {
     MISSING = "E1401", "golden-missing", Error;
-    /// The columns or the types of a golden are not those of the output.
+    /// A golden's columns or types differ from the output's.
     OTHER_SCHEMA = "E1402", "golden-of-another-schema", Error;
     EMPTY = "E1403", "golden-empty", Error;
     UNREADABLE = "E1404", "golden-unreadable", Error;

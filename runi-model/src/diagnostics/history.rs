@@ -8,15 +8,15 @@ use crate::name::MANIFEST;
 codes! {
     ACCEPT_UNKNOWN_RULE = "W0921", "accept-unknown-rule", Warning;
     ACCEPT_EXPIRED = "W0922", "accept-expired", Warning;
-    /// `by=` names somebody who is not an owner of the contract's file in `CODEOWNERS`.
+    /// `by=` names a user who does not own the contract's file according to `CODEOWNERS`.
     ACCEPT_NOT_OWNER = "W0923", "accept-not-owner", Warning;
     /// The old version of a file has errors, so the declarations in it are not compared.
     OLD_VERSION_BROKEN = "W0924", "old-version-broken", Warning;
     /// A feature does not compile, so it is unknown whether a change affects it.
-    NOT_FOLLOWED = "W0925", "not-followed", Warning;
+    NOT_ANALYZED = "W0925", "not-followed", Warning;
     /// Another workspace of the repository could not be read completely, so some affected scenarios
     /// may be missing.
-    WORKSPACE_NOT_FOLLOWED = "W0927", "workspace-not-followed", Warning;
+    WORKSPACE_NOT_ANALYZED = "W0927", "workspace-not-followed", Warning;
 }
 
 #[must_use]
@@ -59,7 +59,7 @@ pub fn accept_not_owner(
     ))
 }
 
-/// `line` is the line of the first error, from 1.
+/// Builds [`OLD_VERSION_BROKEN`]. `line` is the line of the first error, from 1.
 #[must_use]
 pub fn old_version_broken(
     path: &str,
@@ -67,11 +67,11 @@ pub fn old_version_broken(
     code: &str,
     message: &str,
 ) -> Diagnostic {
-    let span = line.map_or(String::new(), |line| format!(" on line {line}"));
+    let on_line = line.map_or(String::new(), |line| format!(" on line {line}"));
     Diagnostic::new(
         &OLD_VERSION_BROKEN,
         DiagnosticSpan::file(path),
-        format!("the old version has an error{span}: {message} ({code})"),
+        format!("the old version has an error{on_line}: {message} ({code})"),
     )
     .with_help(
         "declarations with errors are not compared; to compare them, choose a base \
@@ -79,24 +79,25 @@ pub fn old_version_broken(
     )
 }
 
-/// `version` is the side that does not compile, such as `in the old version`.
+/// Builds [`NOT_ANALYZED`]. `version` is the side that does not compile, such as
+/// `in the old version`.
 #[must_use]
-pub fn not_followed(path: &str, version: &str, why: &str) -> Diagnostic {
+pub fn not_analyzed(path: &str, version: &str, why: &str) -> Diagnostic {
     Diagnostic::new(
-        &NOT_FOLLOWED,
+        &NOT_ANALYZED,
         DiagnosticSpan::file(path),
         format!("{version}, this feature does not compile, so it is unknown what it reads: {why}"),
     )
     .with_help("run `runi check` to see all problems in the working copy")
 }
 
-/// `span` is the path of the workspace's `Runi.toml` or of the file that causes the problem;
-/// `version` is as in [`not_followed`].
+/// Builds [`WORKSPACE_NOT_ANALYZED`]. `path` is the workspace's `Runi.toml` or the file that causes
+/// the problem; `version` is as in [`not_analyzed`].
 #[must_use]
-pub fn workspace_not_followed(span: &str, name: &str, version: &str, why: &str) -> Diagnostic {
+pub fn workspace_not_analyzed(path: &str, name: &str, version: &str, why: &str) -> Diagnostic {
     Diagnostic::new(
-        &WORKSPACE_NOT_FOLLOWED,
-        DiagnosticSpan::file(span),
+        &WORKSPACE_NOT_ANALYZED,
+        DiagnosticSpan::file(path),
         format!(
             "{version}, the workspace `{name}` of this repository could not be read \
              completely: {why}"
@@ -113,7 +114,7 @@ pub fn search_incomplete(version: &str) -> Diagnostic {
          them are not checked"
     );
     Diagnostic::new(
-        &WORKSPACE_NOT_FOLLOWED,
+        &WORKSPACE_NOT_ANALYZED,
         DiagnosticSpan::file(MANIFEST),
         message,
     )
@@ -130,7 +131,7 @@ pub fn too_many_workspaces(version: &str, limit: usize) -> Diagnostic {
          {limit} are checked"
     );
     Diagnostic::new(
-        &WORKSPACE_NOT_FOLLOWED,
+        &WORKSPACE_NOT_ANALYZED,
         DiagnosticSpan::file(MANIFEST),
         message,
     )

@@ -24,8 +24,8 @@ pub fn foreign_part(span: DiagnosticSpan, message: impl Into<String>) -> Diagnos
     Diagnostic::new(&FOREIGN_UNREADABLE, span, message)
 }
 
-/// `what` is the kind of value, such as `classification`; `known` are all valid values, or empty
-/// when there are too many to list.
+/// Builds [`FOREIGN_VALUE`]. `what` is the kind of value, such as `classification`; `known` are all
+/// valid values, or empty when there are too many to list.
 #[must_use]
 pub fn foreign_value(
     span: DiagnosticSpan,
@@ -57,7 +57,7 @@ pub fn foreign_tag(span: DiagnosticSpan, problem: &Diagnostic) -> Diagnostic {
     diagnostic
 }
 
-/// `known` are the types that `--type` accepts for this source.
+/// Builds [`FOREIGN_TYPE`]. `known` are the types that `--type` accepts for this source.
 #[must_use]
 pub fn foreign_type(span: DiagnosticSpan, name: &str, known: &[&str]) -> Diagnostic {
     let diagnostic = Diagnostic::new(
@@ -74,7 +74,7 @@ pub fn foreign_type(span: DiagnosticSpan, name: &str, known: &[&str]) -> Diagnos
     }
 }
 
-/// `path` are the fields that lead from the type back to itself.
+/// Builds [`ENDLESS_TYPE`]. `path` are the fields that lead from the type back to itself.
 #[must_use]
 pub fn endless_type(span: DiagnosticSpan, name: &str, path: &[String]) -> Diagnostic {
     Diagnostic::new(&ENDLESS_TYPE, span, format!("`{name}` contains itself"))
@@ -85,7 +85,7 @@ pub fn endless_type(span: DiagnosticSpan, name: &str, path: &[String]) -> Diagno
         )
 }
 
-/// `at` is the part of the contract, `why` a clause without a full stop.
+/// Builds [`UNWRITABLE`]. `at` is the part of the contract, `why` a clause without a full stop.
 #[must_use]
 pub fn unwritable(span: DiagnosticSpan, at: &str, why: &str) -> Diagnostic {
     Diagnostic::new(

@@ -38,7 +38,7 @@ codes! {
     EXCEEDS_QUOTA = "E0123", "exceeds-quota", Error;
 }
 
-/// `known` are all contracts of the workspace.
+/// Builds [`UNKNOWN_CONTRACT`]. `known` are all contracts of the workspace.
 #[must_use]
 pub fn unknown_contract(span: DiagnosticSpan, name: &str, known: &[String]) -> Diagnostic {
     let diagnostic = Diagnostic::new(
@@ -55,8 +55,8 @@ pub fn unknown_contract(span: DiagnosticSpan, name: &str, known: &[String]) -> D
     )
 }
 
-/// `view` is the source or step that was named, or empty for the current rows; `known` are its
-/// columns.
+/// Builds [`UNKNOWN_COLUMN`]. `view` is the source or step that was named, or empty for the current
+/// rows; `known` are its columns.
 #[must_use]
 pub fn unknown_column(
     span: DiagnosticSpan,
@@ -79,7 +79,7 @@ pub fn unknown_column(
     suggest_name(diagnostic, name, known, &help)
 }
 
-/// `later` is true when a step further down has this name.
+/// Builds [`UNKNOWN_VIEW`]. `later` is true when a step further down has this name.
 #[must_use]
 pub fn unknown_view(span: DiagnosticSpan, name: &str, known: &[String], later: bool) -> Diagnostic {
     let diagnostic = Diagnostic::new(
@@ -102,7 +102,7 @@ pub fn unknown_view(span: DiagnosticSpan, name: &str, known: &[String], later: b
     )
 }
 
-/// `elsewhere` are the domains that define a step of this name.
+/// Builds [`UNKNOWN_STEP`]. `elsewhere` are the domains that define a step of this name.
 #[must_use]
 pub fn unknown_step(
     span: DiagnosticSpan,
@@ -153,7 +153,8 @@ pub fn step_without_domain(span: DiagnosticSpan, name: &str, path: &str) -> Diag
         ))
 }
 
-/// Each candidate names the step and its file, such as `Name@1 in features/a.dsl`.
+/// Builds [`AMBIGUOUS_STEP`]. Each candidate names the step and its file, such as
+/// `Name@1 in features/a.dsl`.
 #[must_use]
 pub fn ambiguous_step(span: DiagnosticSpan, name: &str, candidates: &[String]) -> Diagnostic {
     Diagnostic::new(
@@ -168,7 +169,8 @@ pub fn ambiguous_step(span: DiagnosticSpan, name: &str, candidates: &[String]) -
     ))
 }
 
-/// `kind` is `view` for a source or a step; `first` is the first definition, if it has a span.
+/// Builds [`DUPLICATE_NAME`]. `kind` is `view` for a source or a step; `first` is the first
+/// definition, if it has a span.
 #[must_use]
 pub fn duplicate_name(
     span: DiagnosticSpan,
@@ -256,7 +258,7 @@ const FOREIGN_FUNCTIONS: &[(&str, &str)] = &[
     ),
 ];
 
-/// `known` are functions with similar names.
+/// Builds [`UNKNOWN_FUNCTION`]. `known` are functions with similar names.
 #[must_use]
 pub fn unknown_function(span: DiagnosticSpan, name: &str, known: &[String]) -> Diagnostic {
     let diagnostic = Diagnostic::new(
@@ -277,7 +279,7 @@ pub fn unknown_function(span: DiagnosticSpan, name: &str, known: &[String]) -> D
     )
 }
 
-/// `known` are the step's parameters.
+/// Builds [`UNKNOWN_PARAMETER`]. `known` are the step's parameters.
 #[must_use]
 pub fn unknown_parameter(span: DiagnosticSpan, name: &str, known: &[String]) -> Diagnostic {
     let diagnostic = Diagnostic::new(
@@ -354,7 +356,8 @@ pub fn unknown_connector(
     }
 }
 
-/// `kind` is the table of the environment, `sources` or `sinks`; `name` is the source or sink.
+/// Builds [`CONNECTOR_NOT_AVAILABLE`]. `kind` is the table of the environment, `sources` or
+/// `sinks`; `name` is the source or sink.
 #[must_use]
 pub fn connector_not_available(
     span: DiagnosticSpan,
@@ -384,7 +387,7 @@ pub fn connector_argument(
     Diagnostic::new(&CONNECTOR_ARGUMENT, span, message).with_help(help)
 }
 
-/// `known` are the variables of the environment.
+/// Builds [`UNKNOWN_VARIABLE`]. `known` are the variables of the environment.
 #[must_use]
 pub fn unknown_variable(
     span: DiagnosticSpan,
@@ -431,7 +434,7 @@ pub fn layer_order(
     }
 }
 
-/// `known` are all herds of the workspace.
+/// Builds [`UNKNOWN_HERD`]. `known` are all herds of the workspace.
 #[must_use]
 pub fn unknown_herd(span: DiagnosticSpan, name: &str, known: &[String]) -> Diagnostic {
     let diagnostic = Diagnostic::new(&UNKNOWN_HERD, span, format!("unknown herd `{name}`"))
@@ -493,7 +496,7 @@ pub fn double_quoted_string(span: DiagnosticSpan, text: &str) -> Diagnostic {
     .with_replacement(Applicability::Unsafe, literal)
 }
 
-/// `known` are the alert targets of the environment.
+/// Builds [`UNKNOWN_ALERT_TARGET`]. `known` are the alert targets of the environment.
 #[must_use]
 pub fn unknown_alert_target(
     span: DiagnosticSpan,
@@ -514,7 +517,7 @@ pub fn unknown_alert_target(
     .with_help(similar_or(name, known, &help))
 }
 
-/// `known` are the sinks of the scenario.
+/// Builds [`UNKNOWN_SINK`]. `known` are the sinks of the scenario.
 #[must_use]
 pub fn unknown_sink(span: DiagnosticSpan, name: &str, known: &[String]) -> Diagnostic {
     let diagnostic = Diagnostic::new(&UNKNOWN_SINK, span, format!("unknown sink `{name}`"))

@@ -15,33 +15,34 @@ codes! {
     WEAKER_THAN_POLICY = "E0503", "weaker-than-policy", Error;
     /// A scenario writes a column with a label, and another reads it without the label.
     LABEL_LOST = "E0504", "label-lost", Error;
-    /// A role or category that no herd has, but that is similar to one of a herd.
+    /// A role or category that no herd defines, and that looks like a typo of one that is defined.
     UNKNOWN_TO_HERDS = "W0505", "unknown-to-herds", Warning;
     /// A `@release` of a field that the step does not use.
     RELEASE_WITHOUT_EFFECT = "E0506", "release-without-effect", Error;
-    /// The last day of a `@release` has passed.
-    RELEASE_ENDED = "E0507", "release-ended", Error;
-    /// The last day of a `@release` is near.
-    RELEASE_ENDS_SOON = "W0508", "release-ends-soon", Warning;
+    /// A `@release` has expired.
+    RELEASE_EXPIRED = "E0507", "release-ended", Error;
+    /// A `@release` expires soon.
+    RELEASE_EXPIRES_SOON = "W0508", "release-ends-soon", Warning;
     /// A `@min_group` without groups, or of a column that does not exist.
     BAD_MIN_GROUP = "E0509", "bad-min-group", Error;
     /// A scenario masks values that another one has already masked.
     MASKED_AGAIN = "W0510", "masked-again", Warning;
-    /// A scenario reads its own output, and would mask its values again or compare them with
-    /// others.
+    /// A scenario reads its own masked output, and would mask it again or compare it with unmasked
+    /// values.
     PREVIOUS_IS_MASKED = "E0511", "previous-is-masked", Error;
 }
 
 /// What is wrong with the mask of a column.
 #[derive(Debug, Clone, Copy)]
 pub enum MaskProblem<'a> {
-    /// There is none.
+    /// The column has no mask.
     Missing,
-    /// It does not hide which cells are null.
+    /// The named mask does not hide which cells are null.
     ShowsNulls(&'a str),
-    /// It does not hide a value that was computed like this.
+    /// The named mask does not hide values derived in this way.
     ShowsValues(&'a str),
-    /// It also masks the open column with this name, so that the results can be compared.
+    /// `(mask, column)`: the same mask is applied to this non-sensitive column, so the results can
+    /// be compared.
     Comparable(&'a str, &'a str),
 }
 
@@ -54,7 +55,7 @@ pub struct PrivacyLeak<'a> {
     /// The sink's contract and the span of the field in it.
     pub contract: Option<(&'a str, DiagnosticSpan)>,
     pub mask: MaskProblem<'a>,
-    /// A mask that is enough.
+    /// A sufficient mask, suggested in the help.
     pub fix: &'static str,
     /// The steps from the original field to the sink, each with a short description.
     pub path: Vec<(DiagnosticSpan, String)>,
@@ -62,11 +63,11 @@ pub struct PrivacyLeak<'a> {
     pub summary: String,
     /// Why the sink may not write the value, for the label.
     pub reason: String,
-    /// Whether a step has computed it, so that it can be released.
+    /// Whether a step derived the value, so that `@release` can apply to it.
     pub is_result: bool,
 }
 
-/// `span` is the sink.
+/// Builds [`SENSITIVE_LEAK`]. `span` is the sink.
 #[must_use]
 pub fn sensitive_leak(span: DiagnosticSpan, leak: PrivacyLeak<'_>) -> Diagnostic {
     let PrivacyLeak { column, label, .. } = leak;
@@ -154,8 +155,8 @@ fn hidden_by(mask: &str) -> &'static str {
     }
 }
 
-/// `column` of a sink shows where `field` has a value. `writer` is the sink of another scenario
-/// that writes the field so that a sensitive value decides this.
+/// Builds [`SENSITIVE_LEAK`]. `column` of a sink reveals where `field` is null. `writer` is the
+/// upstream sink, in which a sensitive value determines that.
 #[must_use]
 pub fn presence_leak(
     span: DiagnosticSpan,
@@ -182,8 +183,8 @@ pub fn presence_leak(
     ))
 }
 
-/// `mask` does not hide the values in `column`, because the scenario with the sink `writer` has
-/// computed them.
+/// `mask` does not hide the values in `column`, because an upstream scenario derived them. `writer`
+/// is its sink.
 #[must_use]
 pub fn computed_elsewhere(
     span: DiagnosticSpan,
@@ -204,8 +205,8 @@ pub fn computed_elsewhere(
     .with_help("use `@mask(redact)`, or mask the field before it is computed")
 }
 
-/// `what` names the condition, such as ``a sink's `when` ``. `fields` decide the rows of `outputs`,
-/// which do not contain them.
+/// Builds [`ROWS_CHOSEN_BY_SENSITIVE`]. `what` names the condition, such as
+/// ``a sink's `when` ``. `fields` decide the rows of `outputs`, which do not contain them.
 #[must_use]
 pub fn rows_chosen_by_sensitive(
     span: DiagnosticSpan,
@@ -230,8 +231,8 @@ pub fn rows_chosen_by_sensitive(
     ))
 }
 
-/// What becomes of a diagnostic where nothing may be inferred from rows:
-/// [`ROWS_CHOSEN_BY_SENSITIVE`] is an error like any other leak.
+/// Applies `inference = "deny"`: promotes [`ROWS_CHOSEN_BY_SENSITIVE`] to an error, like any other
+/// leak.
 #[must_use]
 pub fn without_inference(diagnostic: Diagnostic) -> Diagnostic {
     if diagnostic.code != ROWS_CHOSEN_BY_SENSITIVE.id {
@@ -244,8 +245,8 @@ pub fn without_inference(diagnostic: Diagnostic) -> Diagnostic {
     }
 }
 
-/// `kept` are the columns of the step with unchanged values of `field`, and `known` the sensitive
-/// fields that its output shows.
+/// Builds [`RELEASE_WITHOUT_EFFECT`]. `kept` are the columns of the step with unchanged values of
+/// `field`, and `known` the sensitive fields that its output shows.
 #[must_use]
 pub fn release_without_effect(
     span: DiagnosticSpan,
@@ -281,7 +282,7 @@ pub fn release_without_effect(
     }
 }
 
-/// `fields` are several fields that are called `field`.
+/// Builds [`RELEASE_WITHOUT_EFFECT`]. `fields` are several fields that are called `field`.
 #[must_use]
 pub fn ambiguous_release(span: DiagnosticSpan, field: &str, fields: &[String]) -> Diagnostic {
     Diagnostic::new(
@@ -296,9 +297,9 @@ pub fn ambiguous_release(span: DiagnosticSpan, field: &str, fields: &[String]) -
     .with_help("add the name of the contract, and write one release for each field")
 }
 
-/// `until` was the last day.
+/// Builds [`RELEASE_EXPIRED`]. `until` was the last day.
 #[must_use]
-pub fn release_ended(
+pub fn release_expired(
     span: DiagnosticSpan,
     view: &str,
     release: &PrivacyRelease,
@@ -306,7 +307,7 @@ pub fn release_ended(
 ) -> Diagnostic {
     let PrivacyRelease { field, by, .. } = release;
     Diagnostic::new(
-        &RELEASE_ENDED,
+        &RELEASE_EXPIRED,
         span,
         format!("the release of `{field}` at `{view}` ended on {until}"),
     )
@@ -317,9 +318,9 @@ pub fn release_ended(
     ))
 }
 
-/// `until` is the last day.
+/// Builds [`RELEASE_EXPIRES_SOON`]. `until` is the last day.
 #[must_use]
-pub fn release_ends_soon(
+pub fn release_expires_soon(
     span: DiagnosticSpan,
     view: &str,
     release: &PrivacyRelease,
@@ -327,7 +328,7 @@ pub fn release_ends_soon(
 ) -> Diagnostic {
     let PrivacyRelease { field, by, .. } = release;
     Diagnostic::new(
-        &RELEASE_ENDS_SOON,
+        &RELEASE_EXPIRES_SOON,
         span,
         format!("the release of `{field}` at `{view}` ends on {until}"),
     )
@@ -337,7 +338,7 @@ pub fn release_ends_soon(
     ))
 }
 
-/// `why` is a main clause.
+/// Builds [`BAD_MIN_GROUP`]. `why` is a main clause.
 #[must_use]
 pub fn bad_min_group(span: DiagnosticSpan, why: &str) -> Diagnostic {
     Diagnostic::new(
@@ -352,7 +353,7 @@ pub fn bad_min_group(span: DiagnosticSpan, why: &str) -> Diagnostic {
     )
 }
 
-/// `field` of a source has the mask `mask` already, because `writer` has written it.
+/// Builds [`MASKED_AGAIN`]: the upstream sink `writer` has already applied `mask` to `field`.
 #[must_use]
 pub fn masked_again(
     span: DiagnosticSpan,
@@ -372,17 +373,16 @@ pub fn masked_again(
     ))
 }
 
-/// `fields` of the earlier output `view` are masked in a way that would change them again.
+/// Builds [`PREVIOUS_IS_MASKED`]. `fields` of the earlier output `view` are masked in a way that
+/// would change them again.
 #[must_use]
 pub fn previous_is_masked(span: DiagnosticSpan, view: &str, fields: &[&str]) -> Diagnostic {
     let names: Vec<String> = fields
         .iter()
         .map(|field| format!("{view}.{field}"))
         .collect();
-    let (names, are) = (
-        quoted_list(&names),
-        if fields.len() == 1 { "is" } else { "are" },
-    );
+    let names = quoted_list(&names);
+    let are = if fields.len() == 1 { "is" } else { "are" };
     Diagnostic::new(
         &PREVIOUS_IS_MASKED,
         span,
@@ -416,8 +416,8 @@ pub fn golden_leak(span: DiagnosticSpan, sink: &str, columns: &[String]) -> Diag
     )
 }
 
-/// `wanted` is the mask that the policy of `herd` requires for `category`; `declared` is the span
-/// of the field.
+/// Builds [`WEAKER_THAN_POLICY`]. `wanted` is the mask that the policy of `herd` requires for
+/// `category`; `declared` is the span of the field.
 #[must_use]
 pub fn weaker_than_policy(
     span: DiagnosticSpan,
@@ -443,9 +443,9 @@ pub fn weaker_than_policy(
     ))
 }
 
-/// `field` has `label`, and is read as `other` without it. `written` is true when a sink writes
-/// `field`, false when another source reads it; `spans` are that sink or source, and the field
-/// `other`.
+/// Builds [`LABEL_LOST`]. `field` has `label`, and is read as `other` without it. `written` is true
+/// when a sink writes `field`, false when another source reads it; `spans` are that sink or source,
+/// and the field `other`.
 #[must_use]
 pub fn label_lost(
     span: DiagnosticSpan,
@@ -480,7 +480,7 @@ pub fn label_lost(
     ))
 }
 
-/// `similar` is a role of a herd with a similar name.
+/// Builds [`UNKNOWN_TO_HERDS`]. `similar` is a role of a herd with a similar name.
 #[must_use]
 pub fn unknown_role(span: DiagnosticSpan, field: &str, role: &str, similar: &str) -> Diagnostic {
     Diagnostic::new(

@@ -4,7 +4,7 @@
 codes! {
     /// An expression cannot be evaluated for valid rows, or a `select` fails on them.
     FAILS = "E1601", "fails-on-valid-rows", Error;
-    /// An `@assert` that compares counts is false, or the counts of a stage do not add up.
+    /// An `@assert` that compares counts is false, or the row counts of a stage do not balance.
     UNACCOUNTED = "E1602", "rows-not-accounted-for", Error;
     BROKEN_PROMISE = "E1603", "promise-broken", Error;
     /// Valid input gives rows that break the contract of a step or a sink.

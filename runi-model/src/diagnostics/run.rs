@@ -20,17 +20,17 @@ codes! {
     /// A library of the engine returned an error that has no specific code.
     ENGINE_FAILED = "E0811", "engine-failed", Error;
     /// The publish of an earlier run cannot be completed.
-    UNFINISHED_PUBLISH = "E0812", "unfinished-publish", Error;
+    UNFINISHED_COMMIT = "E0812", "unfinished-commit", Error;
     /// A file was changed while it was read.
     SOURCE_CHANGED = "E0813", "source-changed", Error;
     /// The journal of an interrupted publish would write to a location that this workspace may not
     /// write to.
     UNTRUSTED_JOURNAL = "E0814", "untrusted-journal", Error;
     /// A run could not publish all of its outputs. The next run completes this.
-    INCOMPLETE_PUBLISH = "E0815", "incomplete-publish", Error;
-    /// The target of an output was changed by somebody else while the run published.
-    OUTPUT_REFUSED = "E0816", "output-refused", Error;
-    /// A run has ended, but the run log could not be written.
+    INCOMPLETE_COMMIT = "E0815", "incomplete-commit", Error;
+    /// Another writer changed an output's target during the commit.
+    OUTPUT_CONFLICT = "E0816", "output-conflict", Error;
+    /// A run finished, but the run log could not be written.
     NOT_LOGGED = "E0817", "not-logged", Error;
     /// `runi privacy decrypt` cannot decrypt a value.
     NOT_DECRYPTED = "E0818", "not-decrypted", Error;
@@ -38,8 +38,10 @@ codes! {
     TIMED_OUT = "E0819", "timed-out", Error;
     /// A `select` needs more memory than a run may use.
     OUT_OF_MEMORY = "E0820", "out-of-memory", Error;
-    /// The slice of a step has ended before the run.
+    /// A step's slice exited before the run finished.
     SLICE_LOST = "E0821", "slice-lost", Error;
+    /// The target of a sink does not accept its rows.
+    SINK_REJECTED = "E0822", "sink-rejected", Error;
     /// The binary was built without a cargo feature that the operation needs.
     MISSING_FEATURE = "E0830", "missing-cargo-feature", Error;
 }

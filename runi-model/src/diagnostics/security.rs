@@ -7,22 +7,22 @@ use crate::scalar::Date;
 codes! {
     /// A component has a known vulnerability.
     VULNERABLE = "E1201", "vulnerable", Error;
-    /// The database of vulnerabilities is too old.
+    /// The advisory database is out of date.
     STALE_ADVISORIES = "E1202", "stale-advisories", Error;
     /// A file contains something that looks like a secret.
     PLAIN_SECRET = "E1203", "plain-secret", Error;
     LICENCE_NOT_ALLOWED = "E1204", "licence-not-allowed", Error;
-    /// The next version of a package comes without a decision.
+    /// A package tracks a moving reference, so an update can change its code.
     MOVING_PACKAGE = "W1205", "moving-package", Warning;
-    /// A key for signing ends soon.
-    KEY_ENDS = "W1206", "key-ends", Warning;
-    /// There is no database of vulnerabilities.
+    /// A signing key expires soon.
+    KEY_EXPIRES = "W1206", "key-ends", Warning;
+    /// There is no advisory database.
     NO_ADVISORIES = "W1207", "no-advisories", Warning;
     /// No trusted key has signed a package.
     UNSIGNED_PACKAGE = "W1208", "unsigned-package", Warning;
 }
 
-/// `fixed` are the first versions without the vulnerability.
+/// Builds [`VULNERABLE`]. `fixed` are the first versions without the vulnerability.
 #[must_use]
 pub fn vulnerable(
     name: &str,
@@ -57,7 +57,7 @@ pub fn vulnerable(
     .with_help(help)
 }
 
-/// Both ages are in days.
+/// Builds [`STALE_ADVISORIES`]. Both ages are in days.
 #[must_use]
 pub fn stale_advisories(age: i64, limit: u32) -> Diagnostic {
     let message = format!("the newest advisory is {age} days old, and the limit is {limit}");
@@ -75,7 +75,7 @@ pub fn no_advisories() -> Diagnostic {
     .with_help("pass a directory of OSV advisories: `--db DIR`")
 }
 
-/// `what` is the kind of the secret, with an article.
+/// Builds [`PLAIN_SECRET`]. `what` is the kind of the secret, with an article.
 #[must_use]
 pub fn plain_secret(span: DiagnosticSpan, what: &str) -> Diagnostic {
     Diagnostic::new(&PLAIN_SECRET, span, format!("this looks like {what}"))
@@ -86,7 +86,7 @@ pub fn plain_secret(span: DiagnosticSpan, what: &str) -> Diagnostic {
         )
 }
 
-/// `components` are the names and versions of what has the licence.
+/// Builds [`LICENCE_NOT_ALLOWED`]. `components` are the names and versions of what has the licence.
 #[must_use]
 pub fn licence_not_allowed(licence: &str, components: &[String]) -> Diagnostic {
     let components = components.join(", ");
@@ -122,7 +122,7 @@ pub fn moving_package(span: DiagnosticSpan, name: &str, reference: &str) -> Diag
     .with_help("use a `tag` or a `rev`")
 }
 
-/// `is_artifact` says whether the package can have signatures.
+/// Builds [`UNSIGNED_PACKAGE`]. `is_artifact` says whether the package can have signatures.
 #[must_use]
 pub fn unsigned_package(name: &str, is_artifact: bool) -> Diagnostic {
     let help = if is_artifact {
@@ -146,11 +146,11 @@ pub fn unsigned_package(name: &str, is_artifact: bool) -> Diagnostic {
 }
 
 #[must_use]
-pub fn key_ends(span: DiagnosticSpan, name: &str, until: Date) -> Diagnostic {
+pub fn key_expires(span: DiagnosticSpan, name: &str, until: Date) -> Diagnostic {
     Diagnostic::new(
-        &KEY_ENDS,
+        &KEY_EXPIRES,
         span,
-        format!("artifacts with signatures of the key `{name}` run until {until}"),
+        format!("artifacts signed with the key `{name}` can only run until {until}"),
     )
     .with_help(format!(
         "run `runi artifact keys rotate {name}`, and sign what you need for longer"

@@ -1,4 +1,4 @@
-//! Spreadsheets, encodings and other shapes of files.
+//! Errors in spreadsheets, encodings and other file options.
 
 use crate::diagnostic::{Diagnostic, DiagnosticSpan};
 
@@ -10,7 +10,7 @@ codes! {
     BAD_DOCUMENT = "E2102", "bad-document", Error;
     PROTECTED_WORKBOOK = "E2103", "protected-workbook", Error;
     WORKBOOK_TOO_LARGE = "E2104", "workbook-too-large", Error;
-    /// The encoding of a sink does not have a character.
+    /// A character cannot be represented in the sink's encoding.
     NOT_ENCODABLE = "E2105", "not-encodable", Error;
 }
 

@@ -23,7 +23,7 @@ codes! {
     NULL_MASK_REQUIRED = "E0407", "null-mask-required", Error;
     /// Each interval of a scenario writes to the same file.
     OVERWRITTEN_INTERVAL = "E0408", "overwritten-interval", Error;
-    /// A sink replaces rows by what a run has made from only the new ones.
+    /// A sink replaces rows with results that were computed from only the new input rows.
     PARTIAL_ROWS = "W0409", "partial-rows", Warning;
     /// `since=` with a date misses the later rows of the same day.
     SINCE_DATE = "W0410", "since-date", Warning;
@@ -31,7 +31,8 @@ codes! {
     LOCAL_DAY = "W0411", "local-day", Warning;
 }
 
-/// `known` are the columns that reach the sink; `declared` is the location of the field.
+/// Builds [`SINK_MISSING_COLUMN`]. `known` are the columns that reach the sink; `declared` is the
+/// location of the field.
 #[must_use]
 pub fn sink_missing_column(
     span: DiagnosticSpan,
@@ -96,7 +97,7 @@ pub(super) fn conversion_help(column: &str, ty: &DataType) -> String {
     }
 }
 
-/// `wanted` is the type in the contract.
+/// Builds [`SINK_TYPE`]. `wanted` is the type in the contract.
 #[must_use]
 pub fn sink_type(
     span: DiagnosticSpan,
@@ -116,7 +117,7 @@ pub fn sink_type(
     .with_help(conversion_help(column, wanted))
 }
 
-/// `unit` is that of the scenario's `@interval`.
+/// Builds [`OVERWRITTEN_INTERVAL`]. `unit` is that of the scenario's `@interval`.
 #[must_use]
 pub fn overwritten_interval(span: DiagnosticSpan, unit: &str, path: &str) -> Diagnostic {
     Diagnostic::new(
@@ -130,7 +131,7 @@ pub fn overwritten_interval(span: DiagnosticSpan, unit: &str, path: &str) -> Dia
     )
 }
 
-/// A source reads only what no run has read.
+/// Builds [`OVERWRITTEN_INTERVAL`] for a scenario with an incremental source.
 #[must_use]
 pub fn overwritten_rows(span: DiagnosticSpan, path: &str) -> Diagnostic {
     Diagnostic::new(
@@ -142,7 +143,7 @@ pub fn overwritten_rows(span: DiagnosticSpan, path: &str) -> Diagnostic {
     .with_help("add the rows to a table: `type=delta, mode=append`")
 }
 
-/// `by` are the columns by which a sink finds the rows to replace.
+/// Builds [`PARTIAL_ROWS`]. `by` are the columns by which a sink finds the rows to replace.
 #[must_use]
 pub fn shared_by_intervals(span: DiagnosticSpan, unit: &str, by: &[String]) -> Diagnostic {
     Diagnostic::new(
@@ -161,7 +162,7 @@ pub fn shared_by_intervals(span: DiagnosticSpan, unit: &str, by: &[String]) -> D
     )
 }
 
-/// `aggregate` is a column that is computed over many rows.
+/// Builds [`PARTIAL_ROWS`]. `aggregate` is a column that is computed over many rows.
 #[must_use]
 pub fn partial_rows(span: DiagnosticSpan, source: &str, aggregate: Option<&str>) -> Diagnostic {
     let (message, help) = match aggregate {
@@ -194,7 +195,7 @@ pub fn since_date(span: DiagnosticSpan, column: &str) -> Diagnostic {
     .with_help("name a timestamp; or add `lookback=1d`, and write the rows with `mode=merge`")
 }
 
-/// `bound` is `$start` or `$end`.
+/// Builds [`LOCAL_DAY`]. `bound` is `$start` or `$end`.
 #[must_use]
 pub fn local_day(span: DiagnosticSpan, column: &str, zone: &str, bound: &str) -> Diagnostic {
     Diagnostic::new(
@@ -210,7 +211,7 @@ pub fn local_day(span: DiagnosticSpan, column: &str, zone: &str, bound: &str) ->
     ))
 }
 
-/// `format` has no type for the column.
+/// Builds [`SINK_TYPE`]. `format` has no type for the column.
 #[must_use]
 pub fn unsupported_by_format(
     span: DiagnosticSpan,
@@ -274,15 +275,31 @@ pub fn otherwise_without_switch(span: DiagnosticSpan, message: impl Into<String>
     )
 }
 
-/// `first` is the other sink, or the source if `reads`.
+/// How a source or sink uses the data that a diagnostic is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DataAccess {
+    Read,
+    Write,
+}
+
+impl DataAccess {
+    fn participle(self) -> &'static str {
+        match self {
+            Self::Read => "read",
+            Self::Write => "written",
+        }
+    }
+}
+
+/// Builds [`SAME_TARGET`]. `first` is the conflicting source or sink.
 #[must_use]
 pub fn same_target(
     span: DiagnosticSpan,
     target: &str,
     first: DiagnosticSpan,
-    reads: bool,
+    access: DataAccess,
 ) -> Diagnostic {
-    let (message, word) = if reads {
+    let (message, word) = if access == DataAccess::Read {
         ("is read and written by the same scenario", "read here")
     } else {
         ("is written by two sinks", "also written here")
@@ -293,16 +310,15 @@ pub fn same_target(
         .with_help("use another path for this sink")
 }
 
-/// An alert that would be appended to data. `first` is the source or sink, and `reads` whether it
-/// is a source.
+/// An alert that would be appended to data. `first` is the source or sink that uses it.
 #[must_use]
 pub fn alert_into_data(
     span: DiagnosticSpan,
     target: &str,
     first: DiagnosticSpan,
-    reads: bool,
+    access: DataAccess,
 ) -> Diagnostic {
-    let word = if reads { "read" } else { "written" };
+    let word = access.participle();
     Diagnostic::new(
         &SAME_TARGET,
         span,
@@ -319,9 +335,9 @@ pub fn golden_into_data(
     span: DiagnosticSpan,
     target: &str,
     first: DiagnosticSpan,
-    reads: bool,
+    access: DataAccess,
 ) -> Diagnostic {
-    let word = if reads { "read" } else { "written" };
+    let word = access.participle();
     Diagnostic::new(
         &SAME_TARGET,
         span,

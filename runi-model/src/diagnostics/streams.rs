@@ -1,4 +1,4 @@
-//! Scenarios that cannot be streams, and streams that cannot go on.
+//! Scenarios that cannot run as streams, and streams that cannot continue.
 
 use crate::diagnostic::{Diagnostic, DiagnosticSpan};
 
@@ -7,14 +7,14 @@ codes! {
     UNBOUNDED_STEP = "E0220", "unbounded-step", Error;
     /// A sink that would lose or repeat rows with each batch.
     SINK_OF_STREAM = "E0221", "sink-of-stream", Error;
-    /// A tag or an argument that only a batch can have.
+    /// A tag or argument that is only valid in batch scenarios.
     NOT_IN_STREAM = "E0222", "not-in-stream", Error;
     /// A log or a directory has lost records that a stream needs.
     RECORDS_GONE = "E1801", "records-gone", Error;
-    /// The position of a stream does not fit its scenario any more.
-    STATE_NOT_KEPT = "E1802", "state-not-kept", Error;
+    /// A stream's checkpoint no longer matches its scenario.
+    CHECKPOINT_MISMATCH = "E1802", "state-not-kept", Error;
     TOO_MANY_HELD = "E1803", "too-many-held", Error;
-    /// The temporary files with the held rows of a stream have reached their limit.
+    /// The spill files of a stream's window buffer have reached their size limit.
     HELD_FILES_FULL = "E1804", "held-files-full", Error;
 }
 

@@ -32,9 +32,9 @@ pub(super) fn suggest_name(
     )
 }
 
-/// Whether it is safe to replace `word`, which has no meaning, by a known word: only if it is the
-/// same word with a single typo. Two typos can turn a word into its opposite (`keep_last` and
-/// `keep_first`), and one in a number or in a short word can too.
+/// Whether it is safe to replace the unknown `word` with `known`: only if they differ by a single
+/// typo. Two typos can turn a word into its opposite (`keep_last` and `keep_first`), and so can one
+/// in a number or a short word.
 pub(super) fn replacement(word: &str, known: &str) -> Applicability {
     let digits = |text: &str| -> String { text.chars().filter(char::is_ascii_digit).collect() };
     let (word, known) = (word.to_lowercase(), known.to_lowercase());
@@ -48,7 +48,7 @@ pub(super) fn replacement(word: &str, known: &str) -> Applicability {
     }
 }
 
-/// Suggests `text` for the text at the location of the diagnostic.
+/// Suggests `text` as the replacement for the diagnostic's span.
 pub(super) fn did_you_mean(
     diagnostic: Diagnostic,
     text: &str,
@@ -105,7 +105,8 @@ fn max_edits(word: &str) -> usize {
 /// The most similar word of `known`, which is in lower case; `None` if several are equally similar.
 #[must_use]
 pub fn nearest_word<'k>(word: &str, known: impl IntoIterator<Item = &'k str>) -> Option<&'k str> {
-    let (limit, folded) = (max_edits(word), word.to_lowercase());
+    let limit = max_edits(word);
+    let folded = word.to_lowercase();
     let mut best: Option<(usize, &str)> = None;
     let mut tied = false;
     for candidate in known {

@@ -54,7 +54,7 @@ codes! {
     UNCHECKED_CONDITION = "W0034", "unchecked-condition", Warning;
 }
 
-/// `offset` is the first invalid byte.
+/// Builds [`NOT_UTF8`]. `offset` is the first invalid byte.
 #[must_use]
 pub fn not_utf8(span: DiagnosticSpan, offset: u32) -> Diagnostic {
     Diagnostic::new(&NOT_UTF8, span, "the file is not UTF-8")
@@ -65,7 +65,7 @@ pub fn not_utf8(span: DiagnosticSpan, offset: u32) -> Diagnostic {
         .with_help("save the file as UTF-8")
 }
 
-/// `why` is a clause, such as `it is UTF-16 text`.
+/// Builds [`BINARY_FILE`]. `why` is a clause, such as `it is UTF-16 text`.
 #[must_use]
 pub fn binary_file(span: DiagnosticSpan, why: &str) -> Diagnostic {
     Diagnostic::new(
@@ -76,7 +76,7 @@ pub fn binary_file(span: DiagnosticSpan, why: &str) -> Diagnostic {
     .with_help("save the file as UTF-8, or move it out of the workspace")
 }
 
-/// `size` is in bytes.
+/// Builds [`FILE_TOO_LARGE`]. `size` is in bytes.
 #[must_use]
 pub fn file_too_large(span: DiagnosticSpan, size: usize) -> Diagnostic {
     Diagnostic::new(
@@ -87,7 +87,7 @@ pub fn file_too_large(span: DiagnosticSpan, size: usize) -> Diagnostic {
     .with_help("move data files out of `contracts/` and `features/`")
 }
 
-/// `count` is the number of problems that are not shown.
+/// Builds [`TOO_MANY_PROBLEMS`]. `count` is the number of problems that are not shown.
 #[must_use]
 pub fn too_many_problems(span: DiagnosticSpan, count: usize) -> Diagnostic {
     let noun = if count == 1 { "problem" } else { "problems" };
@@ -103,7 +103,10 @@ pub fn too_many_problems(span: DiagnosticSpan, count: usize) -> Diagnostic {
 pub fn unclosed_quote(span: DiagnosticSpan, quote: char) -> Diagnostic {
     Diagnostic::new(&UNCLOSED_QUOTE, span, "unclosed quote")
         .with_label("opened here")
-        .with_help(format!("close it with `{quote}` on the same line; inside double quotes, write `\\\"` for a quote"))
+        .with_help(format!(
+            "close it with `{quote}` on the same line; inside double quotes, write `\\\"` for a \
+             quote"
+        ))
 }
 
 #[must_use]
@@ -136,7 +139,7 @@ pub fn unclosed_comment(span: DiagnosticSpan) -> Diagnostic {
         .with_help("close it with `*/`")
 }
 
-/// `what` is the message, such as `text after the title`.
+/// Builds [`UNEXPECTED_TEXT`]. `what` is the message, such as `text after the title`.
 #[must_use]
 pub fn unexpected_text(span: DiagnosticSpan, what: &str, help: &str) -> Diagnostic {
     Diagnostic::new(&UNEXPECTED_TEXT, span, what)
@@ -199,7 +202,7 @@ pub fn not_in_sql(span: DiagnosticSpan, tag: &str) -> Diagnostic {
     ))
 }
 
-/// `what` is the missing part, such as `the column's name`.
+/// Builds [`EXPECTED`]. `what` is the missing part, such as `the column's name`.
 #[must_use]
 pub fn expected(span: DiagnosticSpan, what: &str, help: &str) -> Diagnostic {
     Diagnostic::new(&EXPECTED, span, format!("{what} is missing"))
@@ -235,7 +238,7 @@ pub fn nested_too_deeply(span: DiagnosticSpan) -> Diagnostic {
     .with_help("split it into several contracts that reference each other")
 }
 
-/// `keyword` includes its colon.
+/// Builds [`WRONG_FILE`]. `keyword` includes its colon.
 #[must_use]
 pub fn wrong_file(span: DiagnosticSpan, keyword: &str) -> Diagnostic {
     let home = if keyword.eq_ignore_ascii_case("Contract:") {
@@ -251,7 +254,7 @@ pub fn wrong_file(span: DiagnosticSpan, keyword: &str) -> Diagnostic {
     .with_help(format!("move this item to a `{home}` file"))
 }
 
-/// `tag` includes its `@`.
+/// Builds [`MISPLACED_TAG`]. `tag` includes its `@`.
 #[must_use]
 pub fn misplaced_tag(span: DiagnosticSpan, tag: &str, help: &str) -> Diagnostic {
     Diagnostic::new(&MISPLACED_TAG, span, format!("`{tag}` is not allowed here")).with_help(help)
@@ -294,7 +297,8 @@ const FOREIGN_TAGS: &[(&str, &str)] = &[
     ("max", "write `@range(max=…)`"),
 ];
 
-/// The position is the tag's name with its `@`; `similar` is a known tag with a similar name.
+/// Builds [`UNKNOWN_TAG`]. `span` is the tag's name with its `@`; `similar` is a known tag with a
+/// similar name.
 #[must_use]
 pub fn unknown_tag(
     span: DiagnosticSpan,
@@ -319,7 +323,8 @@ pub fn unknown_tag(
     }
 }
 
-/// The position is the argument's name; `similar` is a known argument with a similar name.
+/// Builds [`UNKNOWN_ARGUMENT`]. `span` is the argument's name; `similar` is a known argument with a
+/// similar name.
 #[must_use]
 pub fn unknown_argument(
     span: DiagnosticSpan,
@@ -343,8 +348,8 @@ pub fn unknown_argument(
     }
 }
 
-/// `what` is the kind of value, such as `policy`; `known` are all valid values, `similar` is the
-/// most similar one.
+/// Builds [`UNKNOWN_VALUE`]. `what` is the kind of value, such as `policy`; `known` are all valid
+/// values, `similar` is the most similar one.
 #[must_use]
 pub fn unknown_value(
     span: DiagnosticSpan,
@@ -364,14 +369,16 @@ pub fn unknown_value(
     }
 }
 
-/// `tag` has no `@`; `what` is the missing argument, and `example` a complete tag.
+/// Builds [`MISSING_ARGUMENT`]. `tag` has no `@`; `what` is the missing argument, and `example` a
+/// complete tag.
 #[must_use]
 pub fn missing_argument(span: DiagnosticSpan, tag: &str, what: &str, example: &str) -> Diagnostic {
     Diagnostic::new(&MISSING_ARGUMENT, span, format!("`@{tag}` needs {what}"))
         .with_help(format!("write `{example}`"))
 }
 
-/// `what` is the kind of value, such as `version`; `wanted` describes its form.
+/// Builds [`INVALID_VALUE`]. `what` is the kind of value, such as `version`; `wanted` describes its
+/// form.
 #[must_use]
 pub fn invalid_value(span: DiagnosticSpan, what: &str, value: &str, wanted: &str) -> Diagnostic {
     Diagnostic::new(
@@ -382,7 +389,7 @@ pub fn invalid_value(span: DiagnosticSpan, what: &str, value: &str, wanted: &str
     .with_help(wanted)
 }
 
-/// `what` names the repeated part, such as ``the column `id` ``.
+/// Builds [`DUPLICATE`]. `what` names the repeated part, such as ``the column `id` ``.
 #[must_use]
 pub fn duplicate(span: DiagnosticSpan, what: &str, first: DiagnosticSpan) -> Diagnostic {
     Diagnostic::new(&DUPLICATE, span, format!("{what} is given twice"))
@@ -391,8 +398,8 @@ pub fn duplicate(span: DiagnosticSpan, what: &str, first: DiagnosticSpan) -> Dia
         .with_help("remove one of them")
 }
 
-/// The position is the type's name; `fix` is the suggested type, the range that it replaces, and
-/// whether it has exactly the same values.
+/// Builds [`UNKNOWN_TYPE`]. `span` is the type's name. `fix` is the range to replace, the suggested
+/// type, and whether that is an exact synonym.
 #[must_use]
 pub fn unknown_type(
     span: DiagnosticSpan,
@@ -439,7 +446,7 @@ pub fn misspelled_action(span: DiagnosticSpan, verb: &str) -> Diagnostic {
     )
 }
 
-/// `found` is the action that begins here.
+/// Builds [`MIXED_ACTIONS`]. `found` is the action that begins here.
 #[must_use]
 pub fn mixed_actions(span: DiagnosticSpan, found: &str) -> Diagnostic {
     Diagnostic::new(
@@ -462,7 +469,8 @@ pub fn assigned_twice(span: DiagnosticSpan, column: &str, first: DiagnosticSpan)
     .with_help("move the second assignment to its own `@do`, which sees the result of the first")
 }
 
-/// `what` is the action, such as `rename`; `when` is the `@when` of its step.
+/// Builds [`GUARDED_SHAPE_CHANGE`]. `what` is the action, such as `rename`; `when` is the `@when`
+/// of its step.
 #[must_use]
 pub fn guarded_shape_change(span: DiagnosticSpan, what: &str, when: DiagnosticSpan) -> Diagnostic {
     Diagnostic::new(
@@ -474,7 +482,7 @@ pub fn guarded_shape_change(span: DiagnosticSpan, what: &str, when: DiagnosticSp
     .with_help("move it to a step without `@when`")
 }
 
-/// The position is the `@when`.
+/// Builds [`GUARDED_QUERY`]. `span` is the `@when`.
 #[must_use]
 pub fn guarded_query(span: DiagnosticSpan, query: DiagnosticSpan) -> Diagnostic {
     Diagnostic::new(
@@ -496,7 +504,8 @@ pub fn query_not_alone(span: DiagnosticSpan) -> Diagnostic {
     .with_help("move the other `@do` to its own step")
 }
 
-/// `found` and `wanted` are the numbers of cells of the row and of its header.
+/// Builds [`TABLE_WIDTH`]. `found` and `wanted` are the numbers of cells of the row and of its
+/// header.
 #[must_use]
 pub fn table_width(
     span: DiagnosticSpan,
@@ -513,7 +522,7 @@ pub fn table_width(
     .with_help("write one cell for each column; an empty cell is null")
 }
 
-/// `what` is the message.
+/// Builds [`INCOMPLETE_EXAMPLE`]. `what` is the message.
 #[must_use]
 pub fn incomplete_example(span: DiagnosticSpan, what: &str, help: &str) -> Diagnostic {
     Diagnostic::new(&INCOMPLETE_EXAMPLE, span, what).with_help(help)
@@ -529,7 +538,8 @@ pub fn missing_body(span: DiagnosticSpan) -> Diagnostic {
         )
 }
 
-/// The position is the word with its colon; `keyword` is the correct one, without a colon.
+/// Builds [`MISSPELLED_KEYWORD`]. `span` is the word with its colon; `keyword` is the correct one,
+/// without a colon.
 #[must_use]
 pub fn misspelled_keyword(span: DiagnosticSpan, keyword: &str) -> Diagnostic {
     misspelled(span, "misspelled keyword", &format!("{keyword}:"))
@@ -559,7 +569,7 @@ fn misspelled(span: DiagnosticSpan, message: &str, right: &str) -> Diagnostic {
         .with_replacement(Applicability::Safe, right)
 }
 
-/// `what` names the old syntax; the fix replaces `range` with `new`.
+/// Builds [`LEGACY_SPELLING`]. `what` names the old syntax; the fix replaces `range` with `new`.
 #[must_use]
 pub fn legacy_spelling(
     span: DiagnosticSpan,

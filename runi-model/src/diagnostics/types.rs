@@ -12,7 +12,7 @@ codes! {
     NULL_PASSES = "W0201", "null-passes", Warning;
     TYPE_MISMATCH = "E0202", "type-mismatch", Error;
     NOT_BOOLEAN = "E0203", "not-boolean", Error;
-    /// Valid SQL that is not allowed at this span, such as a subquery in a row expression.
+    /// Valid SQL that is not allowed in this context, such as a subquery in a row expression.
     SQL_NOT_ALLOWED = "E0204", "sql-not-allowed", Error;
     /// SQL that the engine rejects for a reason without its own code.
     SQL_OTHER = "E0205", "sql-other", Error;
@@ -34,7 +34,7 @@ codes! {
     IMPOSSIBLE_COMPARISON = "W0214", "impossible-comparison", Warning;
 }
 
-/// `message` comes from the engine's parser.
+/// Builds [`SQL_SYNTAX`]. `message` comes from the engine's parser.
 #[must_use]
 pub fn sql_syntax(span: DiagnosticSpan, message: &str, help: Option<&str>) -> Diagnostic {
     let default_help = "write an SQL expression, with text in single quotes and names without \
@@ -44,7 +44,7 @@ pub fn sql_syntax(span: DiagnosticSpan, message: &str, help: Option<&str>) -> Di
         .with_help(help.unwrap_or(default_help))
 }
 
-/// `columns` may be null.
+/// Builds [`NULL_PASSES`]. `columns` may be null.
 #[must_use]
 pub fn null_passes(span: DiagnosticSpan, columns: &[String]) -> Diagnostic {
     Diagnostic::new(
@@ -63,7 +63,7 @@ pub fn null_passes(span: DiagnosticSpan, columns: &[String]) -> Diagnostic {
     ))
 }
 
-/// `message` comes from the engine's planner.
+/// Builds [`TYPE_MISMATCH`]. `message` comes from the engine's planner.
 #[must_use]
 pub fn type_mismatch(span: DiagnosticSpan, message: &str, help: Option<&str>) -> Diagnostic {
     let default_help = "convert one side with `cast(… as type)`, or with `try_cast` to get null \
@@ -73,7 +73,7 @@ pub fn type_mismatch(span: DiagnosticSpan, message: &str, help: Option<&str>) ->
         .with_help(help.unwrap_or(default_help))
 }
 
-/// `what` names the condition, such as ``a `@when` ``.
+/// Builds [`NOT_BOOLEAN`]. `what` names the condition, such as ``a `@when` ``.
 #[must_use]
 pub fn not_boolean(span: DiagnosticSpan, what: &str, ty: &DataType) -> Diagnostic {
     Diagnostic::new(
@@ -94,7 +94,7 @@ pub fn sql_not_allowed(span: DiagnosticSpan, message: &str, help: Option<&str>) 
         .with_help(help.unwrap_or(default_help))
 }
 
-/// `message` comes from the engine.
+/// Builds [`SQL_OTHER`]. `message` comes from the engine.
 #[must_use]
 pub fn sql_other(span: DiagnosticSpan, message: &str, help: Option<&str>) -> Diagnostic {
     let diagnostic =
@@ -105,7 +105,7 @@ pub fn sql_other(span: DiagnosticSpan, message: &str, help: Option<&str>) -> Dia
     }
 }
 
-/// `why` is a short phrase for the label.
+/// Builds [`BAD_VALUE`]. `why` is a short phrase for the label.
 #[must_use]
 pub fn bad_value(span: DiagnosticSpan, text: &str, ty: &DataType, why: &str) -> Diagnostic {
     Diagnostic::new(&BAD_VALUE, span, format!("`{text}` is not of type `{ty}`"))
@@ -129,7 +129,7 @@ pub fn unreadable_literal(span: DiagnosticSpan, text: &str, ty: &DataType) -> Di
     }
 }
 
-/// `guard` is the `@when`.
+/// Builds [`GUARDED_TYPE_CHANGE`]. `guard` is the `@when`.
 #[must_use]
 pub fn guarded_type_change(
     span: DiagnosticSpan,
@@ -161,7 +161,8 @@ pub fn untyped_null(span: DiagnosticSpan, column: &str) -> Diagnostic {
     .with_help("add a type, such as `cast(null as string)`")
 }
 
-/// `given` is the column, and `name` the parameter or step that needs the type `wanted`.
+/// Builds [`PARAMETER_TYPE`]. `given` is the column, and `name` the parameter or step that needs
+/// the type `wanted`.
 #[must_use]
 pub fn parameter_type(
     span: DiagnosticSpan,
@@ -179,7 +180,7 @@ pub fn parameter_type(
     .with_help(conversion_help(given, wanted))
 }
 
-/// `first` is the first argument with this column.
+/// Builds [`COLUMN_PASSED_TWICE`]. `first` is the first argument with this column.
 #[must_use]
 pub fn column_passed_twice(
     span: DiagnosticSpan,
@@ -209,7 +210,7 @@ pub fn bad_window(
     Diagnostic::new(&BAD_WINDOW, span, message).with_help(help)
 }
 
-/// `source` is the unbounded source that makes the scenario a stream.
+/// Builds [`CLOCK_IN_STREAM`]. `source` is the unbounded source that makes the scenario a stream.
 #[must_use]
 pub fn clock_in_stream(span: DiagnosticSpan, source: &str) -> Diagnostic {
     Diagnostic::new(&CLOCK_IN_STREAM, span, "`now()` cannot be used in a stream")
@@ -232,7 +233,8 @@ pub fn column_conflict(span: DiagnosticSpan, column: &str) -> Diagnostic {
     .with_help("choose another name, or drop the existing column first")
 }
 
-/// `values` are those of the enum; when empty, `column` is compared with a literal `null`.
+/// Builds [`IMPOSSIBLE_COMPARISON`]. `values` are those of the enum; when empty, `column` is
+/// compared with a literal `null`.
 #[must_use]
 pub fn impossible_comparison(
     span: DiagnosticSpan,

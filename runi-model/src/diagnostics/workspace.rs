@@ -27,12 +27,12 @@ codes! {
     STALE_LOCK = "E0616", "stale-lock", Error;
     /// A secret in plain text instead of a reference to one.
     LITERAL_SECRET = "E0617", "literal-secret", Error;
-    /// A file with an extension of ours, in a directory that is not read.
+    /// A file with a Runi extension, in a directory that is not scanned.
     MISPLACED_FILE = "W0618", "misplaced-file", Warning;
     PACKAGE_NOT_FETCHED = "W0619", "package-not-fetched", Warning;
 }
 
-/// `reason` comes from the TOML parser.
+/// Builds [`INVALID_TOML`]. `reason` comes from the TOML parser.
 #[must_use]
 pub fn invalid_toml(span: DiagnosticSpan, reason: &str) -> Diagnostic {
     let reason = reason
@@ -48,7 +48,8 @@ pub fn invalid_toml(span: DiagnosticSpan, reason: &str) -> Diagnostic {
     .with_label("syntax error")
 }
 
-/// `of` is the table, such as `` `[paths]` `` or `a herd`; `known` are all of its keys.
+/// Builds [`UNKNOWN_KEY`]. `of` is the table, such as `` `[paths]` `` or `a herd`; `known` are all
+/// of its keys.
 #[must_use]
 pub fn unknown_key(span: DiagnosticSpan, name: &str, of: &str, known: &[&str]) -> Diagnostic {
     let problem = Diagnostic::new(&UNKNOWN_KEY, span, format!("unknown key `{name}` in {of}"));
@@ -65,7 +66,7 @@ pub fn unknown_key(span: DiagnosticSpan, name: &str, of: &str, known: &[&str]) -
     problem.with_help(format!("the keys are {}", quoted(known)))
 }
 
-/// `what` is the key, and `wanted` describes its value, such as `a string`.
+/// Builds [`WRONG_VALUE`]. `what` is the key, and `wanted` describes its value, such as `a string`.
 #[must_use]
 pub fn wrong_value(span: DiagnosticSpan, what: &str, wanted: &str) -> Diagnostic {
     Diagnostic::new(&WRONG_VALUE, span, format!("invalid value for `{what}`"))
@@ -73,7 +74,7 @@ pub fn wrong_value(span: DiagnosticSpan, what: &str, wanted: &str) -> Diagnostic
         .with_help(format!("write {wanted}"))
 }
 
-/// `of` is the table, such as `a package`.
+/// Builds [`MISSING_KEY`]. `of` is the table, such as `a package`.
 #[must_use]
 pub fn missing_key(span: DiagnosticSpan, key: &str, of: &str) -> Diagnostic {
     Diagnostic::new(&MISSING_KEY, span, format!("{of} needs the key `{key}`"))
@@ -123,7 +124,7 @@ pub fn duplicate_step(span: DiagnosticSpan, name: &str, first: DiagnosticSpan) -
     .with_help("rename one of them, or give it a version such as `@2`")
 }
 
-/// `similar` is an existing file with a similar path.
+/// Builds [`MISSING_PATH`]. `similar` is an existing file with a similar path.
 #[must_use]
 pub fn missing_path(span: DiagnosticSpan, path: &str, similar: Option<&str>) -> Diagnostic {
     let problem = Diagnostic::new(&MISSING_PATH, span, format!("there is no file `{path}`"));
@@ -152,7 +153,7 @@ pub fn linked_path(span: DiagnosticSpan, path: &str) -> Diagnostic {
     .with_help("copy the file, or set an absolute path under `[env.NAME.sources]` in `Runi.toml`")
 }
 
-/// `path` is a glob.
+/// Builds [`MISSING_PATH`]. `path` is a glob.
 #[must_use]
 pub fn empty_glob(span: DiagnosticSpan, path: &str) -> Diagnostic {
     Diagnostic::new(&MISSING_PATH, span, format!("no file matches `{path}`"))
@@ -180,7 +181,7 @@ pub fn missing_secret(span: DiagnosticSpan, reference: &str, environment: &str) 
     ))
 }
 
-/// `reason` is a short phrase, such as `permission denied`.
+/// Builds [`UNREADABLE_FILE`]. `reason` is a short phrase, such as `permission denied`.
 #[must_use]
 pub fn unreadable_file(path: &str, reason: &str) -> Diagnostic {
     Diagnostic::new(
@@ -191,7 +192,8 @@ pub fn unreadable_file(path: &str, reason: &str) -> Diagnostic {
     .with_help("check its permissions, or add it to `exclude` under `[paths]` in `Runi.toml`")
 }
 
-/// `what` is `source` or `sink`; `similar` is an existing one with a similar name.
+/// Builds [`UNUSED_REBIND`]. `what` is `source` or `sink`; `similar` is an existing one with a
+/// similar name.
 #[must_use]
 pub fn unused_rebind(
     span: DiagnosticSpan,
@@ -216,8 +218,8 @@ pub fn unused_rebind(
     }
 }
 
-/// `names` are the scenarios of the cycle, in order; `others` are the spans and names of all but
-/// the first.
+/// Builds [`SCENARIO_CYCLE`]. `names` are the scenarios of the cycle, in order; `others` are the
+/// spans and names of all but the first.
 #[must_use]
 pub fn scenario_cycle(
     span: DiagnosticSpan,
@@ -292,7 +294,7 @@ pub fn state_is_no_source(span: DiagnosticSpan, path: &str) -> Diagnostic {
     )
 }
 
-/// `reason` is a clause.
+/// Builds [`STALE_LOCK`]. `reason` is a clause.
 #[must_use]
 pub fn stale_lock(span: DiagnosticSpan, package: &str, reason: &str, help: &str) -> Diagnostic {
     Diagnostic::new(
@@ -303,7 +305,7 @@ pub fn stale_lock(span: DiagnosticSpan, package: &str, reason: &str, help: &str)
     .with_help(help)
 }
 
-/// `reason` is a clause.
+/// Builds [`STALE_LOCK`]. `reason` is a clause.
 #[must_use]
 pub fn invalid_lock(reason: &str) -> Diagnostic {
     let reason = reason.lines().next().unwrap_or_default();
@@ -315,7 +317,7 @@ pub fn invalid_lock(reason: &str) -> Diagnostic {
     .with_help("delete it, and run `runi update`")
 }
 
-/// The message never repeats the text, which may be a secret.
+/// Builds [`LITERAL_SECRET`]. The message never repeats the text, which may be a secret.
 #[must_use]
 pub fn literal_secret(span: DiagnosticSpan, key: &str) -> Diagnostic {
     Diagnostic::new(
@@ -327,7 +329,7 @@ pub fn literal_secret(span: DiagnosticSpan, key: &str) -> Diagnostic {
     .with_help("write `{ env = \"VARIABLE\" }`, or a reference such as `secret://finance/key`")
 }
 
-/// The address of a connection contains its password.
+/// A connection URL contains a password.
 #[must_use]
 pub fn password_in_url(span: DiagnosticSpan) -> Diagnostic {
     Diagnostic::new(&LITERAL_SECRET, span, "`url` must not contain the password")
@@ -338,8 +340,8 @@ pub fn password_in_url(span: DiagnosticSpan) -> Diagnostic {
         )
 }
 
-/// `folders` are the directories from which files of this kind are read; `correct_extension` is set
-/// if the file has a wrong one.
+/// Builds [`MISPLACED_FILE`]. `folders` are the directories from which files of this kind are read;
+/// `correct_extension` is set if the file has a wrong one.
 #[must_use]
 pub fn misplaced_file(
     path: &str,

@@ -7,11 +7,11 @@ use std::sync::LazyLock;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ConnectorType {
     pub name: &'static str,
-    /// Its own arguments, each with the value that a missing one has.
+    /// The type-specific arguments, with their default values.
     pub arguments: &'static [(&'static str, Option<&'static str>)],
     /// Whether this version of Runi can use it.
     pub is_available: bool,
-    /// Whether its data never ends.
+    /// Whether it is a streaming source.
     pub is_unbounded: bool,
 }
 
@@ -135,7 +135,7 @@ impl ConnectorType {
     }
 }
 
-/// Whether a source or sink behaves the same without this argument.
+/// Whether `value` is the default for the argument `name` of a source or sink.
 #[must_use]
 pub fn is_default_argument(name: &str, value: &str) -> bool {
     matches!(

@@ -95,10 +95,10 @@ systems! {
 }
 
 impl DatabaseSystem {
-    /// The tables that Runi creates for itself.
+    /// Runi's internal tables.
     const OWN_TABLES: [&str; 5] = [
         "runi_loads",
-        "runi_positions",
+        "runi_checkpoints",
         "runi_intervals",
         "runi_rows",
         "runi_trial",
@@ -119,7 +119,7 @@ impl DatabaseSystem {
             .find(|system| system.name() == name)
     }
 
-    /// The system of a file that starts with these bytes.
+    /// Detects the system from the first bytes of a database file.
     #[must_use]
     pub fn of_file(start: &[u8]) -> Option<Self> {
         if start.starts_with(b"SQLite format 3\0") {
@@ -130,8 +130,8 @@ impl DatabaseSystem {
             .then_some(Self::DuckDb)
     }
 
-    /// Reads the value of `table=`. DuckDB's default schema is left out. `None` if the name
-    /// is invalid, or belongs to Runi.
+    /// Parses the value of `table=`, omitting DuckDB's default schema. Returns `None` if the name
+    /// is invalid or reserved for Runi.
     #[must_use]
     pub fn table(self, text: &str) -> Option<TableName> {
         if self == Self::Snowflake {
@@ -208,8 +208,7 @@ pub(super) fn on_server(url: &str) -> Option<(DatabaseSystem, String)> {
         .find_map(|system| Some((*system, system.address(url)?)))
 }
 
-/// The address of a database with `user@server/name`. It has no user, and no port if this is the
-/// default one.
+/// The canonical address for `user@server/name`, without the user and the default port.
 pub(super) fn server_address(scheme: &str, text: &str, default_port: &str) -> Option<String> {
     let (server, name) = text
         .split_once('/')

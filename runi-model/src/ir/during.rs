@@ -1,11 +1,11 @@
-//! The pipeline of one interval.
+//! Specializes a pipeline for one data interval.
 
 use super::{DataLocation, NodeKind, Pipeline, StorageFormat};
 use crate::interval::Interval;
 use crate::sql::SqlBindings;
 
 impl DataLocation {
-    /// The pattern for the paths of all intervals.
+    /// Replaces `${start}` and `${end}` with wildcards, to match the paths of all intervals.
     #[must_use]
     pub fn of_all_intervals(&self) -> Self {
         Self {
@@ -25,8 +25,7 @@ impl DataLocation {
 }
 
 impl Pipeline {
-    /// The pipeline for one hour, day or month: its paths and its SQL have the values of `start`
-    /// and `end`.
+    /// The pipeline for one hour, day or month, with `start` and `end` bound in its paths and SQL.
     #[must_use]
     pub fn during(&self, interval: Interval) -> Self {
         let mut pipeline = Self {

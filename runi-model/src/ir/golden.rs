@@ -15,6 +15,7 @@ pub struct InvalidTolerance(String);
 /// The value of `sink=` for the row counts of a run. A sink with this name takes precedence.
 pub const METRICS: &str = "metrics";
 
+/// A snapshot test (`@golden`), which compares a sink's output with a file of expected rows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GoldenNode {
     /// Sources with test rows, as `(view name, path)`.
@@ -23,8 +24,8 @@ pub struct GoldenNode {
     pub output: String,
     /// The sink's name, `invalid`, or [`METRICS`].
     pub sink: String,
-    /// The path of the rows that the target of the sink has before the run. `output` then has all
-    /// of its rows after the run.
+    /// The path of the rows in the sink's target before the run. If set, `output` has the target's
+    /// full content after the run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub before: Option<String>,
     #[serde(default, skip_serializing_if = "GoldenMode::is_default")]
@@ -54,13 +55,13 @@ pub struct SyntheticNode {
 
 impl SyntheticNode {
     pub const DEFAULT_ROWS: u64 = 100;
-    /// A test keeps its rows in memory.
+    /// The limit for `rows=`, since tests keep their rows in memory.
     pub const MAX_ROWS: u64 = 100_000;
 }
 
 impl Pipeline {
-    /// The rows that a golden reads in the place of files. A golden that names an input does not
-    /// use them, because they would not fit it.
+    /// The synthetic rows that a golden reads instead of files. A golden with explicit inputs uses
+    /// none, because they would be inconsistent with those.
     #[must_use]
     pub fn synthetic_for(&self, golden: &GoldenNode) -> Option<&SyntheticNode> {
         self.synthetic.as_ref().filter(|_| golden.inputs.is_empty())
@@ -80,7 +81,7 @@ pub struct GoldenMode {
     pub columns: Vec<String>,
     /// The columns that are not compared.
     pub ignored: Vec<String>,
-    /// By column.
+    /// Tolerances by column.
     pub tolerances: BTreeMap<String, Tolerance>,
 }
 
@@ -113,7 +114,7 @@ impl Tolerance {
     /// Reads an item of `tolerance=`, which may name its column: `price: 0.01`.
     ///
     /// # Errors
-    /// The message says why the text is not a valid tolerance.
+    /// When the text is not a valid tolerance.
     pub fn with_column(item: &str) -> Result<(Option<&str>, Self), InvalidTolerance> {
         let (column, amount) = item
             .rsplit_once(':')
@@ -123,7 +124,7 @@ impl Tolerance {
         Ok((column, amount.trim().parse()?))
     }
 
-    /// Whether it accepts nothing that `other` rejects.
+    /// Whether this tolerance is at least as strict as `other`.
     #[must_use]
     pub fn is_within(self, other: Self) -> bool {
         match (self, other) {

@@ -9,7 +9,7 @@ pub const KAFKA: &str = "kafka";
 /// How a source or a sink uses a topic.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicOptions {
-    /// How the environment logs in.
+    /// The name of the connection in the environment.
     pub connection: String,
     pub format: MessageFormat,
     /// The column whose value is the key of a message.
@@ -18,7 +18,7 @@ pub struct TopicOptions {
 }
 
 impl TopicOptions {
-    /// The field that gets the key of a message.
+    /// The field that receives the message key.
     pub const KEY: &str = "_key";
 
     /// Whether Kafka accepts this name for a topic.
@@ -65,17 +65,18 @@ impl MessageFormat {
 /// The URL of a connection, such as `kafka://ann@one:9093,two:9093?sasl=scram-sha-512`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KafkaUrl {
-    /// Each is `host:port`.
+    /// The bootstrap servers, as `host:port`.
     pub servers: Vec<String>,
     pub user: Option<String>,
-    /// The mechanism of SASL, in lower case. It only matters with a user.
+    /// The SASL mechanism in lower case. Ignored without a user.
     pub sasl: String,
-    /// With a user, this is the default, so that no password travels as plain text by accident.
+    /// Whether to use TLS. Defaults to true with a user, so that no password is sent in plain text
+    /// by accident.
     pub tls: bool,
 }
 
 impl KafkaUrl {
-    /// `None` if the URL is not one of Kafka, or has a mistake.
+    /// Parses a `kafka://` URL. Returns `None` if it is invalid.
     #[must_use]
     pub fn parse(url: &str) -> Option<Self> {
         let rest = url.strip_prefix(KAFKA)?.strip_prefix("://")?;
@@ -123,7 +124,7 @@ impl KafkaUrl {
     }
 }
 
-/// One spelling for each broker, so that its writers and readers find each other.
+/// Normalizes a broker address, so that producers and consumers of a topic get the same location.
 fn server(text: &str) -> Option<String> {
     let (host, port) = text
         .rsplit_once(':')

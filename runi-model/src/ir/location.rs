@@ -1,15 +1,18 @@
 //! Where data is, and how it is encoded there.
 
 use super::database::{on_server, server_address};
-use super::{ColumnLayout, DatabaseSystem, FileOptions, FixedWidth, SheetOptions};
+use super::{
+    ColumnLayout, DatabaseSystem, FileOptions, FixedWidth, KafkaUrl, MessageFormat, SheetOptions,
+    TopicOptions,
+};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
 /// The location of a source or a sink.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DataLocation {
-    /// A path with `/`, relative to the workspace, or an address such as `s3://bucket/rows.csv`,
-    /// whose scheme chooses the connector. Sources may use globs.
+    /// A `/`-separated path relative to the workspace, or a URL such as `s3://bucket/rows.csv`,
+    /// whose scheme selects the connector. Sources may use globs.
     pub path: String,
     pub format: StorageFormat,
     #[serde(default, skip_serializing_if = "FileOptions::is_plain")]
@@ -22,7 +25,7 @@ pub struct DataLocation {
 pub enum StorageFormat {
     Csv(CsvDialect),
     FixedWidth(FixedWidth),
-    /// A table in a workbook of Excel or LibreOffice.
+    /// A table in an Excel or LibreOffice workbook.
     Spreadsheet(SheetOptions),
     /// One JSON object per line. A source also reads arrays and documents.
     Json {
@@ -36,21 +39,21 @@ pub enum StorageFormat {
     /// Arrow IPC files.
     Arrow,
     /// A Kafka topic.
-    Kafka(super::TopicOptions),
+    Kafka(TopicOptions),
     Delta,
     /// A table in any [`DatabaseSystem`].
     Database {
         system: DatabaseSystem,
-        /// How the environment logs in. `None` for a file.
+        /// The name of the connection in the environment. `None` for a database file.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         connection: Option<String>,
     },
-    /// A table of a PostgreSQL database.
+    /// A PostgreSQL table.
     Postgres {
-        /// How the environment logs in.
+        /// The name of the connection in the environment.
         connection: String,
     },
-    /// A format or a connector of a plugin.
+    /// A format or connector provided by a plugin.
     Plugin(super::PluginType),
 }
 
@@ -103,7 +106,7 @@ impl Compression {
         })
     }
 
-    /// Replaces `Auto` by the compression that the extension of a path means.
+    /// Resolves `Auto` from the path's extension.
     #[must_use]
     pub fn resolve(self, path: &str) -> Self {
         match (self, extension(path)) {
@@ -114,8 +117,8 @@ impl Compression {
         }
     }
 
-    /// `Auto` if the extension of a path means the same. Without an extension, the path may be a
-    /// directory of different files.
+    /// Returns `Auto` if the path's extension implies this compression. A path without an extension
+    /// may be a directory of mixed files.
     #[must_use]
     pub fn simplify(self, path: &str) -> Self {
         let has_extension =
@@ -197,6 +200,23 @@ impl DataLocation {
         ))
     }
 
+    /// A placeholder for any table or topic of the connection with this URL, which selects its
+    /// connector. `None` if the URL is invalid.
+    #[must_use]
+    pub fn in_connection(url: &str, connection: &str) -> Option<Self> {
+        const PLACEHOLDER: &str = "any";
+
+        let Some(brokers) = KafkaUrl::parse(url) else {
+            return Self::in_database(url, connection, PLACEHOLDER);
+        };
+        let topic = TopicOptions {
+            connection: connection.to_owned(),
+            format: MessageFormat::Json,
+            key: None,
+        };
+        topic.at(&brokers, PLACEHOLDER)
+    }
+
     /// The reference of the secret that encrypts the files.
     #[must_use]
     pub fn encryption_key(&self) -> Option<&String> {
@@ -221,9 +241,9 @@ pub const OBJECT_SCHEMES: [&str; 8] = ["s3", "s3a", "gs", "az", "abfs", "abfss",
 /// The scheme of tables in PostgreSQL: `postgres://host:port/database/schema.table`.
 pub const POSTGRES: &str = "postgres";
 
-/// The address of a database, without the user and the settings of the connection:
-/// `postgres://host/crm` for `postgresql://ann@host:5432/crm?sslmode=require`. `None` if the URL is
-/// not that of a database, or if its settings name another one.
+/// The canonical address of a database, without the user and the connection options:
+/// `postgres://host/crm` for `postgresql://ann@host:5432/crm?sslmode=require`. Returns `None` if
+/// the URL is not a database URL, or if its options select another database.
 #[must_use]
 pub fn database(url: &str) -> Option<String> {
     let Some((POSTGRES | "postgresql", rest)) = url.split_once("://") else {
@@ -241,7 +261,7 @@ pub fn database(url: &str) -> Option<String> {
     server_address(POSTGRES, rest.split(['?', '#']).next()?, ":5432")
 }
 
-/// Whether the URL of a database contains a password, which belongs to a secret.
+/// Whether a database URL embeds a password, which belongs in a secret.
 #[must_use]
 pub fn has_password(url: &str) -> bool {
     let user = url
@@ -250,11 +270,11 @@ pub fn has_password(url: &str) -> bool {
     user.is_some_and(|(user, _)| user.contains(':')) || url.contains("password=")
 }
 
-/// The directory for outputs whose path is not relative. Such a path must not become one that a
-/// relative path can have, too.
+/// The subdirectory for outputs with absolute paths or URLs, which keeps them from colliding with
+/// relative paths.
 const ELSEWHERE: &str = "elsewhere";
 
-/// Where an output with this path is if its environment writes all outputs to `span`.
+/// Maps an output path into `base`, for an environment that redirects all outputs there.
 #[must_use]
 pub fn path_in_location(base: &str, path: &str) -> String {
     let base = base.trim_end_matches('/');
@@ -270,7 +290,7 @@ pub fn path_in_location(base: &str, path: &str) -> String {
     }
 }
 
-/// Whether an address is that of a bucket, and not of a file on a web server.
+/// Whether an address refers to an object store rather than a web server.
 #[must_use]
 pub fn is_bucket(address: &str) -> bool {
     scheme(address)
@@ -380,7 +400,7 @@ impl RecordFormat {
         }
     }
 
-    /// Whether a source that names a directory reads a file with this path in it.
+    /// Whether a directory source in this format includes the file at `path`.
     #[must_use]
     pub fn has_file(self, path: &str) -> bool {
         let path = path.to_ascii_lowercase();
@@ -422,9 +442,9 @@ impl std::fmt::Display for RecordFormat {
             Self::Arrow => f.write_str("Arrow"),
             Self::Kafka => f.write_str("a Kafka topic"),
             Self::Delta => f.write_str("a Delta table"),
-            Self::Database => f.write_str("a table of a database"),
+            Self::Database => f.write_str("a database table"),
             Self::Postgres => f.write_str("a PostgreSQL table"),
-            Self::Plugin => f.write_str("a format of a plugin"),
+            Self::Plugin => f.write_str("a plugin format"),
         }
     }
 }

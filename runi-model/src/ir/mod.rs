@@ -4,10 +4,10 @@
 //! masks are attached. The engine reads no files except the data.
 
 mod capabilities;
+mod cdc;
 mod connector_type;
 mod database;
 mod during;
-mod follower;
 mod golden;
 mod kafka;
 mod location;
@@ -23,9 +23,9 @@ mod table_name;
 mod write_mode;
 
 pub use capabilities::{Capabilities, NonFiniteFloats, RowEncoding, StorageKind};
+pub use cdc::DELETED_FIELD;
 pub use connector_type::{CONNECTOR_TYPES, ConnectorType, is_default_argument};
 pub use database::DatabaseSystem;
-pub use follower::DELETED_FIELD;
 pub use golden::{GoldenMode, GoldenNode, InvalidTolerance, METRICS, SyntheticNode, Tolerance};
 pub use kafka::{KAFKA, KafkaUrl, MessageFormat, TopicOptions};
 pub use location::{
@@ -83,8 +83,8 @@ impl NodeId {
     }
 }
 
-/// One scenario, ready to run. As JSON it is a versioned document, which an engine on another
-/// machine can read.
+/// One scenario, ready to run. It serializes to a versioned JSON document, which an engine on
+/// another node can read.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Pipeline {
     pub version: DocumentVersion<1>,
@@ -98,33 +98,33 @@ pub struct Pipeline {
     pub herd: Option<String>,
     pub labels: Vec<String>,
     pub environment: String,
-    /// The variables and the functions of plugins that its SQL uses. The nodes of its own steps
-    /// have them too.
+    /// The variables and plugin functions that the scenario's SQL uses. Its inline steps have the
+    /// same bindings.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub variables: SqlBindings,
-    /// Its paths and its SQL then contain `${start}` and `${end}` until [`Pipeline::during`]
-    /// replaces them.
+    /// The unit of `@interval`. If set, paths and SQL contain `${start}` and `${end}` until
+    /// [`Pipeline::during`] replaces them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interval: Option<IntervalUnit>,
-    /// When a cluster runs it by itself.
+    /// When a cluster triggers the scenario.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<Schedule>,
-    /// What happens if a run fails for a reason that may go away.
+    /// The retry policy for transient failures.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry: Option<ScenarioRetry>,
-    /// A run that takes longer fails, and publishes nothing.
+    /// The maximum duration of a run. A run that exceeds it fails and publishes nothing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout: Option<Duration>,
-    /// What a run may use in a cluster.
+    /// The resources that a run requests in a cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resources: Option<ResourceRequest>,
-    /// The steps that get a slice of their own in a cluster, by the names of their nodes.
+    /// The resource requests of steps that run in their own slices, by node name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub step_resources: BTreeMap<String, ResourceRequest>,
     /// The interval that it processes, such as `2026-01-05`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub during: Option<String>,
-    /// `None` if all of its sources have an end.
+    /// The streaming configuration. `None` if all sources are bounded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stream: Option<StreamSpec>,
     /// Sources and steps in topological order.
@@ -152,9 +152,9 @@ pub struct Pipeline {
 /// `@retry(times=3, backoff=30s)`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScenarioRetry {
-    /// The number of further attempts.
+    /// The maximum number of retries.
     pub times: u32,
-    /// The time before the second attempt. It doubles with each further one.
+    /// The delay before the first retry. It doubles with each further retry.
     pub backoff: Duration,
 }
 
@@ -192,6 +192,12 @@ impl Pipeline {
             .chain(self.locations().filter_map(DataLocation::encryption_key))
     }
 
+    /// Whether a run resumes from a checkpoint, as streams and incremental sources do.
+    #[must_use]
+    pub fn has_checkpoints(&self) -> bool {
+        self.stream.is_some() || self.sources().any(|(_, source)| source.reads_only_new())
+    }
+
     pub fn sources(&self) -> impl Iterator<Item = (&PipelineNode, &SourceNode)> {
         self.nodes.iter().filter_map(|node| {
             if let NodeKind::Source(source) = &node.kind {
@@ -222,8 +228,7 @@ impl Pipeline {
             })
     }
 
-    /// Its herd in a cluster. Scenarios without one belong to a herd with the name of the
-    /// workspace.
+    /// The scenario's herd in a cluster. Defaults to the slug of the workspace name.
     #[must_use]
     pub fn herd_in(&self, workspace: &str) -> String {
         self.herd
@@ -231,8 +236,8 @@ impl Pipeline {
             .unwrap_or_else(|| crate::name::slug(workspace))
     }
 
-    /// The directory that an agent shows to its runs as their `.runi`. It starts in the `.runi` of
-    /// the data directory.
+    /// The directory that an agent mounts as `.runi` for this scenario's runs, relative to the
+    /// `.runi` of its data directory.
     #[must_use]
     pub fn cluster_state(&self, workspace: &str) -> String {
         format!(
@@ -259,7 +264,7 @@ impl Pipeline {
 }
 
 impl SourceNode {
-    /// Whether it has `since=`.
+    /// Whether the source is incremental (`since=`).
     #[must_use]
     pub fn reads_only_new(&self) -> bool {
         self.only_new || self.since.is_some()
@@ -282,6 +287,7 @@ pub struct PipelineNode {
     pub origin: SourceOrigin,
 }
 
+/// A contract attached to a source, step or sink.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContractBinding {
     pub contract: Contract,
@@ -306,6 +312,7 @@ pub enum NodeKind {
     Query(QueryNode),
 }
 
+/// A node that reads rows from a location.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceNode {
     pub location: DataLocation,
@@ -316,27 +323,28 @@ pub struct SourceNode {
     /// scenario has read.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub only_new: bool,
-    /// Whether only rows that no successful run has read are used. The next node leaves out the
-    /// others.
+    /// The cursor of an incremental source. The next node filters out rows that earlier successful
+    /// runs have read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<IncrementalCursor>,
-    /// Whether it reads what a sink of the same scenario held before the run. The first time, it is
-    /// empty.
+    /// Whether it reads the previous output of a sink in the same scenario. It is empty in the
+    /// first run.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub previous: bool,
 }
 
-/// `since=updated_at, lookback=1d`.
+/// The cursor of an incremental source: `since=updated_at, lookback=1d`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IncrementalCursor {
-    /// The column whose values grow.
+    /// The column with increasing values.
     pub column: String,
-    /// Rows that are older than the newest one by at most this time are read again.
+    /// How far before the checkpoint rows are read again, to catch late data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lookback: Option<Duration>,
 }
 
-/// The parameter with the greatest value that earlier runs have read. It is null in the first run.
+/// The SQL parameter that holds the checkpoint: the greatest cursor value read so far. It is null
+/// in the first run.
 pub const SINCE: &str = "since";
 
 /// An expanded row-level step.
@@ -380,6 +388,7 @@ pub enum RowAction {
     KeepWhere(String),
 }
 
+/// A set-level step: a `select` over one or more views.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryNode {
     pub sql: String,
@@ -406,6 +415,7 @@ pub struct MinGroup {
     pub of: String,
 }
 
+/// The check in a `Then` line.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckNode {
     /// The node whose rows are checked.
@@ -414,6 +424,7 @@ pub struct CheckNode {
     pub origin: SourceOrigin,
 }
 
+/// A `@quality` threshold.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QualityNode {
     /// The source; `None` means each source.
@@ -425,6 +436,7 @@ pub struct QualityNode {
     pub origin: SourceOrigin,
 }
 
+/// An `@assert` over the row counts of a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AssertNode {
     pub condition: RowCondition,
@@ -482,7 +494,7 @@ pub struct AlertNode {
 }
 
 impl AlertNode {
-    /// Otherwise, its target is a file.
+    /// Whether the target is an HTTP(S) URL rather than a file.
     #[must_use]
     pub fn is_webhook(&self) -> bool {
         self.target.starts_with("http://") || self.target.starts_with("https://")

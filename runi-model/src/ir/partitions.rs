@@ -2,7 +2,7 @@
 
 use super::{Compression, CsvDialect, DataLocation, StorageFormat};
 
-/// Other programs give their files other names. So a sink knows which files it may remove.
+/// A file name that other tools do not use, so a sink knows which files it may delete.
 const STEM: &str = "part-runi";
 
 impl DataLocation {
@@ -47,8 +47,8 @@ impl DataLocation {
     }
 }
 
-/// Whether a sink with `partition=` writes such a file, in any format. `path` starts in the
-/// directory of the sink.
+/// Whether a sink with `partition=` could have written this file, in any format. `path` is relative
+/// to the sink's directory.
 #[must_use]
 pub fn is_partition_file(path: &str) -> bool {
     let mut parts = path.rsplit('/');

@@ -1,5 +1,4 @@
-//! Plugins: code of users, which adds functions, steps, formats and connectors. See
-//! `docs/plugins.md`.
+//! Plugins: user code that adds functions, steps, formats and connectors. See `docs/plugins.md`.
 
 use super::{DataLocation, NodeKind, Pipeline, StorageFormat};
 use crate::scalar::Duration;
@@ -11,7 +10,7 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-/// The scheme of the locations that plugins reach: `plugin://CONNECTOR/PATH`.
+/// The URL scheme of plugin connectors: `plugin://CONNECTOR/PATH`.
 pub const PLUGIN: &str = "plugin";
 
 /// The code of a plugin, and what the workspace allows it to use.
@@ -23,9 +22,10 @@ pub struct Plugin {
     pub digest: String,
     pub program: PluginProgram,
     pub limits: PluginLimits,
-    /// The servers that the connectors of a component can reach, such as `https://api.example.com`.
+    /// The hosts that a component's connectors may reach, such as `https://api.example.com`.
     pub hosts: Vec<String>,
-    /// A plan has only their digest. [`Pipeline::plugins_mut`] lets its reader add them.
+    /// The plugin's files. A serialized plan has only their digest; [`Pipeline::plugins_mut`]
+    /// attaches them after loading.
     #[serde(skip)]
     pub files: PluginFiles,
 }
@@ -36,22 +36,22 @@ pub struct Plugin {
 pub enum PluginProgram {
     /// The file with a WebAssembly component.
     Component(String),
-    /// A program and its arguments.
+    /// An executable and its arguments.
     Command(Vec<String>),
 }
 
-/// What one call of a plugin may use.
+/// The resource limits of one plugin call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct PluginLimits {
     /// In bytes.
     pub memory: u64,
-    /// For each MiB of input: the number of instructions, and also of nanoseconds on a processor.
+    /// The budget per MiB of input, both in instructions and in nanoseconds of CPU time.
     pub fuel: u64,
     pub timeout: Duration,
 }
 
 impl Default for PluginLimits {
-    /// The fuel ends an endless loop within a second.
+    /// The default fuel stops an infinite loop within a second.
     fn default() -> Self {
         Self {
             memory: 512 << 20,
@@ -61,8 +61,8 @@ impl Default for PluginLimits {
     }
 }
 
-/// The contents of the files of a plugin, by their paths in its directory. [`Plugin::digest`]
-/// stands for them, so they are not compared.
+/// A plugin's file contents by relative path. Equality and hashing ignore them, since
+/// [`Plugin::digest`] covers them.
 #[derive(Clone, Default)]
 pub struct PluginFiles(pub Arc<BTreeMap<String, Vec<u8>>>);
 
@@ -87,7 +87,7 @@ impl fmt::Debug for PluginFiles {
 /// The names and types of columns or parameters.
 pub type TypedNames = Vec<(String, DataType)>;
 
-/// A function or a step of a plugin, as SQL calls it.
+/// A plugin function or step that SQL can call.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct PluginFunction {
     pub plugin: Arc<Plugin>,
@@ -100,9 +100,9 @@ pub struct PluginFunction {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PluginReturn {
-    /// A function has one value for each row.
+    /// A scalar function, which returns one value per row.
     Value(DataType),
-    /// A step makes any number of rows from all rows of a view.
+    /// A table function (step), which turns a view into any number of rows.
     Rows {
         needs: TypedNames,
         columns: TypedNames,
@@ -132,7 +132,7 @@ impl PluginFunction {
     }
 }
 
-/// A format or a connector of a plugin, as a source or a sink uses it.
+/// A plugin format or connector, with the options of one source or sink.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PluginType {
     pub plugin: Arc<Plugin>,
@@ -146,7 +146,7 @@ pub struct PluginType {
 }
 
 impl DataLocation {
-    /// The connector of a plugin, if it reaches this location.
+    /// The plugin connector that handles this location, if any.
     #[must_use]
     pub fn plugin_connector(&self) -> Option<&PluginType> {
         if let StorageFormat::Plugin(connector) = &self.format {
@@ -156,7 +156,7 @@ impl DataLocation {
         }
     }
 
-    /// Whether rows that were written here stay, because Runi can neither replace nor remove them.
+    /// Whether the location is append-only: Runi can neither replace nor delete its rows.
     #[must_use]
     pub fn only_appends(&self) -> bool {
         self.format.is_log() || self.plugin_connector().is_some()
@@ -170,7 +170,7 @@ pub fn plugins_in(bindings: &SqlBindings) -> impl Iterator<Item = &Arc<Plugin>> 
         .filter_map(|(_, binding)| Some(&binding.function()?.plugin))
 }
 
-/// As [`plugins_in`], to replace them.
+/// The mutable version of [`plugins_in`].
 pub fn plugins_in_mut(bindings: &mut SqlBindings) -> impl Iterator<Item = &mut Arc<Plugin>> {
     bindings.iter_mut().filter_map(|(_, binding)| {
         if let SqlBinding::Function(function) = binding {
@@ -202,9 +202,10 @@ impl Pipeline {
             .chain(of_locations)
     }
 
-    /// As [`Pipeline::plugins`], to replace them.
+    /// The mutable version of [`Pipeline::plugins`].
     pub fn plugins_mut(&mut self) -> impl Iterator<Item = &mut Arc<Plugin>> {
-        let (mut bindings, mut locations) = (vec![&mut self.variables], Vec::new());
+        let mut bindings = vec![&mut self.variables];
+        let mut locations = Vec::new();
         for node in &mut self.nodes {
             match &mut node.kind {
                 NodeKind::Source(source) => locations.push(&mut source.location),

@@ -1,17 +1,17 @@
-//! What a run, or a step of it, may use in a cluster.
+//! Resource requests of runs and steps in a cluster.
 
 use serde::{Deserialize, Serialize};
 
 /// `@resources(cpu=2, memory=4GiB, priority=high)`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResourceRequest {
-    /// In thousandths of a core.
+    /// CPU in millicores.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cpu_milli: Option<u64>,
     /// In bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory: Option<u64>,
-    /// Of the runs of a herd that wait, those with the highest priority start first.
+    /// Among a herd's queued runs, higher priorities start first.
     #[serde(default, skip_serializing_if = "RunPriority::is_normal")]
     pub priority: RunPriority,
     /// The requested number of executors. The embedded engine runs the step in one slice (W1340).
@@ -41,59 +41,59 @@ impl RunPriority {
     }
 }
 
-/// The limits of a slice that does not name any.
+/// The defaults for a slice without an explicit request.
 const DEFAULT_CPU_MILLI: u64 = 1_000;
 pub const DEFAULT_MEMORY: u64 = 1 << 30;
-/// What steps have to leave for such a slice, so that it can start at all.
-const LEAST_CPU_MILLI: u64 = 10;
-const LEAST_MEMORY: u64 = 64 << 20;
+/// The minimum that must remain for such a slice to start.
+const MIN_CPU_MILLI: u64 = 10;
+const MIN_MEMORY: u64 = 64 << 20;
 
 impl ResourceRequest {
     /// The largest value that `executors=` accepts.
     pub const MAX_EXECUTORS: usize = 32;
 
-    /// The thousandths of a core for each slice of a run. `None` if they do not fit into the quota
-    /// together.
+    /// Allocates millicores to each slice of a run. Returns `None` if the total exceeds the quota.
     #[must_use]
     pub fn divide_cpu(slices: &[Self], quota: Option<u64>) -> Option<Vec<u64>> {
         divide(
             slices.iter().map(|slice| slice.cpu_milli),
-            LEAST_CPU_MILLI,
+            MIN_CPU_MILLI,
             DEFAULT_CPU_MILLI,
             quota,
         )
     }
 
-    /// The bytes of memory for each slice of a run. `None` if they do not fit into the quota
-    /// together.
+    /// Allocates bytes of memory to each slice of a run. Returns `None` if the total exceeds the
+    /// quota.
     #[must_use]
     pub fn divide_memory(slices: &[Self], quota: Option<u64>) -> Option<Vec<u64>> {
         divide(
             slices.iter().map(|slice| slice.memory),
-            LEAST_MEMORY,
+            MIN_MEMORY,
             DEFAULT_MEMORY,
             quota,
         )
     }
 }
 
-/// Slices that name an amount get it. The others get the default, or equal parts of what is left.
+/// Grants explicit requests first. The other slices get the default or an equal share of the
+/// remainder, whichever is less.
 fn divide(
-    wanted: impl Iterator<Item = Option<u64>> + Clone,
-    least: u64,
+    requests: impl Iterator<Item = Option<u64>> + Clone,
+    minimum: u64,
     default: u64,
     quota: Option<u64>,
 ) -> Option<Vec<u64>> {
-    let left = wanted
+    let left = requests
         .clone()
         .flatten()
         .try_fold(quota.unwrap_or(u64::MAX), u64::checked_sub)?;
-    let others = wanted.clone().filter(Option::is_none).count() as u64;
+    let others = requests.clone().filter(Option::is_none).count() as u64;
     let part = left
         .checked_div(others)
         .map(|part| part.min(default))
-        .filter(|part| *part >= least || Some(*part) == quota);
-    wanted.map(|amount| amount.or(part)).collect()
+        .filter(|part| *part >= minimum || Some(*part) == quota);
+    requests.map(|amount| amount.or(part)).collect()
 }
 
 #[cfg(test)]
@@ -102,7 +102,8 @@ mod tests {
 
     #[test]
     fn slices_without_an_amount_share_what_is_left() {
-        let parts = |wanted: &[Option<u64>], quota| divide(wanted.iter().copied(), 5, 10, quota);
+        let parts =
+            |requests: &[Option<u64>], quota| divide(requests.iter().copied(), 5, 10, quota);
         assert_eq!(parts(&[None, Some(40)], None), Some(vec![10, 40]));
         assert_eq!(parts(&[None], Some(4)), Some(vec![4]));
         assert_eq!(

@@ -1,5 +1,4 @@
-//! How programs and people write files differently: encodings, numbers, dates, and the location of
-//! the records in a file.
+//! File options: encodings, number and date notations, and where the records are in a file.
 
 use super::{DataLocation, RecordFormat, StorageFormat};
 use chrono::{DateTime, NaiveDate, NaiveDateTime};
@@ -12,8 +11,8 @@ pub const UTF_8_SIG: &str = "utf-8-sig";
 /// The encoding of UTF-16 in either byte order. A sink writes little-endian with a byte order mark.
 pub const UTF_16: &str = "utf-16";
 
-/// The settings that several formats of files share. The default is UTF-8 with the values of ISO
-/// 8601 and SQL.
+/// Options shared by several file formats. The default is UTF-8, with values in ISO 8601 and SQL
+/// notation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FileOptions {
@@ -38,16 +37,16 @@ pub struct ValueNotation {
     pub decimal_comma: bool,
     pub thousands: Option<char>,
     pub date_order: Option<DateOrder>,
-    /// Formats of `strftime`, which are tried in turn.
+    /// `strftime` formats, tried in order.
     pub date_formats: Vec<String>,
     pub timestamp_formats: Vec<String>,
-    /// Which instant a local time means that occurs twice. `None` quarantines it.
+    /// How to resolve a local time that occurs twice. `None` quarantines it.
     pub ambiguous: Option<AmbiguousTime>,
-    /// Whether a local time that never occurs becomes the end of the gap. Otherwise, it is
+    /// Whether a nonexistent local time shifts forward to the end of the gap. Otherwise, it is
     /// quarantined.
     pub shifts_forward: bool,
-    /// Whether the texts come from the cells of a spreadsheet: people have typed them, and some
-    /// stand for errors.
+    /// Whether the strings come from spreadsheet cells, which are typed by hand and may hold error
+    /// values.
     pub is_sheet: bool,
 }
 
@@ -83,7 +82,7 @@ pub struct FixedWidth {
 /// The characters `start..end` of each line, counted from 0.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FixedColumn {
-    /// Without names, the columns are the fields of the contract, in their order.
+    /// The column name. Unnamed columns map to the contract's fields in order.
     pub name: Option<String>,
     pub start: u32,
     pub end: u32,
@@ -95,14 +94,14 @@ impl FileOptions {
         *self == Self::default()
     }
 
-    /// The fields that tell something about the file, and are not in it.
+    /// The names of the file metadata fields, which are not read from the file's content.
     pub fn file_fields(&self) -> impl Iterator<Item = &String> {
         self.filename.iter().chain(&self.file_modified)
     }
 }
 
 impl ValueNotation {
-    /// Why a format of `strftime` cannot read dates or timestamps, as a phrase that continues "the
+    /// Why a `strftime` format cannot parse dates or timestamps, as a phrase that continues "the
     /// format …".
     #[must_use]
     pub fn format_problem(format: &str, has_time: bool) -> Option<&'static str> {
@@ -133,7 +132,7 @@ impl ValueNotation {
     }
 }
 
-/// What decides the columns of files that have more settings than CSV and JSON lines.
+/// The settings that map cells to columns, for formats other than plain CSV and JSON lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ColumnLayout {
     kind: LayoutKind,
@@ -187,9 +186,9 @@ impl ColumnLayout {
         }
     }
 
-    /// Whether two sources of the same file have no cell in common.
+    /// Whether two sources of the same file read disjoint cells.
     #[must_use]
-    pub fn is_apart(self, other: Self) -> bool {
+    pub fn is_disjoint(self, other: Self) -> bool {
         self.kind == other.kind
             && self
                 .part
@@ -221,8 +220,8 @@ impl std::fmt::Display for ColumnLayout {
 }
 
 impl DataLocation {
-    /// As [`StorageFormat::record_format`], with the settings of the shape that change which cell
-    /// belongs to which column.
+    /// Like [`StorageFormat::record_format`], but includes the file options that affect the mapping
+    /// of cells to columns.
     #[must_use]
     pub fn record_format(&self) -> RecordFormat {
         let (plain, shape) = (self.format.record_format(), &self.shape);
@@ -263,8 +262,8 @@ impl DataLocation {
         })
     }
 
-    /// Whether the files are something other than CSV, JSON lines or a typed format in their usual
-    /// form.
+    /// Whether the location has non-default file options, or is a fixed-width file or a
+    /// spreadsheet.
     #[must_use]
     pub fn is_shaped(&self) -> bool {
         !self.shape.is_plain()
@@ -274,7 +273,7 @@ impl DataLocation {
             )
     }
 
-    /// How the texts of the records are converted to values.
+    /// The notation used to parse strings into values.
     #[must_use]
     pub fn notation(&self) -> ValueNotation {
         let own = &self.shape.notation;
@@ -286,7 +285,7 @@ impl DataLocation {
 }
 
 impl StorageFormat {
-    /// The texts that mean null. `None` if the format has its own way to write null.
+    /// The strings that mean null. `None` if the format represents null natively.
     #[must_use]
     pub fn nulls(&self) -> Option<&[String]> {
         match self {

@@ -9,15 +9,15 @@ pub const SHEET_COLUMNS: u32 = 16_384;
 /// A table in a workbook.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SheetOptions {
-    /// `None` is the first sheet that is not hidden.
+    /// The sheet name. `None` selects the first visible sheet.
     pub name: Option<String>,
     pub range: CellRange,
-    /// The number of rows with the names of the columns.
+    /// The number of header rows.
     pub header: u8,
     pub merged: MergedCells,
     /// Whether the first empty row below the header ends the table.
     pub stop_at_empty: bool,
-    /// Texts and errors that mean null. An empty cell always does.
+    /// Strings and error values that mean null. An empty cell is always null.
     pub nulls: Vec<String>,
 }
 
@@ -38,8 +38,8 @@ impl Default for SheetOptions {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum MergedCells {
-    /// Those of its first column, unless the value is a number: a repeated amount would change a
-    /// sum.
+    /// The cells of its first column, unless the value is a number: a repeated amount would change
+    /// a sum.
     Labels,
     /// All of them.
     Fill,
@@ -47,7 +47,7 @@ pub enum MergedCells {
     First,
 }
 
-/// A rectangle of cells. Rows and columns count from 0, and the last ones belong to it.
+/// A rectangle of cells, with 0-based, inclusive bounds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CellRange {
     pub first_row: u32,
@@ -73,7 +73,8 @@ impl CellRange {
             .map_or((text.as_str(), None), |(first, last)| (first, Some(last)));
         let (column, row) = corner(first)?;
         let (last_column, last_row) = last.map_or(Some((None, None)), corner)?;
-        let (first_column, first_row) = (column.unwrap_or(0), row.unwrap_or(0));
+        let first_column = column.unwrap_or(0);
+        let first_row = row.unwrap_or(0);
         let is_ordered = last_row.is_none_or(|last| last >= first_row)
             && last_column.is_none_or(|last| last >= first_column);
         is_ordered.then_some(Self {
@@ -90,7 +91,7 @@ impl CellRange {
     }
 }
 
-/// The column and the row of a text such as `B3`, `B` or `3`.
+/// The column and row of a reference such as `B3`, `B` or `3`.
 fn corner(text: &str) -> Option<(Option<u32>, Option<u32>)> {
     let text = text.trim();
     let (letters, digits) = text.split_at(text.bytes().take_while(u8::is_ascii_uppercase).count());

@@ -6,6 +6,7 @@ use crate::scalar::Duration;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
+/// An output of a pipeline.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SinkNode {
     /// Unique in the scenario: `name=`, else the contract's name in snake case, else the file's
@@ -26,10 +27,10 @@ pub struct SinkNode {
     /// Whether each row also has the columns [`METADATA`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub metadata: bool,
-    /// Whether a Delta table marks removed rows, so that their files need not be written again.
+    /// Whether a Delta table uses deletion vectors instead of rewriting files.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deletion_vectors: bool,
-    /// How long a Delta table keeps its earlier versions. `None` leaves this to the table.
+    /// How long a Delta table retains earlier versions. `None` keeps the table's setting.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time_travel: Option<Duration>,
     /// The output columns, in order: the fields of the contract, or the columns of the input.
@@ -51,9 +52,9 @@ pub struct SinkColumn {
     pub nullable: bool,
     /// Applied after the unmasked row was validated.
     pub mask: Option<Mask>,
-    /// The kind of sensitive data in the column, such as `email`. Keyed masks have an own key for
-    /// each kind, so that hashes of sensitive data cannot be compared with hashes of other data.
-    /// `None` if the data is not sensitive.
+    /// The category of sensitive data in the column, such as `email`. Keyed masks use a separate
+    /// key per category, so that hashes cannot be compared across categories. `None` if the data is
+    /// not sensitive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub category: Option<String>,
 }

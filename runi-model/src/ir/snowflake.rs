@@ -4,7 +4,7 @@ use super::DatabaseSystem;
 
 const DOMAIN: &str = ".snowflakecomputing.com";
 
-/// What the secret of a connection is, unless it is a private key.
+/// How to interpret a connection's secret, unless it is a private key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SnowflakeAuthenticator {
     Password,
@@ -14,23 +14,23 @@ pub enum SnowflakeAuthenticator {
     OAuth,
 }
 
-/// A database in a Snowflake account, and who uses it.
+/// A parsed Snowflake connection URL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnowflakeUrl {
     pub user: String,
-    /// The whole name of the host, and its port if the URL has one.
+    /// The fully qualified host name, with the port if the URL has one.
     pub server: String,
     /// In lower case.
     pub database: String,
     pub warehouse: Option<String>,
     pub role: Option<String>,
     pub authenticator: SnowflakeAuthenticator,
-    /// The file with the certificates to trust, instead of those of the system.
-    pub authorities: Option<String>,
+    /// A file of CA certificates to trust instead of the system's.
+    pub ca_file: Option<String>,
 }
 
 impl SnowflakeUrl {
-    /// `None` if a part is missing, or if a setting is unknown.
+    /// Parses a `snowflake://` URL. Returns `None` if a part is missing or an option is unknown.
     #[must_use]
     pub fn parse(url: &str) -> Option<Self> {
         let rest = url
@@ -75,7 +75,7 @@ impl SnowflakeUrl {
             warehouse: None,
             role: None,
             authenticator: SnowflakeAuthenticator::Password,
-            authorities: None,
+            ca_file: None,
         };
 
         for setting in settings.split('&').filter(|setting| !setting.is_empty()) {
@@ -85,7 +85,7 @@ impl SnowflakeUrl {
             {
                 ("warehouse", name) => found.warehouse = Some(name.to_owned()),
                 ("role", name) => found.role = Some(name.to_owned()),
-                ("sslrootcert", path) => found.authorities = Some(path.to_owned()),
+                ("sslrootcert", path) => found.ca_file = Some(path.to_owned()),
                 ("authenticator", name) => {
                     found.authenticator = match name.to_ascii_lowercase().as_str() {
                         "snowflake" => SnowflakeAuthenticator::Password,
@@ -102,7 +102,7 @@ impl SnowflakeUrl {
         Some(found)
     }
 
-    /// The account without its region, as a login names it.
+    /// The account name without its region, as used in login requests.
     #[must_use]
     pub fn account(&self) -> &str {
         self.server.split(['.', ':']).next().unwrap_or_default()

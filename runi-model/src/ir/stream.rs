@@ -1,4 +1,4 @@
-//! Streams: scenarios whose sources never end. They run as a series of small batches.
+//! Streams: scenarios with unbounded sources, which run as a series of micro-batches.
 //!
 //! See the [Dataflow model of windows and watermarks](https://doi.org/10.14778/2824032.2824076).
 
@@ -6,18 +6,18 @@ use super::{SinkNode, WriteMode};
 use crate::scalar::Duration;
 use serde::{Deserialize, Serialize};
 
-/// How the sources of a stream hold their rows back.
+/// The sources and windowing of a stream.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StreamSpec {
-    /// The sources without an end. Each batch reads the other sources as a whole.
+    /// The unbounded sources. Each batch reads all other sources in full.
     pub sources: Vec<StreamSource>,
-    /// Without a window, no row waits.
+    /// The window. Without one, no rows are buffered.
     pub window: Option<StreamWindow>,
 }
 
 impl StreamSpec {
-    /// What decides which rows a batch has. If it changes, the windows that are written do not fit
-    /// the next ones.
+    /// Serializes the settings that assign rows to batches. If they change, windows that were
+    /// already written are inconsistent with later ones.
     #[must_use]
     pub fn shape(&self) -> String {
         let times = self
@@ -37,22 +37,22 @@ impl StreamSpec {
 pub struct StreamSource {
     /// The name of its node.
     pub name: String,
-    /// `None` without a window.
+    /// The event time. `None` without a window.
     pub time: Option<EventTime>,
 }
 
-/// The event time of a source, and how far it may be from that of the rows in the windows.
+/// A source's event time column, and the time range that an interval join needs from it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventTime {
     pub column: String,
-    /// A join needs its rows from this many microseconds after a row of a window. It is 0 for the
-    /// source of the window.
+    /// The start of the range, in microseconds after a windowed row. It is 0 for the windowed
+    /// source.
     pub from: i64,
-    /// A join needs its rows until this many microseconds after a row of a window. It is not less
-    /// than `from`.
+    /// The end of the range, in microseconds after a windowed row. It is at least `from`.
     pub to: i64,
 }
 
+/// The event-time window of a stream (`@window`).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StreamWindow {
     /// The name of the node that adds `window_start` and `window_end`.
@@ -64,18 +64,18 @@ pub struct StreamWindow {
     pub idle: Duration,
     /// Whether late rows are filtered. Otherwise they are quarantined.
     pub filters_late: bool,
-    /// `None` unless it has `late=update`.
+    /// How late rows update windows. `None` without `late=update`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub updates: Option<WindowUpdates>,
 }
 
-/// How late rows change windows that are written. Each sink with rows of the stream then replaces
-/// them by one edge of their window.
+/// How late rows update windows that were already written. Each sink of the stream replaces a
+/// window's rows, keyed by its start or end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WindowUpdates {
-    /// A window is final when the watermark has passed its end by this time.
+    /// The allowed lateness: a window is final once the watermark is this far past its end.
     pub lateness: Duration,
-    /// The names of the sinks that find a window by its end. The others find it by its start.
+    /// The sinks that key a window by its end. The others key it by its start.
     pub by_end: Vec<String>,
 }
 
@@ -90,7 +90,7 @@ impl StreamWindow {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum WindowKind {
-    /// Tumbling if both are equal, and else sliding.
+    /// A tumbling window if `length` equals `every`, otherwise a sliding one.
     Fixed {
         length: Duration,
         every: Duration,

@@ -1,9 +1,9 @@
-//! The names of tables in a database, as people write them and as addresses contain them.
+//! Database table names, in their written form and as part of an address.
 
 use std::fmt;
 
-/// What has a meaning in an address or in a pattern, and what stands for it there. `%` is first,
-/// because the others contain it.
+/// Percent-encodings of the characters that are special in addresses and globs. `%` is first,
+/// because the other encodings contain it.
 const ESCAPES: [(&str, &str); 6] = [
     ("%", "%25"),
     (".", "%2E"),
@@ -23,7 +23,8 @@ pub struct TableName {
 }
 
 impl TableName {
-    /// Without a schema, the table is in `public`. `None` if the name is invalid.
+    /// Parses `table` or `schema.table`; the schema defaults to `public`. Returns `None` if the
+    /// name is invalid.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         Self::parse_in(text, "public")
@@ -106,7 +107,7 @@ fn part(text: &str) -> Option<(String, &str)> {
             (part.to_owned(), rest)
         }
     };
-    // The server would shorten a longer name, and so mix up tables.
+    // The server would truncate a longer name, so distinct tables could collide.
     ((1..64).contains(&part.len()) && !part.contains('\0')).then_some((part, rest))
 }
 

@@ -1,27 +1,29 @@
-//! What a sink does with the rows that its target has already.
+//! Write modes: what a sink does with the existing rows of its target.
 
 use serde::{Deserialize, Serialize};
 
+/// How a sink combines new rows with the existing rows of its target.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "SerializedWriteMode", into = "SerializedWriteMode")]
 pub enum WriteMode {
-    /// Keeps them.
+    /// Keeps the existing rows.
     Append,
-    /// Replaces those that have the same values in the columns `by` as a new row. Without such
-    /// columns, replaces all rows.
+    /// Upserts: replaces existing rows that match a new row in the columns `by`. If `by` is empty,
+    /// overwrites all rows.
     Replace {
         by: Vec<String>,
         /// SQL over the columns of the sink's input. A row for which it is true only removes rows.
         delete: Option<String>,
-        /// A row stays if its value in this column is greater than that of the new row, which is
-        /// then left out.
+        /// The ordering column: a new row is discarded if the existing row has a greater value in
+        /// it.
         order: Option<String>,
     },
-    /// Keeps all versions of each row, which the columns `by` identify. Each version is valid from
-    /// [`VALID_FROM`] until [`VALID_TO`].
+    /// Keeps all versions of each row (SCD type 2), keyed by the columns `by`. Each version is
+    /// valid from [`VALID_FROM`] until [`VALID_TO`].
     History {
         by: Vec<String>,
-        /// As for `Replace`: the row ends the version that was valid at this time.
+        /// SQL over the sink's input. A row for which it is true only closes the version that is
+        /// valid at its time.
         delete: Option<String>,
     },
 }
@@ -40,9 +42,9 @@ impl WriteMode {
         order: None,
     };
 
-    /// Whether the target keeps other rows, so that several sinks can write to it.
+    /// Whether the mode preserves existing rows, so that several sinks can share a target.
     #[must_use]
-    pub fn keeps_rows(&self) -> bool {
+    pub fn is_incremental(&self) -> bool {
         match self {
             Self::Append | Self::History { .. } => true,
             Self::Replace { by, .. } => !by.is_empty(),
@@ -68,7 +70,7 @@ impl WriteMode {
     }
 }
 
-/// The mode as it is written. Earlier versions only knew `append`.
+/// The serialized form. Earlier versions only had `append`.
 #[derive(Serialize, Deserialize)]
 struct SerializedWriteMode {
     append: bool,
@@ -102,10 +104,8 @@ impl From<SerializedWriteMode> for WriteMode {
 
 impl From<WriteMode> for SerializedWriteMode {
     fn from(mode: WriteMode) -> Self {
-        let (append, history) = (
-            mode == WriteMode::Append,
-            matches!(mode, WriteMode::History { .. }),
-        );
+        let append = mode == WriteMode::Append;
+        let history = matches!(mode, WriteMode::History { .. });
 
         match mode {
             WriteMode::Append => Self {

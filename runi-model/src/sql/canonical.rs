@@ -1,18 +1,18 @@
-//! Compares the meaning of SQL texts.
+//! Semantic comparison of SQL.
 //!
 //! An engine converts SQL to a normal form ([`CanonicalSql`]) that does not depend on layout,
-//! aliases, the sides of `=` or the order of conditions. Texts with equal forms have the same
-//! meaning. Texts with different forms may still have the same meaning, but this is not detected.
+//! aliases, the sides of `=` or the order of conditions. The comparison is sound but incomplete:
+//! equal forms imply equivalence, while equivalent SQL may have different forms.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The normal form of an expression or a `select`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct CanonicalSql {
-    /// Texts with equal forms give the same value for every row, and fail for the same rows.
+    /// Expressions with equal forms give the same value for every row, and fail for the same rows.
     pub form: String,
-    /// Like `form`, but conditions are sorted even if one of them can fail (`a / b > 1`). Texts
-    /// that are equal only here may fail for different rows.
+    /// Like `form`, but conditions are sorted even if one of them can fail (`a / b > 1`).
+    /// Expressions that are equal only here may fail for different rows.
     pub unordered: String,
     /// The conditions that `and` joins at the top level. One for any other condition, none for a
     /// `select`.
@@ -58,16 +58,16 @@ pub struct ComparisonBound {
     pub number: Option<u64>,
 }
 
-/// The relation of a new text to an old one.
+/// How a new version of an expression relates to the old one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum SqlEquivalence {
     /// The meaning is the same.
     Same,
     /// The conditions are the same in another order, and one of them can fail.
     Reordered,
-    /// The new text accepts only values that the old one accepts.
+    /// The new condition accepts a subset of the old one's values.
     Tighter,
-    /// The new text accepts all values that the old one accepts.
+    /// The new condition accepts a superset of the old one's values.
     Looser,
     /// Some conditions became stricter, and others less strict.
     Mixed,
@@ -97,7 +97,10 @@ impl ComparisonBound {
             return false;
         }
         if self.ty != other.ty {
-            return matches!((self.number, other.number), (Some(own), Some(other)) if is_clearly_below(own, other, self.upper));
+            return matches!(
+                (self.number, other.number),
+                (Some(own), Some(other)) if is_clearly_below(own, other, self.upper)
+            );
         }
         let is_stricter = if self.upper {
             self.rank < other.rank
@@ -166,8 +169,8 @@ impl CanonicalSql {
     #[must_use]
     pub fn changed_columns(&self, new: &Self) -> Option<BTreeSet<String>> {
         let (old, new) = (parts(&self.form), parts(&new.form));
-        let ((old_rows, old_columns), (new_rows, new_columns)) =
-            (old.split_last()?, new.split_last()?);
+        let (old_rows, old_columns) = old.split_last()?;
+        let (new_rows, new_columns) = new.split_last()?;
 
         let differing = old_columns
             .iter()
@@ -249,8 +252,11 @@ fn parts(form: &str) -> Vec<&str> {
         .and_then(|form| form.strip_suffix(')'))
         .unwrap_or(form);
 
-    let (mut parts, mut start, mut depth, mut quoted, mut escaped) =
-        (Vec::new(), 0, 0_usize, false, false);
+    let mut parts = Vec::new();
+    let mut start = 0;
+    let mut depth = 0_usize;
+    let mut quoted = false;
+    let mut escaped = false;
     for (at, byte) in inner.bytes().enumerate() {
         match byte {
             _ if escaped => escaped = false,
@@ -282,8 +288,8 @@ fn future_columns_form(view: &str) -> String {
     format!("{:?}", future_columns(view))
 }
 
-/// Combines the results of comparing two texts under the old and the new schema. `None` means that
-/// they could not be compared.
+/// Combines the results of comparing two expressions under the old and the new schema. `None`
+/// stands for a comparison that was not possible.
 #[must_use]
 pub fn common_relation(relations: [Option<SqlEquivalence>; 2]) -> SqlEquivalence {
     match relations {
@@ -351,10 +357,8 @@ mod tests {
             ),
         ];
         for ((upper, inclusive, rank), (new_upper, new_inclusive, new_rank), wanted) in cases {
-            let (old, new) = (
-                all(vec![bound(upper, inclusive, rank)]),
-                all(vec![bound(new_upper, new_inclusive, new_rank)]),
-            );
+            let old = all(vec![bound(upper, inclusive, rank)]);
+            let new = all(vec![bound(new_upper, new_inclusive, new_rank)]);
             assert_eq!(old.relate(&new), wanted, "{old:?} {new:?}");
         }
     }
@@ -395,10 +399,8 @@ mod tests {
 
     #[test]
     fn an_additional_condition_is_stricter() {
-        let (one, two) = (
-            all(vec![bound(true, true, 9)]),
-            all(vec![bound(true, true, 9), bound(false, true, 1)]),
-        );
+        let one = all(vec![bound(true, true, 9)]);
+        let two = all(vec![bound(true, true, 9), bound(false, true, 1)]);
         assert_eq!(
             (one.relate(&two), two.relate(&one)),
             (SqlEquivalence::Tighter, SqlEquivalence::Looser)

@@ -10,15 +10,15 @@ pub struct Dependence {
     pub influence: Influence,
     /// The masks that hide the column's value in the cell.
     pub masks: MaskSet,
-    /// Whether an empty text becomes null on the way, as in `nullif(email, '')`. That a source's
-    /// text is empty is as public as null, but not that a computed one is.
+    /// Whether an empty string becomes null on the way, as in `nullif(email, '')`. Emptiness is as
+    /// public as null for a source column, but not for a computed value.
     pub blank: bool,
 }
 
 impl Dependence {
     /// The cell has the value of the column.
     pub const IDENTITY: Self = Self::new(Influence::Identity, MaskSet::ALL);
-    /// The cell has the value of the column, but null instead of an empty text.
+    /// The cell has the column's value, with empty strings turned into null.
     pub const BLANK: Self = Self {
         blank: true,
         ..Self::new(Influence::Transformation, MaskSet::ALL)
@@ -51,10 +51,10 @@ impl Dependence {
         }
     }
 
-    /// For a value that depends on a column in two ways.
+    /// Merges two dependences of one value on the same column.
     #[must_use]
     pub fn or(self, other: Self) -> Self {
-        // Where there is a value is public, so no mask has to hide it.
+        // Presence is public, so no mask has to hide it.
         let masks = match (self.influence, other.influence) {
             (Influence::Count, Influence::Count) => self.masks.in_both(other.masks),
             (Influence::Count, _) => other.masks,
@@ -83,7 +83,8 @@ impl From<Influence> for Dependence {
     }
 }
 
-/// Masks that hide a column's value in a cell, and what the cell still has of the value.
+/// A bit set of the masks that hide a column's value in a cell, plus flags for how much of the
+/// value the cell retains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct MaskSet(u8);
@@ -98,17 +99,17 @@ impl MaskSet {
     pub const KEYED: Self = Self(Self::HASH.0 | Self::ENCRYPT.0);
     pub const PARTIAL: Self = Self(4);
     pub const GENERALISE: Self = Self(8);
-    /// No mask: the value can be read from some cells, perhaps in another form.
+    /// Flag: the value can be recovered from some cells, possibly in another form.
     pub const VALUE: Self = Self(16);
-    /// No mask: some cells may have this value alone, even if others have values of other columns.
+    /// Flag: some cells may hold this value alone, even if others hold values of other columns.
     pub const ALONE: Self = Self(32);
-    /// No mask: all cells have a value from which this one can be read.
+    /// Flag: the value can be recovered from every cell.
     pub const EVERY: Self = Self(64);
     pub const ALL: Self = Self(127);
     /// All masks, but only some cells have the value.
     pub const SOME: Self = Self(63);
-    /// The other cells have constants. An average of both could be moved over a limit of
-    /// `generalise`.
+    /// The other cells hold constants. An average over both could be pushed across a `generalise`
+    /// bucket boundary.
     pub const BESIDE_CONSTANTS: Self = Self(Self::SOME.0 & !Self::GENERALISE.0);
 
     #[must_use]

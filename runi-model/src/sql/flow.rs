@@ -1,13 +1,13 @@
 //! What the compiler knows about the rows of a view in a stream.
 //!
-//! A batch of a stream has all rows of some windows. An operator gives the same rows as in one
-//! batch over the whole stream if it only combines rows of the same window. The roles of columns
-//! show this.
+//! A micro-batch contains all rows of some windows. An operator that only combines rows of the same
+//! window therefore gives the same result as one batch over the whole stream. Column roles track
+//! this.
 
 use crate::ir::{EventTime, WindowKind};
 use std::collections::BTreeMap;
 
-/// What the values of a column are.
+/// The role of a column in windowing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StreamColumnRole {
     /// The event time.
@@ -21,12 +21,12 @@ pub enum StreamColumnRole {
 /// The rows of a view in each batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StreamFlow {
-    /// All rows of something that has an end.
+    /// A bounded relation, which each batch sees in full.
     Table,
     /// Each row is in one batch. The roles are those of the columns with these names.
     Stream(BTreeMap<String, StreamColumnRole>),
-    /// A second stream beside that of the window. A batch has the rows that a join within a time
-    /// needs.
+    /// A secondary stream, joined to the windowed one. Each batch has the rows that the interval
+    /// join needs.
     Partner,
 }
 
@@ -41,7 +41,7 @@ pub struct QueryFlow {
 /// Why a `select` would give different rows in a stream than in a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnboundedReason {
-    /// A main clause.
+    /// The reason, as a full clause.
     pub why: String,
     pub help: String,
 }

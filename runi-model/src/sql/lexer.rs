@@ -51,7 +51,7 @@ fn number_len(rest: &str) -> usize {
         .unwrap_or(rest.len())
 }
 
-/// The length of a quoted text in bytes. Doubled quotes are part of the text.
+/// The length of a quoted token in bytes. A doubled quote is an escape.
 fn quoted_len(rest: &str, quote: char) -> Option<usize> {
     let mut chars = rest.char_indices().skip(1).peekable();
     while let Some((at, c)) = chars.next() {

@@ -72,7 +72,7 @@ pub struct ColumnRef {
 /// A typed scalar expression.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct TypedExpr {
-    /// `String` for all text, including enum columns.
+    /// The result type. Enum columns are `String`.
     pub ty: DataType,
     /// Whether the whole expression is a cast, which chooses the type.
     pub is_cast: bool,
@@ -204,6 +204,7 @@ pub enum SqlErrorKind {
     Other,
 }
 
+/// An error that the SQL engine found in an expression or query.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct SqlError {
     pub kind: SqlErrorKind,
@@ -222,7 +223,7 @@ pub struct MinGroupError {
     pub reason: String,
 }
 
-/// Types SQL. Implementations are pure: equal arguments give equal results.
+/// Type checks and analyzes SQL. Implementations are pure: equal arguments give equal results.
 pub trait SqlEngine: Send + Sync + std::fmt::Debug {
     /// The name and version of the engine, which are part of every cache key.
     fn version(&self) -> String;
@@ -249,8 +250,8 @@ pub trait SqlEngine: Send + Sync + std::fmt::Debug {
         bindings: &SqlBindings,
     ) -> Result<TypedQuery, Vec<SqlError>>;
 
-    /// Checks that a `select` without errors can leave out small groups. Returns the columns that
-    /// tell the members of a group apart.
+    /// Checks that small groups can be suppressed in a valid `select`. Returns the columns that
+    /// distinguish the members of a group.
     ///
     /// # Errors
     /// When it has no groups, or no such column.

@@ -1,4 +1,4 @@
-//! Parts of generated SQL, for the engine and for people: names and casts.
+//! Quoting and casts for generated SQL, both for execution and for display.
 
 use super::tokens::RESERVED;
 use crate::types::{DataType, TimeUnit};
@@ -9,13 +9,13 @@ pub fn quote_name(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 
-/// A text in SQL.
+/// Quotes a string as an SQL literal.
 #[must_use]
 pub fn literal(text: &str) -> String {
     format!("'{}'", text.replace('\'', "''"))
 }
 
-/// A column name as people write it: in double quotes only if it needs them.
+/// A column name for display, quoted only if necessary.
 #[must_use]
 pub fn readable_name(name: &str) -> String {
     let is_word = name.chars().all(|c| c.is_alphanumeric() || c == '_')
@@ -27,7 +27,7 @@ pub fn readable_name(name: &str) -> String {
     }
 }
 
-/// A conversion of a column as people write it. `None` if SQL has no name for the type.
+/// A cast of a column, for display. `None` if SQL has no name for the type.
 #[must_use]
 pub fn readable_cast(column: &str, ty: &DataType) -> Option<String> {
     let column = readable_name(column);

@@ -1,8 +1,8 @@
-//! Compares SQL texts by their tokens.
+//! Token-level comparison of SQL.
 //!
 //! The comparison ignores layout, comments, the case of reserved words, `!=` for `<>`, and
-//! parentheses around the whole text. It needs no engine and is tried first; if it finds a
-//! difference, the texts are compared by [`super::CanonicalSql`].
+//! enclosing parentheses. It needs no engine and is tried first; if it finds a difference,
+//! [`super::CanonicalSql`] decides.
 
 use super::lexer::{Lexeme, next_lexeme};
 use std::borrow::Cow;
@@ -10,10 +10,11 @@ use std::borrow::Cow;
 /// Reserved SQL words. A column with such a name needs quotes, so their case can be ignored.
 #[rustfmt::skip]
 pub(super) const RESERVED: &[&str] = &[
-    "all", "and", "as", "asc", "between", "by", "case", "cast", "cross", "desc", "distinct", "else", "end", "except", "exists", "false",
-    "from", "full", "group", "having", "ilike", "in", "inner", "intersect", "is", "join", "like", "limit", "natural", "not", "null",
-    "nulls", "offset", "on", "or", "order", "outer", "over", "partition", "select", "then", "true", "try_cast", "union", "using", "when",
-    "where", "with",
+    "all", "and", "as", "asc", "between", "by", "case", "cast", "cross", "desc", "distinct", "else",
+    "end", "except", "exists", "false", "from", "full", "group", "having", "ilike", "in", "inner",
+    "intersect", "is", "join", "like", "limit", "natural", "not", "null", "nulls", "offset", "on",
+    "or", "order", "outer", "over", "partition", "select", "then", "true", "try_cast", "union",
+    "using", "when", "where", "with",
 ];
 
 #[derive(Debug, Clone, Copy)]
@@ -36,7 +37,7 @@ impl<'t> Token<'t> {
         self.kind == Lexeme::Symbol && symbols.contains(&self.text)
     }
 
-    /// The name that a word or a text in double quotes stands for.
+    /// The identifier that a word or a double-quoted token denotes.
     fn name(self) -> Option<Cow<'t, str>> {
         match self.kind {
             Lexeme::Word => Some(Cow::Borrowed(self.text)),
@@ -51,11 +52,11 @@ impl<'t> Token<'t> {
     }
 }
 
-/// Texts with equal token forms are the same SQL.
+/// Normalizes SQL at the token level. Equal forms mean the same SQL.
 #[must_use]
 pub fn token_form(sql: &str) -> String {
-    // In strings with a prefix, such as `E'…'`, a backslash may escape a quote. Such texts stay
-    // unchanged.
+    // In prefixed strings such as `E'…'`, a backslash may escape a quote, so such SQL is not
+    // normalized.
     let Some(tokens) = tokens(sql) else {
         return format!("\u{1e}{sql}");
     };
@@ -84,14 +85,14 @@ pub fn token_form(sql: &str) -> String {
     out
 }
 
-/// Whether two texts differ only in layout, comments and the case of keywords.
+/// Whether two SQL strings differ only in layout, comments and the case of keywords.
 #[must_use]
 pub fn same_tokens(a: &str, b: &str) -> bool {
     a == b || token_form(a) == token_form(b)
 }
 
-/// Replaces each name for which `replacement` returns a text, unless the name is called or part of
-/// a qualified name. `None` when the text cannot be split into tokens.
+/// Replaces each identifier for which `replacement` returns a string, except function names and
+/// parts of qualified names. Returns `None` if the SQL cannot be tokenized.
 pub fn replace_names(
     sql: &str,
     replacement: impl Fn(&str) -> Option<&'static str>,

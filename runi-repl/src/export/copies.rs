@@ -1,4 +1,4 @@
-//! Copies the sources and steps that lead to tables of the catalog into the text of a new scenario.
+//! Copies the upstream sources and steps of catalog tables into a new scenario.
 
 use crate::catalog::{CatalogTable, ReplCatalog, ancestors, source_contract, view};
 use crate::error::ReplError;
@@ -11,11 +11,11 @@ use runi_model::ir::{NodeKind, Pipeline, PipelineNode};
 use runi_model::name::slug;
 use runi_model::sql::readable_name;
 
-/// A session reads all rows of a source, so its export does too.
-const ONLY_NEW: &[&str] = &["since", "lookback"];
+/// The incremental source arguments. A session reads all rows, so the export drops them.
+const INCREMENTAL_ARGUMENTS: &[&str] = &["since", "lookback"];
 
 /// The arguments of a sink that a source also has.
-const SHARED: &[&str] = &[
+const SHARED_ARGUMENTS: &[&str] = &[
     "type",
     "path",
     "table",
@@ -33,7 +33,7 @@ const SHARED: &[&str] = &[
 ];
 
 /// The tags that belong to the step above them.
-const OF_STEPS: &[&str] = &[
+const STEP_TAGS: &[&str] = &[
     "when",
     "do",
     "then",
@@ -44,7 +44,7 @@ const OF_STEPS: &[&str] = &[
     "resources",
 ];
 
-/// The words with which a line ends a step.
+/// The keywords that end a step when they start a line.
 const KEYWORDS: &[&str] = &[
     "Given",
     "When",
@@ -64,12 +64,12 @@ pub(super) struct ScenarioParts {
     pub above: Vec<String>,
     /// Tags of the scenario, such as `@window`.
     pub tags: Vec<String>,
-    /// The name and the text of each.
+    /// The name and text of each source.
     pub sources: Vec<(String, String)>,
     pub steps: Vec<(String, String)>,
     /// Contracts that read outputs.
     pub contracts: Vec<Contract>,
-    /// The table `sources` or `sinks` of an environment, the key of a copied item there, and its
+    /// The environment table (`sources` or `sinks`), the key of a copied item in it, and the item's
     /// name in the new scenario.
     pub bindings: Vec<(&'static str, String, String)>,
 }
@@ -126,7 +126,7 @@ fn body(text: &str, step: &StepUse) -> String {
         let tag = word
             .strip_prefix('@')
             .map(|tag| tag.split(['(', '"', ':']).next().unwrap_or_default());
-        let ends = tag.map_or_else(|| KEYWORDS.contains(&word), |tag| !OF_STEPS.contains(&tag));
+        let ends = tag.map_or_else(|| KEYWORDS.contains(&word), |tag| !STEP_TAGS.contains(&tag));
         if number > 0 && ends && at >= last_sql {
             break;
         }
@@ -143,8 +143,15 @@ fn body(text: &str, step: &StepUse) -> String {
     body.trim_end().to_owned()
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ViewKind {
+    Source,
+    Step,
+}
+
 impl ScenarioParts {
-    /// Adds what leads to a table. `prefix` starts the names of new contracts.
+    /// Adds a table and everything upstream of it. `prefix` is prepended to the names of new
+    /// contracts.
     pub(super) fn add(
         &mut self,
         name: &str,
@@ -155,7 +162,7 @@ impl ScenarioParts {
     ) -> Result<(), ReplError> {
         let changed = || {
             ReplError::new(format!(
-                "the scenario of `{name}` has changed since the shell has started"
+                "the scenario of `{name}` has changed since the shell started"
             ))
             .help("start the shell again")
         };
@@ -206,11 +213,11 @@ impl ScenarioParts {
                     .args
                     .items
                     .iter()
-                    .filter(|arg| !is_one_of(arg, ONLY_NEW))
+                    .filter(|arg| !is_one_of(arg, INCREMENTAL_ARGUMENTS))
                     .map(argument)
                     .collect();
                 self.add_view(
-                    true,
+                    ViewKind::Source,
                     own,
                     format!("  @source({}) as {own}\n", arguments.join(", ")),
                 )?;
@@ -226,14 +233,14 @@ impl ScenarioParts {
                     .find(|step| step.view() == own)
                     .ok_or_else(changed)?;
                 let copy = Self::step(step, (pipeline, node), (&file, scenario), &text);
-                self.add_view(false, own, copy)?;
+                self.add_view(ViewKind::Step, own, copy)?;
             }
         }
 
         let own = view(&entry.node);
         if own != name {
             self.add_view(
-                false,
+                ViewKind::Step,
                 name,
                 format!(
                     "  @step(name={name})\n    @do   select * from {}\n",
@@ -250,7 +257,7 @@ impl ScenarioParts {
             .args
             .items
             .iter()
-            .filter(|arg| is_one_of(arg, SHARED))
+            .filter(|arg| is_one_of(arg, SHARED_ARGUMENTS))
             .map(argument)
             .collect();
         self.sources.push((
@@ -276,7 +283,7 @@ impl ScenarioParts {
         }
     }
 
-    fn add_view(&mut self, is_source: bool, name: &str, text: String) -> Result<(), ReplError> {
+    fn add_view(&mut self, kind: ViewKind, name: &str, text: String) -> Result<(), ReplError> {
         match self
             .sources
             .iter()
@@ -292,13 +299,14 @@ impl ScenarioParts {
                 ))
                 .help(help));
             }
-            None if is_source => self.sources.push((name.to_owned(), text)),
+            None if kind == ViewKind::Source => self.sources.push((name.to_owned(), text)),
             None => self.steps.push((name.to_owned(), text)),
         }
         Ok(())
     }
 
-    /// A step that names its input and its domain, because it gets other neighbours.
+    /// The text of a copied step. Its input and domain are made explicit, because its context
+    /// changes.
     fn step(
         step: &StepUse,
         (pipeline, node): (&Pipeline, &PipelineNode),

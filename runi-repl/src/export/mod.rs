@@ -1,7 +1,7 @@
-//! `:export`: writes what has led to the current table as a scenario and contracts.
+//! `:export`: writes the steps that produce the current table as a scenario with contracts.
 //!
-//! The files are first compiled and run in memory. They are only written if they give the rows of
-//! the session, and they never replace a file.
+//! The files are first compiled and run in memory, and written only if they reproduce the session's
+//! rows. Existing files are never overwritten.
 
 mod copies;
 mod overlay;
@@ -10,7 +10,7 @@ use crate::chain::{ChainPlan, ChainStep, StepChain, engine, pruned};
 use crate::error::ReplError;
 use crate::rows::{self, RowRequest, StopCondition};
 use crate::select::{SelectBuilder, SelectOrder};
-use crate::session::{ReplOutput, ReplReply, ReplSession, ReplyNote, invalid};
+use crate::session::{ReplOutput, ReplReply, ReplSession, ReplyNote, invalid_row_warnings};
 use copies::ScenarioParts;
 use overlay::ExportOverlay;
 use runi_engine::EngineError;
@@ -18,7 +18,9 @@ use runi_engine::run::RunOptions;
 use runi_io::ErrorCategory;
 use runi_lang::syntax::{FileKind, fmt, write};
 use runi_lang::workspace::manifest::WorkspaceManifest;
-use runi_lang::workspace::{Environment, FileTree, MemoryTree, WorkingCopy, Workspace};
+use runi_lang::workspace::{
+    Environment, FileTree, MemoryTree, MissingRequirements, WorkingCopy, Workspace,
+};
 use runi_model::contract::{Contract, Field, Mask};
 use runi_model::ir::{Pipeline, PipelineNode};
 use runi_model::name::{MANIFEST, slug};
@@ -31,19 +33,21 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// What an export needs from the command that has started the session.
+/// The services that an export needs from the command that started the session.
 pub trait ExportHost {
-    /// The directory of the workspace that gets the files. It need not have a `Runi.toml` yet.
+    /// The root of the target workspace, which need not have a `Runi.toml` yet.
     ///
     /// # Errors
-    /// When the directory cannot be used.
+    ///
+    /// If the directory cannot be used.
     fn root(&self) -> Result<PathBuf, ReplError>;
 
-    /// If the session reads data without a workspace, the path and the text of each file of a
-    /// workspace in `root` that reads this data.
+    /// The path and text of each file of an inferred workspace in `root`. Returns `None` if the
+    /// session was started on a workspace rather than on data files.
     ///
     /// # Errors
-    /// When the data cannot be read.
+    ///
+    /// If the data cannot be read.
     fn inferred(&self, root: &Path) -> Result<Option<Vec<(String, String)>>, ReplError>;
 
     /// Opens a workspace in the environment of the session.
@@ -98,7 +102,8 @@ impl ReplSession {
         host: &dyn ExportHost,
         stop: StopCondition<'_>,
     ) -> Result<ReplReply, ReplError> {
-        let (names, catalog) = (ExportNames::new(name)?, &self.chain.catalog);
+        let names = ExportNames::new(name)?;
+        let catalog = &self.chain.catalog;
         let select = &self.current()?.0;
         let (chain, plan) = self.chain_ending_in(select, &names)?;
         if catalog.has_borrowed_labels {
@@ -121,7 +126,7 @@ impl ReplSession {
         };
         origin.check(engine)?;
 
-        let (tables, steps) = chain.leading_to(&plan.node.name);
+        let (tables, steps) = chain.upstream_of(&plan.node.name);
         if tables.is_empty() {
             return Err(ReplError::new(
                 "a scenario needs a source, but this result reads no table",
@@ -148,10 +153,10 @@ impl ReplSession {
         };
         let (mut files, contract_path) = target.files(name, &names, &manifest, &copies, &steps)?;
 
-        let mut compile = |texts: Mask| {
+        let mut compile = |string_mask: Mask| {
             files.insert(
                 contract_path.clone(),
-                contract(&names, &plan.node, texts, &copies)?,
+                contract(&names, &plan.node, string_mask, &copies)?,
             );
             let tree = Arc::new(ExportOverlay {
                 disk: WorkingCopy::new(&root),
@@ -168,7 +173,7 @@ impl ReplSession {
             )
         };
 
-        // `redact` keeps nulls. If these are sensitive too, the compiler rejects it.
+        // `redact` preserves nulls, so the compiler rejects it if nullness is sensitive too.
         let verified = compile(Mask::Redact)
             .or_else(|_| compile(Mask::Null))
             .and_then(|(workspace, pipeline)| {
@@ -185,8 +190,8 @@ impl ReplSession {
             "exported {written} in `{}`; the scenario gives the same {rows}",
             root.display()
         ))];
-        // The lines may have stopped before they came to these rows.
-        notes.extend(invalid(&record));
+        // Earlier queries may have stopped before reaching these rows.
+        notes.extend(invalid_row_warnings(&record));
         notes.extend(target.gitignore_note());
         notes.extend(caveats(&plan, select, &origin, &copies, &contract_path));
         notes.push(ReplyNote::Help(format!(
@@ -208,22 +213,23 @@ impl ReplSession {
         names: &ExportNames,
     ) -> Result<(StepChain, ChainPlan), ReplError> {
         let mut chain = self.chain.clone();
-        let plan =
-            match chain.steps.iter().any(|step| step.name == select.from) && !select.is_changed {
-                true => chain.plan(select)?,
-                false => chain.push(
-                    &SelectBuilder {
-                        is_changed: true,
-                        ..select.clone()
-                    },
-                    Some(&names.contract),
-                )?,
-            };
+        let plan = if !select.is_changed && chain.steps.iter().any(|step| step.name == select.from)
+        {
+            chain.plan(select)?
+        } else {
+            chain.push(
+                &SelectBuilder {
+                    is_changed: true,
+                    ..select.clone()
+                },
+                Some(&names.contract),
+            )?
+        };
         Ok((chain, plan))
     }
 
-    /// Runs both over all rows, and returns their number and the run of the scenario if they are
-    /// the same.
+    /// Runs the session's plan and the exported scenario on all rows. If they match, returns the
+    /// row count and the scenario's run record.
     fn compare(
         &self,
         plan: &ChainPlan,
@@ -260,7 +266,7 @@ impl ReplSession {
             let help = "the data may have changed, or the lines use a function such as `now()` \
                  or `random()`";
             return Err(ReplError::new(format!(
-                "the scenario gives other rows than the session ({} and {})",
+                "the scenario returns different rows than the session ({} and {})",
                 theirs.count, ours.count
             ))
             .help(help));
@@ -328,8 +334,8 @@ impl ExportTarget<'_> {
             );
         }
 
-        // An earlier export may have written the contract of a source, and people may have improved
-        // it since.
+        // An earlier export may have written a source's contract, and the user may have edited it
+        // since.
         files.extend(
             shared
                 .into_iter()
@@ -368,12 +374,12 @@ impl ExportTarget<'_> {
             culprit: None,
             ..error
         };
-        match self.is_new || needed.is_empty() || error.category == ErrorCategory::Interrupted {
-            true => error,
-            false => error.help(format!(
-                "if `{MANIFEST}` lacks these lines, add them and export again:\n{needed}"
-            )),
+        if self.is_new || needed.is_empty() || error.category == ErrorCategory::Interrupted {
+            return error;
         }
+        error.help(format!(
+            "if `{MANIFEST}` lacks these lines, add them and export again:\n{needed}"
+        ))
     }
 
     /// Advice for a new workspace in which git would track the outputs.
@@ -422,7 +428,7 @@ fn caveats(
     }
     if select.limit.is_some() && select.order == SelectOrder::None {
         notes.push(ReplyNote::Warning(
-            "on several cores, a run can take other rows; `sort` prevents this".to_owned(),
+            "on several cores, runs may pick different rows; `sort` prevents this".to_owned(),
         ));
     }
 
@@ -472,13 +478,12 @@ fn without_sources(manifest: &str) -> String {
 fn settings(environment: &Environment, copies: &ScenarioParts, slug: &str) -> String {
     let mut found = BTreeMap::new();
     for (table, key, name) in &copies.bindings {
-        if let Some(rebind) = if *table == "sinks" {
+        let overrides = if *table == "sinks" {
             &environment.sinks
         } else {
             &environment.sources
-        }
-        .get(key)
-        {
+        };
+        if let Some(rebind) = overrides.get(key) {
             found.entry(name).or_insert(rebind);
         }
     }
@@ -532,12 +537,12 @@ fn feature(names: &ExportNames, copies: &ScenarioParts, steps: &[&ChainStep]) ->
     fmt::format(&text, FileKind::Feature)
 }
 
-/// The contract of the result. Sensitive texts get the mask `texts`, and other sensitive columns
-/// become null.
+/// The contract of the result. Sensitive strings are masked with `string_mask`, and other sensitive
+/// columns with null.
 fn contract(
     names: &ExportNames,
     node: &PipelineNode,
-    texts: Mask,
+    string_mask: Mask,
     copies: &ScenarioParts,
 ) -> Result<String, ReplError> {
     let mut contract = Contract::new(&names.contract);
@@ -545,7 +550,7 @@ fn contract(
         let mut field = Field::new(&column.name, column.ty.clone());
         if node.sensitive.contains(&column.name) {
             field.sensitivity.mask = Some(if column.ty == DataType::String {
-                texts.clone()
+                string_mask.clone()
             } else {
                 Mask::Null
             });
@@ -570,10 +575,15 @@ fn compile(
 ) -> Result<(Workspace, Pipeline), ReplError> {
     let report = workspace.check(engine)?;
     let runnable = workspace
-        .runnable(&*engine(), &report, &[slug.to_owned()], true)
+        .runnable(
+            &*engine(),
+            &report,
+            &[slug.to_owned()],
+            MissingRequirements::Allow,
+        )
         .map_err(|error| ReplError::new(error.to_string()))?;
     if let Some(error) = runnable.errors.first() {
-        return Err(ReplError::of_compiler(error, ""));
+        return Err(ReplError::from_diagnostic(error, ""));
     }
     let pipeline = runnable
         .pipelines

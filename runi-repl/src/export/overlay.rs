@@ -1,10 +1,10 @@
-//! A directory with files that are not written yet.
+//! A file tree that overlays unwritten files on a directory.
 
 use runi_lang::workspace::files::{FileEntry, FileStat, WorkspaceScope};
 use runi_lang::workspace::{FileTree, MemoryTree, WorkingCopy};
 use std::io;
 
-/// It has no directory for a cache, so a check of it writes nothing.
+/// The overlay. It has no cache directory, so checking it writes nothing.
 #[derive(Debug)]
 pub(super) struct ExportOverlay {
     pub disk: WorkingCopy,

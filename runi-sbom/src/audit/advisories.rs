@@ -10,9 +10,9 @@ use std::path::Path;
 /// Known vulnerabilities, indexed by package.
 #[derive(Debug, Default)]
 pub struct AdvisoryDatabase {
-    /// By ecosystem and name of the package.
+    /// The advisories by ecosystem and package name.
     by_package: BTreeMap<(String, String), Vec<Advisory>>,
-    /// When the advisories changed last.
+    /// The modification dates of the advisories.
     dates: Vec<Date>,
     count: usize,
     digest: blake3::Hasher,
@@ -241,7 +241,7 @@ impl AdvisoryDatabase {
         self.count
     }
 
-    /// Identifies the contents of the database.
+    /// A digest of the database contents, as `blake3:HEX`.
     #[must_use]
     pub fn digest(&self) -> String {
         format!("blake3:{}", self.digest.finalize().to_hex())

@@ -25,7 +25,7 @@ use std::sync::Arc;
 /// The inputs of a security audit.
 #[derive(Debug)]
 pub struct SecurityAudit<'a> {
-    /// `None` if there is no database of vulnerabilities.
+    /// The vulnerability database, if there is one.
     pub advisories: Option<&'a AdvisoryDatabase>,
     pub exceptions: &'a VexExceptions,
     pub policy: &'a TrustSettings,
@@ -68,7 +68,7 @@ struct AuditedLicense {
 }
 
 /// How many days before its expiry a key is reported.
-const NOTICE: i64 = 30;
+const EXPIRY_NOTICE_DAYS: i64 = 30;
 const BOM: &str = "sbom.cdx.json";
 /// The prefix of privacy diagnostic codes, after the letter.
 const PRIVACY: &str = "05";
@@ -107,7 +107,7 @@ fn privacy(
 }
 
 impl SecurityAudit<'_> {
-    /// `make_engine` checks the SQL of the scenarios, whose privacy is a part of the audit.
+    /// Audits an artifact. `make_engine` type-checks the scenarios' SQL for the privacy analysis.
     ///
     /// # Errors
     /// When the artifact is damaged.
@@ -176,7 +176,7 @@ impl SecurityAudit<'_> {
 
             if !found.is_empty() {
                 // Diagnostics quote these lines, and may end up in CI logs.
-                secrets::hide(&mut text, &found);
+                secrets::redact(&mut text, &found);
                 findings.diagnostics.extend(found);
                 findings.sources.insert(path, text.into());
             }
@@ -201,7 +201,7 @@ impl SecurityAudit<'_> {
         let affecting = advisories.affecting("crates.io", &component.name, &component.version);
         let open = affecting
             .into_iter()
-            .filter(|advisory| !self.exceptions.silence(purl, advisory.names()));
+            .filter(|advisory| !self.exceptions.suppresses(purl, advisory.names()));
         open.map(|advisory| {
             problems::vulnerable(
                 &component.name,
@@ -238,13 +238,14 @@ impl SecurityAudit<'_> {
     /// Problems in `Runi.toml`.
     fn settings(&self, manifest: &WorkspaceManifest) -> Vec<Diagnostic> {
         let mut found = Vec::new();
-        let place = || DiagnosticSpan::file(manifest::FILE);
+        let span = || DiagnosticSpan::file(manifest::FILE);
         for (name, source) in &manifest.packages {
-            if !source.is_fixed() {
-                found.push(problems::moving_package(place(), name, &source.to_string()));
+            if !source.is_pinned() {
+                found.push(problems::moving_package(span(), name, &source.to_string()));
             }
         }
-        let ends_soon = |until: &Date| (until.to_unix() - self.today.to_unix()) / 86_400 < NOTICE;
+        let ends_soon =
+            |until: &Date| (until.to_unix() - self.today.to_unix()) / 86_400 < EXPIRY_NOTICE_DAYS;
         for (name, key) in manifest
             .keys
             .iter()
@@ -253,7 +254,7 @@ impl SecurityAudit<'_> {
             found.extend(
                 key.until
                     .filter(ends_soon)
-                    .map(|until| problems::key_ends(place(), name, until)),
+                    .map(|until| problems::key_expires(span(), name, until)),
             );
         }
         found

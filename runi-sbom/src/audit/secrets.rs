@@ -7,43 +7,47 @@ use runi_model::name::MANIFEST;
 use std::sync::LazyLock;
 
 /// A description and a pattern for each kind of secret.
-const FORMS: &[(&str, &str)] = &[
+const SECRET_FORMATS: &[(&str, &str)] = &[
     ("a private key", r"-----BEGIN [A-Z ]*PRIVATE KEY-----"),
-    ("an access key of AWS", r"\b(?:AKIA|ASIA)[0-9A-Z]{16}\b"),
+    ("an AWS access key", r"\b(?:AKIA|ASIA)[0-9A-Z]{16}\b"),
     (
-        "a key of an Azure storage account",
+        "an Azure storage account key",
         r"AccountKey=[A-Za-z0-9+/]{80,}={0,2}",
     ),
-    ("an API key of Google", r"\bAIza[0-9A-Za-z_-]{35}\b"),
+    ("a Google API key", r"\bAIza[0-9A-Za-z_-]{35}\b"),
     (
-        "a token of GitHub",
+        "a GitHub token",
         r"\b(?:gh[pousr]_[A-Za-z0-9]{36,}|github_pat_[A-Za-z0-9_]{22,})",
     ),
-    ("a token of GitLab", r"\bglpat-[A-Za-z0-9_-]{20,}"),
-    ("a token of npm", r"\bnpm_[A-Za-z0-9]{36}\b"),
-    ("a token of Slack", r"\bxox[abprs]-[A-Za-z0-9-]{10,}"),
-    ("a key of Stripe", r"\b[rs]k_live_[A-Za-z0-9]{24,}"),
+    ("a GitLab token", r"\bglpat-[A-Za-z0-9_-]{20,}"),
+    ("an npm token", r"\bnpm_[A-Za-z0-9]{36}\b"),
+    ("a Slack token", r"\bxox[abprs]-[A-Za-z0-9-]{10,}"),
+    ("a Stripe key", r"\b[rs]k_live_[A-Za-z0-9]{24,}"),
     (
         "a JSON web token",
         r"\beyJ[A-Za-z0-9_-]{10,}\.eyJ[A-Za-z0-9_-]{10,}\.[A-Za-z0-9_-]{10,}",
     ),
     (
-        "a password in an address",
+        "a password in a URL",
         r"\b[a-z][a-z0-9+.-]*://[^/\s:@]+:[^/\s:@{$]{3,}@",
     ),
 ];
 
 static PATTERNS: LazyLock<Vec<(&str, Regex)>> = LazyLock::new(|| {
-    FORMS
+    SECRET_FORMATS
         .iter()
         .filter_map(|(what, form)| Some((*what, Regex::new(form).ok()?)))
         .collect()
 });
 
-/// Such as `password = …`. A value that begins like a variable, a table or a placeholder does not
-/// count as a secret.
+/// Matches assignments such as `password = …`. Values that look like a variable, a table or a
+/// placeholder are ignored.
 static ASSIGNMENT: LazyLock<Option<Regex>> = LazyLock::new(|| {
-    let name = r"password|passwd|passphrase|secret|(?:secret|access|api|account)[_-]?key|(?:access|auth|api|session)[_-]?token";
+    let name = concat!(
+        "password|passwd|passphrase|secret",
+        "|(?:secret|access|api|account)[_-]?key",
+        "|(?:access|auth|api|session)[_-]?token"
+    );
     Regex::new(&format!(
         r#"(?i)(?:{name})[ \t]*=[ \t]*["']?([^\s"'$<{{\[*.…=][^\s"']{{3,}})"#
     ))
@@ -68,9 +72,9 @@ fn assigned<'t>(path: &str, text: &'t str) -> impl Iterator<Item = regex::Match<
     })
 }
 
-/// The secrets in a file. The findings do not repeat them.
+/// Finds secrets in a file. The diagnostic messages do not include them.
 pub(super) fn find(path: &str, text: &str) -> Vec<Diagnostic> {
-    let place = |start: usize, end: usize| {
+    let span = |start: usize, end: usize| {
         let size = |at: usize| TextSize::try_from(at).unwrap_or_default();
         DiagnosticSpan::range(path, TextRange::new(size(start), size(end)))
     };
@@ -90,15 +94,15 @@ pub(super) fn find(path: &str, text: &str) -> Vec<Diagnostic> {
         .iter()
         .copied()
         .chain(assigned)
-        .map(|(what, secret)| plain_secret(place(secret.start(), secret.end()), what))
+        .map(|(what, secret)| plain_secret(span(secret.start(), secret.end()), what))
         .collect()
 }
 
 /// Redacts each finding with the same number of `*`.
-pub(super) fn hide(text: &mut String, found: &[Diagnostic]) {
+pub(super) fn redact(text: &mut String, found: &[Diagnostic]) {
     for range in found.iter().filter_map(|finding| finding.span.text_range()) {
         let range = usize::from(range.start())..usize::from(range.end());
-        // Two forms can overlap.
+        // Two patterns can overlap.
         let stars = "*".repeat(range.len());
         if text.is_char_boundary(range.start) && text.is_char_boundary(range.end) {
             text.replace_range(range, &stars);
@@ -112,7 +116,7 @@ mod tests {
 
     #[test]
     fn secrets_are_found_by_their_form() {
-        assert_eq!(PATTERNS.len(), FORMS.len());
+        assert_eq!(PATTERNS.len(), SECRET_FORMATS.len());
         for (text, count) in [
             // Written in parts, so that no other scanner reports this file.
             (["AKIA", "IOSFODNN7EXAMPLE"].concat(), 1),

@@ -51,9 +51,9 @@ impl VexExceptions {
         Ok(())
     }
 
-    /// Whether the last statement about a vulnerability of this crate says that it is not affected,
-    /// or fixed. `names` are those of the vulnerability.
-    pub(super) fn silence<'n>(&self, purl: &str, names: impl Iterator<Item = &'n str>) -> bool {
+    /// Whether the latest matching statement marks a vulnerability as fixed or not affecting this
+    /// crate. `names` are its id and aliases.
+    pub(super) fn suppresses<'n>(&self, purl: &str, names: impl Iterator<Item = &'n str>) -> bool {
         let names: Vec<&str> = names.collect();
         let without_version = purl.split('@').next().unwrap_or(purl);
         let is_about = |statement: &&VexStatement| {

@@ -35,9 +35,9 @@ pub(crate) enum ComponentKind {
     /// Runi itself.
     Engine,
     Crate,
-    /// The part of the engine that reads and writes a format, or reaches a kind of store.
+    /// The part of the engine that handles a format or a storage system.
     Connector,
-    /// A package of the workspace.
+    /// A package that the workspace depends on.
     Package,
     Plugin,
     Contract,
@@ -112,7 +112,8 @@ impl SbomComponent {
 const ENGINE: &str = "runi";
 
 impl SbomInventory {
-    /// `plans` has the compiled scenarios of each environment.
+    /// Builds the inventory of a workspace. `plans` holds the compiled scenarios of each
+    /// environment.
     pub(crate) fn of(
         workspace: &Workspace,
         plans: &BTreeMap<String, Vec<Pipeline>>,
@@ -359,7 +360,7 @@ impl SbomInventory {
                 .iter()
                 .map(|binding| &binding.contract)
                 .collect();
-            // The quarantine has no contract of its own. It gets the rows that break any of the
+            // A quarantine has no contract of its own, and receives rows that violate any of the
             // others.
             if sink.route == RowRoute::Invalid {
                 contracts.extend(all_contracts(pipeline));

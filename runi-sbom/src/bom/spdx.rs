@@ -111,7 +111,10 @@ pub(crate) fn document(inventory: &SbomInventory, uuid: Uuid) -> impl Serialize 
             "https://spdx.org/spdxdocs/{}-{uuid}",
             slug(&inventory.workspace.name)
         ),
-        creation_info: json!({ "created": inventory.created, "creators": [concat!("Tool: runi-", env!("CARGO_PKG_VERSION"))] }),
+        creation_info: json!({
+            "created": inventory.created,
+            "creators": [concat!("Tool: runi-", env!("CARGO_PKG_VERSION"))],
+        }),
         packages: components
             .iter()
             .map(|component| package(component, id(&component.id)))

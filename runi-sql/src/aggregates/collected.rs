@@ -1,10 +1,10 @@
-//! `array_agg` and `string_agg` without three faults of DataFusion.
+//! Wrappers for `array_agg` and `string_agg` that work around three DataFusion bugs.
 //!
-//! - It reverses the rows of a window if another window has the opposite order, but these functions
-//!   return the rows in their order.
-//! - It rejects two `string_agg` with different orders. Both functions can sort their values
-//!   themselves.
-//! - It counts the memory of collected values without their texts.
+//! - It reverses a window's rows if another window has the opposite order, but these functions are
+//!   order-sensitive.
+//! - It rejects two `string_agg` calls with different orders, although both functions can sort
+//!   their own input.
+//! - It omits string data when it accounts for the memory of collected values.
 
 use crate::forward::forward;
 use arrow::array::{ArrayRef, BooleanArray};
@@ -17,10 +17,10 @@ use datafusion::logical_expr::{
     Accumulator, AggregateUDF, AggregateUDFImpl, Documentation, EmitTo, GroupsAccumulator,
     ReversedUDAF, Signature,
 };
-use runi_io::batches::at_most;
+use runi_io::batches::max_weight;
 use std::sync::Arc;
 
-/// The functions that replace those of DataFusion with the same names.
+/// The replacements for DataFusion's functions of the same names.
 pub(crate) fn collecting_aggregates() -> [Arc<AggregateUDF>; 2] {
     [array_agg_udaf(), string_agg_udaf()]
         .map(|inner| Arc::new(AggregateUDF::new_from_impl(CollectingAggregate { inner })))
@@ -79,7 +79,7 @@ impl AggregateUDFImpl for CollectingAggregate {
 }
 
 fn bytes(values: &[ArrayRef]) -> usize {
-    values.iter().map(at_most).sum()
+    values.iter().map(max_weight).sum()
 }
 
 #[derive(Debug)]

@@ -1,11 +1,10 @@
-//! Aggregates of DataFusion with other accumulators where its own are wrong or missing.
+//! Replaces DataFusion accumulators that are incorrect or missing.
 //!
-//! - Many aggregates cannot forget the rows that leave a moving frame, and floats do not forget
-//!   them completely (see `moving_frames`).
+//! - Many aggregates cannot retract the rows that leave a sliding frame, and float retraction is
+//!   inexact (see `moving_frames`).
 //! - Some ignore or reject `distinct` (see `distinct_rows`).
-//! - `percentile_cont` interpolates with six digits (see `percentiles`).
-//! - With `group by`, `corr` adds up squares, so the result for large values is noise. Without, it
-//!   does not.
+//! - `percentile_cont` interpolates with only six digits (see `percentiles`).
+//! - Grouped `corr` sums squares, which is numerically unstable for large values.
 
 use super::distinct_rows::DistinctRows;
 use super::moving_frames::MovingFrame;
@@ -25,12 +24,12 @@ use datafusion::logical_expr::{
 use datafusion::physical_expr::{PhysicalExpr, PhysicalSortExpr};
 use std::sync::Arc;
 
-/// Aggregates whose own accumulators are right.
-const RIGHT: [&str; 4] = ["count", "min", "max", "grouping"];
+/// Aggregates that need no correction.
+const ALREADY_CORRECT: [&str; 4] = ["count", "min", "max", "grouping"];
 
 /// Aggregates whose state consists of sums of their arguments, and which ignore `distinct` or
 /// reject it.
-const OF_SUMS: [&str; 14] = [
+const SUM_BASED: [&str; 14] = [
     "corr",
     "covar_pop",
     "covar_samp",
@@ -60,9 +59,9 @@ const SMALL_STATE: [&str; 8] = [
     "avg", "bit_and", "bit_or", "bool_and", "bool_or", "sum", "var", "var_pop",
 ];
 
-/// Corrects an aggregate of DataFusion.
+/// Wraps a DataFusion aggregate with the corrections that it needs.
 pub(crate) fn corrected(function: Arc<AggregateUDF>) -> Arc<AggregateUDF> {
-    if RIGHT.contains(&function.name()) {
+    if ALREADY_CORRECT.contains(&function.name()) {
         function
     } else {
         Arc::new(AggregateUDF::new_from_impl(CorrectedAggregate {
@@ -79,7 +78,7 @@ struct CorrectedAggregate {
 impl CorrectedAggregate {
     fn needs_distinct_rows(&self, is_distinct: bool) -> bool {
         is_distinct
-            && OF_SUMS
+            && SUM_BASED
                 .iter()
                 .chain(&WITHOUT_DISTINCT)
                 .any(|name| *name == self.inner.name())
@@ -169,7 +168,7 @@ impl AggregateUDFImpl for CorrectedAggregate {
         }
     }
 
-    // The rest is as in DataFusion.
+    // Everything else is delegated.
 
     forward! {
         to self.inner;
@@ -253,7 +252,7 @@ impl AccumulatorFactory {
     /// rows.
     pub(super) fn has_small_state(&self) -> bool {
         !self.is_distinct
-            && OF_SUMS
+            && SUM_BASED
                 .iter()
                 .chain(&SMALL_STATE)
                 .any(|name| *name == self.function.name())

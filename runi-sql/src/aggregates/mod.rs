@@ -1,4 +1,4 @@
-//! Aggregates and moving windows without wrong results.
+//! Corrected implementations of aggregates and sliding window frames.
 
 pub(crate) mod collected;
 pub(crate) mod corrected;

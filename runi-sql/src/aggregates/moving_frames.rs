@@ -1,13 +1,12 @@
-//! The rows of a moving frame, as in
-//! `over (order by day rows between 2 preceding and current row)`.
+//! Sliding window frames, as in `over (order by day rows between 2 preceding and current row)`.
 //!
-//! DataFusion adds the rows that enter the frame, and subtracts those that leave it. For floats,
-//! this leaves rounding errors, and an infinity stays forever. Other aggregates, such as `bool_or`,
-//! cannot subtract. So a [`MovingFrame`] keeps its rows, and aggregates them again for each row.
+//! DataFusion adds the rows that enter the frame, and retracts those that leave it. For floats,
+//! this accumulates rounding errors, and an infinity never goes away. Other aggregates, such as
+//! `bool_or`, cannot retract at all. A [`MovingFrame`] therefore keeps its rows, and reaggregates
+//! them for each output row.
 //!
-//! For long frames, this would take too long. So a long frame also keeps the totals of its last
-//! row, its last two rows, and so on. When rows leave at the start, one of these is the total of
-//! the others. Rows that enter later have a total of their own.
+//! That would be too slow for long frames, which use the two-stacks algorithm instead: they keep an
+//! aggregate state for every suffix of the older rows, and one state for the newer rows.
 
 use super::corrected::AccumulatorFactory;
 use arrow::array::{Array, ArrayRef, AsArray};
@@ -17,10 +16,10 @@ use datafusion::logical_expr::Accumulator;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// Longer frames keep totals.
+/// Frames longer than this keep suffix states.
 const SHORT: usize = 256;
 
-/// The number of totals in one array.
+/// The number of suffix states per array.
 const TOTALS: usize = 1024;
 
 #[derive(Debug)]
@@ -31,8 +30,11 @@ pub(super) struct MovingFrame {
 }
 
 impl MovingFrame {
+    /// Creates an empty frame.
+    ///
     /// # Errors
-    /// When the aggregate does not exist for these arguments.
+    ///
+    /// If the aggregate does not support these arguments.
     pub(super) fn new(call: AccumulatorFactory) -> Result<Self> {
         call.accumulator()?;
         Ok(Self {
@@ -150,7 +152,7 @@ impl FrameRows {
     }
 }
 
-/// Copies the values of both arrays. Otherwise, texts would keep the buffers of all batches.
+/// Concatenates and compacts two arrays, so that string views do not keep old batches alive.
 fn joined(before: &ArrayRef, last: &ArrayRef) -> Result<ArrayRef> {
     let joined = concat(&[before, last])?;
     Ok(match joined.as_string_view_opt() {
@@ -170,7 +172,9 @@ struct SuffixStates {
 
 impl SuffixStates {
     fn new(call: &AccumulatorFactory, rows: &FrameRows) -> Result<Self> {
-        let (mut total, mut old_rows, mut states) = (call.accumulator()?, Vec::new(), Vec::new());
+        let mut total = call.accumulator()?;
+        let mut old_rows = Vec::new();
+        let mut states = Vec::new();
         for part in rows.parts.iter().rev() {
             for row in (0..count(part)).rev() {
                 let row: Vec<ArrayRef> = part.iter().map(|values| values.slice(row, 1)).collect();
@@ -190,7 +194,7 @@ impl SuffixStates {
         })
     }
 
-    /// Forgets rows at the start of the frame. Returns `false` if no total is left.
+    /// Retracts rows from the start of the frame. Returns `false` if no suffix state is left.
     fn remove_first(&mut self, mut rows: usize) -> bool {
         while let Some(last) = self.old_rows.pop() {
             let kept = count(&last).saturating_sub(rows);

@@ -1,7 +1,6 @@
-//! `percentile_cont` with all digits.
+//! A full-precision `percentile_cont`.
 //!
-//! DataFusion interpolates between two values with six digits, so the result for large values is
-//! visibly wrong.
+//! DataFusion interpolates with only six digits, so its result for large values is visibly wrong.
 
 use arrow::array::{ArrayRef, AsArray, Float64Array, RecordBatch};
 use arrow::compute::cast;
@@ -16,25 +15,28 @@ use std::sync::Arc;
 pub(super) struct Percentile {
     values: Vec<f64>,
     /// From 0 to 1.
-    share: f64,
+    fraction: f64,
     is_descending: bool,
     ty: ArrowType,
 }
 
 impl Percentile {
+    /// Creates the accumulator.
+    ///
     /// # Errors
-    /// When the percentile is not a literal.
+    ///
+    /// If the percentile is not a literal.
     pub(super) fn new(args: &AccumulatorArgs<'_>) -> Result<Self> {
-        let share = match args.exprs.get(1) {
-            Some(share) => {
-                share.evaluate(&RecordBatch::new_empty(Arc::new(args.schema.clone())))?
+        let fraction = match args.exprs.get(1) {
+            Some(fraction) => {
+                fraction.evaluate(&RecordBatch::new_empty(Arc::new(args.schema.clone())))?
             }
             None => return plan_err!("`percentile_cont` takes two arguments"),
         };
-        let ColumnarValue::Scalar(share) = share else {
+        let ColumnarValue::Scalar(fraction) = fraction else {
             return plan_err!("the percentile must be a literal");
         };
-        let ScalarValue::Float64(Some(share)) = share.cast_to(&ArrowType::Float64)? else {
+        let ScalarValue::Float64(Some(fraction)) = fraction.cast_to(&ArrowType::Float64)? else {
             return plan_err!("the percentile cannot be null");
         };
         let is_descending = args
@@ -43,14 +45,14 @@ impl Percentile {
             .is_some_and(|order| order.options.descending);
         Ok(Self {
             values: Vec::new(),
-            share,
+            fraction,
             is_descending,
             ty: args.return_type().clone(),
         })
     }
 
     /// The value at an index of the sorted values.
-    fn at(&mut self, index: usize) -> Option<f64> {
+    fn nth_sorted(&mut self, index: usize) -> Option<f64> {
         let index = if self.is_descending {
             (self.values.len() - 1).checked_sub(index)?
         } else {
@@ -99,11 +101,9 @@ impl Accumulator for Percentile {
         if self.values.is_empty() {
             return ScalarValue::try_new_null(&self.ty);
         }
-        let position = self.share * (self.values.len() - 1) as f64;
-        let (lower, upper) = (
-            self.at(position.floor() as usize),
-            self.at(position.ceil() as usize),
-        );
+        let position = self.fraction * (self.values.len() - 1) as f64;
+        let lower = self.nth_sorted(position.floor() as usize);
+        let upper = self.nth_sorted(position.ceil() as usize);
         let value = match (lower, upper) {
             // The difference of two infinities has no value.
             (Some(lower), Some(upper)) if lower != upper => {

@@ -1,9 +1,9 @@
-//! Sums and averages that return an error instead of a wrong result.
+//! Overflow-checked `sum` and `avg`.
 //!
-//! DataFusion adds up the values of a column in its own type, so a sum can wrap around without a
-//! word. Here, `sum` and `avg` work on wider values: 64-bit numbers are added as decimals of 38
-//! digits, and large decimals as decimals of 76 digits. Only the result must fit its type. So an
-//! overflow does not depend on the order of the rows either.
+//! DataFusion accumulates in the column's own type, so a sum can silently wrap around. These
+//! wrappers use a wider type: 38-digit decimals for 64-bit integers, and 76-digit decimals for
+//! large decimals. Only the final result must fit its type, so overflow does not depend on row
+//! order.
 
 use super::interval_sum::IntervalSum;
 use crate::forward::forward;
@@ -24,7 +24,7 @@ use datafusion::logical_expr::{
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The functions that replace those of DataFusion with the same names.
+/// The replacements for DataFusion's functions of the same names.
 pub(crate) fn exact_aggregates() -> [Arc<AggregateUDF>; 2] {
     [sum_udaf(), avg_udaf()].map(|inner| Arc::new(AggregateUDF::new_from_impl(ExactSum { inner })))
 }

@@ -1,5 +1,5 @@
-//! Finds operators and functions that fail for some values. The rows for which they fail are set
-//! aside, so the remaining rows show something about the values.
+//! Fallibility analysis: finds operators and functions that fail for some values. Failing rows are
+//! quarantined, so the remaining rows leak information about the values.
 
 use crate::functions::checked::is_nonzero_literal;
 use crate::functions::json;
@@ -12,9 +12,9 @@ use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, Operator};
 use runi_io::types::{from_arrow, widens};
 use runi_model::types::{DataType, TimeUnit};
 
-/// Functions that accept any value of their first argument, but not of the others: a text may not
-/// be a valid pattern, a number not a position.
-const STRICT_ABOUT_OTHERS: &[&str] = &[
+/// Functions that accept any first argument, but can reject the others, such as an invalid pattern
+/// or position.
+const VALIDATES_LATER_ARGUMENTS: &[&str] = &[
     "array_element",
     "regexp_count",
     "regexp_like",
@@ -36,7 +36,7 @@ pub(super) fn can_fail(expr: &Expr, schema: &DFSchema) -> bool {
     match expr {
         Expr::ScalarFunction(function) => call_can_fail(function, schema),
         Expr::HigherOrderFunction(_) => true,
-        // The check has tried constants.
+        // The type check has already evaluated constants.
         Expr::Cast(cast) if !cast.expr.any_column_refs() => {
             matches!(&*cast.expr, Expr::Literal(value, _) if value.cast_to(cast.field.data_type()).is_err())
         }
@@ -63,7 +63,7 @@ fn call_can_fail(function: &ScalarFunction, schema: &DFSchema) -> bool {
 
     match function.name() {
         "sqrt" => true,
-        // The least integer has no positive counterpart.
+        // The minimum integer has no positive counterpart.
         "abs" => is_type(ArrowType::is_integer),
         "ceil" | "floor" | "round" => is_type(ArrowType::is_decimal),
         // The first argument is the unit.
@@ -74,15 +74,14 @@ fn call_can_fail(function: &ScalarFunction, schema: &DFSchema) -> bool {
             .is_some_and(|time| time.get_type(schema).is_ok_and(|ty| is_narrow(&ty))),
         // The length of the result is an argument.
         name if SIZED.contains(&name) => true,
-        name if STRICT_ABOUT_OTHERS.contains(&name) => {
+        name if VALIDATES_LATER_ARGUMENTS.contains(&name) => {
             !function.args.iter().skip(1).all(is_accepted)
         }
         name => !never_fails(name),
     }
 }
 
-/// Whether it is the same in all rows, so that the check of the whole expression has tried it, and
-/// not a negative number.
+/// Whether an argument is a non-negative literal, which the type check has already validated.
 fn is_accepted(argument: &Expr) -> bool {
     match argument {
         Expr::Literal(value, _) => {
@@ -152,7 +151,7 @@ fn operator_can_fail(binary: &BinaryExpr, schema: &DFSchema) -> bool {
                 .any(|(ty, side)| is_narrow(ty) || is_interval(ty) && !is_short_interval(side))
         }
         _ if !left.is_numeric() || !right.is_numeric() => false,
-        // The least integer has no positive counterpart.
+        // The minimum integer has no positive counterpart.
         Divide => {
             !is_nonzero_literal(&binary.right)
                 || left.is_integer() && !is_accepted(&binary.right)

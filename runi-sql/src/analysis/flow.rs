@@ -1,5 +1,5 @@
-//! Whether a `select` gives the same rows in the batches of a stream as in one batch. Unknown
-//! operators are rejected.
+//! Checks that a `select` yields the same rows incrementally, over the batches of a stream, as in a
+//! single batch. Unknown operators are rejected.
 
 use crate::resolved::{JoinKind, Relation, RelationKind, Scalar, ScalarKind, resolve_query};
 use runi_model::ir::{EventTime, QueryNode, WindowKind};
@@ -11,7 +11,7 @@ use runi_model::types::{DataType, TimeUnit};
 enum RelationFlow {
     Table,
     Stream(Vec<Option<StreamColumnRole>>),
-    /// With the name of the view.
+    /// The second stream of an interval join, by view name.
     Partner(String),
 }
 
@@ -68,7 +68,7 @@ fn rejected(why: impl Into<String>, help: impl Into<String>) -> UnboundedReason 
     }
 }
 
-fn unjoined(view: &str) -> UnboundedReason {
+fn unbounded_join_error(view: &str) -> UnboundedReason {
     let help = format!(
         "join `{view}` itself with the rows of the window, and limit its time in both \
          directions: `join {view} b on … and b.at between a.at and a.at + interval '10 \
@@ -101,25 +101,25 @@ impl FlowAnalysis<'_> {
         match self.rows(relation)? {
             RelationFlow::Table => Ok(None),
             RelationFlow::Stream(roles) => Ok(Some(roles)),
-            RelationFlow::Partner(view) => Err(unjoined(&view)),
+            RelationFlow::Partner(view) => Err(unbounded_join_error(&view)),
         }
     }
 
-    /// Fails unless these roles tell windows apart. `what` names the operator, and `place` where
-    /// the columns belong.
-    fn bounded(
+    /// Fails unless these columns partition the rows by window. For the message, `what` names the
+    /// operator, and `clause` is where the window columns belong.
+    fn require_window_bound(
         &self,
         roles: impl Iterator<Item = Option<StreamColumnRole>>,
         what: &str,
-        place: &str,
+        clause: &str,
     ) -> Result<(), UnboundedReason> {
         let help = match self.window {
             Some(window) if window.is_bounded_by(&roles.flatten().collect::<Vec<_>>()) => {
                 return Ok(());
             }
-            Some(window) => format!("add `{}` to {place}", window.columns()),
+            Some(window) => format!("add `{}` to {clause}", window.columns()),
             None => format!(
-                "add `@window(1m, on=COLUMN)` to the scenario, and `window_start` to {place}"
+                "add `@window(1m, on=COLUMN)` to the scenario, and `window_start` to {clause}"
             ),
         };
         Err(rejected(
@@ -191,7 +191,11 @@ impl FlowAnalysis<'_> {
             }
             RelationKind::Group(_, keys, _) => {
                 roles = keys.iter().map(|key| role(&roles, key)).collect();
-                self.bounded(roles.iter().copied(), "this aggregate", "the `group by`")?;
+                self.require_window_bound(
+                    roles.iter().copied(),
+                    "this aggregate",
+                    "the `group by`",
+                )?;
             }
             RelationKind::Window(_, functions) => {
                 for function in functions {
@@ -201,14 +205,14 @@ impl FlowAnalysis<'_> {
                         None
                     };
                     let keys = over.into_iter().flat_map(|over| &over.partition);
-                    self.bounded(
+                    self.require_window_bound(
                         keys.map(|key| role(&roles, key)),
                         "this window function",
                         "its `partition by`",
                     )?;
                 }
             }
-            RelationKind::Distinct(_) => self.bounded(
+            RelationKind::Distinct(_) => self.require_window_bound(
                 roles.iter().copied(),
                 "the search for distinct rows",
                 "the columns",
@@ -265,7 +269,8 @@ impl FlowAnalysis<'_> {
             .for_each(|condition| conjuncts(condition, &mut conditions));
         self.subqueries(conditions.iter().copied())?;
 
-        let (width, sides) = (left.columns.len(), [self.rows(left)?, self.rows(right)?]);
+        let width = left.columns.len();
+        let sides = [self.rows(left)?, self.rows(right)?];
         let of_side = |side: &RelationFlow, width: usize| {
             if let RelationFlow::Stream(roles) = side {
                 roles.clone()
@@ -279,8 +284,7 @@ impl FlowAnalysis<'_> {
         ]
         .concat();
 
-        // Whether the rows of a side are returned if they have no partner, or only once if they
-        // have several.
+        // Whether a side is preserved: its rows are returned without a match, or once for several.
         let keeps_left = !matches!(kind, JoinKind::Inner | JoinKind::Right);
         let keeps_right = matches!(kind, JoinKind::Right | JoinKind::Full);
 
@@ -293,7 +297,7 @@ impl FlowAnalysis<'_> {
                 self.within_time(view, left, 0, &roles, &conditions)?
             }
             [RelationFlow::Partner(view), _] | [_, RelationFlow::Partner(view)] => {
-                return Err(unjoined(view));
+                return Err(unbounded_join_error(view));
             }
             [RelationFlow::Stream(_), RelationFlow::Stream(_)] => {
                 let equal = conditions.iter().map(|condition| match &condition.kind {
@@ -305,7 +309,7 @@ impl FlowAnalysis<'_> {
                     }
                     _ => None,
                 });
-                self.bounded(
+                self.require_window_bound(
                     equal,
                     "this join",
                     "the columns that `on` compares with `=`",
@@ -323,7 +327,7 @@ impl FlowAnalysis<'_> {
             }
         }
 
-        // A side that may be missing has nulls, which all windows share.
+        // The null-padded side of an outer join no longer identifies a window.
         let may_be_null = |at: usize| if at < width { keeps_right } else { keeps_left };
         roles
             .iter_mut()
@@ -354,7 +358,7 @@ impl FlowAnalysis<'_> {
         let at_most: Vec<_> = conditions
             .iter()
             .flat_map(|condition| at_most(condition))
-            .filter_map(|(a, b)| shifted(a).zip(shifted(b)))
+            .filter_map(|(a, b)| column_with_offset(a).zip(column_with_offset(b)))
             .collect();
         let own = |at: usize| {
             roles
@@ -410,7 +414,7 @@ impl FlowAnalysis<'_> {
             return Ok(());
         }
 
-        Err(unjoined(view))
+        Err(unbounded_join_error(view))
     }
 
     /// Fails if a subquery reads a stream.
@@ -494,7 +498,7 @@ fn at_most(condition: &Scalar) -> Vec<(&Scalar, &Scalar)> {
 }
 
 /// A timestamp as the position of a column and the microseconds that are added to it.
-fn shifted(scalar: &Scalar) -> Option<(usize, i64)> {
+fn column_with_offset(scalar: &Scalar) -> Option<(usize, i64)> {
     let DataType::Timestamp { unit, zone } = &scalar.ty else {
         return None;
     };
@@ -512,8 +516,12 @@ fn shifted(scalar: &Scalar) -> Option<(usize, i64)> {
 
     match &scalar.kind {
         ScalarKind::Cast(value) => {
-            let is_exact = matches!(&value.ty, DataType::Timestamp { unit: from, zone: own } if own == zone && digits(from) <= digits(unit));
-            shifted(value).filter(|_| is_exact)
+            let is_exact = matches!(
+                &value.ty,
+                DataType::Timestamp { unit: from, zone: own }
+                    if own == zone && digits(from) <= digits(unit)
+            );
+            column_with_offset(value).filter(|_| is_exact)
         }
         ScalarKind::Binary(value, operator, interval) if interval.ty == DataType::Interval => {
             let ScalarKind::Literal(Some(text)) = &interval.kind else {
@@ -523,7 +531,7 @@ fn shifted(scalar: &Scalar) -> Option<(usize, i64)> {
                 .split(' ')
                 .filter_map(|part| part.parse().ok())
                 .collect();
-            // Months, and days with a change of the clocks, have different lengths.
+            // Months vary in length, and so do days across a DST change.
             let &[0, days, micros] = parts.as_slice() else {
                 return None;
             };
@@ -531,7 +539,7 @@ fn shifted(scalar: &Scalar) -> Option<(usize, i64)> {
             let length = days.checked_mul(86_400_000_000)?.checked_add(micros)?;
             let is_exact = (days == 0 || zone.as_deref().is_none_or(|zone| zone == "UTC"))
                 && length % [1_000_000, 1_000, 1, 1].get(digits(unit))? == 0;
-            let (at, before) = shifted(value).filter(|_| is_exact)?;
+            let (at, before) = column_with_offset(value).filter(|_| is_exact)?;
             match operator.as_str() {
                 "+" => Some((at, before.checked_add(length)?)),
                 "-" => Some((at, before.checked_sub(length)?)),

@@ -1,4 +1,4 @@
-//! What is known about expressions and plans: nulls, failures, lineage, and normal forms.
+//! Static analysis of expressions and plans: nullability, fallibility, lineage and normal forms.
 
 pub(crate) mod canonical;
 mod failures;

@@ -121,10 +121,8 @@ impl NullabilityScope<'_> {
         match expr {
             Expr::Alias(alias) => self.not_null_when(&alias.expr, value),
             Expr::BinaryExpr(binary) if matches!(binary.op, Operator::And | Operator::Or) => {
-                let (left, right) = (
-                    self.not_null_when(&binary.left, value),
-                    self.not_null_when(&binary.right, value),
-                );
+                let left = self.not_null_when(&binary.left, value);
+                let right = self.not_null_when(&binary.right, value);
                 // `and` is true if both sides are true, and false if one side is false.
                 if (binary.op == Operator::And) == value {
                     &left | &right
@@ -196,10 +194,8 @@ impl NullabilityScope<'_> {
             Expr::Alias(alias) => self.null_implies(&alias.expr, value),
             Expr::BinaryExpr(binary) => match binary.op {
                 Operator::And | Operator::Or => {
-                    let (left, right) = (
-                        self.null_implies(&binary.left, value),
-                        self.null_implies(&binary.right, value),
-                    );
+                    let left = self.null_implies(&binary.left, value);
+                    let right = self.null_implies(&binary.right, value);
                     // One false side makes `and` false, and one true side makes `or` true.
                     if (binary.op == Operator::And) != value {
                         &left | &right

@@ -8,7 +8,7 @@ use super::expr::{plan_expr, unknown_function};
 use crate::engine::DataFusionEngine;
 use crate::error::QueryError;
 use crate::execution::evaluate::{RunClock, compile};
-use crate::functions::registry::FunctionCatalog;
+use crate::functions::registry::{FunctionCatalog, FunctionScope};
 use crate::messages::{KnownNames, convert, not_allowed};
 use crate::parser::text::SqlText;
 use arrow::array::{Array, RecordBatch, RecordBatchOptions};
@@ -145,7 +145,7 @@ pub(crate) fn with_count_columns(sql: &str) -> Result<(ast::Expr, RowCountRefs),
     Ok((expr, counts))
 }
 
-/// A call such as `read(trades)`: the function, the view, and the position in the SQL.
+/// A call such as `read(trades)`: the function, the view and the span.
 type RowCountCall = (String, String, Option<Range<usize>>);
 
 /// Replaces the calls by row counts.
@@ -188,7 +188,8 @@ impl VisitorMut for RowCountVisitor<'_> {
         let kind = function.name.to_string().to_lowercase();
         if !COUNTS.contains(&kind.as_str()) {
             if !self.functions.contains(&kind) {
-                let mut error = unknown_function(function, self.text, self.functions, true);
+                let mut error =
+                    unknown_function(function, self.text, self.functions, FunctionScope::Row);
                 if let SqlErrorKind::UnknownFunction { known, .. } = &mut error.kind {
                     known.extend(COUNTS.map(str::to_owned));
                 }

@@ -11,8 +11,8 @@ use runi_io::source::{ColumnComparison, Comparator};
 use runi_model::sql::SqlBindings;
 
 impl DataFusionEngine {
-    /// Comparisons that are true for all rows for which `sql` is true. Other parts of the condition
-    /// are left out.
+    /// Extracts the column-to-constant comparisons that `sql` implies, for predicate pushdown. The
+    /// rest of the condition is ignored.
     pub fn comparisons(
         &self,
         sql: &str,

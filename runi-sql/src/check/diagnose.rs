@@ -1,14 +1,13 @@
-//! Finds the smallest parts of a `select` that have an error about types or subqueries, so that
-//! every error is reported at its exact position.
+//! Narrows type and subquery errors in a `select` down to the smallest failing expression.
 //!
-//! The planner stops at the first error and often does not say where it is. So each expression is
-//! planned alone, with the `from` of its `select`. This only happens after the planner has rejected
-//! the whole `select`.
+//! The planner stops at the first error, and often reports no span. So each expression is planned
+//! on its own, with the `from` of its `select`. This only happens after the planner has rejected
+//! the whole query.
 
-use super::one_row::one_row_help;
+use super::one_row::scalar_subquery_help;
 use super::query::reject_unplannable;
 use crate::functions::registry::FunctionCatalog;
-use crate::messages::{KnownNames, SEVERAL_ROWS, convert, needs_place};
+use crate::messages::{KnownNames, SEVERAL_ROWS, convert, needs_span};
 use crate::parser::text::SqlText;
 use arrow::datatypes::DataType as ArrowType;
 use datafusion::common::{DataFusionError, Result};
@@ -392,9 +391,9 @@ impl QueryDiagnosis<'_> {
     ) {
         let range = self.text.known_range(expr.span());
         for found in convert(error, self.text, KnownNames::default()) {
-            // Errors about names already have a position. Besides, a part that is planned alone
-            // does not see all names.
-            if !needs_place(&found) {
+            // Name errors already have a span. Besides, an expression that is planned alone cannot
+            // see all names.
+            if !needs_span(&found) {
                 continue;
             }
             if found.kind == SqlErrorKind::NotAllowed {
@@ -404,7 +403,7 @@ impl QueryDiagnosis<'_> {
                 };
                 let works = |expr: &ast::Expr| self.plan_column(scope, expr).is_ok_and(runs);
                 let help = (found.message == SEVERAL_ROWS)
-                    .then(|| one_row_help(expr, self.text, &works))
+                    .then(|| scalar_subquery_help(expr, self.text, &works))
                     .flatten();
                 self.errors.push(SqlError {
                     range: range.clone(),
@@ -487,7 +486,7 @@ fn column_names(plan: &LogicalPlan) -> Vec<String> {
         .collect()
 }
 
-/// Such as ``2 columns (`a`, `b`)``.
+/// Formats a column list, such as ``2 columns (`a`, `b`)``.
 fn count_columns(names: &[String]) -> String {
     let count = if names.len() == 1 {
         "1 column".to_owned()

@@ -101,7 +101,7 @@ fn not(negated: bool) -> &'static str {
     if negated { " not" } else { "" }
 }
 
-/// A side of an operator, in parentheses if the operator would bind its parts more closely.
+/// Formats an operand of a binary operator, in parentheses if precedence requires them.
 fn part(expr: &Expr, precedence: u8) -> String {
     match expr {
         Expr::BinaryExpr(inner) if inner.op.precedence() < precedence => {
@@ -112,7 +112,7 @@ fn part(expr: &Expr, precedence: u8) -> String {
     }
 }
 
-/// An expression beside a word or a sign, in parentheses if it has several parts.
+/// Formats an operand of a keyword or a sign, in parentheses unless it is atomic.
 fn operand(expr: &Expr) -> String {
     let is_one = matches!(
         expr,
@@ -156,7 +156,7 @@ const TIME: [(i64, &str); 6] = [
     (1, "nanosecond"),
 ];
 
-/// Such as `1 month 2 days`. Each part has the largest unit without a fraction.
+/// Formats an interval, such as `1 month 2 days`. Each component uses the largest exact unit.
 fn length(interval: IntervalMonthDayNano) -> String {
     let IntervalMonthDayNano {
         months,

@@ -8,7 +8,7 @@ use crate::analysis::properties::ExprProperties;
 use crate::engine::DataFusionEngine;
 use crate::error::QueryError;
 use crate::execution::evaluate::{RunClock, compile};
-use crate::functions::registry::{FunctionCatalog, UNNEST};
+use crate::functions::registry::{FunctionCatalog, FunctionScope, UNNEST};
 use crate::messages::{KnownNames, clean, convert, not_allowed, unknown_column};
 use crate::parser::text::SqlText;
 use crate::planner::SqlContext;
@@ -333,8 +333,8 @@ fn equals(expr: &Expr, input: &RowInput) -> Vec<(String, String)> {
     input.names.iter().zip(columns).flat_map(pairs).collect()
 }
 
-/// Finds everything that is not allowed in a row expression. It runs before planning, while all
-/// positions are known.
+/// Finds the constructs that are not allowed in a row expression. It runs before planning, while
+/// spans are available.
 struct RowRules<'a> {
     text: &'a SqlText<'a>,
     functions: &'a FunctionCatalog,
@@ -371,8 +371,12 @@ impl RowRules<'_> {
             return;
         }
         if !self.functions.contains(&name) {
-            self.errors
-                .push(unknown_function(function, self.text, self.functions, true));
+            self.errors.push(unknown_function(
+                function,
+                self.text,
+                self.functions,
+                FunctionScope::Row,
+            ));
             return;
         }
 
@@ -416,13 +420,13 @@ pub(crate) fn unknown_function(
     function: &ast::Function,
     text: &SqlText<'_>,
     functions: &FunctionCatalog,
-    row: bool,
+    scope: FunctionScope,
 ) -> SqlError {
     let name = function.name.to_string();
     SqlError {
         message: format!("unknown function `{name}`"),
         kind: SqlErrorKind::UnknownFunction {
-            known: functions.similar(&name.to_lowercase(), row),
+            known: functions.similar(&name.to_lowercase(), scope),
             name,
         },
         range: text.known_range(function.name.span()),
@@ -430,8 +434,7 @@ pub(crate) fn unknown_function(
     }
 }
 
-/// Finds the smallest parts that cannot be planned, so that every error is reported at its exact
-/// position.
+/// Finds the smallest subexpressions that cannot be planned, so that each error has a precise span.
 fn diagnose(
     engine: &DataFusionEngine,
     ast: &ast::Expr,

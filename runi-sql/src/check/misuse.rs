@@ -1,5 +1,5 @@
-//! Finds aggregates, window functions and limits that are not allowed where they are. This runs
-//! before planning, while all positions are known.
+//! Finds misplaced aggregates and window functions, and invalid limits. This runs before planning,
+//! while spans are available.
 
 use crate::functions::registry::FunctionCatalog;
 use crate::messages::not_allowed;

@@ -1,4 +1,4 @@
-//! Type checks, with errors at their exact position.
+//! Type checking, with precise error spans.
 
 pub(crate) mod assertion;
 mod comparisons;

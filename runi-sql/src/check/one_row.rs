@@ -4,9 +4,9 @@ use crate::parser::corrections::call;
 use crate::parser::text::SqlText;
 use datafusion::sql::sqlparser::ast::{self, GroupByExpr, SelectItem, SetExpr, Spanned};
 
-/// `works` tells whether an expression can run in place of the subquery, so that every suggestion
-/// does.
-pub(crate) fn one_row_help(
+/// Suggests a fix for a scalar subquery. `works` tests whether a candidate expression can run, so
+/// that only valid fixes are suggested.
+pub(crate) fn scalar_subquery_help(
     subquery: &ast::Expr,
     text: &SqlText<'_>,
     works: &dyn Fn(&ast::Expr) -> bool,

@@ -4,13 +4,13 @@ use super::constants::find_failing_constants;
 use super::diagnose::diagnose_query;
 use super::expr::unknown_function;
 use super::misuse::{misused_calls, misused_limits};
-use super::trial::try_out;
+use super::trial::trial_run;
 use crate::analysis::lineage::PlanLineage;
 use crate::engine::DataFusionEngine;
-use crate::functions::registry::{FunctionCatalog, UNNEST};
+use crate::functions::registry::{FunctionCatalog, FunctionScope, UNNEST};
 use crate::messages::{
     CORRELATED, KnownNames, LIMIT_NOT_LITERAL, USE_JOIN, clean, convert, duplicate_column,
-    duplicate_columns, needs_place, not_allowed,
+    duplicate_columns, needs_span, not_allowed,
 };
 use crate::parser::cast_names::{reject_equal_names, with_named_casts};
 use crate::parser::corrections::written_name;
@@ -24,7 +24,7 @@ use crate::rewrite::lifted::lift_subqueries;
 use crate::rewrite::literals::{
     find_impossible_comparisons, find_invalid_casts, fold_plan_literals, invalid_interval,
 };
-use crate::rewrite::memberships::{left_membership, rewrite_memberships};
+use crate::rewrite::memberships::{rewrite_memberships, unsupported_membership};
 use crate::rewrite::outer_types::with_final_outer_types;
 use crate::rewrite::plan_rule::PlanRule;
 use crate::rewrite::set_operations::number_copies;
@@ -83,8 +83,7 @@ pub(crate) fn coerce_types(engine: &DataFusionEngine, plan: LogicalPlan) -> Resu
     analyzer.execute_and_check(plan, &engine.options, |_, _| {})
 }
 
-/// The planner stops at the first error about types or subqueries. This function finds all of them,
-/// with their positions.
+/// Finds all type and subquery errors with their spans, since the planner stops at the first.
 fn locate_type_errors(
     engine: &DataFusionEngine,
     errors: Vec<SqlError>,
@@ -94,8 +93,8 @@ fn locate_type_errors(
     let Ok(query) = text.parse_query() else {
         return errors;
     };
-    // To look for positions in a query that is too large would take too long.
-    if !errors.iter().any(needs_place) || reject_deep_query(&query, text).is_err() {
+    // Locating errors in an oversized query would take too long.
+    if !errors.iter().any(needs_span) || reject_deep_query(&query, text).is_err() {
         return errors;
     }
     let plan = |query: ast::Query| coerce_types(engine, plan_ast(engine, query, views)?);
@@ -105,7 +104,7 @@ fn locate_type_errors(
     }
     errors
         .into_iter()
-        .filter(|error| !needs_place(error))
+        .filter(|error| !needs_span(error))
         .chain(found)
         .collect()
 }
@@ -171,7 +170,7 @@ pub(crate) fn reject_unplannable(
             has_outer_column |=
                 expr.exists(|expr| Ok(matches!(expr, Expr::OuterReferenceColumn(..))))?;
             expr.apply(|expr| {
-                membership = membership.or_else(|| left_membership(expr, plan));
+                membership = membership.or_else(|| unsupported_membership(expr, plan));
                 Ok(TreeNodeRecursion::Continue)
             })?;
             Ok(TreeNodeRecursion::Continue)
@@ -195,7 +194,7 @@ pub(crate) fn reject_unplannable(
         return Err(vec![not_allowed(message, None, help)]);
     }
 
-    try_out(&analyzed).map_err(|error| convert(&error, text, known))
+    trial_run(&analyzed).map_err(|error| convert(&error, text, known))
 }
 
 /// The column in `x in (select column from …)` if it belongs to the outer query. This is nearly
@@ -369,8 +368,8 @@ fn describe(plan: &LogicalPlan, text: &SqlText<'_>) -> Result<TypedQuery, Vec<Sq
     })
 }
 
-/// Finds everything that is not allowed in a `select`. It runs before planning, while all positions
-/// are known.
+/// Finds the constructs that are not allowed in a `select`. It runs before planning, while spans
+/// are available.
 struct QueryRules<'a> {
     text: &'a SqlText<'a>,
     functions: &'a FunctionCatalog,
@@ -446,8 +445,12 @@ impl Visitor for QueryRules<'_> {
         if let ast::Expr::Function(function) = expr {
             let name = function.name.to_string().to_lowercase();
             if name != UNNEST && !self.functions.contains(&name) {
-                self.errors
-                    .push(unknown_function(function, self.text, self.functions, false));
+                self.errors.push(unknown_function(
+                    function,
+                    self.text,
+                    self.functions,
+                    FunctionScope::Query,
+                ));
             }
             if let Some(ast::WindowType::WindowSpec(window)) = &function.over {
                 self.reject_extended_window(window);

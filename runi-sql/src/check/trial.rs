@@ -29,32 +29,39 @@ const AGGREGATES: [&str; 5] = ["count", "sum", "min", "max", "avg"];
 
 const WINDOW_FUNCTIONS: [&str; 3] = ["row_number", "rank", "dense_rank"];
 
-/// The memory of a trial in bytes.
+/// The memory limit of a trial, in bytes.
 const MEMORY: usize = 64 << 20;
 
-/// The name of the thread for trials. If it panics, the `select` is rejected, so nobody needs to
-/// see the panic.
+/// The name of the thread that runs trial queries. A panic on it just rejects the `select`, so
+/// panic hooks should ignore it.
 pub const TRIAL: &str = "trial";
 
+/// The values of the row that a trial runs on.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum TrialRow {
+    /// Null in every nullable column, and default values in the others.
+    Nulls,
+    Defaults,
+}
+
 /// Returns an error if a `select` can never run. The plan must already be analyzed.
-pub(crate) fn try_out(plan: &LogicalPlan) -> Result<()> {
+pub(crate) fn trial_run(plan: &LogicalPlan) -> Result<()> {
     if always_runs(plan)? {
         return Ok(());
     }
-    try_with(plan, true)?;
-    // Nulls have no partner, so nothing behind a join has seen a row yet.
+    trial_run_with(plan, TrialRow::Nulls)?;
+    // Null keys never match, so no operator above a join has seen a row yet.
     if plan.exists(|plan| Ok(matches!(plan, LogicalPlan::Join(_))))? {
-        try_with(plan, false)
+        trial_run_with(plan, TrialRow::Defaults)
     } else {
         Ok(())
     }
 }
 
-/// Runs the plan on a row that has null in all columns that allow it, or in none.
-fn try_with(plan: &LogicalPlan, nulls: bool) -> Result<()> {
-    let plan = on_one_row(plan.clone(), nulls)?;
-    // A thread of its own, because the caller may already be inside of an asynchronous runtime,
-    // which cannot start another one.
+/// Runs the plan on a single row.
+fn trial_run_with(plan: &LogicalPlan, row: TrialRow) -> Result<()> {
+    let plan = on_one_row(plan.clone(), row)?;
+    // Use a separate thread: the caller may be inside a Tokio runtime, and runtimes cannot nest.
     let trial = std::thread::scope(|scope| {
         let thread = std::thread::Builder::new()
             .name(TRIAL.to_owned())
@@ -64,11 +71,12 @@ fn try_with(plan: &LogicalPlan, nulls: bool) -> Result<()> {
     });
     match trial {
         Ok(Ok(Err(error)))
-            if is_permanent(&error) || !depends_on_more(&error) && !can_fail(&plan) =>
+            if is_permanent(&error)
+                || !depends_on_volume_or_environment(&error) && !can_fail(&plan) =>
         {
             Err(error)
         }
-        Ok(Err(_)) => not_impl_err!("the engine fails at this `select`"),
+        Ok(Err(_)) => not_impl_err!("the engine cannot execute this `select`"),
         // Other errors depend on the values.
         Ok(Ok(_)) | Err(_) => Ok(()),
     }
@@ -104,9 +112,9 @@ fn is_permanent(error: &DataFusionError) -> bool {
     )
 }
 
-/// Whether an error depends on the number of rows, such as a sum that is too large, or on the
-/// machine, such as a full disk.
-fn depends_on_more(error: &DataFusionError) -> bool {
+/// Whether an error depends on the number of rows (an overflowing sum) or on the environment (a
+/// full disk).
+fn depends_on_volume_or_environment(error: &DataFusionError) -> bool {
     use DataFusionError::{External, IoError, ResourcesExhausted};
     match error.find_root() {
         DataFusionError::ArrowError(error, _) => matches!(
@@ -125,11 +133,12 @@ fn can_fail(plan: &LogicalPlan) -> bool {
     lineage.properties.fallible.is_some()
 }
 
-/// Lets the plan read one row from each view. It has default values, or `nulls` where a column
-/// allows them. Conditions would remove this row, and those without subqueries always run, so they
-/// are left out. A list has few items, because whoever checks a workspace may not know its authors,
-/// and `unnest(range(…))` can return any number of rows.
-fn on_one_row(plan: LogicalPlan, nulls: bool) -> Result<LogicalPlan> {
+/// Replaces each view with a single row.
+///
+/// Filters without subqueries are removed, because they always run and would drop the row. `unnest`
+/// is limited, because the workspace may be untrusted and `unnest(range(…))` can return any number
+/// of rows.
+fn on_one_row(plan: LogicalPlan, row: TrialRow) -> Result<LogicalPlan> {
     let plan = plan.transform_up_with_subqueries(|plan| {
         if matches!(plan, LogicalPlan::Unnest(_)) {
             return Ok(Transformed::yes(
@@ -150,7 +159,7 @@ fn on_one_row(plan: LogicalPlan, nulls: bool) -> Result<LogicalPlan> {
         let schema = scan.source.schema();
         let values = schema.fields().iter().map(|field| {
             let ty = field.data_type();
-            let value = if nulls && field.is_nullable() {
+            let value = if row == TrialRow::Nulls && field.is_nullable() {
                 ScalarValue::try_new_null(ty)?
             } else {
                 default_value(ty)?
@@ -158,11 +167,11 @@ fn on_one_row(plan: LogicalPlan, nulls: bool) -> Result<LogicalPlan> {
             value.to_array()
         });
 
-        let row = RecordBatch::try_new(
+        let batch = RecordBatch::try_new(
             Arc::clone(&schema),
             values.collect::<Result<Vec<ArrayRef>>>()?,
         )?;
-        let table: Arc<dyn TableProvider> = Arc::new(MemTable::try_new(schema, vec![vec![row]])?);
+        let table: Arc<dyn TableProvider> = Arc::new(MemTable::try_new(schema, vec![vec![batch]])?);
         Ok(Transformed::yes(LogicalPlan::TableScan(TableScan {
             source: provider_as_source(table),
             ..scan

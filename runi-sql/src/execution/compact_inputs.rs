@@ -1,8 +1,7 @@
-//! Rows that wait in memory keep only their own buffers.
+//! Compacts the batches that operators buffer in memory.
 //!
-//! Joins, sorts and aggregates return many batches that share the buffers of all their texts. The
-//! operators of DataFusion that collect or queue batches count these buffers once for each batch.
-//! They would soon reach the memory limit.
+//! Joins, sorts and aggregates return many batches that share the same string buffers. DataFusion's
+//! buffering operators count these once per batch, and would soon hit the memory limit.
 
 use super::node_rule::RewrittenNode;
 use super::wrapped::{ExecOverride, WrapperExec};

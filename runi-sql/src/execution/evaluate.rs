@@ -11,7 +11,7 @@ use crate::functions::local_time::LocalTimeError;
 use crate::functions::size_limits::SizeLimits;
 use crate::messages::clean;
 use crate::plugin::PluginCalls;
-use crate::plugin::function::is_of_plugin;
+use crate::plugin::function::is_plugin_function;
 use crate::rewrite::guarded::{GuardedSimplifier, can_fail, guard};
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, RecordBatch};
 use arrow::datatypes::{DataType as ArrowType, SchemaRef};
@@ -48,12 +48,13 @@ pub struct EvaluationContext {
 }
 
 impl EvaluationContext {
-    /// `memory_limit` is the limit of the whole run, in bytes.
+    /// Derives the size limits from `memory_limit`, the limit of the whole run in bytes.
     #[must_use]
     pub fn new(clock: RunClock, memory_limit: usize) -> Self {
         Self::with_sizes(clock, SizeLimits::for_memory(memory_limit))
     }
 
+    /// Creates a context with explicit size limits.
     pub fn with_sizes(clock: RunClock, sizes: SizeLimits) -> Self {
         let mut options = ConfigOptions::default();
         options.extensions.insert(sizes);
@@ -69,8 +70,11 @@ impl EvaluationContext {
         self
     }
 
+    /// Checks whether any plugin call has failed.
+    ///
     /// # Errors
-    /// The first failure of a plugin.
+    ///
+    /// The first plugin failure.
     pub fn check_plugins(&self) -> Result<(), QueryError> {
         PluginCalls::in_config(&self.options).map_or(Ok(()), PluginCalls::check)
     }
@@ -144,7 +148,9 @@ pub(crate) fn compile(
 
     let fallible = can_fail(&expr, &df_schema);
     let calls_plugin = expr
-        .exists(|part| Ok(matches!(part, Expr::ScalarFunction(call) if is_of_plugin(&call.func))))
+        .exists(|part| {
+            Ok(matches!(part, Expr::ScalarFunction(call) if is_plugin_function(&call.func)))
+        })
         .map_err(failed)?;
     let expr = if fallible {
         guard(expr, &df_schema).map_err(failed)?
@@ -189,6 +195,7 @@ impl CompiledExpr {
         self.fallible
     }
 
+    /// Whether the expression calls a plugin function.
     pub fn calls_plugin(&self) -> bool {
         self.calls_plugin
     }
@@ -197,12 +204,13 @@ impl CompiledExpr {
         self.size_limits
     }
 
-    /// Returns one value per row.
+    /// Evaluates the expression, returning one value per row.
     ///
     /// # Errors
-    /// When a cast fails, or at an overflow or a division by zero, in any row of the batch. The
-    /// message contains no values, because they may be sensitive. [`QueryError::Plugin`] is not the
-    /// fault of a row.
+    ///
+    /// On a failed cast, an overflow or a division by zero in any row. The message contains no
+    /// values, because they may be sensitive. [`QueryError::Plugin`] is not caused by a particular
+    /// row.
     pub fn evaluate(&self, batch: &RecordBatch) -> Result<ArrayRef, QueryError> {
         let values = self
             .physical

@@ -28,7 +28,7 @@ use datafusion::physical_plan::{
 };
 use std::sync::Arc;
 
-/// The rules of DataFusion and ours. `memory` is the limit in bytes.
+/// DataFusion's physical optimizer rules, extended with Runi's. `memory` is the limit in bytes.
 pub(crate) fn physical_rules(
     memory: Option<usize>,
 ) -> Vec<Arc<dyn PhysicalOptimizerRule + Send + Sync>> {
@@ -90,7 +90,8 @@ fn spill_large_joins(plan: Arc<dyn ExecutionPlan>, hashed: usize) -> Result<Rewr
     }
     let order = vec![SortOptions::default(); join.on().len()];
     let (left, right) = (Arc::clone(join.left()), Arc::clone(join.right()));
-    let (on, filter) = (join.on().to_vec(), join.filter().cloned());
+    let on = join.on().to_vec();
+    let filter = join.filter().cloned();
     Ok(Transformed::yes(Arc::new(SortMergeJoinExec::try_new(
         left,
         right,
@@ -118,8 +119,8 @@ fn load_unmatched(plan: Arc<dyn ExecutionPlan>, loaded: usize) -> Result<Rewritt
     }
 }
 
-/// Decides for each join whether it can read its left input again. It runs when the partitions of
-/// all inputs are known. `loaded` is as in [`load_unmatched`].
+/// Decides whether a nested loop join may rescan its left input. It runs once all partitioning is
+/// known. `loaded` is as in [`load_unmatched`].
 fn guard_loops(plan: Arc<dyn ExecutionPlan>, loaded: usize) -> Result<RewrittenNode> {
     let Some(join) = plan.downcast_ref::<NestedLoopJoinExec>() else {
         return Ok(Transformed::no(plan));

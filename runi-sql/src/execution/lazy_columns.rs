@@ -1,7 +1,6 @@
-//! Selected columns are computed only for rows that satisfy the conditions:
-//! `select a / b … where b <> 0` never fails.
+//! Keeps projections above filters, so that `select a / b … where b <> 0` never fails.
 //!
-//! DataFusion moves the computation below a filter if fewer columns remain then.
+//! DataFusion would push the computation below the filter if that leaves fewer columns.
 
 use super::wrapped::{ExecOverride, WrapperExec};
 use datafusion::common::Result;
@@ -58,7 +57,7 @@ impl PhysicalOptimizerRule for PushSafeProjections {
     }
 }
 
-/// No projection moves below it.
+/// Blocks projection pushdown.
 #[derive(Debug, Clone)]
 struct ProjectionBarrier;
 

@@ -1,4 +1,4 @@
-//! The left input of a join that loads it into memory, and may read it again if it does not fit.
+//! The build side of a nested loop join, which is rescanned if it does not fit in memory.
 
 use super::wrapped::ExecOverride;
 use datafusion::common::{Result, resources_datafusion_err};
@@ -8,9 +8,10 @@ use datafusion::physical_plan::execution_plan::reset_plan_states;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+/// Wraps the build side of a nested loop join, and controls whether it may be rescanned.
 #[derive(Debug)]
 pub struct LoadedInput {
-    /// Whether the join stays exact when it reads the input again. Otherwise, this is an error.
+    /// Whether the join's result stays correct after a rescan. If not, a rescan is an error.
     pub can_repeat: bool,
     was_read: AtomicBool,
 }
@@ -24,7 +25,7 @@ impl LoadedInput {
     }
 }
 
-/// A clone belongs to another input, which was not read.
+/// A clone wraps a different input, which has not been read yet.
 impl Clone for LoadedInput {
     fn clone(&self) -> Self {
         Self::new(self.can_repeat)

@@ -1,6 +1,6 @@
-//! `order by … offset n` in a sub-query, whose rows need no order afterwards.
+//! Preserves `order by … offset n` in a subquery whose order is not needed afterwards.
 //!
-//! DataFusion then removes the sort and keeps the offset, so that other rows are skipped
+//! DataFusion would remove the sort but keep the offset, and so skip the wrong rows
 //! (apache/datafusion#23534).
 
 use super::node_rule::RewrittenNode;

@@ -77,7 +77,8 @@ impl MemoryPool for RunPool {
             left = left.min(share.saturating_sub(reservation.size()));
         }
         if additional > left {
-            let (name, limit) = (reservation.consumer().name(), self.limit);
+            let name = reservation.consumer().name();
+            let limit = self.limit;
             return Err(resources_datafusion_err!(
                 "{name} needs {additional} more bytes, but only {left} of {limit} are left"
             ));

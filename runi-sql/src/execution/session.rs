@@ -44,6 +44,7 @@ use std::sync::Arc;
 pub struct SessionOptions {
     /// The number of partitions that run in parallel; 0 means one per core.
     pub target_partitions: usize,
+    /// The target number of rows per batch.
     pub batch_size: usize,
     /// The memory limit in bytes; `None` means no limit. Joins, sorts and aggregates spill to disk
     /// when they reach it, and the maximum size of values depends on it.
@@ -86,8 +87,11 @@ impl QuerySession {
         )
     }
 
-    /// The same with the clock, the sizes of values and the plugins that the expressions of a run
-    /// have.
+    /// Creates a session with the clock, size limits and plugins of a run's `evaluation` context.
+    ///
+    /// # Errors
+    ///
+    /// If the DataFusion runtime cannot be created.
     pub fn for_run(
         evaluation: &EvaluationContext,
         options: &SessionOptions,
@@ -184,11 +188,16 @@ impl QuerySession {
         Ok(Self { state })
     }
 
+    /// The task context for executing the plans of this session.
     pub fn context(&self) -> Arc<TaskContext> {
         self.state.task_ctx()
     }
 
-    /// Optimizes a plan and creates its operators.
+    /// Optimizes a logical plan and creates its physical plan.
+    ///
+    /// # Errors
+    ///
+    /// If DataFusion fails or panics while planning.
     pub fn create_operators(
         &self,
         plan: &LogicalPlan,
@@ -222,13 +231,20 @@ impl QuerySession {
         })
     }
 
-    /// Converts an error of an execution. The message contains no values, because they may be
-    /// sensitive.
+    /// Converts an execution error of the step `stage`. The message contains no values, because
+    /// they may be sensitive.
     #[must_use]
     pub fn failure(stage: &str, error: &DataFusionError) -> QueryError {
         if let Some(error) = plugin_error(error) {
             return error.clone().into();
         }
+        if let Some(cause) = runi_io::system_cause(error) {
+            return QueryError::System {
+                context: format!("step `{stage}` failed"),
+                message: cause.to_string(),
+            };
+        }
+
         let stage = stage.to_owned();
         match error.find_root() {
             // This message contains operators and sizes, but no values.
@@ -249,8 +265,7 @@ fn planning<T>(plan: impl FnOnce() -> Result<T, DataFusionError>) -> Result<T, D
         .unwrap_or_else(|_| internal_err!("the planner panicked"))
 }
 
-/// Casts the columns that have another Arrow layout than all batches of the engine. Some functions
-/// return such columns.
+/// Casts columns to the engine's canonical Arrow layout, which some functions do not return.
 fn with_canonical_layout(plan: LogicalPlan) -> Result<LogicalPlan, DataFusionError> {
     if plan
         .schema()

@@ -1,5 +1,4 @@
-//! The files of joins, sorts and aggregates that need more memory than a run may use. They are
-//! encrypted.
+//! Encrypted spill files for joins, sorts and aggregates that exceed the memory limit.
 
 use bytes::Bytes;
 use datafusion::common::DataFusionError;

@@ -1,10 +1,10 @@
-//! Plans for which DataFusion knows too much about the order of the rows.
+//! Works around DataFusion's incorrect assumptions about constant columns.
 //!
-//! - The null rows of an outer join and the totals of grouping sets have null in columns that were
-//!   constant before. DataFusion still treats them as constant. It would not sort or partition by
-//!   them, so windows and limits would return wrong rows (apache/datafusion#16965).
-//! - A column that is constant in each part of a union can have a different value in each of them.
-//!   DataFusion does not always sort by it.
+//! - Outer joins and grouping sets add nulls to columns that were constant. DataFusion still treats
+//!   them as constant and does not sort or partition by them, so windows and limits would return
+//!   wrong rows (apache/datafusion#16965).
+//! - A column can be constant in each input of a union, but with different values. DataFusion does
+//!   not always sort by it.
 
 use super::node_rule::RewrittenNode;
 use super::wrapped::{ExecOverride, WrapperExec};

@@ -1,5 +1,4 @@
-//! Operators that return the rows of another operator, but change its behaviour or what the
-//! optimizer knows about it.
+//! Pass-through operators that override the execution or the plan properties of their input.
 
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::common::{Result, Statistics, internal_err};
@@ -23,8 +22,11 @@ pub trait ExecOverride: fmt::Debug + Clone + Send + Sync + 'static {
         Arc::clone(input.properties())
     }
 
+    /// Executes one partition of `input`.
+    ///
     /// # Errors
-    /// When the input cannot start.
+    ///
+    /// If the input cannot start.
     fn execute(
         &self,
         input: &Arc<dyn ExecutionPlan>,
@@ -35,6 +37,7 @@ pub trait ExecOverride: fmt::Debug + Clone + Send + Sync + 'static {
     }
 }
 
+/// An operator that applies an override to its only input.
 #[derive(Debug)]
 pub struct WrapperExec<C> {
     input: Arc<dyn ExecutionPlan>,

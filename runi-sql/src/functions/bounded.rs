@@ -35,8 +35,8 @@ pub enum TooLarge {
     /// All values of a batch together.
     #[error("the values of one batch are larger than {} MiB in total", .0.batch >> 20)]
     Batch(SizeLimits),
-    /// The time of a function grows with the product of the lengths.
-    #[error("the texts are too long to be compared")]
+    /// The strings are too long for a function with quadratic cost.
+    #[error("the strings are too long to compare")]
     Pairs,
 }
 
@@ -57,7 +57,7 @@ pub(crate) fn bounded(function: Arc<ScalarUDF>) -> Arc<ScalarUDF> {
     }
 }
 
-/// The function that replaces `||` on text. It accepts any number of texts.
+/// The function that replaces `||` on strings. It is variadic.
 pub(crate) fn concatenation() -> Arc<ScalarUDF> {
     static FUNCTION: LazyLock<Arc<ScalarUDF>> = LazyLock::new(|| {
         let concat = ScalarUDF::new_from_impl(ConcatChain {
@@ -193,7 +193,7 @@ impl BoundedFunction {
     }
 }
 
-/// Replaces negative widths by 0, which also gives an empty text. DataFusion reserves memory for
+/// Clamps negative widths to 0, which also yields an empty string. DataFusion reserves memory for
 /// the sum of the widths in a batch, and panics if it is negative.
 fn without_negative(widths: &ColumnarValue) -> Result<ColumnarValue> {
     map_values(widths, |widths| {

@@ -1,7 +1,7 @@
-//! `date_trunc`, `date_bin` and `to_timestamp` for all years.
+//! `date_trunc`, `date_bin` and `to_timestamp` for the full range of years.
 //!
-//! DataFusion computes them in nanoseconds, which only reach from 1677 to 2262. Beyond, it returns
-//! null or an error. These functions compute the other years themselves.
+//! DataFusion computes them in nanoseconds, which only cover 1677 to 2262, and returns null or an
+//! error outside that range. These wrappers handle the other years.
 
 use super::local_time::{
     LocalTimeError, in_unit, offset_at, offsets_of, parse_zone, per_second, subtract,
@@ -27,7 +27,7 @@ const NANOS: i128 = 1_000_000_000;
 /// The calendar repeats after 400 years, including the days of the week.
 const ERA_SECONDS: i64 = 146_097 * 86_400;
 
-/// Replaces a function of DataFusion if its years are limited.
+/// Wraps a DataFusion function if its range of years is limited.
 pub(crate) fn with_all_years(function: Arc<ScalarUDF>) -> Arc<ScalarUDF> {
     let kind = match function.name() {
         "date_trunc" => CalendarOperation::Truncate,
@@ -151,7 +151,8 @@ impl AllYears {
             return self.truncate_local(args, &times, *unit);
         };
 
-        let (zone, per_second) = (parse_zone(zone)?, per_second(*unit));
+        let zone = parse_zone(zone)?;
+        let per_second = per_second(*unit);
         let local = in_unit(&times, &ArrowType::Timestamp(*unit, None), |instant| {
             subtract(instant, -offset_at(instant, zone, per_second)?, per_second)
         })?;
@@ -204,7 +205,7 @@ impl AllYears {
         unit: TimeUnit,
     ) -> Result<ArrayRef> {
         let truncated = self.call(args, 1, Arc::clone(times));
-        // Nanoseconds have no other years.
+        // Nanosecond timestamps are always within the supported range.
         if truncated.is_ok() || unit == TimeUnit::Nanosecond {
             return truncated;
         }
@@ -301,7 +302,7 @@ impl AllYears {
     }
 }
 
-/// Parses each text with the first format that fits. `None` if a text fits no format.
+/// Parses each string with the first matching format. `None` if a string matches none.
 fn parse_with(values: &ArrayRef, formats: &[ColumnarValue]) -> Option<Int64Array> {
     let values = cast(values, &ArrowType::Utf8View).ok()?;
     let formats: Vec<&str> = formats

@@ -5,7 +5,7 @@
 //! operators are replaced by functions that use Arrow's checked kernels, after type coercion.
 
 use super::bounded::concatenation;
-use super::decimal_texts::accept_exponents;
+use super::decimal_exponents::accept_exponents;
 use super::local_time::cast_to_local;
 use super::shared::strict_field;
 use crate::planner::rewrite_expressions;
@@ -81,7 +81,8 @@ fn typed_keys(mut args: Vec<Expr>, schema: &DFSchema) -> Result<(Vec<Expr>, bool
         return Ok((args, false));
     };
 
-    let (mut ty, mut changed) = (base.get_type(schema)?, false);
+    let mut ty = base.get_type(schema)?;
+    let mut changed = false;
     for key in keys {
         let Expr::Literal(value, _) = key else { break };
         ty = match &ty {
@@ -130,7 +131,8 @@ fn replacement(
     schema: &DFSchema,
 ) -> Result<Option<OperatorReplacement>> {
     let divisor = right;
-    let (left, right) = (left.get_type(schema)?, right.get_type(schema)?);
+    let left = left.get_type(schema)?;
+    let right = right.get_type(schema)?;
     let integers = left.is_integer() && right.is_integer();
     let floats = left.is_floating() && right.is_floating();
 
@@ -162,7 +164,8 @@ fn replace_chain(
     replaced: OperatorReplacement,
     schema: &DFSchema,
 ) -> Result<Expr> {
-    let (mut ops, mut args) = (vec![last.op], vec![*last.right]);
+    let mut ops = vec![last.op];
+    let mut args = vec![*last.right];
     let mut left = *last.left;
     loop {
         match left {

@@ -1,9 +1,8 @@
-//! Comparisons of intervals.
+//! Interval comparison.
 //!
-//! DataFusion compares the months first, then the days, and then the rest, so
-//! `interval '25 hours' < interval '1 day'`. It also converts the difference of two timestamps to
-//! nanoseconds, which end after 292 years. Here, intervals are compared by their length. As in
-//! PostgreSQL, a month has 30 days, and a day has 24 hours.
+//! DataFusion compares months, then days, then the rest, so `interval '25 hours' < interval '1
+//! day'`. It also converts timestamp differences to nanoseconds, which overflow after 292 years.
+//! Runi compares intervals by length; as in PostgreSQL, a month is 30 days and a day is 24 hours.
 
 use super::shared::conversion;
 use arrow::array::{ArrayRef, AsArray, Decimal128Array};

@@ -18,8 +18,8 @@ use datafusion::logical_expr::{
 };
 use std::sync::Arc;
 
-/// The functions that replace those of DataFusion with the same names.
-pub(crate) fn changing_all_items(functions: &[Arc<ScalarUDF>]) -> Vec<Arc<ScalarUDF>> {
+/// The replacements for DataFusion's functions of the same names.
+pub(crate) fn all_items_functions(functions: &[Arc<ScalarUDF>]) -> Vec<Arc<ScalarUDF>> {
     let names = [
         (
             "array_remove_all",
@@ -127,10 +127,8 @@ impl ScalarUDFImpl for AllItems {
 
 /// The items of all lists, and the row of each.
 fn items(lists: &ListArray) -> (ArrayRef, UInt64Array) {
-    let (first, last) = (
-        lists.value_offsets().first().copied().unwrap_or(0),
-        lists.value_offsets().last().copied().unwrap_or(0),
-    );
+    let first = lists.value_offsets().first().copied().unwrap_or(0);
+    let last = lists.value_offsets().last().copied().unwrap_or(0);
     let rows = lists
         .offsets()
         .lengths()

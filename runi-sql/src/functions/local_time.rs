@@ -27,7 +27,7 @@ use std::sync::Arc;
 /// The function behind `… at time zone '…'`.
 pub(crate) const AT_TIME_ZONE: &str = "at_time_zone";
 
-/// Why a local time has no instant.
+/// Why a local time cannot be converted to an instant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum LocalTimeError {
     #[error(
@@ -53,7 +53,7 @@ enum AmbiguityChoice {
     Earlier,
     Later,
     /// Neither: it is an error.
-    Refuse,
+    Reject,
 }
 
 pub(crate) fn at_time_zone() -> Arc<ScalarUDF> {
@@ -87,7 +87,7 @@ fn wall_clock(local: i64, per_second: i64) -> Result<NaiveDateTime, LocalTimeErr
         .ok_or(LocalTimeError::OutOfRange)
 }
 
-/// The difference to UTC at an instant, in seconds.
+/// The UTC offset at an instant, in seconds.
 pub(super) fn offset_at(instant: i64, zone: Tz, per_second: i64) -> Result<i32, LocalTimeError> {
     Ok(zone
         .offset_from_utc_datetime(&wall_clock(instant, per_second)?)
@@ -95,8 +95,7 @@ pub(super) fn offset_at(instant: i64, zone: Tz, per_second: i64) -> Result<i32, 
         .local_minus_utc())
 }
 
-/// The possible differences to UTC at a local time, in seconds. The first one belongs to the
-/// earlier instant.
+/// The possible UTC offsets at a local time, in seconds. The first belongs to the earlier instant.
 pub(super) fn offsets_of(
     local: i64,
     zone: Tz,
@@ -124,7 +123,7 @@ fn to_instant(
         // The larger offset leads to the earlier instant.
         (LocalResult::Ambiguous(a, b), AmbiguityChoice::Earlier) => a.max(b),
         (LocalResult::Ambiguous(a, b), AmbiguityChoice::Later) => a.min(b),
-        (LocalResult::Ambiguous(..), AmbiguityChoice::Refuse) => return Err(LocalTimeError::Twice),
+        (LocalResult::Ambiguous(..), AmbiguityChoice::Reject) => return Err(LocalTimeError::Twice),
         (LocalResult::None, _) => return Err(LocalTimeError::Never),
     };
     subtract(local, offset, per_second)
@@ -138,7 +137,7 @@ struct AtTimeZone {
 impl AtTimeZone {
     fn choice(argument: Option<&ScalarValue>) -> Result<AmbiguityChoice> {
         match argument.map(|argument| argument.try_as_str().flatten()) {
-            None => Ok(AmbiguityChoice::Refuse),
+            None => Ok(AmbiguityChoice::Reject),
             Some(Some("earlier")) => Ok(AmbiguityChoice::Earlier),
             Some(Some("later")) => Ok(AmbiguityChoice::Later),
             Some(_) => {
@@ -224,14 +223,15 @@ impl ScalarUDFImpl for AtTimeZone {
         };
         let choice = match rest {
             [ColumnarValue::Scalar(choice)] => Self::choice(Some(choice))?,
-            _ => AmbiguityChoice::Refuse,
+            _ => AmbiguityChoice::Reject,
         };
 
         let is_scalar = matches!(time, ColumnarValue::Scalar(_));
         let times = time.to_array(if is_scalar { 1 } else { args.number_rows })?;
         let times = match times.data_type() {
             ArrowType::Timestamp(_, None) => {
-                let (zone, per_second) = (parse_zone(zone)?, per_second(*unit));
+                let zone = parse_zone(zone)?;
+                let per_second = per_second(*unit);
                 in_unit(&times, result, |local| {
                     to_instant(local, zone, per_second, choice)
                 })?

@@ -3,7 +3,7 @@
 pub(crate) mod bounded;
 mod calendar;
 pub(crate) mod checked;
-pub(crate) mod decimal_texts;
+pub(crate) mod decimal_exponents;
 pub(crate) mod durations;
 pub(crate) mod interval_length;
 pub(crate) mod json;

@@ -22,7 +22,7 @@ use std::collections::hash_map::Entry;
 use std::fmt::Write;
 use std::sync::Arc;
 
-/// Replaces a function of DataFusion if it is one of these.
+/// Wraps `regexp_match` and `regexp_replace`, and returns other functions unchanged.
 pub(crate) fn with_standard_patterns(function: Arc<ScalarUDF>) -> Arc<ScalarUDF> {
     match function.name() {
         "regexp_match" | "regexp_replace" => Arc::new(ScalarUDF::new_from_impl(PatternFunction {
@@ -55,11 +55,11 @@ impl ScalarUDFImpl for PatternFunction {
     fn invoke_with_args(&self, mut args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         if self.name() == "regexp_replace" {
             if let Some(replacement) = args.args.get_mut(2) {
-                *replacement = map_texts(replacement, rust_groups)?;
+                *replacement = map_strings(replacement, to_regex_replacement)?;
             }
             if let Some(flags) = args.args.get_mut(3) {
                 // `u` is always on, and DataFusion accepts no empty flags.
-                *flags = map_texts(flags, |flags| {
+                *flags = map_strings(flags, |flags| {
                     if flags.is_empty() { "u" } else { flags }.to_owned()
                 })?;
             }
@@ -82,7 +82,7 @@ impl ScalarUDFImpl for PatternFunction {
     }
 }
 
-fn map_texts(texts: &ColumnarValue, convert: impl Fn(&str) -> String) -> Result<ColumnarValue> {
+fn map_strings(texts: &ColumnarValue, convert: impl Fn(&str) -> String) -> Result<ColumnarValue> {
     map_values(texts, |texts| {
         let views = cast(texts, &ArrowType::Utf8View)?;
         let converted: StringViewArray = views
@@ -94,9 +94,9 @@ fn map_texts(texts: &ColumnarValue, convert: impl Fn(&str) -> String) -> Result<
     })
 }
 
-/// Converts a replacement to the syntax of the library: `\1` is a group, `\&` and `\0` are the
-/// whole match, `\\` is a backslash, and everything else is text.
-fn rust_groups(replacement: &str) -> String {
+/// Converts a replacement string to the syntax of the `regex` crate: `\1` is a group, `\&` and `\0`
+/// are the whole match, `\\` is a backslash, and everything else is literal.
+fn to_regex_replacement(replacement: &str) -> String {
     let mut converted = String::with_capacity(replacement.len());
     let mut chars = replacement.chars().peekable();
     while let Some(next) = chars.next() {
@@ -113,7 +113,7 @@ fn rust_groups(replacement: &str) -> String {
         match special {
             Some('&') => converted.push_str("${0}"),
             Some(digit) if digit != '\\' => {
-                // Writing to a text never fails.
+                // Writing to a `String` never fails.
                 let _ = write!(converted, "${{{digit}}}");
             }
             _ => {
@@ -137,11 +137,9 @@ fn groups(args: &[ArrayRef]) -> Result<ArrayRef> {
         [texts, patterns, flags] => (texts, patterns, Some(flags)),
         _ => return internal_err!("`regexp_match` takes two or three arguments"),
     };
-    let (texts, patterns, flags) = (
-        texts.as_string_view(),
-        patterns.as_string_view(),
-        flags.map(|flags| flags.as_string_view()),
-    );
+    let texts = texts.as_string_view();
+    let patterns = patterns.as_string_view();
+    let flags = flags.map(|flags| flags.as_string_view());
 
     let mut known: FxHashMap<(&str, &str), Regex> = FxHashMap::default();
     let mut lists = ListBuilder::new(StringViewBuilder::new());
@@ -192,7 +190,7 @@ fn compile(pattern: &str, flags: &str) -> Result<Regex> {
 
 #[cfg(test)]
 mod tests {
-    use super::rust_groups;
+    use super::to_regex_replacement;
 
     #[test]
     fn replacements_have_the_meaning_of_postgresql() {
@@ -207,7 +205,7 @@ mod tests {
             (r"a\", r"a\"),
         ];
         for (written, converted) in cases {
-            assert_eq!(rust_groups(written), converted, "{written}");
+            assert_eq!(to_regex_replacement(written), converted, "{written}");
         }
     }
 }

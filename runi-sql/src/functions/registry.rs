@@ -5,11 +5,11 @@
 
 use super::bounded::{CONCAT, bounded};
 use super::calendar::with_all_years;
-use super::decimal_texts::WITHOUT_EXPONENT;
+use super::decimal_exponents::WITHOUT_EXPONENT;
 use super::durations::TO_INTERVAL;
 use super::interval_length::INTERVAL_LENGTH;
 use super::json::{self, JsonOperators};
-use super::list_items::changing_all_items;
+use super::list_items::all_items_functions;
 use super::local_time::{AT_TIME_ZONE, at_time_zone};
 use super::patterns::with_standard_patterns;
 use crate::aggregates::collected::collecting_aggregates;
@@ -169,6 +169,15 @@ pub(crate) fn reads_clock(name: &str) -> bool {
     CLOCK.contains(&name)
 }
 
+/// Where a function is called, which determines the functions that are allowed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum FunctionScope {
+    /// A row expression: scalar functions only.
+    Row,
+    /// A `select`: also aggregates and window functions.
+    Query,
+}
+
 /// All functions by their names and aliases, in lower case.
 #[derive(Debug, Clone)]
 pub struct FunctionCatalog {
@@ -183,7 +192,7 @@ pub struct FunctionCatalog {
 impl Default for FunctionCatalog {
     fn default() -> Self {
         let mut functions = SessionStateDefaults::default_scalar_functions();
-        functions.extend(changing_all_items(&functions));
+        functions.extend(all_items_functions(&functions));
         let functions = functions
             .into_iter()
             .map(with_standard_patterns)
@@ -231,8 +240,8 @@ impl Default for FunctionCatalog {
 }
 
 impl FunctionCatalog {
-    /// Adds a function or a step of a plugin. Returns false if its name is taken, because the
-    /// analyses know functions by their names.
+    /// Registers a plugin function or step. Returns `false` if the name is taken, because the
+    /// analyses identify functions by name.
     pub(crate) fn add(&mut self, function: &PluginFunction) -> bool {
         let name = &function.name;
         let is_free =
@@ -244,7 +253,7 @@ impl FunctionCatalog {
                 .is_none()
     }
 
-    /// `name` must be in lower case.
+    /// Whether a function exists. `name` must be lowercase.
     pub(crate) fn contains(&self, name: &str) -> bool {
         self.scalar.contains_key(name)
             || self.higher_order.contains_key(name)
@@ -277,16 +286,15 @@ impl FunctionCatalog {
             .filter(|usage| !usage.is_empty())
     }
 
-    /// At most five similar names, most similar first. With `row`, only functions that are allowed
-    /// in row expressions.
-    pub(crate) fn similar(&self, name: &str, row: bool) -> Vec<String> {
+    /// Up to five similar names that are callable in `scope`, most similar first.
+    pub(crate) fn similar(&self, name: &str, scope: FunctionScope) -> Vec<String> {
         let mut names: Vec<&String> = self
             .scalar
             .keys()
             .filter(|name| !name.starts_with('_'))
             .chain(self.higher_order.keys())
             .collect();
-        if !row {
+        if scope == FunctionScope::Query {
             names.extend(self.aggregate.keys().chain(self.window.keys()));
         }
         similar_names(name, names)
@@ -369,18 +377,21 @@ mod tests {
     fn similar_names_come_first() {
         let functions = FunctionCatalog::default();
         assert_eq!(
-            functions.similar("lwoer", true).first().map(String::as_str),
+            functions
+                .similar("lwoer", FunctionScope::Row)
+                .first()
+                .map(String::as_str),
             Some("lower")
         );
         assert!(
             functions
-                .similar("summ", true)
+                .similar("summ", FunctionScope::Row)
                 .iter()
                 .all(|name| name != "sum")
         );
         assert!(
             functions
-                .similar("summ", false)
+                .similar("summ", FunctionScope::Query)
                 .iter()
                 .any(|name| name == "sum")
         );

@@ -32,11 +32,11 @@ pub(crate) enum SizeFormula {
     /// Each match of a pattern is replaced by a text. Before the function runs, only an upper limit
     /// is known.
     ReplacePattern,
-    /// Each character of one text is compared with each of the other. The results are small, but 64
-    /// comparisons take the time of a byte.
+    /// Quadratic in the string lengths. The results are small, but 64 comparisons count as one
+    /// byte.
     Pairs,
-    /// Each result is about as long as the text. Only a batch can be too large, because many texts
-    /// can share their memory.
+    /// Each result is about as long as its input. Only a batch can be too large, because many input
+    /// strings can share memory.
     Copy,
 }
 
@@ -143,7 +143,9 @@ impl<'a> CallArguments<'a> {
             ColumnarValue::Scalar(value) => Some(value.clone()),
         };
         let (text, from, to) = (value(text)?, value(from)?, value(to)?);
-        let (text, from, to) = (text.try_as_str()??, from.try_as_str()??, to.try_as_str()??);
+        let text = text.try_as_str()??;
+        let from = from.try_as_str()??;
+        let to = to.try_as_str()??;
         let count = text.matches(from).count();
         Some(
             (text.len() as u64)

@@ -1,4 +1,4 @@
-//! What the implementations of scalar functions have in common.
+//! Helpers for implementing scalar functions.
 
 use arrow::array::ArrayRef;
 use arrow::datatypes::{DataType as ArrowType, Field, FieldRef};

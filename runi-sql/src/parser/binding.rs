@@ -5,7 +5,7 @@ use datafusion::sql::sqlparser::tokenizer::{Token, Tokenizer};
 use runi_model::sql::{SqlBinding, SqlBindings, SqlError, SqlErrorKind};
 use runi_model::types::{DataType, TimeUnit};
 
-/// The tokens that replace the parameter `$name`. Errors have no position.
+/// The tokens that replace the parameter `$name`. Errors have no span.
 pub(super) fn parameter_tokens(
     name: &str,
     bindings: &SqlBindings,

@@ -28,9 +28,9 @@ pub(crate) fn reject_equal_names(plan: &LogicalPlan) -> Result<()> {
     Ok(())
 }
 
-/// Wraps each cast in `coalesce`, which changes no value but is part of the name: once for the
-/// first type, twice for the second, and so on. `None` if there are no casts, or if a selected
-/// column has no other name.
+/// Wraps each cast in `coalesce`, which keeps the value but changes the name: once for the first
+/// type, twice for the second, and so on. `None` if there are no casts, or if a selected cast has
+/// no alias.
 pub(crate) fn with_named_casts(query: &ast::Query) -> Option<ast::Query> {
     if !has_cast(query) || query.visit(&mut UnnamedCast).is_break() {
         return None;

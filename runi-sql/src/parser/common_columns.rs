@@ -43,7 +43,7 @@ pub(crate) fn merge_common_columns(
 struct CommonColumnMerger;
 
 impl VisitorMut for CommonColumnMerger {
-    /// The position of a join that is not clear.
+    /// The span of an ambiguous join.
     type Break = Span;
 
     fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<Span> {

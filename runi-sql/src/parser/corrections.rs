@@ -82,7 +82,7 @@ pub(crate) fn apply_standard<T: VisitMut>(
     }
 }
 
-/// A call of a function.
+/// Builds a function call.
 pub(crate) fn call<const N: usize>(name: ast::Ident, args: [ast::Expr; N]) -> ast::Expr {
     let args = args.map(|arg| ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(arg)));
     let args = ast::FunctionArgumentList {

@@ -1,5 +1,5 @@
-//! Operators and literals that DataFusion accepts, but reads differently from DuckDB and
-//! PostgreSQL, or cannot run.
+//! Corrects or rejects operators and literals that DataFusion parses, but cannot run or interprets
+//! differently from DuckDB and PostgreSQL.
 
 use super::text::SqlText;
 use crate::messages::not_allowed;
@@ -28,7 +28,7 @@ const UNITS: [&str; 10] = [
     "year",
 ];
 
-/// PostgreSQL's words for the parts of a date, and those of `strftime`.
+/// PostgreSQL's date format patterns, with their `strftime` equivalents.
 const FORMATS: [(&str, &str); 11] = [
     ("YYYY", "%Y"),
     ("HH24", "%H"),
@@ -46,8 +46,7 @@ const FORMATS: [(&str, &str); 11] = [
 /// Corrects an expression, or returns an error if it has no correct form.
 pub(crate) fn correct(expr: &mut Expr, text: &SqlText<'_>) -> Result<(), Box<SqlError>> {
     let span = expr.span();
-    // Only for errors: it reads the text from its start, so a list with many items would take
-    // forever.
+    // Computed lazily: it scans the SQL from the start, which would be quadratic for a long list.
     let range = || text.known_range(span);
 
     match expr {
@@ -98,10 +97,8 @@ pub(crate) fn correct(expr: &mut Expr, text: &SqlText<'_>) -> Result<(), Box<Sql
             ..
         } if !matches!(right.as_ref(), Expr::Subquery(_)) => {
             let null = || Box::new(Expr::value(Value::Null));
-            let (left, right) = (
-                std::mem::replace(left, null()),
-                std::mem::replace(right, null()),
-            );
+            let left = std::mem::replace(left, null());
+            let right = std::mem::replace(right, null());
             let all = Expr::AllOp {
                 left,
                 compare_op: BinaryOperator::NotEq,
@@ -192,7 +189,7 @@ fn check_call(function: &Function, range: LazySpan<'_>) -> Result<(), Box<SqlErr
                             text.replace(word, code)
                         });
                     let help = format!(
-                        "formats are those of `strftime`, such as `'{}'`",
+                        "use a `strftime` format, such as `'{}'`",
                         if strftime.contains('%') {
                             &strftime
                         } else {

@@ -1,7 +1,7 @@
-//! Windows that extend a named one, as in
-//! `count(*) over (w order by id) … window w as (partition by city)`.
+//! Window definitions that extend a named window, as in `count(*) over (w order by id) … window w
+//! as (partition by city)`.
 //!
-//! The planner would ignore `w`, so its parts are written out.
+//! The planner would ignore `w`, so its clauses are inlined.
 
 use datafusion::sql::sqlparser::ast::{
     Expr, NamedWindowDefinition, NamedWindowExpr, Query, Select, VisitMut, VisitorMut, WindowSpec,
@@ -9,8 +9,7 @@ use datafusion::sql::sqlparser::ast::{
 };
 use std::ops::ControlFlow;
 
-/// Writes out all windows that extend a named one in a way that SQL allows. The others keep the
-/// name.
+/// Inlines the named window into every valid extension of it. Invalid ones keep the name.
 pub(super) fn extend_windows(query: &mut Query) {
     let _ = VisitMut::visit(query, &mut WindowExtender { named: Vec::new() });
 }

@@ -245,7 +245,11 @@ fn is_copied(expr: &ast::Expr) -> bool {
             while let ast::Expr::Nested(inner) = left {
                 left = inner;
             }
-            matches!(left, ast::Expr::BinaryOp { op: inner @ (BinaryOperator::And | BinaryOperator::Or), .. } if inner != op)
+            matches!(
+                left,
+                ast::Expr::BinaryOp { op: inner @ (BinaryOperator::And | BinaryOperator::Or), .. }
+                    if inner != op
+            )
         }
         _ => false,
     }
@@ -329,7 +333,7 @@ impl Visitor for QuerySizes<'_> {
                 && !self.random.insert(ident.value.clone())
             {
                 let message = format!(
-                    "`{}` would have other random values at each use",
+                    "`{}` would have different random values at each use",
                     ident.value
                 );
                 return ControlFlow::Break(Box::new(not_allowed(

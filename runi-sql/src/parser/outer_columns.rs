@@ -110,8 +110,7 @@ fn field(name: Ident) -> AccessExpr {
     })
 }
 
-/// The names of the tables that a `select` reads.
-/// The names by which a `select` can call its tables.
+/// The names by which a `select` can refer to its tables.
 pub(super) fn tables(select: &Select) -> Vec<String> {
     let mut names = Vec::new();
     select

@@ -1,6 +1,6 @@
-//! Replaces `from forecast(sales, 7)`, the use of a step of a plugin, by plain SQL: the rows of the
-//! view become one list, a function makes another list of it, and that becomes rows again. So
-//! lineage, the privacy proof and the limits of memory need no rules of their own.
+//! Desugars a plugin step such as `from forecast(sales, 7)` into plain SQL: the view's rows are
+//! aggregated into one list, passed to a function, and unnested again. Lineage, the privacy proof
+//! and memory limits therefore need no special rules.
 
 use super::dialect::RuniDialect;
 use crate::messages::not_allowed;
@@ -14,7 +14,7 @@ use std::ops::Range;
 /// The column with a whole row.
 const ROW: &str = "\"row of a step\"";
 
-/// `range` finds the position of a token in the text.
+/// Expands all plugin step calls in `tokens`. `range` converts a span to a byte range.
 pub(super) fn expand(
     tokens: &mut Vec<TokenWithSpan>,
     bindings: &SqlBindings,
@@ -47,13 +47,11 @@ pub(super) fn expand(
             let Some((length, replacement)) =
                 replacement(step, needs, columns, call).filter(|_| expects_table(before))
             else {
-                let (message, place) = (
-                    format!("`{}` is a step, which makes rows from a view", step.name),
-                    call.first().map(|name| range(name.span)),
-                );
+                let message = format!("`{}` is a step, which makes rows from a view", step.name);
+                let span = call.first().map(|name| range(name.span));
                 return Err(Box::new(not_allowed(
                     message,
-                    place,
+                    span,
                     format!("write `select * from {}`", step.usage()),
                 )));
             };
@@ -118,10 +116,8 @@ fn replacement(
             .is_none_or(|first| first.token == Token::Comma)
     })?;
 
-    let (text, word) = (
-        |name: &str| format!("'{}'", name.replace('\'', "''")),
-        |name: &str| format!("\"{}\"", name.replace('"', "\"\"")),
-    );
+    let text = |name: &str| format!("'{}'", name.replace('\'', "''"));
+    let word = |name: &str| format!("\"{}\"", name.replace('"', "\"\""));
     let columns: Vec<String> = columns
         .iter()
         .map(|(name, _)| format!("get_field({ROW}, {}) as {}", text(name), word(name)))
@@ -144,9 +140,15 @@ fn replacement(
         )
     };
 
-    let (columns, needs, function) = (columns.join(", "), needs.join(", "), sql_name(step));
-    let has_alias =
-        rest.get(end + 1).is_some_and(|next| matches!(&next.token, Token::Word(next) if !RESERVED_FOR_TABLE_ALIAS.contains(&next.keyword)));
+    let columns = columns.join(", ");
+    let needs = needs.join(", ");
+    let function = sql_name(step);
+    let has_alias = rest.get(end + 1).is_some_and(|next| {
+        matches!(
+            &next.token,
+            Token::Word(next) if !RESERVED_FOR_TABLE_ALIAS.contains(&next.keyword)
+        )
+    });
     let parts = [
         tokens(format!(
             "(select {columns} from (select unnest({function}(array_agg(named_struct({needs}))"

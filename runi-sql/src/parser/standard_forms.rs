@@ -107,8 +107,10 @@ fn sort_nulls_last(function: &mut Function) {
     }
     let is_ascending = matches!(
         list.args.as_slice(),
-        [_, FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Value(ValueWithSpan { value: Value::SingleQuotedString(order), .. })))]
-            if order.eq_ignore_ascii_case("asc")
+        [_, FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Value(ValueWithSpan {
+            value: Value::SingleQuotedString(order),
+            ..
+        })))] if order.eq_ignore_ascii_case("asc")
     );
     if is_ascending {
         list.args.push(text("nulls last"));

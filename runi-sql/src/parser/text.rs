@@ -1,7 +1,7 @@
-//! Parses SQL, binds its parameters, and converts positions to byte ranges for messages.
+//! Parses SQL, binds its parameters, and converts spans to byte ranges for diagnostics.
 //!
-//! A parameter `$name` is replaced by tokens, not by text. So a value cannot change the meaning of
-//! the other SQL. All tokens of the value have the position of `$name`.
+//! A parameter `$name` is replaced by tokens, never by text, which rules out SQL injection. All
+//! tokens of the value have the span of `$name`.
 
 use super::binding::{parameter_tokens, value_tokens};
 use super::common_columns::merge_common_columns;
@@ -188,7 +188,7 @@ impl<'a> SqlText<'a> {
         self.text.get(range.clone()).unwrap_or_default()
     }
 
-    /// The first position of an identifier.
+    /// The byte range of the first occurrence of an identifier.
     pub(crate) fn find_word(&self, name: &str) -> Option<Range<usize>> {
         self.tokens().find_map(|token| match &token.token {
             Token::Word(word)
@@ -234,7 +234,7 @@ impl<'a> SqlText<'a> {
         })
     }
 
-    /// The first position of a string or number literal.
+    /// The byte range of the first occurrence of a string or number literal.
     pub(crate) fn find_literal(&self, value: &str) -> Option<Range<usize>> {
         self.tokens().find_map(|token| match &token.token {
             Token::SingleQuotedString(written)

@@ -1,5 +1,5 @@
-//! The plugins of one run. DataFusion passes them to functions as part of its configuration, so no
-//! plugin runs during a check.
+//! The plugin hosts of one run. Functions receive them through DataFusion's configuration, so no
+//! plugin can run during a check.
 
 use crate::error::QueryError;
 use datafusion::common::config::{ConfigEntry, ConfigExtension, ConfigOptions, ExtensionOptions};
@@ -11,6 +11,7 @@ use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock};
 
+/// The plugin hosts of one run, and the first failure among them.
 #[derive(Debug, Clone, Default)]
 pub struct PluginCalls {
     /// Whether errors may quote a plugin, because the run has no sensitive values.
@@ -28,7 +29,7 @@ impl PluginCalls {
         }
     }
 
-    /// `None` outside of a run.
+    /// The plugin hosts in a configuration. `None` outside of a run.
     pub fn in_config(options: &ConfigOptions) -> Option<&Self> {
         options.extensions.get::<Self>()
     }
@@ -43,9 +44,9 @@ impl PluginCalls {
 
     /// Makes a call, unless an earlier one has failed.
     ///
-    /// The engine takes an error for the fault of a row, and tries smaller batches to find it. Only
-    /// a refusal is such an error. After any other, all calls fail at once, and
-    /// [`PluginCalls::check`] stops the run.
+    /// The engine assumes that an error is caused by a row, and bisects the batch to find it. That
+    /// is only true for [`PluginFailure::Rejected`]. After any other failure, all calls fail fast,
+    /// and [`PluginCalls::check`] stops the run.
     pub(super) fn guard<T>(
         &self,
         call: impl FnOnce() -> Result<T, PluginError>,
@@ -67,8 +68,7 @@ impl PluginCalls {
         })
     }
 
-    /// # Errors
-    /// The first failure of a plugin.
+    /// Returns the first plugin failure, if there was one.
     pub(crate) fn check(&self) -> Result<(), QueryError> {
         self.failure
             .get()

@@ -1,8 +1,8 @@
-//! The functions and steps of plugins, as functions of DataFusion. A step gets its rows as one
-//! list, and returns another one.
+//! Exposes plugin functions and steps as DataFusion UDFs. A step receives its rows as one list, and
+//! returns another.
 //!
-//! The analyses of SQL do not know these functions, so they assume the worst: each result depends
-//! on all arguments, and each call can fail.
+//! The SQL analyses treat these functions conservatively: each result depends on all arguments, and
+//! each call can fail.
 
 use super::calls::PluginCalls;
 use arrow::array::{
@@ -37,8 +37,8 @@ struct PluginUdf {
     documentation: Documentation,
 }
 
-/// The name under which SQL finds it. Only the SQL that replaces the use of a step calls a step,
-/// and no other name begins with `_`.
+/// The name of the UDF. Steps get a `_` prefix, which no other function has, because only desugared
+/// SQL calls them.
 pub(crate) fn sql_name(function: &PluginFunction) -> String {
     match function.gives {
         PluginReturn::Value(_) => function.name.clone(),
@@ -48,7 +48,7 @@ pub(crate) fn sql_name(function: &PluginFunction) -> String {
 
 pub(crate) fn udf(declared: &PluginFunction) -> Arc<ScalarUDF> {
     let documentation = Documentation::builder(DocSection::default(), "", declared.usage()).build();
-    // A check computes the constants of immutable functions, and a plugin must not run then.
+    // A check folds calls to immutable functions, and must never run a plugin.
     let signature = Signature::user_defined(Volatility::Stable);
     Arc::new(ScalarUDF::new_from_impl(PluginUdf {
         name: sql_name(declared),
@@ -58,7 +58,7 @@ pub(crate) fn udf(declared: &PluginFunction) -> Arc<ScalarUDF> {
     }))
 }
 
-pub(crate) fn is_of_plugin(function: &ScalarUDF) -> bool {
+pub(crate) fn is_plugin_function(function: &ScalarUDF) -> bool {
     function.inner().downcast_ref::<PluginUdf>().is_some()
 }
 
@@ -98,7 +98,7 @@ impl PluginUdf {
         }
     }
 
-    /// `finish` checks the result.
+    /// Calls the plugin. `finish` validates the result.
     fn call<T>(
         &self,
         calls: &PluginCalls,
@@ -106,7 +106,8 @@ impl PluginUdf {
         options: &[(String, String)],
         finish: impl FnOnce(RecordBatch) -> Result<T, PluginFailure>,
     ) -> Result<T> {
-        let (PluginFunction { plugin, name, .. }, input) = (&self.declared, encode(input)?);
+        let PluginFunction { plugin, name, .. } = &self.declared;
+        let input = encode(input)?;
         let result = calls.guard(|| {
             let output = calls.host(plugin).call(PluginRequest {
                 name,
@@ -204,8 +205,8 @@ impl PluginUdf {
     }
 }
 
-/// The order of the rows of a view depends on the number of workers, and the result of a step must
-/// not. It must not depend on a column that the step does not get either.
+/// Sorts a step's input, so that its result depends neither on the number of workers nor on columns
+/// that it does not receive.
 fn sorted(rows: &RecordBatch) -> Result<RecordBatch> {
     let keys = rows
         .columns()
@@ -231,8 +232,8 @@ impl ScalarUDFImpl for PluginUdf {
         Some(&self.documentation)
     }
 
-    /// [`ScalarUDFImpl::return_type`] reports what does not fit, because DataFusion would replace
-    /// the message here.
+    /// Leaves mismatches to [`ScalarUDFImpl::return_type`], because DataFusion would replace an
+    /// error message from here.
     fn coerce_types(&self, given: &[ArrowType]) -> Result<Vec<ArrowType>> {
         let rows = usize::from(matches!(self.declared.gives, PluginReturn::Rows { .. }));
         let coerced = |(at, given): (usize, &ArrowType)| match at

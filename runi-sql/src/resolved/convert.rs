@@ -271,7 +271,8 @@ impl ResolveScope<'_> {
         }
 
         let arrow = expr.get_type(self.schema).map_err(failed)?;
-        let (ty, can_fail) = (plain_type(&arrow), can_fail(expr, self.schema));
+        let ty = plain_type(&arrow);
+        let can_fail = can_fail(expr, self.schema);
 
         let boxed = |expr: &Expr| self.scalar(expr).map(Box::new);
         let call = |name: &str, args: &[&Expr]| {
@@ -433,11 +434,10 @@ impl ResolveScope<'_> {
     }
 
     fn aggregate_call(&self, function: &AggregateFunction) -> ResolveResult<ScalarKind> {
-        let (name, call) = (function.func.name().to_owned(), &function.params);
-        let (args, filter) = (
-            self.all(&call.args)?,
-            self.all(call.filter.as_deref())?.pop(),
-        );
+        let name = function.func.name().to_owned();
+        let call = &function.params;
+        let args = self.all(&call.args)?;
+        let filter = self.all(call.filter.as_deref())?.pop();
         let order = self.keys(&call.order_by)?;
         Ok(ScalarKind::Aggregate(Box::new(AggregateCall {
             name,
@@ -450,11 +450,10 @@ impl ResolveScope<'_> {
     }
 
     fn window_call(&self, function: &WindowFunction) -> ResolveResult<ScalarKind> {
-        let (name, call) = (function.fun.name().to_owned(), &function.params);
-        let (start, end) = (
-            bound(&call.window_frame.start_bound)?,
-            bound(&call.window_frame.end_bound)?,
-        );
+        let name = function.fun.name().to_owned();
+        let call = &function.params;
+        let start = bound(&call.window_frame.start_bound)?;
+        let end = bound(&call.window_frame.end_bound)?;
         let frame = format!("{} between {start} and {end}", call.window_frame.units).to_lowercase();
         let over = Some(OverClause {
             partition: self.all(&call.partition_by)?,
@@ -462,10 +461,8 @@ impl ResolveScope<'_> {
             frame,
         });
 
-        let (args, filter) = (
-            self.all(&call.args)?,
-            self.all(call.filter.as_deref())?.pop(),
-        );
+        let args = self.all(&call.args)?;
+        let filter = self.all(call.filter.as_deref())?.pop();
         Ok(ScalarKind::Aggregate(Box::new(AggregateCall {
             name,
             args,

@@ -27,27 +27,28 @@ impl Unsupported {
 /// An expression with its type.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Scalar {
-    /// `Unknown` if contracts have no such type.
+    /// The result type. `Unknown` if contracts have no such type.
     pub ty: DataType,
     /// Whether the evaluation can fail for some rows.
     pub can_fail: bool,
     pub kind: ScalarKind,
 }
 
+/// The operation of a [`Scalar`].
 #[derive(Debug, Clone, PartialEq)]
 pub enum ScalarKind {
-    /// A column of the input, by position. With a `depth` above 0, it belongs to a query that is so
-    /// many levels further out.
+    /// An input column, by index. A `depth` above 0 refers to the query that many levels further
+    /// out.
     Column {
         depth: usize,
         index: usize,
     },
-    /// `None` is null. Times are written as in ISO 8601, and intervals as
-    /// `1 months 2 days 3 microseconds`.
+    /// A literal, where `None` is null. Times are in ISO 8601, and intervals have the form `1
+    /// months 2 days 3 microseconds`.
     Literal(Option<String>),
     Cast(Box<Scalar>),
     TryCast(Box<Scalar>),
-    /// The operator is written as in SQL, in lower case.
+    /// A binary operation. The operator is spelled as in SQL, in lower case.
     Binary(Box<Scalar>, String, Box<Scalar>),
     /// A function, or one of `not`, `negative`, `between`, `in`, `like`, `ilike`, and tests such as
     /// `is null`.
@@ -61,6 +62,7 @@ pub enum ScalarKind {
     Subquery(Box<Relation>),
 }
 
+/// A call to an aggregate or, with `over`, to a window function.
 #[derive(Debug, Clone, PartialEq)]
 pub struct AggregateCall {
     pub name: String,
@@ -71,11 +73,12 @@ pub struct AggregateCall {
     pub over: Option<OverClause>,
 }
 
+/// The window of a window function.
 #[derive(Debug, Clone, PartialEq)]
 pub struct OverClause {
     pub partition: Vec<Scalar>,
     pub order: Vec<SortKey>,
-    /// Such as `rows between 2 preceding and current row`.
+    /// The frame clause, such as `rows between 2 preceding and current row`.
     pub frame: String,
 }
 
@@ -89,27 +92,29 @@ pub struct SortKey {
 /// A query, or a part of one.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Relation {
-    /// The names need not be unique.
+    /// The output columns. Names need not be unique.
     pub columns: Vec<(String, DataType)>,
     pub kind: RelationKind,
 }
 
+/// The operator of a [`Relation`].
 #[derive(Debug, Clone, PartialEq)]
 pub enum RelationKind {
     View(String),
-    /// A `select` without `from` reads one row without columns.
+    /// Literal rows. A `select` without `from` reads one row without columns.
     Values(Vec<Vec<Scalar>>),
     Alias(Box<Relation>, String),
     Project(Box<Relation>, Vec<Scalar>),
     Filter(Box<Relation>, Scalar),
-    /// The keys and the aggregates, which are its columns in this order.
+    /// The input, the grouping keys and the aggregates. The output has the keys, then the
+    /// aggregates.
     Group(Box<Relation>, Vec<Scalar>, Vec<Scalar>),
     /// Adds a column for each window function.
     Window(Box<Relation>, Vec<Scalar>),
     /// The conditions read the columns of the left side, followed by those of the right side.
     Join(Box<Relation>, JoinKind, Box<Relation>, Vec<Scalar>),
     Sort(Box<Relation>, Vec<SortKey>),
-    /// The number of rows that are skipped, and the maximum number of rows.
+    /// The input, the offset and the maximum number of rows.
     Limit(Box<Relation>, usize, Option<usize>),
     Distinct(Box<Relation>),
     UnionAll(Vec<Relation>),
@@ -121,8 +126,8 @@ pub enum JoinKind {
     Left,
     Right,
     Full,
-    /// The rows of the left side that have a partner.
+    /// The left rows that have a match.
     Semi,
-    /// The rows of the left side that have none.
+    /// The left rows that have no match.
     Anti,
 }

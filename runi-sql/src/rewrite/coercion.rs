@@ -17,7 +17,7 @@
 //! * To compare intervals, it ignores that 24 hours are a day. Runi compares their lengths.
 //! * To add hours to a date, it drops them. Runi requires a cast to a timestamp.
 
-use super::right_values::{split_windows, with_equal_zeros, with_right_values};
+use super::workarounds::{apply_value_workarounds, split_windows, with_equal_zeros};
 use crate::functions::durations::to_interval;
 use crate::functions::interval_length::length;
 use crate::functions::json;
@@ -35,13 +35,20 @@ use std::sync::Arc;
 /// Functions whose arguments all have the same type.
 const UNIFORM: &[&str] = &["coalesce", "nullif", "greatest", "least", "nvl", "nvl2"];
 
+/// How an operator uses its operands.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OperandUse {
+    Compared,
+    Combined,
+}
+
 /// Applies the rules to an expression.
 ///
 /// # Errors
 /// When the expression combines text with a number, or a date with hours.
 pub(crate) fn coerce_expr(expr: Expr, schema: &DFSchema) -> Result<Expr> {
     reject_mixed_types(&expr, schema)?;
-    Ok(with_right_values(unify_operands(expr, schema)?.data, schema)?.data)
+    Ok(apply_value_workarounds(unify_operands(expr, schema)?.data, schema)?.data)
 }
 
 /// Applies the rules to all expressions of a plan.
@@ -52,7 +59,7 @@ pub(crate) fn coerce_plan(plan: LogicalPlan) -> Result<LogicalPlan> {
     let plan = unify_inputs(plan)?;
     visit_expressions(&plan, reject_mixed_types)?;
     split_windows(rewrite_expressions(plan, |expr, schema| {
-        unify_operands(expr, schema)?.transform_data(|expr| with_right_values(expr, schema))
+        unify_operands(expr, schema)?.transform_data(|expr| apply_value_workarounds(expr, schema))
     })?)
 }
 
@@ -71,7 +78,8 @@ fn unify_inputs(plan: LogicalPlan) -> Result<LogicalPlan> {
                         .cloned()
                 })
                 .collect();
-            let (mut inputs, mut changed) = (Vec::with_capacity(union.inputs.len()), false);
+            let mut inputs = Vec::with_capacity(union.inputs.len());
+            let mut changed = false;
             for input in &union.inputs {
                 let input = dates_to_timestamps(input, &timestamps)?;
                 changed |= input.transformed;
@@ -91,7 +99,7 @@ fn unify_inputs(plan: LogicalPlan) -> Result<LogicalPlan> {
             let schema = merge_schema(&[&join.left, &join.right]);
             let mut changed = false;
             for (left, right) in &mut join.on {
-                changed |= unify(vec![left, right], &schema, true)?;
+                changed |= unify(vec![left, right], &schema, OperandUse::Compared)?;
             }
             Ok(Transformed::new_transformed(
                 LogicalPlan::Join(join),
@@ -224,8 +232,8 @@ fn adds_hours(date: &Expr, interval: &Expr, schema: &DFSchema) -> Result<bool> {
 
 /// Casts decimals and dates where they are compared or combined with floats and timestamps.
 fn unify_operands(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
-    let compare = |exprs: Vec<&mut Expr>| unify(exprs, schema, true);
-    let combine = |exprs: Vec<&mut Expr>| unify(exprs, schema, false);
+    let compare = |exprs: Vec<&mut Expr>| unify(exprs, schema, OperandUse::Compared);
+    let combine = |exprs: Vec<&mut Expr>| unify(exprs, schema, OperandUse::Combined);
     let is_instant = |expr: &Expr| expr.get_type(schema).map(|ty| is_timestamp(&&ty));
 
     expr.transform_up(|mut expr| {
@@ -240,7 +248,7 @@ fn unify_operands(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
                 combine(vec![&mut *binary.left, &mut *binary.right])?
             }
             Expr::BinaryExpr(binary) if is_arithmetic(binary.op) => {
-                sign(&mut binary.left, &mut binary.right, schema)?
+                cast_unsigned_operands(&mut binary.left, &mut binary.right, schema)?
             }
             cast @ (Expr::Cast(_) | Expr::TryCast(_)) => json::replace_cast(cast, schema)?,
             Expr::Between(between) => compare(vec![
@@ -297,7 +305,7 @@ fn is_arithmetic(op: Operator) -> bool {
 
 /// Casts `uint64` to `int64`, because DataFusion would compute with decimals, or without negative
 /// numbers. Returns whether it changed anything.
-fn sign(left: &mut Expr, right: &mut Expr, schema: &DFSchema) -> Result<bool> {
+fn cast_unsigned_operands(left: &mut Expr, right: &mut Expr, schema: &DFSchema) -> Result<bool> {
     let types = (left.get_type(schema)?, right.get_type(schema)?);
     if !types.0.is_integer() || !types.1.is_integer() {
         return Ok(false);
@@ -312,10 +320,10 @@ fn sign(left: &mut Expr, right: &mut Expr, schema: &DFSchema) -> Result<bool> {
     Ok(changed)
 }
 
-/// If there are both floats and decimals, casts the decimals to floats. If there is a timestamp,
-/// casts dates to its type, and also texts if the expressions are compared. Returns whether it
-/// changed anything.
-fn unify(mut exprs: Vec<&mut Expr>, schema: &DFSchema, compared: bool) -> Result<bool> {
+/// Casts decimals to floats if both are present. If there is a timestamp, casts dates to its type,
+/// and also strings if the expressions are compared. Returns whether anything changed.
+fn unify(mut exprs: Vec<&mut Expr>, schema: &DFSchema, usage: OperandUse) -> Result<bool> {
+    let compared = usage == OperandUse::Compared;
     let types = exprs
         .iter()
         .map(|expr| expr.get_type(schema))

@@ -1,10 +1,10 @@
-//! Makes sure that a condition that can fail is only evaluated in rows that the joins and the other
-//! conditions let through: `from a join b on a.id = b.id where 10 / b.x > 1` never fails because of
-//! a row of `b` without a partner.
+//! Restricts filter pushdown, so that a fallible condition only sees the rows that pass the joins
+//! and the other conditions: `from a join b on a.id = b.id where 10 / b.x > 1` never fails on an
+//! unmatched row of `b`.
 //!
-//! DataFusion moves conditions below a join, and copies those about a key to its other side. It may
-//! do so only with conditions that cannot fail. The keys themselves are computed in every row,
-//! because a join without them would compare all pairs.
+//! DataFusion pushes conditions below joins, and copies conditions on a key to the other side. It
+//! may only do so for infallible conditions. Join keys are still computed for every row, because a
+//! join without them would compare all pairs.
 
 use super::guarded::can_fail;
 use super::repeated_windows::RepeatedWindows;

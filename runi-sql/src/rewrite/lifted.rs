@@ -1,9 +1,9 @@
-//! Subqueries in `group by`, `order by`, aggregates and window functions, and conditions as keys of
-//! window functions.
+//! Lifts subqueries out of `group by`, `order by`, aggregates and window functions, and conditions
+//! out of window keys.
 //!
-//! DataFusion executes most subqueries only in conditions and as selected columns. And it does not
-//! find out that rows are sorted by a condition, so a window function with such a key fails. So
-//! this selects them as columns below the plan that uses them.
+//! DataFusion executes most subqueries only in filters and projections. It also fails to recognize
+//! that rows are sorted by a condition, so a window with such a key fails. Both are therefore
+//! computed in a projection below the node that uses them.
 
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{Column, Result, plan_err};
@@ -128,7 +128,8 @@ fn conditions_as_keys(plan: &LogicalPlan) -> Result<Vec<Expr>> {
     Ok(keys)
 }
 
-/// DataFusion executes a subquery that returns one value for all rows everywhere.
+/// Whether an expression must be lifted. DataFusion supports uncorrelated scalar subqueries
+/// anywhere.
 fn needs_column(expr: &Expr) -> bool {
     match expr {
         Expr::ScalarSubquery(subquery) => !subquery.outer_ref_columns.is_empty(),

@@ -1,11 +1,10 @@
-//! `in (select …)`, `any`, `all` and `exists` in conditions, with the meaning that SQL gives to
-//! null.
+//! Rewrites `in (select …)`, `any`, `all` and `exists` to follow SQL's three-valued logic.
 //!
-//! DataFusion executes them as joins, which know only whether a row was found. That is wrong if a
-//! condition is negated: `x not in (…)` is null if the list contains a null, and so is
-//! `x <> all (…)`. So each condition is rewritten to parts for which a join is exact.
+//! DataFusion executes them as joins, which only know whether a row was found. That is wrong under
+//! negation: `x not in (…)` is null if the list contains a null, and so is `x <> all (…)`. Each
+//! condition is therefore decomposed into parts for which a join is exact.
 //!
-//! DataFusion has no such joins for selected columns, so these count the matching rows instead.
+//! DataFusion has no such joins for projections, so those count the matching rows instead.
 
 use crate::messages::{CORRELATED, USE_JOIN, rejected};
 use datafusion::common::tree_node::{Transformed, TreeNode};
@@ -32,7 +31,7 @@ pub(crate) fn rewrite_memberships(plan: LogicalPlan) -> Result<LogicalPlan> {
                 schema: &schema,
                 counts: false,
             }
-            .of(filter.predicate, true, true)?;
+            .has_value(filter.predicate, true, true)?;
             Ok(Transformed::yes(LogicalPlan::Filter(Filter::try_new(
                 predicate,
                 filter.input,
@@ -80,17 +79,17 @@ struct ConditionRewriter<'a> {
 }
 
 impl ConditionRewriter<'_> {
-    /// A condition that is true exactly if `expr` has this value. `alone` means that the whole
+    /// A condition that is true exactly if `expr` has this value. `is_conjunct` means that the whole
     /// filter is a chain of `and` with it.
-    fn of(&self, expr: Expr, value: bool, alone: bool) -> Result<Expr> {
+    fn has_value(&self, expr: Expr, value: bool, is_conjunct: bool) -> Result<Expr> {
         if !has_subquery(&expr) {
             return Ok(if value { expr } else { not(expr) });
         }
 
         match expr {
-            Expr::Not(inner) => self.of(*inner, !value, alone),
-            Expr::IsTrue(inner) if value => self.of(*inner, true, alone),
-            Expr::IsFalse(inner) if value => self.of(*inner, false, alone),
+            Expr::Not(inner) => self.has_value(*inner, !value, is_conjunct),
+            Expr::IsTrue(inner) if value => self.has_value(*inner, true, is_conjunct),
+            Expr::IsFalse(inner) if value => self.has_value(*inner, false, is_conjunct),
             Expr::BinaryExpr(BinaryExpr {
                 left,
                 op: op @ (Operator::And | Operator::Or),
@@ -102,11 +101,11 @@ impl ConditionRewriter<'_> {
                 } else {
                     Operator::Or
                 };
-                let alone = alone && op == Operator::And;
+                let is_conjunct = is_conjunct && op == Operator::And;
                 Ok(binary(
-                    self.of(*left, value, alone)?,
+                    self.has_value(*left, value, is_conjunct)?,
                     op,
-                    self.of(*right, value, alone)?,
+                    self.has_value(*right, value, is_conjunct)?,
                 ))
             }
             Expr::Exists(Exists { subquery, negated })
@@ -122,16 +121,18 @@ impl ConditionRewriter<'_> {
                 expr,
                 subquery,
                 negated,
-            }) => self.any(*expr, Operator::Eq, subquery, negated != value, alone),
+            }) => self.any(*expr, Operator::Eq, subquery, negated != value, is_conjunct),
             Expr::SetComparison(SetComparison {
                 expr,
                 subquery,
                 op,
                 quantifier,
             }) => match (quantifier, op.negate()) {
-                (SetQuantifier::Any, _) => self.any(*expr, op, subquery, value, alone),
+                (SetQuantifier::Any, _) => self.any(*expr, op, subquery, value, is_conjunct),
                 // `x < all (…)` is the opposite of `x >= any (…)`.
-                (SetQuantifier::All, Some(op)) => self.any(*expr, op, subquery, !value, alone),
+                (SetQuantifier::All, Some(op)) => {
+                    self.any(*expr, op, subquery, !value, is_conjunct)
+                }
                 (SetQuantifier::All, None) => rejected(
                     format!("`{op}` cannot be used with `all`"),
                     "write `not exists (…)` with the opposite condition",
@@ -158,12 +159,12 @@ impl ConditionRewriter<'_> {
             }) if !x.nullable(self.schema)?
                 && !subquery.subquery.schema().field(0).is_nullable() =>
             {
-                self.of(expr, true, false)
+                self.has_value(expr, true, false)
             }
             Expr::InSubquery(_) | Expr::SetComparison(_) => {
                 let is = |value| -> Result<_> {
                     Ok((
-                        Box::new(self.of(expr.clone(), value, false)?),
+                        Box::new(self.has_value(expr.clone(), value, false)?),
                         Box::new(lit(value)),
                     ))
                 };
@@ -173,7 +174,7 @@ impl ConditionRewriter<'_> {
                     None,
                 )))
             }
-            Expr::Exists(_) => self.of(expr, true, false),
+            Expr::Exists(_) => self.has_value(expr, true, false),
             _ => Ok(expr
                 .map_children(|part| Ok(Transformed::yes(self.with_null(part)?)))?
                 .data),
@@ -187,7 +188,7 @@ impl ConditionRewriter<'_> {
         op: Operator,
         subquery: Subquery,
         value: bool,
-        alone: bool,
+        is_conjunct: bool,
     ) -> Result<Expr> {
         let subquery = with_named_cast(subquery)?;
         let correlated = is_correlated(&subquery);
@@ -200,7 +201,7 @@ impl ConditionRewriter<'_> {
         // In these cases, DataFusion has a join that is exact.
         if op == Operator::Eq
             && !self.counts
-            && (value || alone && !correlated && !self.is_constant(&x))
+            && (value || is_conjunct && !correlated && !self.is_constant(&x))
         {
             return Ok(Expr::InSubquery(InSubquery {
                 expr: Box::new(x),
@@ -417,9 +418,9 @@ fn has_limit(plan: &LogicalPlan) -> Result<bool> {
     plan.exists(|plan| Ok(matches!(plan, LogicalPlan::Limit(_))))
 }
 
-/// For a condition with a subquery that is left in an optimized plan: why it cannot run, and what
-/// to write instead.
-pub(crate) fn left_membership(
+/// Explains why a subquery condition that survived optimization cannot run, and what to write
+/// instead.
+pub(crate) fn unsupported_membership(
     expr: &Expr,
     plan: &LogicalPlan,
 ) -> Option<(&'static str, &'static str)> {

@@ -1,4 +1,4 @@
-//! Changes logical plans that DataFusion would reject, or answer wrongly.
+//! Rewrites logical plans that DataFusion would reject or evaluate incorrectly.
 
 pub(crate) mod coercion;
 pub(crate) mod guarded;
@@ -11,7 +11,7 @@ pub(crate) mod outer_types;
 pub(crate) mod plan_rule;
 mod range_offsets;
 mod repeated_windows;
-mod right_values;
 pub(crate) mod set_operations;
 pub(crate) mod small_groups;
 pub(crate) mod truth_tests;
+mod workarounds;

@@ -1,7 +1,7 @@
-//! The order of structs and lists.
+//! A consistent ordering for structs and lists.
 //!
-//! A null inside of them is the greatest value when DataFusion sorts, but the smallest one when it
-//! compares them. So comparisons get an order of their own, and `max(a)` becomes
+//! DataFusion treats a nested null as the greatest value when sorting, but as the smallest when
+//! comparing. Comparisons are therefore rewritten to use the sort order, and `max(a)` becomes
 //! `first_value(a order by a desc)`.
 
 use crate::messages::rejected;
@@ -28,7 +28,7 @@ static COMPARE: LazyLock<Arc<ScalarUDF>> = LazyLock::new(|| {
     }))
 });
 
-/// -1, 0 or 1. Null if one of the values is null.
+/// A three-way comparison that returns -1, 0 or 1, or null if either value is null.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct CompareNested {
     signature: Signature,

@@ -24,9 +24,9 @@ pub(crate) fn with_final_outer_types(mut plan: LogicalPlan) -> Result<LogicalPla
     if !reads_outer_columns(&plan)? {
         return Ok(plan);
     }
-    // The type of a column can depend on an outer column, so one round can be too few.
+    // A column's type can depend on an outer column, so iterate to a fixpoint.
     loop {
-        // Whoever plans the query reports the errors of its types.
+        // The caller reports type errors.
         let Ok(coerced) = TypeCoercion::new().analyze(plan.clone(), &ConfigOptions::default())
         else {
             return Ok(plan);
@@ -48,7 +48,8 @@ fn reads_outer_columns(plan: &LogicalPlan) -> Result<bool> {
     Ok(found)
 }
 
-/// `scopes` has the columns of each enclosing query, innermost last.
+/// Updates the types of outer columns. `scopes` holds the schema of each enclosing query, innermost
+/// last.
 fn update(plan: LogicalPlan, scopes: &mut Vec<DFSchema>) -> Result<Transformed<LogicalPlan>> {
     plan.transform_down(|plan| {
         let own = merge_schema(&plan.inputs());

@@ -1,4 +1,4 @@
-//! Lets the analyzer of DataFusion call a function that rewrites plans.
+//! Adapts a plan rewrite function to a DataFusion analyzer rule.
 
 use datafusion::common::Result;
 use datafusion::common::config::ConfigOptions;

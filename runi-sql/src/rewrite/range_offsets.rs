@@ -18,7 +18,10 @@ const DAY: i64 = 86_400_000_000_000;
 ///
 /// # Errors
 /// When an offset cannot be added to the values of the column.
-pub(super) fn with_right_offsets(window: &mut WindowFunction, schema: &DFSchema) -> Result<bool> {
+pub(super) fn correct_range_offsets(
+    window: &mut WindowFunction,
+    schema: &DFSchema,
+) -> Result<bool> {
     let params = &mut window.params;
     let [key] = params.order_by.as_mut_slice() else {
         return Ok(false);

@@ -36,7 +36,8 @@ impl OptimizerRule for RepeatedWindows {
         let mut known = columns_below(&window.input);
         let (mut kept, mut copies) = (Vec::new(), Vec::new());
         for expr in &window.window_expr {
-            let (function, column) = (function(expr), column(expr));
+            let function = function(expr);
+            let column = column(expr);
             match known
                 .iter()
                 .find(|(other, _)| *other == function && !function.is_volatile())

@@ -1,7 +1,7 @@
-//! `@min_group`: leaves out groups with few distinct values of a column.
+//! `@min_group`: suppresses groups with too few distinct values of a column, as in k-anonymity.
 //!
-//! The filter is directly above the `group by`, so totals over the remaining groups do not include
-//! the small ones either.
+//! The filter sits directly above the `group by`, so totals over the remaining groups exclude the
+//! small ones too.
 
 use crate::analysis::lineage::PlanLineage;
 use crate::engine::DataFusionEngine;
@@ -23,10 +23,12 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 /// The name of the column with the size of each group. Later operators do not see it.
 const SIZE: &str = "runi_group_size";
 
-/// Adds the filter to the plan of a `select`, and counts the groups that it leaves out.
+/// Adds the group size filter to the plan of a `select`. During execution, `left_out` counts the
+/// suppressed groups.
 ///
 /// # Errors
-/// When the outermost `select` has no groups, or no such column. The message continues the sentence
+///
+/// If the outermost `select` has no groups, or no such column. The message continues the sentence
 /// "the groups cannot be counted: …".
 pub fn suppress_small_groups(
     plan: LogicalPlan,
@@ -56,14 +58,14 @@ pub fn suppress_small_groups(
     }
 }
 
-/// The source columns that tell the members of a group apart, in a plan for which
-/// [`suppress_small_groups`] succeeds.
-pub(crate) fn members(plan: &LogicalPlan, floor: &MinGroup) -> Vec<ColumnRef> {
+/// The source columns that identify the members of a group. [`suppress_small_groups`] must accept
+/// the plan.
+pub(crate) fn member_columns(plan: &LogicalPlan, floor: &MinGroup) -> Vec<ColumnRef> {
     let LogicalPlan::Aggregate(Aggregate { input, .. }) = plan else {
         return plan
             .inputs()
             .into_iter()
-            .flat_map(|input| members(input, floor))
+            .flat_map(|input| member_columns(input, floor))
             .collect();
     };
     let index = column(input, &floor.of)

@@ -1,4 +1,4 @@
-//! Tests the files of Runi in a workspace, and the key of the user.
+//! Tests the `.runi` directory and the per-user key.
 
 #![cfg(unix)]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
@@ -60,7 +60,7 @@ fn a_failed_write_keeps_the_file() {
 }
 
 #[test]
-fn what_a_killed_process_has_left_is_replaced() {
+fn a_stale_temporary_file_is_reused() {
     let dir = tempdir().unwrap();
     let path = dir.path().join("file");
     let exe = std::env::current_exe().unwrap();
@@ -82,7 +82,7 @@ fn what_a_killed_process_has_left_is_replaced() {
 }
 
 #[test]
-#[ignore = "`what_a_killed_process_has_left_is_replaced` starts it as a child process"]
+#[ignore = "`a_stale_temporary_file_is_reused` starts it as a child process"]
 fn child_writes_a_large_file() {
     if let Ok(path) = std::env::var("RUNI_TEST_WRITE") {
         write_file(Path::new(&path), &[b'x'; 1 << 20]).unwrap();
@@ -90,7 +90,7 @@ fn child_writes_a_large_file() {
 }
 
 #[test]
-fn concurrent_writes_leave_one_of_the_texts() {
+fn concurrent_writes_are_atomic() {
     let dir = tempdir().unwrap();
     let path = dir.path().join("file");
     std::thread::scope(|scope| {

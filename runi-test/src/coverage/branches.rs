@@ -1,23 +1,22 @@
-//! Finds the `case` expressions in SQL, and writes SQL that says which of their branches each row
-//! takes.
+//! Finds the `case` expressions in SQL, and generates SQL that reports which branch each row takes.
 //!
-//! It copies parts of the text between tokens, so the engine reads the conditions exactly as it
-//! reads the original.
+//! Conditions are copied verbatim between token boundaries, so the engine parses them exactly like
+//! the original.
 
 use runi_model::sql::quote_name;
 use sqlparser::dialect::GenericDialect;
 use sqlparser::tokenizer::{Location, Token as SqlToken, Tokenizer};
 use std::ops::Range;
 
-/// The column with the number of the branch.
+/// The name of the column that holds the branch index.
 pub(super) const BRANCH: &str = "#branch";
 
-/// The words that begin the clauses of a `select`, in their order.
+/// The keywords that start the clauses of a `select`, in order.
 const CLAUSES: [&str; 9] = [
     "from", "where", "group", "having", "window", "qualify", "order", "limit", "offset",
 ];
 
-/// The words with which a join begins.
+/// The keywords that can start a join.
 const JOINS: [&str; 10] = [
     "join", "inner", "left", "right", "full", "outer", "semi", "anti", "cross", "natural",
 ];
@@ -25,11 +24,11 @@ const JOINS: [&str; 10] = [
 pub(super) struct CaseExpression {
     /// The offset and the text of each `when …`, and of `else`.
     pub(super) branches: Vec<(usize, String)>,
-    /// An expression for the index of the branch. It is null if an outer `case` or the `filter` of
-    /// an aggregate leaves the row out.
+    /// An expression that evaluates to the branch index, or to null if an outer `case` or an
+    /// aggregate's `filter` excludes the row.
     pub(super) taken: String,
-    /// In a `select`: queries that return [`BRANCH`]. Which of them are valid depends on what is
-    /// aggregated, and the first valid one is right.
+    /// For a `case` in a `select`: candidate queries that return [`BRANCH`]. Validity depends on
+    /// the aggregation, and the first valid candidate is the correct one.
     pub(super) queries: Vec<String>,
 }
 
@@ -48,7 +47,8 @@ struct BranchToken {
     /// A keyword in lower case, or `(`, `)`, `,` or `*`. Empty for other tokens.
     word: String,
     start: usize,
-    /// The `(` or the `case` that it is in. A `)` and an `end` are in what they close.
+    /// The index of the enclosing `(` or `case`. A `)` or `end` belongs to the group that it
+    /// closes.
     parent: Option<usize>,
 }
 
@@ -132,7 +132,7 @@ impl<'t> BranchScanner<'t> {
             .map_or(self.sql.len(), |token| token.start)
     }
 
-    /// The text from one token up to another one. The line break ends a comment.
+    /// The text between two tokens. The appended line break terminates a trailing comment.
     fn between(&self, from: usize, to: usize) -> String {
         format!(
             "{}\n",
@@ -156,8 +156,8 @@ impl<'t> BranchScanner<'t> {
             .collect()
     }
 
-    /// The start of a `case` with its conditions before the token `until`. `result` gives the value
-    /// of each.
+    /// The start of a `case` with the conditions before the token `until`. `result` returns the
+    /// value of each branch.
     fn conditions(
         &self,
         case: usize,
@@ -217,7 +217,7 @@ impl<'t> BranchScanner<'t> {
             }
             at = outer;
         }
-        // The copy of a subquery does not know whether the branch around it is taken.
+        // A copied subquery cannot tell whether its enclosing branch is taken.
         let is_conditional = std::iter::successors(Some(at), |at| self.parent(*at))
             .any(|at| self.conditional_part(at).is_some());
         let queries = if is_conditional {
@@ -300,8 +300,7 @@ impl<'t> BranchScanner<'t> {
         let (from, filter, group) = (clause("from"), clause("where"), clause("group"));
 
         let branch = quote_name(BRANCH);
-        // One more column of the query itself. It is evaluated for each group if the query has
-        // groups.
+        // Adds a column to the query itself, so it is evaluated once per group in a grouped query.
         let as_column = |until: usize| {
             format!(
                 "select {branch} from ({}, {taken} as {branch} {}) as probe",
@@ -309,7 +308,7 @@ impl<'t> BranchScanner<'t> {
                 self.between(from, until)
             )
         };
-        // An expression is in `where` too, so that the query is invalid if it has an aggregate.
+        // Repeating the expression in `where` makes the query invalid if it contains an aggregate.
         let for_rows = |is_filtered: bool| {
             let filtered = if is_filtered && filter < group {
                 format!("({}) and", self.between(filter + 1, group))
@@ -335,7 +334,7 @@ impl<'t> BranchScanner<'t> {
             Some("where") => vec![for_rows(false)],
             Some("group") => vec![for_rows(true)],
             Some("from") => self
-                .for_pairs(&tokens, from..filter, at, taken)
+                .join_probe(&tokens, from..filter, at, taken)
                 .into_iter()
                 .collect(),
             Some(_) => Vec::new(),
@@ -344,14 +343,14 @@ impl<'t> BranchScanner<'t> {
         Some(
             queries
                 .into_iter()
-                .map(|query| self.with_tables(at, query))
+                .map(|query| self.with_ctes(at, query))
                 .collect(),
         )
     }
 
-    /// For a token in the condition of a join: a query for the pairs of rows that satisfy the other
-    /// parts of its `and`. `tokens` are those of the `select`, and `from` is its clause.
-    fn for_pairs(
+    /// For a token in a join condition: a query for the row pairs that satisfy the other conjuncts.
+    /// `tokens` covers the `select`, and `from` its `from` clause.
+    fn join_probe(
         &self,
         tokens: &[usize],
         from: Range<usize>,
@@ -374,7 +373,8 @@ impl<'t> BranchScanner<'t> {
             .find(|token| *token > at && (is_kind(*token) || self.word(*token) == ","))
             .unwrap_or(from.end);
 
-        let (mut limits, mut in_between) = (vec![on], false);
+        let mut limits = vec![on];
+        let mut in_between = false;
         for token in clause().filter(|token| (on..end).contains(token)) {
             match self.word(token) {
                 "between" => in_between = true,
@@ -401,8 +401,8 @@ impl<'t> BranchScanner<'t> {
         ))
     }
 
-    /// Adds the tables of `with` clauses that are known at a token.
-    fn with_tables(&self, mut at: usize, mut query: String) -> String {
+    /// Adds the CTEs that are in scope at a token.
+    fn with_ctes(&self, mut at: usize, mut query: String) -> String {
         loop {
             let tokens: Vec<usize> = self
                 .children(self.parent(at))
@@ -410,7 +410,7 @@ impl<'t> BranchScanner<'t> {
                 .collect();
             if let Some(with) = tokens.first().filter(|first| self.word(**first) == "with") {
                 let select = tokens.iter().find(|token| self.word(**token) == "select");
-                // A table knows only those before it.
+                // A CTE can only refer to earlier CTEs.
                 if let Some(end) =
                     select.or_else(|| tokens.iter().rfind(|token| self.word(**token) == ","))
                 {

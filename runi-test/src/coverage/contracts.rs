@@ -238,7 +238,7 @@ fn applications(pipeline: &Pipeline) -> Vec<(String, ContractApplication<'_>)> {
     uses
 }
 
-/// The rules as the engine names them, each with the keys of the spans where it may be written.
+/// The rules under their engine names, each with its candidate span keys.
 fn rules(contract: &Contract) -> Vec<(RuleInfo, Vec<String>)> {
     let without_sql = Contract {
         rules: Vec::new(),
@@ -289,13 +289,11 @@ fn rules(contract: &Contract) -> Vec<(RuleInfo, Vec<String>)> {
     found
 }
 
-/// Whether a row of a test that passes may break the rule here. `sources` are the contracts of all
-/// sources.
+/// Whether a passing test can violate the rule here. `sources` lists the contracts of all sources.
 fn can_break(rule: &RuleInfo, used: ContractApplication<'_>, sources: &[&str]) -> bool {
     let name = rule.columns.first().map_or("", String::as_str);
     let ty = used.contract.field(name).map(|field| &field.ty);
-    // The schema of a step already has what its contract proves, but that of a sink's input has
-    // not.
+    // A step's schema already reflects its contract, but a sink's input schema does not.
     let input = used.sink.and_then(|_| used.node.schema.get(name));
     rule.on_fail != OnFail::Fail
         && match rule.id {

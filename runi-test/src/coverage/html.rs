@@ -1,21 +1,26 @@
-//! Coverage as one page that needs no other file and no script.
+//! Renders coverage as a self-contained HTML page without scripts.
 
 use super::{CoverageItem, CoverageRatio, CoverageReport};
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 use runi_lang::workspace::Workspace;
 use runi_model::text::plural;
 
-const STYLE: &str = ":root{color-scheme:light dark}body{font:15px/1.5 \
-     system-ui,sans-serif;max-width:72rem;margin:2rem auto;padding:0 \
-     1rem}table{border-collapse:collapse;margin:1rem 0}th,td{padding:0 \
-     .75rem;text-align:left;vertical-align:top}.source{width:100%;font:13px/1.5 \
-     ui-monospace,monospace}.source \
-     th{width:1%;text-align:right;font-weight:400;opacity:.6}code{white-space:pre-wrap}ul{margin:0 \
-     0 .25rem \
-     1rem;padding:0;list-style:none;font-family:system-ui,sans-serif}.all{background:#2da44e26}.some{background:#d4a72c33}.none{background:#cf222e26}.missing{font-weight:600}";
+const STYLE: &str = "\
+    :root{color-scheme:light dark}\
+    body{font:15px/1.5 system-ui,sans-serif;max-width:72rem;margin:2rem auto;padding:0 1rem}\
+    table{border-collapse:collapse;margin:1rem 0}\
+    th,td{padding:0 .75rem;text-align:left;vertical-align:top}\
+    .source{width:100%;font:13px/1.5 ui-monospace,monospace}\
+    .source th{width:1%;text-align:right;font-weight:400;opacity:.6}\
+    code{white-space:pre-wrap}\
+    ul{margin:0 0 .25rem 1rem;padding:0;list-style:none;font-family:system-ui,sans-serif}\
+    .all{background:#2da44e26}\
+    .some{background:#d4a72c33}\
+    .none{background:#cf222e26}\
+    .missing{font-weight:600}";
 
 impl CoverageReport {
-    /// The shares, and each file with the items below their lines.
+    /// Renders an HTML page with the coverage ratios and the annotated source of each file.
     #[must_use]
     pub fn to_html(&self, workspace: &Workspace) -> String {
         let title = format!("Coverage of {}", workspace.manifest().name);

@@ -1,8 +1,8 @@
-//! Finds out which parts of scenarios, steps and contracts the rows of the tests reach.
+//! Measures which parts of scenarios, steps and contracts the test rows reach.
 //!
-//! Each test runs once more, as a variant of its pipeline with additional nodes that count rows.
-//! The record of this run has all numbers. So the engine knows nothing about coverage, and the
-//! outcome of a test cannot depend on it.
+//! Each test is rerun on an instrumented copy of its pipeline, with extra nodes that count rows.
+//! The counts are read from the run record. The engine is therefore unaware of coverage, and
+//! instrumentation cannot affect a test's outcome.
 
 mod branches;
 mod contracts;
@@ -10,39 +10,39 @@ mod html;
 mod plan;
 mod real_rows;
 mod render;
-mod sight;
+mod visibility;
 
 use crate::capture::capture;
 use crate::case::TestCase;
 use crate::error::TestError;
 use crate::parallel;
 use crate::suite::{SuiteTest, TestDefinition, TestSelection, TestSuite};
-use plan::CoveragePlan;
+use plan::{CoveragePlan, ProbeScope};
 use runi_lang::workspace::manifest::PACKAGES;
 use runi_model::diagnostic::render::LineIndex;
 use serde::Serialize;
-use sight::TestVisibility;
 use std::collections::BTreeMap;
+use visibility::TestVisibility;
 
-/// What has to happen so that an item is covered.
+/// The event that covers an item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum CoverageKind {
     /// A row reaches a step.
     Step,
-    /// A `@when` is true, or it is not.
+    /// A `@when` matches a row, or does not match one.
     Guard,
     /// A `keep where` or a `drop where` keeps a row, or drops one.
     Filter,
     /// A row takes a branch of a `case`.
     Case,
-    /// A sink with `when` or `otherwise` gets a row.
+    /// A sink with `when` or `otherwise` receives a row.
     Route,
-    /// A row breaks a rule of a contract.
+    /// A row violates a contract rule.
     Rule,
     /// A valid row has a value of an `enum`.
     Enum,
-    /// A row breaks a `@then`, or the check of a `Then` line.
+    /// A row violates a `@then`, or the check of a `Then` line.
     Quarantine,
 }
 
@@ -73,13 +73,13 @@ impl CoverageKind {
     }
 }
 
-/// One thing that a test can cover. Items sort by their location.
+/// A single coverable item. Items sort by location.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct CoverageItem {
-    /// Relative to the workspace.
+    /// The file, relative to the workspace.
     pub path: String,
     pub line: usize,
-    /// In bytes.
+    /// The byte offset in the file.
     pub offset: u32,
     pub kind: CoverageKind,
     /// The scenario's slug, or the name of the reusable step or the contract.
@@ -90,7 +90,7 @@ pub struct CoverageItem {
     /// the title of a rule.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub outcome: String,
-    /// The number of rows in all tests.
+    /// The number of rows that cover the item, summed over all tests.
     pub rows: u64,
 }
 
@@ -103,12 +103,10 @@ impl CoverageItem {
         subject: &str,
         outcome: &str,
     ) -> Self {
-        let (path, owner, subject, outcome) = (
-            path.to_owned(),
-            owner.to_owned(),
-            subject.trim().to_owned(),
-            outcome.to_owned(),
-        );
+        let path = path.to_owned();
+        let owner = owner.to_owned();
+        let subject = subject.trim().to_owned();
+        let outcome = outcome.to_owned();
 
         Self {
             path,
@@ -123,6 +121,7 @@ impl CoverageItem {
     }
 }
 
+/// The number of covered items out of a total.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct CoverageRatio {
     pub covered: usize,
@@ -144,8 +143,8 @@ impl CoverageRatio {
         )
     }
 
-    /// Rounded down to one decimal place, so that 100 means all. It is 100 if there is nothing to
-    /// cover.
+    /// The percentage covered, rounded down to one decimal place so that 100 means complete
+    /// coverage. Returns 100 if there is nothing to cover.
     #[must_use]
     pub fn percent(self) -> f64 {
         (self.covered * 1000)
@@ -155,25 +154,26 @@ impl CoverageRatio {
     }
 }
 
-/// A test that has passed, but does not count, or only for some kinds.
+/// A passing test that is fully or partly excluded from coverage.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct UncountedTest {
     pub test: String,
     pub reason: String,
 }
 
+/// The row coverage of a set of tests.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct CoverageReport {
-    /// Sorted.
+    /// All measured items, sorted by location.
     pub items: Vec<CoverageItem>,
-    /// Branches whose rows cannot be counted. They are no part of any share.
+    /// Branches whose rows cannot be counted. They are excluded from all ratios.
     pub unmeasured: Vec<CoverageItem>,
     pub uncounted: Vec<UncountedTest>,
-    /// `None` if all selected tests have run.
+    /// Set if some selected tests did not run.
     pub partial: Option<PartialRun>,
 }
 
-/// How many of the selected tests have run. The others may cover more.
+/// How many of the selected tests ran. The remaining tests may cover more.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct PartialRun {
     pub ran: usize,
@@ -181,8 +181,8 @@ pub struct PartialRun {
 }
 
 impl CoverageReport {
-    /// Measures what `tests` cover of the selected scenarios and steps, and of the steps and
-    /// contracts that these use.
+    /// Measures the coverage of the selected scenarios and steps, including the steps and contracts
+    /// that they use.
     #[must_use]
     pub fn measure(
         suite: &TestSuite<'_>,
@@ -248,9 +248,9 @@ impl CoverageReport {
                     reason: error.to_string(),
                 }),
                 Ok(counts) => {
-                    counts
-                        .into_iter()
-                        .for_each(|(item, rows)| found.entry(item).or_default().add(rows));
+                    for (item, rows) in counts {
+                        found.entry(item).or_default().add(rows);
+                    }
                     coverage
                         .uncounted
                         .extend(TestVisibility::of(&test.definition).limit().map(|reason| {
@@ -262,8 +262,9 @@ impl CoverageReport {
                 }
             }
         }
-        // The authors of a package test it.
+        // Packages are tested by their authors.
         found.retain(|item, _| !item.path.starts_with(&format!("{PACKAGES}/")));
+
         let found: Vec<(CoverageItem, ItemTally)> = found.into_iter().collect();
         for file in found.chunk_by(|a, b| a.0.path == b.0.path) {
             let text = file
@@ -287,12 +288,12 @@ impl CoverageReport {
         coverage
     }
 
-    /// The items that no row has reached.
+    /// The items that no row reached.
     pub fn uncovered(&self) -> impl Iterator<Item = &CoverageItem> {
         self.items.iter().filter(|item| item.rows == 0)
     }
 
-    /// The share of one kind, or of all items.
+    /// The coverage ratio of one kind, or of all items if `kind` is `None`.
     #[must_use]
     pub fn share(&self, kind: Option<CoverageKind>) -> CoverageRatio {
         CoverageRatio::of(
@@ -318,12 +319,12 @@ impl CoverageReport {
     }
 }
 
-/// What all tests and all uses of a step have found for one item.
+/// The row count of one item, accumulated over all tests and all uses of its step.
 #[derive(Default)]
 struct ItemTally {
-    /// `None` if no test has counted them.
+    /// `None` if no test counted the item.
     rows: Option<u64>,
-    /// Whether they could not be counted somewhere.
+    /// Whether counting failed in any test.
     has_failed: bool,
 }
 
@@ -336,19 +337,27 @@ impl ItemTally {
     }
 }
 
-/// The rows of one test for each item.
+/// Counts the rows of one test for each item.
 fn count(
     case: &TestCase,
     plan: CoveragePlan,
 ) -> Result<Vec<(CoverageItem, Option<u64>)>, TestError> {
-    // The copy of a `select` may evaluate a condition for rows that the original skips, and fail.
-    let captured = capture(&plan.variant(&case.pipeline, true), &case.inputs)
-        .or_else(|_| capture(&plan.variant(&case.pipeline, false), &case.inputs));
+    // A probe of a `select` may fail by evaluating a condition on rows that the original skips.
+    let captured = capture(
+        &plan.instrumented(&case.pipeline, ProbeScope::All),
+        &case.inputs,
+    )
+    .or_else(|_| {
+        capture(
+            &plan.instrumented(&case.pipeline, ProbeScope::RowLevel),
+            &case.inputs,
+        )
+    });
     let captured = captured?;
     let counters = plan
         .counters
         .into_iter()
-        .filter(|(_, counter)| !counter.is_out_of_reach(&captured));
+        .filter(|(_, counter)| !counter.is_unreached(&captured));
     Ok(counters
         .map(|(item, counter)| (item, counter.read(&captured)))
         .collect())

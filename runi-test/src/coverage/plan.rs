@@ -1,8 +1,9 @@
-//! Lists what can be covered in a scenario or a step, and adds the nodes that count its rows.
+//! Lists the coverable items of a scenario or step, and instruments the pipeline to count their
+//! rows.
 //!
-//! Such a node is a *probe*. It reads the same rows as a step, and nothing reads it. It computes
-//! the number of the branch that each row takes, and has one condition with the policy `warn` for
-//! each number. So the record says how many rows took each branch.
+//! A *probe* is a leaf node that reads the same rows as a step. It computes the index of the branch
+//! that each row takes, and has one `warn` condition per index. The run record then contains the
+//! row count of each branch.
 
 use super::branches::{self, BRANCH};
 use super::{CoverageItem, CoverageKind};
@@ -22,18 +23,18 @@ use runi_model::schema::{Column, Schema};
 use runi_model::sql::quote_name;
 use runi_model::types::DataType;
 
-/// Where the number of rows of an item is found after a run.
+/// Where to read an item's row count after a run.
 #[derive(Debug, Clone)]
 pub(super) enum CoverageCounter {
-    /// The rows that have reached a stage.
+    /// The rows that reached a stage.
     Stage(String),
-    /// The rows that have broken a rule.
+    /// The rows that violated a rule.
     Rule {
         stage: String,
         rule: String,
         title: String,
     },
-    /// The rows that have broken a condition, by its index.
+    /// The rows that violated the condition at this index.
     Condition { stage: String, index: usize },
     /// The rows of a sink that have a value.
     Written {
@@ -48,7 +49,7 @@ pub(super) enum CoverageCounter {
 }
 
 impl CoverageCounter {
-    /// `None` if the run has not counted the item.
+    /// Reads the row count. Returns `None` if the run did not count the item.
     pub(super) fn read(&self, captured: &CapturedRun) -> Option<u64> {
         let find = |name: &String| {
             captured
@@ -93,8 +94,8 @@ impl CoverageCounter {
         }
     }
 
-    /// Whether the item cannot be counted, but no row has reached its step either.
-    pub(super) fn is_out_of_reach(&self, captured: &CapturedRun) -> bool {
+    /// Whether the item cannot be counted and no row reached its step.
+    pub(super) fn is_unreached(&self, captured: &CapturedRun) -> bool {
         matches!(self, Self::Impossible(stage) if Self::Stage(stage.clone()).read(captured) == Some(0))
     }
 }
@@ -102,10 +103,9 @@ impl CoverageCounter {
 #[derive(Debug, Default)]
 pub(super) struct CoveragePlan {
     pub(super) counters: Vec<(CoverageItem, CoverageCounter)>,
-    /// Their ids are set in [`Self::variant`].
+    /// The probe nodes. Their IDs are assigned in [`Self::instrumented`].
     probes: Vec<PipelineNode>,
-    /// Further rules of contracts, which count as the conditions of probes do. They are listed by
-    /// the name of their contract.
+    /// Extra rules that act as probes, each with the name of its contract.
     pub(super) rules: Vec<(String, ContractRule)>,
 }
 
@@ -124,6 +124,14 @@ struct StepSite<'a> {
 struct StepPosition {
     guards: usize,
     actions: usize,
+}
+
+/// Which probes to add to a pipeline.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ProbeScope {
+    All,
+    /// Omits the probes that copy a `select`.
+    RowLevel,
 }
 
 impl CoveragePlan {
@@ -228,7 +236,7 @@ impl CoveragePlan {
         plan
     }
 
-    /// `pipeline` is that of one of the step's examples.
+    /// Plans the coverage of a reusable step. `pipeline` belongs to one of its examples.
     pub(super) fn of_step(
         suite: &TestSuite<'_>,
         path: &str,
@@ -249,21 +257,21 @@ impl CoveragePlan {
         plan
     }
 
-    /// The pipeline with its probes. Those that copy a `select` can be left out.
-    pub(super) fn variant(&self, pipeline: &Pipeline, with_selects: bool) -> Pipeline {
-        let mut variant = pipeline.clone();
+    /// The pipeline instrumented with its probes. Probes that copy a `select` are optional.
+    pub(super) fn instrumented(&self, pipeline: &Pipeline, scope: ProbeScope) -> Pipeline {
+        let mut instrumented = pipeline.clone();
         let probes = self
             .probes
             .iter()
-            .filter(|probe| with_selects || !matches!(probe.kind, NodeKind::Query(_)));
+            .filter(|probe| scope == ProbeScope::All || !matches!(probe.kind, NodeKind::Query(_)));
         let ids = (0..).skip(pipeline.nodes.len()).map(NodeId);
-        variant
+        instrumented
             .nodes
             .extend(probes.zip(ids).map(|(probe, id)| PipelineNode {
                 id,
                 ..probe.clone()
             }));
-        for contract in contracts_mut(&mut variant) {
+        for contract in contracts_mut(&mut instrumented) {
             let rules = self
                 .rules
                 .iter()
@@ -272,7 +280,7 @@ impl CoveragePlan {
                 .collect::<Vec<_>>();
             contract.rules.extend(rules);
         }
-        variant
+        instrumented
     }
 
     /// The branches in the checks of `Then` lines, and in the conditions of sinks.
@@ -295,8 +303,8 @@ impl CoveragePlan {
                         return None;
                     };
                     let input = pipeline.sinks.iter().find(|sink| sink.name == name)?.input;
-                    // A row that breaks a check reaches no sink, and a row goes only to the first
-                    // sink that matches.
+                    // A row that fails a check reaches no sink, and a row goes only to the first
+                    // matching sink.
                     let checks = pipeline
                         .checks
                         .iter()
@@ -494,7 +502,7 @@ impl CoveragePlan {
         }
     }
 
-    /// `outcomes` are the names for rows for which the condition is true, and for the others.
+    /// Adds the items of a condition. `outcomes` labels its true and its not-true case.
     fn condition(
         &mut self,
         site: StepSite<'_>,
@@ -558,10 +566,8 @@ impl CoveragePlan {
             );
         };
 
-        let (when, actions) = (
-            rows.when.iter().take(at.guards).cloned().collect(),
-            rows.actions.iter().take(at.actions).cloned().collect(),
-        );
+        let when = rows.when.iter().take(at.guards).cloned().collect();
+        let actions = rows.actions.iter().take(at.actions).cloned().collect();
         self.row_probe(
             node,
             RowsNode {
@@ -683,7 +689,8 @@ impl CoveragePlan {
     }
 }
 
-/// Each condition is broken by the rows of one branch. `taken` is its index.
+/// One condition per branch, violated by exactly the rows that take it. `taken` evaluates to the
+/// branch index.
 pub(super) fn conditions(taken: &str, branches: usize) -> Vec<RowCondition> {
     (0..branches)
         .map(|index| RowCondition {

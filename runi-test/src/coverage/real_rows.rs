@@ -8,8 +8,8 @@ use runi_model::glob::{is_glob, matcher};
 use runi_model::ir::{NodeKind, Pipeline, PipelineNode};
 use std::path::{Path, PathBuf};
 
-/// A source of a golden that has sensitive columns and no `input`, or whose `input` is read by a
-/// sensitive source of any of the `pipelines`.
+/// The first source of a golden that reads real sensitive data: either it is sensitive and has no
+/// `input`, or its `input` is also read by a sensitive source in `pipelines`.
 pub(super) fn source<'c>(case: &'c TestCase, pipelines: &[Pipeline]) -> Option<&'c str> {
     let real = || {
         pipelines
@@ -37,13 +37,14 @@ fn sensitive_path(node: &PipelineNode) -> Option<&str> {
     }
 }
 
-/// In doubt they do: two globs are compared only by their directories.
+/// Whether two paths may refer to the same file. Conservative: two globs are compared only by their
+/// directories.
 fn share_files(root: &Path, source: &str, input: &str) -> bool {
     let ((source, pattern), (input, input_pattern)) = (split(root, source), split(root, input));
     let Ok(source) = source.canonicalize() else {
         return false;
     };
-    // Braces may be a placeholder, which stands for any text.
+    // Braces may be a placeholder that matches any string.
     let pattern = pattern
         .filter(|pattern| !pattern.contains('{') && input_pattern.is_none() && input.is_file());
     let glob = pattern.and_then(|pattern| matcher(&pattern));
@@ -51,8 +52,8 @@ fn share_files(root: &Path, source: &str, input: &str) -> bool {
         name.strip_prefix(&source)
             .is_ok_and(|rest| glob.as_ref().is_none_or(|glob| glob.is_match(rest)))
     };
-    // A link in the source's directory leads out of it, so each part of the path is tried with and
-    // without its links.
+    // A symlink can point outside the source's directory, so try each prefix of the path both
+    // resolved and unresolved.
     let mut names = input.ancestors().filter_map(|start| {
         Some(
             start
@@ -64,7 +65,7 @@ fn share_files(root: &Path, source: &str, input: &str) -> bool {
     names.any(|name| is_read(&name) || source.starts_with(&name))
 }
 
-/// The file or directory in which a path begins, and the rest if it is a glob.
+/// Splits a path into its literal prefix and, for a glob, the remaining pattern.
 fn split(root: &Path, path: &str) -> (PathBuf, Option<String>) {
     let whole = root.join(path);
     let names: Vec<&str> = path.split('/').collect();

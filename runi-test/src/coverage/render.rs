@@ -1,4 +1,4 @@
-//! Coverage as text, as JSON and as LCOV.
+//! Renders coverage as text, JSON and LCOV.
 
 use super::{CoverageItem, CoverageKind, CoverageRatio, CoverageReport, PartialRun};
 use runi_model::diagnostic::render::repository_path;
@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 use std::fmt::{self, Write as _};
 
 /// The maximum number of characters of SQL in a sentence.
-const SHOWN: usize = 80;
+const MAX_SQL_CHARS: usize = 80;
 
 impl fmt::Display for CoverageRatio {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -22,7 +22,7 @@ impl fmt::Display for CoverageRatio {
 }
 
 impl CoverageItem {
-    /// What covers it, as a phrase that continues "no row" or "one row".
+    /// Describes the event that covers the item, as a phrase that follows "no row" or "one row".
     #[must_use]
     pub fn event(&self) -> String {
         let (subject, outcome) = (one_line(&self.subject), one_line(&self.outcome));
@@ -41,15 +41,15 @@ impl CoverageItem {
 
 fn one_line(text: &str) -> String {
     let line = text.split_whitespace().collect::<Vec<_>>().join(" ");
-    if line.chars().count() > SHOWN {
-        format!("{line:.SHOWN$}…")
+    if line.chars().count() > MAX_SQL_CHARS {
+        format!("{line:.MAX_SQL_CHARS$}…")
     } else {
         line
     }
 }
 
 impl CoverageReport {
-    /// The share of all items, and whether tests were left out.
+    /// The overall coverage ratio, with a note if some tests did not run.
     #[must_use]
     pub fn summary(&self) -> String {
         let partial = self.partial.map(|PartialRun { ran, tests }| {
@@ -58,7 +58,7 @@ impl CoverageReport {
         format!("{}{}", self.share(None), partial.unwrap_or_default())
     }
 
-    /// What is not covered, and then the share of each file and each kind.
+    /// Renders the uncovered items, followed by the ratio of each file and kind.
     #[must_use]
     pub fn to_text(&self) -> String {
         let mut out = String::new();
@@ -145,8 +145,8 @@ impl CoverageReport {
         })
     }
 
-    /// A tracefile of LCOV. A line is hit if one of its items is covered, and each item other than
-    /// a step is a branch. `prefix` is the workspace's directory in its repository.
+    /// Renders an LCOV tracefile. A line is hit if one of its items is covered, and each item other
+    /// than a step is a branch. `prefix` is the workspace's directory in its repository.
     #[must_use]
     pub fn to_lcov(&self, prefix: &str) -> String {
         let mut out = String::new();

@@ -1,20 +1,20 @@
-//! Finds for each expected row the actual row that equals it, or that it has become.
+//! Aligns expected rows with the actual rows that are equal or most similar to them.
 
 use crate::table::TestRow;
 use runi_model::ir::Tolerance;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
-/// Up to this many pairs of rows, each pair is tried. With more, an index proposes pairs.
+/// The maximum number of row pairs to compare exhaustively. Larger tables use an index.
 const ALL_PAIRS: usize = 40_000;
 /// How many of its rarest cells a row looks up in the index.
 const RAREST_CELLS: usize = 3;
-/// How many rows with such a cell it tries.
+/// How many candidate rows are tried for each of those cells.
 const NEAREST_ROWS: usize = 8;
-/// How often rows without a partner try again.
+/// The maximum number of matching rounds for unmatched rows.
 const ROUNDS: usize = 8;
-/// The most comparisons for rows that are within the tolerance of several others. After them, a
-/// test can fail wrongly, but never pass wrongly.
+/// The comparison budget for rows that are within the tolerance of several others. Exceeding it can
+/// cause a false failure, but never a false pass.
 const MAX_COMPARISONS: usize = 10_000_000;
 
 /// A finite value to which a tolerance applies.
@@ -31,24 +31,24 @@ pub(super) struct ApproximateColumn {
     pub(super) actual: Vec<Option<ApproximateValue>>,
 }
 
-/// Both tables, with the same columns and with canonical texts.
+/// Both tables, reduced to their common columns in canonical form.
 pub(super) struct ComparedTables {
     pub(super) expected: Vec<TestRow>,
     pub(super) actual: Vec<TestRow>,
-    /// For each expected row, whether all of its cells have the types of their columns.
+    /// For each expected row, whether all cells parse as their column types.
     pub(super) is_valid: Vec<bool>,
-    /// One item per column.
+    /// For each column, its tolerance and values, if it has a tolerance.
     pub(super) measures: Vec<Option<ApproximateColumn>>,
 }
 
 /// The indexes of expected and of actual rows.
 type RowCandidates = (Vec<usize>, Vec<usize>);
 
-/// Which rows belong together.
+/// A matching between expected and actual rows.
 pub(super) struct RowPairs {
-    /// By expected row.
+    /// The actual row matched to each expected row.
     pub(super) actual: Vec<Option<usize>>,
-    /// By actual row.
+    /// The expected row matched to each actual row.
     pub(super) expected: Vec<Option<usize>>,
 }
 
@@ -67,7 +67,7 @@ impl RowPairs {
             .filter_map(|(row, actual)| Some((row, (*actual)?)))
             .collect();
 
-        // For each length, the pair that ends a sequence with the lowest row.
+        // For each length, the subsequence end with the lowest actual row.
         let mut ends: Vec<usize> = Vec::new();
         let mut previous = Vec::with_capacity(pairs.len());
         for (at, (_, actual)) in pairs.iter().enumerate() {
@@ -93,7 +93,7 @@ impl RowPairs {
 
 impl ApproximateColumn {
     fn is_close(&self, expected: usize, actual: usize) -> bool {
-        // The second term forgives the rounding of binary floats: 1.01 is within 0.01 of 1.
+        // The second term allows for binary rounding error: 1.01 is within 0.01 of 1.
         let is_within = |old: f64, new: f64, limit: f64| {
             (old - new).abs() <= limit + old.abs().max(new.abs()) * 2.0 * f64::EPSILON
         };
@@ -131,16 +131,15 @@ impl ComparedTables {
             && (0..self.measures.len()).all(|column| self.is_same_cell(expected, actual, column))
     }
 
-    /// Pairs equal rows. Then pairs the others by the columns `key`, or by similarity if there are
-    /// none.
+    /// Matches equal rows first, then the remaining rows by `key`, or by similarity if `key` is
+    /// empty.
     pub(super) fn pairs(&self, key: &[usize], is_ordered: bool) -> RowPairs {
         let mut pairs = RowPairs {
             actual: vec![None; self.expected.len()],
             expected: vec![None; self.actual.len()],
         };
 
-        // If the order is the same, it has to decide between rows that are within the tolerance of
-        // each other.
+        // Prefer positional matching, which disambiguates rows within each other's tolerance.
         if self.expected.len() == self.actual.len()
             && (0..self.actual.len()).all(|row| self.is_same_row(row, row))
         {
@@ -148,7 +147,8 @@ impl ComparedTables {
             return pairs;
         }
 
-        // Rows that repeat would otherwise seem to move when a row is added before them.
+        // Match the common prefix and suffix first, so that an insertion does not make duplicate
+        // rows appear moved.
         if is_ordered {
             let is_same = |(one, other): &(usize, usize)| self.is_same_row(*one, *other);
             let start = (0..self.expected.len())
@@ -180,7 +180,7 @@ impl ComparedTables {
         pairs
     }
 
-    /// The rows without a partner, grouped by their cells in `columns`.
+    /// The unmatched rows, grouped by their cells in `columns`.
     fn groups(&self, columns: &[usize], pairs: &RowPairs) -> Vec<RowCandidates> {
         let mut groups: BTreeMap<Vec<&Option<String>>, RowCandidates> = BTreeMap::new();
         for (at, row) in self
@@ -215,7 +215,7 @@ impl ComparedTables {
             .collect()
     }
 
-    /// Pairs as many rows as possible. They differ only in columns with a tolerance.
+    /// Finds a maximum matching among rows that differ only in columns with a tolerance.
     fn pair_equal(
         &self,
         (mut expected, mut actual): RowCandidates,
@@ -267,7 +267,7 @@ impl ComparedTables {
         }
     }
 
-    /// Finds a partner for the row `start`, and gives other rows new partners if this is necessary.
+    /// Searches for an augmenting path from the row `start`, and rematches the rows along it.
     fn augment(
         &self,
         start: usize,
@@ -276,8 +276,8 @@ impl ComparedTables {
         comparisons: &mut usize,
     ) {
         let mut reached_from: HashMap<usize, usize> = HashMap::new();
-        let mut waiting = VecDeque::from([start]);
-        while let Some(row) = waiting.pop_front() {
+        let mut queue = VecDeque::from([start]);
+        while let Some(row) = queue.pop_front() {
             let Some(left) = comparisons.checked_sub(actual.len()) else {
                 return;
             };
@@ -289,7 +289,7 @@ impl ComparedTables {
                 }
                 reached_from.insert(other, row);
                 if let Some(partner) = pairs.expected[other] {
-                    waiting.push_back(partner);
+                    queue.push_back(partner);
                     continue;
                 }
 

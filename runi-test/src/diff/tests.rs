@@ -104,7 +104,7 @@ fn column(ty: &DataType, texts: &[&str]) -> ArrayRef {
 }
 
 #[test]
-fn texts_are_compared_as_values_of_the_type() {
+fn strings_are_compared_as_typed_values() {
     let at = |unit, zone: Option<&str>| DataType::Timestamp(unit, zone.map(Into::into));
     let list = DataType::List(Arc::new(Field::new_list_field(
         DataType::Decimal128(30, 20),
@@ -181,7 +181,7 @@ fn texts_are_compared_as_values_of_the_type() {
 }
 
 #[test]
-fn invalid_texts_are_reported_with_row_column_and_type() {
+fn invalid_cells_are_reported_with_row_column_and_type() {
     let (schema, batches) = actual();
     let expected = table(
         &["id", "price"],

@@ -1,8 +1,8 @@
-//! Generates values for columns that an example omits: always the same ones, valid, and unique
-//! where they have to be.
+//! Generates deterministic, valid values for the columns that an example omits, unique where the
+//! contract requires it.
 //!
-//! Candidates are generated from the type and rules of a field, the simplest first. The engine's
-//! own rules then select the valid ones, so a generated value never fails a rule of its field.
+//! Candidates are derived from a field's type and rules, simplest first. The engine's own rules
+//! then filter them, so a generated value never violates a rule of its field.
 
 mod ordered;
 mod text;
@@ -25,6 +25,7 @@ const BATCH: usize = 1024;
 /// How many candidates are tried per value. With check digits, only one in 97 may be valid.
 const MAX_CANDIDATES: usize = 1000;
 
+/// The example rows of one source, with its contract.
 #[derive(Debug)]
 pub struct ExampleSource<'a> {
     pub contract: Option<&'a Contract>,
@@ -32,12 +33,13 @@ pub struct ExampleSource<'a> {
     pub table: TestTable,
 }
 
-/// Adds the fields that each table omits. Optional fields are null, references get values of the
-/// table that they refer to, and all others get generated values.
+/// Adds the fields that each table omits. Optional fields become null, references take values from
+/// the referenced table, and all other fields get generated values.
 ///
 /// # Errors
-/// The contract lacks a column of the example, or no valid values were found for a field, so that
-/// the example has to include it.
+///
+/// If the example has a column that the contract lacks, or no valid values can be generated for an
+/// omitted field.
 pub fn fill(sources: &mut [ExampleSource<'_>]) -> Result<(), TestError> {
     let mut references = Vec::new();
     for (at, source) in sources.iter_mut().enumerate() {
@@ -73,8 +75,7 @@ pub fn fill(sources: &mut [ExampleSource<'_>]) -> Result<(), TestError> {
         }
     }
 
-    // The column to which a reference refers may be a reference itself, which has to be filled
-    // first.
+    // A referenced column may itself be a reference, which must be filled first.
     while !references.is_empty() {
         let before = references.len();
         let mut waiting = Vec::new();
@@ -284,7 +285,7 @@ fn candidates(field: &Field, wanted: usize) -> Result<CandidateValues, TestError
     })
 }
 
-/// For each text, whether it satisfies the rules of the only field of `schema`.
+/// For each string, whether it satisfies the rules of the only field of `schema`.
 fn are_valid(
     texts: &[String],
     schema: &SchemaRef,
@@ -307,7 +308,7 @@ fn are_valid(
 }
 
 /// Converts generated values, which are never null, to text.
-fn to_texts(values: &ArrayRef) -> Result<Vec<String>, TestError> {
+fn to_strings(values: &ArrayRef) -> Result<Vec<String>, TestError> {
     debug_assert_eq!(values.null_count(), 0);
     Ok(plain::texts(values)?.into_iter().flatten().collect())
 }

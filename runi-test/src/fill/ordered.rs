@@ -1,6 +1,6 @@
 //! Generates candidates for numbers, dates, times and timestamps.
 
-use super::to_texts;
+use super::to_strings;
 use crate::error::TestError;
 use crate::synth::scale::{IntegerScale, from_integers, scale};
 use arrow::array::{ArrayRef, Float64Array};
@@ -28,20 +28,21 @@ pub(super) fn candidates(field: &Field, wanted: usize) -> Result<Vec<String>, Te
             _ => (f64::NEG_INFINITY, f64::INFINITY),
         };
         let floats: ArrayRef = Arc::new(Float64Array::from(floats(lo, hi, wanted)));
-        return to_texts(&cast(&floats, &ty)?);
+        return to_strings(&cast(&floats, &ty)?);
     };
     let (lo, hi) = match bounds {
         Some(ColumnBounds::Whole { lo, hi }) => (lo, hi),
         _ => (i128::MIN, i128::MAX),
     };
     let values = spread(&scale, lo, hi, wanted).into_iter().map(Some);
-    to_texts(&from_integers(values, &ty)?)
+    to_strings(&from_integers(values, &ty)?)
 }
 
 /// Values between the bounds, from `scale.start` or the nearest valid value. If the range is too
 /// small for `scale.step`, the step is 1.
 fn spread(scale: &IntegerScale, lo: i128, hi: i128, wanted: usize) -> Vec<i128> {
-    let (least, most) = (lo.max(scale.least), hi.min(scale.most));
+    let least = lo.max(scale.least);
+    let most = hi.min(scale.most);
     if least > most {
         return Vec::new();
     }

@@ -1,4 +1,4 @@
-//! Generates candidates for text fields.
+//! Generates candidates for string fields.
 
 use super::CandidateValues;
 use crate::synth::LOCALES;
@@ -6,19 +6,18 @@ use crate::synth::pattern::MAX_LENGTH;
 use crate::synth::text::{StringGenerator, lengths};
 use runi_model::contract::Field;
 
-/// How many texts of one form are generated in addition to the wanted ones, before the next form is
-/// tried.
+/// How many extra strings of one form are generated before the next form is tried.
 const SPARE: usize = 100;
 
-/// Texts that may be valid: those of synthetic data for a format or a pattern, or else plain words.
+/// Candidate strings: synthetic values for a format or pattern, and otherwise plain words.
 pub(super) fn candidates(field: &Field, wanted: usize) -> CandidateValues {
     let each = wanted.saturating_add(SPARE);
     if field.rules.format.is_some() || field.rules.matches.is_some() {
-        let ways = StringGenerator::ways(field, &[], &LOCALES[0]).into_iter();
-        let texts = ways.flat_map(move |way| {
-            (0..way.count())
+        let generators = StringGenerator::generators(field, &[], &LOCALES[0]).into_iter();
+        let texts = generators.flat_map(move |generator| {
+            (0..generator.count())
                 .take(each.saturating_mul(10))
-                .map(move |number| way.nth(number, 0))
+                .map(move |number| generator.nth(number, 0))
         });
         return Box::new(texts.chain([String::new()]));
     }
@@ -45,7 +44,7 @@ fn padded(mut text: String, min_length: usize) -> String {
     text
 }
 
-/// The shortest text for a number, in letters and digits, for fields with a small maximum length.
+/// The shortest alphanumeric string for a number, for fields with a small maximum length.
 fn short(mut step: usize, min_length: usize) -> String {
     const DIGITS: &[u8] = b"abcdefghijklmnopqrstuvwxyz0123456789";
     let mut text = String::new();

@@ -1,7 +1,7 @@
-//! `before=`: lets a sink write to a temporary table that has rows already.
+//! `before=`: runs a sink against a temporary table with initial rows.
 //!
-//! The table is a Delta table, whatever the sink's own type is, so the engine applies the write
-//! mode as it does in a real run.
+//! The table is always a Delta table, regardless of the sink's type, so the engine applies the
+//! write mode as in a real run.
 
 use super::GoldenProblem;
 use crate::capture::CaptureError;
@@ -24,12 +24,12 @@ use std::path::Path;
 
 const HELP: &str = "write the rows of `before=` as the table stores them";
 
-/// The rows that the target of a sink has before the run.
+/// The contents of a sink's table before the run.
 #[derive(Debug)]
 pub(crate) struct InitialRows {
-    /// As the scenario declares it.
+    /// The sink as declared by the scenario.
     pub(crate) sink: SinkNode,
-    /// With the columns of the sink.
+    /// The rows, with the sink's columns.
     rows: TestTable,
 }
 
@@ -45,7 +45,7 @@ fn schema(sink: &SinkNode) -> Schema {
 }
 
 impl InitialRows {
-    /// `rows` have the columns of the sink.
+    /// Wraps `rows`, which must have the sink's columns.
     pub(crate) fn new(sink: &SinkNode, rows: TestTable) -> Self {
         Self {
             sink: sink.clone(),
@@ -53,8 +53,11 @@ impl InitialRows {
         }
     }
 
+    /// Reads and validates the initial rows.
+    ///
     /// # Errors
-    /// The file cannot be read, or the table could not have its rows.
+    ///
+    /// If the file cannot be read, or its rows are not valid for the table.
     pub(crate) fn read(root: &Path, path: &str, sink: &SinkNode) -> Result<Self, TestError> {
         let reject = |line: Option<usize>, message: String| {
             TestError::InvalidInitialRows(GoldenProblem::new(
@@ -99,9 +102,10 @@ impl InitialRows {
             }
         }
 
-        // A table that only appends can have a key twice, and so can one that replaces rows by
-        // other columns.
-        let (by, key) = (sink.mode.key(), super::key_of(sink));
+        // Duplicate keys are valid in append-only tables and in tables that upsert on other
+        // columns.
+        let by = sink.mode.key();
+        let key = super::key_of(sink);
         if !by.is_empty()
             && by.iter().all(|name| key.contains(name))
             && let Some((at, cells)) = super::repeated_key(&rows, &arrow_schema, &key)?
@@ -115,8 +119,8 @@ impl InitialRows {
         Ok(Self::new(sink, rows))
     }
 
-    /// Writes the rows to `directory`. Changes `pipeline` so that the sink adds to them, and that
-    /// `previous` sources read them.
+    /// Writes the rows to `directory`, and points the sink and the `previous` sources of `pipeline`
+    /// at them.
     pub(crate) fn prepare(
         &self,
         pipeline: &mut Pipeline,
@@ -140,7 +144,7 @@ impl InitialRows {
         if let Some(sink) = pipeline
             .sinks
             .iter_mut()
-            .find(|sink| sink.name == self.sink.name && self.sink.mode.keeps_rows())
+            .find(|sink| sink.name == self.sink.name && self.sink.mode.is_incremental())
         {
             sink.location = location(directory, "table", StorageFormat::Delta);
             sink.mode = self.sink.mode.clone();
@@ -161,8 +165,8 @@ impl InitialRows {
         read_output(Path::new(&file.path))
     }
 
-    /// Copies rows with the columns of the sink. They are masked already, so the rules of its
-    /// contract do not apply to them.
+    /// Copies rows with the sink's columns. They are already masked, so the contract's rules do not
+    /// apply.
     fn copy(
         &self,
         from: DataLocation,
@@ -199,7 +203,7 @@ impl InitialRows {
         let options = RunOptions {
             workers: Some(1),
             recorded: false,
-            ..RunOptions::new(directory, file_connectors())
+            ..RunOptions::new(directory, "test", file_connectors())
         };
         run_limited(&pipeline, &options, directory).map(|_| ())
     }

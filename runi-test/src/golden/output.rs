@@ -16,7 +16,7 @@ pub(super) struct GoldenOutput {
     pub(super) rows: RecordBatch,
     pub(super) key: Vec<String>,
     /// The columns that the golden does not compare.
-    pub(super) left_out: Vec<String>,
+    pub(super) ignored_columns: Vec<String>,
 }
 
 pub(super) fn output(
@@ -63,7 +63,7 @@ pub(super) fn output(
         });
     }
 
-    // The id of the run in the quarantine is always different.
+    // The run ID in the quarantine differs on every run.
     let is_compared = |name: &String| {
         mode.compares(name) && !(name == "run_id" && captured.quarantines.contains(&golden.sink))
     };
@@ -86,7 +86,7 @@ pub(super) fn output(
             Ok(rows)
         }
     });
-    let left_out = names
+    let ignored_columns = names
         .into_iter()
         .filter(|name| !is_compared(name))
         .collect();
@@ -94,7 +94,7 @@ pub(super) fn output(
     Ok(GoldenOutput {
         rows: rows?,
         key,
-        left_out,
+        ignored_columns,
     })
 }
 
@@ -115,7 +115,7 @@ fn metrics(stages: &[StageRecord]) -> Result<RecordBatch, ArrowError> {
             .rules
             .iter()
             .map(|count| (format!("broken:{}", count.rule), count.rows));
-        // A new rule that no row breaks does not change the golden.
+        // Omit zero counts, so that adding a rule that no row violates does not change the golden.
         let others = filtered
             .chain([("consumed".to_owned(), stage.consumed)])
             .chain(broken)
@@ -143,7 +143,7 @@ fn metrics(stages: &[StageRecord]) -> Result<RecordBatch, ArrowError> {
     ])
 }
 
-/// The files of a table have random names, so its rows are sorted to get the same golden each time.
+/// Sorts the rows for a deterministic golden, because table files have random names.
 fn sorted(rows: &RecordBatch, key: &[String]) -> Result<RecordBatch, ArrowError> {
     let columns = key
         .iter()

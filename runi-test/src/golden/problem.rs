@@ -1,13 +1,14 @@
-//! What is wrong with a file that a golden names.
+//! Problems with the files of a golden.
 
 use runi_model::diagnostic::DiagnosticCode;
 use serde::Serialize;
 use std::fmt;
 
+/// A golden file that is missing, malformed or has the wrong schema.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct GoldenProblem {
     pub code: &'static str,
-    /// Relative to the workspace.
+    /// The file, relative to the workspace.
     pub file: String,
     /// The line in the file, from 1.
     pub line: Option<usize>,
@@ -32,22 +33,22 @@ impl GoldenProblem {
         }
     }
 
-    /// `path` or `path:line`.
+    /// The location as `path` or `path:line`.
     #[must_use]
-    pub fn place(&self) -> String {
+    pub fn location(&self) -> String {
         self.line
             .map_or_else(|| self.file.clone(), |line| format!("{}:{line}", self.file))
     }
 }
 
-/// One line, for a test that cannot run.
+/// Formats the problem on one line.
 impl fmt::Display for GoldenProblem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
             "{}: `{}`: {}; {}",
             self.code,
-            self.place(),
+            self.location(),
             self.message,
             self.help
         )

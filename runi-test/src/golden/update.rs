@@ -10,13 +10,13 @@ use runi_model::ir::GoldenNode;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-/// A golden of the workspace. Its paths are resolved, so that one file has one name.
+/// A golden with canonicalized paths.
 struct ResolvedGolden<'a> {
     test: SuiteTest<'a>,
     node: &'a GoldenNode,
     reads: Vec<PathBuf>,
     output: PathBuf,
-    /// The position of its result. `None` if it is not selected.
+    /// The index of its result. `None` if it is not selected.
     result: Option<usize>,
 }
 
@@ -26,11 +26,11 @@ impl ResolvedGolden<'_> {
     }
 }
 
-/// The updates of one command. Each method takes the same results.
+/// The state of one `runi test --update`. Every method must receive the same `results` slice.
 pub struct GoldenUpdates<'a> {
     suite: TestSuite<'a>,
     goldens: Vec<ResolvedGolden<'a>>,
-    /// Positions of results. Each is offered once.
+    /// The indexes of results already offered for update. Each is offered once.
     offered: BTreeSet<usize>,
     /// The files that were written in this round.
     written: BTreeSet<PathBuf>,
@@ -56,7 +56,7 @@ impl<'a> GoldenUpdates<'a> {
                 .collect();
             let result = results
                 .iter()
-                .position(|result| result.name == test.name && result.place == test.place());
+                .position(|result| result.name == test.name && result.location == test.location());
             goldens.push(ResolvedGolden {
                 test,
                 node,
@@ -74,8 +74,8 @@ impl<'a> GoldenUpdates<'a> {
         }
     }
 
-    /// The positions of the results that can be accepted now. It is empty at the end. Goldens that
-    /// cannot be updated become broken.
+    /// The indexes of the results that can be accepted now, or an empty list when finished. Goldens
+    /// that cannot be updated are marked as broken.
     pub fn next_round(&mut self, results: &mut [TestResult]) -> Vec<usize> {
         loop {
             let is_open = |at: &usize| results[*at].is_pending() && !self.offered.contains(at);
@@ -84,7 +84,7 @@ impl<'a> GoldenUpdates<'a> {
                 .iter()
                 .filter_map(|golden| Some((golden, golden.result.filter(is_open)?)))
                 .collect();
-            let waiting = self.waiting(
+            let waiting = self.downstream_of(
                 open.iter()
                     .map(|(golden, _)| golden.output.clone())
                     .collect(),
@@ -95,7 +95,7 @@ impl<'a> GoldenUpdates<'a> {
 
             if now.is_empty() {
                 for (golden, at) in later {
-                    let why = "depends on goldens that read each other's files in a circle; give \
+                    let why = "depends on goldens that read each other's files in a cycle; give \
                          the first one an input of its own";
                     results[at].outcome = TestOutcome::Broken {
                         message: format!("{}: `{}` {why}", SAME_TARGET.id, golden.node.output),
@@ -107,8 +107,8 @@ impl<'a> GoldenUpdates<'a> {
             let mut ready = Vec::new();
             for (golden, at) in now {
                 match output(&results[at]).and_then(|rows| {
-                    self.unsteady(golden, rows)
-                        .or_else(|| self.conflict(golden, rows))
+                    self.nondeterminism_error(golden, rows)
+                        .or_else(|| self.conflict_error(golden, rows))
                 }) {
                     Some(message) => results[at].outcome = TestOutcome::Broken { message },
                     None => ready.push(at),
@@ -121,7 +121,7 @@ impl<'a> GoldenUpdates<'a> {
         }
     }
 
-    /// Writes the rows that the result at this position has shown.
+    /// Writes the actual rows of the result at this index to its golden file.
     pub fn accept(&mut self, results: &mut [TestResult], at: usize) {
         let Some((golden, rows)) = self
             .goldens
@@ -143,8 +143,8 @@ impl<'a> GoldenUpdates<'a> {
         );
     }
 
-    /// Runs the goldens again whose files were written. Returns the locations of those that read
-    /// one of them, but are not selected.
+    /// Reruns the goldens affected by the files written in this round. Returns the locations of
+    /// unselected goldens that read one of these files.
     pub fn end_round(&mut self, results: &mut [TestResult]) -> Vec<String> {
         let written = std::mem::take(&mut self.written);
         let mut unselected = Vec::new();
@@ -158,15 +158,15 @@ impl<'a> GoldenUpdates<'a> {
                 {
                     results[at] = self.suite.run_test(&golden.test);
                 }
-                None if reads => unselected.push(golden.test.place()),
+                None if reads => unselected.push(golden.test.location()),
                 _ => {}
             }
         }
         unselected
     }
 
-    /// The files whose rows depend on one of `changing`, also through other goldens.
-    fn waiting(&self, mut changing: BTreeSet<PathBuf>) -> BTreeSet<PathBuf> {
+    /// The files that depend on `changing`, directly or through other goldens.
+    fn downstream_of(&self, mut changing: BTreeSet<PathBuf>) -> BTreeSet<PathBuf> {
         let mut waiting = BTreeSet::new();
         loop {
             let count = waiting.len();
@@ -182,8 +182,13 @@ impl<'a> GoldenUpdates<'a> {
         }
     }
 
-    /// Says so if the golden would fail again right after its update.
-    fn unsteady(&self, golden: &ResolvedGolden<'_>, rows: &TestTable) -> Option<String> {
+    /// An error message if the output is nondeterministic, so that the golden would fail again
+    /// after its update.
+    fn nondeterminism_error(
+        &self,
+        golden: &ResolvedGolden<'_>,
+        rows: &TestTable,
+    ) -> Option<String> {
         let TestOutcome::Failed { differences, .. } = self.judge(golden, rows)? else {
             return None;
         };
@@ -199,13 +204,13 @@ impl<'a> GoldenUpdates<'a> {
         };
         let path = &golden.node.output;
         Some(format!(
-            "`{path}` was not written, because a second run has another output; compute it only \
+            "`{path}` was not written, because a rerun gives different output; compute it only \
              from the input, or {advice}"
         ))
     }
 
-    /// Says so if another golden of the same file would fail with these rows.
-    fn conflict(&self, golden: &ResolvedGolden<'_>, rows: &TestTable) -> Option<String> {
+    /// An error message if another golden with the same file would fail with these rows.
+    fn conflict_error(&self, golden: &ResolvedGolden<'_>, rows: &TestTable) -> Option<String> {
         let mut others = self
             .goldens
             .iter()
@@ -216,8 +221,8 @@ impl<'a> GoldenUpdates<'a> {
             "{}: the goldens at {} and {} need different rows in `{}`; give one of them another \
              `output=`",
             SAME_TARGET.id,
-            golden.test.place(),
-            other.test.place(),
+            golden.test.location(),
+            other.test.location(),
             golden.node.output
         ))
     }

@@ -4,7 +4,7 @@
 use super::clause::schemas;
 use super::edit::{PipelineEdit, views};
 use super::facts::{RowFacts, SqlTyper};
-use super::literals::{likeness, next_number, other_day};
+use super::literals::{name_similarity, next_number, other_day};
 use super::sites::SiteFinder;
 use runi_lang::ast::{ParamType, StepAction, StepDef, StepUse};
 use runi_lang::check::parse_literal;
@@ -15,7 +15,8 @@ use runi_model::types::DataType;
 use std::ops::Range;
 
 impl SiteFinder<'_> {
-    /// `path` is the file of the definition, and `facts` are those of the earlier nodes.
+    /// Adds the argument mutants of one step use. `path` is the file of the definition, and `facts`
+    /// describes the preceding nodes.
     pub(super) fn arguments(
         &mut self,
         at: usize,
@@ -53,7 +54,7 @@ impl SiteFinder<'_> {
             let Some((text, other)) = bindings
                 .iter()
                 .find(|(own, _)| own == name)
-                .and_then(|(_, old)| other(old, &input))
+                .and_then(|(_, old)| mutated_argument(old, &input))
             else {
                 continue;
             };
@@ -79,32 +80,32 @@ impl SiteFinder<'_> {
                 .get(bytes.clone())
                 .and_then(|old| old.chars().next())
                 .filter(|c| matches!(c, '"' | '\''));
-            let shown = quote
+            let replacement = quote
                 .or((!is_word).then_some('"'))
                 .map_or_else(|| text.clone(), |quote| format!("{quote}{text}{quote}"));
 
             let kind = with_argument(&node.kind, definition, name, &other);
-            let is_idle = self
+            let is_no_op = self
                 .has_same_rows(&node.kind, &kind, facts)
                 .unwrap_or(false);
-            self.whole(
+            self.add_replacement(
                 "argument",
                 bytes,
-                &shown,
+                &replacement,
                 PipelineEdit::Node(at, Box::new(kind)),
-                is_idle,
+                is_no_op,
             );
         }
         Some(())
     }
 
-    /// Whether two uses of a step provably do the same.
+    /// Whether two uses of a step are provably equivalent.
     fn has_same_rows(&self, old: &NodeKind, new: &NodeKind, facts: &[RowFacts]) -> Option<bool> {
         let engine = self.engine;
         match (old, new) {
             (NodeKind::Rows(old), NodeKind::Rows(new)) => {
-                let meaning = |rows: &RowsNode| {
-                    meaning(
+                let canonical_forms = |rows: &RowsNode| {
+                    canonical_forms(
                         SqlTyper {
                             engine,
                             bindings: &rows.bindings,
@@ -113,7 +114,7 @@ impl SiteFinder<'_> {
                         facts.get(rows.input.index())?,
                     )
                 };
-                Some(meaning(old)? == meaning(new)?)
+                Some(canonical_forms(old)? == canonical_forms(new)?)
             }
             (NodeKind::Query(old), NodeKind::Query(new)) => {
                 let views = schemas(&views(old, |at| facts.get(at).cloned())?);
@@ -126,17 +127,18 @@ impl SiteFinder<'_> {
     }
 }
 
-/// The normal forms of the clauses of a step. A condition that all rows satisfy has an empty one.
-fn meaning(typer: SqlTyper<'_>, rows: &RowsNode, input: &RowFacts) -> Option<Vec<String>> {
-    let form = |facts: &RowFacts, sql: &str, is_idle: bool| {
-        if is_idle {
+/// The canonical forms of a step's clauses. A condition that all rows satisfy has an empty form.
+fn canonical_forms(typer: SqlTyper<'_>, rows: &RowsNode, input: &RowFacts) -> Option<Vec<String>> {
+    let form = |facts: &RowFacts, sql: &str, is_no_op: bool| {
+        if is_no_op {
             Some(String::new())
         } else {
             Some(facts.form(typer, sql)?.form)
         }
     };
 
-    let (within, mut forms) = (input.within(typer, rows)?, Vec::new());
+    let within = input.within(typer, rows)?;
+    let mut forms = Vec::new();
     forms.extend(
         rows.when
             .iter()
@@ -170,9 +172,9 @@ fn meaning(typer: SqlTyper<'_>, rows: &RowsNode, input: &RowFacts) -> Option<Vec
     forms.into_iter().collect()
 }
 
-/// The argument that replaces one, and its text: the next value of its type, or the most similar
-/// other column of its type.
-fn other(old: &SqlBinding, input: &Schema) -> Option<(String, SqlBinding)> {
+/// The replacement for an argument, with its source text: the next value of its type, or the most
+/// similar column of the same type.
+fn mutated_argument(old: &SqlBinding, input: &Schema) -> Option<(String, SqlBinding)> {
     match old {
         SqlBinding::Value { ty, text } => {
             let text = text.as_deref()?;
@@ -203,7 +205,7 @@ fn other(old: &SqlBinding, input: &Schema) -> Option<(String, SqlBinding)> {
                 .iter()
                 .filter(|column| column.name != *name && column.ty == *ty);
             let other = &others
-                .max_by_key(|column| likeness(name, &column.name))?
+                .max_by_key(|column| name_similarity(name, &column.name))?
                 .name;
             Some((other.clone(), SqlBinding::Column(other.clone())))
         }
@@ -230,7 +232,7 @@ fn with_argument(
         NodeKind::Query(query) => bind(&mut query.bindings),
         NodeKind::Rows(rows) => {
             bind(&mut rows.bindings);
-            // The compiler has replaced the targets of assignments.
+            // The compiler has already substituted the assignment targets.
             for (block, action) in definition.body.actions.iter().zip(&mut rows.actions) {
                 let (
                     StepAction::Assign(written),

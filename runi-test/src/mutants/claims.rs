@@ -1,5 +1,4 @@
-//! The statements about rows under which a change of an SQL text has no effect. `clause` proves
-//! them.
+//! Claims about rows that make an SQL mutation equivalent to the original. `clause` proves them.
 
 use super::tokens::{TokenRange, TokenizedSql};
 
@@ -8,8 +7,8 @@ pub(super) enum EquivalenceClaim {
     Any(Vec<EquivalenceClaim>),
     /// Two comparisons of the same values are both never false, or both never true.
     Agree(String, String),
-    /// The part of an `and` at `own` follows from the others. In a filter, false and null are the
-    /// same.
+    /// The conjunct at index `own` is implied by the others. In a filter, false and null are
+    /// equivalent.
     Implied {
         parts: Vec<String>,
         own: usize,
@@ -20,18 +19,18 @@ pub(super) enum EquivalenceClaim {
     NotNull(String),
     /// Two values are never equal where their comparison matters.
     Differ(String, String),
-    /// Equal values of these expressions cannot be told apart, as `0.0` and `-0.0` can.
+    /// Equal values of these expressions are indistinguishable, unlike `0.0` and `-0.0`.
     Exact(String, String),
     /// One of these conditions is true for each row.
     Exhaustive(Vec<String>),
-    /// `round` gets a decimal that has at most this many places.
+    /// The argument of `round` is a decimal with at most this many decimal places.
     Rounded {
         call: String,
         value: String,
         places: i8,
     },
-    /// A call returns its first argument if the inner claim holds. It must not turn it into another
-    /// kind of value, or add places to it.
+    /// A call returns its first argument if the inner claim holds, without changing its kind of
+    /// type or its scale.
     Returns {
         call: String,
         value: String,
@@ -49,12 +48,11 @@ pub(super) enum EquivalenceClaim {
     UniqueRows,
     /// The parts of a `union` have no duplicates and no common rows.
     DisjointParts,
-    /// The join finds a partner for each row on its left, or `where` removes the rows without one.
-    Partners,
+    /// Every left row of the join has a match, or `where` removes the unmatched rows.
+    AllRowsMatch,
 }
 
-/// The claims under which it does not matter what the comparison at a token says about equal
-/// values.
+/// The claims under which the comparison's result for equal operands is irrelevant.
 pub(super) fn about_equal_values(tokens: &TokenizedSql<'_>, at: usize) -> Vec<EquivalenceClaim> {
     let span = tokens.around(at, &["and", "or", "not"]);
     let [left, right] = [span.start..at, at + 1..span.end].map(|side| tokens.text(&side));
@@ -72,7 +70,7 @@ pub(super) fn about_equal_values(tokens: &TokenizedSql<'_>, at: usize) -> Vec<Eq
         .collect()
 }
 
-/// Whether a token is directly in a `case` whose branches have conditions, and not values.
+/// Whether a token is directly inside a searched `case`, as opposed to a simple `case`.
 pub(super) fn is_searched(tokens: &TokenizedSql<'_>, at: usize) -> bool {
     tokens
         .parent(at)
@@ -108,7 +106,7 @@ pub(super) fn branches(tokens: &TokenizedSql<'_>, case: usize) -> Vec<(TokenRang
         .collect()
 }
 
-/// The expressions by which a window divides and orders its rows.
+/// The `partition by` and `order by` expressions of a window.
 pub(super) fn window_keys(tokens: &TokenizedSql<'_>, window: &TokenRange) -> Vec<TokenRange> {
     tokens.split(window, &[",", "by", "order", "asc", "desc", "nulls"])
 }
@@ -131,8 +129,8 @@ pub(super) fn rounded(tokens: &TokenizedSql<'_>, open: usize) -> Option<Equivale
     })
 }
 
-/// The claim under which no row needs the value at a token: it is in a branch that none takes, or
-/// follows a value in `coalesce`.
+/// The claim that the value at a token is unreachable: it is in a branch that is never taken, or
+/// follows a non-null value in `coalesce`.
 pub(super) fn unreached(tokens: &TokenizedSql<'_>, at: usize) -> Option<EquivalenceClaim> {
     let open = tokens.parent(at)?;
     if tokens.key(open) != "case" {

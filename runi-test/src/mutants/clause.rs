@@ -1,4 +1,4 @@
-//! One SQL text of a pipeline, and the proofs that a change of it has no effect.
+//! Proves that a mutation of one SQL clause is equivalent to the original.
 
 use super::claims::{EquivalenceClaim, branches, is_searched};
 use super::facts::{RowFacts, SqlTyper, is_exact};
@@ -10,9 +10,9 @@ use super::tokens::TokenizedSql;
 use runi_model::schema::Schema;
 use runi_model::types::DataType;
 
-/// What an SQL text is used for, and the rows that it sees.
+/// The role of an SQL clause, with the facts about its input rows.
 pub(super) enum ClauseRole {
-    /// A condition that chooses the rows for which it is true.
+    /// A condition that selects the rows for which it is true.
     Filter(RowFacts),
     /// A condition that rejects the rows for which it is false.
     Promise(RowFacts),
@@ -46,13 +46,14 @@ impl ClauseRole {
                 .engine
                 .canonical_rows(sql, &schemas(views), typer.bindings),
         };
-        let is_idle = |sql: &str| match self {
+        let is_no_op = |sql: &str| match self {
             Self::Filter(facts) => facts.always(typer, sql),
             Self::Promise(facts) => facts.never_false(typer, sql),
             Self::Value(_) | Self::Query(_) => false,
         };
 
-        // Without its last aggregate, a query would have more rows. Any call could be one.
+        // Removing the last aggregate would change the row count, and any call could be an
+        // aggregate.
         let removes_call = |at: usize| {
             let is_call = at != patch.at && tokens.name(at).is_some() && tokens.key(at + 1) == "(";
             is_call
@@ -65,11 +66,11 @@ impl ClauseRole {
         };
 
         patch
-            .harmless_if
+            .equivalent_if
             .as_ref()
             .is_some_and(|claim| self.proves(typer, tokens, scopes, patch.at, claim))
             || SelectAnalysis::around(tokens, scopes, patch.at).is_some_and(is_unread)
-            || (is_idle(old) && is_idle(&new))
+            || (is_no_op(old) && is_no_op(&new))
             || form(&new).is_some_and(|new| Some(new) == form(old))
     }
 
@@ -142,8 +143,8 @@ impl ClauseRole {
                     .or(typed.map(|typed| typed.ty));
                 select.has_one_value(at, argument, ty.as_ref())
             }
-            EquivalenceClaim::Partners => {
-                select.has_partners(at).is_some() || select.needs_partners(typer, at)
+            EquivalenceClaim::AllRowsMatch => {
+                select.always_matches(at).is_some() || select.filters_unmatched(typer, at)
             }
             EquivalenceClaim::UniqueRows => select.has_unique_rows(),
             EquivalenceClaim::DisjointParts => SelectAnalysis::parts(tokens, scopes, at)
@@ -197,8 +198,8 @@ fn rows_reaching<'r>(
     rows
 }
 
-/// The parts of the `and` around a token, and the position of its own. `None` unless a row counts
-/// only when all of them are true.
+/// The conjuncts around a token, and the index of the one that contains it. `None` unless they form
+/// a filter.
 fn filter_around(
     tokens: &TokenizedSql<'_>,
     at: usize,
@@ -222,15 +223,16 @@ fn filter_around(
     ))
 }
 
-/// Whether a claim about single rows holds in one view. `in_filter` says that only true matters at
-/// its location.
+/// Whether a row-level claim holds in one view. `in_filter` means that false and null are
+/// equivalent here.
 fn holds(
     typer: SqlTyper<'_>,
     claim: &EquivalenceClaim,
     rows: &AggregatedView<'_>,
     in_filter: bool,
 ) -> bool {
-    let (facts, local) = (&rows.facts, |sql: &str| rows.local(sql));
+    let facts = &rows.facts;
+    let local = |sql: &str| rows.local(sql);
     let ty = |sql: &str| facts.typed(typer, &local(sql)).map(|typed| typed.ty);
 
     match claim {
@@ -250,10 +252,8 @@ fn holds(
             let Some(condition) = parts.get(*own) else {
                 return false;
             };
-            let (condition, others) = (
-                local(condition),
-                local(&rows.others(typer, parts, *own).join(" and ")),
-            );
+            let condition = local(condition);
+            let others = local(&rows.others(typer, parts, *own).join(" and "));
             let is_weaker = facts
                 .form(typer, &others)
                 .zip(facts.form(typer, &condition))
@@ -314,7 +314,8 @@ fn holds(
 
 /// Removes `alias.` before columns.
 pub(super) fn without_qualifier(sql: &str, alias: &str) -> String {
-    let (tokens, mut text) = (TokenizedSql::new(sql), sql.to_owned());
+    let tokens = TokenizedSql::new(sql);
+    let mut text = sql.to_owned();
     for at in (0..tokens.len()).rev().filter(|at| {
         tokens.name(*at) == Some(alias) && tokens.key(at + 1) == "." && tokens.before(*at) != "."
     }) {

@@ -19,7 +19,7 @@ use runi_model::types::DataType;
 struct ContractSite<'a> {
     holder: ContractHolder,
     contract: &'a Contract,
-    /// The rows before it.
+    /// The facts about its input rows.
     input: &'a RowFacts,
     typer: SqlTyper<'a>,
     text: &'a str,
@@ -27,12 +27,12 @@ struct ContractSite<'a> {
 }
 
 impl ContractSite<'_> {
-    /// No test sees a warning.
+    /// Whether the policy rejects rows. Tests cannot observe warnings.
     fn is_enforced(&self, on_fail: Option<OnFail>) -> bool {
         on_fail.unwrap_or(self.contract.on_fail) != OnFail::Warn
     }
 
-    /// The range of a tag of the contract. `earlier` tags have the same name.
+    /// The range of a contract tag. `earlier` is the number of preceding tags with the same name.
     fn tag(&self, name: &str, earlier: usize) -> Option<TextRange> {
         self.spans.get(&format!(
             "{}/{}",
@@ -64,7 +64,7 @@ impl ContractSite<'_> {
         })
     }
 
-    /// Whether an earlier contract has checked the values of a field with a rule.
+    /// Whether an upstream contract already enforced a matching rule on the field.
     fn was_checked(&self, field: &Field, has_rule: impl Fn(&FieldRules) -> bool) -> bool {
         self.input
             .fields
@@ -89,7 +89,8 @@ impl SiteFinder<'_> {
         };
 
         self.enter(&entry.path, &contract.name);
-        let (tree, bindings) = (parse(&text, FileKind::Contract), SqlBindings::new());
+        let tree = parse(&text, FileKind::Contract);
+        let bindings = SqlBindings::new();
         let typer = SqlTyper {
             engine: self.engine,
             bindings: &bindings,
@@ -121,12 +122,15 @@ impl SiteFinder<'_> {
                 .filter(|other| other.primary == key.primary)
                 .count();
             let without = used.changed(|contract| drop(contract.keys.remove(at)));
-            let is_idle = input.clone().keeping(typer, &without).has_key(&key.columns);
+            let is_no_op = input
+                .clone()
+                .satisfying(typer, &without)
+                .has_key(&key.columns);
             self.drop_rule(
                 &used,
                 used.tag(if key.primary { "key" } else { "unique" }, earlier),
                 without,
-                is_idle,
+                is_no_op,
             );
         }
 
@@ -155,14 +159,14 @@ impl SiteFinder<'_> {
                 continue;
             };
             let without = used.changed(|contract| drop(contract.rules.remove(at)));
-            let known = input.clone().keeping(typer, &without);
-            let is_idle = known.never_false(typer, &rule.sql);
-            self.whole(
+            let known = input.clone().satisfying(typer, &without);
+            let is_no_op = known.never_false(typer, &rule.sql);
+            self.add_replacement(
                 "drop-rule",
                 self.with_tag("@rule", range),
                 "",
                 PipelineEdit::Contract(holder, Box::new(without)),
-                is_idle,
+                is_no_op,
             );
             let sql = SpannedSql {
                 text: without_comments(&tree, &text, range),
@@ -183,32 +187,32 @@ impl SiteFinder<'_> {
         used: &ContractSite<'_>,
         tag: Option<TextRange>,
         without: Contract,
-        is_idle: bool,
+        is_no_op: bool,
     ) {
         if let Some(tag) = tag {
-            self.whole(
+            self.add_replacement(
                 "drop-rule",
                 tag.into(),
                 "",
                 PipelineEdit::Contract(used.holder, Box::new(without)),
-                is_idle,
+                is_no_op,
             );
         }
     }
 
     fn field(&mut self, used: &ContractSite<'_>, field: &Field) {
         let (rules, typer) = (&field.rules, used.typer);
-        let known = |contract: &Contract| used.input.clone().keeping(typer, contract);
+        let known = |contract: &Contract| used.input.clone().satisfying(typer, contract);
 
         if rules
             .required
             .is_some_and(|on_fail| used.is_enforced(on_fail))
         {
             let without = used.with_rules(field, |rules| rules.required = None);
-            // The compiler proves that a sink gets no null in a required field.
-            let is_idle = matches!(used.holder, ContractHolder::Sink(_))
+            // The compiler proves that a sink's required fields are never null.
+            let is_no_op = matches!(used.holder, ContractHolder::Sink(_))
                 || known(&without).is_required(&field.name);
-            self.drop_rule(used, used.field_tag(field, "required"), without, is_idle);
+            self.drop_rule(used, used.field_tag(field, "required"), without, is_no_op);
         }
 
         if let Some(key) = rules
@@ -217,8 +221,8 @@ impl SiteFinder<'_> {
             .filter(|key| used.is_enforced(key.on_fail))
         {
             let without = used.with_rules(field, |rules| rules.unique = None);
-            let is_idle = known(&without).has_key(&key.columns);
-            self.drop_rule(used, used.field_tag(field, "unique"), without, is_idle);
+            let is_no_op = known(&without).has_key(&key.columns);
+            self.drop_rule(used, used.field_tag(field, "unique"), without, is_no_op);
         }
 
         self.field_limits(used, field);
@@ -227,12 +231,12 @@ impl SiteFinder<'_> {
             .as_ref()
             .is_some_and(|(_, on_fail)| used.is_enforced(*on_fail))
         {
-            let is_idle = used.was_checked(field, |earlier| earlier.matches == rules.matches);
+            let is_no_op = used.was_checked(field, |earlier| earlier.matches == rules.matches);
             self.drop_rule(
                 used,
                 used.field_tag(field, "matches"),
                 used.with_rules(field, |rules| rules.matches = None),
-                is_idle,
+                is_no_op,
             );
         }
 
@@ -241,19 +245,19 @@ impl SiteFinder<'_> {
             .as_ref()
             .is_some_and(|(_, on_fail)| used.is_enforced(*on_fail))
         {
-            let is_idle = used.was_checked(field, |earlier| earlier.format == rules.format);
+            let is_no_op = used.was_checked(field, |earlier| earlier.format == rules.format);
             self.drop_rule(
                 used,
                 used.field_tag(field, "format"),
                 used.with_rules(field, |rules| rules.format = None),
-                is_idle,
+                is_no_op,
             );
         }
 
         if let (ContractHolder::Sink(sink), Some(tag)) =
             (used.holder, used.field_tag(field, "mask"))
         {
-            self.whole(
+            self.add_replacement(
                 "drop-mask",
                 tag.into(),
                 "",
@@ -273,25 +277,23 @@ impl SiteFinder<'_> {
         {
             let holds =
                 |range: &ValueRange| used.input.never_false(typer, &range_sql(field, range));
-            let (tag, moved) = (
-                used.field_tag(field, "range"),
-                ValueRange {
-                    exclusive: !range.exclusive,
-                    ..range.clone()
-                },
-            );
+            let tag = used.field_tag(field, "range");
+            let moved = ValueRange {
+                exclusive: !range.exclusive,
+                ..range.clone()
+            };
             self.drop_rule(
                 used,
                 tag,
                 used.with_rules(field, |rules| rules.range = None),
                 holds(range),
             );
-            let is_idle = holds(range) && holds(&moved);
+            let is_no_op = holds(range) && holds(&moved);
             self.move_limits(
                 used,
                 tag,
                 used.with_rules(field, |rules| rules.range = Some(moved.clone())),
-                is_idle,
+                is_no_op,
             );
         }
 
@@ -300,30 +302,28 @@ impl SiteFinder<'_> {
             .as_ref()
             .filter(|range| used.is_enforced(range.on_fail))
         {
-            let (tag, moved) = (
-                used.field_tag(field, "length"),
-                ValueRange {
-                    exclusive: !range.exclusive,
-                    ..range.clone()
-                },
-            );
-            let is_idle = used.was_checked(field, |earlier| earlier.length == rules.length);
+            let tag = used.field_tag(field, "length");
+            let moved = ValueRange {
+                exclusive: !range.exclusive,
+                ..range.clone()
+            };
+            let is_no_op = used.was_checked(field, |earlier| earlier.length == rules.length);
             self.drop_rule(
                 used,
                 tag,
                 used.with_rules(field, |rules| rules.length = None),
-                is_idle,
+                is_no_op,
             );
             self.move_limits(
                 used,
                 tag,
                 used.with_rules(field, |rules| rules.length = Some(moved.clone())),
-                is_idle && range.exclusive,
+                is_no_op && range.exclusive,
             );
         }
     }
 
-    /// Removes each value of an `enum`, and allows all texts.
+    /// Adds mutants that remove each `enum` value, and one that allows any string.
     fn enumeration(&mut self, used: &ContractSite<'_>, field: &Field) -> Option<()> {
         let DataType::Enum(values) = &field.ty else {
             return None;
@@ -344,7 +344,7 @@ impl SiteFinder<'_> {
                     .for_each(|own| own.ty = ty.clone())
             });
             let edit = PipelineEdit::Contract(used.holder, Box::new(changed));
-            self.whole(
+            self.add_replacement(
                 operator,
                 bytes.clone(),
                 &ty.to_string(),
@@ -369,13 +369,13 @@ impl SiteFinder<'_> {
         Some(())
     }
 
-    /// Includes the limits of a range if it excludes them, and the other way round.
+    /// Toggles whether the bounds of a range are exclusive.
     fn move_limits(
         &mut self,
         used: &ContractSite<'_>,
         tag: Option<TextRange>,
         moved: Contract,
-        is_idle: bool,
+        is_no_op: bool,
     ) {
         let Some(bytes) = tag.map(std::ops::Range::<usize>::from) else {
             return;
@@ -392,12 +392,12 @@ impl SiteFinder<'_> {
             None => format!("{}, exclusive=true)", written.trim_end_matches(')')),
         };
 
-        self.whole(
+        self.add_replacement(
             "boundary",
             bytes,
             &replacement,
             PipelineEdit::Contract(used.holder, Box::new(moved)),
-            is_idle,
+            is_no_op,
         );
     }
 }

@@ -12,14 +12,14 @@ use runi_model::sql::{SqlBinding, SqlBindings, SqlEngine};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// What has a contract.
+/// The index of a node or sink with a contract.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum ContractHolder {
     Node(usize),
     Sink(usize),
 }
 
-/// The location of an SQL text in a pipeline. The first index is that of a node, a check or a sink.
+/// The location of an SQL clause in a pipeline. The first index identifies a node, check or sink.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum SqlSlot {
     Guard(usize, usize),
@@ -35,7 +35,7 @@ pub(super) enum SqlSlot {
 #[derive(Debug, Clone)]
 pub(super) enum PipelineEdit {
     Sql(SqlSlot, Range<usize>, String),
-    /// Replaces a step by the same one with another argument.
+    /// Replaces a step with a copy that has a different argument.
     Node(usize, Box<NodeKind>),
     /// Removes an action of a node.
     Skip(usize, usize),
@@ -81,7 +81,8 @@ impl PipelineEdit {
     }
 }
 
-/// The contract keeps its hash. Otherwise a golden of the quarantine would notice every change.
+/// The contract of a node or sink. Its hash is left unchanged, or a quarantine golden would catch
+/// every mutant.
 fn contract_at(pipeline: &mut Pipeline, holder: ContractHolder) -> Option<&mut Contract> {
     let binding = match holder {
         ContractHolder::Sink(at) => pipeline.sinks.get_mut(at)?.contract.as_mut(),
@@ -148,7 +149,7 @@ pub(super) fn views(
     Some(views)
 }
 
-/// The facts of the rows of a query before its `@then`. `None` if it has a type error.
+/// The facts about a query's rows before its `@then`. `None` if it has a type error.
 pub(super) fn query_result(typer: SqlTyper<'_>, sql: &str, views: &QueryViews) -> Option<RowFacts> {
     let tokens = TokenizedSql::new(sql);
     QueryScopes::new(typer, &tokens, views).result(typer, &tokens, &(0..tokens.len()), views)
@@ -175,7 +176,7 @@ fn columns(
         .then_some(result.schema)
 }
 
-/// The facts of the rows of a node before its contract, from those of the earlier nodes. `None` if
+/// Derives the facts about a node's rows, before its contract, from the preceding nodes. `None` if
 /// it has a type error.
 pub(super) fn output(
     engine: &dyn SqlEngine,
@@ -199,14 +200,14 @@ pub(super) fn output(
             let result = query_result(typer, &query.sql, &views(query, facts)?)?;
             let enforced = query.then.iter().filter(|_| query.on_fail != OnFail::Warn);
             Some(enforced.fold(result, |facts, promise| {
-                facts.promising(typer, &promise.sql)
+                facts.assuming_not_false(typer, &promise.sql)
             }))
         }
     }
 }
 
-/// The pipeline with the edits. `None` if it has a type error: the compiler would find such a
-/// mistake, so it says nothing about the tests.
+/// Applies the edits. Returns `None` on a type error: the compiler would catch such a mutant, so it
+/// says nothing about the tests.
 pub(super) fn mutate(
     engine: &dyn SqlEngine,
     original: &Pipeline,
@@ -273,7 +274,7 @@ pub(super) fn mutate(
     Some(mutant)
 }
 
-/// Checks that the rules are conditions, and that the fields still have fitting columns.
+/// Checks that the rules are boolean, and that the column types still match the fields.
 fn check_contract(
     engine: &dyn SqlEngine,
     contract: &Contract,
@@ -293,13 +294,11 @@ fn check_contract(
                 (old, _) => old.is_none(),
             });
 
-    let (rows, typer) = (
-        RowFacts::new(contract.schema()),
-        SqlTyper {
-            engine,
-            bindings: &SqlBindings::new(),
-        },
-    );
+    let rows = RowFacts::new(contract.schema());
+    let typer = SqlTyper {
+        engine,
+        bindings: &SqlBindings::new(),
+    };
     (fits
         && contract
             .rules
@@ -319,8 +318,8 @@ fn retype_sink(typer: SqlTyper<'_>, sink: &mut SinkNode, new: &Schema, old: &Sch
         None if new != old => sink.columns = sink_columns(new),
         None => {}
     }
-    // The proofs of the compiler do not hold for a mutant. A null must reach the test, and not
-    // break the writer.
+    // The compiler's nullability proofs do not hold for a mutant. A null must reach the test
+    // instead of failing the writer.
     sink.columns
         .iter_mut()
         .for_each(|column| column.nullable = true);

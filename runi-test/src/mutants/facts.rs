@@ -1,4 +1,5 @@
-//! What is known about all rows at one point of a pipeline. In case of doubt, nothing is known.
+//! Facts that hold for all rows at one point of a pipeline. The analysis is conservative: uncertain
+//! facts are dropped.
 
 use super::tokens::TokenizedSql;
 use runi_lang::check::is_never_null;
@@ -10,24 +11,24 @@ use runi_model::types::DataType;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The engine, and the parameters of the SQL at hand.
+/// The SQL engine with the parameter bindings of the current clause.
 #[derive(Clone, Copy)]
 pub(super) struct SqlTyper<'a> {
     pub(super) engine: &'a dyn SqlEngine,
     pub(super) bindings: &'a SqlBindings,
 }
 
-/// A condition that is false for no row.
+/// A condition that is never false.
 #[derive(Debug, Clone)]
 pub(super) struct KnownCondition {
     /// The text, the columns that it reads, and its parameters.
     written: Arc<(String, Schema, SqlBindings)>,
-    /// The names that these columns have now.
-    called: BTreeMap<String, String>,
+    /// The current names of those columns.
+    current_names: BTreeMap<String, String>,
     conjuncts: Vec<Conjunct>,
 }
 
-/// Whether equal values of a type cannot be told apart.
+/// Whether equal values of a type are indistinguishable.
 pub(super) fn is_exact(ty: &DataType) -> bool {
     ty.is_integer()
         || ty.is_textual()
@@ -44,17 +45,17 @@ pub(super) fn is_exact(ty: &DataType) -> bool {
 pub(super) struct RowFacts {
     pub(super) schema: Schema,
     pub(super) holds: Vec<KnownCondition>,
-    /// Columns, each with all texts that it can have.
+    /// Columns with a finite set of possible strings.
     pub(super) texts: Vec<(String, Vec<String>)>,
     /// Columns with a `row_number`, each with the columns of its partition.
     pub(super) numbers: Vec<(String, Vec<String>)>,
     /// Sets of columns that have no nulls and no duplicates.
     pub(super) keys: Vec<Vec<String>>,
-    /// Fields of earlier contracts whose rules the values keep.
+    /// Fields of upstream contracts whose rules the values satisfy.
     pub(super) fields: Vec<Field>,
     pub(super) references: Vec<ForeignKey>,
-    /// The contract of the source, if these are all of its valid rows. References to the contract
-    /// find their values in them.
+    /// The source's contract, if these are all of its valid rows. Foreign keys to that contract
+    /// always have a match in them.
     pub(super) source_of: Option<String>,
 }
 
@@ -130,7 +131,7 @@ impl RowFacts {
             typed
                 .reads
                 .iter()
-                .flat_map(|(name, _)| self.about_texts(name, sql, is_known)),
+                .flat_map(|(name, _)| self.string_conditions(name, sql, is_known)),
         );
         evident.push("true".to_owned());
         known.conjuncts.extend(
@@ -142,7 +143,11 @@ impl RowFacts {
 
         let sides = tokens.split(&(0..tokens.len()), &["="]);
         known.implies(&wanted)
-            || matches!(sides.as_slice(), [one, other] if tokens.column(one).is_some() && tokens.text(one) == tokens.text(other))
+            || matches!(
+                sides.as_slice(),
+                [one, other]
+                    if tokens.column(one).is_some() && tokens.text(one) == tokens.text(other)
+            )
     }
 
     /// Whether two values are never equal. A range proves `<` or `>`, and not `<>`.
@@ -174,11 +179,12 @@ impl RowFacts {
     }
 
     /// The facts of the rows for which a condition is not false.
-    pub(super) fn promising(self, typer: SqlTyper<'_>, sql: &str) -> Self {
+    pub(super) fn assuming_not_false(self, typer: SqlTyper<'_>, sql: &str) -> Self {
         self.with_conditions(typer, sql, false)
     }
 
-    /// Each part of an `and` is a fact of its own, so it outlives the columns of the others.
+    /// Records each conjunct as a separate fact, so that it survives changes to the other
+    /// conjuncts' columns.
     fn with_conditions(mut self, typer: SqlTyper<'_>, sql: &str, is_true: bool) -> Self {
         let tokens = TokenizedSql::new(sql);
         for part in tokens.conjuncts(&(0..tokens.len())) {
@@ -186,7 +192,7 @@ impl RowFacts {
             let (Some(typed), Some(form)) = (self.typed(typer, sql), self.form(typer, sql)) else {
                 continue;
             };
-            // An aggregate has a row also if a condition without columns is false.
+            // An aggregate returns a row even if a constant condition is false.
             if typed.reads.is_empty() {
                 continue;
             }
@@ -196,7 +202,7 @@ impl RowFacts {
                 .iter()
                 .filter_map(|(name, _)| self.schema.get(name).cloned())
                 .collect();
-            let called = typed
+            let current_names = typed
                 .reads
                 .iter()
                 .map(|(name, _)| (name.clone(), name.clone()))
@@ -204,7 +210,7 @@ impl RowFacts {
             let written = Arc::new((sql.to_owned(), Schema { columns }, typer.bindings.clone()));
             self.holds.push(KnownCondition {
                 written,
-                called,
+                current_names,
                 conjuncts: form.conjuncts,
             });
 
@@ -233,7 +239,7 @@ impl RowFacts {
         self
     }
 
-    /// The facts about the columns in these pairs, under the second name of each. It has no schema.
+    /// The facts about the columns in `pairs`, under their new names. The result has no schema.
     pub(super) fn renamed(&self, typer: SqlTyper<'_>, pairs: &[(String, String)]) -> Self {
         let new = |old: &String| {
             pairs
@@ -244,22 +250,22 @@ impl RowFacts {
         let all = |names: &Vec<String>| names.iter().map(new).collect::<Option<Vec<_>>>();
 
         let known = |known: &KnownCondition| {
-            let called: BTreeMap<_, _> = known
-                .called
+            let current_names: BTreeMap<_, _> = known
+                .current_names
                 .iter()
                 .map(|(written, old)| Some((written.clone(), new(old)?)))
                 .collect::<Option<_>>()?;
-            if called == known.called {
+            if current_names == known.current_names {
                 return Some(known.clone());
             }
             let (sql, schema, bindings) = &*known.written;
             let conjuncts = typer
                 .engine
-                .canonical_expr_as(sql, schema, &called, bindings)?
+                .canonical_expr_as(sql, schema, &current_names, bindings)?
                 .conjuncts;
             Some(KnownCondition {
                 written: Arc::clone(&known.written),
-                called,
+                current_names,
                 conjuncts,
             })
         };
@@ -305,8 +311,8 @@ impl RowFacts {
         self
     }
 
-    /// The facts of the rows that a contract lets pass.
-    pub(super) fn keeping(mut self, typer: SqlTyper<'_>, contract: &Contract) -> Self {
+    /// The facts about the rows that satisfy a contract.
+    pub(super) fn satisfying(mut self, typer: SqlTyper<'_>, contract: &Contract) -> Self {
         let is_enforced =
             |on_fail: Option<OnFail>| on_fail.unwrap_or(contract.on_fail) != OnFail::Warn;
         self = self.with_values_in(|name| is_never_null(contract, name));
@@ -319,10 +325,10 @@ impl RowFacts {
             rules.matches.take_if(|(_, on_fail)| !is_enforced(*on_fail));
             rules.format.take_if(|(_, on_fail)| !is_enforced(*on_fail));
             if let Some(range) = &field.rules.range {
-                self = self.promising(typer, &range_sql(&field, range));
+                self = self.assuming_not_false(typer, &range_sql(&field, range));
             }
-            if let (DataType::Enum(values), true) =
-                (&field.ty, is_enforced(field.rules.enumeration))
+            if let DataType::Enum(values) = &field.ty
+                && is_enforced(field.rules.enumeration)
             {
                 self.texts.push((field.name.clone(), values.clone()));
             }
@@ -334,7 +340,7 @@ impl RowFacts {
             .iter()
             .filter(|rule| is_enforced(rule.on_fail))
         {
-            self = self.promising(typer, &rule.sql);
+            self = self.assuming_not_false(typer, &rule.sql);
         }
 
         self.references.extend(
@@ -358,7 +364,7 @@ impl RowFacts {
         self
     }
 
-    /// Knows only the types.
+    /// Facts that contain only the column types.
     pub(super) fn of_types(schema: &Schema) -> Self {
         Self::new(Schema {
             columns: schema
@@ -372,10 +378,10 @@ impl RowFacts {
         })
     }
 
-    /// Forgets everything about the columns whose values may change.
+    /// Keeps only the facts about the columns for which `stays` is true.
     pub(super) fn only(mut self, stays: impl Fn(&str) -> bool) -> Self {
         self.holds
-            .retain(|known| known.called.values().all(|name| stays(name)));
+            .retain(|known| known.current_names.values().all(|name| stays(name)));
         self.texts.retain(|(name, _)| stays(name));
         self.numbers
             .retain(|(number, key)| stays(number) && key.iter().all(|name| stays(name)));
@@ -393,7 +399,7 @@ impl RowFacts {
         self.references.extend(other.references);
     }
 
-    /// The facts of the chosen rows after an action. `None` if it has a type error.
+    /// The facts about the matched rows after an action. `None` if it has a type error.
     pub(super) fn after(&self, typer: SqlTyper<'_>, action: &RowAction) -> Option<Self> {
         let mut next = self.clone().only(|name| !changes(action, name));
         let columns = &mut next.schema.columns;
@@ -415,8 +421,9 @@ impl RowFacts {
                     }
                 }
                 for (name, sql) in assignments {
-                    next = next.computed(typer, name, self, sql);
-                    let (typed, quoted) = (self.typed(typer, sql)?, quote_name(name));
+                    next = next.with_computed(typer, name, self, sql);
+                    let typed = self.typed(typer, sql)?;
+                    let quoted = quote_name(name);
                     let is_trimmed = sql.starts_with("trim(") && TokenizedSql::new(sql).len() == 4;
                     // The expression would give the same value again.
                     if is_trimmed || typed.reads.iter().all(|(read, _)| !changes(action, read)) {
@@ -425,7 +432,7 @@ impl RowFacts {
                         } else {
                             format!("{quoted} = ({sql}\n)")
                         };
-                        next = next.promising(typer, &same);
+                        next = next.assuming_not_false(typer, &same);
                     }
                 }
             }
@@ -458,7 +465,7 @@ impl RowFacts {
                 return Some(next.assuming(typer, sql));
             }
             RowAction::DropWhere(sql) if self.is_condition(typer, sql) => {
-                return Some(next.promising(typer, &format!("not ({sql}\n)")));
+                return Some(next.assuming_not_false(typer, &format!("not ({sql}\n)")));
             }
             _ => return None,
         }
@@ -466,7 +473,7 @@ impl RowFacts {
         Some(next)
     }
 
-    /// The facts of the chosen rows of a step before each action, and after the last one. `None` if
+    /// The facts about a step's matched rows before each action, and after the last one. `None` if
     /// it has a type error.
     pub(super) fn within(&self, typer: SqlTyper<'_>, rows: &RowsNode) -> Option<Vec<Self>> {
         if !rows
@@ -498,11 +505,11 @@ impl RowFacts {
 
         if rows.when.is_empty() && rows.on_fail != OnFail::Warn {
             return Some(rows.then.iter().fold(chosen, |facts, promise| {
-                facts.promising(typer, &promise.sql)
+                facts.assuming_not_false(typer, &promise.sql)
             }));
         }
 
-        // Some rows pass as they are.
+        // Some rows pass through unchanged.
         for column in &mut chosen.schema.columns {
             column.nullable |= self.schema.get(&column.name).is_none_or(|old| old.nullable);
         }
@@ -516,7 +523,7 @@ impl RowFacts {
     }
 }
 
-/// Whether a name has other values after an action, or none.
+/// Whether an action modifies or removes a column.
 fn changes(action: &RowAction, name: &str) -> bool {
     match action {
         RowAction::Assign(assignments) => assignments.iter().any(|(target, _)| target == name),
@@ -529,10 +536,8 @@ fn changes(action: &RowAction, name: &str) -> bool {
 
 /// A `@range` as a condition.
 pub(super) fn range_sql(field: &Field, range: &ValueRange) -> String {
-    let (name, equal) = (
-        quote_name(&field.name),
-        if range.exclusive { "" } else { "=" },
-    );
+    let name = quote_name(&field.name);
+    let equal = if range.exclusive { "" } else { "=" };
     let limits = [(">", &range.min), ("<", &range.max)]
         .into_iter()
         .filter_map(|(sign, limit)| {

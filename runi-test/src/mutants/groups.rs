@@ -5,7 +5,7 @@ use super::operators::SqlPatch;
 use super::tokens::{TokenRange, TokenizedSql};
 use runi_model::sql::same_tokens;
 
-/// Their arguments see single rows, so they do not depend on the groups.
+/// Calls whose arguments are evaluated per row, and so do not depend on the grouping.
 const AGGREGATES: &[&str] = &[
     "count",
     "sum",
@@ -20,7 +20,8 @@ const AGGREGATES: &[&str] = &[
     "filter",
 ];
 
-/// Makes each patch of a group change its copies too, and removes the patches of single copies.
+/// Extends each patch of a grouping expression to its copies, and removes the patches of individual
+/// copies.
 pub(super) fn link(tokens: &TokenizedSql<'_>, patches: &mut Vec<SqlPatch>) {
     for at in
         (0..tokens.len()).filter(|at| (tokens.key(*at), tokens.key(at + 1)) == ("group", "by"))
@@ -59,7 +60,8 @@ pub(super) fn link(tokens: &TokenizedSql<'_>, patches: &mut Vec<SqlPatch>) {
                 patch.operator == "column" || !copies.iter().any(|copy| is_in(patch, copy))
             });
 
-            let (text, offset) = (tokens.text(group), tokens.bytes(group).start);
+            let text = tokens.text(group);
+            let offset = tokens.bytes(group).start;
             for patch in patches.iter_mut().filter(|patch| is_in(patch, group)) {
                 let [head, tail] = [
                     0..patch.bytes.start - offset,

@@ -1,5 +1,5 @@
-//! Which columns of a `select` decide the values of others, through keys and the conditions of
-//! joins.
+//! Functional dependencies between the columns of a `select`, derived from keys and join
+//! conditions.
 
 use super::facts::is_exact;
 use super::select::SelectAnalysis;
@@ -10,6 +10,13 @@ use runi_model::types::DataType;
 
 /// The position of a table in `from`, and one of its columns.
 pub(super) type FromColumn<'s> = (usize, &'s Column);
+
+/// The joins whose conditions yield functional dependencies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum JoinScope {
+    InnerOnly,
+    IncludingLeft,
+}
 
 fn has(columns: &[FromColumn<'_>], table: usize, name: &str) -> bool {
     columns
@@ -54,9 +61,9 @@ impl<'s> SelectAnalysis<'s, '_> {
         None
     }
 
-    /// Pairs of columns of which the first decides the second. For a left join, it decides only
-    /// which row the join can find.
-    fn equalities(&self, with_left_joins: bool) -> Vec<(FromColumn<'s>, FromColumn<'s>)> {
+    /// Pairs of columns in which the first determines the second. For a left join, it determines
+    /// only which row can match.
+    fn equalities(&self, joins: JoinScope) -> Vec<(FromColumn<'s>, FromColumn<'s>)> {
         let (tokens, mut pairs) = (self.tokens, Vec::new());
         for (at, table) in self
             .tables()
@@ -94,7 +101,8 @@ impl<'s> SelectAnalysis<'s, '_> {
                 .filter(|(one, other)| one.1.ty == other.1.ty && is_exact(&one.1.ty))
             {
                 let counts = |(from, to): &(FromColumn<'s>, FromColumn<'s>)| {
-                    !self.is_outer(table) || (with_left_joins && to.0 == at && from.0 < at)
+                    !self.is_outer(table)
+                        || (joins == JoinScope::IncludingLeft && to.0 == at && from.0 < at)
                 };
                 pairs.extend([(one, other), (other, one)].into_iter().filter(counts));
             }
@@ -103,13 +111,14 @@ impl<'s> SelectAnalysis<'s, '_> {
         pairs
     }
 
-    /// The columns that these decide, and whether they decide the row of each table.
+    /// The attribute closure of `known`, and whether it determines the row of every table.
     fn closure(
         &self,
         mut known: Vec<FromColumn<'s>>,
-        with_left_joins: bool,
+        joins: JoinScope,
     ) -> (Vec<FromColumn<'s>>, bool) {
-        let (tables, pairs) = (self.tables(), self.equalities(with_left_joins));
+        let tables = self.tables();
+        let pairs = self.equalities(joins);
         loop {
             let (mut found, mut has_all) = (Vec::new(), !tables.is_empty());
             for (at, table) in tables
@@ -152,12 +161,15 @@ impl<'s> SelectAnalysis<'s, '_> {
             .collect()
     }
 
-    /// Whether these expressions include a key of the rows that it reads.
+    /// Whether these expressions include a key of the input rows.
     pub(super) fn has_key(&self, expressions: &[TokenRange]) -> bool {
-        !self.unnests() && self.closure(self.origins(expressions), true).1
+        !self.unnests()
+            && self
+                .closure(self.origins(expressions), JoinScope::IncludingLeft)
+                .1
     }
 
-    /// The expressions of `group by`, with the output columns that it names by position.
+    /// The `group by` expressions, with ordinals resolved to output columns.
     fn grouped(&self) -> Vec<TokenRange> {
         let by_position = |group: &TokenRange| {
             self.items
@@ -178,17 +190,17 @@ impl<'s> SelectAnalysis<'s, '_> {
 
     /// Whether no two rows have the same values in these columns, after `group by`.
     pub(super) fn is_unique(&self, columns: Vec<FromColumn<'s>>) -> bool {
-        let known = self.closure(columns.clone(), false).0;
+        let known = self.closure(columns.clone(), JoinScope::InnerOnly).0;
         let is_decided = |group: &TokenRange| {
             self.origin(group)
                 .is_some_and(|(table, column)| has(&known, table, &column.name))
         };
         !self.unnests()
-            && (self.closure(columns, true).1
+            && (self.closure(columns, JoinScope::IncludingLeft).1
                 || (self.is_grouped() && self.grouped().iter().all(is_decided)))
     }
 
-    /// Whether these expressions of a window tell all of its rows apart.
+    /// Whether these window expressions are unique over the window's rows.
     pub(super) fn has_no_ties(&self, expressions: &[TokenRange]) -> bool {
         let is_named = |group: &TokenRange| {
             expressions
@@ -199,8 +211,8 @@ impl<'s> SelectAnalysis<'s, '_> {
             || (self.is_grouped() && !self.unnests() && self.grouped().iter().all(is_named))
     }
 
-    /// Whether the aggregate at a token gives the same as the one that replaces it, because each
-    /// group has one row or one value.
+    /// Whether the aggregate at a token equals its replacement, because each group has only one row
+    /// or one value.
     pub(super) fn has_one_value(
         &self,
         call: usize,
@@ -221,7 +233,7 @@ impl<'s> SelectAnalysis<'s, '_> {
             }
             "avg" => has_one_row && ty == Some(&DataType::Float64),
             _ => {
-                let known = self.closure(self.origins(&groups), false).0;
+                let known = self.closure(self.origins(&groups), JoinScope::InnerOnly).0;
                 has_one_row
                     || self
                         .origin(argument)

@@ -19,14 +19,12 @@ pub(super) fn next_number(text: &str) -> Option<String> {
     })
 }
 
-/// For a text that begins with a date: the same with the next day, or with the day before at the
-/// end of a month.
+/// Moves the date at the start of a string forward one day, or back one day near the end of a
+/// month.
 pub(super) fn other_day(text: &str) -> Option<String> {
-    let (month, day, time) = (
-        text.get(..8)?,
-        text.get(8..10)?.parse::<u8>().ok()?,
-        text.get(10..)?,
-    );
+    let month = text.get(..8)?;
+    let day = text.get(8..10)?.parse::<u8>().ok()?;
+    let time = text.get(10..)?;
     let is_date = month.bytes().enumerate().all(|(at, byte)| {
         if matches!(at, 4 | 7) {
             byte == b'-'
@@ -42,9 +40,9 @@ pub(super) fn other_day(text: &str) -> Option<String> {
     })
 }
 
-/// How easily two columns are confused: the number of their common words, and of their common first
-/// letters.
-pub(super) fn likeness(name: &str, other: &str) -> (usize, usize) {
+/// The similarity of two column names: the number of common words, and the length of the common
+/// prefix.
+pub(super) fn name_similarity(name: &str, other: &str) -> (usize, usize) {
     let words = other
         .split('_')
         .filter(|word| name.split('_').any(|own| own == *word))

@@ -1,15 +1,14 @@
-//! Mutation testing: makes small mistakes in compiled pipelines, and reports those that no test
-//! notices (ADR 0067).
+//! Mutation testing: injects small bugs into compiled pipelines, and reports those that no test
+//! catches (ADR 0067).
 //!
-//! ```text
-//! sites, contracts, arguments   the parts of a pipeline that can change, and their locations in the files
-//! tokens, operators             the changes of an SQL text
-//! literals, groups              the values that replace literals; the copies of a grouped expression
-//! facts, values                 what is known about the rows at each point, and about computed values
-//! scopes, select, keys, result  carry facts through a query
-//! claims, clause                say when a change has no effect, and prove it
-//! edit                          applies a change, and checks the types
-//! ```
+//! | Module | Purpose |
+//! |---|---|
+//! | `sites`, `contracts`, `arguments` | find the mutable parts of a pipeline and their spans |
+//! | `tokens`, `operators`, `literals`, `groups` | mutate SQL |
+//! | `facts`, `values` | derive facts about the rows at each point |
+//! | `scopes`, `select`, `keys`, `result` | propagate facts through a query |
+//! | `claims`, `clause` | prove that a mutant is equivalent to the original |
+//! | `edit` | applies a mutation and type-checks the result |
 //!
 //! See the [survey of mutation testing by Jia and Harman](https://doi.org/10.1109/TSE.2010.62).
 
@@ -67,7 +66,7 @@ struct MutationSubject {
 #[derive(Default)]
 struct MutationEffect {
     edits: Vec<PipelineEdit>,
-    /// Whether some edit is not known to be equivalent.
+    /// Whether any edit is not provably equivalent.
     matters: bool,
 }
 
@@ -75,7 +74,7 @@ struct MutationEffect {
 struct BaselineTest {
     name: String,
     case: TestCase,
-    /// Fast tests run first.
+    /// The baseline run time, used to run fast tests first.
     nanos: u128,
 }
 
@@ -100,11 +99,12 @@ pub struct MutantSet<'a> {
 
 impl<'a> MutantSet<'a> {
     /// Finds the mutants in the selected scenarios and steps, and in the steps and contracts that
-    /// these scenarios use. All tests that reach a mutant judge it, also those that are not
-    /// selected. Parts with a `known` fingerprint have no mutants.
+    /// these scenarios use. Each mutant is run against all tests that reach it, including
+    /// unselected ones. Parts whose fingerprint is in `known` are skipped.
     ///
     /// # Errors
-    /// The results of the tests that fail without a mutant.
+    ///
+    /// Returns the results of the tests that fail without any mutant.
     pub fn find(
         suite: TestSuite<'a>,
         selection: &TestSelection,
@@ -113,7 +113,8 @@ impl<'a> MutantSet<'a> {
         let tests = suite.tests(&TestSelection::default());
         let mut cases = BTreeMap::new();
         let mut subjects = subjects(&suite, selection, &tests, &mut cases);
-        let place = |site: &MutationSite| (site.path.clone(), site.bytes.start, site.bytes.end);
+        let span = |site: &MutationSite| (site.path.clone(), site.bytes.start, site.bytes.end);
+
         let mut wanted = BTreeSet::new();
         for subject in &subjects {
             let is_selected = |site: &&MutationSite| {
@@ -129,13 +130,14 @@ impl<'a> MutantSet<'a> {
                     .iter()
                     .filter(is_selected)
                     .filter(|site| !known.contains(&site.fingerprint))
-                    .map(place),
+                    .map(span),
             );
         }
-        subjects
-            .iter_mut()
-            .for_each(|subject| subject.sites.retain(|site| wanted.contains(&place(site))));
+        for subject in &mut subjects {
+            subject.sites.retain(|site| wanted.contains(&span(site)));
+        }
         subjects.retain(|subject| !subject.sites.is_empty());
+
         let mut untested = untested_steps(&suite, selection, known, &subjects);
         untested.extend(
             subjects
@@ -153,7 +155,13 @@ impl<'a> MutantSet<'a> {
         );
 
         // An example that cannot be prepared has no subject.
-        let is_broken = |at: &usize| matches!(tests.get(*at), Some(SuiteTest { definition: TestDefinition::StepExample(step, _), .. }) if selection.has_step(&step.name.value));
+        let is_broken = |at: &usize| {
+            matches!(
+                tests.get(*at),
+                Some(SuiteTest { definition: TestDefinition::StepExample(step, _), .. })
+                    if selection.has_step(&step.name.value)
+            )
+        };
         let broken: Vec<usize> = (0..tests.len())
             .filter(|at| is_broken(at) && !cases.contains_key(at))
             .collect();
@@ -245,10 +253,11 @@ impl<'a> MutantSet<'a> {
             .retain(|untested| partition.has(&untested.name));
     }
 
-    /// Runs the tests for each mutant, and calls `progress` after each.
+    /// Runs the tests against each mutant, and calls `progress` after each mutant.
     ///
     /// # Errors
-    /// A file cannot be read or written. This must not count as a test that notices a mutant.
+    ///
+    /// If a file cannot be read or written. An I/O error does not count as catching a mutant.
     pub fn run(self, progress: &(dyn Fn() + Sync)) -> Result<MutationReport, TestError> {
         let Self {
             suite,
@@ -270,7 +279,7 @@ impl<'a> MutantSet<'a> {
             ..MutationReport::default()
         };
         for ((change, _), verdict) in mutants.iter().zip(verdicts) {
-            let shown = |tests: Vec<String>| {
+            let reported = |tests: Vec<String>| {
                 ReportedMutant::new(
                     change,
                     &suite.workspace.text(&change.path).unwrap_or_default(),
@@ -278,16 +287,16 @@ impl<'a> MutantSet<'a> {
                 )
             };
             match verdict? {
-                MutantVerdict::Caught => report.caught.push(shown(Vec::new())),
+                MutantVerdict::Caught => report.caught.push(reported(Vec::new())),
                 MutantVerdict::Untested => report.counts.untested += 1,
-                MutantVerdict::Equivalent => report.equivalent.push(shown(Vec::new())),
-                MutantVerdict::Invalid => report.invalid.push(shown(Vec::new())),
+                MutantVerdict::Equivalent => report.equivalent.push(reported(Vec::new())),
+                MutantVerdict::Invalid => report.invalid.push(reported(Vec::new())),
                 MutantVerdict::Survived(passed) => {
                     let names = passed
                         .iter()
                         .filter_map(|at| Some(tests.get(at)?.name.clone()))
                         .collect();
-                    report.survivors.push(shown(names));
+                    report.survivors.push(reported(names));
                 }
             }
         }
@@ -310,8 +319,8 @@ impl<'a> MutantSet<'a> {
     }
 }
 
-/// All scenarios, and all examples of steps. `cases` gets the cases of these examples, by the index
-/// of the test.
+/// All scenarios and step examples. Inserts the case of each step example into `cases`, keyed by
+/// test index.
 fn subjects(
     suite: &TestSuite<'_>,
     selection: &TestSelection,
@@ -335,8 +344,7 @@ fn subjects(
             | TestDefinition::Properties(pipeline, _) => {
                 of_scenarios.entry(&pipeline.slug).or_default().push(at)
             }
-            // Its expectation follows from the contracts, so it would follow a real mistake in
-            // them.
+            // Its expectations derive from the contracts, so it cannot catch a bug in them.
             TestDefinition::Synthetic(..) => {}
             TestDefinition::StepExample(step, _) => {
                 let Ok(case) = suite.case(test) else { continue };
@@ -376,7 +384,7 @@ fn subjects(
     subjects
 }
 
-/// The tests of a package are the business of its authors.
+/// Whether a file belongs to a package. Packages are tested by their authors.
 fn is_in_package(suite: &TestSuite<'_>, path: &str) -> bool {
     suite
         .workspace
@@ -433,7 +441,7 @@ fn untested_steps(
     untested
 }
 
-/// The fingerprints of the SQL texts of a reusable step. `text` is that of its file.
+/// The fingerprints of a reusable step's SQL clauses. `text` is the content of its file.
 fn parts(step: &StepDef, text: &str) -> impl Iterator<Item = TestFingerprint> {
     step.body
         .sql()
@@ -451,7 +459,8 @@ fn prepare(
         .map(|(at, test)| cases.remove(at).or_else(|| suite.case(test).ok()))
         .collect();
     let times = parallel::map(cases.iter(), |case| {
-        let (case, start) = (case.as_ref()?, Instant::now());
+        let case = case.as_ref()?;
+        let start = Instant::now();
         matches!(case.run(&case.pipeline), TestOutcome::Passed).then(|| start.elapsed().as_nanos())
     });
 
@@ -478,7 +487,7 @@ fn prepare(
     }
 }
 
-/// Runs the tests that reach a mutant, until one notices it.
+/// Runs the tests that reach a mutant until one catches it.
 fn judge(
     engine: &dyn SqlEngine,
     contracts: &[ContractEntry],

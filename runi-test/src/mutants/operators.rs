@@ -1,23 +1,23 @@
-//! The changes of an SQL text. An operator may propose a text that is not valid, because each
-//! mutant is type-checked.
+//! The mutation operators for SQL. An operator may produce invalid SQL, because each mutant is
+//! type-checked afterwards.
 
 use super::claims::{self, EquivalenceClaim, about_equal_values, window_keys};
 use super::groups;
-use super::literals::{likeness, next_number, other_day};
+use super::literals::{name_similarity, next_number, other_day};
 use super::scopes::QueryScopes;
 use super::select::SelectAnalysis;
 use super::tokens::{BETWEEN_AND, MutationTokenKind, TokenRange, TokenizedSql};
 use runi_model::sql::quote_name;
 use std::ops::Range;
 
-/// A change of an SQL text.
+/// A textual edit of an SQL clause.
 pub(super) struct SqlPatch {
     pub(super) operator: &'static str,
     /// The token that caused it.
     pub(super) at: usize,
     pub(super) bytes: Range<usize>,
     pub(super) replacement: String,
-    pub(super) harmless_if: Option<EquivalenceClaim>,
+    pub(super) equivalent_if: Option<EquivalenceClaim>,
     /// The copies of a grouped expression, which change with it.
     pub(super) copies: Vec<(Range<usize>, String)>,
 }
@@ -41,7 +41,7 @@ impl SqlPatch {
     }
 }
 
-/// Functions, the operator, and the function that replaces each.
+/// Each function, the name of the mutation operator, and the replacement function.
 const SWAPS: &[(&str, &str, &str)] = &[
     ("sum", "aggregate", "max"),
     ("max", "aggregate", "min"),
@@ -88,7 +88,7 @@ pub(super) fn patches(tokens: &TokenizedSql<'_>, scopes: &QueryScopes) -> Vec<Sq
     patches
 }
 
-/// One token, at which operators look.
+/// Applies the mutation operators to one token.
 struct TokenCursor<'p, 't> {
     tokens: &'p TokenizedSql<'t>,
     at: usize,
@@ -101,16 +101,17 @@ impl TokenCursor<'_, '_> {
         operator: &'static str,
         span: &TokenRange,
         replacement: impl Into<String>,
-        harmless_if: Option<EquivalenceClaim>,
+        equivalent_if: Option<EquivalenceClaim>,
     ) {
         if !span.is_empty() {
-            let (bytes, replacement) = (self.tokens.bytes(span), replacement.into());
+            let bytes = self.tokens.bytes(span);
+            let replacement = replacement.into();
             self.patches.push(SqlPatch {
                 operator,
                 at: self.at,
                 bytes,
                 replacement,
-                harmless_if,
+                equivalent_if,
                 copies: Vec::new(),
             });
         }
@@ -121,12 +122,17 @@ impl TokenCursor<'_, '_> {
         &mut self,
         operator: &'static str,
         replacement: impl Into<String>,
-        harmless_if: Option<EquivalenceClaim>,
+        equivalent_if: Option<EquivalenceClaim>,
     ) {
-        self.replace(operator, &(self.at..self.at + 1), replacement, harmless_if);
+        self.replace(
+            operator,
+            &(self.at..self.at + 1),
+            replacement,
+            equivalent_if,
+        );
     }
 
-    /// Replaces the token of a comparison whose result the facts may decide.
+    /// Replaces a token in a comparison whose result may follow from the known facts.
     fn swap_in_comparison(
         &mut self,
         operator: &'static str,
@@ -194,7 +200,8 @@ impl TokenCursor<'_, '_> {
 
     fn negation(&mut self) {
         let (tokens, at) = (self.tokens, self.at);
-        let (word, next) = (tokens.token(at), tokens.key(at + 1));
+        let word = tokens.token(at);
+        let next = tokens.key(at + 1);
         let operator = if next == "null" {
             "is-null"
         } else {
@@ -293,7 +300,7 @@ impl TokenCursor<'_, '_> {
         match (tokens.kind(at), tokens.key(at)) {
             (_, "true") => self.swap("literal", "false", None),
             (_, "false") => self.swap("literal", "true", None),
-            (Some(MutationTokenKind::Number), _) if !self.is_no_value() => {
+            (Some(MutationTokenKind::Number), _) if !self.is_structural_literal() => {
                 if let Some(next) = next_number(text) {
                     let places = tokens
                         .parent(at)
@@ -309,7 +316,7 @@ impl TokenCursor<'_, '_> {
                     );
                 }
             }
-            (Some(MutationTokenKind::Text), _) if !self.is_no_value() => {
+            (Some(MutationTokenKind::Text), _) if !self.is_structural_literal() => {
                 let inner = text
                     .get(1..text.len().saturating_sub(1))
                     .unwrap_or_default();
@@ -331,9 +338,9 @@ impl TokenCursor<'_, '_> {
         }
     }
 
-    /// Whether a literal is the position of a column, a part of a type, or a placeholder as in
-    /// `count(1)` and `exists (select 1 …)`.
-    fn is_no_value(&self) -> bool {
+    /// Whether a literal is a column ordinal, a type parameter, or a placeholder as in `count(1)`
+    /// and `exists (select 1 …)`.
+    fn is_structural_literal(&self) -> bool {
         let (tokens, at) = (self.tokens, self.at);
         let function = tokens.parent(at).map_or("", |open| tokens.before(open));
         let clause =
@@ -368,11 +375,9 @@ impl TokenCursor<'_, '_> {
         let Some(inside) = tokens.inside(at + 1).filter(|_| tokens.key(at + 1) == "(") else {
             return;
         };
-        let (name, whole, arguments) = (
-            tokens.key(at),
-            at..inside.end + 1,
-            tokens.split(&inside, &[","]),
-        );
+        let name = tokens.key(at);
+        let whole = at..inside.end + 1;
+        let arguments = tokens.split(&inside, &[","]);
 
         if let Some((_, operator, other)) = SWAPS.iter().find(|(function, ..)| *function == name) {
             // Ranks differ only for ties.
@@ -497,7 +502,8 @@ impl TokenCursor<'_, '_> {
     /// Joins, set operations, `distinct`, `limit` and partitions.
     fn rows(&mut self) {
         let (tokens, at) = (self.tokens, self.at);
-        let (two, next) = (at..at + 2, tokens.key(at + 1));
+        let two = at..at + 2;
+        let next = tokens.key(at + 1);
 
         match tokens.key(at) {
             "join" => {
@@ -514,7 +520,7 @@ impl TokenCursor<'_, '_> {
                         "left join"
                     };
                     let claim = (!matches!(tokens.key(start), "right" | "full"))
-                        .then_some(EquivalenceClaim::Partners);
+                        .then_some(EquivalenceClaim::AllRowsMatch);
                     self.replace("join-type", &(start..at + 1), other, claim);
                 }
             }
@@ -547,7 +553,7 @@ impl TokenCursor<'_, '_> {
                         "limit" | "offset" | "fetch" | "except" | "intersect"
                     )
                 };
-                // These do not see duplicates, unless the subquery counts its rows.
+                // These contexts ignore duplicates, unless the subquery depends on row counts.
                 if !matches!(function, "min" | "max" | "in" | "exists")
                     || counts_rows(tokens.end(at, counts_rows))
                 {
@@ -585,7 +591,7 @@ impl TokenCursor<'_, '_> {
         let has_distinct_on = tokens
             .parent(at)
             .is_some_and(|open| tokens.key(open + 3) == "on");
-        // The order of a subquery has no meaning, unless it chooses rows.
+        // The order of a subquery is irrelevant unless it selects rows.
         if is_subquery && tokens.key(end) == ")" && !has_distinct_on {
             return;
         }
@@ -613,8 +619,8 @@ impl TokenCursor<'_, '_> {
         }
     }
 
-    /// Replaces `view.column` by the most similar other column that the text reads from this view,
-    /// or that it defines for it.
+    /// Replaces `view.column` with the most similar column that the query reads from or defines for
+    /// that view.
     fn column(&mut self, scopes: &QueryScopes) {
         let (tokens, at) = (self.tokens, self.at);
         let Some((Some(view), name)) = tokens.column(&(at..at + 3)) else {
@@ -649,9 +655,9 @@ impl TokenCursor<'_, '_> {
         let has_type = |other: &str| {
             find(other).map(|column| &column.ty) == find(name).map(|column| &column.ty)
         };
-        let Some((other, written)) =
-            others.max_by_key(|(other, _)| (has_type(other), likeness(name, other), other.clone()))
-        else {
+        let Some((other, written)) = others.max_by_key(|(other, _)| {
+            (has_type(other), name_similarity(name, other), other.clone())
+        }) else {
             return;
         };
 

@@ -5,16 +5,16 @@ use runi_model::text::plural;
 use serde::Serialize;
 use std::fmt::{self, Write as _};
 
-/// It has text of source files, and never values of rows.
+/// The result of mutation testing. It contains source text, but never row values.
 #[derive(Debug, Default, Serialize)]
 pub struct MutationReport {
     pub counts: MutantCounts,
-    /// In the order of their files and locations.
+    /// The mutants that no test caught, sorted by location.
     pub survivors: Vec<ReportedMutant>,
     pub untested: Vec<UntestedItem>,
-    /// The mutants with type errors. No test has judged them.
+    /// The mutants with type errors, which were not run.
     pub invalid: Vec<ReportedMutant>,
-    /// The mutants that a proof has hidden, so that a reader can check it.
+    /// The mutants that were proven equivalent, listed so that users can verify the proofs.
     pub equivalent: Vec<ReportedMutant>,
     #[serde(skip)]
     pub caught: Vec<ReportedMutant>,
@@ -23,14 +23,14 @@ pub struct MutationReport {
 /// The number of mutants with each result.
 #[derive(Debug, Default, Serialize)]
 pub struct MutantCounts {
-    /// A test noticed them.
+    /// Mutants that made a test fail.
     pub caught: usize,
     pub survived: usize,
-    /// No test runs them.
+    /// Mutants that no test reaches.
     pub untested: usize,
-    /// They provably change no result.
+    /// Mutants that provably change no result.
     pub equivalent: usize,
-    /// They have type errors.
+    /// Mutants with type errors.
     pub invalid: usize,
 }
 
@@ -51,12 +51,12 @@ impl fmt::Display for MutantCounts {
     }
 }
 
-/// A change that no test notices. All other mutants have the same form, without tests.
+/// A mutant in a report. `tests` is empty unless the mutant survived.
 #[derive(Debug, Serialize)]
 pub struct ReportedMutant {
     pub operator: &'static str,
     pub path: String,
-    /// Counted from 1, as `column` is.
+    /// The 1-based line number. `column` is 1-based too.
     pub line: usize,
     pub column: usize,
     /// The text that the mutant replaces.
@@ -65,7 +65,7 @@ pub struct ReportedMutant {
     /// The whole lines, before and after the change.
     pub before: String,
     pub after: String,
-    /// The names of the tests that passed with it.
+    /// The names of the tests that passed despite the mutant.
     pub tests: Vec<String>,
 }
 
@@ -80,7 +80,7 @@ pub struct UntestedItem {
 }
 
 impl ReportedMutant {
-    /// `text` is that of the file.
+    /// Describes a mutation. `text` is the content of its file.
     pub(super) fn new(change: &SourceMutation, text: &str, tests: Vec<String>) -> Self {
         let [head, original, tail] = [
             0..change.start,
@@ -88,12 +88,10 @@ impl ReportedMutant {
             change.end..text.len(),
         ]
         .map(|part| text.get(part).unwrap_or_default());
-        let (start, end) = (
-            head.rsplit('\n').next().unwrap_or_default(),
-            tail.lines().next().unwrap_or_default(),
-        );
+        let start = head.rsplit('\n').next().unwrap_or_default();
+        let end = tail.lines().next().unwrap_or_default();
 
-        // One blank is enough where a tag or a clause was.
+        // Collapse the whitespace around a removed tag or clause.
         let rest = if change.replacement.is_empty() && start.ends_with(' ') {
             end.trim_start()
         } else {
@@ -151,7 +149,7 @@ impl UntestedItem {
 }
 
 impl MutationReport {
-    /// Whether the tests notice everything that they can.
+    /// Whether no mutant survived and nothing is untested.
     #[must_use]
     pub fn is_ok(&self) -> bool {
         self.survivors.is_empty() && self.untested.is_empty()

@@ -1,4 +1,4 @@
-//! What the expressions of a `select` know about their rows, and what is known about its result.
+//! Derives the facts available to the expressions of a `select`, and the facts about its result.
 
 use super::clause::without_qualifier;
 use super::facts::{RowFacts, SqlTyper};
@@ -9,12 +9,12 @@ use super::values::ValueSign;
 use runi_model::schema::{Column, Schema};
 use runi_model::types::DataType;
 
-/// One view of a `select`, beside a column for each of its aggregates.
+/// One view of a `select`, extended with a column for each aggregate.
 #[derive(Clone, Default)]
 pub(super) struct AggregatedView<'t> {
     pub(super) facts: RowFacts,
     alias: &'t str,
-    /// The text of each aggregate. Its column has its position as a name.
+    /// The text of each aggregate. The matching column is named after its index.
     aggregates: Vec<&'t str>,
 }
 
@@ -26,9 +26,10 @@ impl AggregatedView<'_> {
         }
     }
 
-    /// An expression of the `select`, as one over the columns of the facts.
+    /// Rewrites an expression of the `select` in terms of the columns of `facts`.
     pub(super) fn local(&self, sql: &str) -> String {
-        let (tokens, mut text) = (TokenizedSql::new(sql), sql.to_owned());
+        let tokens = TokenizedSql::new(sql);
+        let mut text = sql.to_owned();
         for call in aggregates(&tokens, &(0..tokens.len())).iter().rev() {
             if let Some(number) = self
                 .aggregates
@@ -49,8 +50,9 @@ impl AggregatedView<'_> {
         }
     }
 
-    /// The parts of an `and` that can stand in for the one at `own`. It may protect a later part
-    /// from an error, as `x > 0` does for `1 / x`, and then the parts from there on come too late.
+    /// The conjuncts that can be assumed in place of the one at `own`. That conjunct may guard a
+    /// later one against an error, as `x > 0` guards `1 / x`, so later conjuncts count only up to
+    /// the first fallible one.
     pub(super) fn others<'p>(
         &self,
         typer: SqlTyper<'_>,
@@ -81,7 +83,7 @@ impl AggregatedView<'_> {
             .collect();
         let sql = format!("not ({})", open.join(" and "));
         Self {
-            facts: self.facts.promising(typer, &sql),
+            facts: self.facts.assuming_not_false(typer, &sql),
             ..self
         }
     }
@@ -163,7 +165,8 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
         name: String,
     ) -> Option<RowFacts> {
         let tokens = self.tokens;
-        let (function, start) = (tokens.key(call.start), call.start + 2);
+        let function = tokens.key(call.start);
+        let start = call.start + 2;
         let argument =
             tokens.text(&(start + usize::from(tokens.key(start) == "distinct")..call.end - 1));
         let found = rows
@@ -189,7 +192,7 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
             } else {
                 ValueSign::NotNegative
             };
-            return Some(column(DataType::Int64, false).signed(typer, &name, Some(sign)));
+            return Some(column(DataType::Int64, false).with_sign(typer, &name, Some(sign)));
         }
 
         let (rows, typed) = found?;
@@ -216,10 +219,10 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
                     sign.min(Some(ValueSign::NotNegative))
                 };
                 column(query.ok()?.columns.into_iter().next()?.ty, !has_value)
-                    .signed(typer, &name, sign)
+                    .with_sign(typer, &name, sign)
             }
             _ => {
-                let mut facts = column(typed.ty, !has_value).signed(typer, &name, sign);
+                let mut facts = column(typed.ty, !has_value).with_sign(typer, &name, sign);
                 if self.is_grouped() {
                     facts.extend(rows.facts.renamed(typer, &[(argument, name)]));
                 }
@@ -237,7 +240,7 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
         }
     }
 
-    /// The columns of its tables that are output columns, with their new names.
+    /// The table columns that are passed through to the output, with their output names.
     fn passed(&self) -> Vec<(FromColumn<'s>, String)> {
         let mut passed = Vec::new();
         for item in &self.items {
@@ -265,7 +268,8 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
 
     /// The facts of its result, which has this schema.
     pub(super) fn result(&self, typer: SqlTyper<'_>, schema: Schema) -> RowFacts {
-        let (tokens, mut result) = (self.tokens, RowFacts::new(schema.clone()));
+        let tokens = self.tokens;
+        let mut result = RowFacts::new(schema.clone());
         let mut rows = self.rows(typer, self.whole.start);
         let having = tokens.end(self.whole.start, |at| {
             at >= self.whole.end || tokens.key(at) == "having"
@@ -341,7 +345,8 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
                     .typed(typer, &rows.local(tokens.text(item)))
                     .is_some()
             }) {
-                result = result.computed(typer, name, &rows.facts, &rows.local(tokens.text(item)));
+                result =
+                    result.with_computed(typer, name, &rows.facts, &rows.local(tokens.text(item)));
             }
             result.numbers.extend(
                 self.partition(item, &passed)
@@ -429,8 +434,8 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
             .collect()
     }
 
-    /// Whether the output column with this token is read only where `is_allowed` says so. The query
-    /// around a subquery shows all readers.
+    /// Whether the output column at this token is read only where `is_allowed` returns true. All
+    /// readers of a subquery are in its enclosing query.
     pub(super) fn is_only_read(&self, at: usize, is_allowed: impl Fn(usize) -> bool) -> bool {
         let tokens = self.tokens;
         let Some((open, item)) = tokens

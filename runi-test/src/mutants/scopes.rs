@@ -1,5 +1,5 @@
-//! The tables that each `select` of a query can read: the views of the step, the tables of `with`,
-//! and subqueries.
+//! Resolves the tables in scope for each `select` of a query: the step's views, CTEs and
+//! subqueries.
 
 use super::clause::schemas;
 use super::facts::{RowFacts, SqlTyper};
@@ -10,11 +10,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Default)]
 pub(super) struct QueryScopes {
-    /// By the token `select`.
+    /// The views in scope, keyed by the index of the `select` token.
     pub(super) views: BTreeMap<usize, QueryViews>,
     /// The subqueries in `from`, by their `(`.
     pub(super) subqueries: BTreeMap<usize, RowFacts>,
-    /// The names of the tables of `with`.
+    /// The names of the CTEs.
     pub(super) defined: BTreeSet<String>,
 }
 
@@ -76,8 +76,8 @@ impl QueryScopes {
         }
     }
 
-    /// Whether some `select` reads a table that is not understood, for example with a list that
-    /// renames its columns.
+    /// Whether any `select` reads a table that cannot be analyzed, such as one with a column alias
+    /// list.
     pub(super) fn has_unknown_tables(&self, tokens: &TokenizedSql<'_>) -> bool {
         let is_known = |select: SelectAnalysis<'_, '_>| {
             select
@@ -123,9 +123,9 @@ pub(super) fn schema(typer: SqlTyper<'_>, sql: &str, views: &QueryViews) -> Opti
     let schema = Schema {
         columns: columns.collect(),
     };
-    let has_twins = schema
+    let has_duplicates = schema
         .names()
         .enumerate()
         .any(|(at, name)| schema.names().take(at).any(|earlier| earlier == name));
-    (!has_twins).then_some(schema)
+    (!has_duplicates).then_some(schema)
 }

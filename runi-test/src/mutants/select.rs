@@ -1,5 +1,4 @@
-//! The parts of one `select`, as far as they carry facts from its views to its expressions and to
-//! its result.
+//! Analyzes one `select` to propagate facts from its views to its expressions and its result.
 
 use super::clause::without_qualifier;
 use super::facts::{RowFacts, SqlTyper};
@@ -32,7 +31,7 @@ pub(super) struct SelectAnalysis<'s, 't> {
     pub(super) tokens: &'s TokenizedSql<'t>,
     pub(super) scopes: &'s QueryScopes,
     views: &'s QueryViews,
-    /// From its first output column to its end.
+    /// The tokens from the first output column to the end of the `select`.
     pub(super) whole: TokenRange,
     pub(super) is_distinct: bool,
     /// The expressions of the output columns, without `as name`.
@@ -44,8 +43,8 @@ pub(super) struct SelectAnalysis<'s, 't> {
 }
 
 impl<'s, 't> SelectAnalysis<'s, 't> {
-    /// The innermost `select` that has this token. `None` if its groups add rows with nulls, as
-    /// `rollup` does.
+    /// The innermost `select` that contains this token. `None` if its grouping adds rows with
+    /// nulls, as `rollup` does.
     pub(super) fn around(
         tokens: &'s TokenizedSql<'t>,
         scopes: &'s QueryScopes,
@@ -148,8 +147,8 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
         !self.from.contains(&at) || self.tokens.split(&self.from, &[","]).iter().any(is_joined)
     }
 
-    /// The views whose rows an expression at a token reads as they are, with their aliases. Outer
-    /// joins add nulls to the others, and semi and anti joins hide their columns.
+    /// The views, with their aliases, whose rows are visible unmodified at a token. Outer joins add
+    /// nulls to the other views, and semi and anti joins hide their columns.
     pub(super) fn views_at(&self, at: usize) -> Vec<(&'t str, &'s RowFacts)> {
         let is_plain = |table: &&TokenRange| {
             self.sees(at, table) && !self.is_outer(table) && !self.has_right_join()
@@ -175,7 +174,7 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
             )
     }
 
-    /// Whether it has groups, of which each has a row.
+    /// Whether the `select` has a `group by` whose groups are never empty.
     pub(super) fn is_grouped(&self) -> bool {
         !self.groups.is_empty()
             && self
@@ -187,12 +186,10 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
     /// The view or the subquery with which a part of `from` begins, and its alias.
     pub(super) fn view(&self, table: &TokenRange) -> Option<(&'t str, &'s RowFacts)> {
         let tokens = self.tokens;
-        let (name, last) = (
-            tokens.name(table.start),
-            tokens
-                .inside(table.start)
-                .map_or(table.start, |inside| inside.end),
-        );
+        let name = tokens.name(table.start);
+        let last = tokens
+            .inside(table.start)
+            .map_or(table.start, |inside| inside.end);
 
         let alias_at = last + 1 + usize::from(tokens.key(last + 1) == "as");
         let alias = tokens
@@ -215,7 +212,7 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
         ))
     }
 
-    /// The table with this alias, and whether it is a subquery or a table of `with`.
+    /// The table with this alias, and whether it is a subquery or CTE.
     pub(super) fn table(&self, alias: &str) -> Option<(&'s RowFacts, bool)> {
         let is_defined = |table: &TokenRange| {
             self.tokens
@@ -230,8 +227,9 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
         })
     }
 
-    /// `Some` if the only condition of a `join` is a `@references` of a required column.
-    pub(super) fn has_partners(&self, join: usize) -> Option<()> {
+    /// `Some` if every left row has a match, because the only join condition is a `@references` on
+    /// a required column.
+    pub(super) fn always_matches(&self, join: usize) -> Option<()> {
         let tokens = self.tokens;
         let table = self
             .tables()
@@ -274,7 +272,7 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
     }
 
     /// Whether `where` removes each row in which the right side of a `join` has only nulls.
-    pub(super) fn needs_partners(&self, typer: SqlTyper<'_>, join: usize) -> bool {
+    pub(super) fn filters_unmatched(&self, typer: SqlTyper<'_>, join: usize) -> bool {
         let tokens = self.tokens;
         let table = self
             .tables()
@@ -305,8 +303,7 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
                 .all(|all| tokens.split(all, &["and"]).iter().any(rejects))
     }
 
-    /// Whether a name at this token can mean an output column, which has other values than the
-    /// view's column of that name.
+    /// Whether a name at this token may resolve to an output column that shadows a view's column.
     pub(super) fn sees_output(&self, at: usize) -> bool {
         let tokens = self.tokens;
         let follows = |words: &[&str]| {
@@ -346,7 +343,7 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
             .any(|item| item.clone().any(|at| self.tokens.key(at) == "unnest"))
     }
 
-    /// The view, if it reads nothing else.
+    /// The view, if the `select` reads exactly one.
     pub(super) fn only_view(&self) -> Option<&'s RowFacts> {
         self.views_at(self.whole.start)
             .pop()
@@ -354,7 +351,7 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
             .map(|(_, facts)| facts)
     }
 
-    /// The positions of the output columns by which it groups, if all groups are output columns.
+    /// The indexes of the grouping columns in the output, if all of them are output columns.
     pub(super) fn group_columns(&self) -> Option<Vec<usize>> {
         let tokens = self.tokens;
         let position = |group: &TokenRange| {
@@ -389,7 +386,7 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
         item.len() <= 3 && self.tokens.before(item.end) == "*"
     }
 
-    /// Whether its rows differ even without `distinct`.
+    /// Whether the rows are unique even without `distinct`.
     pub(super) fn has_unique_rows(&self) -> bool {
         let has_all = self.items.iter().any(|item| self.is_star(item))
             && self.only_view().is_some_and(|view| !view.keys.is_empty());
@@ -403,7 +400,8 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
             || self.group_columns().is_some()
     }
 
-    /// Whether no part has duplicates, and each two parts have different texts in some column.
+    /// Whether no part has duplicates, and every two parts have different string literals in some
+    /// column.
     pub(super) fn are_disjoint(parts: &[Self]) -> bool {
         let label = |part: &Self, item: &TokenRange| {
             (item.len() == 1 && part.tokens.kind(item.start) == Some(MutationTokenKind::Text))

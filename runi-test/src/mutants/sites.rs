@@ -47,8 +47,8 @@ pub(super) struct MutationSite {
 }
 
 enum SiteContent {
-    /// `compiled` is the range of the text in the SQL of the slot. The compiler may have put a cast
-    /// around it, or changed its layout.
+    /// An SQL clause. `compiled` is its range in the slot's SQL, where the compiler may have
+    /// wrapped it in a cast or changed its layout.
     Sql {
         text: String,
         slot: SqlSlot,
@@ -102,10 +102,10 @@ impl MutationSite {
     }
 }
 
-/// Where the text of a pipeline is.
+/// The source definition of a pipeline.
 pub(super) enum PipelineSource<'a> {
     Scenario(&'a ScenarioDef),
-    /// The pipeline of an example, which only applies this step of this file.
+    /// The generated pipeline of an example: a file and the step that it applies.
     Step(&'a str, &'a StepDef),
 }
 
@@ -150,12 +150,12 @@ impl<'a> SiteFinder<'a> {
             self.node(at, source, &facts);
             let mut rows = output(engine, node, |at| facts.get(at).cloned()).unwrap_or_default();
             if let Some(binding) = contract_of(node) {
-                // A test has no rows of earlier runs.
+                // In a test, `previous` sources are empty.
                 let has_rows = !matches!(&node.kind, NodeKind::Source(source) if source.previous);
                 if has_rows && matches!(source, PipelineSource::Scenario(_)) {
                     self.contract(ContractHolder::Node(at), &binding.contract, &rows);
                 }
-                rows = rows.keeping(
+                rows = rows.satisfying(
                     SqlTyper {
                         engine,
                         bindings: &none,
@@ -165,7 +165,10 @@ impl<'a> SiteFinder<'a> {
             }
 
             rows.schema = node.schema.clone();
-            let is_whole = matches!(&node.kind, NodeKind::Source(source) if !source.previous && !source.reads_only_new());
+            let is_whole = matches!(
+                &node.kind,
+                NodeKind::Source(source) if !source.previous && !source.reads_only_new()
+            );
             rows.source_of = contract_of(node)
                 .filter(|_| is_whole)
                 .map(|binding| binding.contract.name.clone());
@@ -204,7 +207,7 @@ impl<'a> SiteFinder<'a> {
         });
     }
 
-    /// Adds an SQL text of the current file. `compiled` is its form in the pipeline.
+    /// Adds an SQL clause of the current file. `compiled` is its form in the pipeline.
     pub(super) fn sql(
         &mut self,
         sql: &SpannedSql,
@@ -228,7 +231,7 @@ impl<'a> SiteFinder<'a> {
     }
 
     /// Adds a mutant that replaces a whole part of the current file.
-    pub(super) fn whole(
+    pub(super) fn add_replacement(
         &mut self,
         operator: &'static str,
         bytes: Range<usize>,
@@ -306,13 +309,11 @@ impl<'a> SiteFinder<'a> {
                 else {
                     return None;
                 };
-                let (typer, views) = (
-                    SqlTyper {
-                        engine: self.engine,
-                        bindings: &query.bindings,
-                    },
-                    views(query, |at| facts.get(at).cloned())?,
-                );
+                let typer = SqlTyper {
+                    engine: self.engine,
+                    bindings: &query.bindings,
+                };
+                let views = views(query, |at| facts.get(at).cloned())?;
                 let result = query_result(typer, &query.sql, &views).unwrap_or_default();
                 self.sql(
                     sql,
@@ -348,28 +349,26 @@ impl<'a> SiteFinder<'a> {
             .zip(&within)
             .enumerate()
         {
-            let (whole, skip) = (
-                self.with_tag("@do", block.range),
-                PipelineEdit::Skip(node, at),
-            );
+            let whole = self.with_tag("@do", block.range);
+            let skip = PipelineEdit::Skip(node, at);
             match (&block.action, action) {
                 (StepAction::Assign(written), RowAction::Assign(compiled)) => {
                     for (number, ((target, sql), (column, compiled))) in
                         written.iter().zip(compiled).enumerate()
                     {
                         let slot = SqlSlot::Action(node, at, number);
-                        // Later steps need a new column, so it stays, without values.
-                        let (shown, value) = match facts.schema.get(column) {
+                        // Later steps need a new column, so set it to null instead of removing it.
+                        let (replacement, value) = match facts.schema.get(column) {
                             Some(_) => (target.value.as_str(), quote_name(column)),
                             None => ("null", cast_sql("null", &facts.typed(typer, compiled)?.ty)),
                         };
                         let is_same = facts
                             .form(typer, compiled)
                             .is_some_and(|form| Some(form) == facts.form(typer, &value));
-                        self.whole(
+                        self.add_replacement(
                             "drop-action",
                             sql.range.into(),
-                            shown,
+                            replacement,
                             PipelineEdit::Sql(slot, 0..compiled.len(), value),
                             is_same,
                         );
@@ -386,11 +385,11 @@ impl<'a> SiteFinder<'a> {
                     StepAction::KeepWhere(sql) | StepAction::DropWhere(sql),
                     RowAction::KeepWhere(compiled) | RowAction::DropWhere(compiled),
                 ) => {
-                    let is_idle = match action {
+                    let is_no_op = match action {
                         RowAction::KeepWhere(_) => facts.always(typer, compiled),
                         _ => facts.never_false(typer, &format!("not ({compiled}\n)")),
                     };
-                    self.whole("drop-action", whole, "", skip, is_idle);
+                    self.add_replacement("drop-action", whole, "", skip, is_no_op);
                     self.sql(
                         sql,
                         compiled,
@@ -406,14 +405,14 @@ impl<'a> SiteFinder<'a> {
                             .get(at + 1)
                             .is_some_and(|next| next.schema.get(name).is_some())
                     };
-                    let is_idle = !matches!(action, RowAction::Rename(_))
+                    let is_no_op = !matches!(action, RowAction::Rename(_))
                         && facts.schema.names().all(|name| {
                             stays(name) || !is_seen_after(self.pipeline, node, at, name)
                         })
                         && mutant.is_some_and(|new| {
                             observable_columns(&new) == observable_columns(self.pipeline)
                         });
-                    self.whole("drop-action", whole, "", skip, is_idle);
+                    self.add_replacement("drop-action", whole, "", skip, is_no_op);
                 }
             }
         }
@@ -440,7 +439,7 @@ impl<'a> SiteFinder<'a> {
                 .into_iter()
                 .fold(input.clone(), |facts, other| facts.assuming(typer, other));
 
-            // It does not matter whether the guard chooses a row that the step would not change.
+            // The guard's result is irrelevant for rows that the step would not change.
             let reads = input.typed(typer, &guard.sql)?.reads;
             let known = known.with_values_in(|name| {
                 !protects
@@ -450,20 +449,20 @@ impl<'a> SiteFinder<'a> {
             let known = changes_value(typer, input, rows, body)
                 .filter(|_| !protects)
                 .into_iter()
-                .fold(known, |known, sql| known.promising(typer, &sql));
+                .fold(known, |known, sql| known.assuming_not_false(typer, &sql));
 
-            let is_idle = known.always(typer, &guard.sql);
+            let is_no_op = known.always(typer, &guard.sql);
             let edit = PipelineEdit::Sql(
                 SqlSlot::Guard(node, at),
                 0..guard.sql.len(),
                 "true".to_owned(),
             );
-            self.whole(
+            self.add_replacement(
                 "drop-guard",
                 self.with_tag("@when", clause.sql.range),
                 "",
                 edit,
-                is_idle,
+                is_no_op,
             );
             self.sql(
                 &clause.sql,
@@ -485,7 +484,7 @@ impl<'a> SiteFinder<'a> {
         facts: &RowFacts,
         typer: SqlTyper<'_>,
     ) {
-        // No test sees a warning.
+        // Tests cannot observe warnings.
         for (at, (clause, promise)) in body
             .then
             .iter()
@@ -513,7 +512,7 @@ impl<'a> SiteFinder<'a> {
         facts: &RowFacts,
         typer: SqlTyper<'_>,
     ) {
-        self.whole(
+        self.add_replacement(
             "drop-check",
             whole,
             "",
@@ -595,7 +594,7 @@ impl<'a> SiteFinder<'a> {
                     .iter()
                     .filter(|check| check.input == sink.input);
                 let facts = checks.fold(facts, |facts, check| {
-                    facts.promising(typer, &check.condition.sql)
+                    facts.assuming_not_false(typer, &check.condition.sql)
                 });
                 self.contract(ContractHolder::Sink(at), &binding.contract, &facts);
             }
@@ -621,8 +620,8 @@ fn observable_columns(pipeline: &Pipeline) -> Vec<Vec<String>> {
         .collect()
 }
 
-/// Whether something after an action could see a column that the action removes. A step with a
-/// guard keeps its old values, for example.
+/// Whether anything downstream could observe a column that the action removes. For example, a
+/// guarded step keeps its old values.
 fn is_seen_after(pipeline: &Pipeline, node: usize, action: usize, column: &str) -> bool {
     let makes = |action: &RowAction| match action {
         RowAction::Assign(assignments) => assignments.iter().any(|(target, _)| target == column),
@@ -669,8 +668,7 @@ fn is_seen_after(pipeline: &Pipeline, node: usize, action: usize, column: &str) 
             .any(|binding| binding.contract.field(column).is_some())
 }
 
-/// For a step that only gives a column another value: the condition for the rows that it would
-/// change.
+/// For a step that only reassigns one column: the condition under which the value changes.
 fn changes_value(
     typer: SqlTyper<'_>,
     input: &RowFacts,
@@ -693,10 +691,8 @@ fn changes_value(
         return None;
     };
 
-    let (old, new) = (
-        &input.schema.get(column)?.ty,
-        input.typed(typer, &value.text)?,
-    );
+    let old = &input.schema.get(column)?.ty;
+    let new = input.typed(typer, &value.text)?;
     let is_comparable = is_exact(old)
         && is_exact(&new.ty)
         && (*old == new.ty || (old.is_numeric() && new.ty.is_numeric()));
@@ -756,5 +752,9 @@ fn is_one_operation(sql: &str, columns: &[String], is_null: impl Fn(&String) -> 
         .collect();
     columns.len() == 2
         && columns.iter().any(is_null)
-        && matches!(uses.as_slice(), [first, second] if *second == first + 2 && tokens.around(*first, &[]) == (*first..second + 1))
+        && matches!(
+            uses.as_slice(),
+            [first, second]
+                if *second == first + 2 && tokens.around(*first, &[]) == (*first..second + 1)
+        )
 }

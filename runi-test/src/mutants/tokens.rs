@@ -1,7 +1,7 @@
-//! The tokens of an SQL text, with their byte ranges and their nesting.
+//! Tokenizes SQL, with byte ranges and nesting.
 //!
-//! A mutant is a change of the text, so that it can be shown at its location. The syntax tree of
-//! sqlparser has no positions for operators and keywords, so this module uses its tokens.
+//! A mutant is a textual edit, so that it can be shown in its source context. The sqlparser AST has
+//! no spans for operators and keywords, so this module works on tokens.
 
 use sqlparser::dialect::GenericDialect;
 use sqlparser::tokenizer::{Location, Token, Tokenizer};
@@ -16,8 +16,9 @@ pub(super) const BETWEEN_AND: &str = "between and";
 /// The tokens that end an expression.
 #[rustfmt::skip]
 const CLAUSES: &[&str] = &[
-    ",", ";", "as", "asc", "by", "desc", "else", "except", "fetch", "group", "having", "intersect", "join", "limit", "nulls", "offset", "on",
-    "order", "qualify", "select", "then", "union", "using", "when", "where", "window",
+    ",", ";", "as", "asc", "by", "desc", "else", "except", "fetch", "group", "having", "intersect",
+    "join", "limit", "nulls", "offset", "on", "order", "qualify", "select", "then", "union",
+    "using", "when", "where", "window",
 ];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,9 +47,11 @@ pub(super) struct TokenizedSql<'t> {
 }
 
 impl<'t> TokenizedSql<'t> {
-    /// A text that cannot be read has no tokens.
+    /// Tokenizes `text`. Invalid SQL yields no tokens.
     pub(super) fn new(text: &'t str) -> Self {
-        let (mut chars, mut here, mut offset) = (text.chars(), Location::new(1, 1), 0);
+        let mut chars = text.chars();
+        let mut here = Location::new(1, 1);
+        let mut offset = 0;
         let mut offset_of = |location: Location| {
             while here < location {
                 let Some(c) = chars.next() else { break };
@@ -163,13 +166,13 @@ impl<'t> TokenizedSql<'t> {
         self.text(&(at..at + 1))
     }
 
-    /// The name that a word stands for.
+    /// The identifier at a token, without quotes.
     pub(super) fn name(&self, at: usize) -> Option<&'t str> {
         (self.kind(at) == Some(MutationTokenKind::Word)).then(|| self.token(at).trim_matches('"'))
     }
 
-    /// Goes left from `at` until a token for which `stops` is true, or the start of the group.
-    /// Returns the last token that it passed.
+    /// Scans left from `at` until `stops` returns true or the group starts. Returns the last token
+    /// passed.
     pub(super) fn start(&self, mut at: usize, stops: impl Fn(usize) -> bool) -> usize {
         while let Some(before) = at.checked_sub(1) {
             at = match self.items.get(before).and_then(|item| item.partner) {
@@ -193,7 +196,7 @@ impl<'t> TokenizedSql<'t> {
         at
     }
 
-    /// The parts of a span between separators, which are not in an inner group.
+    /// Splits a span at top-level separators.
     pub(super) fn split(&self, span: &TokenRange, separators: &[&str]) -> Vec<TokenRange> {
         let (mut parts, mut start) = (Vec::new(), span.start);
         while start < span.end {
@@ -208,7 +211,7 @@ impl<'t> TokenizedSql<'t> {
         parts
     }
 
-    /// The conditions that `and` joins in a span. One with an `or` is a single condition.
+    /// The conjuncts of a span. A span with a top-level `or` is a single conjunct.
     pub(super) fn conjuncts(&self, span: &TokenRange) -> Vec<TokenRange> {
         self.split(
             span,

@@ -1,13 +1,13 @@
-//! What is known about a computed value: its sign, or the texts that it can have.
+//! Facts about computed values: their sign, or their possible strings.
 
 use super::facts::{RowFacts, SqlTyper, is_exact};
 use super::tokens::{MutationTokenKind, TokenRange, TokenizedSql};
 use runi_model::sql::{literal, quote_name};
 
-/// Excluding values one by one takes too long for more of them.
+/// The maximum number of values to exclude one by one.
 const MAX_VALUES: usize = 16;
 
-/// What holds for all values that are not null.
+/// The sign of all non-null values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ValueSign {
     NotNegative,
@@ -42,9 +42,8 @@ fn results(tokens: &TokenizedSql<'_>, span: &TokenRange) -> Option<Vec<TokenRang
 }
 
 impl RowFacts {
-    /// Adds what follows for a column that an expression has computed from rows with the facts
-    /// `input`.
-    pub(super) fn computed(
+    /// Adds the facts about a column that `sql` computes from rows described by `input`.
+    pub(super) fn with_computed(
         mut self,
         typer: SqlTyper<'_>,
         column: &str,
@@ -66,10 +65,15 @@ impl RowFacts {
         });
         self.texts
             .extend(texts.map(|texts| (column.to_owned(), texts)));
-        self.signed(typer, column, input.sign(typer, sql))
+        self.with_sign(typer, column, input.sign(typer, sql))
     }
 
-    pub(super) fn signed(self, typer: SqlTyper<'_>, column: &str, sign: Option<ValueSign>) -> Self {
+    pub(super) fn with_sign(
+        self,
+        typer: SqlTyper<'_>,
+        column: &str,
+        sign: Option<ValueSign>,
+    ) -> Self {
         let is_integer = self
             .schema
             .get(column)
@@ -80,10 +84,11 @@ impl RowFacts {
             Some(ValueSign::Positive) if is_integer => ">= 1",
             Some(ValueSign::Positive) => "> 0",
         };
-        self.promising(typer, &format!("{} {bound}", quote_name(column)))
+        self.assuming_not_false(typer, &format!("{} {bound}", quote_name(column)))
     }
 
-    /// `None` if it is not known. Floats have none, because arithmetic can give NaN.
+    /// The sign of an expression, if known. Always `None` for floats, because arithmetic can
+    /// produce NaN.
     pub(super) fn sign(&self, typer: SqlTyper<'_>, sql: &str) -> Option<ValueSign> {
         self.typed(typer, sql)
             .filter(|typed| typed.ty.is_numeric() && is_exact(&typed.ty))?;
@@ -152,16 +157,17 @@ impl RowFacts {
         )
     }
 
-    /// Conditions that follow from the texts that a column can have, for the proof of `sql`.
-    /// `is_known` says whether a condition holds.
-    pub(super) fn about_texts(
+    /// Conditions implied by a column's possible strings, for use in the proof of `sql`. `is_known`
+    /// tests whether a condition holds.
+    pub(super) fn string_conditions(
         &self,
         column: &str,
         sql: &str,
         is_known: impl Fn(&str) -> bool,
     ) -> Vec<String> {
-        let (name, tokens, mut conditions) =
-            (quote_name(column), TokenizedSql::new(sql), Vec::new());
+        let name = quote_name(column);
+        let tokens = TokenizedSql::new(sql);
+        let mut conditions = Vec::new();
         let differs = |text: &str| {
             [
                 format!("{name} <> {text}"),

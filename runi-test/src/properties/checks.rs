@@ -1,4 +1,4 @@
-//! The properties. Each one runs the scenario on some tables, and returns what is wrong.
+//! The property checks. Each runs the scenario on a set of tables and returns the violations.
 
 use super::intent::{
     DeclaredIntent, chooses_a_row, compares_only_counts, is_expected, is_promise,
@@ -31,13 +31,13 @@ const SMALL_BATCH: usize = 7;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum PipelineProperty {
-    /// The run succeeds, and keeps its promises and contracts.
+    /// The run succeeds and satisfies its promises and contracts.
     Rules,
     Asserts,
     Reversed,
     SmallBatches,
     Repeated,
-    /// A second run on the tables that the first one has left.
+    /// A second run on the tables written by the first is idempotent.
     Tables,
     /// A source, and one of its sensitive fields.
     Sensitive(usize, usize),
@@ -49,11 +49,11 @@ pub(super) struct PropertyViolation {
     pub(super) code: &'static DiagnosticCode,
     /// The step or the sink.
     pub(super) on: String,
-    /// Tells breaches with the same code and location apart.
+    /// Distinguishes violations with the same code and location.
     pub(super) rule: String,
     pub(super) message: String,
     pub(super) origin: SourceOrigin,
-    /// The rows that the sink `on` should have got. `None` if no row should have been quarantined.
+    /// The expected rows of the sink `on`. `None` if the expectation is an empty quarantine.
     pub(super) expected: Option<TestTable>,
 }
 
@@ -79,7 +79,7 @@ impl PropertyViolation {
         self.code.id == other.code.id && self.on == other.on && self.rule == other.rule
     }
 
-    /// A breach if a sink has got other rows than `expected`.
+    /// A violation if the sink's actual rows differ from `expected`.
     fn unless_equal(
         code: &'static DiagnosticCode,
         sink: &SinkNode,
@@ -106,7 +106,7 @@ impl PropertyViolation {
                 &sink.name,
                 "",
                 &sink.origin,
-                format!("`{}` has other rows {when}", sink.name),
+                format!("`{}` has different rows {when}", sink.name),
             )
         })
     }
@@ -115,15 +115,15 @@ impl PropertyViolation {
 pub(super) type PropertyResult = Result<Vec<PropertyViolation>, CaptureError>;
 
 pub(super) struct PropertyChecker<'a> {
-    /// As it is written.
+    /// The pipeline as compiled.
     original: &'a Pipeline,
-    /// As it runs here.
+    /// The pipeline under test, with a fixed clock and `fail` policies relaxed.
     pipeline: Pipeline,
     /// The value of `now()` in `pipeline`.
     now: DateTime<Utc>,
     intent: &'a DeclaredIntent,
     sources: &'a [SyntheticSource],
-    /// The tables from which sensitive fields get their other values.
+    /// The tables that supply replacement values for sensitive fields.
     others: &'a [TestTable],
 }
 
@@ -196,7 +196,7 @@ impl<'a> PropertyChecker<'a> {
         Ok(capture(&pipeline, &inputs(self.sources, tables, usize::MAX)?)?.record)
     }
 
-    /// The breach for a run that has failed because of its rows.
+    /// Converts a data error of a run to a violation. Other errors are passed through.
     pub(super) fn failure(&self, error: CaptureError) -> PropertyResult {
         let CaptureError::Run { source } = &error else {
             return Err(error);
@@ -225,7 +225,7 @@ impl<'a> PropertyChecker<'a> {
         )])
     }
 
-    /// `first` is the result of [`Self::run`] for these tables.
+    /// Checks one property. `first` is the result of [`Self::run`] for these tables.
     pub(super) fn check(
         &self,
         property: PipelineProperty,
@@ -264,10 +264,8 @@ impl<'a> PropertyChecker<'a> {
             PipelineProperty::Repeated => {
                 let second = self.run(tables)?;
                 let compare = |sink| {
-                    let (actual, expected) = (
-                        ComparableOutput::of(&second, sink),
-                        ComparableOutput::of(first, sink),
-                    );
+                    let actual = ComparableOutput::of(&second, sink);
+                    let expected = ComparableOutput::of(first, sink);
                     PropertyViolation::unless_equal(
                         &codes::SECOND_RUN_DIFFERS,
                         sink,
@@ -374,7 +372,7 @@ impl<'a> PropertyChecker<'a> {
         };
 
         match (part, &node.kind) {
-            // A step that does nothing has its contract to check the data.
+            // A step without actions uses its contract as a data quality check.
             (":contract", NodeKind::Rows(rows)) if rows.actions.is_empty() => None,
             (":contract", _) => {
                 let contract = &node.contract.as_ref()?.contract;
@@ -406,8 +404,8 @@ impl<'a> PropertyChecker<'a> {
         }
     }
 
-    /// Rows that a check of the data quarantines would make most assertions false, so these checks
-    /// are switched off.
+    /// Checks the assertions. Data quality checks are disabled, because the rows they quarantine
+    /// would falsify most assertions.
     fn asserts(&self, tables: &[TestTable], first: &CapturedRun) -> PropertyResult {
         let mut pipeline = self.pipeline.clone();
         for node in &mut pipeline.nodes {
@@ -418,7 +416,7 @@ impl<'a> PropertyChecker<'a> {
             }
         }
 
-        let again;
+        let rerun;
         let stages = if first
             .record
             .stages
@@ -431,8 +429,8 @@ impl<'a> PropertyChecker<'a> {
             else {
                 return Ok(Vec::new());
             };
-            again = captured.record;
-            &again.stages
+            rerun = captured.record;
+            &rerun.stages
         };
 
         if stages.iter().any(|stage| {
@@ -458,7 +456,7 @@ impl<'a> PropertyChecker<'a> {
             .filter(|assert| compares_only_counts(&assert.condition))
         {
             let (sql, title) = (&assert.condition.sql, &assert.condition.title);
-            // An assertion that is false without rows asks for data.
+            // An assertion that is false on empty input is about real data, so skip it.
             if eval_assertion(sql, &|_, _| Some(0)).ok() == Some(Some(true))
                 && eval_assertion(sql, &count).ok() == Some(Some(false))
             {
@@ -482,7 +480,8 @@ impl<'a> PropertyChecker<'a> {
         Ok(violations)
     }
 
-    /// Keys with `keep_first` or `keep_last` follow the order of the rows on purpose.
+    /// Checks that the output is independent of input order. Keys with `keep_first` or `keep_last`
+    /// are order-dependent by design.
     fn order(
         &self,
         first: &CapturedRun,
@@ -522,9 +521,8 @@ impl<'a> PropertyChecker<'a> {
             .collect()
     }
 
-    /// The sinks whose rows depend on earlier runs, and that should get nothing new from the same
-    /// input. `append` promises to add its rows, and with `since=`, a scenario relies on not
-    /// reading its input again.
+    /// The incremental sinks that should be idempotent. `append` sinks add rows by design, and a
+    /// scenario with `since=` relies on never rereading its input.
     fn tables(&self) -> impl Iterator<Item = &SinkNode> {
         let reads_once = self
             .original
@@ -536,7 +534,7 @@ impl<'a> PropertyChecker<'a> {
         self.sinks().filter(move |sink| {
             !(reads_once && has_memory)
                 && (readers(self.original, sink).next().is_some()
-                    || sink.mode.keeps_rows() && sink.mode != WriteMode::Append)
+                    || sink.mode.is_incremental() && sink.mode != WriteMode::Append)
         })
     }
 
@@ -572,10 +570,8 @@ impl<'a> PropertyChecker<'a> {
             }
             inputs.before = Some(InitialRows::new(sink, all_rows(first, sink)));
 
-            let (second, when) = (
-                ComparableOutput::of(&capture(&self.pipeline, &inputs)?, sink),
-                "after a second run on the same input",
-            );
+            let second = ComparableOutput::of(&capture(&self.pipeline, &inputs)?, sink);
+            let when = "after a second run on the same input";
             let first = ComparableOutput::of(first, sink);
             let mut violation = PropertyViolation::unless_equal(
                 &codes::SECOND_RUN_DIFFERS,
@@ -585,8 +581,8 @@ impl<'a> PropertyChecker<'a> {
                 when,
             );
 
-            // A column may tell when its row was loaded. In a key, or in a table with a history,
-            // this adds rows in each run.
+            // A load timestamp is allowed, but in a key or a history table it adds rows on every
+            // run.
             if violation.is_none() && reads_clock(self.original) {
                 let later = with_clock(
                     &without_fail(self.original),
@@ -617,8 +613,8 @@ impl<'a> PropertyChecker<'a> {
         Ok(violations)
     }
 
-    /// A sink that has a field unmasked may also show it in other ways. Masked columns are left
-    /// out, because the compiler judges them.
+    /// Checks that no sink depends on a sensitive field. Skips sinks that already expose the field,
+    /// and masked columns, which the compiler checks.
     fn sensitive(
         &self,
         number: usize,

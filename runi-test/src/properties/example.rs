@@ -1,4 +1,4 @@
-//! An `Examples:` block that is made from tables.
+//! Generates an `Examples:` block from tables.
 
 use super::source::{SyntheticSource, size};
 use crate::capture::INVALID;
@@ -12,7 +12,7 @@ use runi_lang::syntax::{FileKind, fmt, parse};
 use runi_model::diagnostic::TextRange;
 use runi_model::ir::Pipeline;
 
-/// What a file needs above an example.
+/// The header that makes an example a valid feature file.
 const HEAD: &str = "Feature: F\n\nScenario: S\n";
 
 #[derive(Debug, Clone)]
@@ -22,7 +22,7 @@ pub(super) struct GeneratedExample {
 }
 
 impl GeneratedExample {
-    /// It expects that no row is quarantined.
+    /// An example that expects an empty quarantine.
     pub(super) fn new(sources: &[SyntheticSource], tables: &[TestTable]) -> Self {
         // A source without a table has no rows, but an example needs one table.
         let named = sources
@@ -39,7 +39,7 @@ impl GeneratedExample {
         }
     }
 
-    /// As the compiler reads it.
+    /// The example as a syntax tree.
     pub(super) fn to_ast(&self) -> ExamplesBlock {
         fn spanned<T>(value: T) -> Spanned<T> {
             Spanned::new(value, TextRange::default())
@@ -60,10 +60,8 @@ impl GeneratedExample {
             range,
         };
 
-        let (input, output) = (
-            self.given.iter().map(table).collect(),
-            self.then.iter().map(table).collect(),
-        );
+        let input = self.given.iter().map(table).collect();
+        let output = self.then.iter().map(table).collect();
         ExamplesBlock {
             title: spanned(String::new()),
             args: TagArgs::default(),
@@ -73,7 +71,8 @@ impl GeneratedExample {
         }
     }
 
-    /// It runs the text, because that is what ends up in a file.
+    /// Whether the example passes. Runs the rendered text, because that is what users paste into a
+    /// file.
     pub(super) fn passes(&self, pipeline: &Pipeline) -> bool {
         let parsed = parse(
             &format!("{HEAD}{}", self.to_text("rows")),
@@ -92,7 +91,7 @@ impl GeneratedExample {
         })
     }
 
-    /// As `runi fmt` writes it below a scenario.
+    /// Renders the example as `runi fmt` would format it in a scenario.
     pub(super) fn to_text(&self, title: &str) -> String {
         // Anything else could be read as arguments, or as a comment.
         let title: String = title

@@ -1,5 +1,5 @@
-//! Tells promises, which have to hold for all valid rows, from checks of the data, which quarantine
-//! rows on purpose.
+//! Distinguishes promises, which must hold for all valid rows, from data quality checks, which
+//! quarantine rows by design.
 
 use super::sql::{ResolvedToken, mentions, parts};
 use crate::pipelines::contracts_mut;
@@ -14,7 +14,7 @@ use runi_model::sql::{ColumnRef, Influence, SqlBindings};
 use serde::Serialize;
 use std::collections::BTreeSet;
 
-/// What the author has written, and the pipeline does not contain.
+/// Declarations in the source that the compiled pipeline does not retain.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(crate) struct DeclaredIntent {
     /// The steps with `@on_fail(quarantine)` or `@on_fail(warn)`.
@@ -110,7 +110,7 @@ fn decides(rows: &RowsNode, sql: &str, bindings: &SqlBindings, columns: &Pipelin
 
 /// Whether a condition is `column is not null` for a copy of an optional field. This is how a
 /// scenario quarantines the rows without a value.
-fn asks_for_a_value(pipeline: &Pipeline, condition: &RowCondition) -> bool {
+fn is_null_check(pipeline: &Pipeline, condition: &RowCondition) -> bool {
     let parts = parts(&condition.sql, &SqlBindings::new());
     let [
         ResolvedToken::Name(column),
@@ -138,19 +138,24 @@ fn asks_for_a_value(pipeline: &Pipeline, condition: &RowCondition) -> bool {
         .filter(|traced| traced.column == *column);
 
     format!("{is} {not} {null}").eq_ignore_ascii_case("is not null")
-        && traced.any(|traced| matches!(traced.from.as_slice(), [(from, Influence::Identity)] if is_optional(from)))
+        && traced.any(|traced| {
+            matches!(
+                traced.from.as_slice(),
+                [(from, Influence::Identity)] if is_optional(from)
+            )
+        })
 }
 
-/// Whether a `@then` is about the work of its own step.
+/// Whether a `@then` asserts on its own step's output rather than on the input data.
 pub(super) fn is_promise(pipeline: &Pipeline, node: &PipelineNode, then: &RowCondition) -> bool {
     match &node.kind {
         NodeKind::Rows(rows) => decides(rows, &then.sql, &rows.bindings, node),
-        NodeKind::Query(_) => !asks_for_a_value(pipeline, then),
+        NodeKind::Query(_) => !is_null_check(pipeline, then),
         NodeKind::Source(_) => false,
     }
 }
 
-/// Whether the check of a `Then` line is about the work of `node`, or of a step before it.
+/// Whether a `Then` check asserts on the output of `node` or of an upstream step.
 pub(super) fn is_promised_check(
     pipeline: &Pipeline,
     node: &PipelineNode,
@@ -173,10 +178,11 @@ pub(super) fn is_promised_check(
             kind: NodeKind::Query(_),
             ..
         })
-    ) && !asks_for_a_value(pipeline, check)
+    ) && !is_null_check(pipeline, check)
 }
 
-/// An `@assert` with a number, such as `rows(Sold) > 100`, is about real data.
+/// Whether an `@assert` only relates counts. One with a constant, such as `rows(Sold) > 100`, is
+/// about real data.
 pub(super) fn compares_only_counts(assert: &RowCondition) -> bool {
     !parts(&assert.sql, &SqlBindings::new())
         .iter()
@@ -243,7 +249,7 @@ pub(super) fn chooses_a_row(contract: &Contract, rule: &str) -> bool {
     keys.any(|key| key.duplicates != DuplicatePolicy::RejectAll && key_name(key) == rule)
 }
 
-/// Whether the contract says that rows may break this rule.
+/// Whether the contract explicitly expects rows to violate this rule.
 pub(super) fn is_expected(contract: &Contract, rule: &str) -> bool {
     chooses_a_row(contract, rule)
         || policies(&mut contract.clone())
@@ -251,8 +257,8 @@ pub(super) fn is_expected(contract: &Contract, rule: &str) -> bool {
             .any(|(name, policy)| name == rule && *policy == Some(OnFail::Quarantine))
 }
 
-/// The pipeline with `quarantine` instead of each `fail`, so that one broken rule does not hide the
-/// others.
+/// The pipeline with each `fail` policy relaxed to `quarantine`, so that one violation does not
+/// hide others.
 pub(super) fn without_fail(pipeline: &Pipeline) -> Pipeline {
     let relax = |policy: &mut OnFail| *policy = OnFail::Quarantine.min(*policy);
     let mut pipeline = pipeline.clone();

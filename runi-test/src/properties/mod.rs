@@ -1,12 +1,12 @@
-//! Properties: what has to hold for each scenario on any valid rows, so that nobody has to write a
-//! test for it.
+//! Property tests: invariants that every scenario must satisfy on any valid input.
 //!
-//! ```text
-//! samples  makes the inputs; sql finds the constants and joins for them, and source keeps them valid
-//! checks   the properties; intent tells promises from checks of the data, and output compares rows
-//! shrink   makes an input small, and example writes it as an `Examples:` block
-//! propose  uses the same inputs for examples that cover what no test covers
-//! ```
+//! | Module | Purpose |
+//! |---|---|
+//! | `samples`, `sql`, `source` | generate valid inputs that hit the scenario's constants and joins
+//! |
+//! | `checks`, `intent`, `output` | check the properties |
+//! | `shrink`, `example` | minimize a failing input and render it as an `Examples:` block |
+//! | `propose` | reuses the inputs to propose examples for uncovered items |
 //!
 //! See the [QuickCheck paper by Claessen and Hughes](https://doi.org/10.1145/351240.351266).
 
@@ -21,7 +21,7 @@ mod source;
 mod sql;
 
 pub(crate) use intent::DeclaredIntent;
-pub use propose::{ExampleProposal, ExampleProposals};
+pub use propose::{ExampleProposal, ExampleProposals, UnreadableFile};
 
 use crate::capture::CaptureError;
 use crate::error::TestError;
@@ -40,12 +40,13 @@ use std::collections::BTreeSet;
 
 /// How many findings of a scenario are shrunk and shown.
 const MAX_FINDINGS: usize = 8;
-/// On how many samples a property is tried if it takes many runs, or hardly depends on the values.
+/// The number of samples used for properties that are expensive or barely depend on the values.
 const FIRST_SAMPLES: usize = 2;
 
+/// The sample size and seed of property tests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct PropertySettings {
-    /// The rows of each source in a sample.
+    /// The number of rows per source in each sample.
     pub rows: u64,
     pub seed: u64,
 }
@@ -55,7 +56,7 @@ pub struct PropertySettings {
 pub struct PropertyFinding {
     pub code: &'static str,
     /// `path:line` of the step, the sink or the assertion.
-    pub place: String,
+    pub location: String,
     pub message: String,
     pub help: String,
     /// An `Examples:` block with the rows, indented for its scenario.
@@ -65,7 +66,7 @@ pub struct PropertyFinding {
 }
 
 impl PropertyFinding {
-    /// The sentence above the example.
+    /// The sentence that introduces the example in a report.
     #[must_use]
     pub fn about_example(&self) -> &'static str {
         match self.code {
@@ -109,8 +110,8 @@ pub(crate) fn check(
         let mut results: Vec<(PipelineProperty, PropertyResult)> = Vec::new();
         match checker.run(&sample.tables) {
             Err(error) => match checker.failure(error) {
-                // The test must not pass if nothing was checked, and each further sample would be
-                // as slow.
+                // Do not pass if nothing was checked. After a timeout, further samples would be as
+                // slow.
                 Err(error) if number == 0 || matches!(error, CaptureError::TooSlow { .. }) => {
                     return Err(error.into());
                 }
@@ -212,7 +213,7 @@ fn add_violation<'s>(
 
     match found.iter_mut().find(|known| is_explained(known)) {
         None => found.push((violation, property, sample)),
-        // Fewer rows are shrunk sooner.
+        // Smaller samples shrink faster.
         Some(known)
             if known.0.is_like(&violation)
                 && sample.is_valid
@@ -224,7 +225,7 @@ fn add_violation<'s>(
     }
 }
 
-/// Whether no row has broken a rule of its source.
+/// Whether all rows satisfied the rules of their sources.
 fn is_valid(record: &RunRecord) -> bool {
     record
         .stages
@@ -284,7 +285,7 @@ fn finding(
 
     PropertyFinding {
         code,
-        place: format!("{}:{}", last.origin.path, last.origin.line),
+        location: format!("{}:{}", last.origin.path, last.origin.line),
         help: format!(
             "{}; or write `@accept({code},{on} until={until}, because=\"…\", by=\"@who\")` above \
              the scenario",

@@ -1,4 +1,4 @@
-//! Runs a scenario on tables, and compares what its sinks get.
+//! Writes property test inputs, and compares sink outputs.
 
 use super::source::{SyntheticSource, is_printable};
 use crate::capture::{CaptureError, CapturedRun, TestInputs};
@@ -9,8 +9,7 @@ use runi_model::ir::{DataLocation, SinkNode};
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
-/// Writes the rows of a source to files with at most `batch` rows. No batch of a run has rows of
-/// two files.
+/// Writes a source's rows to files of at most `batch` rows. A record batch never spans two files.
 pub(super) fn add_input(
     inputs: &mut TestInputs,
     name: &str,
@@ -101,7 +100,7 @@ impl ComparableOutput {
         }
     }
 
-    /// The other cells and the floats of each row.
+    /// The sorted rows, each split into its exact cells and its floats.
     fn sorted(&self) -> Vec<(Vec<Option<&str>>, Vec<f64>)> {
         let mut rows = Vec::new();
         for row in &self.table.rows {
@@ -134,7 +133,7 @@ impl ComparableOutput {
         rows
     }
 
-    /// Ignores the order of rows, and the last digits of floats.
+    /// Compares the rows, ignoring their order and float rounding error.
     pub(super) fn equals(&self, other: &Self) -> bool {
         let is_near = |(a, b): (&f64, &f64)| (a - b).abs() <= 1e-6 * a.abs().max(b.abs()).max(1.0);
         let (ours, theirs) = (self.sorted(), other.sorted());

@@ -1,4 +1,4 @@
-//! Proposes examples that cover what no test covers. They expect what the scenario writes today.
+//! Proposes examples for uncovered items. Each expects the scenario's current output.
 
 use super::PropertySettings;
 use super::example::GeneratedExample;
@@ -21,13 +21,14 @@ use runi_model::name::slug;
 use runi_model::record::StageKind;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How often a sample on which the run fails is divided in halves.
+/// How many times a failing sample is split in half.
 const SPLITS: usize = 4;
-/// How many things one example covers at most, so that it stays readable.
+/// The maximum number of items that one example targets, to keep it readable.
 const ITEMS: usize = 12;
-/// A cell that is the same after this time does not depend on the clock.
+/// The clock offset used to detect cells that depend on the current time.
 const LATER: TimeDelta = TimeDelta::seconds(4000 * 86_400 + 26_723);
 
+/// A generated example that covers previously uncovered items.
 #[derive(Debug, Clone)]
 pub struct ExampleProposal {
     /// The feature file, relative to the workspace.
@@ -37,21 +38,29 @@ pub struct ExampleProposal {
     /// The `Examples:` block.
     pub text: String,
     pub covers: Vec<CoverageItem>,
-    /// Where the scenario ends, in bytes.
+    /// The byte offset of the end of the scenario.
     end: usize,
 }
 
+/// The examples proposed for a workspace.
 #[derive(Debug, Clone, Default)]
 pub struct ExampleProposals {
     pub examples: Vec<ExampleProposal>,
-    /// What neither a test nor a proposal covers.
+    /// The items that neither a test nor a proposal covers.
     pub unreached: Vec<CoverageItem>,
-    /// The scenarios for which there are no rows, each with the reason.
+    /// The scenarios for which no rows could be generated, each with the reason.
     pub skipped: Vec<(String, String)>,
 }
 
+/// A file that would no longer parse, or would be too large, with the proposed examples.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("Runi could not read `{path}` with these examples")]
+pub struct UnreadableFile {
+    path: String,
+}
+
 impl ExampleProposals {
-    /// `coverage` is that of the existing tests.
+    /// Proposes examples for the items that `coverage` reports as uncovered.
     #[must_use]
     pub fn find(
         suite: &TestSuite<'_>,
@@ -153,11 +162,9 @@ impl ExampleProposals {
             }
 
             let title = unique_title(&sample, &mut titles);
-            let (path, slug, end) = (
-                pipeline.origin.path.clone(),
-                pipeline.slug.clone(),
-                scenario.range.end().into(),
-            );
+            let path = pipeline.origin.path.clone();
+            let slug = pipeline.slug.clone();
+            let end = scenario.range.end().into();
             self.examples.push(ExampleProposal {
                 path,
                 scenario: slug,
@@ -165,18 +172,23 @@ impl ExampleProposals {
                 covers,
                 end,
             });
-            // The sample may have more to give.
+            // The sample may cover more items.
             waiting.push((sample, splits));
         }
 
         Ok(())
     }
 
-    /// Each changed file with its old and its new text. All other lines stay as they are.
+    /// The old and new text of each file, with the examples inserted. All other lines are
+    /// unchanged.
     ///
     /// # Errors
-    /// The path of a file that the compiler could not read afterwards.
-    pub fn files(&self, suite: &TestSuite<'_>) -> Result<BTreeMap<&str, (String, String)>, &str> {
+    ///
+    /// If a file would no longer parse, or would be too large.
+    pub fn files(
+        &self,
+        suite: &TestSuite<'_>,
+    ) -> Result<BTreeMap<&str, (String, String)>, UnreadableFile> {
         let mut files = BTreeMap::new();
         let mut examples: Vec<&ExampleProposal> = self.examples.iter().collect();
         examples.sort_by_key(|example| example.end);
@@ -217,15 +229,16 @@ impl ExampleProposals {
                     problems.len(),
                 )
             };
-            let (added, (before, problems)) = (
-                self.examples
-                    .iter()
-                    .filter(|example| example.path == *path)
-                    .count(),
-                counts(old),
-            );
+            let added = self
+                .examples
+                .iter()
+                .filter(|example| example.path == *path)
+                .count();
+            let (before, problems) = counts(old);
             if new.len() > MAX_BYTES || counts(new) != (before + added, problems) {
-                return Err(*path);
+                return Err(UnreadableFile {
+                    path: (*path).to_owned(),
+                });
             }
         }
 
@@ -246,7 +259,7 @@ fn minimize(
         BTreeSet::new()
     };
 
-    // Without the row that it refers to, a violating row would also break its reference.
+    // Without its referenced row, a violating row would also violate its reference.
     let references = search
         .sources
         .iter()
@@ -254,8 +267,8 @@ fn minimize(
     let references: BTreeSet<String> = references
         .map(|reference| reference.column.clone())
         .collect();
-    let tangled = (!sample.is_valid && !references.is_empty())
-        .then(|| search.tangled(&sample.tables))
+    let compound_violations = (!sample.is_valid && !references.is_empty())
+        .then(|| search.compound_violations(&sample.tables))
         .flatten();
 
     let reaches_all = |tables: &[TestTable]| {
@@ -263,7 +276,11 @@ fn minimize(
             .reached(tables)
             .is_some_and(|reached| reached.is_superset(wanted))
             && (sinks.is_empty() || search.written(tables).is_superset(&sinks))
-            && tangled.is_none_or(|most| search.tangled(tables).is_some_and(|rows| rows <= most))
+            && compound_violations.is_none_or(|most| {
+                search
+                    .compound_violations(tables)
+                    .is_some_and(|rows| rows <= most)
+            })
     };
     let read = if sample.is_valid {
         names(search.pipeline, "")
@@ -329,7 +346,7 @@ impl ProposalSearch<'_> {
         coverage.uncounted.is_empty().then(|| reached.collect())
     }
 
-    /// `tables` have all columns.
+    /// Runs the pipeline. `tables` must have all columns.
     fn run(&self, pipeline: &Pipeline, tables: &[TestTable]) -> Option<CapturedRun> {
         capture(pipeline, &inputs(&self.sources, tables, usize::MAX).ok()?).ok()
     }
@@ -346,8 +363,8 @@ impl ProposalSearch<'_> {
             .collect()
     }
 
-    /// The number of rows that break a reference and another rule.
-    fn tangled(&self, tables: &[TestTable]) -> Option<usize> {
+    /// The number of rows that violate both a reference and another rule.
+    fn compound_violations(&self, tables: &[TestTable]) -> Option<usize> {
         let rows = self
             .run(self.pipeline, &filled(&self.sources, tables)?)?
             .quarantined();
@@ -361,7 +378,7 @@ impl ProposalSearch<'_> {
         )
     }
 
-    /// Divides the largest table.
+    /// Splits the largest table in half.
     fn halves(&self, sample: &InputSample) -> Vec<InputSample> {
         let Some((at, table)) = sample
             .tables
@@ -387,17 +404,15 @@ impl ProposalSearch<'_> {
             .collect()
     }
 
-    /// The example with the actual outputs, but without the columns that depend on chance, on the
-    /// clock, or on the order of the rows.
+    /// The example with the actual outputs, minus the columns that depend on randomness, the clock
+    /// or row order.
     fn example(&self, tables: &[TestTable]) -> Option<GeneratedExample> {
         let full = filled(&self.sources, tables)?;
         let mut reversed = full.clone();
         reversed.iter_mut().for_each(|table| table.rows.reverse());
 
-        let (now, later) = (
-            self.run(self.pipeline, &full)?,
-            self.run(&with_clock(self.pipeline, Utc::now() + LATER), &reversed)?,
-        );
+        let now = self.run(self.pipeline, &full)?;
+        let later = self.run(&with_clock(self.pipeline, Utc::now() + LATER), &reversed)?;
         let mut example = GeneratedExample::new(&self.sources, tables);
         example.then.clear();
         for sink in self
@@ -406,10 +421,8 @@ impl ProposalSearch<'_> {
             .iter()
             .filter(|sink| sink.route != RowRoute::Invalid)
         {
-            let (now, later) = (
-                ComparableOutput::of(&now, sink),
-                ComparableOutput::of(&later, sink),
-            );
+            let now = ComparableOutput::of(&now, sink);
+            let later = ComparableOutput::of(&later, sink);
             let cells = |table: &TestTable, name: &String| -> BTreeSet<Option<String>> {
                 table
                     .position(name)

@@ -1,8 +1,8 @@
-//! The inputs on which a scenario is tried.
+//! Builds the input samples of property tests.
 //!
-//! The generator knows only contracts, so its rows hardly ever meet in a join, tie in a sort, or
-//! hit a constant of a condition. Each sample therefore starts with its rows, and then gets other
-//! cells wherever the contract allows them.
+//! The generator knows only contracts, so its rows rarely match in a join, tie in a sort, or hit a
+//! constant in a condition. Each sample therefore starts from generated rows and replaces cells
+//! wherever the contract allows it.
 
 use super::PropertySettings;
 use super::source::{SampleCell, SyntheticSource, connect, fit, is_printable, remove_orphans};
@@ -21,10 +21,10 @@ use runi_model::ir::{ContractBinding, Pipeline};
 use runi_model::types::DataType;
 use std::sync::Arc;
 
-/// The limit of numbers that have none in their contract. At the limits of their types, every sum
-/// would overflow.
+/// The bound for numbers without a `@range`. At the limits of their types, every sum would
+/// overflow.
 const LARGE: f64 = 1_000_000.0;
-/// The same for dates.
+/// The first and last year for dates without a `@range`.
 const YEARS: [&str; 2] = ["1900", "2100"];
 /// The number of rows of a source in a small sample.
 const FEW: usize = 4;
@@ -33,7 +33,7 @@ const FEW: usize = 4;
 #[derive(Debug, Clone)]
 pub(super) struct InputSample {
     pub(super) tables: Vec<TestTable>,
-    /// Whether all rows keep their contracts.
+    /// Whether all rows satisfy their contracts.
     pub(super) is_valid: bool,
 }
 
@@ -114,8 +114,8 @@ pub(super) fn samples(
     mixer.join(&mut violating);
     refer_to_first_rows(sources, &mut violating);
     for (source, table) in sources.iter().zip(&mut violating) {
-        // The generator makes only values of the right type. Its violating rows are the last ones,
-        // and refer to the first one.
+        // The generator only produces well-typed values, so inject type errors. Violating rows come
+        // last and reference the first row.
         typed(source)
             .zip(table.rows.iter_mut().skip(1))
             .for_each(|(at, row)| row[at] = Some("wrong".to_owned()));
@@ -131,7 +131,7 @@ pub(super) fn samples(
     Ok(samples)
 }
 
-/// The positions of the fields in which a text can have the wrong type.
+/// The indexes of the fields for which a string can fail to parse.
 fn typed(source: &SyntheticSource) -> impl Iterator<Item = usize> {
     let fields = source.contract.fields.iter().enumerate();
     fields
@@ -139,14 +139,11 @@ fn typed(source: &SyntheticSource) -> impl Iterator<Item = usize> {
         .map(|(at, _)| at)
 }
 
-/// Lets the rows that break a rule, or will get a cell of the wrong type, refer to a row that stays
-/// valid. So they break only one rule.
+/// Points the references of invalid rows at a valid row, so that each violates only one rule.
 fn refer_to_first_rows(sources: &[SyntheticSource], tables: &mut [TestTable]) {
     for (number, source) in sources.iter().enumerate() {
-        let (wrong, broken) = (
-            1..=typed(source).count(),
-            source.broken(&tables[number].rows).unwrap_or_default(),
-        );
+        let wrong = 1..=typed(source).count();
+        let broken = source.broken(&tables[number].rows).unwrap_or_default();
         let is_invalid = |row: usize| {
             wrong.contains(&row) || broken.get(row).is_some_and(|rules| !rules.is_empty())
         };
@@ -172,7 +169,7 @@ fn refer_to_first_rows(sources: &[SyntheticSource], tables: &mut [TestTable]) {
     }
 }
 
-/// A source with `since=` fails on purpose if a row is from the future.
+/// Removes future rows, which a source with `since=` rejects by design.
 fn remove_future(pipeline: &Pipeline, sources: &[SyntheticSource], sample: &mut InputSample) {
     let today = chrono::Utc::now().date_naive();
     for (source, table) in sources.iter().zip(&mut sample.tables) {
@@ -192,7 +189,7 @@ fn remove_future(pipeline: &Pipeline, sources: &[SyntheticSource], sample: &mut 
     }
 }
 
-/// Valid rows, and the same with violating ones at their end.
+/// Generates valid tables, and copies of them that end in violating rows.
 fn generate(
     sources: &[SyntheticSource],
     settings: PropertySettings,
@@ -207,13 +204,11 @@ fn generate(
     let contracts: Vec<ContractEntry> = sources.iter().map(entry).collect();
     let mut options = SynthOptions::new(settings.rows, settings.seed);
 
-    let (mut valid, mut violating) = (
-        vec![TestTable::default(); sources.len()],
-        vec![TestTable::default(); sources.len()],
-    );
+    let mut valid = vec![TestTable::default(); sources.len()];
+    let mut violating = vec![TestTable::default(); sources.len()];
     let mut waiting: Vec<usize> = (0..sources.len()).collect();
     while !waiting.is_empty() {
-        // The number of rows of a target has to be known first.
+        // Generate referenced contracts first, because their row counts are needed.
         let is_ready = |at: &usize| {
             let contract = &sources[*at].contract;
             contract.references.iter().all(|to| {
@@ -224,12 +219,15 @@ fn generate(
         let (source, name) = (&sources[at], &sources[at].contract.name);
 
         // Two sources with one contract should not have the same rows.
-        let twins = sources
+        let earlier_uses = sources
             .iter()
             .take(at)
             .filter(|other| other.contract.name == *name)
             .count();
-        (options.rows, options.seed) = (settings.rows, settings.seed.wrapping_add(twins as u64));
+        (options.rows, options.seed) = (
+            settings.rows,
+            settings.seed.wrapping_add(earlier_uses as u64),
+        );
 
         let batches = loop {
             let rows = RowGenerator::new(name, &contracts, &options)
@@ -257,26 +255,26 @@ fn generate(
             table
                 .rows
                 .retain(|row| row.iter().flatten().all(|cell| is_printable(cell)));
-            tame(source, table);
+            clamp_extremes(source, table);
         }
     }
 
     Ok((valid, violating))
 }
 
-/// Replaces values at the limits of their types, unless `@range` asks for them.
-fn tame(source: &SyntheticSource, table: &mut TestTable) {
-    // A rule may tie a field to a later one, or exclude the replacement. In the end, the value of
-    // another row is taken.
+/// Clamps extreme values, unless `@range` requires them.
+fn clamp_extremes(source: &SyntheticSource, table: &mut TestTable) {
+    // A rule may tie a field to a later one, or reject the replacement. The last pass falls back to
+    // another row's value.
     for pass in 0..3 {
         for (at, field) in source.contract.fields.iter().enumerate() {
             let usual: Vec<String> = table
                 .distinct(at)
                 .into_iter()
-                .filter(|text| tamed(field, text).is_none())
+                .filter(|text| clamped(field, text).is_none())
                 .collect();
             source.edit(table, at, |number, row| {
-                let text = tamed(field, row[at].as_ref()?)?;
+                let text = clamped(field, row[at].as_ref()?)?;
                 if pass < 2 {
                     Some(Some(text))
                 } else {
@@ -287,7 +285,7 @@ fn tame(source: &SyntheticSource, table: &mut TestTable) {
     }
 }
 
-fn tamed(field: &Field, text: &str) -> Option<String> {
+fn clamped(field: &Field, text: &str) -> Option<String> {
     let (has_min, has_max) = field.rules.range.as_ref().map_or((false, false), |range| {
         (range.min.is_some(), range.max.is_some())
     });
@@ -302,7 +300,7 @@ fn tamed(field: &Field, text: &str) -> Option<String> {
     }
 
     let number: f64 = text.parse().ok().filter(|_| field.ty.is_numeric())?;
-    let mut tame = if number.is_nan() || number > LARGE && !has_max {
+    let mut limited = if number.is_nan() || number > LARGE && !has_max {
         LARGE
     } else if number < -LARGE && !has_min {
         -LARGE
@@ -311,14 +309,14 @@ fn tamed(field: &Field, text: &str) -> Option<String> {
     };
 
     // Sums of eighths are exact, so they do not depend on their order, not even after `round`.
-    if matches!(field.ty, DataType::Float32 | DataType::Float64) && tame.abs() < LARGE {
-        tame = if tame > 0.0 {
-            (tame * 8.0).ceil() / 8.0
+    if matches!(field.ty, DataType::Float32 | DataType::Float64) && limited.abs() < LARGE {
+        limited = if limited > 0.0 {
+            (limited * 8.0).ceil() / 8.0
         } else {
-            (tame * 8.0).floor() / 8.0
+            (limited * 8.0).floor() / 8.0
         };
     }
-    (tame != number).then(|| tame.to_string())
+    (limited != number).then(|| limited.to_string())
 }
 
 /// The least and the greatest of some numbers, if `@range` limits this side.
@@ -337,7 +335,7 @@ fn bounds(field: &Field, mut numbers: Vec<String>) -> Vec<String> {
         .collect()
 }
 
-/// A constant as values of a type, with the values beside it.
+/// A constant and its neighboring values, converted to a type.
 fn neighbours(constant: &ResolvedToken, ty: &DataType) -> Vec<String> {
     let texts = match (constant, ty) {
         (ResolvedToken::Text(text), DataType::String) => vec![
@@ -373,7 +371,8 @@ fn neighbours(constant: &ResolvedToken, ty: &DataType) -> Vec<String> {
 
     let mut texts: Vec<String> = texts.iter().filter_map(|text| fit(text, ty)).collect();
     let beside = |text: &String| {
-        let (scale, arrow) = (scale(ty)?, to_arrow(ty));
+        let scale = scale(ty)?;
+        let arrow = to_arrow(ty);
         let value = to_integers(&plain::values(&arrow, [Some(text.as_str())]).ok()??.0)
             .ok()?
             .pop()??;
@@ -402,7 +401,7 @@ struct SampleMixer<'a> {
 }
 
 impl SampleMixer<'_> {
-    /// The constants that follow the field in the SQL, and other values that often matter.
+    /// The constants that follow the field in the SQL, and other common edge cases.
     fn special(&self, field: &Field) -> [Vec<SampleCell>; 2] {
         let (mut own, mut others) = (Vec::new(), Vec::new());
         for (near, constant) in &self.hints.constants {
@@ -446,12 +445,13 @@ impl SampleMixer<'_> {
         [own, others]
     }
 
-    /// With `variety`, each column gets about this many different values.
+    /// Replaces cells with edge cases. `variety` limits the approximate number of distinct values
+    /// per column.
     fn vary(&mut self, tables: &mut [TestTable], variety: Option<usize>) {
         for (source, table) in self.sources.iter().zip(tables) {
             let fields = &source.contract.fields;
             for (at, field) in fields.iter().enumerate() {
-                if source.is_of_tree(field) {
+                if source.is_self_reference(field) {
                     continue;
                 }
                 let [own, others] = self.special(field);
@@ -497,7 +497,7 @@ impl SampleMixer<'_> {
             let fields = &source.contract.fields;
             let is_free = |field: &Field| {
                 field.ty.is_numeric()
-                    && !source.is_of_tree(field)
+                    && !source.is_self_reference(field)
                     && self.hints.names.contains(&field.name)
             };
             let free: Vec<usize> = (0..fields.len())
@@ -527,9 +527,10 @@ impl SampleMixer<'_> {
         is_changed
     }
 
-    /// Gives most rows a partner in each source with which theirs is joined.
+    /// Gives most rows a match in each source that they are joined with.
     fn join(&mut self, tables: &mut [TestTable]) {
-        let (sources, seed) = (self.sources, self.rng.below(usize::from(u16::MAX)) as u64);
+        let sources = self.sources;
+        let seed = self.rng.below(usize::from(u16::MAX)) as u64;
         let with = |name: &String| {
             sources
                 .iter()

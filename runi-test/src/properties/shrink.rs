@@ -1,12 +1,12 @@
-//! Makes tables smaller for as long as they still show something.
+//! Shrinks tables while they still reproduce a finding.
 
 use super::source::{SampleCell, SyntheticSource, fit, remove_orphans, size};
 use crate::fill::{ExampleSource, fill};
 use crate::table::TestTable;
 use std::collections::BTreeSet;
 
-/// How many smaller tables are tried. It is a number and not a time, so that the result is the same
-/// on each machine.
+/// The maximum number of shrink attempts. A count is used instead of a timeout to keep results
+/// deterministic.
 const ATTEMPTS: usize = 250;
 
 /// Adds the columns that the tables omit, as an example does.
@@ -48,26 +48,28 @@ fn broken(sources: &[SyntheticSource], tables: &[TestTable]) -> Option<usize> {
 struct Shrinker<'a, F> {
     sources: &'a [SyntheticSource],
     tables: Vec<TestTable>,
-    shows: F,
+    reproduces: F,
     attempts: usize,
-    /// How often the rows break rules of their sources. No simpler rows may break more.
+    /// The number of source rule violations. Shrinking must not increase it.
     broken: usize,
 }
 
-/// Removes rows, then columns, and then simplifies cells. `shows` gets tables that may omit
-/// columns. Rows that refer to a removed row are removed with it, if `is_valid`. The columns in
-/// `read` stay, because the reader needs them even if an example would fill in the same values.
+/// Removes rows, then columns, and then simplifies cells, as long as `reproduces` returns true.
+///
+/// `reproduces` may receive tables that omit columns. If `is_valid`, rows that reference a removed
+/// row are removed too. The columns in `read` are kept for readability, even if an example would
+/// fill in the same values.
 pub(super) fn shrink(
     sources: &[SyntheticSource],
     tables: &[TestTable],
     is_valid: bool,
     read: &BTreeSet<String>,
-    shows: impl FnMut(&[TestTable]) -> bool,
+    reproduces: impl FnMut(&[TestTable]) -> bool,
 ) -> Vec<TestTable> {
     let mut shrinker = Shrinker {
         sources,
         tables: tables.to_vec(),
-        shows,
+        reproduces,
         attempts: 0,
         broken: broken(sources, tables).unwrap_or(0),
     };
@@ -84,12 +86,12 @@ impl<F: FnMut(&[TestTable]) -> bool> Shrinker<'_, F> {
             return;
         };
         self.attempts += 1;
-        if self.attempts <= ATTEMPTS && (self.shows)(&tables) {
+        if self.attempts <= ATTEMPTS && (self.reproduces)(&tables) {
             (self.tables, self.broken) = (tables, broken);
         }
     }
 
-    /// Tries to remove ever smaller runs of the items of a table.
+    /// Tries to remove successively smaller chunks of a table's rows or columns.
     fn remove(
         &mut self,
         number: usize,
@@ -98,10 +100,11 @@ impl<F: FnMut(&[TestTable]) -> bool> Shrinker<'_, F> {
     ) {
         let mut width = len(&self.tables[number]);
         while width > 0 && self.attempts < ATTEMPTS {
-            // The end goes first, because the first rows have the boundary values.
+            // Remove from the end first, because the first rows hold the boundary values.
             let mut end = len(&self.tables[number]);
             while end > 0 {
-                let (start, mut tables) = (end.saturating_sub(width), self.tables.clone());
+                let start = end.saturating_sub(width);
+                let mut tables = self.tables.clone();
                 if cut(&mut tables, start..end) {
                     self.attempt(tables);
                 }

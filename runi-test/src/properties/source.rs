@@ -1,4 +1,4 @@
-//! The rows of a source as text, and changes of their cells that keep its contract.
+//! Edits the cells of synthetic source rows without violating their contract.
 
 use crate::error::TestError;
 use crate::rules::{compile_rules, explicit};
@@ -19,7 +19,7 @@ pub(super) type SampleCell = Option<String>;
 /// A source that gets synthetic rows. Its tables have the fields of its contract, in their order.
 pub(super) struct SyntheticSource {
     pub(super) name: String,
-    /// It has only the references that the scenario checks.
+    /// The contract, restricted to the references that the scenario checks.
     pub(super) contract: Contract,
     schema: SchemaRef,
     rules: ContractRules,
@@ -85,13 +85,13 @@ impl SyntheticSource {
 
     /// Whether the field links a row to another one of the same source. Other values could make a
     /// row its own ancestor.
-    pub(super) fn is_of_tree(&self, field: &Field) -> bool {
+    pub(super) fn is_self_reference(&self, field: &Field) -> bool {
         self.contract.references.iter().any(|to| {
             to.contract == self.contract.name && [&to.column, &to.target].contains(&&field.name)
         })
     }
 
-    /// For each row, the rules of single rows that it breaks.
+    /// For each row, the row-level rules that it violates.
     pub(super) fn broken(&self, rows: &[TestRow]) -> Option<Vec<Vec<usize>>> {
         let column = |(at, field): (usize, &Field)| {
             Some(
@@ -126,9 +126,9 @@ impl SyntheticSource {
         )
     }
 
-    /// Sets the cells of a column that `propose` has a value for, unless this breaks or corrects a
-    /// rule, or repeats a key. [`connect`] looks after references. Returns how many rows have the
-    /// proposed value now.
+    /// Applies the values from `propose` to a column, unless that changes which rules a row
+    /// violates or duplicates a key. References are repaired by [`connect`]. Returns the number of
+    /// rows that now have the proposed value.
     pub(super) fn edit(
         &self,
         table: &mut TestTable,
@@ -209,8 +209,8 @@ impl SyntheticSource {
     }
 }
 
-/// A text as a run writes it for this type. `None` if it is not a value of the type, or an example
-/// cannot contain it.
+/// Normalizes a string to the output format of `ty`. `None` if it is not a valid value, or cannot
+/// appear in an example.
 pub(super) fn fit(text: &str, ty: &DataType) -> Option<String> {
     let text = match ty {
         DataType::Date => text.get(..10)?.to_owned(),
@@ -247,8 +247,7 @@ fn allowed(
     ))
 }
 
-/// Lets references without a target refer to another row, and removes the rows for which this
-/// fails.
+/// Points dangling references at an existing row, and removes the rows for which that fails.
 pub(super) fn connect(sources: &[SyntheticSource], tables: &mut [TestTable]) {
     for (number, source) in sources.iter().enumerate() {
         for reference in &source.contract.references {

@@ -1,5 +1,4 @@
-//! What the SQL of a scenario tells about interesting rows: its constants, and the columns that it
-//! joins.
+//! Extracts hints for input generation from a scenario's SQL: its constants and join columns.
 
 use chrono::{DateTime, Utc};
 use runi_model::ir::{NodeKind, Pipeline, RowAction, RowRoute};
@@ -12,7 +11,7 @@ use std::collections::BTreeSet;
 /// `cast(t.at as date) = r.day`.
 const REACH: usize = 6;
 
-/// A token, with parameters replaced by what they stand for.
+/// A token with parameters resolved to their bindings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum ResolvedToken {
     Name(String),
@@ -150,7 +149,7 @@ pub(super) fn reads_clock(pipeline: &Pipeline) -> bool {
     })
 }
 
-/// The pipeline with a clock that stands still. Otherwise no two runs would have the same `now()`.
+/// The pipeline with a frozen clock, so that all runs see the same `now()`.
 pub(super) fn with_clock(pipeline: &Pipeline, at: DateTime<Utc>) -> Pipeline {
     let now = format!("(timestamp '{}')", at.format("%FT%TZ"));
     let mut pipeline = pipeline.clone();
@@ -184,7 +183,7 @@ pub(super) fn with_clock(pipeline: &Pipeline, at: DateTime<Utc>) -> Pipeline {
 
 #[derive(Debug, Default)]
 pub(super) struct SqlHints {
-    /// Each constant, and the field that comes last before it.
+    /// Each constant, with the closest preceding field.
     pub(super) constants: Vec<(Option<String>, ResolvedToken)>,
     /// All names in the SQL.
     pub(super) names: BTreeSet<String>,
@@ -193,7 +192,7 @@ pub(super) struct SqlHints {
 }
 
 impl SqlHints {
-    /// `fields` are the names of the fields of all sources.
+    /// Collects the hints of a pipeline. `fields` lists the field names of all sources.
     pub(super) fn of(pipeline: &Pipeline, fields: &[&str]) -> Self {
         let mut renamed = Vec::new();
         for node in &pipeline.nodes {
@@ -238,28 +237,53 @@ impl SqlHints {
         each_sql(&mut pipeline.clone(), |sql, bindings| {
             let parts = parts(sql, bindings);
             for (at, part) in parts.iter().enumerate() {
-                let (before, after) = (parts.iter().take(at).rev(), parts.iter().skip(at + 1));
+                let before = parts.iter().take(at).rev();
+                let after = parts.iter().skip(at + 1);
                 let is_column = |part: &&ResolvedToken| {
                     matches!(part, ResolvedToken::Name(_) | ResolvedToken::Other)
                 };
                 match part {
-                    ResolvedToken::Number(_) | ResolvedToken::Text(_) => hints.constants.push((before.clone().find_map(field), part.clone())),
+                    ResolvedToken::Number(_) | ResolvedToken::Text(_) => hints
+                        .constants
+                        .push((before.clone().find_map(field), part.clone())),
                     ResolvedToken::Equals => {
                         let left = before.take(REACH).take_while(is_column).find_map(field);
-                        hints.joins.extend(left.zip(after.take(REACH).take_while(is_column).find_map(field)));
+                        hints.joins.extend(
+                            left.zip(after.take(REACH).take_while(is_column).find_map(field)),
+                        );
                     }
                     ResolvedToken::Name(word) if word.eq_ignore_ascii_case("using") => {
-                        let names = after.take_while(|part| **part == ResolvedToken::Other || field(part).is_some()).filter_map(field);
+                        let names = after
+                            .take_while(|part| {
+                                **part == ResolvedToken::Other || field(part).is_some()
+                            })
+                            .filter_map(field);
                         hints.joins.extend(names.map(|name| (name.clone(), name)));
                     }
-                    // Subqueries, aliases and natural joins hide which columns meet. Equal names
+                    // Subqueries, aliases and natural joins obscure the join columns. Equal names
                     // are the best guess.
                     ResolvedToken::Name(word)
-                        if ["natural", "exists", "in", "intersect", "except"].contains(&word.to_lowercase().as_str())
-                            && parts.iter().any(|part| matches!(part, ResolvedToken::Name(word) if word.eq_ignore_ascii_case("select"))) =>
+                        if ["natural", "exists", "in", "intersect", "except"]
+                            .contains(&word.to_lowercase().as_str())
+                            && parts.iter().any(|part| {
+                                matches!(
+                                    part,
+                                    ResolvedToken::Name(word) if word.eq_ignore_ascii_case("select")
+                                )
+                            }) =>
                     {
-                        hints.joins.extend(before.take(2).find_map(field).zip(after.take(REACH).find_map(field)));
-                        hints.joins.splice(0..0, fields.iter().map(|name| ((*name).to_owned(), (*name).to_owned())));
+                        hints.joins.extend(
+                            before
+                                .take(2)
+                                .find_map(field)
+                                .zip(after.take(REACH).find_map(field)),
+                        );
+                        hints.joins.splice(
+                            0..0,
+                            fields
+                                .iter()
+                                .map(|name| ((*name).to_owned(), (*name).to_owned())),
+                        );
                     }
                     _ => {}
                 }

@@ -2,14 +2,14 @@
 //! author, so all of them are escaped.
 
 use super::{
-    SHOWN, TestOutcome, TestResult, cell_text, changed_columns, changed_texts, headline,
+    MAX_SHOWN, TestOutcome, TestResult, cell_text, changed_columns, changed_texts, headline,
     hidden_rows, notes,
 };
-use crate::diff::TableDiff;
+use crate::diff::{RowSide, TableDiff};
 use crate::table::TestRow;
 use runi_model::markdown::{code, text};
 
-/// A wider table cannot be read in a comment.
+/// The maximum number of columns that stays readable in a comment.
 const MAX_COLUMNS: usize = 8;
 
 impl TestResult {
@@ -21,7 +21,7 @@ impl TestResult {
             "{mark} **{}** {} ({})",
             self.kind,
             code(&self.name),
-            code(&self.place)
+            code(&self.location)
         )];
 
         match &self.outcome {
@@ -35,7 +35,7 @@ impl TestResult {
                 if !quarantined.is_empty() {
                     let rows: Vec<String> = quarantined
                         .iter()
-                        .take(SHOWN)
+                        .take(MAX_SHOWN)
                         .map(|row| format!("- {}", prose(&row.to_string())))
                         .collect();
                     parts.extend([
@@ -49,22 +49,20 @@ impl TestResult {
             }
             TestOutcome::Violated { findings, .. } => {
                 for finding in findings {
-                    let (place, message, help) = (
-                        code(&finding.place),
-                        prose(&finding.message),
-                        prose(&finding.help),
-                    );
+                    let location = code(&finding.location);
+                    let message = prose(&finding.message);
+                    let help = prose(&finding.help);
                     parts.push(format!(
-                        "**{}** {place}: {message}. Help: {help}; {}",
+                        "**{}** {location}: {message}. Help: {help}; {}",
                         finding.code,
                         finding.about_example()
                     ));
-                    // No cell can end a block of code that is indented.
+                    // An indented code block cannot be terminated by a cell's content.
                     parts.push(
                         finding
                             .example
                             .lines()
-                            .take(4 * SHOWN)
+                            .take(4 * MAX_SHOWN)
                             .map(|line| format!("    {line:.500}"))
                             .collect::<Vec<_>>()
                             .join("\n"),
@@ -78,8 +76,8 @@ impl TestResult {
     }
 }
 
-/// A message with cells or names in it. One backtick in them would move the rest out of its code
-/// span, where an address becomes a link.
+/// Escapes a message that contains cells or names. URLs are defused, because a stray backtick could
+/// move one out of its code span and turn it into a link.
 fn prose(message: &str) -> String {
     text(&format!("{message:.500}"))
         .replace("://", ":\u{200b}//")
@@ -91,19 +89,19 @@ fn add_diff(parts: &mut Vec<String>, sink: &str, diff: &TableDiff) {
         parts.push(format!(
             "**{}** {}: {}. Help: {}.",
             problem.code,
-            code(&problem.place()),
+            code(&problem.location()),
             prose(&problem.message),
             text(problem.help)
         ));
     }
 
     parts.push(format!("{}: {}", code(sink), prose(&headline(diff))));
-    let notes: Vec<String> = notes(diff, SHOWN)
+    let notes: Vec<String> = notes(diff, MAX_SHOWN)
         .iter()
-        .take(2 * SHOWN)
+        .take(2 * MAX_SHOWN)
         .map(|note| format!("- {}", prose(note)))
         .collect();
-    let hidden = hidden_rows(diff, SHOWN);
+    let hidden = hidden_rows(diff, MAX_SHOWN);
     let more = if hidden > 0 {
         format!("… and {hidden} more")
     } else {
@@ -128,9 +126,9 @@ fn cell(value: Option<&str>) -> String {
     }
 }
 
-/// Empty if no row differs.
+/// Renders the differing rows as a table. Empty if no row differs.
 fn table(diff: &TableDiff) -> String {
-    // The key and the changed columns get their place first.
+    // Key and changed columns take priority.
     let is_changed = |name: &String| diff.by_column.iter().any(|changed| changed.column == *name);
 
     let mut shown: Vec<usize> = (0..diff.columns.len()).collect();
@@ -146,11 +144,11 @@ fn table(diff: &TableDiff) -> String {
     let line = |change: &str, row: String, cells: Vec<String>| {
         format!("| {change} | {row} | {} |", cells.join(" | "))
     };
-    let plain = |row: &TestRow, is_added: bool| -> Vec<String> {
+    let plain = |row: &TestRow, side: RowSide| -> Vec<String> {
         shown
             .iter()
             .map(|at| {
-                if diff.has_cell(&diff.columns[*at], is_added) {
+                if diff.has_cell(&diff.columns[*at], side) {
                     cell(row[*at].as_deref())
                 } else {
                     String::new()
@@ -160,7 +158,7 @@ fn table(diff: &TableDiff) -> String {
     };
 
     let mut lines = Vec::new();
-    for changed in diff.changed.iter().take(SHOWN) {
+    for changed in diff.changed.iter().take(MAX_SHOWN) {
         let one = |at: &usize| match changed
             .cells
             .iter()
@@ -182,11 +180,11 @@ fn table(diff: &TableDiff) -> String {
     lines.extend(
         diff.missing
             .iter()
-            .take(SHOWN)
-            .map(|(row, cells)| line("removed", row.to_string(), plain(cells, false))),
+            .take(MAX_SHOWN)
+            .map(|(row, cells)| line("removed", row.to_string(), plain(cells, RowSide::Expected))),
     );
 
-    let place = |at: usize| {
+    let row_number = |at: usize| {
         diff.extra_at
             .get(at)
             .map(usize::to_string)
@@ -196,15 +194,15 @@ fn table(diff: &TableDiff) -> String {
         diff.extra
             .iter()
             .enumerate()
-            .take(SHOWN)
-            .map(|(at, cells)| line("added", place(at), plain(cells, true))),
+            .take(MAX_SHOWN)
+            .map(|(at, cells)| line("added", row_number(at), plain(cells, RowSide::Actual))),
     );
 
-    lines.extend(diff.moved.iter().take(SHOWN).map(|moved| {
+    lines.extend(diff.moved.iter().take(MAX_SHOWN).map(|moved| {
         line(
             "moved",
             format!("{} → {}", moved.row, moved.to),
-            plain(&moved.cells, true),
+            plain(&moved.cells, RowSide::Actual),
         )
     }));
 

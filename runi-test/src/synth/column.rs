@@ -1,11 +1,11 @@
-//! Generates the values of one field, which keep all rules that are only about this field.
+//! Generates values that satisfy all single-field rules of one field.
 
 use super::domain::{MANY, ValueDomain, ValuePick};
-use super::judge::{RowValidator, evaluate, replace, until_valid};
 use super::keys::DistinctValues;
 use super::like::{LearnedField, SampleHint};
 use super::numbers::NumberDomain;
 use super::random::{below, derive};
+use super::validator::{RowValidator, evaluate, replace, until_valid};
 use super::{GenerationFailure, Result};
 use arrow::array::{Array, ArrayRef, UInt64Array};
 use arrow::compute::{cast, take};
@@ -22,9 +22,9 @@ const USUAL_ATTEMPTS: u64 = 16;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct CellRequest {
     pub row: u64,
-    /// How often rules over several fields have rejected the row.
+    /// The number of times that multi-field rules rejected the row.
     pub attempt: u64,
-    /// Which boundary value it gets, if there are that many.
+    /// The index of the boundary value to use, if it exists.
     pub edge: Option<u64>,
 }
 
@@ -55,22 +55,22 @@ pub(super) struct ColumnGenerator {
     pub ty: DataType,
     pub seed: u64,
     pub source: ValueSource,
-    pub judge: RowValidator,
-    /// Whether the values of the source need no check.
+    pub validator: RowValidator,
+    /// Whether the source's values are valid by construction.
     pub is_exact: bool,
-    /// Whether its usual texts are so few that the engine has judged all of them, and has accepted
-    /// each.
+    /// Whether the field has a small table of typical strings, all of which the engine has
+    /// validated.
     pub has_valid_table: OnceLock<bool>,
-    /// Expressions that change a value so that it keeps a rule.
-    pub mends: Vec<CompiledExpr>,
+    /// Expressions that repair a value so that it satisfies a rule.
+    pub repairs: Vec<CompiledExpr>,
     pub nullable: bool,
     /// Whether the field is a key by itself.
     pub is_unique: bool,
     /// The valid boundary values.
     pub edges: ArrayRef,
-    /// Set if the field tells the rows of a key apart.
+    /// Set if the field contributes to the uniqueness of a key.
     pub distinct: Option<DistinctValues>,
-    /// Whether rules over several fields must not change the values, because others rely on them.
+    /// Whether the values are referenced elsewhere, so multi-field rules must not change them.
     pub is_pinned: bool,
     pub learned: Option<LearnedField>,
 }
@@ -100,9 +100,9 @@ impl ColumnGenerator {
         }
     }
 
-    /// For each value, whether it is valid, and no real one.
+    /// For each value, whether it is valid and does not leak a real value.
     pub(super) fn accepts(&self, values: &ArrayRef) -> Result<Vec<bool>> {
-        let mut valid = self.judge.accepts(&[Arc::clone(values)])?;
+        let mut valid = self.validator.accepts(&[Arc::clone(values)])?;
         self.reject_real(values, &mut valid)?;
         Ok(valid)
     }
@@ -113,7 +113,7 @@ impl ColumnGenerator {
             .map_or(Ok(()), |learned| learned.reject_real(values, valid))
     }
 
-    /// Values that nobody has checked.
+    /// Generates values without validating them.
     pub(super) fn pick(&self, picks: &[ValuePick]) -> Result<ArrayRef> {
         match &self.source {
             ValueSource::Own(domain) => domain.values(picks, &self.ty, self.seed),
@@ -164,12 +164,16 @@ impl ColumnGenerator {
             let mut values = self.draw(cells, attempt)?;
             // A reference must keep the value of its target.
             for expr in self
-                .mends
+                .repairs
                 .iter()
                 .filter(|_| attempt % 2 == 1 && matches!(self.source, ValueSource::Own(_)))
             {
-                let mended = evaluate(expr, &self.judge.batch(&[Arc::clone(&values)])?, &self.ty)?;
-                values = replace(values, &mended, |at| mended.is_valid(at).then_some(at))?;
+                let repaired = evaluate(
+                    expr,
+                    &self.validator.batch(&[Arc::clone(&values)])?,
+                    &self.ty,
+                )?;
+                values = replace(values, &repaired, |at| repaired.is_valid(at).then_some(at))?;
             }
             let valid = if attempt == 0 && self.needs_no_check(cells) {
                 vec![true; cells.len()]
@@ -192,9 +196,9 @@ impl ColumnGenerator {
         })
     }
 
-    /// Whether the first draw gives these cells only null, and texts that are known to be valid.
+    /// Whether the first draw yields only nulls and prevalidated strings for these cells.
     fn needs_no_check(&self, cells: &[CellRequest]) -> bool {
-        let ValueSource::Own(ValueDomain::Texts(texts, _)) = &self.source else {
+        let ValueSource::Own(ValueDomain::Strings(texts, _)) = &self.source else {
             return false;
         };
         let is_valid = |table: ArrayRef| {
@@ -237,8 +241,8 @@ impl ColumnGenerator {
                 {
                     return ValuePick::Null;
                 }
-                // Some rules need null in many fields at once. So in one draw, all of them prefer
-                // it equally.
+                // Some rules need nulls in many fields at once, so all fields use the same null
+                // probability in one draw.
                 (None, _)
                     if self.nullable
                         && cell.attempt >= 2 * USUAL_ATTEMPTS
@@ -249,8 +253,8 @@ impl ColumnGenerator {
                 _ => {}
             }
             match &self.source {
-                // No row refers to a later one. So files with equally many rows join, and a
-                // reference to the own contract is a tree.
+                // Rows never reference later rows. Files with equal row counts therefore join, and
+                // self-references form a tree.
                 ValueSource::Reference { rows, .. } if is_usual(cell) => {
                     ValuePick::Nth(below(hash, (cell.row + 1).min(*rows)))
                 }

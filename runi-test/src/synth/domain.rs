@@ -1,4 +1,4 @@
-//! The values of a type, and how a column is made of them.
+//! The value domain of each type, and how to build Arrow arrays from it.
 
 use super::locale::Locale;
 use super::numbers::NumberDomain;
@@ -19,13 +19,13 @@ use runi_model::contract::Field;
 use runi_model::types::DataType;
 use std::sync::Arc;
 
-/// The most items of a map, and of a list in addition to those that a rule demands.
+/// The maximum number of map entries, and of list items beyond those that a rule requires.
 const MAX_ITEMS: u64 = 3;
-/// For this many texts at a time, a table of all texts pays.
+/// The batch size from which a precomputed string table pays off.
 pub(super) const MANY: usize = 1024;
 
-/// The values of the type `json`, with each kind of them. A JSON file would turn a `null` into a
-/// missing value, so that is only inside.
+/// Sample `json` values of every kind. `null` appears only nested, because a JSON file would read a
+/// top-level `null` as a missing value.
 const JSON: [&str; 10] = [
     "{}",
     r#"{"id":1,"name":"a"}"#,
@@ -55,18 +55,18 @@ pub(super) enum ValuePick {
 
 pub(super) enum ValueDomain {
     Numbers(Box<NumberDomain>),
-    /// With the boundary values.
-    Texts(StringGenerator, Vec<String>),
+    /// A string generator and its boundary values.
+    Strings(StringGenerator, Vec<String>),
     OneOf(ArrayRef),
     Bytes,
-    /// With the smallest number of items.
+    /// The item domain and the minimum number of items.
     List(Box<ValueDomain>, u64),
     Struct(Vec<ValueDomain>),
     Map(Box<ValueDomain>, Box<ValueDomain>),
 }
 
 impl ValueDomain {
-    /// The values of a type without rules. The name tells what they mean.
+    /// The domain of an unconstrained type. `name` is used to guess the semantic type.
     pub(super) fn of_type(name: &str, ty: &DataType, locale: &Locale) -> Result<Self> {
         let part = |name: &str, ty: &DataType| Self::of_type(name, ty, locale);
         let field = Field::new(name, ty.clone());
@@ -76,10 +76,10 @@ impl ValueDomain {
             DataType::Enum(values) => Some(Self::OneOf(Arc::new(
                 StringViewArray::from_iter_values(values),
             ))),
-            DataType::String => StringGenerator::ways(&field, &[], locale)
+            DataType::String => StringGenerator::generators(&field, &[], locale)
                 .into_iter()
                 .next()
-                .map(|texts| Self::Texts(texts, Vec::new())),
+                .map(|texts| Self::Strings(texts, Vec::new())),
             DataType::Binary => Some(Self::Bytes),
             DataType::Json => {
                 plain::values(&to_arrow(ty), JSON.map(Some))?.map(|(values, _)| Self::OneOf(values))
@@ -109,7 +109,7 @@ impl ValueDomain {
     pub(super) fn count(&self) -> u64 {
         match self {
             Self::Numbers(numbers) => numbers.count(),
-            Self::Texts(texts, _) => texts.count(),
+            Self::Strings(texts, _) => texts.count(),
             Self::OneOf(values) => values.len() as u64,
             Self::Bytes => 1 << 62,
             Self::List(part, _) | Self::Map(part, _) => part.count(),
@@ -121,7 +121,7 @@ impl ValueDomain {
     pub(super) fn edges(&self, ty: &ArrowType) -> Result<ArrayRef> {
         Ok(match self {
             Self::Numbers(numbers) => from_integers(numbers.edges().into_iter().map(Some), ty)?,
-            Self::Texts(_, edges) => Arc::new(StringViewArray::from_iter_values(edges)),
+            Self::Strings(_, edges) => Arc::new(StringViewArray::from_iter_values(edges)),
             Self::OneOf(values) => Arc::clone(values),
             Self::Bytes => Arc::new(BinaryViewArray::from_iter_values([[0_u8], [0xff]])),
             // The hash 0 gives the fewest items.
@@ -131,7 +131,7 @@ impl ValueDomain {
         })
     }
 
-    /// `seed` orders the values of [`ValuePick::Nth`].
+    /// Builds an array with one value per pick. `seed` shuffles the values of [`ValuePick::Nth`].
     pub(super) fn values(
         &self,
         picks: &[ValuePick],
@@ -149,7 +149,7 @@ impl ValueDomain {
                 };
                 from_integers(picks.iter().map(value), ty)?
             }
-            (Self::Texts(texts, edges), _) => string_values(texts, edges, picks, seed)?,
+            (Self::Strings(texts, edges), _) => string_values(texts, edges, picks, seed)?,
             (Self::OneOf(values), _) => {
                 let at = |pick: &ValuePick| match *pick {
                     ValuePick::Null | ValuePick::Number(_) => None,
@@ -199,7 +199,7 @@ impl ValueDomain {
                     return Ok(new_null_array(ty, picks.len()));
                 };
                 let most = MAX_ITEMS.min(key.count());
-                // The keys of one map follow each other, so they differ.
+                // Consecutive numbers keep the keys of one map distinct.
                 let (offsets, keys) = items(picks, (0, most), |pick, at| match pick {
                     ValuePick::Any(hash) => ValuePick::Nth((hash % 8 + at) % key.count()),
                     ValuePick::Unusual(hash) => {
@@ -286,7 +286,8 @@ fn string_values(
         )?);
     }
 
-    let (mut column, mut text) = (StringViewBuilder::with_capacity(picks.len()), String::new());
+    let mut column = StringViewBuilder::with_capacity(picks.len());
+    let mut text = String::new();
     for pick in picks {
         match *pick {
             ValuePick::Null | ValuePick::Number(_) => column.append_null(),

@@ -6,9 +6,9 @@ use runi_engine::rules::{COUNTRIES, CURRENCIES, luhn_sum, mod97};
 const OCTET: &str = "([1-9][0-9]?|1[0-9]{2}|2[0-4][0-9])";
 const DAY: &str = "-(0[1-9]|1[0-2])-(0[1-9]|1[0-9]|2[0-8])";
 
-/// Patterns whose texts have the format, once their check digits are computed. The first is
-/// realistic; the others allow more lengths or more values. Host names are reserved for examples
-/// where their length allows it.
+/// Patterns that generate a format, apart from its check digits. The first is realistic; the others
+/// allow more lengths or values. Host names use reserved example domains where the length allows
+/// it.
 pub(super) fn patterns(format: &str, locale: &Locale) -> Vec<String> {
     let country = locale.country;
     let patterns: &[&str] = match format {

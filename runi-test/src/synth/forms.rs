@@ -46,7 +46,7 @@ pub(super) fn arguments<'a>(expr: &'a Expr, function: &str) -> Vec<&'a Expr> {
     .collect()
 }
 
-/// A text constant, as a regular expression.
+/// A string literal, escaped as a regular expression.
 pub(super) fn escaped_text(expr: &Expr) -> Option<String> {
     let Expr::Value(value) = expr else {
         return None;
@@ -58,7 +58,7 @@ pub(super) fn escaped_text(expr: &Expr) -> Option<String> {
     }
 }
 
-/// The time or the span of time that an expression converts to seconds.
+/// The timestamp or interval that an expression converts to seconds.
 pub(super) fn in_seconds(expr: &Expr) -> Option<&Expr> {
     match (
         expr,
@@ -81,15 +81,14 @@ pub(super) fn in_seconds(expr: &Expr) -> Option<&Expr> {
     }
 }
 
-/// For a condition that is false: an operand, and SQL for a similar value in its place that is
-/// likely to make the condition true.
-pub(super) fn mended(condition: &Expr) -> Option<(&Expr, String)> {
+/// For a false condition: an operand, and SQL for a similar replacement value that is likely to
+/// satisfy the condition.
+pub(super) fn repaired(condition: &Expr) -> Option<(&Expr, String)> {
     if let [text, start] = arguments(condition, "starts_with")[..] {
         return Some((text, format!("({start}) || {text}")));
     }
     if let [text, end] = arguments(condition, "ends_with")[..] {
-        // The new end takes the place of a similar one, such as the `@` and the domain of an
-        // address.
+        // The new suffix replaces a similar one, such as the `@` and domain of an email address.
         return Some((
             text,
             format!("split_part({text}, left({end}, 1), 1) || ({end})"),
@@ -110,12 +109,12 @@ pub(super) fn mended(condition: &Expr) -> Option<(&Expr, String)> {
             left,
             op: BinaryOperator::Eq,
             right,
-        } => mended_side(left, right).or_else(|| mended_side(right, left)),
+        } => repaired_side(left, right).or_else(|| repaired_side(right, left)),
         _ => None,
     }
 }
 
-fn mended_side<'a>(side: &'a Expr, other: &Expr) -> Option<(&'a Expr, String)> {
+fn repaired_side<'a>(side: &'a Expr, other: &Expr) -> Option<(&'a Expr, String)> {
     if let [text, length] = arguments(side, "left")[..] {
         return Some((text, format!("({other}) || substr({text}, ({length}) + 1)")));
     }
@@ -144,7 +143,7 @@ fn mended_side<'a>(side: &'a Expr, other: &Expr) -> Option<(&'a Expr, String)> {
                 "left({text}, ({from}) - 1) || ({other}) || substr({text}, ({from}) + ({length}))"
             ),
         )),
-        // Such a function changes nothing the second time.
+        // These functions are idempotent.
         name @ Expr::Identifier(_)
             if ["date_trunc", "round", "trunc", "upper", "lower"]
                 .iter()
@@ -156,9 +155,8 @@ fn mended_side<'a>(side: &'a Expr, other: &Expr) -> Option<(&'a Expr, String)> {
     }
 }
 
-/// Whether an expression has different results for different integers or texts in its only field,
-/// as `'ORD-' || id` has.
-pub(super) fn keeps_apart(expr: &Expr) -> bool {
+/// Whether an expression is injective in its only field, like `'ORD-' || id`.
+pub(super) fn is_injective(expr: &Expr) -> bool {
     let is_constant = |expr: &Expr| matches!(bare(expr), Expr::Value(_));
 
     match bare(expr) {
@@ -173,14 +171,14 @@ pub(super) fn keeps_apart(expr: &Expr) -> bool {
             left,
             op: BinaryOperator::StringConcat,
             right,
-        } => is_constant(left) && keeps_apart(right) || is_constant(right) && keeps_apart(left),
+        } => is_constant(left) && is_injective(right) || is_constant(right) && is_injective(left),
         Expr::BinaryOp {
             left,
             op: BinaryOperator::Plus | BinaryOperator::Minus,
             right,
         } => {
             let is_integer = |expr: &Expr| bare(expr).to_string().parse::<i64>().is_ok();
-            is_integer(left) && keeps_apart(right) || is_integer(right) && keeps_apart(left)
+            is_integer(left) && is_injective(right) || is_integer(right) && is_injective(left)
         }
         _ => false,
     }

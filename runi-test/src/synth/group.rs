@@ -1,12 +1,12 @@
-//! Generates fields that rules connect. Comparisons are kept by computing one side; for other
-//! rules, the row is drawn again.
+//! Generates fields that are linked by rules. Comparisons are satisfied by computing one side, and
+//! other rules by rejection sampling.
 
 use super::column::{CellRequest, ColumnGenerator, ValueSource};
-use super::facts::{ConstraintOperator, FieldConstraint, comparisons, fields_in};
-use super::forms::{keeps_apart, parse};
-use super::judge::{DrawnRows, RowValidator, evaluate, replace, until_valid};
+use super::constraints::{ConstraintOperator, FieldConstraint, comparisons, fields_in};
+use super::forms::{is_injective, parse};
 use super::random::{below, derive};
 use super::scale::{from_integers, to_integers};
+use super::validator::{DrawnRows, RowValidator, evaluate, replace, until_valid};
 use super::{GenerationFailure, Result};
 use arrow::array::{Array, ArrayRef};
 use arrow::datatypes::DataType;
@@ -14,33 +14,33 @@ use runi_model::contract::Contract;
 use runi_sql::{CompiledExpr, RunClock};
 use std::sync::{Arc, OnceLock};
 
-/// For this many draws, a field keeps its boundary value while the others look for values that go
-/// with it.
+/// The number of draws for which a field keeps its boundary value while the other fields search for
+/// compatible values.
 const EDGE_DRAWS: u64 = 32;
-/// An equation can be solved for each of its fields, but often only one of them gets a valid value.
-/// After a few draws, they take turns.
+/// The number of alternative solving plans. An equation can be solved for any of its fields, but
+/// often only one yields a valid value, so the plans rotate after a few draws.
 const PLANS: usize = 4;
 
 pub(super) struct FieldGroup {
     /// The positions in the contract, in ascending order.
     pub fields: Vec<usize>,
     columns: Vec<Arc<ColumnGenerator>>,
-    /// `None` for a field that is alone.
-    judge: Option<RowValidator>,
+    /// The validator of the multi-field rules. `None` for a single field.
+    validator: Option<RowValidator>,
     /// The fields of the group and their rules.
     part: Contract,
-    /// The ways to compute fields. In each, a field comes after those that it needs.
+    /// The alternative solving plans, each in dependency order.
     plans: [OnceLock<Vec<ConstrainedColumn>>; PLANS],
 }
 
-/// A column of the group, and the comparisons that it is made to keep.
+/// A column of the group, and the constraints that it is computed to satisfy.
 struct ConstrainedColumn {
     column: usize,
-    facts: Vec<(FieldConstraint, CompiledExpr)>,
+    constraints: Vec<(FieldConstraint, CompiledExpr)>,
 }
 
 impl FieldGroup {
-    /// Divides the fields of a contract.
+    /// Partitions the fields of a contract into groups.
     pub(super) fn all(
         contract: &Contract,
         columns: &[Arc<ColumnGenerator>],
@@ -66,7 +66,7 @@ impl FieldGroup {
             let mut group = Self {
                 fields,
                 columns,
-                judge: None,
+                validator: None,
                 part: Contract::new(""),
                 plans: Default::default(),
             };
@@ -82,7 +82,7 @@ impl FieldGroup {
                     .iter()
                     .map(|at| contract.fields[*at].clone())
                     .collect();
-                group.judge = Some(RowValidator::new(
+                group.validator = Some(RowValidator::new(
                     group.part.fields.clone(),
                     group.part.rules.clone(),
                     clock,
@@ -94,20 +94,23 @@ impl FieldGroup {
         sets.into_iter().map(group).collect()
     }
 
-    fn plan(&self, judge: &RowValidator, number: usize) -> &[ConstrainedColumn] {
-        self.plans[number].get_or_init(|| computed(&self.part, &self.columns, judge, number))
+    fn plan(&self, validator: &RowValidator, number: usize) -> &[ConstrainedColumn] {
+        self.plans[number].get_or_init(|| computed(&self.part, &self.columns, validator, number))
     }
 
     /// The positions of the keys that are computed from other keys.
     pub(super) fn computed_keys(&self) -> impl Iterator<Item = usize> {
-        let computed = self.judge.iter().flat_map(|judge| self.plan(judge, 0));
+        let computed = self
+            .validator
+            .iter()
+            .flat_map(|validator| self.plan(validator, 0));
         computed
             .filter(|one| self.columns[one.column].distinct.is_some())
             .map(|one| self.fields[one.column])
     }
 
     pub(super) fn values(&self, rows: &[u64]) -> Result<Vec<ArrayRef>> {
-        let Some(judge) = &self.judge else {
+        let Some(validator) = &self.validator else {
             let cells: Vec<CellRequest> = rows.iter().copied().map(CellRequest::first).collect();
             return self
                 .columns
@@ -116,7 +119,7 @@ impl FieldGroup {
                 .collect();
         };
 
-        until_valid(rows, |rows, attempt| self.draw(judge, rows, attempt))?.map_err(|row| {
+        until_valid(rows, |rows, attempt| self.draw(validator, rows, attempt))?.map_err(|row| {
             GenerationFailure::Stuck {
                 contract: self
                     .columns
@@ -133,46 +136,45 @@ impl FieldGroup {
         })
     }
 
-    /// Two attempts share a draw. The second one also keeps comparisons that are optional, so that
-    /// a rule such as `kind <> 'refund' or amount < 0` does not make refunds rare.
-    fn draw(&self, judge: &RowValidator, rows: &[u64], attempt: u64) -> Result<DrawnRows> {
+    /// Draws the rows. Two attempts share each draw, and the second also applies optional
+    /// constraints, so that a rule such as `kind <> 'refund' or amount < 0` does not make refunds
+    /// rare.
+    fn draw(&self, validator: &RowValidator, rows: &[u64], attempt: u64) -> Result<DrawnRows> {
         let draw = attempt / 2;
         let mut columns = self.draw_unconstrained(rows, draw)?;
-        for computed in self.plan(judge, (draw as usize).saturating_sub(PLANS) % PLANS) {
+        for computed in self.plan(validator, (draw as usize).saturating_sub(PLANS) % PLANS) {
             let column = &self.columns[computed.column];
             let hash = |at: usize| derive(derive(!column.seed, rows[at]), attempt);
             let mut values = Arc::clone(&columns[computed.column]);
-            let (mut spans, mut is_set) = (
-                vec![(i128::MIN, i128::MAX); rows.len()],
-                vec![false; rows.len()],
-            );
+            let mut spans = vec![(i128::MIN, i128::MAX); rows.len()];
+            let mut is_set = vec![false; rows.len()];
 
             // All fields of a row choose the same side of an `or`, so that each side gets rows.
             let side = |at: usize| {
                 below(
                     derive(derive(self.columns[0].seed, rows[at]), !attempt),
-                    computed.facts.len() as u64,
+                    computed.constraints.len() as u64,
                 ) + 2
             };
 
-            for ((fact, expr), number) in computed
-                .facts
+            for ((constraint, expr), number) in computed
+                .constraints
                 .iter()
                 .zip(2..)
-                .filter(|((fact, _), _)| !fact.optional || attempt % 2 == 1)
+                .filter(|((constraint, _), _)| !constraint.optional || attempt % 2 == 1)
             {
                 let applies = |at: usize| {
-                    !fact.optional || attempt == 1 || below(derive(hash(at), number), 2) == 0
+                    !constraint.optional || attempt == 1 || below(derive(hash(at), number), 2) == 0
                 };
                 columns[computed.column] = Arc::clone(&values);
-                let operands = evaluate(expr, &judge.batch(&columns)?, &column.ty)?;
+                let operands = evaluate(expr, &validator.batch(&columns)?, &column.ty)?;
                 if matches!(
-                    fact.test,
-                    ConstraintOperator::Equal | ConstraintOperator::Mend
+                    constraint.test,
+                    ConstraintOperator::Equal | ConstraintOperator::Repair
                 ) {
                     let yields = |at: usize| {
-                        fact.optional
-                            && fact.test == ConstraintOperator::Equal
+                        constraint.optional
+                            && constraint.test == ConstraintOperator::Equal
                             && is_set[at]
                             && number > side(at)
                     };
@@ -196,8 +198,9 @@ impl FieldGroup {
                     .enumerate()
                     .filter(|(at, _)| applies(*at))
                 {
-                    spans[at] =
-                        operand.map_or(spans[at], |operand| fact.test.narrow(spans[at], operand));
+                    spans[at] = operand.map_or(spans[at], |operand| {
+                        constraint.test.narrow(spans[at], operand)
+                    });
                 }
             }
 
@@ -211,7 +214,7 @@ impl FieldGroup {
             columns[computed.column] = values;
         }
 
-        let mut valid = judge.accepts(&columns)?;
+        let mut valid = validator.accepts(&columns)?;
         for (column, values) in self.columns.iter().zip(&columns) {
             column.reject_real(values, &mut valid)?;
         }
@@ -220,8 +223,8 @@ impl FieldGroup {
 
     /// Draws each column on its own, before the comparisons between fields are applied.
     fn draw_unconstrained(&self, rows: &[u64], draw: u64) -> Result<Vec<ArrayRef>> {
-        // First, all fields have their boundary values together. Then each has them alone, in case
-        // that they do not go together.
+        // First all fields take their boundary values together, then each one separately in case
+        // they conflict.
         let edges = self
             .columns
             .iter()
@@ -230,10 +233,10 @@ impl FieldGroup {
             .unwrap_or(0)
             .max(1);
 
-        let column = |(column, turn): (&Arc<ColumnGenerator>, u64)| {
+        let column = |(column, round_index): (&Arc<ColumnGenerator>, u64)| {
             let cell = |row: &u64| {
                 let has_edge =
-                    *row < edges && draw == 0 || row / edges == turn && draw < EDGE_DRAWS;
+                    *row < edges && draw == 0 || row / edges == round_index && draw < EDGE_DRAWS;
                 if column.is_pinned {
                     CellRequest::first(*row)
                 } else {
@@ -250,12 +253,12 @@ impl FieldGroup {
     }
 }
 
-/// Chooses the field of each comparison that is computed. It does not need itself. Each `plan`
-/// prefers other fields.
+/// Chooses the field to solve each comparison for, avoiding cycles. Each `plan` prefers different
+/// fields.
 fn computed(
     contract: &Contract,
     columns: &[Arc<ColumnGenerator>],
-    judge: &RowValidator,
+    validator: &RowValidator,
     plan: usize,
 ) -> Vec<ConstrainedColumn> {
     let mut all: Vec<Vec<FieldConstraint>> = contract
@@ -263,16 +266,20 @@ fn computed(
         .iter()
         .flat_map(|rule| comparisons(&rule.sql, contract))
         .collect();
-    // Keys are only unique if all plans compute them in the same way, so they choose first. Then
-    // comes an equation, which is the least likely to hold by chance.
-    let has_key = |sides: &[FieldConstraint]| sides.iter().any(|fact| is_key_of_key(fact, columns));
+    // Keys go first, because they are unique only if all plans compute them the same way. Equations
+    // go next, as the least likely to hold by chance.
+    let has_key = |sides: &[FieldConstraint]| {
+        sides
+            .iter()
+            .any(|constraint| is_key_of_key(constraint, columns))
+    };
     all.sort_by_key(|sides| {
-        sides.first().map(|fact| {
+        sides.first().map(|constraint| {
             (
                 !has_key(sides),
-                fact.optional,
-                fact.test != ConstraintOperator::Equal,
-                fact.test == ConstraintOperator::Mend,
+                constraint.optional,
+                constraint.test != ConstraintOperator::Equal,
+                constraint.test == ConstraintOperator::Repair,
             )
         })
     });
@@ -280,50 +287,50 @@ fn computed(
     let mut waiting: Vec<ConstrainedColumn> = (0..columns.len())
         .map(|column| ConstrainedColumn {
             column,
-            facts: Vec::new(),
+            constraints: Vec::new(),
         })
         .collect();
 
     for mut sides in all {
-        let turn = if has_key(&sides) {
+        let round_index = if has_key(&sides) {
             0
         } else {
             plan % sides.len().max(1)
         };
-        sides.rotate_left(turn);
-        let chosen = sides.into_iter().find_map(|fact| {
-            let column = &columns[fact.field];
+        sides.rotate_left(round_index);
+        let chosen = sides.into_iter().find_map(|constraint| {
+            let column = &columns[constraint.field];
             let is_free = !column.is_pinned
-                && (column.distinct.is_none() || is_key_of_key(&fact, columns))
+                && (column.distinct.is_none() || is_key_of_key(&constraint, columns))
                 && matches!(column.source, ValueSource::Own(_));
-            let fits = match fact.test {
-                ConstraintOperator::Equal | ConstraintOperator::Mend => true,
+            let fits = match constraint.test {
+                ConstraintOperator::Equal | ConstraintOperator::Repair => true,
                 ConstraintOperator::Matches | ConstraintOperator::Items => false,
                 ConstraintOperator::Less
                 | ConstraintOperator::AtMost
                 | ConstraintOperator::AtLeast
                 | ConstraintOperator::More => column.numbers().is_some(),
             };
-            // The values of a column are already among those of a list that it must be in.
-            let is_kept = !fact.optional && fact.operands.len() > 1;
-            let expr = judge.compile(
-                fact.operands
-                    .first()
-                    .filter(|_| is_free && fits && !is_kept && !needs_itself(&fact, &waiting))?,
-            )?;
-            Some((fact, expr))
+            // The column's domain is already restricted to a mandatory `in` list.
+            let is_kept = !constraint.optional && constraint.operands.len() > 1;
+            let expr = validator.compile(constraint.operands.first().filter(|_| {
+                is_free && fits && !is_kept && !needs_itself(&constraint, &waiting)
+            })?)?;
+            Some((constraint, expr))
         });
-        if let Some((fact, expr)) = chosen {
-            waiting[fact.field].facts.push((fact, expr));
+        if let Some((constraint, expr)) = chosen {
+            waiting[constraint.field]
+                .constraints
+                .push((constraint, expr));
         }
     }
 
-    waiting.retain(|computed| !computed.facts.is_empty());
+    waiting.retain(|computed| !computed.constraints.is_empty());
     let is_ready = |one: &ConstrainedColumn, waiting: &[ConstrainedColumn]| {
         !waiting.iter().any(|other| {
-            one.facts
+            one.constraints
                 .iter()
-                .any(|(fact, _)| fact.needs.contains(&other.column))
+                .any(|(constraint, _)| constraint.needs.contains(&other.column))
         })
     };
     let mut ordered = Vec::new();
@@ -337,31 +344,38 @@ fn computed(
     ordered
 }
 
-/// Whether an equation makes a key follow another one, which has a value in each row. The first is
-/// then unique because the second is.
-fn is_key_of_key(fact: &FieldConstraint, columns: &[Arc<ColumnGenerator>]) -> bool {
-    let ([source], [sql]) = (&fact.needs[..], &fact.operands[..]) else {
+/// Whether an equation derives one key from another, non-null key, and thereby preserves
+/// uniqueness.
+fn is_key_of_key(constraint: &FieldConstraint, columns: &[Arc<ColumnGenerator>]) -> bool {
+    let ([source], [sql]) = (&constraint.needs[..], &constraint.operands[..]) else {
         return false;
     };
     let is_key = |at: usize| {
         columns[at].is_unique
             && (columns[at].ty.is_integer() || columns[at].ty == DataType::Utf8View)
     };
-    let is_equation = fact.test == ConstraintOperator::Equal && !fact.optional;
+    let is_equation = constraint.test == ConstraintOperator::Equal && !constraint.optional;
     is_equation
-        && is_key(fact.field)
+        && is_key(constraint.field)
         && is_key(*source)
         && !columns[*source].nullable
-        && parse(sql).is_some_and(|expr| keeps_apart(&expr))
+        && parse(sql).is_some_and(|expr| is_injective(&expr))
 }
 
-/// `computed` has an entry for each column.
-fn needs_itself(fact: &FieldConstraint, computed: &[ConstrainedColumn]) -> bool {
-    let (mut open, mut seen) = (fact.needs.clone(), vec![false; computed.len()]);
+/// Whether a constraint would make its field depend on itself. `computed` has an entry for each
+/// column.
+fn needs_itself(constraint: &FieldConstraint, computed: &[ConstrainedColumn]) -> bool {
+    let mut open = constraint.needs.clone();
+    let mut seen = vec![false; computed.len()];
     while let Some(at) = open.pop() {
         if !std::mem::replace(&mut seen[at], true) {
-            open.extend(computed[at].facts.iter().flat_map(|(fact, _)| &fact.needs));
+            open.extend(
+                computed[at]
+                    .constraints
+                    .iter()
+                    .flat_map(|(constraint, _)| &constraint.needs),
+            );
         }
     }
-    seen[fact.field]
+    seen[constraint.field]
 }

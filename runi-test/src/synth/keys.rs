@@ -1,4 +1,4 @@
-//! Makes keys unique without remembering any: the number of the row decides the values of the key.
+//! Generates unique keys without storing them: the row number determines the key values.
 
 use super::column::{CellRequest, ColumnGenerator, ValueSource};
 use super::domain::ValuePick;
@@ -10,17 +10,17 @@ use runi_model::contract::Contract;
 
 /// How many values are checked at a time.
 const CHUNK: u64 = 4096;
-/// After this many invalid values in a row, a field is taken to have no more valid ones.
+/// The number of consecutive invalid values after which a field counts as exhausted.
 const MAX_GAP: u64 = 1 << 16;
-/// How many rows share the first field of a key with several, if the others allow it.
+/// How many rows share the first field of a composite key, if the other fields allow it.
 const SHARED: u64 = 3;
 /// How many values the other fields use at least, if they have them.
 const VARIETY: u64 = 32;
-/// A rule over several fields changes a key only after this many attempts, so that identifiers
-/// usually keep their order.
+/// The number of attempts before a multi-field rule may change a key, so that identifiers usually
+/// stay in order.
 const ATTEMPTS_BEFORE_SPARES: u64 = 8;
 
-/// Gives the rows different values of a field, or the field's share of different combinations.
+/// Assigns distinct values of a field to rows, or the field's part of distinct composite keys.
 pub(super) struct DistinctValues {
     /// How many valid values are used.
     pub values: u64,
@@ -127,8 +127,8 @@ impl DistinctValues {
     }
 }
 
-/// Makes all keys unique for `rows` rows. `is_tied` tells whether a rule connects a field with
-/// others.
+/// Makes all keys unique for `rows` rows. `is_tied` marks the fields that rules link to other
+/// fields.
 pub(super) fn assign(
     entry: &ContractEntry,
     contract: &Contract,
@@ -196,8 +196,8 @@ pub(super) fn assign(
     Ok(())
 }
 
-/// Divides the numbers of the rows into digits, one for each of the first `fields`. Also returns
-/// how many rows they tell apart.
+/// Splits the row number into mixed-radix digits, one for each of the leading `fields`. Also
+/// returns the number of distinct combinations.
 fn digits(
     columns: &[ColumnGenerator],
     fields: &[usize],

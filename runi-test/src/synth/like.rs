@@ -1,8 +1,8 @@
-//! Learns from real rows how values are distributed, and which ones must never be generated.
+//! Learns value distributions from real rows, and the real values that must never be generated.
 //!
-//! Each cell follows one row of a sample. A field follows a row that resembles that of an earlier
-//! field, the one that tells the most about it. So correlations stay, but the rows of the sample
-//! are not copied.
+//! Each cell is modeled on one row of a sample. A field picks a row similar to the one picked by
+//! its best predictor, the earlier field with the highest mutual information. This preserves
+//! correlations without copying sample rows.
 
 use super::column::CellRequest;
 use super::numbers::NumberRange;
@@ -25,11 +25,12 @@ use std::sync::Arc;
 
 /// The sample has at most about this many rows.
 const SAMPLE: usize = 40_000;
-/// A text in fewer rows than this may identify somebody, and is not copied.
+/// The minimum frequency of a string that may be copied. Rarer strings could identify a data
+/// subject.
 const FREQUENT: usize = 5;
-/// Into how many classes the values of a field are divided, to compare fields.
+/// The number of bins used to measure the correlation between fields.
 const CLASSES: usize = 32;
-/// With how many earlier fields a field is compared.
+/// The number of preceding fields that are considered as predictors.
 const NEIGHBOURS: usize = 64;
 
 /// What a cell learns from its row of the sample.
@@ -44,7 +45,8 @@ pub(super) enum SampleHint {
     Fresh,
 }
 
-/// What was learned from a file. It has real values, so it cannot be printed.
+/// The value distributions learned from a file. It contains real values, so its `Debug` output is
+/// redacted.
 #[derive(Clone)]
 pub struct DataProfile(Arc<Vec<FieldProfile>>);
 
@@ -69,11 +71,11 @@ struct FieldProfile {
 }
 
 impl DataProfile {
-    /// Reads all rows of `source`, with the types of `contract`. Its references lead to
-    /// `contracts`.
+    /// Profiles all rows of `source`, typed by `contract`. References are resolved in `contracts`.
     ///
     /// # Errors
-    /// When the file cannot be read, has no rows, or lacks a field.
+    ///
+    /// If the file cannot be read, has no rows, or lacks a field.
     pub fn learn(
         contract: &Contract,
         contracts: &[ContractEntry],
@@ -102,8 +104,8 @@ impl DataProfile {
                     .unique_columns()
                     .any(|key| *key == [field.name.as_str()])
         };
-        // A boolean or an enum has no other values to use, and their frequencies are the secret. So
-        // nothing is learned from such a field.
+        // Sensitive booleans and enums have no substitute values, and their frequencies are the
+        // secret, so they are not profiled.
         let is_ignored = |field: &Field| {
             is_secret(field) && matches!(field.ty, DataType::Boolean | DataType::Enum(_))
         };
@@ -207,14 +209,15 @@ fn best_predictor(profile: &FieldProfile, fields: &[FieldProfile]) -> Option<usi
         .map(|(at, _)| at)
 }
 
-/// The contracts with a sensitive field that a field takes its values from, also through further
-/// references.
+/// The contracts with a sensitive field that this field references, directly or transitively.
 pub(super) fn sensitive_targets<'a>(
     contracts: &'a [ContractEntry],
     contract: &'a Contract,
     field: &'a str,
 ) -> Vec<&'a str> {
-    let (mut open, mut seen, mut found) = (vec![(contract, field)], HashSet::new(), Vec::new());
+    let mut open = vec![(contract, field)];
+    let mut seen = HashSet::new();
+    let mut found = Vec::new();
     while let Some((contract, field)) = open.pop() {
         for reference in contract
             .references
@@ -240,8 +243,8 @@ pub(super) fn sensitive_targets<'a>(
     found
 }
 
-/// The hashes of a value and of the texts inside it. Case and outer spaces do not count, because a
-/// search ignores them too.
+/// The hashes of a value and of the strings nested in it. Case and surrounding whitespace are
+/// ignored, as they would be in a search.
 fn hashes(ty: &DataType, text: &str) -> impl Iterator<Item = u64> + use<> {
     let mut inner = Vec::new();
     if matches!(
@@ -249,7 +252,7 @@ fn hashes(ty: &DataType, text: &str) -> impl Iterator<Item = u64> + use<> {
         DataType::List(_) | DataType::Struct(_) | DataType::Map(..)
     ) && let Ok(value) = serde_json::from_str::<Value>(text)
     {
-        add_texts(ty, &value, &mut inner);
+        add_string_hashes(ty, &value, &mut inner);
     }
     std::iter::once(hash(text)).chain(inner)
 }
@@ -258,30 +261,30 @@ fn hash(text: &str) -> u64 {
     of_text(0, &text.trim().to_lowercase())
 }
 
-fn add_texts(ty: &DataType, value: &Value, hashes: &mut Vec<u64>) {
+fn add_string_hashes(ty: &DataType, value: &Value, hashes: &mut Vec<u64>) {
     match (ty, value) {
         (DataType::String, Value::String(text)) => hashes.push(hash(text)),
-        (DataType::List(item), Value::Array(items)) => {
-            items.iter().for_each(|one| add_texts(item, one, hashes))
-        }
+        (DataType::List(item), Value::Array(items)) => items
+            .iter()
+            .for_each(|one| add_string_hashes(item, one, hashes)),
         (DataType::Struct(parts), _) => parts
             .iter()
-            .for_each(|(name, ty)| add_texts(ty, &value[name.as_str()], hashes)),
+            .for_each(|(name, ty)| add_string_hashes(ty, &value[name.as_str()], hashes)),
         (DataType::Map(key, item), Value::Object(entries)) => {
             for (name, one) in entries {
                 hashes.extend((**key == DataType::String).then(|| hash(name)));
-                add_texts(item, one, hashes);
+                add_string_hashes(item, one, hashes);
             }
         }
         _ => {}
     }
 }
 
-/// The values near one that many rows have: within a hundredth of a number, and at least a few
-/// steps.
+/// The neighborhood of a frequent value: within 1% for numbers, and at least a few steps wide.
 fn around(key: i128, ty: &DataType, sample: &ArrayRef) -> NumberRange {
     let Some(scale) = scale(ty) else {
-        let (ty, value) = (sample.data_type(), float(key, sample.data_type()));
+        let ty = sample.data_type();
+        let value = float(key, sample.data_type());
         let width = if key == 0 { 1.0 } else { value.abs() / 100.0 };
         return (
             position(value - width, ty).min(key),
@@ -300,7 +303,7 @@ fn around(key: i128, ty: &DataType, sample: &ArrayRef) -> NumberRange {
     )
 }
 
-/// Rows from all parts of a file. Each time that there are too many, half of them go.
+/// A uniform sample of a file's rows. Whenever it overflows, half of the rows are dropped.
 struct RowReservoir {
     batches: Vec<RecordBatch>,
     one_in: u64,
@@ -347,7 +350,7 @@ impl FieldProfile {
         let keys: Vec<Option<i128>> = if field.ty.is_ordered() {
             to_integers(sample).map_err(super::engine_error)?
         } else {
-            // The numbers tell nothing about the texts.
+            // Replace strings with opaque IDs.
             let mut numbers = HashMap::new();
             let number = |text: Option<String>| {
                 let next = numbers.len() as i128;
@@ -360,12 +363,11 @@ impl FieldProfile {
         sorted.sort_by_key(|row| keys[*row]);
         let present: Vec<i128> = sorted.iter().filter_map(|row| keys[*row]).collect();
 
-        let (mut hints, mut class_of, mut classes) = (
-            vec![SampleHint::Null; keys.len()],
-            vec![0; keys.len()],
-            Vec::<Vec<usize>>::new(),
-        );
-        let (size, mut before) = ((keys.len() / CLASSES).max(FREQUENT), 0_usize);
+        let mut hints = vec![SampleHint::Null; keys.len()];
+        let mut class_of = vec![0; keys.len()];
+        let mut classes = Vec::<Vec<usize>>::new();
+        let size = (keys.len() / CLASSES).max(FREQUENT);
+        let mut before = 0_usize;
         for equal in sorted.chunk_by(|one, other| keys[*one] == keys[*other]) {
             if equal.len() >= size || classes.last().is_none_or(|class| class.len() >= size) {
                 classes.push(Vec::new());
@@ -408,8 +410,7 @@ impl FieldProfile {
         })
     }
 
-    /// The mutual information of the classes of two fields, less what independent fields have by
-    /// chance.
+    /// The mutual information of two binned fields, minus the amount expected by chance.
     fn shared_information(&self, other: &Self) -> f64 {
         let (rows, width) = (self.class_of.len() as f64, other.classes.len());
         let mut counts = vec![0_u32; self.classes.len() * width];
@@ -450,7 +451,7 @@ impl LearnedField {
         self.fields[self.at].real.len() as u64
     }
 
-    /// `attempt` counts the values that the rules of the field have rejected.
+    /// The hint for a cell. `attempt` is the number of values that the field's rules have rejected.
     pub(super) fn hint(&self, cell: CellRequest, attempt: u64) -> SampleHint {
         let hash = derive(
             derive(derive(self.seed, cell.row), cell.attempt),
@@ -459,9 +460,10 @@ impl LearnedField {
         self.fields[self.at].hints[self.row(self.at, hash)]
     }
 
-    /// The row of the sample that a field follows.
+    /// The sample row that a field is modeled on.
     fn row(&self, at: usize, hash: u64) -> usize {
-        let (field, own) = (&self.fields[at], derive(hash, at as u64));
+        let field = &self.fields[at];
+        let own = derive(hash, at as u64);
         let Some(earlier) = field.follows else {
             return index(own, field.hints.len());
         };

@@ -5,10 +5,10 @@
 
 use fake::locales::{DE_DE, Data, EN, FR_FR, PT_BR};
 
-/// What the people and places of a country are called.
+/// The names, addresses and identifier formats of one country.
 #[derive(Debug)]
 pub struct Locale {
-    /// Such as `en-US`.
+    /// The language tag, such as `en-US`.
     pub name: &'static str,
     pub(super) country: &'static str,
     pub(super) currency: &'static str,
@@ -17,12 +17,12 @@ pub struct Locale {
     /// Real cities, separated by commas. `fake` only invents city names.
     pub(super) cities: &'static str,
     street_types: &'static [&'static str],
-    /// Has the placeholders `{StreetName}` and `{StreetSuffix}`.
+    /// A template with the placeholders `{StreetName}` and `{StreetSuffix}`.
     street_template: &'static str,
-    /// Whether the number of a house stands before its street.
+    /// Whether the house number precedes the street name.
     pub(super) number_first: bool,
     pub(super) companies: &'static [&'static str],
-    /// The last three are patterns.
+    /// A regular expression, as are `phone` and `iban`.
     pub(super) postcode: &'static str,
     pub(super) phone: &'static str,
     pub(super) iban: &'static str,
@@ -53,7 +53,8 @@ pub static LOCALES: [Locale; 5] = [
         name: "en-GB",
         country: "GB",
         currency: "GBP",
-        cities: "London,Birmingham,Manchester,Glasgow,Leeds,Liverpool,Bristol,Sheffield,Edinburgh,Cardiff,Belfast,Stoke-on-Trent",
+        cities: "London,Birmingham,Manchester,Glasgow,Leeds,Liverpool,Bristol,Sheffield,Edinburgh,\
+             Cardiff,Belfast,Stoke-on-Trent",
         companies: &["Ltd", "PLC", "LLP", "& Sons"],
         postcode: "[BEGLMNSW][1-9] [0-9][ABD-HJLNP-UW-Z]{2}",
         phone: r"\+447700900[0-9]{3}",
@@ -81,7 +82,8 @@ pub static LOCALES: [Locale; 5] = [
         currency: "EUR",
         first_names: FR_FR::NAME_FIRST_NAME,
         last_names: FR_FR::NAME_LAST_NAME,
-        cities: "Paris,Marseille,Lyon,Toulouse,Nice,Nantes,Montpellier,Strasbourg,Bordeaux,Lille,Rennes,Saint-Étienne,Nîmes",
+        cities: "Paris,Marseille,Lyon,Toulouse,Nice,Nantes,Montpellier,Strasbourg,Bordeaux,Lille,\
+             Rennes,Saint-Étienne,Nîmes",
         street_types: FR_FR::ADDRESS_STREET_SUFFIX,
         street_template: FR_FR::ADDRESS_STREET_TPL,
         number_first: true,

@@ -1,36 +1,37 @@
-//! Synthetic data: rows that keep a contract, and rows that break one of its rules.
+//! Generates synthetic rows that satisfy a contract, and rows that violate exactly one rule.
 //!
-//! A value is a function of the seed, the names of the contract and the field, and the number of
-//! the row. So the rows are the same for any size of batches and any number of threads, and a
-//! reference can compute the value of its target without reading a file.
+//! Each value is a pure function of the seed, the contract and field names, and the row number. The
+//! output is therefore independent of batch size and thread count, and a reference can compute its
+//! target's value without reading a file.
 //!
-//! ```text
-//! plan        chooses the values of each field: numbers, text, domain
-//! column      draws the values of one field; keys makes them unique, like makes them resemble real ones
-//! group       makes fields satisfy the rules that connect them, with the comparisons that facts and forms find
-//! judge       lets the engine check each value, and draws again
-//! violations  breaks one rule at a time
-//! problems    explains why there are no rows
-//! ```
+//! | Module | Purpose |
+//! |---|---|
+//! | `plan` | chooses each field's domain (`domain`, `numbers`, `text`) |
+//! | `column`, `keys` | draw the values of one field, and make keys unique |
+//! | `like` | models values on real data |
+//! | `group`, `constraints`, `forms` | solve the rules that link several fields |
+//! | `validator` | checks each value with the engine, and redraws invalid ones |
+//! | `violations` | violates one rule at a time |
+//! | `problems` | diagnoses unsatisfiable contracts |
 
 mod column;
+mod constraints;
 mod domain;
-mod facts;
 mod formats;
 mod forms;
 mod group;
-mod judge;
 mod keys;
 mod like;
 mod locale;
-mod meaning;
 mod numbers;
 pub(crate) mod pattern;
 mod plan;
 mod problems;
 pub(crate) mod random;
 pub(crate) mod scale;
+mod semantic_type;
 pub(crate) mod text;
+mod validator;
 mod violations;
 
 pub use like::DataProfile;
@@ -57,26 +58,26 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// How many rows of another contract are referred to, unless [`SynthOptions::rows_of`] has its
-/// number of rows.
+/// The number of rows assumed for a referenced contract that is not in [`SynthOptions::rows_of`].
 pub const DEFAULT_TARGET_ROWS: u64 = 100;
 
 /// The size of a batch in [`RowGenerator::stream`], and how many are generated at a time.
 const BATCH_ROWS: u64 = 8192;
 const BATCH_BYTES: u64 = 4 << 20;
 const BATCHES: u64 = 16;
-/// How many rows are generated at once to see whether the rules allow any.
+/// The number of trial rows generated to check that the rules are satisfiable.
 const TRIAL_ROWS: u64 = 64;
 
+/// Options for a [`RowGenerator`].
 #[derive(Debug, Clone)]
 pub struct SynthOptions {
     pub rows: u64,
     pub seed: u64,
     pub locale: &'static Locale,
-    /// The numbers of rows of contracts that references lead to.
+    /// The row counts of referenced contracts, by name.
     pub rows_of: BTreeMap<String, u64>,
-    /// What the rows of a contract should resemble. The profile of a target changes the values that
-    /// references to it have.
+    /// The profiles that rows should resemble, by contract name. A referenced contract's profile
+    /// also affects the referencing columns.
     pub like: BTreeMap<String, DataProfile>,
     /// The value of `now()` in rules. Nothing else depends on the time.
     pub now: DateTime<Utc>,
@@ -96,9 +97,10 @@ impl SynthOptions {
     }
 }
 
+/// An error from generating synthetic rows.
 #[derive(Debug, thiserror::Error)]
 pub enum SynthError {
-    /// The contract allows no such rows. `Workspace::resolve` finds the locations.
+    /// The contract cannot be satisfied. `Workspace::resolve` resolves the diagnostic's spans.
     #[error("{}", .0.message)]
     Contract(Box<Diagnostic>),
     #[error(transparent)]
@@ -106,8 +108,8 @@ pub enum SynthError {
 }
 
 enum GenerationFailure {
-    /// No values were found for these fields in this row. It takes time to find out why, so that is
-    /// left to the caller.
+    /// No valid values were found for these fields in this row. Diagnosing the cause is expensive,
+    /// so it is left to the caller.
     Stuck {
         contract: String,
         fields: Vec<String>,
@@ -171,7 +173,32 @@ impl From<ArrowError> for GenerationFailure {
     }
 }
 
-/// The rows of one contract.
+/// The contracts from which the rows of the contract `name` take values: the targets of its
+/// references, and the targets of those fields in turn.
+#[must_use]
+pub fn referenced_contracts<'a>(contracts: &'a [ContractEntry], name: &str) -> BTreeSet<&'a str> {
+    let references_of = |name: &str| {
+        contracts
+            .iter()
+            .map(|entry| &entry.binding.contract)
+            .find(|contract| contract.name == name)
+            .into_iter()
+            .flat_map(|contract| &contract.references)
+    };
+
+    let mut targets = BTreeSet::new();
+    let mut pending: Vec<_> = references_of(name).collect();
+    while let Some(reference) = pending.pop() {
+        if targets.insert((reference.contract.as_str(), reference.target.as_str())) {
+            let next = references_of(&reference.contract);
+            pending.extend(next.filter(|next| next.column == reference.target));
+        }
+    }
+
+    targets.into_iter().map(|(contract, _)| contract).collect()
+}
+
+/// Generates the rows of one contract.
 pub struct RowGenerator<'a> {
     planner: SynthPlanner<'a>,
     contract: Contract,
@@ -182,11 +209,12 @@ pub struct RowGenerator<'a> {
 }
 
 impl<'a> RowGenerator<'a> {
-    /// `contracts` are all contracts of the workspace, because references to a field decide how it
-    /// is generated.
+    /// Plans the generation of the contract `name`. `contracts` must list all contracts of the
+    /// workspace, because incoming references affect how a field is generated.
     ///
     /// # Errors
-    /// When the contract allows no rows, or not that many.
+    ///
+    /// If the contract is unsatisfiable, or allows fewer rows than requested.
     pub fn new(
         name: &str,
         contracts: &'a [ContractEntry],
@@ -195,10 +223,11 @@ impl<'a> RowGenerator<'a> {
         let planner = SynthPlanner { contracts, options };
         let plan = || -> Result<Self> {
             let contract = explicit(&planner.entry(name)?.binding.contract);
-            let (schema, columns) = (contract_schema(&contract), planner.columns(&contract)?);
+            let schema = contract_schema(&contract);
+            let columns = planner.columns(&contract)?;
             let groups = FieldGroup::all(&contract, &columns, planner.clock())?;
 
-            // One row shows a contradiction much sooner than many.
+            // A single row reveals a contradiction much faster than a batch.
             assemble(&groups, &schema, &[0])?;
             let rows: Vec<u64> = (0..options.rows.clamp(1, TRIAL_ROWS)).collect();
             let bytes = assemble(&groups, &schema, &rows)?.get_array_memory_size() as u64;
@@ -217,7 +246,7 @@ impl<'a> RowGenerator<'a> {
         plan().map_err(|failure| failure.explained(&planner))
     }
 
-    /// All columns are nullable, as those of a source are.
+    /// The schema of the generated batches. All columns are nullable, as in a source.
     #[must_use]
     pub fn schema(&self) -> SchemaRef {
         Arc::clone(&self.schema)
@@ -255,17 +284,23 @@ impl<'a> RowGenerator<'a> {
 
     /// Whether a rule can reject a value that a field takes from its target.
     fn has_rules(&self, at: usize) -> bool {
-        let limits = |rule: &RuleRef| matches!(rule, RuleRef::OfField(kind, name) if *name == self.columns[at].name && !["required", "references"].contains(kind));
+        let limits = |rule: &RuleRef| {
+            matches!(
+                rule,
+                RuleRef::OfField(kind, name)
+                    if *name == self.columns[at].name && !["required", "references"].contains(kind)
+            )
+        };
         RuleRef::all(&self.contract).iter().any(limits)
             || self
                 .contract
                 .rules
                 .iter()
-                .any(|rule| facts::fields_in(&rule.sql, &self.contract).contains(&at))
+                .any(|rule| constraints::fields_in(&rule.sql, &self.contract).contains(&at))
     }
 
-    /// For rows that resemble real ones: the contracts whose sensitive values they refer to, and
-    /// whose real values are not known.
+    /// The referenced contracts that have sensitive values but no profile, so their real values
+    /// cannot be avoided. Empty unless this contract has a profile.
     #[must_use]
     pub fn unlearned_targets(&self) -> BTreeSet<&str> {
         let like = &self.planner.options.like;
@@ -282,11 +317,11 @@ impl<'a> RowGenerator<'a> {
             .collect()
     }
 
-    /// The rows with these numbers, counted from 0. Numbers from [`SynthOptions::rows`] on are left
-    /// out.
+    /// Generates the rows in this 0-based range, truncated to [`SynthOptions::rows`].
     ///
     /// # Errors
-    /// When valid rows are so rare that none was found for a number.
+    ///
+    /// If valid rows are so rare that the search gives up on one.
     pub fn batch(&self, rows: Range<u64>) -> std::result::Result<RecordBatch, SynthError> {
         self.rows(rows)
             .map_err(|failure| failure.explained(&self.planner))
@@ -300,11 +335,12 @@ impl<'a> RowGenerator<'a> {
         )
     }
 
-    /// Passes the first `rows` rows to `write`, in order. All cores generate the next batches
-    /// meanwhile.
+    /// Passes the first `rows` rows to `write` in order, while generating the next batches in
+    /// parallel.
     ///
     /// # Errors
-    /// As [`RowGenerator::batch`], and the first error of `write`.
+    ///
+    /// Same as [`RowGenerator::batch`], plus the first error from `write`.
     pub fn stream(
         &self,
         rows: u64,

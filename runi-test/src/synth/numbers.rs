@@ -1,8 +1,8 @@
 //! Generates numbers, dates, times and timestamps, as the integers of [`super::scale`].
 
-use super::meaning::{self, SemanticType};
 use super::random::{below, derive, fraction, shuffle, starting_with};
 use super::scale::{float, position, scale};
+use super::semantic_type::{self, SemanticType};
 use arrow::datatypes::DataType as ArrowType;
 use runi_engine::EngineError;
 use runi_engine::rules::ColumnBounds;
@@ -20,7 +20,8 @@ const BIRTHS: NumberRange = (-10_958, 13_148);
 #[derive(Debug, Clone)]
 pub(super) struct NumberDomain {
     ty: ArrowType,
-    /// What the type allows, what `@range` allows of that, and what other rules allow of that.
+    /// The range of the type. `of_range` narrows it by `@range`, and `allowed` further by other
+    /// rules.
     pub(super) of_type: NumberRange,
     pub(super) of_range: NumberRange,
     allowed: NumberRange,
@@ -39,7 +40,9 @@ fn both(one: NumberRange, other: NumberRange) -> NumberRange {
 impl NumberDomain {
     /// The values of a field within `limits`. `None` if there are none.
     pub(super) fn new(field: &Field, limits: NumberRange) -> Result<Option<Self>, EngineError> {
-        let (ty, scale, meaning) = (to_arrow(&field.ty), scale(&field.ty), meaning::of(field));
+        let ty = to_arrow(&field.ty);
+        let scale = scale(&field.ty);
+        let meaning = semantic_type::of(field);
         let largest = position(f64::INFINITY, &ty) - 1;
         let of_type = scale
             .as_ref()
@@ -130,10 +133,12 @@ impl NumberDomain {
         moved.clamp(self.of_type.0, self.of_type.1)
     }
 
-    /// A random value of a span that is not empty. It has few digits if the span allows it.
+    /// A random value in a non-empty range, rounded if the range allows it.
     pub(super) fn between(&self, (lo, hi): NumberRange, hash: u64) -> i128 {
         let (exact, round) = if self.ty.is_floating() {
-            let (from, to, part) = (float(lo, &self.ty), float(hi, &self.ty), fraction(hash));
+            let from = float(lo, &self.ty);
+            let to = float(hi, &self.ty);
+            let part = fraction(hash);
             let value = from * (1.0 - part) + to * part;
             let round = if to - from >= 1.0 {
                 (value * 1000.0).round() / 1000.0
@@ -193,7 +198,7 @@ impl NumberDomain {
         if lo > hi || (lo..=hi).contains(&value) {
             return value;
         }
-        // The bound itself is where a comparison with the wrong operator shows.
+        // Sometimes use the bound itself, which exposes off-by-one comparisons.
         let times = if below(derive(hash, 1), 16) == 0 {
             0.0
         } else {
@@ -239,7 +244,9 @@ impl NumberDomain {
         starting_with(&self.marks, number, |number| {
             // First come the round usual values, then those between them, and then all others.
             let offset = match number.checked_div(steps).map(u128::from) {
-                Some(turn) if turn < step => u128::from(shuffle(number, steps, seed)) * step + turn,
+                Some(round_index) if round_index < step => {
+                    u128::from(shuffle(number, steps, seed)) * step + round_index
+                }
                 _ => number.into(),
             };
             match offset.checked_sub(self.allowed.1.abs_diff(from) + 1) {

@@ -1,8 +1,9 @@
-//! Generates texts that match a regular expression.
+//! Generates strings that match a regular expression.
 //!
-//! A pattern is expanded once to *shapes*: each has a length, and a set of characters for each
-//! position. A text of a shape is a number with these sets as digits, so texts can be counted, and
-//! different numbers give different texts even if the pattern is ambiguous.
+//! A pattern is expanded once into *shapes*, each with a fixed length and a character set per
+//! position. A string of a shape is a mixed-radix number with these sets as digits. Strings can
+//! therefore be enumerated, and distinct numbers yield distinct strings even if the pattern is
+//! ambiguous.
 
 use super::formats::CheckDigits;
 use super::random::{below, derive, index, shuffle};
@@ -10,11 +11,11 @@ use regex_syntax::hir::{Class, Hir, HirKind};
 use std::collections::HashSet;
 use std::sync::Arc;
 
-/// The longest text that is generated, in characters.
+/// The maximum length of a generated string, in characters.
 pub(crate) const MAX_LENGTH: usize = 1 << 16;
-/// How many repetitions an ordinary text has in addition to those that it needs.
+/// The maximum number of optional repetitions in a typical string.
 const SPARE: usize = 12;
-/// The most texts of one shape that are counted.
+/// The maximum number of strings enumerated per shape.
 const MAX_COUNT: u64 = 1 << 50;
 /// How many expansions are tried, and how many parts of the pattern they may visit together.
 const EXPANSIONS: u64 = 4096;
@@ -78,7 +79,8 @@ impl PatternNode {
                 }
             }
             HirKind::Repetition(repetition) => {
-                let (part, least) = (Self::new(&repetition.sub), repetition.min as usize);
+                let part = Self::new(&repetition.sub);
+                let least = repetition.min as usize;
                 let most = repetition.max.map_or(usize::MAX, |most| most as usize);
                 let lengths = (
                     part.lengths.0.saturating_mul(least),
@@ -178,11 +180,11 @@ fn characters(class: &Class) -> CharSet {
     }
 }
 
-/// The texts that match a pattern and have certain lengths.
+/// Generates the strings that match a pattern within a length range.
 pub(crate) struct PatternGenerator {
-    /// The shapes of ordinary texts. There is at least one.
+    /// The shapes of typical strings. Never empty.
     shapes: Vec<CharSequence>,
-    /// Shapes without a common text, each with the number of texts up to its end.
+    /// Disjoint shapes, each with the cumulative number of strings.
     counted: Vec<(CharSequence, u64)>,
     /// The shortest shape, and the longest one if there is a limit.
     extremes: Vec<CharSequence>,
@@ -190,19 +192,20 @@ pub(crate) struct PatternGenerator {
 }
 
 impl PatternGenerator {
-    /// The lengths of the shortest and the longest text that matches.
+    /// The lengths of the shortest and the longest matching string.
     pub(super) fn lengths(pattern: &str) -> LengthRange {
         regex_syntax::parse(pattern).map_or((0, usize::MAX), |hir| PatternNode::new(&hir).lengths)
     }
 
-    /// `None` if no text was found.
+    /// Expands a pattern. Returns `None` if no matching string was found.
     pub(super) fn new(
         pattern: &str,
         lengths: LengthRange,
         check: Option<CheckDigits>,
     ) -> Option<Self> {
         let node = PatternNode::new(&regex_syntax::parse(pattern).ok()?);
-        let (lo, limit) = (lengths.0.max(node.lengths.0), lengths.1.min(node.lengths.1));
+        let lo = lengths.0.max(node.lengths.0);
+        let limit = lengths.1.min(node.lengths.1);
         let hi = limit.min(MAX_LENGTH);
 
         let expand = |lengths: LengthRange, tries: u64| {
@@ -210,7 +213,7 @@ impl PatternGenerator {
             (0..tries).filter_map(move |number| {
                 let mut shape = CharSequence::new();
                 node.expand(lengths, derive(0, number), &mut work, &mut shape)?;
-                // Check digits are computed, so they do not tell texts apart.
+                // Check digits are computed, so they do not distinguish strings.
                 for at in check
                     .map(|check| check.positions(shape.len()))
                     .unwrap_or_default()
@@ -233,7 +236,7 @@ impl PatternGenerator {
                 .collect();
 
         let (mut shapes, mut seen, mut repeats) = (Vec::new(), HashSet::new(), 0);
-        // An empty text is a boundary value, and not an ordinary one.
+        // The empty string is a boundary value, not a typical one.
         for shape in expand((lo.max(1), hi), EXPANSIONS) {
             if seen.insert(shape.clone()) {
                 shapes.push(shape);
@@ -252,7 +255,7 @@ impl PatternGenerator {
 
         let mut counted: Vec<(CharSequence, u64)> = Vec::new();
         let mut total = 0;
-        // A pattern with few characters needs longer texts for many rows.
+        // A pattern with a small alphabet needs longer strings for many rows.
         let longer = exactly(hi.min(lo.saturating_add(40)));
         for (at, shape) in shapes.iter().chain(&longer).enumerate() {
             let is_needed = at < shapes.len() || total < 1 << 32;
@@ -306,8 +309,8 @@ impl PatternGenerator {
         })
     }
 
-    /// The first characters are the digits of `number`. When no number could have more digits, the
-    /// others follow from its hash.
+    /// Writes the string for `number`: its digits first, and hash-derived characters for any
+    /// remaining positions.
     fn write(&self, shape: &CharSequence, number: u64, out: &mut String) {
         let (mut rest, mut texts) = (number, 1_u64);
         for (at, set) in shape.iter().enumerate() {
@@ -329,7 +332,7 @@ impl PatternGenerator {
     }
 }
 
-/// Whether a text can have both shapes.
+/// Whether a string can match both shapes.
 fn overlap(one: &CharSequence, other: &CharSequence) -> bool {
     one.len() == other.len()
         && one

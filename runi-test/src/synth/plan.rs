@@ -1,15 +1,15 @@
 //! Decides where the values of each field come from.
 
 use super::column::{CellRequest, ColumnGenerator, ValueSource};
+use super::constraints::{ConstraintOperator, FieldConstraint, comparisons, fields_in};
 use super::domain::{ValueDomain, ValuePick};
-use super::facts::{ConstraintOperator, FieldConstraint, comparisons, fields_in};
-use super::judge::{RowValidator, evaluate};
 use super::keys::{self, DistinctValues};
 use super::numbers::NumberDomain;
 use super::pattern::{MAX_LENGTH, PatternGenerator};
 use super::random::{derive, of_text};
 use super::scale::{scale, to_integers};
 use super::text::{StringGenerator, lengths};
+use super::validator::{RowValidator, evaluate};
 use super::{DEFAULT_TARGET_ROWS, GenerationFailure, Result, SynthOptions, problems};
 use crate::rules::explicit;
 use arrow::array::{
@@ -25,13 +25,12 @@ use runi_sql::RunClock;
 use std::collections::HashSet;
 use std::sync::{Arc, OnceLock};
 
-/// How many texts show whether a way to generate them fits the rules.
+/// The number of trial strings used to rate a generator against the rules.
 const TRIALS: u64 = 256;
-/// A way with this many different texts is enough for a key.
+/// The number of distinct strings that is enough for any key.
 const PLENTY: u64 = 1 << 24;
-/// A boundary value of free text: it needs quotes in CSV, escapes in JSON, and several bytes for a
-/// character.
-const AWKWARD: &str = "Zoë \"O'Neil\", 東京";
+/// A boundary value for free text: it needs CSV quoting, JSON escapes and multibyte characters.
+const ESCAPING_TEST_STRING: &str = "Zoë \"O'Neil\", 東京";
 
 pub(super) struct SynthPlanner<'a> {
     pub contracts: &'a [ContractEntry],
@@ -80,7 +79,7 @@ impl SynthPlanner<'_> {
         Ok(columns.into_iter().map(Arc::new).collect())
     }
 
-    /// `path` has the references that have led to the field, each with its contract.
+    /// Plans one column. `path` lists the references that led to the field, each with its contract.
     pub(super) fn column(
         &self,
         contract: &Contract,
@@ -93,7 +92,7 @@ impl SynthPlanner<'_> {
             .iter()
             .position(|other| other.name == field.name)
             .unwrap_or(0);
-        // The first field also answers for rules without any.
+        // Rules that mention no field are assigned to the first field.
         let is_own = |fields: Vec<usize>| fields == [at] || fields.is_empty() && at == 0;
         let rules: Vec<_> = contract
             .rules
@@ -113,13 +112,13 @@ impl SynthPlanner<'_> {
             .and_then(|profile| profile.field(&field.name, self.options.seed));
         let is_exact = rules.is_empty() && field.ty.is_ordered() && learned.is_none();
 
-        let mends = rules
+        let repairs = rules
             .iter()
             .flat_map(|rule| comparisons(&rule.sql, contract))
             .flatten()
-            .filter(|fact| fact.test == ConstraintOperator::Mend);
-        let mends: Vec<String> = mends.flat_map(|fact| fact.operands).collect();
-        let judge = RowValidator::new(vec![field.clone()], rules, self.clock())?;
+            .filter(|constraint| constraint.test == ConstraintOperator::Repair);
+        let repairs: Vec<String> = repairs.flat_map(|constraint| constraint.operands).collect();
+        let validator = RowValidator::new(vec![field.clone()], rules, self.clock())?;
         let is_unique = contract
             .unique_columns()
             .any(|key| *key == [field.name.as_str()]);
@@ -131,8 +130,11 @@ impl SynthPlanner<'_> {
             source: ValueSource::Own(ValueDomain::Bytes),
             is_exact,
             has_valid_table: OnceLock::new(),
-            mends: mends.iter().filter_map(|sql| judge.compile(sql)).collect(),
-            judge,
+            repairs: repairs
+                .iter()
+                .filter_map(|sql| validator.compile(sql))
+                .collect(),
+            validator,
             is_unique,
             nullable: false,
             edges: new_empty_array(&ty),
@@ -179,7 +181,7 @@ impl SynthPlanner<'_> {
         edges = concat(&[&edges, &null])?;
         column.edges = filter(&edges, &BooleanArray::from(column.accepts(&edges)?))?;
 
-        // Other contracts compute the values of a target on their own, so these must not depend on
+        // Referencing contracts recompute these values independently, so they must not depend on
         // the other fields of a key.
         if is_unique || is_in_key && column.is_pinned {
             column.distinct = Some(DistinctValues::new(&column, rows)?);
@@ -199,7 +201,7 @@ impl SynthPlanner<'_> {
             .iter()
             .position(|(contract, earlier)| *contract == from.name && *earlier == reference)
         {
-            return Err(problems::circle(self, &path[start..]));
+            return Err(problems::cycle(self, &path[start..]));
         }
 
         let contract = explicit(&self.entry(&reference.contract)?.binding.contract);
@@ -252,27 +254,29 @@ impl SynthPlanner<'_> {
         column: &ColumnGenerator,
         is_unique: bool,
     ) -> Result<ValueDomain> {
-        let facts = contract
+        let constraints = contract
             .rules
             .iter()
             .flat_map(|rule| comparisons(&rule.sql, contract))
             .flatten();
-        let facts: Vec<FieldConstraint> = facts
-            .filter(|fact| fact.field == at && fact.needs.is_empty() && !fact.optional)
+        let constraints: Vec<FieldConstraint> = constraints
+            .filter(|constraint| {
+                constraint.field == at && constraint.needs.is_empty() && !constraint.optional
+            })
             .collect();
-        let one_row = column.judge.batch(&[new_null_array(&column.ty, 1)])?;
+        let one_row = column.validator.batch(&[new_null_array(&column.ty, 1)])?;
         let constant = |sql: &String| {
-            evaluate(&column.judge.compile(sql)?, &one_row, &column.ty)
+            evaluate(&column.validator.compile(sql)?, &one_row, &column.ty)
                 .ok()
                 .filter(|value| value.is_valid(0))
         };
 
-        if let Some(fact) = facts
+        if let Some(constraint) = constraints
             .iter()
-            .find(|fact| fact.test == ConstraintOperator::Equal)
+            .find(|constraint| constraint.test == ConstraintOperator::Equal)
         {
             let mut seen = HashSet::new();
-            let values: Vec<ArrayRef> = fact
+            let values: Vec<ArrayRef> = constraint
                 .operands
                 .iter()
                 .filter_map(constant)
@@ -286,17 +290,17 @@ impl SynthPlanner<'_> {
         }
 
         if field.ty.is_ordered() {
-            let limits = ordered_limits(contract, at, field, column, &facts, constant)?;
+            let limits = ordered_limits(contract, at, field, column, &constraints, constant)?;
             return NumberDomain::new(field, limits)?
                 .map(|numbers| ValueDomain::Numbers(Box::new(numbers)))
                 .ok_or_else(|| column.stuck(0));
         }
 
         if field.ty != DataType::String {
-            let least = facts
+            let least = constraints
                 .iter()
-                .filter(|fact| fact.test == ConstraintOperator::Items)
-                .filter_map(|fact| fact.operands.first()?.parse().ok())
+                .filter(|constraint| constraint.test == ConstraintOperator::Items)
+                .filter_map(|constraint| constraint.operands.first()?.parse().ok())
                 .max();
             return Ok(
                 match ValueDomain::of_type(&field.name, &field.ty, self.options.locale)? {
@@ -322,13 +326,13 @@ impl SynthPlanner<'_> {
             }
         }
 
-        let patterns: Vec<String> = facts
+        let patterns: Vec<String> = constraints
             .into_iter()
-            .filter(|fact| fact.test == ConstraintOperator::Matches)
-            .flat_map(|fact| fact.operands)
+            .filter(|constraint| constraint.test == ConstraintOperator::Matches)
+            .flat_map(|constraint| constraint.operands)
             .collect();
         texts(
-            StringGenerator::ways(field, &patterns, self.options.locale),
+            StringGenerator::generators(field, &patterns, self.options.locale),
             field,
             column,
             is_unique,
@@ -342,18 +346,18 @@ fn ordered_limits(
     at: usize,
     field: &Field,
     column: &ColumnGenerator,
-    facts: &[FieldConstraint],
+    constraints: &[FieldConstraint],
     constant: impl Fn(&String) -> Option<ArrayRef>,
 ) -> Result<(i128, i128)> {
     let mut limits = (i128::MIN, i128::MAX);
-    for fact in facts {
-        let Some(value) = fact.operands.first().and_then(&constant) else {
+    for constraint in constraints {
+        let Some(value) = constraint.operands.first().and_then(&constant) else {
             continue;
         };
         // The type may have rounded the constant, so the bound itself stays if the rules accept it.
         let test = match (
-            fact.test,
-            column.judge.accepts(&[Arc::clone(&value)])? == [true],
+            constraint.test,
+            column.validator.accepts(&[Arc::clone(&value)])? == [true],
         ) {
             (ConstraintOperator::Less, true) if stands_alone(contract, at) => {
                 ConstraintOperator::AtMost
@@ -369,25 +373,25 @@ fn ordered_limits(
             .fold(limits, |limits, bound| test.narrow(limits, bound));
     }
 
-    if let Some(day) = day(&field.ty).filter(|_| facts.iter().any(expires)) {
+    if let Some(day) = day(&field.ty).filter(|_| constraints.iter().any(expires)) {
         let now = constant(&"now()".to_owned()).and_then(|now| to_integers(&now).ok()?.pop()?);
         let end = now
             .filter(|now| *now > limits.0)
             .map_or(limits.1, |now| now.min(limits.1));
-        // The rows must still be valid when somebody reads them.
+        // Leave a margin, so that the rows are still valid when they are read.
         limits.0 += (end.saturating_sub(limits.0) / 2).clamp(0, day);
     }
 
     Ok(limits)
 }
 
-/// Whether a comparison sets a lower bound that rises with the time.
-fn expires(fact: &FieldConstraint) -> bool {
+/// Whether a comparison sets a lower bound that depends on the current time.
+fn expires(constraint: &FieldConstraint) -> bool {
     let has_clock = |sql: String| sql.contains("now(") || sql.contains("current_");
     matches!(
-        fact.test,
+        constraint.test,
         ConstraintOperator::More | ConstraintOperator::AtLeast
-    ) && fact
+    ) && constraint
         .operands
         .iter()
         .any(|sql| has_clock(sql.to_lowercase()))
@@ -411,30 +415,30 @@ fn stands_alone(contract: &Contract, at: usize) -> bool {
         .all(|fields| fields.len() == 1 || !fields.contains(&at))
 }
 
-/// Chooses the first way whose texts are mostly valid, or else the best one.
+/// Chooses the first generator whose strings are mostly valid, or else the best one.
 fn texts(
-    mut ways: Vec<StringGenerator>,
+    mut generators: Vec<StringGenerator>,
     field: &Field,
     column: &ColumnGenerator,
     is_unique: bool,
 ) -> Result<ValueDomain> {
     let accepted = |texts: &[String]| {
         column
-            .judge
+            .validator
             .accepts(&[Arc::new(StringViewArray::from_iter_values(texts)) as ArrayRef])
     };
 
     let mut best = None;
-    for (at, way) in ways.iter().enumerate() {
+    for (at, generator) in generators.iter().enumerate() {
         let text = |trial: u64| {
-            // A key gets to the texts with a number at their end.
+            // Keys also use the strings with a numeric suffix.
             let mut text = if is_unique {
-                way.nth(derive(0, trial) % way.count().clamp(1, PLENTY), 0)
+                generator.nth(derive(0, trial) % generator.count().clamp(1, PLENTY), 0)
             } else {
                 String::new()
             };
             if !is_unique {
-                way.any(derive(0, trial), &mut text);
+                generator.any(derive(0, trial), &mut text);
             }
             text
         };
@@ -444,7 +448,7 @@ fn texts(
             .count() as u64;
 
         let (score, enough) = if is_unique {
-            (valid * way.count().min(PLENTY), PLENTY * TRIALS / 2)
+            (valid * generator.count().min(PLENTY), PLENTY * TRIALS / 2)
         } else {
             (valid, TRIALS / 2)
         };
@@ -457,12 +461,12 @@ fn texts(
     }
 
     let (at, _) = best.ok_or_else(|| column.stuck(0))?;
-    // Only a rule gives a text boundaries. Many CSV readers take an empty text for null.
+    // Only rules define boundary strings. Many CSV readers treat an empty string as null.
     let is_bounded = field.rules.length.is_some() || field.rules.matches.is_some();
-    let mut found: Vec<String> = ways
+    let mut found: Vec<String> = generators
         .iter()
         .filter(|_| is_bounded)
-        .flat_map(|way| way.extremes(column.seed))
+        .flat_map(|generator| generator.extremes(column.seed))
         .collect();
     let mut valid = accepted(&found)?.into_iter();
     found.retain(|text| {
@@ -478,11 +482,11 @@ fn texts(
         .cloned()
         .collect();
     edges.dedup();
-    if !is_unique && super::meaning::of(field).is_none() {
-        edges.push(AWKWARD.to_owned());
+    if !is_unique && super::semantic_type::of(field).is_none() {
+        edges.push(ESCAPING_TEST_STRING.to_owned());
     }
 
-    Ok(ValueDomain::Texts(ways.swap_remove(at), edges))
+    Ok(ValueDomain::Strings(generators.swap_remove(at), edges))
 }
 
 /// The values that a reference can have, as text.

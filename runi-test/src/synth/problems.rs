@@ -1,6 +1,6 @@
-//! Explains why there are no rows for a contract.
+//! Diagnoses unsatisfiable contracts.
 
-use super::facts::fields_in;
+use super::constraints::fields_in;
 use super::group::FieldGroup;
 use super::pattern::MAX_LENGTH;
 use super::plan::SynthPlanner;
@@ -99,7 +99,7 @@ impl RuleRef {
         contract
     }
 
-    fn shown(&self) -> String {
+    fn describe(&self) -> String {
         match self {
             Self::OfField("enum", field) => format!("the `enum` of `{field}`"),
             Self::OfField(kind, field) => format!("`@{kind}` of `{field}`"),
@@ -144,8 +144,8 @@ fn problem(diagnostic: Diagnostic) -> GenerationFailure {
     GenerationFailure::Problem(Box::new(diagnostic))
 }
 
-/// Finds the rules that keep `fields` from having values in `row`: it removes each rule without
-/// which there is still no row.
+/// Finds a minimal set of rules that make `fields` unsatisfiable in `row`, by removing each rule
+/// that is not needed for the contradiction.
 pub(super) fn contradiction(
     planner: &SynthPlanner<'_>,
     name: &str,
@@ -177,7 +177,7 @@ pub(super) fn contradiction(
         )
     };
 
-    // Null satisfies nearly every rule, so `@required` would be a part of each answer.
+    // Null satisfies nearly every rule, so `@required` would be part of every result.
     let (required, others): (Vec<_>, Vec<_>) = RuleRef::all(&contract)
         .into_iter()
         .partition(|rule| matches!(rule, RuleRef::OfField("required", _)));
@@ -237,7 +237,7 @@ pub(super) fn contradiction(
 }
 
 fn contradiction_message(name: &str, fields: &[String], needed: &[&RuleRef]) -> String {
-    let mut names: Vec<String> = needed.iter().map(|rule| rule.shown()).collect();
+    let mut names: Vec<String> = needed.iter().map(|rule| rule.describe()).collect();
     match names.pop() {
         Some(last) if names.len() == 1 => format!(
             "no row of `{name}` was found that satisfies both {} and {last}",
@@ -357,8 +357,8 @@ pub(super) fn too_long(
     shortest: usize,
 ) -> GenerationFailure {
     let message = format!(
-        "the shortest text for `{field}` has {shortest} characters, but at most {MAX_LENGTH} are \
-         generated"
+        "the shortest string for `{field}` has {shortest} characters, but at most {MAX_LENGTH} \
+         are generated"
     );
     problem(
         Diagnostic::new(
@@ -370,24 +370,24 @@ pub(super) fn too_long(
     )
 }
 
-/// `circle` has each reference with its contract.
-pub(super) fn circle(
+/// Reports a reference cycle. `cycle` lists each reference with its contract.
+pub(super) fn cycle(
     planner: &SynthPlanner<'_>,
-    circle: &[(&str, &ForeignKey)],
+    cycle: &[(&str, &ForeignKey)],
 ) -> GenerationFailure {
-    let mut spans = circle.iter().filter_map(|(contract, reference)| {
+    let mut spans = cycle.iter().filter_map(|(contract, reference)| {
         Some(
             RuleRef::OfField("references", reference.column.clone())
                 .span(planner.entry(contract).ok()?),
         )
     });
-    let fields: Vec<String> = circle
+    let fields: Vec<String> = cycle
         .iter()
-        .chain(circle.first())
+        .chain(cycle.first())
         .map(|(contract, reference)| format!("`{contract}.{}`", reference.column))
         .collect();
 
-    let message = format!("references go in a circle: {}", fields.join(" → "));
+    let message = format!("references form a cycle: {}", fields.join(" → "));
     let first = Diagnostic::new(
         &REFERENCE_CIRCLE,
         spans.next().unwrap_or_else(|| DiagnosticSpan::file("")),
@@ -396,7 +396,7 @@ pub(super) fn circle(
     problem(
         spans
             .fold(first, |all, span| {
-                all.with_secondary(span, "the circle goes on here")
+                all.with_secondary(span, "the cycle continues here")
             })
             .with_help("remove one of these references"),
     )

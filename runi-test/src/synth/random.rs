@@ -1,5 +1,4 @@
-//! Random numbers without a state: each one is a hash of what it is for. So rows can be generated
-//! in any order.
+//! Stateless random numbers: each is a hash of its purpose, so rows can be generated in any order.
 
 /// The finalizer of `SplitMix64`.
 fn mix(mut bits: u64) -> u64 {
@@ -8,7 +7,7 @@ fn mix(mut bits: u64) -> u64 {
     bits ^ (bits >> 31)
 }
 
-/// A random number for one `part` of what `hash` stands for.
+/// Derives an independent random number from `hash` and `part`.
 pub(crate) fn derive(hash: u64, part: u64) -> u64 {
     mix(hash.wrapping_add(part.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15)))
 }
@@ -18,7 +17,7 @@ pub(crate) fn of_text(hash: u64, text: &str) -> u64 {
         .fold(mix(hash), |hash, byte| derive(hash, byte.into()))
 }
 
-/// A number that is less than `count`, or 0.
+/// A number below `count`, or 0 if `count` is 0.
 pub(super) fn below(hash: u64, count: u64) -> u64 {
     ((u128::from(hash) * u128::from(count)) >> 64) as u64
 }
@@ -28,12 +27,12 @@ pub(crate) fn index(hash: u64, len: usize) -> usize {
     below(hash, len as u64) as usize
 }
 
-/// A number from 0 to just under 1.
+/// A number in `[0, 1)`.
 pub(super) fn fraction(hash: u64) -> f64 {
     (hash >> 11) as f64 / (1_u64 << 53) as f64
 }
 
-/// Shuffles the numbers below `count`: different numbers have different results.
+/// A keyed permutation of the numbers below `count`.
 pub(super) fn shuffle(number: u64, count: u64, key: u64) -> u64 {
     if count < 2 {
         return 0;
@@ -41,8 +40,8 @@ pub(super) fn shuffle(number: u64, count: u64, key: u64) -> u64 {
     let bits = 64 - (count - 1).leading_zeros();
     let mask = u64::MAX >> (64 - bits);
     let mut number = number % count;
-    // Each step can be reversed, so the rounds permute all numbers of this many bits. The loop
-    // skips those that are too large.
+    // Each step is invertible, so the rounds permute all numbers of this bit width. Cycle walking
+    // skips results that are out of range.
     loop {
         for round in 0..3 {
             number = number
@@ -68,7 +67,7 @@ pub(super) fn starting_with<T: PartialEq + Clone>(
         return value.clone();
     }
     let mut value = nth(number);
-    // A value that has moved to the start leaves its place to the one that it displaced.
+    // A value that moved to the front is replaced by the value that it displaced.
     for _ in first {
         let Some(at) = first.iter().position(|moved| *moved == value) else {
             break;

@@ -1,4 +1,4 @@
-//! Numbers, dates and times as integers that have the same order.
+//! Order-preserving mappings of numbers, dates and times to integers.
 
 use arrow::array::{
     ArrayRef, AsArray, Decimal128Array, Float32Array, Float64Array, Int64Array, UInt64Array,
@@ -26,7 +26,7 @@ pub(crate) struct IntegerScale {
     pub step: i128,
 }
 
-/// `None` for floats.
+/// The integer scale of an ordered type. `None` for floats.
 pub(crate) fn scale(ty: &DataType) -> Option<IntegerScale> {
     if let Some((least, most)) = ty.integer_bounds() {
         return Some(IntegerScale {
@@ -40,10 +40,8 @@ pub(crate) fn scale(ty: &DataType) -> Option<IntegerScale> {
     Some(match ty {
         DataType::Decimal { precision, scale } => {
             let ten = |power: u32| 10_i128.checked_pow(power).unwrap_or(i128::MAX);
-            let (most, one) = (
-                ten(u32::from(*precision)) - 1,
-                ten(u32::try_from(*scale).unwrap_or(0)),
-            );
+            let most = ten(u32::from(*precision)) - 1;
+            let one = ten(u32::try_from(*scale).unwrap_or(0));
             IntegerScale {
                 least: -most,
                 most,
@@ -75,7 +73,7 @@ pub(crate) fn scale(ty: &DataType) -> Option<IntegerScale> {
             };
             let day = 86_400 * second;
             let (least, most) = (DAYS.0 * day, (DAYS.1 + 1) * day - 1);
-            // A text cannot name the nanoseconds before the first whole second.
+            // Timestamps before the first whole second in the `i64` range cannot be parsed.
             IntegerScale {
                 least: least.max(i128::from(i64::MIN) / second * second),
                 most: most.min(i64::MAX.into()),
@@ -135,7 +133,7 @@ pub(crate) fn to_integers(array: &ArrayRef) -> Result<Vec<Option<i128>>, ArrowEr
     })
 }
 
-/// The values must be within the limits of the type.
+/// Builds an array from scaled integers, which must be within the limits of the type.
 pub(crate) fn from_integers(
     values: impl Iterator<Item = Option<i128>>,
     ty: &ArrowType,

@@ -1,10 +1,10 @@
-//! Generates texts: from lists of words, or from patterns.
+//! Generates strings from word lists or patterns.
 
 use super::formats::{self, CheckDigits};
 use super::locale::{Locale, ascii, sample};
-use super::meaning::{self, SemanticType};
 use super::pattern::{LengthRange, PatternGenerator};
 use super::random::{derive, index, shuffle};
+use super::semantic_type::{self, SemanticType};
 use arrow::array::StringViewArray;
 use arrow::datatypes::DataType;
 use runi_engine::rules::{COUNTRIES, ColumnBounds};
@@ -13,7 +13,7 @@ use std::collections::HashSet;
 use std::fmt::Write;
 use std::sync::OnceLock;
 
-/// The most texts in a table. They should fit into the cache.
+/// The maximum number of strings in a precomputed table, chosen to fit in the CPU cache.
 const MAX_TABLE: u64 = 1 << 14;
 /// Values with two parts draw on this many words for each, so that they fit into a table.
 const WORDS_PER_PART: usize = MAX_TABLE.isqrt() as usize;
@@ -23,32 +23,33 @@ const MAX_COMBINED: usize = 4;
 
 const ADJECTIVES: &str =
     "red,blue,green,small,large,quick,quiet,bright,early,late,new,plain,round,soft,solid,warm";
-const NOUNS: &str = "table,river,garden,window,paper,engine,market,bridge,lamp,basket,ticket,forest,bottle,letter,chair,harbor";
+const NOUNS: &str = "table,river,garden,window,paper,engine,market,bridge,lamp,basket,ticket,forest,bottle,letter,\
+     chair,harbor";
 
-/// One way to generate the texts of a field. Its texts may still break a rule of the field.
+/// One strategy for generating a field's strings. The results may still violate the field's rules.
 pub(crate) enum StringGenerator {
     Pattern(PatternGenerator),
-    /// A word of each list, and `end`. With a `separator`, a number before `end` tells texts apart
-    /// when all combinations are used.
+    /// One word from each list, followed by `end`. With a `separator`, a numeric suffix keeps
+    /// strings distinct after all combinations are used.
     Words {
         lists: Vec<Vec<String>>,
         separator: Option<&'static str>,
         end: &'static str,
-        /// All combinations, once many texts were needed.
+        /// All combinations, computed lazily for large batches.
         table: OnceLock<StringViewArray>,
     },
 }
 
 impl StringGenerator {
-    /// The ways that may fit a field, the most realistic one first. `patterns` are those that other
-    /// rules suggest.
-    pub(crate) fn ways(field: &Field, patterns: &[String], locale: &Locale) -> Vec<Self> {
+    /// The candidate generators for a field, most realistic first. `patterns` are derived from
+    /// other rules.
+    pub(crate) fn generators(field: &Field, patterns: &[String], locale: &Locale) -> Vec<Self> {
         let lengths = lengths(field);
         let format = field.rules.format.as_ref().map(|(name, _)| name.as_str());
         let check = format.and_then(CheckDigits::of);
-        let mut ways = match format {
+        let mut generators = match format {
             Some(format) => of_format(format, lengths, locale),
-            None => of_meaning(meaning::of(field), lengths, locale),
+            None => of_meaning(semantic_type::of(field), lengths, locale),
         };
 
         let own = field
@@ -57,7 +58,7 @@ impl StringGenerator {
             .iter()
             .map(|(pattern, _)| pattern)
             .chain(patterns);
-        ways.extend(
+        generators.extend(
             own.clone()
                 .filter_map(|source| pattern(source, lengths, check)),
         );
@@ -76,7 +77,7 @@ impl StringGenerator {
                     .filter(move |end| *end != start)
                     .map(move |end| format!("({start})({end})"))
             });
-            ways.extend(
+            generators.extend(
                 few.clone()
                     .cloned()
                     .chain(pairs)
@@ -89,7 +90,7 @@ impl StringGenerator {
             let named = COUNTRIES
                 .iter()
                 .filter(|country| own.clone().any(|source| source.contains(**country)));
-            ways.extend(
+            generators.extend(
                 named.filter_map(|country| {
                     pattern(&format!("{country}[0-9]{{19}}"), lengths, check)
                 }),
@@ -97,17 +98,17 @@ impl StringGenerator {
         }
 
         if format.is_none() {
-            ways.extend(
+            generators.extend(
                 ["[a-z]*", "[A-Z]*", "[0-9]*", "[A-Za-z0-9]*"]
                     .into_iter()
                     .filter_map(|source| pattern(source, lengths, None)),
             );
         }
 
-        ways
+        generators
     }
 
-    /// How many different texts [`StringGenerator::nth`] has.
+    /// The number of distinct strings that [`StringGenerator::nth`] can return.
     pub(crate) fn count(&self) -> u64 {
         match self {
             Self::Pattern(pattern) => pattern.count(),
@@ -118,7 +119,7 @@ impl StringGenerator {
         }
     }
 
-    /// Different numbers give different texts.
+    /// The string with this number. Distinct numbers yield distinct strings.
     pub(crate) fn nth(&self, number: u64, seed: u64) -> String {
         let mut out = String::with_capacity(40);
         match self {
@@ -140,7 +141,7 @@ impl StringGenerator {
         out
     }
 
-    /// Writes a random text to `out`, which is empty.
+    /// Writes a random string to `out`, which must be empty.
     pub(super) fn any(&self, hash: u64, out: &mut String) {
         match self {
             Self::Pattern(pattern) => pattern.any(hash, out),
@@ -156,8 +157,8 @@ impl StringGenerator {
         }
     }
 
-    /// If there are few texts: all of them, and the position of the one that
-    /// [`StringGenerator::any`] writes for a hash. Rows can share their bytes.
+    /// For a small domain: all strings, and a function that maps a hash to the index of the string
+    /// that [`StringGenerator::any`] would write. Rows can then share buffers.
     pub(super) fn table(&self) -> Option<(&StringViewArray, impl Fn(u64) -> u32)> {
         let Self::Words {
             lists, end, table, ..
@@ -182,7 +183,7 @@ impl StringGenerator {
         ))
     }
 
-    /// The shortest and the longest text.
+    /// The shortest and the longest string.
     pub(super) fn extremes(&self, seed: u64) -> Vec<String> {
         match self {
             Self::Pattern(pattern) => pattern.extremes(seed).collect(),
@@ -251,10 +252,10 @@ fn of_format(format: &str, lengths: LengthRange, locale: &Locale) -> Vec<StringG
     let codes = formats::codes(format, locale)
         .into_iter()
         .map(|codes| words(vec![list(&codes.join(","))], None, ""));
-    let mut ways: Vec<StringGenerator> = codes.collect();
+    let mut generators: Vec<StringGenerator> = codes.collect();
     if format == "email" {
         let names = |names| sample(names, WORDS_PER_PART).map(ascii).collect();
-        ways.push(words(
+        generators.push(words(
             vec![
                 names(locale.first_names),
                 list("."),
@@ -264,12 +265,12 @@ fn of_format(format: &str, lengths: LengthRange, locale: &Locale) -> Vec<StringG
             "@example.com",
         ));
     }
-    ways.extend(
+    generators.extend(
         formats::patterns(format, locale)
             .iter()
             .filter_map(|source| pattern(source, lengths, CheckDigits::of(format))),
     );
-    ways
+    generators
 }
 
 fn of_meaning(

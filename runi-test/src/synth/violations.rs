@@ -1,18 +1,18 @@
-//! Generates rows that break exactly one rule.
+//! Generates rows that violate exactly one rule.
 //!
-//! One field gets a wrong value, or a `@rule` is turned into its opposite. The other fields are
-//! generated as always, so they keep their rules. The engine then confirms that the row breaks this
-//! rule and no other.
+//! Either one field gets an invalid value, or one `@rule` is negated. The other fields are
+//! generated as usual, so they stay valid. The engine then confirms that the row violates this rule
+//! and no other.
 
 use super::column::{CellRequest, ColumnGenerator, ValueSource};
+use super::constraints::fields_in;
 use super::domain::{ValueDomain, ValuePick};
-use super::facts::fields_in;
 use super::group::FieldGroup;
-use super::judge::RowValidator;
 use super::plan::missing_value;
 use super::problems::RuleRef;
 use super::scale::from_integers;
 use super::text::lengths;
+use super::validator::RowValidator;
 use super::{GenerationFailure, Result, RowGenerator, SynthError, assemble};
 use crate::rules::key_name;
 use arrow::array::{
@@ -28,44 +28,47 @@ use std::sync::{Arc, OnceLock};
 /// How many values of a field are tried.
 const CANDIDATES: u64 = 64;
 
-/// A row, and the only rule that it breaks.
+/// A row, and the only rule that it violates.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct SyntheticViolation {
-    /// Counted from 1.
+    /// The 1-based row number.
     pub row: u64,
-    /// As in the quarantine, such as `range:price`.
+    /// The rule's name in the quarantine, such as `range:price`.
     pub rule: String,
 }
 
+/// Generated rows that each violate one rule of a contract.
 #[derive(Debug, Clone)]
 pub struct ViolatingRows {
-    /// These take the place of the last rows of the generator.
+    /// The rows, which replace the last rows of the generator.
     pub rows: RecordBatch,
-    /// In the order of the rows. Of two rows with the same key, one may be valid.
+    /// The expected violations in row order. Of two rows with the same key, one may be valid.
     pub expected: Vec<SyntheticViolation>,
-    /// The rules that no row breaks: none was found that breaks them alone, or there are too few
-    /// rows.
+    /// The rules that no row violates, because they cannot be violated in isolation or there are
+    /// too few rows.
     pub unbroken: Vec<String>,
     /// Whether a rule was not tried, because no row was left for it.
     pub lacks_rows: bool,
 }
 
-/// A contract that a violating row keeps, and the columns that differ from the valid ones.
+/// The modified contract that a violating row satisfies, and the columns that differ from the valid
+/// ones.
 type ContractVariant = (Contract, Vec<(usize, ColumnGenerator)>);
 
 impl RowGenerator<'_> {
-    /// A row for each rule, and two for a key or for a rule with two bounds. The first row of the
-    /// generator always stays valid.
+    /// Generates one violating row per rule, or two for a key or a rule with two bounds. The
+    /// generator's first row always stays valid.
     ///
     /// # Errors
-    /// When the engine fails.
+    ///
+    /// If the engine fails.
     pub fn violations(&self) -> std::result::Result<ViolatingRows, SynthError> {
         self.find_violations()
             .map_err(|failure| failure.explained(&self.planner))
     }
 
     fn find_violations(&self) -> Result<ViolatingRows> {
-        let judge = RowValidator::new(
+        let validator = RowValidator::new(
             self.contract.fields.clone(),
             self.contract.rules.clone(),
             self.planner.clock(),
@@ -83,7 +86,7 @@ impl RowGenerator<'_> {
         for key in of_fields.chain(&self.contract.keys).rev() {
             let rule = key_name(key);
             let Some(pair) = (free > 2)
-                .then(|| self.duplicate(key, free - 2, &judge))
+                .then(|| self.duplicate(key, free - 2, &validator))
                 .transpose()?
                 .flatten()
             else {
@@ -112,7 +115,7 @@ impl RowGenerator<'_> {
             let broken = seen_in_one_row(rule);
             for variant in self.variants(rule)?.into_iter().rev() {
                 if let Some(row) = (free > 1)
-                    .then(|| self.row(variant, free - 1, &judge, &broken))
+                    .then(|| self.row(variant, free - 1, &validator, &broken))
                     .transpose()?
                     .flatten()
                 {
@@ -140,17 +143,17 @@ impl RowGenerator<'_> {
         })
     }
 
-    /// The row of a variant, if it breaks exactly the rules `broken`.
+    /// Generates the row of a variant, if it violates exactly the rules in `broken`.
     fn row(
         &self,
         (contract, changed): ContractVariant,
         row: u64,
-        judge: &RowValidator,
+        validator: &RowValidator,
         broken: &[String],
     ) -> Result<Option<RecordBatch>> {
         let mut columns = self.columns.clone();
-        // A reference to another violating row would be broken too, so the row refers to the first
-        // one. In a key, that could be a duplicate, so the row refers to none.
+        // A reference to another violating row would be invalid too, so reference the first row. In
+        // a key, that could create a duplicate, so use null.
         for (at, column) in self
             .columns
             .iter()
@@ -189,7 +192,7 @@ impl RowGenerator<'_> {
             .iter()
             .flat_map(FieldGroup::computed_keys)
             .all(is_safe)
-            && judge.broken(batch.columns())? == [broken])
+            && validator.broken(batch.columns())? == [broken])
         .then_some(batch))
     }
 
@@ -216,9 +219,9 @@ impl RowGenerator<'_> {
         &self,
         key: &UniqueKey,
         row: u64,
-        judge: &RowValidator,
+        validator: &RowValidator,
     ) -> Result<Option<[RecordBatch; 2]>> {
-        // With the same value to order by, the position decides which row is kept.
+        // With equal `order` values, the row position decides which row is kept.
         let is_copied =
             |name: &String| key.columns.contains(name) || key.order.as_ref() == Some(name);
         let stays_unique = |other: &[String]| {
@@ -232,14 +235,15 @@ impl RowGenerator<'_> {
             !other.iter().any(is_copied) || other.iter().any(is_alone)
         };
 
-        let Some(first) = self.row((self.contract.clone(), Vec::new()), row, judge, &[])? else {
+        let Some(first) = self.row((self.contract.clone(), Vec::new()), row, validator, &[])?
+        else {
             return Ok(None);
         };
         let copied: Vec<usize> = (0..self.columns.len())
             .filter(|at| is_copied(&self.columns[*at].name))
             .collect();
 
-        // Null is no duplicate, so such a field gets the value that it has left out.
+        // Nulls are never duplicates, so fill in the value that the null replaced.
         let mut filled = Vec::new();
         for at in copied.iter().copied().filter(|at| {
             first.column(*at).is_null(0) && !self.may_refer_to_violation(&self.columns[*at], row)
@@ -258,7 +262,7 @@ impl RowGenerator<'_> {
         let first = if filled.is_empty() {
             Some(first)
         } else {
-            self.row((self.contract.clone(), filled), row, judge, &[])?
+            self.row((self.contract.clone(), filled), row, validator, &[])?
         };
         let Some(first) = first else { return Ok(None) };
 
@@ -278,7 +282,7 @@ impl RowGenerator<'_> {
             .map(|at| Ok((at, self.constant(at, Arc::clone(first.column(at)))?)))
             .collect::<Result<_>>()?;
         Ok(self
-            .row((self.contract.clone(), changed), row + 1, judge, &[])?
+            .row((self.contract.clone(), changed), row + 1, validator, &[])?
             .map(|second| [first, second]))
     }
 
@@ -323,7 +327,7 @@ impl RowGenerator<'_> {
         let broken = seen_in_one_row(rule);
         for values in candidates {
             let mut fits: Vec<bool> = column
-                .judge
+                .validator
                 .broken(&[Arc::clone(&values)])?
                 .into_iter()
                 .map(|rules| rules == broken)
@@ -346,7 +350,8 @@ impl RowGenerator<'_> {
         Ok(variants)
     }
 
-    /// Lists of values that may break a rule of a field. `without` does not have this rule.
+    /// Lists of values that may violate a rule of a field. `without` is the contract minus that
+    /// rule.
     fn wrong_values(&self, kind: &str, at: usize, without: &Contract) -> Result<Vec<ArrayRef>> {
         let (column, field) = (&self.columns[at], &self.contract.fields[at]);
 
@@ -376,7 +381,8 @@ impl RowGenerator<'_> {
             }
             ("length", _) => {
                 let with_length = |length: usize| {
-                    let (mut field, bound) = (field.clone(), Some(length.to_string()));
+                    let mut field = field.clone();
+                    let bound = Some(length.to_string());
                     field.rules.length = Some(ValueRange {
                         min: bound.clone(),
                         max: bound,
@@ -432,14 +438,14 @@ impl RowGenerator<'_> {
             name: field.name.clone(),
             ty: value.data_type().clone(),
             seed: 0,
-            judge: RowValidator::new(
+            validator: RowValidator::new(
                 vec![Field::new(&field.name, ty)],
                 Vec::new(),
                 self.planner.clock(),
             )?,
             is_exact: true,
             has_valid_table: OnceLock::new(),
-            mends: Vec::new(),
+            repairs: Vec::new(),
             nullable: false,
             is_unique: false,
             edges: new_empty_array(value.data_type()),
@@ -451,8 +457,8 @@ impl RowGenerator<'_> {
     }
 }
 
-/// What a [`RowValidator`] says about a row that breaks only this rule. It cannot see that a
-/// reference is broken.
+/// The violations that a [`RowValidator`] reports for a row that violates only this rule. It cannot
+/// detect invalid references.
 fn seen_in_one_row(rule: &RuleRef) -> Vec<String> {
     if matches!(rule, RuleRef::OfField("references", _)) {
         Vec::new()
@@ -461,7 +467,7 @@ fn seen_in_one_row(rule: &RuleRef) -> Vec<String> {
     }
 }
 
-/// `None` if the rules allow no such value.
+/// Maps an unsatisfiable contract to `None`.
 fn if_possible<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
         Ok(value) => Ok(Some(value)),
@@ -470,7 +476,7 @@ fn if_possible<T>(result: Result<T>) -> Result<Option<T>> {
     }
 }
 
-/// Texts that differ a little from a valid one.
+/// Slightly corrupted variants of a valid string.
 fn typos(text: &str) -> Vec<String> {
     let mut start = text.chars();
     start.next_back();

@@ -1,4 +1,4 @@
-//! Tells the files whose changes are edits from all others.
+//! Decides which file changes trigger a watch round.
 
 use globset::GlobSet;
 use runi_lang::workspace::{Workspace, lock};
@@ -7,10 +7,10 @@ use runi_model::name::MANIFEST;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-/// The files that a workspace reads and does not write.
+/// The files that a workspace reads but does not write.
 ///
-/// It lists what counts, instead of what does not. Otherwise, a log of the command in the workspace
-/// would start one round after the other.
+/// This is an allowlist. With a denylist, logging the command's output into the workspace would
+/// trigger rounds endlessly.
 #[derive(Debug, Default)]
 pub struct WatchedInputs {
     read: LocationSet,
@@ -20,8 +20,8 @@ pub struct WatchedInputs {
 }
 
 impl WatchedInputs {
-    /// Adds the locations of a checked workspace, and the `data` of its tests. Earlier ones stay,
-    /// because an error can hide a scenario.
+    /// Adds the locations of a checked workspace and the `data` of its tests. Earlier locations are
+    /// kept, because an error can hide a scenario.
     pub fn extend<'a>(&mut self, workspace: &Workspace, data: impl Iterator<Item = &'a str>) {
         data.for_each(|path| self.read.add(workspace, path));
         // A plugin may name a file that is not built yet.
@@ -52,7 +52,7 @@ impl WatchedInputs {
         self.written.add(workspace, path);
     }
 
-    /// `path` is relative to the workspace.
+    /// Whether a change to `path`, relative to the workspace, triggers a round.
     #[must_use]
     pub fn contains(&self, path: &str) -> bool {
         let name = path.rsplit('/').next().unwrap_or(path);
@@ -72,8 +72,8 @@ impl WatchedInputs {
     }
 }
 
-/// Whether an editor, a download or a run has made the file for a short time. Vim creates `4913` to
-/// test a directory.
+/// Whether this is a temporary file of an editor, a download or a run. Vim creates `4913` to test a
+/// directory.
 fn is_temporary(path: &str, name: &str) -> bool {
     let ends = [
         "~",
@@ -125,7 +125,7 @@ impl LocationSet {
                     .flatten()
                     .any(|glob| glob.is_match(path))
         };
-        // The path of a table goes on after that of its database file.
+        // A table's path starts with the path of its database file.
         let tables = format!("{file}/");
         let has_table = self
             .paths

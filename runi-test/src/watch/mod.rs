@@ -1,7 +1,7 @@
-//! Finds what an edit touches, from one round of `runi watch` to the next.
+//! Tracks what each edit affects between rounds of `runi watch`.
 //!
-//! Nothing here waits or prints. The caller learns about changes, checks the workspace, and runs
-//! what these types choose.
+//! This module neither blocks nor prints. The caller watches for changes, checks the workspace, and
+//! runs whatever these trackers select.
 
 mod inputs;
 mod reruns;

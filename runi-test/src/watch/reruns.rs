@@ -1,21 +1,21 @@
-//! The scenarios that have to run again.
+//! Tracks the scenarios that need a rerun.
 
 use super::inputs::LocationSet;
 use crate::fingerprint::TestFingerprint;
 use crate::suite::TestSelection;
 use runi_lang::select::SelectError;
 use runi_lang::workspace::index::ItemDigest;
-use runi_lang::workspace::{CheckReport, Workspace};
+use runi_lang::workspace::{CheckReport, MissingRequirements, Workspace};
 use runi_model::ir::Pipeline;
 use runi_model::sql::SqlEngine;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A scenario is due if its compiled form or a file that it reads has changed. It stays due until
-/// it is [done](Self::done).
+/// Tracks which scenarios are due for a rerun. A scenario is due if its compiled form or one of its
+/// input files changed, and stays due until it is marked [done](Self::done).
 #[derive(Debug, Default)]
 pub struct RerunTracker {
     features: BTreeMap<String, ItemDigest>,
-    /// By slug.
+    /// The fingerprint of each scenario, by slug.
     scenarios: BTreeMap<String, Option<TestFingerprint>>,
     due: BTreeSet<String>,
     /// The edits since the last round without errors.
@@ -23,16 +23,17 @@ pub struct RerunTracker {
 }
 
 impl RerunTracker {
-    /// Notes changed files, by their paths in the workspace.
+    /// Records changed files by their workspace paths.
     pub fn note(&mut self, paths: &BTreeSet<String>) {
         self.edited.extend(paths.iter().cloned());
     }
 
-    /// The selected scenarios that are due or read from one that is, in the order of their runs. At
-    /// first, all are due. The workspace must be free of errors, except for missing data.
+    /// The selected scenarios that are due or downstream of a due one, in execution order.
+    /// Initially all are due. The workspace must have no errors other than missing data.
     ///
     /// # Errors
-    /// The scenarios form a cycle.
+    ///
+    /// If the scenarios form a cycle.
     pub fn due(
         &mut self,
         workspace: &Workspace,
@@ -60,7 +61,8 @@ impl RerunTracker {
             .map(|(path, digest)| (path.to_owned(), digest))
             .collect();
 
-        let (edited, mut slugs) = (std::mem::take(&mut self.edited), BTreeSet::new());
+        let edited = std::mem::take(&mut self.edited);
+        let mut slugs = BTreeSet::new();
         for (_, scenario) in workspace.scenarios() {
             let mut read = LocationSet::default();
             scenario
@@ -84,7 +86,7 @@ impl RerunTracker {
 
         let selectors: Vec<String> = self.due.iter().map(|slug| format!("{slug}+")).collect();
         let mut pipelines = workspace
-            .runnable(engine, report, &selectors, true)?
+            .runnable(engine, report, &selectors, MissingRequirements::Allow)?
             .pipelines;
         pipelines.retain(|pipeline| selection.has_scenario(&pipeline.slug));
         self.due
@@ -92,7 +94,7 @@ impl RerunTracker {
         Ok(pipelines)
     }
 
-    /// Notes that a scenario need not run again until an edit touches it.
+    /// Marks a scenario as up to date until an edit affects it.
     pub fn done(&mut self, slug: &str) {
         self.due.remove(slug);
     }

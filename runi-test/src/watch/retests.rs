@@ -1,8 +1,7 @@
-//! The tests that have to run again.
+//! Tracks the tests that need a rerun.
 //!
-//! It does not matter which file has changed, or how. Each round builds the pipelines of the
-//! features whose sources or data may have changed, and runs those of their tests whose
-//! fingerprints the last round has not seen.
+//! Selection does not rely on file events. Each round builds the pipelines of features whose source
+//! or data may have changed, and runs the tests whose fingerprints the previous round did not see.
 
 use crate::fingerprint::TestFingerprint;
 use crate::runs::TestRuns;
@@ -15,36 +14,36 @@ use runi_model::sql::SqlEngine;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-/// A feature file, as a round has seen it.
+/// The state of a feature file in the last round.
 #[derive(Debug)]
 struct WatchedFeature {
     digest: ItemDigest,
-    /// The times of what its tests read, by path.
+    /// The metadata fingerprints of the tests' input data, by path.
     data: BTreeMap<String, Option<TestFingerprint>>,
     tests: Vec<Option<TestFingerprint>>,
 }
 
-/// What earlier rounds have found out about the tests of a workspace.
+/// Caches test results between watch rounds.
 #[derive(Debug, Default)]
 pub struct RetestTracker {
     root: PathBuf,
     selection: TestSelection,
     features: BTreeMap<String, WatchedFeature>,
-    /// Whether each test has passed.
+    /// Whether each test passed, by fingerprint.
     known: BTreeMap<TestFingerprint, bool>,
-    /// Tests during which a file has changed, so that they may have read a half-written one. They
-    /// run once more, but only once, because another program may write all the time.
-    doubted: BTreeSet<TestFingerprint>,
+    /// Tests that may have read a partially written file. They are rerun only once, because another
+    /// process may write continuously.
+    unconfirmed: BTreeSet<TestFingerprint>,
 }
 
 /// The outcome of a round.
 #[derive(Debug)]
 pub struct RetestOutcome {
-    /// Those of the touched tests.
+    /// The results of the affected tests.
     pub results: Vec<TestRuns>,
-    /// The number of the other tests.
+    /// The number of unaffected tests.
     pub unchanged: usize,
-    /// How many of the other tests have failed.
+    /// The number of unaffected tests whose last run failed.
     pub still_failing: usize,
 }
 
@@ -71,12 +70,13 @@ impl RetestTracker {
             .flat_map(|feature| feature.data.keys().map(String::as_str))
     }
 
-    /// Lets `run` run the touched tests of a checked workspace, or returns the errors that prevent
-    /// this. `run` returns the results in order, and whether all files have stayed the same
-    /// meanwhile.
+    /// Calls `run` with the affected tests of a checked workspace, or returns the diagnostics that
+    /// prevent this. `run` returns the results in order, and whether no file changed while it ran.
     ///
     /// # Errors
-    /// That of `selection`, unless the workspace has errors, which may hide a selected scenario.
+    ///
+    /// Returns the error in `selection`, unless the workspace has errors, which may hide a selected
+    /// scenario.
     pub fn round(
         &mut self,
         workspace: &Workspace,
@@ -92,6 +92,7 @@ impl RetestTracker {
         {
             self.features.clear();
         }
+
         let mut seen = BTreeMap::new();
         let mut times = |path: &str| {
             *seen
@@ -99,6 +100,7 @@ impl RetestTracker {
                 .or_insert_with(|| TestFingerprint::of_times(workspace, path))
         };
         self.forget_changed_features(&digests, &mut times);
+
         let stale: BTreeSet<&str> = digests
             .keys()
             .copied()
@@ -108,6 +110,7 @@ impl RetestTracker {
         if !runnable.is_ready() {
             return Ok(Err(runnable.errors));
         }
+
         let suite = TestSuite {
             workspace,
             pipelines: &runnable.pipelines,
@@ -116,6 +119,7 @@ impl RetestTracker {
         };
         self.selection = selection?;
         let tests = suite.tests_in(&self.selection, stale.iter().copied());
+
         let kept = self
             .features
             .values()
@@ -135,7 +139,7 @@ impl RetestTracker {
                 );
             }
         }
-        // The times come before the contents, so the next round notices a change in between.
+        // Read metadata before contents, so that the next round detects a change in between.
         for test in &tests {
             if let Some(feature) = self.features.get_mut(&test.path) {
                 feature.data.extend(
@@ -145,8 +149,9 @@ impl RetestTracker {
                 );
             }
         }
+
         let fingerprints = suite.fingerprints(&tests);
-        let (mut touched, mut new) = (Vec::new(), Vec::new());
+        let (mut affected, mut new) = (Vec::new(), Vec::new());
         for (test, fingerprint) in tests.into_iter().zip(fingerprints) {
             if let Some(feature) = self.features.get_mut(&test.path) {
                 feature.tests.push(fingerprint);
@@ -154,17 +159,15 @@ impl RetestTracker {
             match fingerprint.and_then(|fingerprint| self.known.get_key_value(&fingerprint)) {
                 Some((fingerprint, passed)) => unchanged.extend([(*fingerprint, *passed)]),
                 None => {
-                    touched.push(test);
+                    affected.push(test);
                     new.push(fingerprint);
                 }
             }
         }
-        let (results, is_settled) = run(&suite, &touched);
+        let (results, is_settled) = run(&suite, &affected);
 
-        let (count, still_failing) = (
-            unchanged.len(),
-            unchanged.values().filter(|passed| !**passed).count(),
-        );
+        let count = unchanged.len();
+        let still_failing = unchanged.values().filter(|passed| !**passed).count();
         self.known = unchanged;
         self.remember(new, &results, is_settled);
         Ok(Ok(RetestOutcome {
@@ -200,16 +203,16 @@ impl RetestTracker {
         results: &[TestRuns],
         is_settled: bool,
     ) {
-        let doubted = std::mem::take(&mut self.doubted);
+        let unconfirmed = std::mem::take(&mut self.unconfirmed);
         for (fingerprint, test) in fingerprints
             .into_iter()
             .zip(results)
             .filter_map(|(fingerprint, test)| Some((fingerprint?, test)))
         {
-            if is_settled || doubted.contains(&fingerprint) {
+            if is_settled || unconfirmed.contains(&fingerprint) {
                 self.known.insert(fingerprint, test.result.is_ok());
             } else {
-                self.doubted.insert(fingerprint);
+                self.unconfirmed.insert(fingerprint);
             }
         }
     }

@@ -32,22 +32,31 @@ def credentials(runi, tmp_path_factory):
 
 
 def test_the_openapi_document_is_valid(credentials):
-    context = ssl.create_default_context(cadata=credentials["authority"])
+    context = ssl.create_default_context(cadata=credentials["ca_certificate"])
     with urllib.request.urlopen(
         f"https://{credentials['addresses'][0]}/openapi.json", context=context
     ) as answer:
-        openapi_spec_validator.validate(json.load(answer))
+        document = json.load(answer)
+    openapi_spec_validator.validate(document)
+
+    idempotent = {
+        operation["operationId"]
+        for path in document["paths"].values()
+        for operation in path.values()
+        if any(one["name"] == "idempotency-key" for one in operation["parameters"])
+    }
+    assert idempotent == {"Apply", "StartJob", "StartRuns"}
 
 
 def test_responses_match_the_openapi_document(credentials, seed, tmp_path):
-    authority = tmp_path / "authority.pem"
-    authority.write_text(credentials["authority"])
+    ca_file = tmp_path / "ca.pem"
+    ca_file.write_text(credentials["ca_certificate"])
 
     command = [sys.executable, "-m", "schemathesis.cli", "run"]
     command += [f"https://{credentials['addresses'][0]}/openapi.json"]
     command += [
         "--tls-verify",
-        str(authority),
+        str(ca_file),
         "--header",
         f"Authorization: Bearer {credentials['token']}",
     ]

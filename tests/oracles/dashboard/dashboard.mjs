@@ -119,7 +119,7 @@ async function investigate(page, first) {
   await follow(page, "out/gold/<b onclick=x>&notional.csv", /dataset-/);
   await follow(page, "notional", /columns-/);
   const origin = await page.locator("h2:target ~ .neighbors").first().ariaSnapshot();
-  assert.match(origin, /Made from[^]*link "notional"[^]*out\/silver\/trades/);
+  assert.match(origin, /Upstream[^]*link "notional"[^]*out\/silver\/trades/);
   await follow(page, "Quarantine", /quarantine/);
   assert.match(await page.getByRole("table", { name: "Broken rules" }).first().ariaSnapshot(), /cell "quarantine"/);
   await page.getByRole("link", { name: "The run of" }).first().click();

@@ -1,26 +1,9 @@
-"""Runs the Rust conformance suite for the connectors that need a server."""
+"""Runs the Rust conformance suite for databases, object stores and plugins."""
 
-import os
-import re
 import subprocess
 
+from support.conformance import assert_conforms
 from support.servers import require
-from support.workspace import REPOSITORY
-
-CARGO_TEST = "cargo test --workspace --features=runi-cli/full --test connectors --"
-
-
-def assert_conforms(connector, **env):
-    done = subprocess.run(
-        [*CARGO_TEST.split(), "--ignored", f"conformance::{connector}"],
-        cwd=REPOSITORY,
-        env=os.environ | env,
-        stdout=subprocess.PIPE,
-        text=True,
-        check=False,
-    )
-    assert done.returncode == 0, done.stdout
-    assert re.search(r"ok\. [1-9]\d* passed", done.stdout), "no test matched"
 
 
 def test_postgres(postgres):
@@ -42,3 +25,9 @@ def test_duckdb():
 
 def test_s3(s3):
     assert_conforms("s3", **s3.settings)
+
+
+def test_plugin(tmp_path):
+    assert_conforms(
+        "plugin", RUNI_ALLOW_PLUGINS="batches", RUNI_TEST_DIRECTORY=str(tmp_path)
+    )

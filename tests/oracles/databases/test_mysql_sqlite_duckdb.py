@@ -240,7 +240,7 @@ def test_checkpoints(workspace):
             "2026-01-09 11:00:00" if system == "mysql" else "2026-01-08 23:00:00-12:00"
         )
         workspace.sql(system, f"insert into events values (3, '{later}')")
-    # The tables know the position, so another machine goes on from there.
+    # The tables store the checkpoint, so another machine goes on from there.
     shutil.rmtree(workspace.root / ".runi")
     records = json.loads(
         workspace.finish(workspace.start("run", "--format", "json", "--quiet"))
@@ -260,7 +260,7 @@ def test_checkpoints(workspace):
 
 
 def test_emptied_by_runi(workspace):
-    """A table from which Runi itself has deleted the last row keeps its position."""
+    """A table from which Runi itself has deleted the last row keeps its checkpoint."""
     contracts = contract(
         "Change", "id int64 @required; seen int64 @required; gone boolean"
     ) + contract("Row", "id int64 @required", "@key(id)")
@@ -403,7 +403,7 @@ def test_swapped_tables(workspace):
     workspace.fails("under another name", *load("kept", 1))
     workspace.expect("select id from kept order by id", ["1", "2", "3"])
     workspace.expect("drop table orders; alter table kept rename to orders", [])
-    workspace.fails("somebody has changed them", *load("orders", 2))
+    workspace.fails("another writer has changed them", *load("orders", 2))
     workspace.expect("select id from orders order by id", ["1", "2", "3"])
 
 
@@ -449,7 +449,7 @@ def test_recovery_after_a_kill(workspace, runi, tmp_path):
             MEANWHILE=meanwhile,
         )
 
-    # Another workspace tries to write to one of the tables while the first one has claimed it.
+    # Another workspace tries to write to one of the tables while the first one has locked it.
     rival = files(
         ORDER,
         scenario("Load", ORDERS, sinks("orders", "contract=Order", ["mysql"])),
@@ -660,7 +660,7 @@ def test_untrusted_files(workspace, tmp_path):
         "duckdb",
         f"drop view orders; create macro secret() as (select max(id) from read_csv('{tmp_path}/in.csv')); "
         "create table orders (id bigint, amount bigint); create view runi_loads as select secret() as number, 'orders' as target; "
-        "create table runi_positions (target text, series text, id int)",
+        "create table runi_checkpoints (target text, writer_id text, id int)",
     )
     workspace.sql(
         "sqlite",
@@ -693,7 +693,7 @@ def test_untrusted_files(workspace, tmp_path):
 
 def test_generated_contracts(workspace, runi, tmp_path):
     """`init --from`, `contract gen` and `contract validate` work on each system."""
-    for system, place in zip(
+    for system, location in zip(
         SYSTEMS, [workspace.url, tmp_path / "shop.sqlite", tmp_path / "shop.duckdb"]
     ):
         columns = "id int primary key, paid boolean not null, amount decimal(8, 2), mail varchar(40) unique, day date"
@@ -704,7 +704,7 @@ def test_generated_contracts(workspace, runi, tmp_path):
         new = Workspace(
             runi, tmp_path / f".{system}", {"README": ""}, {"MYSQL_PWD": "secret"}
         )
-        new.run("init", "--from", str(place))
+        new.run("init", "--from", str(location))
         written = " ".join(new.read("contracts/orders.contract").split())
         assert all(
             part in written
@@ -723,7 +723,7 @@ def test_generated_contracts(workspace, runi, tmp_path):
         source, data = (
             (["--connection", workspace.name], "orders")
             if system == "mysql"
-            else ([str(place)], f"{place}/orders")
+            else ([str(location)], f"{location}/orders")
         )
         new.run(
             "contract",

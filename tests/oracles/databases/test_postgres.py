@@ -105,17 +105,17 @@ def feature():
         order = (
             "symbol, valid_from" if mode == "history" else "symbol, changed_at, tier"
         )
-        for place, source in [
+        for location, source in [
             ("delta", f'type=delta, path="out/{mode}"'),
             ("postgres", f'type=postgres, connection=shop, table="tests.{mode}"'),
         ]:
             lines += [
                 "",
-                f"Scenario: Show {mode} of {place}",
+                f"Scenario: Show {mode} of {location}",
                 f"  @source({source}, contract=Any{contract}) as rows",
                 "  @step(name=Sorted)",
                 f"    @do  select * from rows order by {order}",
-                f'  @sink(type=csv, path="shown/{mode}-{place}.csv")',
+                f'  @sink(type=csv, path="shown/{mode}-{location}.csv")',
             ]
     return "\n".join(lines) + "\n"
 
@@ -711,7 +711,7 @@ Scenario: Load a day
 
 @pytest.mark.fast
 def test_moved_server(workspace, postgres):
-    """The position of `since=COLUMN` stays with its table when the server gets another name."""
+    """The checkpoint of `since=COLUMN` stays with its table when the server gets another name."""
     sql("create table tests.source as select 1 as id, 5 as amount")
     scenario = """Feature: New
 

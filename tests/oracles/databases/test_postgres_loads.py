@@ -238,7 +238,7 @@ FIRST = '[env.dev.connections.first]\nurl = "{}"\npassword = "secret://shop/pass
 
 @pytest.mark.fast
 @pytest.mark.parametrize(
-    "change, refusal",
+    "change, rejection",
     [
         ("select", None),
         ("alter table tests.orders alter column amount type float8", None),
@@ -246,11 +246,11 @@ FIRST = '[env.dev.connections.first]\nurl = "{}"\npassword = "secret://shop/pass
             "alter table tests.orders add check (amount < 6)",
             "violates check constraint",
         ),
-        ("drop table tests.orders", "somebody else removed it"),
+        ("drop table tests.orders", "another writer removed it"),
         (None, "its rows are gone"),
     ],
 )
-def test_lost_transactions(workspace, postgres, tmp_path, change, refusal):
+def test_lost_transactions(workspace, postgres, tmp_path, change, rejection):
     """If a transaction is lost after the decision, the next run copies the staged rows again, to the table as it is then."""
     scenario = (
         COPY
@@ -280,9 +280,9 @@ def test_lost_transactions(workspace, postgres, tmp_path, change, refusal):
     for file in [] if change else staged(workspace):
         file.write_bytes(file.read_bytes().replace(b"\x05", b"\x07"))
 
-    output = workspace.run("run", exit=5 if refusal else 0)
-    assert not staged(workspace) and (refusal or "") in output, output
-    if not refusal:
+    output = workspace.run("run", exit=5 if rejection else 0)
+    assert not staged(workspace) and (rejection or "") in output, output
+    if not rejection:
         assert sql("table tests.orders") == "1|5\n2|6"
         # The rows are still known as those of their run.
         workspace.write(

@@ -153,7 +153,7 @@ class Editor:
         self.edit(path, start, start + len(old), new)
 
     def at(self, path, marked):
-        """The place of `^` in a part of the text."""
+        """The position of `^` in a part of the text."""
         text = self.text(path)
         return {
             **self.document(path),
@@ -172,7 +172,7 @@ class Editor:
     def apply(self, changes):
         for uri, edits in changes.items():
             path = self.path(uri)
-            places = [
+            spans = [
                 (
                     offset(self.text(path), e["range"]["start"]),
                     offset(self.text(path), e["range"]["end"]),
@@ -180,7 +180,7 @@ class Editor:
                 )
                 for e in edits
             ]
-            for start, end, new in sorted(places, reverse=True):
+            for start, end, new in sorted(spans, reverse=True):
                 self.edit(path, start, end, new)
 
     def runi(self, *arguments):

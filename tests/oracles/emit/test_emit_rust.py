@@ -69,7 +69,7 @@ def build(root, crates, standalone):
     command += (
         [f"--bin=emitted-{name}" for name in crates]
         + ["--color=never", f"--target-dir={TARGET}"]
-        + ([] if standalone else ["--offline", "--features=runi-cli/full"])
+        + ([] if standalone else ["--offline", "--all-features"])
     )
 
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as cargo:

@@ -32,7 +32,7 @@ CONTRACT = """Contract: Order
 """
 
 # The arguments of sources and sinks.
-PLACES = {
+LOCATIONS = {
     "file": 'type=csv, path="in.csv"',
     "object": 'type=csv, path="s3://bucket/faults/orders.csv"',
     "delta": 'type=delta, path="s3://bucket/faults/orders"',
@@ -62,8 +62,8 @@ class Case(Proxied):
         feature = f"""Feature: Faults
 
 Scenario: Copy
-  @source({PLACES[source]}, contract=Order) as orders
-  @sink({PLACES[sink]}, contract=Order{"" if sink == "object" else f", mode={mode}"})
+  @source({LOCATIONS[source]}, contract=Order) as orders
+  @sink({LOCATIONS[sink]}, contract=Order{"" if sink == "object" else f", mode={mode}"})
   @sink(type=csv, path="out.csv", contract=Order, name=file)
 """
         files = {"contracts/order.contract": CONTRACT, "features/copy.dsl": feature}
@@ -394,7 +394,7 @@ def test_concurrent_commit(start_case, mode):
         if mode == "append":
             case.run("run")
         else:
-            case.fails(5, "E0816", "somebody else", "`runi run copy`")
+            case.fails(5, "E0816", "another writer", "`runi run copy`")
             assert case.rows() == case.old + [theirs]
     case.all = case.all + [theirs] * (mode != "overwrite")
     case.recovers()
@@ -411,6 +411,32 @@ def test_concurrent_object_write(start_case):
     with case.s3.following(when(is_publish, kill)):
         case.run("run", exit=-9)
     case.bucket.put(f"{case.name}/orders.csv", csv([(100, 100)]).encode())
-    case.fails(5, "E0816", "somebody else", "`runi run copy`")
+    case.fails(5, "E0816", "another writer", "`runi run copy`")
     assert case.rows() == [(100, 100)]
     case.recovers()
+
+
+def test_concurrent_partitioned_overwrite(runi, s3, postgres, tmp_path):
+    """A partition that another writer adds during the commit must not go unnoticed."""
+    feature = """Feature: Faults
+
+Scenario: Copy
+  @source(type=csv, path="in.csv", contract=Order) as orders
+  @sink(type=csv, path="s3://bucket/orders", contract=Order, partition=id)
+"""
+    files = {
+        "contracts/order.contract": CONTRACT,
+        "features/copy.dsl": feature,
+        "in.csv": csv([(1, 1)]),
+    }
+    workspace = Proxied(runi, s3, tmp_path, "faults", files)
+
+    def add_partition(request):
+        if "x-amz-copy-source" in request.headers:
+            s3.put("orders/id=2/part-runi.csv", b"amount\n2\n")
+
+    with workspace.s3.following(add_partition):
+        assert "E0816" in workspace.run("run", exit=5)
+
+    workspace.run("run")
+    assert [key for key in s3.keys("orders/id=") if "id=1/" not in key] == []

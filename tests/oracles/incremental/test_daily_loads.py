@@ -31,7 +31,7 @@ REPEATED = {2, 16, 24}
 # On these days, the run is killed. Nobody tries it again: the run of the next day has to make up for it.
 KILLED = [0, 3, 6, 10, 15, 18, 23, 26]
 
-PLACES = {
+LOCATIONS = {
     "disk": 'type=delta, path="out/{mode}"',
     "vectors": 'type=delta, path="out/vectors-{mode}"',
     "postgres": 'type=postgres, connection=shop, table="loads.{mode}"',
@@ -164,8 +164,8 @@ def date(day):
     return f"{FIRST + timedelta(days=day):%Y-%m-%d}"
 
 
-def has_vectors(place, mode):
-    return (place == "vectors" and mode != "append") or (place, mode) == ("s3", "merge")
+def has_vectors(location, mode):
+    return (location == "vectors" and mode != "append") or (location, mode) == ("s3", "merge")
 
 
 def csv(rows):
@@ -177,10 +177,10 @@ def csv(rows):
 
 
 class Month(Proxied):
-    """A scenario with a sink for each mode and place."""
+    """A scenario with a sink for each mode and location."""
 
-    def __init__(self, runi, bucket, root, seed, places, days, source, modes):
-        self.bucket, self.places, self.modes = bucket, places, modes
+    def __init__(self, runi, bucket, root, seed, locations, days, source, modes):
+        self.bucket, self.locations, self.modes = bucket, locations, modes
         self.deliveries = deliveries(seed, days)
         self.draw, self.loads = random.Random(seed), []
 
@@ -191,12 +191,12 @@ class Month(Proxied):
                     "  @step(name=Versions)",
                     "    @do  rename changed_at to valid_from",
                 ]
-            for place in places:
-                target = PLACES[place].format(mode=mode) + (
-                    ", deletion_vectors=true" if has_vectors(place, mode) else ""
+            for location in locations:
+                target = LOCATIONS[location].format(mode=mode) + (
+                    ", deletion_vectors=true" if has_vectors(location, mode) else ""
                 )
                 lines.append(
-                    f"  @sink({target}, mode={mode}, {MODES[mode][0]}, name={mode}_{place})"
+                    f"  @sink({target}, mode={mode}, {MODES[mode][0]}, name={mode}_{location})"
                 )
         super().__init__(
             runi,
@@ -257,7 +257,7 @@ class Month(Proxied):
 
         with self.s3.following(in_s3), self.postgres.following(in_postgres):
             self.run("run", *args, exit=-signal.SIGKILL)
-        # Each kind of kill happens with and without a publish journal for the next run.
+        # Each kind of kill happens with and without a commit journal for the next run.
         if KILLED.index(day) % 2 == 0:
             self.lose_machine()
 
@@ -265,16 +265,16 @@ class Month(Proxied):
         """The next run starts in a new container."""
         shutil.rmtree(self.root / ".runi")
 
-    def rows(self, place, mode):
+    def rows(self, location, mode):
         """A table, as another program reads it."""
-        if place == "postgres":
+        if location == "postgres":
             return [
                 json.loads(line)
                 for line in sql(f"select to_json(t) from loads.{mode} t").splitlines()
             ]
-        path = PLACES[place].format(mode=mode).split('"')[1]
-        table = path if place == "s3" else self.root / path
-        if place == "vectors" and mode in ("merge", "history"):
+        path = LOCATIONS[location].format(mode=mode).split('"')[1]
+        table = path if location == "s3" else self.root / path
+        if location == "vectors" and mode in ("merge", "history"):
             assert any(table.glob("deletion_vector_*.bin")), (
                 f"{mode} has no deletion vectors"
             )
@@ -298,12 +298,12 @@ class Month(Proxied):
                 .to_pylist()
             )
             assert len(expected) > 20, f"{mode} has too few rows to show anything"
-            for place in self.places:
-                if (found := counted(self.rows(place, mode))) != (
+            for location in self.locations:
+                if (found := counted(self.rows(location, mode))) != (
                     right := counted(expected)
                 ):
                     wrong.append(
-                        f"{mode}, {place}: lacks {sorted(right - found)[:5]}, and has {sorted(found - right)[:5]} too often"
+                        f"{mode}, {location}: lacks {sorted(right - found)[:5]}, and has {sorted(found - right)[:5]} too often"
                     )
         assert not wrong, "\n".join(wrong)
 

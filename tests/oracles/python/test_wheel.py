@@ -131,7 +131,7 @@ def test_the_guide_works(package, tmp_path):
     golden = tmp_path / "shop/golden/sizes.jsonl"
     golden.write_text(golden.read_text().replace("small", "tiny"))
     error = fails(package.TestError, package.test, directory="shop")
-    assert (error.place.path, [test.ok for test in error.result.tests]) == (
+    assert (error.location.path, [test.ok for test in error.result.tests]) == (
         "features/orders.dsl",
         [True, False],
     )
@@ -236,7 +236,7 @@ def test_exceptions_have_codes_and_places(package, workspace):
         fails(package.CheckError, *call)
         for call in [(package.check,), (package.run,), (package.rows, "rows")]
     ):
-        assert (error.code[:3], str(error.place)) == ("E01", "features/rows.dsl:6:41")
+        assert (error.code[:3], str(error.location)) == ("E01", "features/rows.dsl:6:41")
     html = package.check(raises=False)._repr_html_()
     assert "&lt;i&gt;" in html and "<i>" not in html
 

@@ -24,6 +24,7 @@ from cryptography.hazmat.primitives.serialization import (
 from snowflake.connector.arrow_context import ArrowConverterContext
 from snowflake.connector.nanoarrow_arrow_iterator import PyArrowRowIterator
 
+from support.conformance import assert_conforms
 from support.databases import contract, scenario
 from support.snowflake_proxy import (
     AUTHORITY,
@@ -79,7 +80,7 @@ class Warehouse(Workspace):
         super().__init__(
             runi, root, files | {"Runi.toml": manifest("warehouse", self.url)}, settings
         )
-        place = {
+        location = {
             "host": "127.0.0.1",
             "port": fakesnow,
             "protocol": "http",
@@ -92,7 +93,7 @@ class Warehouse(Workspace):
                 "platform_detection_timeout_seconds": 0,
             }
             self.driver = snowflake.connector.connect(
-                user="ann", password="secret", account="acme", **place, **quiet
+                user="ann", password="secret", account="acme", **location, **quiet
             )
 
     def sql(self, *statements):
@@ -120,6 +121,18 @@ class Warehouse(Workspace):
         return [
             json.loads(line, parse_float=str) for line in self.read(name).splitlines()
         ]
+
+
+def test_conformance(runi, fakesnow, tmp_path):
+    warehouse = Warehouse(runi, fakesnow, tmp_path, "", "")
+
+    assert_conforms(
+        "snowflake",
+        RUNI_TEST_DATABASE_URL=warehouse.url,
+        RUNI_TEST_PASSWORD=warehouse.env["SHOP_PASSWORD"],
+        HTTPS_PROXY=warehouse.env["HTTPS_PROXY"],
+    )
+    assert not warehouse.proxy.problems
 
 
 def test_every_type(runi, fakesnow, tmp_path):
@@ -371,7 +384,7 @@ def test_recovery_after_a_kill(runi, fakesnow, tmp_path):
     shutil.copytree(workspace.root, tmp_path / "other", ignore=lambda *_: [".runi"])
     other = Workspace(runi, tmp_path / "other", {}, workspace.env)
     at_commit(lambda: other.run("run") and None)
-    workspace.fails("somebody else changed it", "run", exit=5)
+    workspace.fails("another writer changed it", "run", exit=5)
     workspace.expect("select id from orders order by 1", [(1,), (2,)])
 
 

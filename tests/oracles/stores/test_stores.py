@@ -83,7 +83,7 @@ MODES = {
 }
 
 
-def tables(place):
+def tables(location):
     """A feature that writes a table with each mode."""
     lines = [
         "Feature: Tables",
@@ -94,13 +94,13 @@ def tables(place):
     for mode, settings in MODES.items():
         partition = ', partition="city"' if mode != "append" else ""
         lines.append(
-            f'  @sink(type=delta, path="{place}/{mode}", contract=Change, name={mode}{settings}{partition})'
+            f'  @sink(type=delta, path="{location}/{mode}", contract=Change, name={mode}{settings}{partition})'
         )
     lines += [
         "  @step(name=Versions)",
         "    @do  valid_from = to_timestamp_seconds(at)",
         "    @then valid_from is not null",
-        f'  @sink(type=delta, path="{place}/history", contract=Version, mode=history, delete="gone")',
+        f'  @sink(type=delta, path="{location}/history", contract=Version, mode=history, delete="gone")',
     ]
     return "\n".join(lines) + "\n"
 
@@ -193,15 +193,15 @@ def test_formats(runi, bucket, tmp_path):
 
     lines = ["Feature: Formats"]
     for number, ending in enumerate(readers):
-        place = f'type={ending.split(".")[0]}, path="s3://bucket/formats/rows.{ending}", contract=Row'
+        location = f'type={ending.split(".")[0]}, path="s3://bucket/formats/rows.{ending}", contract=Row'
         lines += [
             "",
             f"Scenario: Up {number}",
             '  @source(type=csv, path="in.csv", contract=Row) as rows',
-            f"  @sink({place})",
+            f"  @sink({location})",
             "",
             f"Scenario: Down {number}",
-            f"  @source({place}) as rows",
+            f"  @source({location}) as rows",
             f'  @sink(type=csv, path="out/{ending}.csv", contract=Row)',
         ]
     workspace, rows = (
@@ -256,7 +256,7 @@ def test_object_names(runi, bucket, tmp_path):
     assert bucket.keys("names") == wanted
 
 
-def partitioned(place, formats):
+def partitioned(location, formats):
     """A feature that writes partitions in these formats, and copies each directory to a file."""
     lines = [
         "Feature: Partitions",
@@ -265,14 +265,14 @@ def partitioned(place, formats):
         '  @source(type=csv, path="in/rows.csv", contract=Row) as rows',
     ]
     lines += [
-        f'  @sink(type={kind}, path="{place}/{kind}", contract=Row, name={kind}, partition=name)'
+        f'  @sink(type={kind}, path="{location}/{kind}", contract=Row, name={kind}, partition=name)'
         for kind in formats
     ]
     for kind in formats:
         lines += [
             "",
             f"Scenario: Read {kind}",
-            f'  @source(type={kind}, path="{place}/{kind}/", contract=Row) as rows',
+            f'  @source(type={kind}, path="{location}/{kind}/", contract=Row) as rows',
             f"  @step(name=Sorted{kind})",
             "    @do  select * from rows order by id",
             f'  @sink(type=csv, path="back/{kind}.csv", contract=Row)',
@@ -289,11 +289,11 @@ def test_partitions(runi, bucket, tmp_path):
         region="us-east-1",
         endpoint_override=bucket.endpoint,
     )
-    for place, directory, system in (
+    for location, directory, system in (
         ("out", f"{tmp_path}/out", None),
         ("s3://bucket/hive", "bucket/hive", store),
     ):
-        workspace = BucketWorkspace(runi, bucket, tmp_path, partitioned(place, formats))
+        workspace = BucketWorkspace(runi, bucket, tmp_path, partitioned(location, formats))
         for values in (
             ["Rome", "São Paulo", "a/b%20", "x=y+z?#", "..", None, "Rome"],
             ["Oslo", "Rome"],
@@ -305,7 +305,7 @@ def test_partitions(runi, bucket, tmp_path):
             workspace.run("run")
             for kind, format in formats.items():
                 assert (workspace.root / f"back/{kind}.csv").read_text() == text, (
-                    place,
+                    location,
                     kind,
                 )
                 # For pyarrow, an empty file is not JSON.
@@ -322,7 +322,7 @@ def test_partitions(runi, bucket, tmp_path):
                             for row in found.to_table().to_pylist()
                         )
                         == rows
-                    ), (place, kind)
+                    ), (location, kind)
     keys = bucket.keys("hive/csv")
     assert keys == ["hive/csv/part-runi.csv"], keys
 
@@ -386,9 +386,9 @@ def changes(draw, count):
 @stores("s3", "gcs", "azure")
 def test_every_mode(runi, bucket, tmp_path):
     """A table in the store has the same rows as one on the disk, after each batch."""
-    place = f"{bucket.address}/tables"
+    location = f"{bucket.address}/tables"
     remote, local = (
-        BucketWorkspace(runi, bucket, f"{tmp_path}/remote", tables(place)),
+        BucketWorkspace(runi, bucket, f"{tmp_path}/remote", tables(location)),
         BucketWorkspace(runi, bucket, f"{tmp_path}/local", tables("out")),
     )
 
@@ -401,24 +401,24 @@ def test_every_mode(runi, bucket, tmp_path):
         output = remote.run("run")
         assert output.count("nothing new") == 4, output
         for mode in [*MODES, "history"]:
-            assert remote.rows(f"{place}/{mode}") == local.rows(
+            assert remote.rows(f"{location}/{mode}") == local.rows(
                 f"{local.root}/out/{mode}"
             ), f"batch {batch}, {mode}"
 
-    before = remote.rows(f"{place}/append")
-    remote.run("table", "compact", f"{place}/append", "--yes")
-    assert "no small files" in remote.run("table", "compact", f"{place}/append")
-    assert remote.rows(f"{place}/append") == before
-    remote.run("table", "vacuum", f"{place}/append", "--keep", "0s", "--yes")
-    assert remote.rows(f"{place}/append") == before
+    before = remote.rows(f"{location}/append")
+    remote.run("table", "compact", f"{location}/append", "--yes")
+    assert "no small files" in remote.run("table", "compact", f"{location}/append")
+    assert remote.rows(f"{location}/append") == before
+    remote.run("table", "vacuum", f"{location}/append", "--keep", "0s", "--yes")
+    assert remote.rows(f"{location}/append") == before
 
-    merged = remote.rows(f"{place}/merge")
+    merged = remote.rows(f"{location}/merge")
     remote.write("in/rows.csv", changes(draw, 10))
     remote.run("run")
-    assert remote.rows(f"{place}/merge") != merged
-    remote.run("table", "restore", f"{place}/merge", "--to", "4", "--yes")
-    assert remote.rows(f"{place}/merge") == merged
-    assert "restore" in remote.run("table", "history", f"{place}/merge")
+    assert remote.rows(f"{location}/merge") != merged
+    remote.run("table", "restore", f"{location}/merge", "--to", "4", "--yes")
+    assert remote.rows(f"{location}/merge") == merged
+    assert "restore" in remote.run("table", "history", f"{location}/merge")
 
 
 APPEND = """Feature: Append
@@ -543,7 +543,7 @@ class TokenService(http.server.BaseHTTPRequestHandler):
         )
         [token], [role] = fields["WebIdentityToken"], fields["RoleArn"]
         login = json.loads(self.login.read_text())
-        context = ssl.create_default_context(cadata=login["authority"])
+        context = ssl.create_default_context(cadata=login["ca_certificate"])
         issuer = f"https://{login['addresses'][0]}"
         with urllib.request.urlopen(
             f"{issuer}/.well-known/openid-configuration", context=context

@@ -69,8 +69,8 @@ FEATURE = "\n".join(
         "\nScenario: Totals",
         "  @source(type=kafka, connection=bus, topic=orders, contract=Order) as orders",
         *(
-            f"  @source({place}, contract=Word) as {name}"
-            for name, place in LOOKUPS.items()
+            f"  @source({location}, contract=Word) as {name}"
+            for name, location in LOOKUPS.items()
         ),
         "  @window(1h, on=at)\n  @step(name=Sum)",
         f"    @do select window_start, concat_ws(' ', {', '.join(f'{name}.word' for name in LOOKUPS)}) as words, sum(amount) as total from orders",
@@ -80,8 +80,8 @@ FEATURE = "\n".join(
         ),
         "        group by 1, 2",
         *(
-            f"  @sink({place}, name=to_{name}, contract=Total, mode=append)"
-            for name, place in SINKS.items()
+            f"  @sink({location}, name=to_{name}, contract=Total, mode=append)"
+            for name, location in SINKS.items()
         ),
         '  @sink(type=delta, path="out/invalid", on=invalid, mode=append)\n',
     ]
@@ -90,12 +90,12 @@ FEATURE = "\n".join(
 KINDS, HOURS, ORDERS = range(3), 4, 50
 
 
-def words(place):
-    return [(kind, f"{place}-é{kind}") for kind in KINDS]
+def words(location):
+    return [(kind, f"{location}-é{kind}") for kind in KINDS]
 
 
-def filled(place):
-    return f"create table words (id bigint primary key, word varchar(20)); insert into words values {', '.join(map(str, words(place)))}"
+def filled(location):
+    return f"create table words (id bigint primary key, word varchar(20)); insert into words values {', '.join(map(str, words(location)))}"
 
 
 @pytest.fixture
@@ -166,8 +166,8 @@ def workspace(
     )
 
     workspace.sql("mysql", "alter database character set utf8mb4")
-    for system, place in zip(SYSTEMS, ["mysql", "sqlite", "duck"]):
-        workspace.sql(system, filled(place))
+    for system, location in zip(SYSTEMS, ["mysql", "sqlite", "duck"]):
+        workspace.sql(system, filled(location))
     snowflake(filled("snow"))
     book = openpyxl.Workbook()
     for row in [("id", "word"), *words("sheet")]:
@@ -200,7 +200,7 @@ def test_all_sinks_agree_after_kills(workspace, producer, broker, snowflake, s3)
             producer.produce("orders", json.dumps(order), partition=number % 4)
             totals[
                 f"2026-01-01 {hour:02}:00:00",
-                " ".join(words(place)[kind][1] for place in LOOKUPS),
+                " ".join(words(location)[kind][1] for location in LOOKUPS),
             ] += max(amount, 0)
             invalid += amount < 0
         producer.flush()
@@ -242,8 +242,8 @@ def test_all_sinks_agree_after_kills(workspace, producer, broker, snowflake, s3)
     expected = sorted(
         f"{start}|{text}|{total}" for (start, text), total in totals.items()
     )
-    for place, rows in found.items():
+    for location, rows in found.items():
         # The clients write times in different ways.
         rows = sorted(f"{row[:10]} {row[11:19]}{row[row.index('|') :]}" for row in rows)
-        assert rows == expected, (place, rows, expected)
+        assert rows == expected, (location, rows, expected)
     assert delta(workspace.root / "out/invalid").num_rows == invalid > 0

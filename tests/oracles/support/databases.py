@@ -14,7 +14,7 @@ SYSTEMS = ("mysql", "sqlite", "duckdb")
 class Databases(Workspace):
     """A workspace with an empty database of each system. In its files, `MYSQL`, `SQLITE` and `DUCKDB` stand for their arguments."""
 
-    PLACES = {
+    LOCATIONS = {
         "MYSQL": "type=mysql, connection=shop",
         "SQLITE": 'type=sqlite, path="shop.sqlite"',
         "DUCKDB": 'type=duckdb, path="shop.duckdb"',
@@ -31,7 +31,7 @@ class Databases(Workspace):
         self.client(self.mariadb(), f"create database {self.name}")
 
     def write(self, name, text):
-        for word, arguments in self.PLACES.items():
+        for word, arguments in self.LOCATIONS.items():
             text = text.replace(word, arguments)
         super().write(name, text)
 
@@ -104,7 +104,7 @@ class Databases(Workspace):
         return output
 
     def leftovers(self):
-        """Staged rows and claims."""
+        """Staged rows and lock files."""
         return [
             path
             for path in [*self.root.glob(".runi/tmp/**/*"), *self.root.glob(".shop*")]

@@ -105,7 +105,7 @@ def write_workspace(
     answers: list[Answer | None] = [None] * len(cases)
     for problem in command(runi, root, "check"):
         if problem["severity"] == "error":
-            path = Path(problem["place"]["path"])
+            path = Path(problem["span"]["path"])
             answers[int(path.stem)] = answers[int(path.stem)] or Failure(
                 f"{problem['code']} {problem['message']}"
             )

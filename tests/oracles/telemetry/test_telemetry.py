@@ -505,7 +505,7 @@ def test_prometheus_serves_the_dashboard_and_alerts(trades, member, servers, tmp
     )
     account = json.loads((settings / "prometheus.json").read_text())
     (settings / "runi-token").write_text(account["token"])
-    (settings / "authority.pem").write_text(account["authority"])
+    (settings / "ca.pem").write_text(account["ca_certificate"])
     shipped = settings / "prometheus.yml"
     shipped.write_text(
         shipped.read_text().replace("127.0.0.1:7411", member).replace("15s", "2s")
@@ -535,7 +535,7 @@ def test_prometheus_serves_the_dashboard_and_alerts(trades, member, servers, tmp
         headers={"Authorization": f"Bearer {account['token']}"},
     )
     with urllib.request.urlopen(
-        request, context=ssl.create_default_context(cadata=account["authority"])
+        request, context=ssl.create_default_context(cadata=account["ca_certificate"])
     ) as answer:
         metrics = answer.read().decode()
     lint(metrics)

@@ -1,4 +1,5 @@
-//! Helpers shared by the tests of all crates: snapshots in `golden/`, and skipping.
+//! Helpers shared by the tests of all crates: temporary directories, readers for outputs, snapshots
+//! in `golden/`, and skipping.
 //!
 //! ```no_run
 //! if !std::path::Path::new("/dev/full").exists() {
@@ -6,7 +7,18 @@
 //! }
 //! ```
 
-#![allow(clippy::expect_used, clippy::print_stderr)]
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    clippy::print_stderr
+)]
+
+mod directory;
+mod rows;
+
+pub use directory::TestDirectory;
+pub use rows::{Row, number};
 
 use std::fs::OpenOptions;
 use std::io::Write;

@@ -1,6 +1,6 @@
 //! `runi artifact inspect`: shows what is in an artifact, or compares two.
 
-use crate::artifact::{given_or_current, in_directory, name};
+use crate::artifact::{in_directory, name, open_or_build};
 use crate::cli::{DataFormat, GlobalArgs};
 use crate::comparison::today;
 use crate::error::{CommandError, Exit};
@@ -44,7 +44,7 @@ pub(super) fn exec(
     global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
-    let artifact = given_or_current(args.artifact.as_ref(), global, shell)?;
+    let artifact = open_or_build(args.artifact.as_ref(), global, shell)?;
 
     if let Some(other) = &args.other {
         let other = Artifact::open(&in_directory(other, global))?;
@@ -57,7 +57,7 @@ pub(super) fn exec(
         }
         shell.status(StatusTone::Note, "Compared", &summary(&diff));
 
-        if !diff.differs() && !artifact.runs_like(&other) {
+        if !diff.differs() && !artifact.has_same_workspace(&other) {
             shell.warn(
                 "other files or compiled scenarios differ; another version of Runi may \
                  have built one of them",
@@ -73,8 +73,17 @@ pub(super) fn exec(
 
     let files = artifact.files()?;
     if args.format == DataFormat::Json {
-        let layers: Vec<_> =
-            artifact.layers().iter().map(|layer| json!({ "name": layer.title(), "digest": layer.digest, "size": layer.size })).collect();
+        let layers: Vec<_> = artifact
+            .layers()
+            .iter()
+            .map(|layer| {
+                json!({
+                    "name": layer.title(),
+                    "digest": layer.digest,
+                    "size": layer.size,
+                })
+            })
+            .collect();
         let files: Vec<_> = files
             .iter()
             .map(|(path, bytes)| json!({ "path": path, "size": bytes.len() }))

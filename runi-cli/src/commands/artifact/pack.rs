@@ -1,6 +1,6 @@
 //! `runi artifact pack`: writes an artifact with its signatures to one file.
 
-use crate::artifact::{given_or_current, name};
+use crate::artifact::{name, open_or_build};
 use crate::cli::GlobalArgs;
 use crate::error::{CommandError, Exit};
 use crate::render::text::bytes;
@@ -31,7 +31,7 @@ pub(super) fn exec(
     global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
-    let artifact = given_or_current(args.artifact.as_ref(), global, shell)?;
+    let artifact = open_or_build(args.artifact.as_ref(), global, shell)?;
     let version = artifact
         .version()
         .map_or_else(String::new, |version| format!("-{version}"));

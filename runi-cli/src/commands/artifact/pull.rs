@@ -47,7 +47,7 @@ pub(super) fn exec(
 
     let is_created = !out.exists();
     let pulled = reference.pull(&OciLayout::create(&out)?);
-    // Another command may use the directory by now. An empty layout has one file.
+    // Another command may be using the directory by now. An empty layout has one file.
     let is_empty = || std::fs::read_dir(&out).is_ok_and(|entries| entries.count() == 1);
     if is_created && matches!(pulled, Err(ArtifactError::NotFound(_))) && is_empty() {
         std::fs::remove_dir_all(&out).map_err(CommandError::io("remove", &out))?;

@@ -1,6 +1,6 @@
 //! `runi artifact sbom`: the bill of materials of an artifact.
 
-use crate::artifact::given_or_current;
+use crate::artifact::open_or_build;
 use crate::cli::GlobalArgs;
 use crate::error::{CommandError, Exit};
 use crate::shell::Shell;
@@ -38,7 +38,7 @@ pub(crate) enum SbomFormat {
 impl SbomCommand {
     pub(super) fn exec(&self, global: &GlobalArgs, shell: &Shell) -> Result<Exit, CommandError> {
         let Self::Export(args) = self;
-        let artifact = given_or_current(args.artifact.as_ref(), global, shell)?;
+        let artifact = open_or_build(args.artifact.as_ref(), global, shell)?;
         let layer = match args.format {
             SbomFormat::Cyclonedx => "sbom.cdx.json",
             SbomFormat::Spdx => "sbom.spdx.json",

@@ -57,12 +57,12 @@ pub(super) fn exec(
             }
         },
     };
-    let place = registry.parse::<ArtifactLocation>().map_err(|reason| {
+    let location = registry.parse::<ArtifactLocation>().map_err(|reason| {
         CommandError::usage(format!("`{registry}` is not a registry: {reason}"))
     })?;
 
     let (mut found, mut failed) = (Vec::new(), None);
-    for listed in place.relative_to(&base).catalog()? {
+    for listed in location.relative_to(&base).catalog()? {
         match listed {
             Ok(listed) => found.extend(
                 listed

@@ -1,6 +1,6 @@
-//! `runi artifact secure`: looks for vulnerabilities, secrets and licences in an artifact.
+//! `runi artifact secure`: scans an artifact for vulnerabilities, secrets and license violations.
 
-use crate::artifact::{given_or_current, name, settings};
+use crate::artifact::{name, open_or_build, settings};
 use crate::cli::{DiagnosticFormat, GlobalArgs};
 use crate::comparison::today;
 use crate::error::{CommandError, Exit};
@@ -49,7 +49,7 @@ pub(super) fn exec(
     global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
-    let artifact = given_or_current(args.artifact.as_ref(), global, shell)?;
+    let artifact = open_or_build(args.artifact.as_ref(), global, shell)?;
     let advisories = args
         .db
         .as_ref()
@@ -96,10 +96,14 @@ pub(super) fn exec(
         ..CheckReport::default()
     };
 
-    // A report without findings only means something together with its database.
-    let database = advisories
-        .as_ref()
-        .map(|advisories| json!({ "digest": advisories.digest(), "newest": advisories.newest(today()), "advisories": advisories.count() }));
+    // A clean report is only meaningful together with the database that it was checked against.
+    let database = advisories.as_ref().map(|advisories| {
+        json!({
+            "digest": advisories.digest(),
+            "newest": advisories.newest(today()),
+            "advisories": advisories.count(),
+        })
+    });
     let mut about = json!({ "artifact": artifact.digest(), "database": database });
     match args.format {
         DiagnosticFormat::Json => {

@@ -1,5 +1,4 @@
-//! `runi artifact sign`: tests the artifact of the workspace, and signs where it comes from and
-//! that its tests passed.
+//! `runi artifact sign`: tests an artifact, and attests its provenance and test results.
 
 use crate::artifact::{self, in_directory, name};
 use crate::baseline;
@@ -50,7 +49,7 @@ pub(super) fn exec(
     global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
-    // A missing key should be known before the tests run.
+    // Fail before the tests run if the key is missing.
     let (key_name, key) = keys::load(
         args.key.as_deref(),
         "--key ",
@@ -61,16 +60,16 @@ pub(super) fn exec(
     let artifact = match &args.artifact {
         Some(reference) => {
             let artifact = Artifact::open(&in_directory(reference, global))?;
-            require_known(&artifact, global, shell)?;
+            require_trusted(&artifact, global, shell)?;
             artifact
         }
         None => artifact::current(global, shell)?,
     };
 
-    // A missing artifact should be known before the tests run, too.
+    // Likewise if the baseline is missing.
     let trust = artifact::trust(None, global)?;
     let before = match &args.against {
-        Some(earlier) => Some(baseline::named(
+        Some(earlier) => Some(baseline::require(
             &in_directory(earlier, global),
             &artifact,
             &trust,
@@ -106,7 +105,7 @@ pub(super) fn exec(
     if artifact.has_uncommitted_files() || artifact.revision().is_none() {
         shell.warn(
             "the workspace has changes that are not committed; `runi artifact verify` and \
-             `runi publish` refuse it, unless `[policy]` allows this",
+             `runi publish` reject it, unless `[policy]` allows this",
         );
     }
     shell.status(
@@ -120,8 +119,8 @@ pub(super) fn exec(
     Ok(Exit::Ok)
 }
 
-/// Signs where an artifact comes from, and that its tests passed. Returns their number. If one does
-/// not pass, prints it and fails.
+/// Runs the tests, attests the provenance and the results, and returns the number of tests. If any
+/// test fails, prints it and returns an error.
 pub(crate) fn test_and_sign(
     artifact: &Artifact,
     key: &ArtifactSigner,
@@ -161,9 +160,9 @@ pub(crate) fn test_and_sign(
     Ok(passed.len() as u64)
 }
 
-/// Whoever signs vouches for the contents. So a trusted key must have done this before, or the own
-/// files must give the same artifact.
-fn require_known(
+/// Checks that the signer can vouch for the artifact: it must already have a trusted signature, or
+/// be reproducible from this workspace.
+fn require_trusted(
     artifact: &Artifact,
     global: &GlobalArgs,
     shell: &Shell,
@@ -174,7 +173,7 @@ fn require_known(
         current => current.map(|own| own.digest() == artifact.digest()),
     };
     if verify(artifact, &trust).passed()
-        || artifact::comes_from_its_commit(artifact, global)?
+        || artifact::is_reproducible(artifact, global)?
         || is_current()?
     {
         return Ok(());
@@ -184,11 +183,11 @@ fn require_known(
         name(artifact)
     );
     Err(CommandError::problems(message)
-        .hint("`runi artifact sign` without an artifact signs that of this workspace")
+        .hint("`runi artifact sign` without an artifact signs this workspace's artifact")
         .explained(NOT_VERIFIED.id))
 }
 
-/// Built by a workflow on GitHub, or else by this program on somebody's machine.
+/// Identifies the builder: a GitHub Actions workflow, or else a local build.
 fn provenance() -> Provenance {
     let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     let server = variable("GITHUB_SERVER_URL");
@@ -200,8 +199,8 @@ fn provenance() -> Provenance {
     }
 }
 
-/// The earlier version in the registry of `[publish]`, if this is a directory. Nobody has asked to
-/// use the network.
+/// The previous version in the `[publish]` registry, if that is a local directory. Signing does not
+/// access the network unless asked to.
 fn published_before(
     artifact: &Artifact,
     trust: &TrustPolicy,
@@ -218,8 +217,8 @@ fn published_before(
     let location = registry
         .relative_to(&workspace::root(global)?)
         .join(&slug(artifact.name()));
-    // A bad registry must not prevent new signatures, because they may be what repairs it.
-    // `runi publish` refuses it.
+    // A broken registry must not block signing, since new signatures may be what repairs it.
+    // `runi publish` still rejects it.
     Ok(baseline::open(
         &ArtifactReference {
             location,

@@ -1,6 +1,6 @@
 //! `runi artifact verify`: compares an artifact and its signatures with the policy.
 
-use crate::artifact::{in_directory, name, trust, verify_here};
+use crate::artifact::{in_directory, name, trust, verify_with_policy};
 use crate::cli::{DataFormat, GlobalArgs};
 use crate::error::{CommandError, Exit};
 use crate::shell::{Shell, StatusTone};
@@ -66,7 +66,7 @@ pub(super) fn exec(
     }
 
     let artifact = Artifact::open(&reference)?;
-    let verification = verify_here(&reference, &artifact, args.policy.as_deref(), global)?;
+    let verification = verify_with_policy(&reference, &artifact, args.policy.as_deref(), global)?;
     match args.format {
         DataFormat::Json => shell.print_json(&verification)?,
         DataFormat::Human => {
@@ -87,7 +87,7 @@ pub(super) fn exec(
     }
     shell.status(
         StatusTone::Bad,
-        "Refused",
+        "Rejected",
         &format!("{}; `runi explain E1103` says what to do", name(&artifact)),
     );
     Ok(Exit::Problems)
@@ -115,9 +115,13 @@ fn verify_file(
         let (key, run) = found.as_ref().map_or((None, None), |signed| {
             (Some(&signed.key), Some(&signed.predicate))
         });
-        shell.print_json(
-            &json!({ "file": args.artifact, "passed": found.is_ok(), "key": key, "run": run, "reason": found.as_ref().err().map(ToString::to_string) }),
-        )?;
+        shell.print_json(&json!({
+            "file": args.artifact,
+            "passed": found.is_ok(),
+            "key": key,
+            "run": run,
+            "reason": found.as_ref().err().map(ToString::to_string),
+        }))?;
     }
 
     match found {

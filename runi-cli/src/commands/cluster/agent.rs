@@ -27,7 +27,7 @@ pub(crate) struct NodeArgs {
     #[arg(long, value_name = "TOKEN|FILE", value_parser = parse_join_token)]
     pub join: Option<JoinToken>,
     #[command(flatten)]
-    pub own: StateArgs,
+    pub local: StateArgs,
     /// Data directory available to scenarios, optionally restricted to one herd
     #[arg(long, value_name = "[HERD=]DIR")]
     pub data: Vec<String>,
@@ -39,7 +39,7 @@ pub(crate) struct NodeArgs {
     pub taints: Vec<String>,
 }
 
-/// Which node of the cluster this is.
+/// The name and state directory of this node.
 #[derive(Debug, Args)]
 pub(crate) struct StateArgs {
     /// Node name (default: the host name)

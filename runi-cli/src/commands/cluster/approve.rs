@@ -1,4 +1,4 @@
-//! `runi cluster approve`: lists the changes that wait for approvals, and approves one.
+//! `runi cluster approve`: lists or approves pending changes.
 
 use crate::cli::DataFormat;
 use crate::cluster::ClusterSession;

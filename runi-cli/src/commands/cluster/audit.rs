@@ -1,4 +1,4 @@
-//! `runi cluster audit`: who has changed what in the cluster, and what was refused.
+//! `runi cluster audit`: shows and verifies the audit log of changes and denied requests.
 
 use crate::cli::DataFormat;
 use crate::cluster::ClusterSession;
@@ -25,7 +25,12 @@ pub(crate) struct AuditArgs {
     #[arg(long, value_name = "HERD", value_parser = NonEmptyStringValueParser::new())]
     pub herd: Option<String>,
     /// Number of records, newest last
-    #[arg(long, value_name = "N", default_value = "50", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(
+        long,
+        value_name = "N",
+        default_value = "50",
+        value_parser = clap::value_parser!(u32).range(1..)
+    )]
     pub last: u32,
     /// Output format
     #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT")]
@@ -53,7 +58,7 @@ pub(super) fn exec(args: &AuditArgs, shell: &Shell) -> Result<Exit, CommandError
             StatusTone::Bad,
             "Failed",
             &format!(
-                "to verify the log: somebody has changed {}",
+                "to verify the log: detected tampering in {}",
                 plural(u64::from(report.damaged), "record")
             ),
         );
@@ -73,11 +78,11 @@ fn line(record: &AuditRecord) -> String {
     let AuditRecord {
         who,
         action,
-        refused,
+        denial_reason,
         ..
     } = record;
-    match refused.is_empty() {
+    match denial_reason.is_empty() {
         true => format!("{time}  `{who}` {action}"),
-        false => format!("{time}  `{who}` was refused to {action}: {refused}"),
+        false => format!("{time}  `{who}` was denied permission to {action}: {denial_reason}"),
     }
 }

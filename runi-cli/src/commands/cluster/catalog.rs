@@ -102,7 +102,7 @@ fn list(
     Ok(datasets)
 }
 
-/// The id of the dataset with this place or id.
+/// Resolves a dataset's location or ID to its ID.
 fn find(
     cluster: &ClusterSession,
     name: &str,
@@ -112,7 +112,7 @@ fn find(
     let datasets = list(cluster, herd, global)?;
     let found: Vec<&Dataset> = datasets
         .iter()
-        .filter(|dataset| dataset.place == name)
+        .filter(|dataset| dataset.location == name)
         .collect();
 
     match found.as_slice() {
@@ -121,7 +121,10 @@ fn find(
             Ok(name.to_owned())
         }
         [] => {
-            let near = nearest(name, datasets.iter().map(|dataset| dataset.place.as_str()));
+            let near = nearest(
+                name,
+                datasets.iter().map(|dataset| dataset.location.as_str()),
+            );
             let error = CommandError::usage(format!(
                 "no scenario of the cluster writes `{name}`, or you may not see it"
             ));
@@ -131,7 +134,7 @@ fn find(
             CommandError::usage(format!("{} datasets are at `{name}`", several.len())),
             |error, one| {
                 error.hint(format!(
-                    "`{}` is that of `{}` in `{}`",
+                    "`{}` belongs to `{}` in `{}`",
                     one.id, one.workspace, one.environment
                 ))
             },

@@ -1,4 +1,4 @@
-//! `runi cluster config`: gives a variable or a limit another value in the cluster, until a date.
+//! `runi cluster config`: temporarily overrides variables and resource limits.
 
 use crate::cli::{DataFormat, GlobalArgs};
 use crate::cluster::ClusterSession;
@@ -24,7 +24,7 @@ pub(crate) enum ConfigCommand {
         #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT")]
         format: DataFormat,
         #[command(flatten)]
-        of: WorkspaceArgs,
+        deployment: WorkspaceArgs,
     },
     /// Remove an override
     #[command(after_help = "Examples:\n  runi cluster config unset clean-orders.memory")]
@@ -37,7 +37,7 @@ pub(crate) struct OverrideNameArgs {
     #[arg(value_name = "NAME")]
     pub name: String,
     #[command(flatten)]
-    pub of: WorkspaceArgs,
+    pub deployment: WorkspaceArgs,
 }
 
 #[derive(Debug, Args)]
@@ -61,13 +61,13 @@ pub(crate) struct OverrideSetArgs {
     pub reason: Option<String>,
 }
 
-/// A time, or the first moment of a day in UTC.
+/// Parses a timestamp, or a date as the start of that day in UTC.
 pub(crate) fn start(text: &str) -> Result<Timestamp, &'static str> {
     text.parse()
         .map_err(|_| "write a day such as `2027-01-31`, or a time such as `2027-01-31T06:00:00Z`")
 }
 
-/// A time, or the first moment after a day in UTC.
+/// Parses a timestamp, or a date as the start of the next day in UTC.
 pub(crate) fn end(text: &str) -> Result<Timestamp, &'static str> {
     let day = if text.contains(':') { 0 } else { 24 * 3600 };
     start(text).map(|time| Timestamp {
@@ -87,19 +87,19 @@ impl OverrideNameArgs {
 impl ConfigCommand {
     pub(crate) fn exec(&self, global: &GlobalArgs, shell: &Shell) -> Result<Exit, CommandError> {
         let (Self::Set(OverrideSetArgs {
-            name: OverrideNameArgs { of, .. },
+            name: OverrideNameArgs { deployment, .. },
             ..
         })
-        | Self::List { of, .. }
-        | Self::Unset(OverrideNameArgs { of, .. })) = self;
+        | Self::List { deployment, .. }
+        | Self::Unset(OverrideNameArgs { deployment, .. })) = self;
 
-        let (workspace, environment) = target(of.workspace.as_ref(), global)?;
+        let (workspace, environment) = target(deployment.workspace.as_ref(), global)?;
         let cluster = ClusterSession::connect()?;
 
         match self {
             Self::Set(args) => {
-                let ((scenario, name), reason) =
-                    (args.name.parts(), args.reason.clone().unwrap_or_default());
+                let (scenario, name) = args.name.parts();
+                let reason = args.reason.clone().unwrap_or_default();
                 let wanted = Override {
                     name,
                     scenario,

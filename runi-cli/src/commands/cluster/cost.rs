@@ -1,4 +1,4 @@
-//! `runi cluster cost`: shows what the runs of the cluster have used, and what this costs.
+//! `runi cluster cost`: reports the resource usage and cost of runs.
 
 use crate::cli::GlobalArgs;
 use crate::cluster::ClusterSession;
@@ -108,7 +108,8 @@ pub(super) fn exec(
         from,
     })) = &args.command
     {
-        let (from, currency) = (from.clone().unwrap_or_default(), currency.to_uppercase());
+        let from = from.clone().unwrap_or_default();
+        let currency = currency.to_uppercase();
         let request = SetPricesRequest {
             prices: Some(Prices {
                 from,

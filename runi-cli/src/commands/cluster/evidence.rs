@@ -1,4 +1,5 @@
-//! `runi cluster evidence`: exports what the cluster has recorded, by the controls of a framework.
+//! `runi cluster evidence`: exports the cluster's records, mapped to the controls of a compliance
+//! framework.
 
 use crate::cluster::ClusterSession;
 use crate::commands::cluster::config::{end, start};
@@ -13,7 +14,7 @@ use prost_types::Timestamp;
 use runi_api::v1::CollectEvidenceRequest;
 
 const DAY: i64 = 24 * 3600;
-/// The length of the period if nobody names its start, in days.
+/// The default length of the period, in days.
 const DAYS: i64 = 90;
 
 #[derive(Debug, Args)]
@@ -63,10 +64,8 @@ pub(super) fn exec(args: &EvidenceArgs, shell: &Shell) -> Result<Exit, CommandEr
         ..end
     });
 
-    let (herd, personal_data) = (
-        args.herd.clone().unwrap_or_default(),
-        args.framework.needs("personal-data"),
-    );
+    let herd = args.herd.clone().unwrap_or_default();
+    let personal_data = args.framework.needs("personal-data");
     let request = CollectEvidenceRequest {
         start: Some(start),
         end: Some(end),
@@ -88,7 +87,7 @@ pub(super) fn exec(args: &EvidenceArgs, shell: &Shell) -> Result<Exit, CommandEr
             StatusTone::Bad,
             "Failed",
             &format!(
-                "to verify the audit log: somebody has changed {}",
+                "to verify the audit log: detected tampering in {}",
                 plural(u64::from(report.damaged), "record")
             ),
         );

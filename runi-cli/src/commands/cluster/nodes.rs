@@ -139,7 +139,7 @@ pub(super) fn status(args: &FormatArgs, shell: &Shell) -> Result<Exit, CommandEr
         let role = match (server.leader, server.connected) {
             (true, _) => "leader",
             (false, true) => "server",
-            (false, false) => "server, does not answer",
+            (false, false) => "server, unreachable",
         };
         let disk = if server.disk_full {
             ", disk is full"
@@ -254,7 +254,7 @@ pub(super) fn backup(
     Ok(Exit::Ok)
 }
 
-/// Returns the size in bytes. An incomplete copy gets no name.
+/// Downloads a backup, and returns its size in bytes. The file only appears once it is complete.
 fn download_backup(cluster: &ClusterSession, path: &Path) -> Result<u64, CommandError> {
     let directory = path
         .parent()
@@ -264,7 +264,8 @@ fn download_backup(cluster: &ClusterSession, path: &Path) -> Result<u64, Command
     // Only the owner may read a temporary file.
     let mut file = tempfile::NamedTempFile::new_in(directory).map_err(io())?;
 
-    let (mut size, mut written) = (0, Ok(()));
+    let mut size = 0;
+    let mut written = Ok(());
     cluster.read(
         async |client| client.backup(BackupRequest {}).await,
         |part| {
@@ -284,10 +285,8 @@ fn download_backup(cluster: &ClusterSession, path: &Path) -> Result<u64, Command
 }
 
 fn agent(agent: Agent) -> Vec<String> {
-    let (used, capacity) = (
-        agent.used.unwrap_or_default(),
-        agent.capacity.unwrap_or_default(),
-    );
+    let used = agent.used.unwrap_or_default();
+    let capacity = agent.capacity.unwrap_or_default();
     let mut labels: Vec<String> = agent
         .labels
         .iter()

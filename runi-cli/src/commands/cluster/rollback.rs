@@ -1,4 +1,4 @@
-//! `runi cluster rollback`: makes the cluster run an earlier version of the workspace again.
+//! `runi cluster rollback`: redeploys an earlier version of the workspace.
 
 use crate::cli::GlobalArgs;
 use crate::cluster::ClusterSession;
@@ -90,7 +90,7 @@ pub(super) fn exec(
         .hint("`runi cluster rollback --list` shows all versions")
     })?;
 
-    // The failures of other scenarios must not be in the way.
+    // Failures of unrelated scenarios must not block the rollback.
     let request = MakePlanRequest {
         artifact: wanted.artifact.clone(),
         environment,

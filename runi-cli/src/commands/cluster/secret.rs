@@ -1,4 +1,4 @@
-//! `runi cluster secret`: the secrets of the cluster. Their values cannot be read again.
+//! `runi cluster secret`: manages the cluster's secrets. Their values are write-only.
 
 use crate::cli::{DataFormat, FormatArgs};
 use crate::cluster::ClusterSession;
@@ -112,16 +112,16 @@ impl SecretCommand {
                 );
             }
             Self::List(args) => {
-                let answer = cluster.call(async |client| {
+                let response = cluster.call(async |client| {
                     client.list_secrets(ListSecretsRequest::default()).await
                 })?;
                 if args.format == DataFormat::Json {
                     return shell
-                        .print_json(&runi_api::json::list(&answer.secrets))
+                        .print_json(&runi_api::json::list(&response.secrets))
                         .map(|()| Exit::Ok);
                 }
 
-                let rows = answer.secrets.into_iter().map(|secret| {
+                let rows = response.secrets.into_iter().map(|secret| {
                     let changed = time(secret.changed);
                     vec![
                         secret.herd,
@@ -158,8 +158,8 @@ impl SecretCommand {
     }
 }
 
-/// Reads a value that must not be an argument, because others could see it there. A line break at
-/// the end does not count.
+/// Reads a secret from stdin or a prompt, without trailing line breaks. An argument would be
+/// visible in the process list.
 fn read_value(name: &str) -> Result<Zeroizing<String>, CommandError> {
     let mut value = Zeroizing::new(String::new());
     if std::io::stdin().is_terminal() {

@@ -55,7 +55,7 @@ pub(super) fn exec(
         super::select(&workspace, &report, Some(name))?;
     }
 
-    // A file that could not be compared may have the greatest change.
+    // A file that could not be compared may contain the most severe change.
     let mut broken = diff.uncompared();
     broken.extend(diff.errors.iter().map(|error| error.span.path.as_str()));
     if !broken.is_empty() {
@@ -108,7 +108,7 @@ pub(super) fn exec(
         }
     }
 
-    // The version of the workspace follows the greatest change in it.
+    // The workspace version is bumped for its most severe change.
     if let Some(before) = version_before.filter(|_| args.names.is_empty()) {
         let bump = diff
             .items

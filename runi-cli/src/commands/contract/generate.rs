@@ -1,6 +1,6 @@
 //! `runi contract gen`: generates contracts from source code, schemas and data files.
 
-mod earlier;
+mod history;
 
 use super::parse_format;
 use crate::cli::values::ArgValueError;
@@ -9,22 +9,21 @@ use crate::database_tables;
 use crate::error::{CommandError, Exit};
 use crate::files;
 use crate::render::diagnostic;
-use crate::render::generate::{
-    FileState, GeneratedFileOutcome, print_drift, print_outcomes, print_remarks, to_json,
-};
+use crate::render::generate::{print_drift, print_outcomes, print_remarks, to_json};
 use crate::render::text::{number, plural};
 use crate::shell::{Shell, StatusTone};
-use crate::topics;
 use crate::workspace;
 use clap::Args;
+use runi_interop::discovery::{DiscoveredContracts, DiscoveryError, import_connection};
 use runi_interop::generate::{
-    GenerateError, GeneratedContract, PreviousGeneration, drop_unknown_references, generate,
+    FileState, GenerateError, GenerationPlan, GenerationPlanError, GenerationTarget,
+    drop_unknown_references,
 };
 use runi_interop::import::{ImportFormat, ImportInput, ImportOptions, import};
-use runi_interop::snake_case;
-use runi_interop::{ConversionLoss, ImportError, ImportedContracts, annotate};
+use runi_interop::{ConversionLoss, ImportError, ImportedContracts};
+use runi_io::StorageError;
 use runi_lang::workspace::{OpenError, Workspace};
-use similar::TextDiff;
+use runi_model::ir::DataLocation;
 use std::collections::BTreeMap;
 use std::io::{IsTerminal, Read};
 use std::path::{Path, PathBuf};
@@ -99,7 +98,7 @@ pub(super) fn exec(
         .flat_map(Workspace::contracts)
         .map(|entry| entry.binding.contract.name.clone())
         .collect();
-    // The labels also count if the contract is written elsewhere.
+    // The workspace's sensitivity labels apply even if `--out` is set.
     let entries = workspace
         .as_ref()
         .map(Workspace::contracts)
@@ -110,11 +109,9 @@ pub(super) fn exec(
         .flat_map(|entry| entry.binding.contract.sensitive_fields())
         .collect();
     let options = import_options(args, &known, sensitive);
+
     let sources = match &args.connection {
-        Some(connection) if topics::has_connection(&workspace::open(global)?, connection) => {
-            Some(import_topics(connection, args, &options, global, shell)?)
-        }
-        Some(connection) => Some(vec![import_tables(connection, args, options, global)?]),
+        Some(connection) => Some(import_datasets(connection, args, &options, global, shell)?),
         None => import_all(args, &options, global, shell)?,
     };
     let Some(mut sources) = sources else {
@@ -129,11 +126,13 @@ pub(super) fn exec(
             "the sources contain nothing that can become a contract",
         ));
     }
+
     rename(&mut sources, args)?;
     reject_duplicates(&sources)?;
     if workspace.is_some() {
         drop_unknown_references(&mut sources, &known);
     }
+
     let to_stdout = args.out.as_deref() == Some(Path::new("-"));
     if to_stdout && args.format == DataFormat::Human {
         let contracts: Vec<_> = sources
@@ -145,20 +144,20 @@ pub(super) fn exec(
         return Ok(Exit::Ok);
     }
 
-    let (outcomes, texts) = plan(&sources, workspace.as_ref(), args, global)?;
-    let is_changed = |outcome: &&GeneratedFileOutcome| outcome.state == FileState::Changed;
-    let refused: Vec<&str> = outcomes
+    let plan = plan(&sources, workspace.as_ref(), args, global)?;
+    let outcomes = plan.outcomes;
+    let conflicts: Vec<&str> = outcomes
         .iter()
-        .filter(is_changed)
-        .filter(|_| !args.force)
+        .filter(|outcome| outcome.state == FileState::Changed && !args.force)
         .map(|outcome| outcome.path.as_str())
         .collect();
-    let writes = !args.check && refused.is_empty() && !to_stdout;
+    let writes = !args.check && conflicts.is_empty() && !to_stdout;
     if writes {
-        for (path, text) in &texts {
+        for (path, text) in &plan.files {
             files::write(path, text)?;
         }
     }
+
     if args.format == DataFormat::Json {
         shell.print_json(&to_json(&outcomes, &sources))?;
     } else if args.check {
@@ -167,18 +166,19 @@ pub(super) fn exec(
         print_outcomes(&outcomes, writes, shell);
         print_remarks(&sources, shell);
     }
+
     if args.check {
         let is_same = outcomes
             .iter()
             .all(|outcome| outcome.state == FileState::Same);
         return Ok(if is_same { Exit::Ok } else { Exit::Differences });
     }
-    if refused.is_empty() {
+    if conflicts.is_empty() {
         return Ok(Exit::Ok);
     }
     Err(CommandError::problems(format!(
         "`{}` would change, so nothing was written",
-        refused.join("`, `")
+        conflicts.join("`, `")
     ))
     .hint(
         "`--check` shows the changes; `--force` writes them, and keeps parts that only the \
@@ -209,71 +209,45 @@ fn open_workspace(
     }
 }
 
-/// Imports the tables of a database.
-fn import_tables(
-    connection: &str,
-    args: &ContractGenArgs,
-    options: ImportOptions,
-    global: &GlobalArgs,
-) -> Result<ImportedSource, CommandError> {
-    let workspace = workspace::open(global)?;
-    let root = workspace::root(global)?;
-    let names: Vec<String> = args
-        .sources
-        .iter()
-        .map(|name| name.to_string_lossy().into_owned())
-        .collect();
-    let url = workspace
-        .environment()
-        .connections
-        .get(connection)
-        .map_or("", |found| &found.url);
-
-    if let Some(found) = database_tables::of_server(
-        &workspace::connector_settings(global, &workspace, &root).databases(),
-        connection,
-        url,
-        &names,
-        &options,
-    ) {
-        return Ok((connection.to_owned(), found?.0));
-    }
-    let databases = workspace::connector_settings(global, &workspace, &root).postgres();
-    let tables = databases.tables(connection, &names)?;
-    let (imported, _) = database_tables::of_postgres(&databases, connection, &tables, options)?;
-    Ok((connection.to_owned(), imported))
-}
-
-/// Imports the topics that the arguments name, or else all of them.
-fn import_topics(
+/// Imports the tables or topics that the arguments name, or else all of them.
+fn import_datasets(
     connection: &str,
     args: &ContractGenArgs,
     options: &ImportOptions,
     global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Vec<ImportedSource>, CommandError> {
-    let kafka =
-        workspace::connector_settings(global, &workspace::open(global)?, &workspace::root(global)?)
-            .kafka();
-    let named: Vec<String> = args
+    let workspace = workspace::open(global)?;
+    let connectors = workspace::connectors(global, &workspace, &workspace::root(global)?);
+    let any = workspace
+        .environment()
+        .connections
+        .get(connection)
+        .and_then(|found| DataLocation::in_connection(&found.url, connection))
+        .ok_or_else(|| StorageError::NoConnection {
+            connection: connection.to_owned(),
+        })?;
+    let names: Vec<String> = args
         .sources
         .iter()
         .map(|name| name.to_string_lossy().into_owned())
         .collect();
 
+    let topics = match import_connection(&connectors, &any, connection, &names, options)? {
+        DiscoveredContracts::Tables(tables) => {
+            return Ok(vec![(connection.to_owned(), tables.imported)]);
+        }
+        DiscoveredContracts::Topics(topics) => topics,
+    };
+
     let mut sources = Vec::new();
-    for topic in if named.is_empty() {
-        kafka.topics(connection)?
-    } else {
-        named
-    } {
-        match topics::contract(&kafka, connection, &topic, options)? {
-            Some(imported) => sources.push((topic, imported.0)),
-            None => shell.status(
-                StatusTone::Warn,
-                "Skipped",
-                &format!("`{topic}`: it has neither a schema in a registry nor JSON objects"),
-            ),
+    for (topic, contract) in topics {
+        match contract {
+            Ok(contract) => sources.push((topic, contract.imported)),
+            Err(error @ DiscoveryError::NoSchema) => {
+                shell.status(StatusTone::Warn, "Skipped", &format!("`{topic}`: {error}"));
+            }
+            Err(error) => return Err(error.into()),
         }
     }
     Ok(sources)
@@ -328,9 +302,9 @@ fn import_source(
 ) -> Result<Option<ImportedContracts>, CommandError> {
     let is_stdin = source == Path::new("-");
     let path = global.directory().join(source);
-    if let Some(system) = database_tables::system_of(&path) {
+    if let Some(system) = database_tables::detect_system(&path) {
         return Ok(Some(
-            database_tables::of_file(system, &path, name, options)?.0,
+            database_tables::import_file(system, &path, name, options)?.imported,
         ));
     }
 
@@ -420,7 +394,7 @@ fn import_options(
     let (types, name, dialect) = (types.clone(), name.clone(), dialect.clone());
     ImportOptions {
         types,
-        known: known.to_vec(),
+        existing_contracts: known.to_vec(),
         name,
         dialect,
         sheet: args.sheet.clone(),
@@ -497,121 +471,39 @@ fn reject_duplicates(sources: &[ImportedSource]) -> Result<(), CommandError> {
     .hint("select one with `--type`, or generate them one at a time with `--name`"))
 }
 
-/// The outcome of each contract, and the new texts of changed files.
+/// Plans the changes to the contract files, with the history of each contract from git.
 fn plan(
     sources: &[ImportedSource],
     workspace: Option<&Workspace>,
     args: &ContractGenArgs,
     global: &GlobalArgs,
-) -> Result<(Vec<GeneratedFileOutcome>, BTreeMap<PathBuf, String>), CommandError> {
-    let start = global.directory();
-    let root = workspace.and_then(Workspace::root).unwrap_or(start);
-    let entries = workspace.map(Workspace::contracts).unwrap_or_default();
-    let folder = args.out.as_deref().filter(|out| *out != Path::new("-"));
-
-    let mut texts: BTreeMap<PathBuf, String> = BTreeMap::new();
-    let mut outcomes = Vec::new();
-    for (source, imported) in sources {
-        for contract in &imported.contracts {
-            let file = format!("{}.contract", snake_case(&contract.name));
-            let existing = entries
-                .iter()
-                .find(|entry| entry.binding.contract.name == contract.name);
-            let (path, shown_path) = match (folder, existing) {
-                (Some(folder), _) => (
-                    start.join(folder).join(&file),
-                    folder.join(&file).display().to_string(),
-                ),
-                (None, Some(entry)) => (root.join(&*entry.path), entry.path.to_string()),
-                (None, None) => (
-                    root.join("contracts").join(&file),
-                    format!("contracts/{file}"),
-                ),
-            };
-
-            // Another contract may already have changed the file.
-            let before = match texts.get(&path) {
-                Some(text) => Some(text.clone()),
-                None if path.exists() => Some(
-                    std::fs::read_to_string(&path)
-                        .map_err(CommandError::io("read", &shown_path))?,
-                ),
-                None => None,
-            };
-
-            let merge = |earlier: &[PreviousGeneration]| {
-                let generated = generate(contract, before.as_deref(), earlier);
-                generated.map_err(|error| generate_error(error, &shown_path))
-            };
-            let mut generated = merge(&[])?;
-            if existing.is_some() && !generated.kept.is_empty() {
-                // Some of these parts may come from an earlier version of the source.
-                generated = merge(&earlier::versions(
-                    &contract.name,
-                    source,
-                    &shown_path,
-                    root,
-                    args,
-                    global,
-                ))?;
-            }
-
-            let GeneratedContract {
-                contract,
-                text,
-                kept,
-                removed,
-                comments_lost,
-            } = generated;
-            // Only new files get comments about guesses, so that deleted comments do not come back.
-            let text = if before.is_none() {
-                annotate(&text, &contract, &imported.notes)
-            } else {
-                text
-            };
-
-            let (state, diff) = match &before {
-                None => (FileState::New, String::new()),
-                Some(before) if *before == text => (FileState::Same, String::new()),
-                Some(before) => {
-                    let diff = TextDiff::from_lines(before.as_str(), text.as_str());
-                    (
-                        FileState::Changed,
-                        diff.unified_diff()
-                            .context_radius(2)
-                            .header(&shown_path, source)
-                            .to_string(),
-                    )
-                }
-            };
-
-            if state != FileState::Same {
-                texts.insert(path, text);
-            }
-            outcomes.push(GeneratedFileOutcome {
-                name: contract.name,
-                path: shown_path,
-                source: source.clone(),
-                state,
-                kept,
-                removed,
-                diff,
-                comments_lost,
-            });
-        }
-    }
-
-    Ok((outcomes, texts))
+) -> Result<GenerationPlan, CommandError> {
+    let target = GenerationTarget {
+        directory: global.directory(),
+        workspace,
+        out: args.out.as_deref().filter(|out| *out != Path::new("-")),
+    };
+    GenerationPlan::new(sources, target, |contract, source, file| {
+        history::versions(contract, source, file, target.root(), args, global).unwrap_or_default()
+    })
+    .map_err(plan_error)
 }
 
-fn generate_error(error: GenerateError, path: &str) -> CommandError {
-    let hint = match &error {
+fn plan_error(error: GenerationPlanError) -> CommandError {
+    let message = error.to_string();
+    let GenerationPlanError::Generate { source, .. } = error else {
+        return CommandError::environment(message);
+    };
+
+    let hint = match &source {
         GenerateError::Unwritable(_) => "nothing was written; set another name with `--name`",
         GenerateError::Broken(_) => "nothing was written; `runi check` shows the errors",
     };
-    let mut error = CommandError::from(error);
-    error.message = format!("{path}: {}", error.message);
-    error.hint(hint)
+    CommandError {
+        message,
+        ..CommandError::from(source)
+    }
+    .hint(hint)
 }
 
 fn import_format(text: &str) -> Result<ImportFormat, ArgValueError> {

@@ -107,9 +107,9 @@ pub(super) fn exec(
     Ok(Exit::Ok)
 }
 
-/// The version of this commit, or the version with this number as it was released. Later commits
-/// may have changed the contract without raising its version. Without a tag, it is the version that
-/// got the number.
+/// Finds a contract version by commit or by version number. A number selects the released version,
+/// since later commits may have changed the contract without a bump. Without a release tag, it
+/// selects the commit that introduced the number.
 fn find_version(
     versions: &[ContractVersion],
     args: &ContractRollbackArgs,

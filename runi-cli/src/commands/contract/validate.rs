@@ -131,13 +131,16 @@ pub(super) fn exec(
     }
 
     let pipeline = validation(entry, location, data, &workspace.environment().name);
-    let mut options = workspace::run_options(global, &workspace, &workspace::root(global)?);
+    let mut options = workspace::run_options(global, &workspace, &workspace::root(global)?, &[]);
     options.recorded = false;
     let outcome = runi_engine::run::run(&pipeline, &options);
 
     match args.format {
         DiagnosticFormat::Json => {
-            shell.print_json(&json!({ "diagnostics": workspace::diagnostics_json(&report), "run": outcome.record }))?;
+            shell.print_json(&json!({
+                "diagnostics": workspace::diagnostics_json(&report),
+                "run": outcome.record,
+            }))?;
         }
         DiagnosticFormat::Sarif | DiagnosticFormat::Github => {
             shell.message(&run::to_text(&outcome.record))
@@ -157,8 +160,8 @@ pub(super) fn exec(
     })
 }
 
-/// How a scenario reads such a file with this contract, if its name does not tell that: with a
-/// sheet or an encoding, for example.
+/// The location of a source that reads such a file with this contract, if it has options that the
+/// file name does not imply, such as a sheet or an encoding.
 fn shaped_source(workspace: &Workspace, contract: &str, data: &str) -> Option<DataLocation> {
     let pipelines = workspace.pipelines(&*workspace::engine(), &[]).ok()?;
     let sources = pipelines
@@ -180,7 +183,7 @@ fn shaped_source(workspace: &Workspace, contract: &str, data: &str) -> Option<Da
     let fits = |source: &&DataLocation| {
         source.format.record_format().has_file(data) || extension(&source.path) == extension(data)
     };
-    // The source of this very file comes first.
+    // Prefer a source that reads this exact file.
     sources
         .filter(fits)
         .min_by_key(|source| !Path::new(data).ends_with(&source.path))

@@ -1,6 +1,6 @@
 //! `runi dashboard --out`: writes the pages for a workspace, with the runs in its log.
 
-use crate::cli::GlobalArgs;
+use crate::cli::{DataFormat, GlobalArgs};
 use crate::error::{CommandError, Exit};
 use crate::render::text::plural;
 use crate::shell::{Shell, StatusTone};
@@ -14,7 +14,8 @@ use std::path::Path;
 use std::time::SystemTime;
 
 pub(super) fn write(out: &Path, global: &GlobalArgs, shell: &Shell) -> Result<Exit, CommandError> {
-    let (workspace, pipelines) = workspace::select_pipelines(global, &[], false, shell)?;
+    let (workspace, pipelines) =
+        workspace::select_pipelines(global, &[], DataFormat::Human, shell)?;
     let root = workspace::root(global)?;
     let environment = workspace.environment();
     let catalog = Catalog::new(
@@ -32,7 +33,7 @@ pub(super) fn write(out: &Path, global: &GlobalArgs, shell: &Shell) -> Result<Ex
         replace(&path, text, earlier.remove(name)).map_err(CommandError::io("write", &path))
     };
 
-    // The style comes first, because it marks the directory as one of this command.
+    // Write the assets first, because they mark the directory as a generated site.
     ASSETS
         .iter()
         .try_for_each(|asset| write(asset.name, asset.text))?;
@@ -77,7 +78,7 @@ fn earlier_files(out: &Path) -> Result<BTreeSet<String>, CommandError> {
     }
 }
 
-/// An earlier file may be a link, which must not be followed.
+/// Writes a file. An existing one is removed first, in case it is a symbolic link.
 fn replace(path: &Path, text: &str, exists: bool) -> io::Result<()> {
     if exists {
         std::fs::remove_file(path)?;

@@ -1,5 +1,5 @@
-//! `runi dashboard`: passes the pages of the cluster on to a browser on this machine. The browser
-//! needs no token, and need not trust the certificate of the cluster.
+//! `runi dashboard`: proxies the cluster's dashboard to a local browser, which then needs neither a
+//! token nor the cluster's CA certificate.
 
 mod files;
 
@@ -42,12 +42,12 @@ pub(crate) struct DashboardArgs {
     pub out: Option<PathBuf>,
 }
 
-/// A page that a browser wants, and where the answer goes.
+/// A page request, and the channel for its response.
 type PendingPage = (GetPageRequest, oneshot::Sender<Response<String>>);
 
 struct DashboardProxy {
-    /// Other users of this machine can reach the port, so all paths begin with a secret. A cookie
-    /// would also go to other ports.
+    /// A random prefix for all paths, since other local users can reach the port. A cookie would
+    /// also be sent to other ports.
     secret: String,
     requests: mpsc::Sender<PendingPage>,
 }
@@ -64,7 +64,7 @@ pub(super) fn exec(
     let cluster = ClusterSession::connect().map_err(|error| {
         error.hint("`runi dashboard --out DIR` writes the pages of a workspace without a cluster")
     })?;
-    let runtime = crate::machine::runtime()?;
+    let runtime = crate::host::runtime()?;
 
     let in_use = |error| {
         CommandError::environment(format!("cannot listen on this machine: {error}"))
@@ -94,8 +94,8 @@ pub(super) fn exec(
     );
     runtime.spawn(serve(listener, Arc::new(proxy)));
 
-    // The connection to the cluster belongs to this thread.
-    for (request, answer) in pending {
+    // The cluster session cannot be shared, so this thread makes all calls.
+    for (request, sender) in pending {
         let response = match cluster.call(async |client| client.get_page(request.clone()).await) {
             Ok(page) => web::page(page),
             Err(error) => {
@@ -105,12 +105,12 @@ pub(super) fn exec(
                     .join("; ");
                 html(
                     StatusCode::BAD_GATEWAY,
-                    notice("The cluster cannot answer", &text),
+                    notice("The cluster is unavailable", &text),
                 )
             }
         };
-        // The browser may have gone on.
-        let _ = answer.send(response);
+        // The browser may have disconnected.
+        let _ = sender.send(response);
     }
     Ok(Exit::Ok)
 }
@@ -118,14 +118,14 @@ pub(super) fn exec(
 async fn serve(listener: TcpListener, proxy: Arc<DashboardProxy>) {
     loop {
         let Ok((stream, _)) = listener.accept().await else {
-            // Such as too many open files.
+            // For example, the process is out of file descriptors.
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
         let proxy = Arc::clone(&proxy);
         tokio::spawn(async move {
             let service = hyper::service::service_fn(|request| async {
-                Ok::<_, Infallible>(proxy.answer(request).await)
+                Ok::<_, Infallible>(proxy.handle(request).await)
             });
             let mut server = hyper::server::conn::http1::Builder::new();
             if let Err(error) = server
@@ -140,10 +140,10 @@ async fn serve(listener: TcpListener, proxy: Arc<DashboardProxy>) {
 }
 
 impl DashboardProxy {
-    async fn answer(&self, request: Request<Incoming>) -> Response<String> {
-        let refuse = |reason: &str| html(StatusCode::FORBIDDEN, notice("Refused", reason));
+    async fn handle(&self, request: Request<Incoming>) -> Response<String> {
+        let forbidden = |reason: &str| html(StatusCode::FORBIDDEN, notice("Forbidden", reason));
         if let Err(reason) = check_site(&request, "http", |host| LOCAL_HOSTS.contains(&host)) {
-            return refuse(&reason.to_string());
+            return forbidden(&reason.to_string());
         }
 
         let (secret, name) = request
@@ -156,7 +156,7 @@ impl DashboardProxy {
         if blake3::hash(secret.as_bytes()) != blake3::hash(self.secret.as_bytes())
             || !matches!(*request.method(), Method::GET | Method::HEAD)
         {
-            return refuse("Open the whole address that `runi dashboard` has printed.");
+            return forbidden("Open the whole address that `runi dashboard` has printed.");
         }
 
         if let Some(asset) = asset(name) {
@@ -172,16 +172,16 @@ impl DashboardProxy {
             );
         }
 
-        let (answer, answered) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let _ = self.requests.send((
             GetPageRequest {
                 name: name.to_owned(),
                 query: request.uri().query().unwrap_or_default().to_owned(),
             },
-            answer,
+            sender,
         ));
-        answered
+        receiver
             .await
-            .unwrap_or_else(|_| refuse("`runi dashboard` has ended."))
+            .unwrap_or_else(|_| forbidden("`runi dashboard` has ended."))
     }
 }

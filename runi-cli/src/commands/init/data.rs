@@ -44,8 +44,8 @@ pub(super) fn infer(
             ));
         }
         for file in files(&global.directory().join(path))? {
-            let found = SampledDataset::of(&file, target)?;
-            // A number in the name, such as a date, tells apart the files of one dataset.
+            let found = SampledDataset::new(&file, target)?;
+            // Files whose names differ only in digits, such as dates, form one dataset.
             datasets
                 .entry(found.name.clone())
                 .and_modify(|known| known.add(&found))
@@ -104,7 +104,7 @@ fn files(path: &Path) -> Result<Vec<PathBuf>, CommandError> {
         .and_then(Iterator::collect::<Result<Vec<_>, _>>)
         .map_err(CommandError::io("read", path))?;
     let paths = entries.into_iter().map(|entry| entry.path());
-    // Excel keeps such a file beside a workbook while somebody has it open.
+    // Excel creates such a lock file next to an open workbook.
     let is_lock = |path: &PathBuf| {
         path.file_name()
             .is_some_and(|name| name.to_string_lossy().starts_with("~$"))
@@ -121,7 +121,7 @@ fn files(path: &Path) -> Result<Vec<PathBuf>, CommandError> {
 }
 
 impl SampledDataset {
-    fn of(file: &Path, target: &Path) -> Result<Self, CommandError> {
+    fn new(file: &Path, target: &Path) -> Result<Self, CommandError> {
         let absolute = std::path::absolute(file).map_err(CommandError::io("use", file))?;
         let inside = std::path::absolute(target)
             .ok()
@@ -235,7 +235,7 @@ impl SampledDataset {
 
         let text = write::file(&imported.contracts)
             .map_err(|error| CommandError::problems(error.to_string()))?;
-        // The first word is the empty cell, which stays null.
+        // The first alternative is the empty string, which stays null.
         imported.arguments.extend(
             (!imported.nulls.is_empty())
                 .then(|| format!("nulls={:?}", format!("|{}", imported.nulls.join("|")))),
@@ -263,8 +263,11 @@ impl SampledDataset {
             &self.path
         };
         format!(
-            "Feature: {name}\n\nScenario: Load {view}\n  @source(type={kind}, path=\"{path}\"{arguments}, contract={name}) as {view}\n  \
-             @sink(type=parquet, path=\"out/{view}.parquet\", contract={name})\n  @sink(type=json, path=\"out/invalid/{view}.jsonl\", on=invalid)\n"
+            "Feature: {name}\n\n\
+             Scenario: Load {view}\n  \
+             @source(type={kind}, path=\"{path}\"{arguments}, contract={name}) as {view}\n  \
+             @sink(type=parquet, path=\"out/{view}.parquet\", contract={name})\n  \
+             @sink(type=json, path=\"out/invalid/{view}.jsonl\", on=invalid)\n"
         )
     }
 }

@@ -2,22 +2,20 @@
 //! and a scenario for each table.
 
 use super::{InferredWorkspace, workspace_name};
-use crate::database_tables::{self, TableContracts};
+use crate::database_tables;
 use crate::error::CommandError;
 use crate::render::text::plural;
 use crate::shell::Shell;
-use runi_connectors::DatabaseLogin;
-use runi_connectors::postgres::PostgresConnector;
-use runi_connectors::sql::SqlConnector;
+use runi_connectors::{ConnectorSettings, DatabaseLogin};
+use runi_interop::discovery::TableContracts;
 use runi_interop::import::ImportOptions;
 use runi_interop::snake_case;
-use runi_io::secret::SecretOrigins;
 use runi_lang::syntax::write;
-use runi_model::ir::{DatabaseSystem, POSTGRES, has_password, scheme};
+use runi_model::ir::{DataLocation, DatabaseSystem, POSTGRES, has_password, scheme};
 use std::collections::BTreeMap;
 use std::path::Path;
 
-pub(super) fn of_server(
+pub(super) fn infer_from_server(
     target: &Path,
     url: &str,
     shell: &Shell,
@@ -43,43 +41,27 @@ pub(super) fn of_server(
         .and_then(|url| url.rsplit('/').next())
         .map(snake_case)
         .unwrap_or_default();
-    let logins = BTreeMap::from([(
-        name.clone(),
-        DatabaseLogin {
-            url: url.to_owned(),
-            password: None,
-        },
-    )]);
+    let any = DataLocation::in_connection(url, &name)
+        .ok_or_else(|| CommandError::usage("the address of the database is invalid"))?;
+    let login = DatabaseLogin {
+        url: url.to_owned(),
+        password: None,
+    };
+    let connector_settings = ConnectorSettings {
+        connections: BTreeMap::from([(name.clone(), login)]),
+        ..ConnectorSettings::new(target.to_owned())
+    };
+    let contracts = database_tables::import_database(
+        &connector_settings,
+        &any,
+        &name,
+        &ImportOptions::default(),
+    )?;
 
     let settings = format!("[env.dev.connections.{name}]\nurl = {url:?}\n");
-    let others = SqlConnector::new(logins.clone(), SecretOrigins::new(), target.to_owned());
-    let (ty, contracts) =
-        match database_tables::of_server(&others, &name, url, &[], &ImportOptions::default()) {
-            Some(contracts) => (system.name(), contracts?),
-            None => {
-                let database =
-                    PostgresConnector::new(logins, SecretOrigins::new(), target.to_owned());
-                let tables = database.tables(&name, &[])?;
-                if tables.is_empty() {
-                    return Err(CommandError::usage(format!(
-                        "the database `{name}` has no tables that you may read"
-                    )));
-                }
-                (
-                    POSTGRES,
-                    database_tables::of_postgres(
-                        &database,
-                        &name,
-                        &tables,
-                        ImportOptions::default(),
-                    )?,
-                )
-            }
-        };
-
     workspace(
         &DatabaseOrigin {
-            arguments: format!("type={ty}, connection={name}"),
+            arguments: format!("type={}, connection={name}", any.format.name()),
             name,
             settings,
         },
@@ -88,14 +70,14 @@ pub(super) fn of_server(
     )
 }
 
-/// For the file of an SQLite or DuckDB database.
-pub(super) fn of_file(
+/// Infers a workspace from an SQLite or DuckDB file.
+pub(super) fn infer_from_file(
     target: &Path,
     system: DatabaseSystem,
     file: &Path,
     shell: &Shell,
 ) -> Result<InferredWorkspace, CommandError> {
-    let contracts = database_tables::of_file(
+    let contracts = database_tables::import_file(
         system,
         file,
         &file.to_string_lossy(),
@@ -122,7 +104,7 @@ pub(super) fn of_file(
         )
     };
     let settings = contracts
-        .1
+        .names
         .values()
         .filter(|_| inside.is_none())
         .map(bind)
@@ -143,13 +125,13 @@ struct DatabaseOrigin {
     name: String,
     /// The arguments of each source, apart from the table and the contract.
     arguments: String,
-    /// For `Runi.toml`.
+    /// The lines to append to `Runi.toml`.
     settings: String,
 }
 
 fn workspace(
     origin: &DatabaseOrigin,
-    (imported, contracts): TableContracts,
+    TableContracts { imported, names }: TableContracts,
     shell: &Shell,
 ) -> Result<InferredWorkspace, CommandError> {
     let DatabaseOrigin {
@@ -168,17 +150,18 @@ fn workspace(
     ];
 
     for mut contract in imported.contracts {
-        let Some(table) = contracts
+        let Some(table) = names
             .iter()
             .find(|(_, name)| **name == contract.name)
             .map(|(table, _)| table.to_string())
         else {
             continue;
         };
-        // The database checks them, and a scenario would need the other tables.
+        // The database enforces foreign keys, and checking them here would need the other tables.
         contract.references.clear();
 
-        let (view, contract_name) = (snake_case(&contract.name), contract.name.clone());
+        let view = snake_case(&contract.name);
+        let contract_name = contract.name.clone();
         let text =
             write::file(&[contract]).map_err(|error| CommandError::problems(error.to_string()))?;
         let feature = format!(
@@ -193,6 +176,6 @@ fn workspace(
 
     Ok(InferredWorkspace {
         files: written,
-        found: plural(contracts.len() as u64, "table"),
+        found: plural(names.len() as u64, "table"),
     })
 }

@@ -30,8 +30,7 @@ pub(crate) struct InitArgs {
     /// Template for the files
     #[arg(long, value_name = "NAME", default_value = "default")]
     pub template: String,
-    /// Data files, directories with them, or a database: write a contract and a scenario for each
-    /// kind of file or table
+    /// Generate a contract and a scenario for each dataset in these files, directories or database
     #[arg(long, value_name = "FILE", num_args = 1.., conflicts_with = "template")]
     pub from: Vec<PathBuf>,
     /// List the templates
@@ -51,7 +50,12 @@ macro_rules! template {
         WorkspaceTemplate {
             name: $name,
             description: $description,
-            files: &[$(($file, include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../templates/", $name, "/", $file)))),*],
+            files: &[$((
+                $file,
+                include_str!(concat!(
+                    env!("CARGO_MANIFEST_DIR"), "/../templates/", $name, "/", $file
+                )),
+            )),*],
         }
     };
 }
@@ -103,12 +107,12 @@ pub(super) fn exec(
     let target = global.directory().join(&args.path);
     if !args.from.is_empty() {
         let InferredWorkspace { files, found } = infer(&target, &args.from, None, global, shell)?;
-        refuse_existing(&target, files.iter().map(|(path, _)| path.as_str()))?;
+        reject_existing(&target, files.iter().map(|(path, _)| path.as_str()))?;
         for (path, text) in &files {
             write_new(&target.join(path), text)?;
         }
         shell.status(StatusTone::Note, "Read", &found);
-        created(&args.path, files.len(), &["check", "run"], shell);
+        print_created(&args.path, files.len(), &["check", "run"], shell);
         return Ok(Exit::Ok);
     }
 
@@ -122,14 +126,14 @@ pub(super) fn exec(
         );
     };
 
-    refuse_existing(&target, template.files.iter().map(|(path, _)| *path))?;
+    reject_existing(&target, template.files.iter().map(|(path, _)| *path))?;
     let name = workspace_name(&target);
     for (path, text) in template.files {
         let text = workflow::with_released_action(text, release::REPOSITORY);
         write_new(&target.join(path), &text.replace("my-workspace", &name))?;
     }
 
-    created(
+    print_created(
         &args.path,
         template.files.len(),
         &["check", "run", "test"],
@@ -142,14 +146,14 @@ pub(super) fn exec(
 pub(super) struct InferredWorkspace {
     /// The path and the text of each file.
     pub files: Vec<(String, String)>,
-    /// Such as `3 tables`.
+    /// A summary of the input, such as `3 tables`.
     found: String,
 }
 
-/// The workspace in `target` that reads data files, a database or brokers. Nothing is written.
+/// Infers a workspace in `target` from data files, a database or Kafka, without writing anything.
 ///
-/// With `rows`, it reads only so many rows of a file. The contract then has types but no rules,
-/// because later rows may break them.
+/// `rows` limits how many rows of a file are sampled. The contract then has types but no rules,
+/// because later rows may violate them.
 pub(super) fn infer(
     target: &Path,
     from: &[PathBuf],
@@ -170,13 +174,13 @@ pub(super) fn infer(
             .to_str()
             .filter(|url| runi_model::ir::database(url).is_some())
     {
-        return database::of_server(target, url, shell);
+        return database::infer_from_server(target, url, shell);
     }
 
     if let [file] = from
-        && let Some(system) = crate::database_tables::system_of(&global.directory().join(file))
+        && let Some(system) = crate::database_tables::detect_system(&global.directory().join(file))
     {
-        return database::of_file(target, system, &global.directory().join(file), shell);
+        return database::infer_from_file(target, system, &global.directory().join(file), shell);
     }
 
     data::infer(target, from, rows, global, shell)
@@ -201,7 +205,7 @@ fn workspace_name(target: &Path) -> String {
 }
 
 /// Returns an error if one of the files exists.
-pub(super) fn refuse_existing<'p>(
+pub(super) fn reject_existing<'p>(
     target: &Path,
     paths: impl Iterator<Item = &'p str>,
 ) -> Result<(), CommandError> {
@@ -220,20 +224,20 @@ pub(super) fn refuse_existing<'p>(
 }
 
 /// Reports the new workspace, and the `commands` to start with.
-pub(super) fn created(path: &Path, files: usize, commands: &[&str], shell: &Shell) {
+pub(super) fn print_created(path: &Path, files: usize, commands: &[&str], shell: &Shell) {
     shell.status(
         StatusTone::Good,
         "Created",
         &format!("a workspace in `{}` ({files} files)", path.display()),
     );
-    let place = if path == Path::new(".") {
+    let directory_flag = if path == Path::new(".") {
         String::new()
     } else {
         format!(" -C {}", path.display())
     };
     let commands: Vec<String> = commands
         .iter()
-        .map(|command| format!("runi{place} {command}"))
+        .map(|command| format!("runi{directory_flag} {command}"))
         .collect();
     shell.help(&format!("run `{}`", commands.join(" && ")));
 }

@@ -1,59 +1,68 @@
-//! `runi init --from kafka://…`: a workspace for brokers, with a contract and a scenario for each
-//! topic.
+//! `runi init --from kafka://…`: a workspace for a Kafka cluster, with a contract and a scenario
+//! for each topic.
 
 use super::{InferredWorkspace, workspace_name};
 use crate::error::{CommandError, Exit};
 use crate::render::text::plural;
 use crate::shell::{Shell, StatusTone};
-use runi_connectors::kafka::{KafkaConnector, KafkaLogin};
+use runi_connectors::{ConnectorSettings, DatabaseLogin, all_connectors};
+use runi_interop::discovery::{DiscoveredContracts, TopicContract, import_connection};
 use runi_interop::import::ImportOptions;
 use runi_interop::snake_case;
-use runi_io::secret::SecretOrigins;
+use runi_io::connector::Connectors;
 use runi_lang::syntax::write;
-use runi_model::ir::{KafkaUrl, scheme};
+use runi_model::ir::{DataLocation, scheme};
 use runi_model::types::{DataType, TimeUnit};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 const CONNECTION: &str = "kafka";
 
-/// `from` has the URL of the brokers, and perhaps that of their registry.
+/// Infers a workspace from Kafka. `from` is the broker URL, optionally followed by the schema
+/// registry's.
 pub(super) fn infer(
     target: &Path,
     from: &[PathBuf],
     shell: &Shell,
 ) -> Result<InferredWorkspace, CommandError> {
-    let (kafka, manifest) = connect(target, from)?;
+    let (connectors, any, manifest) = connect(target, from)?;
+    let discovered = import_connection(
+        &connectors,
+        &any,
+        CONNECTION,
+        &[],
+        &ImportOptions::default(),
+    )?;
+    let DiscoveredContracts::Topics(topics) = discovered else {
+        return Err(CommandError::usage(
+            "the address is not that of a Kafka broker",
+        ));
+    };
+
     let mut written = BTreeMap::from([
         (".gitignore".to_owned(), ".runi/\nout/\n".to_owned()),
         ("Runi.toml".to_owned(), manifest),
     ]);
 
     let mut read = 0;
-    for topic in kafka.topics(CONNECTION)? {
+    for (topic, contract) in topics {
         let skip =
             |why: &str| shell.status(StatusTone::Warn, "Skipped", &format!("`{topic}`: {why}"));
-        let (imported, format) =
-            match crate::topics::contract(&kafka, CONNECTION, &topic, &ImportOptions::default()) {
-                Ok(Some(found)) => found,
-                Err(error) if error.exit != Exit::Problems => return Err(error),
-                other => {
-                    skip(&other.err().map_or_else(
-                        || "it has neither a schema in a registry nor JSON objects".to_owned(),
-                        |error| error.message,
-                    ));
-                    continue;
-                }
-            };
+        let TopicContract { imported, format } = match contract.map_err(CommandError::from) {
+            Ok(contract) => contract,
+            Err(error) if error.exit != Exit::Problems => return Err(error),
+            Err(error) => {
+                skip(&error.message);
+                continue;
+            }
+        };
 
         let Some(mut contract) = imported.contracts.into_iter().next() else {
             continue;
         };
-        let (view, name, format) = (
-            snake_case(&contract.name),
-            contract.name.clone(),
-            format.name(),
-        );
+        let view = snake_case(&contract.name);
+        let name = contract.name.clone();
+        let format = format.name();
         if written.contains_key(&format!("features/{view}.dsl")) {
             skip(&format!("another topic has the contract `{name}`"));
             continue;
@@ -68,8 +77,10 @@ pub(super) fn infer(
             .for_each(|field| for_delta(&mut field.ty));
 
         let feature = format!(
-            "Feature: {name}\n\nScenario: Load {view}\n  \
-             @source(type=kafka, connection={CONNECTION}, topic={topic:?}, format={format}, contract={name}) as {view}\n  \
+            "Feature: {name}\n\n\
+             Scenario: Load {view}\n  \
+             @source(type=kafka, connection={CONNECTION}, topic={topic:?}, format={format}, \
+             contract={name}) as {view}\n  \
              @sink(type=delta, path=\"out/{view}\", mode=append, contract={name})\n"
         );
         let text =
@@ -91,7 +102,7 @@ pub(super) fn infer(
     })
 }
 
-/// A Delta table has no nanoseconds, and no times of day.
+/// Replaces the types that Delta Lake lacks: nanosecond timestamps and times of day.
 fn for_delta(ty: &mut DataType) {
     match ty {
         DataType::Timestamp {
@@ -105,8 +116,11 @@ fn for_delta(ty: &mut DataType) {
     }
 }
 
-/// A client for the brokers, and a `Runi.toml` that declares the same connection.
-fn connect(target: &Path, from: &[PathBuf]) -> Result<(KafkaConnector, String), CommandError> {
+/// The connectors for the brokers, a location in their cluster, and a `Runi.toml` that declares the same connection.
+fn connect(
+    target: &Path,
+    from: &[PathBuf],
+) -> Result<(Connectors, DataLocation, String), CommandError> {
     let urls: Vec<String> = from
         .iter()
         .map(|url| url.to_string_lossy().into_owned())
@@ -142,16 +156,20 @@ fn connect(target: &Path, from: &[PathBuf]) -> Result<(KafkaConnector, String), 
             .map(|registry| format!("registry = {registry:?}\n")),
     );
 
-    let login = KafkaLogin {
-        brokers: KafkaUrl::parse(url).ok_or_else(usage)?,
-        password: None,
-        registry,
-        registry_password: None,
+    let any = DataLocation::in_connection(url, CONNECTION).ok_or_else(usage)?;
+    let login = |url: String| {
+        (
+            CONNECTION.to_owned(),
+            DatabaseLogin {
+                url,
+                password: None,
+            },
+        )
     };
-    let kafka = KafkaConnector::new(
-        BTreeMap::from([(CONNECTION.to_owned(), login)]),
-        SecretOrigins::new(),
-        target.to_owned(),
-    );
-    Ok((kafka, manifest))
+    let settings = ConnectorSettings {
+        connections: BTreeMap::from([login(url.clone())]),
+        schema_registries: registry.into_iter().map(login).collect(),
+        ..ConnectorSettings::new(target.to_owned())
+    };
+    Ok((all_connectors(&settings), any, manifest))
 }

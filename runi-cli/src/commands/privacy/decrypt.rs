@@ -108,8 +108,8 @@ pub(crate) fn exec(
     file.map_or(Ok(Exit::Ok), PlaintextFile::finish)
 }
 
-/// The keys of `--key`, the environment and the herds, and the errors of those that are not
-/// available here.
+/// Loads the keys from `--key`, the environment and the herds. Also returns an error for each key
+/// that is unavailable.
 fn keys(
     global: &GlobalArgs,
     workspace: &Workspace,
@@ -149,7 +149,7 @@ fn keys(
     }
 }
 
-/// A file with plain text. It appears when it is complete.
+/// A file for decrypted rows, which only appears once it is complete.
 struct PlaintextFile {
     path: PathBuf,
     file: NamedTempFile,

@@ -1,27 +1,20 @@
-//! `runi privacy erase`: removes the rows of a person from all outputs.
+//! `runi privacy erase`: removes a data subject's rows from all outputs.
 
 use crate::cli::{DataFormat, GlobalArgs};
-use crate::commands::job::{self, JobContext, RemoteJobArgs};
-use crate::commands::run::{interrupt_flag, print_swept};
+use crate::commands::job::{self, JobAccess, JobContext, RemoteJobArgs};
 use crate::error::{CommandError, Exit};
-use crate::render::text::{number, plural, table};
+use crate::render::erasure::to_text;
+use crate::render::text::plural;
 use crate::shell::{Shell, StatusTone};
-use crate::workspace;
 use clap::Args;
 use runi_api::v1::{Erasure, StartJobRequest};
-use runi_engine::erase::{
-    EraseError, ErasureReport, ErasureRequest, ErasureTargetKind, ErasureTargetReport, erase,
-};
-use runi_engine::run::RunOptions;
-use runi_io::StorageError;
-use runi_io::commit::sweep;
+use runi_engine::erase::{EraseError, ErasureReport, ErasureRequest, ErasureTargetKind, erase};
 use runi_io::connector::ErasureMatches;
 use runi_lang::workspace::Workspace;
 use runi_model::diagnostics::{nearest, quoted_list};
 use runi_model::ir::Pipeline;
 use runi_model::slice_report::JobReport;
 use std::collections::BTreeSet;
-use std::fmt::Write;
 use std::io::{IsTerminal, Read};
 
 #[derive(Debug, Args)]
@@ -54,7 +47,7 @@ pub(crate) struct EraseArgs {
     #[arg(long)]
     pub keep_going: bool,
     #[command(flatten)]
-    pub place: RemoteJobArgs,
+    pub remote: RemoteJobArgs,
     /// Herd to erase from, if the workspace spans several
     #[arg(long, value_name = "NAME", requires = "cluster")]
     pub herd: Option<String>,
@@ -70,50 +63,52 @@ pub(super) fn exec(
     global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
-    let (erasure, is_json) = (request(args, shell)?, args.format == DataFormat::Json);
-    if !args.place.cluster {
-        return work(
+    let erasure = request(args, shell)?;
+
+    if !args.remote.cluster {
+        return run_job(
             &erasure,
             &JobContext {
                 global,
                 shell,
-                is_json,
+                format: args.format,
                 job: None,
             },
             &mut JobReport::default(),
         );
     }
+
     let request = StartJobRequest {
         erasure: Some(erasure),
-        json: is_json,
+        json: args.format == DataFormat::Json,
         ..StartJobRequest::default()
     };
     Ok(job::print(
-        &job::start(request, &args.place, global, shell)?,
+        &job::start(request, &args.remote, global, shell)?,
         shell,
     ))
 }
 
-/// Erases here, which may be a slice. `done` gets what the cluster records.
-pub(crate) fn work(
+/// Runs the erasure in this process, which may be a slice. Fills `job_report` for the audit log.
+pub(crate) fn run_job(
     erasure: &Erasure,
-    site: &JobContext<'_>,
-    done: &mut JobReport,
+    context: &JobContext<'_>,
+    job_report: &mut JobReport,
 ) -> Result<Exit, CommandError> {
-    let shell = site.shell;
-    // Programs can ask a cluster without this command.
+    let shell = context.shell;
+    // Validate again, since API clients bypass the argument parser.
     check_value(&erasure.value)?;
 
-    let (workspace, mut pipelines) = site.select(&[])?;
+    let (workspace, mut pipelines) = context.select(&[])?;
     let (name, mut other_readers) = (&workspace.manifest().name, Vec::new());
-    if let Some(job) = site.job {
-        if !site.global.variables.is_empty() {
+    if let Some(job) = context.job {
+        if !context.global.variables.is_empty() {
             let (_, declared) = JobContext {
                 global: &GlobalArgs {
                     variables: Vec::new(),
-                    ..site.global.clone()
+                    ..context.global.clone()
                 },
-                ..*site
+                ..*context
             }
             .select(&[])?;
             pipelines = with_declared(pipelines, &declared);
@@ -134,28 +129,33 @@ pub(crate) fn work(
         other_readers,
     };
 
-    let options = options(&workspace, &pipelines, erasure.yes, site)?;
-    let mut report = erase(&pipelines, &request, &options).map_err(explain)?;
-    add_unsearched(&mut report, &workspace, &request, site);
-    if site.is_json {
+    let access = if erasure.yes {
+        JobAccess::Write
+    } else {
+        JobAccess::Read
+    };
+    let options = context.run_options(&workspace, &pipelines, access)?;
+    let mut report = erase(&pipelines, &request, &options).map_err(erase_error)?;
+    add_unsearched(&mut report, &workspace, &request, context);
+    if context.format == DataFormat::Json {
         shell.print_json(&report)?
     } else {
         shell.print(&to_text(&report))
     }
 
     let removed = plural(
-        report.targets.iter().map(|place| place.removed).sum(),
+        report.locations.iter().map(|target| target.removed).sum(),
         "row",
     );
-    let open = report
-        .targets
+    let incomplete = report
+        .locations
         .iter()
-        .filter(|place| !place.problems.is_empty())
+        .filter(|target| !target.problems.is_empty())
         .count()
         + report.not_reached.len();
-    done.outcome = match erasure.yes {
+    job_report.outcome = match erasure.yes {
         true => format!(
-            "removed {removed} by `{}`; locations where data may remain: {open}",
+            "removed {removed} by `{}`; locations where data may remain: {incomplete}",
             report.subject
         ),
         false => format!("searched by `{}`", report.subject),
@@ -163,7 +163,7 @@ pub(crate) fn work(
 
     if erasure.yes {
         report.record(&options.root)?;
-        let log = if site.job.is_some() {
+        let log = if context.job.is_some() {
             "the audit log"
         } else {
             "`.runi/erasures.jsonl`"
@@ -174,21 +174,21 @@ pub(crate) fn work(
             &format!("{removed}; {log} has the record {}", report.id),
         );
     } else if report
-        .targets
+        .locations
         .iter()
-        .any(|place| place.kind != ErasureTargetKind::Source && place.found.own() > 0)
+        .any(|target| target.kind != ErasureTargetKind::Source && target.found.own() > 0)
     {
         shell.help("add `--yes` to delete these rows permanently");
     }
 
     if report.not_reached.is_empty()
         && report
-            .targets
+            .locations
             .iter()
-            .all(|place| place.found == ErasureMatches::default())
+            .all(|target| target.found == ErasureMatches::default())
     {
         shell.warn(
-            "no location has this value; unless the person was erased before, check how it is \
+            "no location has this value; unless the data subject was erased before, check how it is \
              spelled",
         );
     }
@@ -200,8 +200,8 @@ pub(crate) fn work(
     Ok(Exit::Problems)
 }
 
-/// Adds the scenarios as they are without overrides. Runs have written there before, and will do so
-/// again. Writers stay before readers.
+/// Adds each scenario's declared pipeline where overrides change its locations, since earlier runs
+/// wrote there. Dependency order is preserved.
 fn with_declared(overridden: Vec<Pipeline>, declared: &[Pipeline]) -> Vec<Pipeline> {
     let both = |pipeline: Pipeline| {
         let other = declared.iter().find(|other| {
@@ -212,41 +212,8 @@ fn with_declared(overridden: Vec<Pipeline>, declared: &[Pipeline]) -> Vec<Pipeli
     overridden.into_iter().flat_map(both).collect()
 }
 
-/// The options of a command that reads outputs. If it `writes`, too, it first completes the
-/// publishes of killed runs.
-pub(crate) fn options(
-    workspace: &Workspace,
-    pipelines: &[Pipeline],
-    writes: bool,
-    site: &JobContext<'_>,
-) -> Result<RunOptions, CommandError> {
-    let mut options =
-        workspace::run_options(site.global, workspace, &workspace::root(site.global)?);
-    if let Some(job) = site.job {
-        options.memory_limit = job.memory;
-    }
-    options.project.clone_from(&workspace.manifest().name);
-    options.secrets = workspace::secrets(
-        site.global,
-        workspace,
-        pipelines.iter().flat_map(Pipeline::secrets),
-    );
-    options.interrupt = interrupt_flag();
-
-    if writes {
-        let mut swept = sweep(&options.root, &options.connectors)?;
-        // Its rows would appear later.
-        if let Some(unfinished) = swept.publishes.unfinished.pop() {
-            return Err(
-                runi_engine::EngineError::Storage(StorageError::Unfinished(unfinished)).into(),
-            );
-        }
-        print_swept(&swept, site.shell);
-    }
-    Ok(options)
-}
-
-/// No message repeats the argument, because it may have the value.
+/// Builds the request from the arguments. Errors never quote them, because they may contain
+/// personal data.
 fn request(args: &EraseArgs, shell: &Shell) -> Result<Erasure, CommandError> {
     let (name, value) = args
         .subject
@@ -288,7 +255,7 @@ fn request(args: &EraseArgs, shell: &Shell) -> Result<Erasure, CommandError> {
 fn check_value(value: &str) -> Result<(), CommandError> {
     if value.contains(['\r', '\n', '\0']) {
         return Err(CommandError::usage("the value is not one line of UTF-8")
-            .hint("erase one person at a time"));
+            .hint("erase one data subject at a time"));
     }
     if value.trim().is_empty() {
         return Err(CommandError::usage("the subject has no value").hint(EXAMPLE));
@@ -296,7 +263,8 @@ fn check_value(value: &str) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Reads a file to its end, so that a second person in it is not passed over.
+/// Reads the value from stdin. Piped input is read to the end, so that a second value is rejected
+/// instead of ignored.
 fn read_value(shell: &Shell) -> Result<String, CommandError> {
     let (mut stdin, mut text) = (std::io::stdin(), String::new());
     let read = if stdin.is_terminal() {
@@ -309,98 +277,24 @@ fn read_value(shell: &Shell) -> Result<String, CommandError> {
     Ok(text)
 }
 
-fn explain(error: EraseError) -> CommandError {
+fn erase_error(error: EraseError) -> CommandError {
+    let message = error.to_string();
     match error {
-        EraseError::Unknown { what, name, known } => CommandError::usage(what).suggest(
+        EraseError::UnknownContract { name, known }
+        | EraseError::UnknownIncludedContract { name, known }
+        | EraseError::UnknownField { name, known, .. } => CommandError::usage(message).suggest(
             nearest(&name, &known),
             format!("use one of {}", quoted_list(&known)),
         ),
-        EraseError::WrongType(ty) => CommandError::usage(format!(
-            "the value does not have the type of its field, {ty}"
-        )),
-        EraseError::SeveralPeople(why) => CommandError::problems(format!(
-            "{why}, so they may be several people; nothing was erased"
-        ))
-        .hint("name the person by a key, or add `--one-person` if all of these rows are theirs"),
+        EraseError::WrongType(_) => CommandError::usage(message),
+        EraseError::SeveralKeys { .. } | EraseError::SharedKey { .. } => {
+            CommandError::problems(message).hint(
+                "identify the data subject by a key, or add `--one-person` if all of these rows \
+                 are theirs",
+            )
+        }
         EraseError::Engine(error) => error.into(),
     }
-}
-
-fn to_text(report: &ErasureReport) -> String {
-    let row = |place: &ErasureTargetReport| {
-        let kind = match place.kind {
-            ErasureTargetKind::Output => "output",
-            ErasureTargetKind::Quarantine => "quarantine",
-            ErasureTargetKind::Source => "source",
-        };
-        let counts = [
-            place.found.rows,
-            place.found.old_rows,
-            place.found.shared_rows,
-            place.removed,
-        ]
-        .map(number);
-        [place.path.clone(), kind.to_owned()]
-            .into_iter()
-            .chain(counts)
-            .collect()
-    };
-
-    let rows: Vec<Vec<String>> = report.targets.iter().map(row).collect();
-    let mut text = table(
-        &[
-            "place",
-            "kind",
-            "rows",
-            "in old versions",
-            "shared",
-            "removed",
-        ],
-        &[false, false, true, true, true, true],
-        &rows,
-    );
-
-    if !report.keys.is_empty() {
-        let _ = writeln!(
-            text,
-            "\nSearched by `{}`, and by the keys {}.",
-            report.subject,
-            quoted_list(&report.keys)
-        );
-    }
-
-    let of_places = |lines: fn(&ErasureTargetReport) -> &Vec<String>| -> Vec<String> {
-        report
-            .targets
-            .iter()
-            .flat_map(|place| {
-                lines(place)
-                    .iter()
-                    .map(|line| format!("{}: {line}", place.path))
-            })
-            .collect()
-    };
-    let sections = [
-        (
-            "Not reached",
-            [
-                of_places(|place| &place.problems),
-                report.not_reached.clone(),
-            ]
-            .concat(),
-        ),
-        ("Notes", of_places(|place| &place.notes)),
-        ("Not searched", report.not_searched.clone()),
-    ];
-
-    for (title, lines) in sections.iter().filter(|(_, lines)| !lines.is_empty()) {
-        let _ = writeln!(
-            text,
-            "\n\x1b[1m{title}\x1b[0m\n  - {}",
-            lines.join("\n  - ")
-        );
-    }
-    text
 }
 
 /// Adds the environments, herds and locations that were out of scope to the report.
@@ -408,7 +302,7 @@ fn add_unsearched(
     report: &mut ErasureReport,
     workspace: &Workspace,
     request: &ErasureRequest,
-    site: &JobContext<'_>,
+    context: &JobContext<'_>,
 ) {
     let others: Vec<String> = workspace
         .manifest()
@@ -438,11 +332,11 @@ fn add_unsearched(
         ));
     }
 
-    if let Some(job) = site.job {
+    if let Some(job) = context.job {
         report.id.clone_from(&job.id);
         report.not_reached.extend_from_slice(&job.not_reached);
-        if !job.untold.is_empty() {
-            let readers = quoted_list(&job.untold);
+        if !job.unnotified_downstream.is_empty() {
+            let readers = quoted_list(&job.unnotified_downstream);
             report.not_searched.push(format!(
                 "the state of {readers}, which is not on this agent; a changed \
                      file counts as a new one there"

@@ -3,7 +3,7 @@
 mod decrypt;
 pub(super) mod erase;
 
-use crate::cli::GlobalArgs;
+use crate::cli::{DataFormat, GlobalArgs};
 use crate::comparison;
 use crate::error::{CommandError, Exit};
 use crate::render::privacy::{to_html, to_text};
@@ -65,8 +65,11 @@ pub(super) fn exec(
         return command.exec(global, shell);
     }
 
-    let is_json = args.format == PrivacyFormat::Json;
-    let (mut workspace, pipelines) = workspace::select_pipelines(global, &[], is_json, shell)?;
+    let error_format = match args.format {
+        PrivacyFormat::Json => DataFormat::Json,
+        _ => DataFormat::Human,
+    };
+    let (mut workspace, pipelines) = workspace::select_pipelines(global, &[], error_format, shell)?;
     let checked = workspace.check(workspace::engine)?;
     let report = PrivacyReport::new(&workspace, &pipelines, &checked, comparison::today());
     match args.format {

@@ -31,16 +31,21 @@ pub(crate) struct ReplArgs {
     /// Data files, directories with them, or a database (default: the tables of the workspace)
     #[arg(value_name = "DATA")]
     pub data: Vec<PathBuf>,
-    /// Run this line instead of reading lines (repeatable)
+    /// Run this line instead of starting a prompt (repeatable)
     #[arg(short = 'c', long = "command", value_name = "LINE")]
     pub lines: Vec<String>,
     /// Use only the tables of these scenarios (repeatable)
     #[arg(long, value_name = "SELECTOR", conflicts_with = "data")]
     pub select: Vec<String>,
     /// Maximum number of rows for each line
-    #[arg(long, value_name = "N", default_value = "20", value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    #[arg(
+        long,
+        value_name = "N",
+        default_value = "20",
+        value_parser = clap::value_parser!(u32).range(1..=100_000)
+    )]
     pub limit: u32,
-    /// Maximum width of tables (default: that of the terminal)
+    /// Maximum width of tables (default: the terminal width)
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(10..))]
     pub width: Option<u16>,
     /// Interval for scenarios with `@interval`, such as 2026-01-05 (default: the last complete one)
@@ -56,8 +61,7 @@ pub(super) fn exec(
     global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
-    // Runs over files keep their temporary files here, so that the directory of the user stays as
-    // it is.
+    // Keep temporary files out of the user's directory.
     let scratch = tempfile::tempdir().map_err(CommandError::io("create", std::env::temp_dir()))?;
     let origin = ReplDataSource::new(args, global, scratch.path())?;
     let runner = LineRunner::new(&origin, shell);
@@ -79,15 +83,14 @@ pub(super) fn exec(
 struct LineRunner<'a> {
     origin: &'a ReplDataSource,
     shell: &'a Shell,
-    /// Ctrl-C sets it. If it is set already, as between two lines of a script, Ctrl-C ends the
-    /// process.
+    /// Set by Ctrl-C. If it is already set, as between the lines of a script, Ctrl-C exits.
     stop: Arc<AtomicBool>,
 }
 
 impl<'a> LineRunner<'a> {
     fn new(origin: &'a ReplDataSource, shell: &'a Shell) -> Self {
         let stop = Arc::new(AtomicBool::new(true));
-        // If the system refuses this, Ctrl-C always ends the process.
+        // If registration fails, Ctrl-C always exits.
         let _ = signal_hook::flag::register_conditional_shutdown(
             SIGINT,
             Exit::Interrupted as i32,
@@ -109,12 +112,12 @@ impl<'a> LineRunner<'a> {
         let mut session = self.origin.load(false, self.shell)?;
         let mut run = |line: &str| {
             self.stop.store(false, Relaxed);
-            let goes_on = self.line(&mut session, line);
+            let should_continue = self.line(&mut session, line);
             // A signal also ends the script if it comes too late for the query.
-            if self.stop.swap(true, Relaxed) && goes_on.is_ok() {
+            if self.stop.swap(true, Relaxed) && should_continue.is_ok() {
                 Err(CommandError::from(EngineError::Interrupted))
             } else {
-                goes_on
+                should_continue
             }
         };
 
@@ -130,10 +133,10 @@ impl<'a> LineRunner<'a> {
         run(&text).map(|_| Exit::Ok)
     }
 
-    /// Returns whether the session goes on.
+    /// Runs one line and prints its result. Returns `false` if the session should end.
     fn line(&self, session: &mut ReplSession, line: &str) -> Result<bool, CommandError> {
         let reply = session.run(line, self.origin, &self.stop);
-        let reply = reply.map_err(|error| explained(error, line, self.origin.width()))?;
+        let reply = reply.map_err(|error| line_error(error, line, self.origin.width()))?;
 
         let (shell, width) = (self.shell, self.origin.width());
         match (&reply.output, self.origin.args.format) {
@@ -175,8 +178,8 @@ impl<'a> LineRunner<'a> {
     }
 }
 
-/// An error with its line, in which the wrong part is marked.
-fn explained(error: runi_repl::ReplError, line: &str, width: Option<usize>) -> CommandError {
+/// Converts an error, quoting the line with the offending part underlined.
+fn line_error(error: runi_repl::ReplError, line: &str, width: Option<usize>) -> CommandError {
     let mut message = error.message;
     let line = render::harmless(&line.trim().replace('\n', " "));
 

@@ -1,4 +1,4 @@
-//! Where the tables of a shell come from, and where its exports go.
+//! Loads the REPL's tables from a workspace or data files, and hosts its exports.
 
 use super::ReplArgs;
 use crate::cli::{DataFormat, GlobalArgs};
@@ -16,8 +16,8 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The number of rows from which the types of a file are guessed. A file can be too large to be
-/// read before the first line.
+/// The number of rows to infer a file's types from. Reading a large file in full would delay the
+/// first prompt.
 const SAMPLE: u64 = 100_000;
 
 #[derive(Debug, Clone)]
@@ -29,7 +29,7 @@ pub(super) struct ReplDataSource {
 }
 
 impl ReplDataSource {
-    /// It only looks whether the files or the workspace exist, so that the prompt appears at once.
+    /// Only checks that the files or the workspace exist, so that the prompt appears immediately.
     pub(super) fn new(
         args: &ReplArgs,
         global: &GlobalArgs,
@@ -61,12 +61,12 @@ impl ReplDataSource {
     }
 
     pub(super) fn width(&self) -> Option<usize> {
-        let of_terminal = || {
+        let terminal_width = || {
             console::Term::stdout()
                 .size_checked()
                 .map(|(_, columns)| columns.max(10))
         };
-        self.args.width.or_else(of_terminal).map(usize::from)
+        self.args.width.or_else(terminal_width).map(usize::from)
     }
 
     /// Compiles the workspace, or infers the contracts of the data. If the workspace has errors,
@@ -77,9 +77,9 @@ impl ReplDataSource {
         shell: &Shell,
     ) -> Result<ReplSession, CommandError> {
         let catalog = if self.args.data.is_empty() {
-            self.of_workspace(shell)?
+            self.workspace_catalog(shell)?
         } else {
-            self.of_data(shell)?
+            self.data_catalog(shell)?
         };
         Ok(ReplSession::new(
             catalog,
@@ -88,10 +88,9 @@ impl ReplDataSource {
         ))
     }
 
-    fn of_workspace(&self, shell: &Shell) -> Result<ReplCatalog, CommandError> {
-        let is_json = self.args.format == DataFormat::Json;
+    fn workspace_catalog(&self, shell: &Shell) -> Result<ReplCatalog, CommandError> {
         let (workspace, mut pipelines) =
-            workspace::select_pipelines(&self.global, &self.args.select, is_json, shell)?;
+            workspace::select_pipelines(&self.global, &self.args.select, self.args.format, shell)?;
 
         let mut chosen = BTreeSet::new();
         for pipeline in &mut pipelines {
@@ -128,7 +127,7 @@ impl ReplDataSource {
         ))
     }
 
-    fn of_data(&self, shell: &Shell) -> Result<ReplCatalog, CommandError> {
+    fn data_catalog(&self, shell: &Shell) -> Result<ReplCatalog, CommandError> {
         let files = init::infer(
             &self.scratch,
             &self.args.data,
@@ -143,18 +142,19 @@ impl ReplDataSource {
             variables: Vec::new(),
             ..self.global.clone()
         };
-        let (workspace, pipelines) = workspace::select_pipelines(&global, &[], false, shell)?;
+        let (workspace, pipelines) =
+            workspace::select_pipelines(&global, &[], DataFormat::Human, shell)?;
         Ok(ReplCatalog::of_data(
             pipelines,
-            &self.hidden()?,
+            &self.sensitive_names()?,
             self.options(&workspace, &self.scratch),
         ))
     }
 
-    /// The names that are sensitive in the workspaces around the data and around the current
-    /// directory. Otherwise, the name of a file would be enough to get past the masks.
-    fn hidden(&self) -> Result<BTreeSet<String>, CommandError> {
-        let places = self
+    /// The sensitive column names of the workspaces that contain the data or the working directory.
+    /// Without them, opening a file directly would bypass the masks.
+    fn sensitive_names(&self) -> Result<BTreeSet<String>, CommandError> {
+        let paths = self
             .args
             .data
             .iter()
@@ -163,10 +163,7 @@ impl ReplDataSource {
             .chain([self.global.directory()]);
 
         let mut names = BTreeSet::new();
-        for root in places
-            .filter_map(WorkingCopy::find)
-            .collect::<BTreeSet<_>>()
-        {
+        for root in paths.filter_map(WorkingCopy::find).collect::<BTreeSet<_>>() {
             let mut workspace = Workspace::open(&root, None)?;
             workspace.check(workspace::engine)?;
             let labeled: Vec<String> = workspace
@@ -179,7 +176,7 @@ impl ReplDataSource {
             // is computed from a label.
             let loses_names = |path: &str| path.ends_with(".contract") || !labeled.is_empty();
             if let Some(error) = workspace
-                .found()
+                .file_diagnostics()
                 .find(|found| found.is_error() && loses_names(&found.span.path))
             {
                 let file = root.join(&error.span.path);
@@ -212,7 +209,7 @@ impl ReplDataSource {
     }
 }
 
-fn of_command(error: CommandError) -> ReplError {
+fn repl_error(error: CommandError) -> ReplError {
     let category = if error.exit == Exit::Environment {
         ErrorCategory::Environment
     } else {
@@ -231,14 +228,14 @@ impl ExportHost for ReplDataSource {
         let directory = self.global.directory();
         let root = WorkingCopy::find(directory).unwrap_or_else(|| directory.to_owned());
         root.canonicalize()
-            .map_err(|error| of_command(CommandError::io("use", &root)(error)))
+            .map_err(|error| repl_error(CommandError::io("use", &root)(error)))
     }
 
     fn inferred(&self, root: &Path) -> Result<Option<Vec<(String, String)>>, ReplError> {
         if self.args.data.is_empty() {
             return Ok(None);
         }
-        // The start of the shell has shown the warnings.
+        // The warnings were already printed at startup.
         init::infer(
             root,
             &self.args.data,
@@ -247,7 +244,7 @@ impl ExportHost for ReplDataSource {
             &Shell::recording(true),
         )
         .map(|inferred| Some(inferred.files))
-        .map_err(of_command)
+        .map_err(repl_error)
     }
 
     fn open(&self, tree: Arc<dyn FileTree>) -> Result<Workspace, ReplError> {
@@ -258,6 +255,6 @@ impl ExportHost for ReplDataSource {
     }
 
     fn options(&self, workspace: &Workspace, root: &Path) -> RunOptions {
-        workspace::run_options(&self.global, workspace, root)
+        workspace::run_options(&self.global, workspace, root, &[])
     }
 }

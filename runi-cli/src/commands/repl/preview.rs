@@ -1,8 +1,7 @@
-//! Shows the first rows of a line while it is being typed. Another thread computes them, so a key
-//! never waits.
+//! Previews the first rows of a query while it is being typed. A background thread computes them,
+//! so typing never blocks.
 //!
-//! The editor keeps empty lines below the cursor, and erases them like any hint. This thread writes
-//! into them.
+//! The editor reserves blank lines below the cursor as a hint, and the thread draws into them.
 
 use super::terminal::SharedSession;
 use runi_repl::render;
@@ -14,20 +13,20 @@ use std::time::Duration;
 
 const ROWS: usize = 3;
 
-/// The rows, their names and their types.
+/// The height of a preview: the rows, plus column names and types.
 const LINES: usize = ROWS + 2;
 
-/// While keys follow each other faster, nothing is computed.
-const PAUSE: Duration = Duration::from_millis(80);
+/// The debounce delay after a keystroke.
+const DEBOUNCE: Duration = Duration::from_millis(80);
 
-/// A line, and the flag that tells that it has changed.
+/// A line, and its cancellation flag.
 type PreviewRequest = (String, Arc<AtomicBool>);
 
 #[derive(Debug, Clone)]
 pub(super) struct PreviewWorker {
     requests: Sender<PreviewRequest>,
-    /// The flag of the last request. The thread holds the lock while it writes, so that it never
-    /// writes after a key.
+    /// The cancellation flag of the latest request. The thread holds the lock while it draws, so
+    /// that it never draws after a keystroke.
     last: Arc<Mutex<Arc<AtomicBool>>>,
 }
 
@@ -72,14 +71,14 @@ fn serve(
     has_colors: bool,
 ) {
     while let Ok(mut request) = requests.recv() {
-        while let Ok(newer) = requests.recv_timeout(PAUSE) {
+        while let Ok(newer) = requests.recv_timeout(DEBOUNCE) {
             request = newer;
         }
-        let (line, is_old) = request;
-        let Some(session) = shared.wait().filter(|_| !is_old.load(Relaxed)) else {
+        let (line, is_cancelled) = request;
+        let Some(session) = shared.wait().filter(|_| !is_cancelled.load(Relaxed)) else {
             continue;
         };
-        let Some(rows) = session.preview(&line, ROWS, &is_old) else {
+        let Some(rows) = session.preview(&line, ROWS, &is_cancelled) else {
             continue;
         };
 
@@ -96,7 +95,7 @@ fn serve(
             .collect();
 
         let _no_key = lock.lock().unwrap_or_else(PoisonError::into_inner);
-        if !is_old.load(Relaxed) {
+        if !is_cancelled.load(Relaxed) {
             // The first sequence saves the position of the cursor, and the last one restores it.
             let mut out = std::io::stdout().lock();
             let _ = out

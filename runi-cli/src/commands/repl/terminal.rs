@@ -26,12 +26,29 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 #[derive(Debug)]
 pub(super) struct SharedSession {
     pub origin: ReplDataSource,
-    /// It is set when the loading has ended, and has the messages of the loading.
+    /// Set when loading has finished, to the messages that it printed.
     loaded: OnceLock<String>,
     session: Mutex<Result<ReplSession, Exit>>,
 }
 
 impl SharedSession {
+    /// Starts loading the session on a background thread.
+    fn start(origin: ReplDataSource) -> Result<Arc<Self>, CommandError> {
+        let shared = Arc::new(Self {
+            origin,
+            loaded: OnceLock::new(),
+            session: Mutex::new(Err(Exit::Ok)),
+        });
+
+        let loader = Arc::clone(&shared);
+        std::thread::Builder::new()
+            .name("tables".to_owned())
+            .stack_size(crate::STACK_SIZE)
+            .spawn(move || loader.load())
+            .map_err(CommandError::io("start", "a thread"))?;
+        Ok(shared)
+    }
+
     fn session(&self) -> MutexGuard<'_, Result<ReplSession, Exit>> {
         self.session.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -46,7 +63,7 @@ impl SharedSession {
         let _ = self.loaded.set(stdout + &stderr);
     }
 
-    /// The session as soon as it is loaded.
+    /// Blocks until the session is loaded. `None` if loading failed.
     pub(super) fn wait(&self) -> Option<ReplSession> {
         self.loaded.wait();
         self.session().clone().ok()
@@ -140,60 +157,56 @@ impl ConditionalEventHandler for PreviewWorker {
     }
 }
 
-pub(super) fn run(runner: &LineRunner<'_>) -> Result<Exit, CommandError> {
-    let shell = runner.shell;
-    let broken = |error: ReadlineError| {
-        CommandError::environment(format!("cannot use the terminal: {error}"))
-            .hint("pass the lines with `-c`")
-    };
+fn terminal_error(error: ReadlineError) -> CommandError {
+    CommandError::environment(format!("cannot use the terminal: {error}"))
+        .hint("pass the lines with `-c`")
+}
 
-    let shared = Arc::new(SharedSession {
-        origin: runner.origin.clone(),
-        loaded: OnceLock::new(),
-        session: Mutex::new(Err(Exit::Ok)),
-    });
-    let loader = Arc::clone(&shared);
-    let thread = std::thread::Builder::new()
-        .name("tables".to_owned())
-        .stack_size(crate::STACK_SIZE);
-    thread
-        .spawn(move || loader.load())
-        .map_err(CommandError::io("start", "a thread"))?;
-
-    let config = Config::builder()
-        .completion_type(CompletionType::List)
-        .completion_show_all_if_ambiguous(true);
-    let mut editor: Editor<EditorHelper, DefaultHistory> = Editor::with_config(
-        config
-            .max_history_size(history::LINES)
-            .map_err(broken)?
-            .build(),
-    )
-    .map_err(broken)?;
-
+/// Starts the preview worker, if the terminal has room for previews.
+fn start_previews(shared: &Arc<SharedSession>, shell: &Shell) -> Option<PreviewWorker> {
     let has_room = std::io::stdout().is_terminal()
         && console::Term::stdout()
             .size_checked()
             .is_some_and(|(rows, _)| rows >= 10);
-    let previews = has_room
-        .then(|| PreviewWorker::start(Arc::clone(&shared), shell.colors_stdout()))
-        .and_then(Result::ok);
-    if let Some(previews) = &previews {
+    if !has_room {
+        return None;
+    }
+    PreviewWorker::start(Arc::clone(shared), shell.colors_stdout()).ok()
+}
+
+fn line_editor(helper: EditorHelper) -> rustyline::Result<Editor<EditorHelper, DefaultHistory>> {
+    let config = Config::builder()
+        .completion_type(CompletionType::List)
+        .completion_show_all_if_ambiguous(true)
+        .max_history_size(history::LINES)?
+        .build();
+    let mut editor: Editor<EditorHelper, DefaultHistory> = Editor::with_config(config)?;
+
+    if let Some(previews) = &helper.previews {
         editor.bind_sequence(
             Event::Any,
             EventHandler::Conditional(Box::new(previews.clone())),
         );
     }
-    editor.set_helper(Some(EditorHelper {
+    editor.set_helper(Some(helper));
+    Ok(editor)
+}
+
+pub(super) fn run(runner: &LineRunner<'_>) -> Result<Exit, CommandError> {
+    let shell = runner.shell;
+    let shared = SharedSession::start(runner.origin.clone())?;
+    let previews = start_previews(&shared, shell);
+    let mut editor = line_editor(EditorHelper {
         shared: Arc::clone(&shared),
         previews: previews.clone(),
-    }));
+    })
+    .map_err(terminal_error)?;
 
     let history = LineHistory::open()
         .inspect_err(|error| shell.warn(&format!("the history is not saved: {error}")))
         .ok();
     for line in history.iter().flat_map(|(_, lines)| lines) {
-        editor.add_history_entry(line).map_err(broken)?;
+        editor.add_history_entry(line).map_err(terminal_error)?;
     }
 
     shell.message("Type `:help`, or press Tab.");
@@ -215,7 +228,7 @@ pub(super) fn run(runner: &LineRunner<'_>) -> Result<Exit, CommandError> {
             Err(ReadlineError::Io(error)) if error.kind() == std::io::ErrorKind::InvalidData => {
                 continue;
             }
-            Err(error) => return Err(broken(error)),
+            Err(error) => return Err(terminal_error(error)),
         };
 
         let messages = shared.loaded.wait();
@@ -231,12 +244,12 @@ pub(super) fn run(runner: &LineRunner<'_>) -> Result<Exit, CommandError> {
         // The line can read a sensitive column of the last result, or make a new one.
         let was_private = session.is_private(&line, false);
         let outcome = runner.line(&mut session, &line);
-        let is_saved = editor.add_history_entry(&line).map_err(broken)?
+        let is_saved = editor.add_history_entry(&line).map_err(terminal_error)?
             && !line.starts_with(' ')
             && !was_private
             && !session.is_private(&line, outcome.is_err());
         if let Some((history, _)) = history.as_ref().filter(|_| is_saved) {
-            // The session can go on without its history.
+            // The history is best effort.
             let _ = history.add(&line);
         }
 

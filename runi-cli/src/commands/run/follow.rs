@@ -1,5 +1,6 @@
 //! `runi run --follow`: keeps streams running, and prints a line for each batch.
 
+use crate::cli::GlobalArgs;
 use crate::commands::run::RunArgs;
 use crate::error::{CommandError, Exit};
 use crate::render::run::batch_line;
@@ -10,8 +11,26 @@ use runi_model::ir::Pipeline;
 use runi_model::scalar::Duration;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// Refuses the flags that do not fit the selected scenarios.
-pub(crate) fn check_flags(args: &RunArgs, pipelines: &[Pipeline]) -> Result<(), CommandError> {
+/// Rejects flags that do not apply to the selected scenarios.
+pub(crate) fn check_flags(
+    args: &RunArgs,
+    global: &GlobalArgs,
+    pipelines: &[Pipeline],
+) -> Result<(), CommandError> {
+    // A slice runs one scenario of a selection that the server has checked as a whole.
+    if args.accept_gaps
+        && global.slice.is_none()
+        && !pipelines.iter().any(Pipeline::has_checkpoints)
+    {
+        return Err(CommandError::ignored_flag(
+            "--accept-gaps",
+            "streams and incremental sources",
+        ));
+    }
+    if args.jobs > 1 && pipelines.iter().all(|pipeline| pipeline.stream.is_some()) {
+        return Err(CommandError::ignored_flag("--jobs", "batch scenarios"));
+    }
+
     let stream = pipelines.iter().find(|pipeline| pipeline.stream.is_some());
     if let Some(stream) = stream.filter(|_| args.rerun.is_some()) {
         let error = CommandError::usage(format!(
@@ -23,7 +42,7 @@ pub(crate) fn check_flags(args: &RunArgs, pipelines: &[Pipeline]) -> Result<(), 
         );
     }
 
-    // Without names, the command follows the streams among all scenarios.
+    // Without selectors, `--follow` runs the streams and ignores batch scenarios.
     let needs_all = args.follow && !args.scenarios.is_empty()
         || (args.follow || args.close) && stream.is_none();
     match pipelines
@@ -38,8 +57,8 @@ pub(crate) fn check_flags(args: &RunArgs, pipelines: &[Pipeline]) -> Result<(), 
     }
 }
 
-/// Each stream has a thread. If one of them cannot go on, all stop, so that whoever has started the
-/// command notices it.
+/// Runs each stream on its own thread. If one fails permanently, all of them stop, so that the
+/// failure is noticed.
 pub(crate) fn exec(
     pipelines: &[Pipeline],
     options: &RunOptions,
@@ -61,7 +80,7 @@ pub(crate) fn exec(
             );
             let sender = sender.clone();
             streams.push(scope.spawn(move || {
-                // The receiver lives longer than all streams.
+                // The receiver outlives all streams.
                 let category = follow(pipeline, options, &mut |outcome, wait| {
                     _ = sender.send((outcome, wait))
                 });
@@ -97,11 +116,15 @@ pub(crate) fn exec(
             }
         }
 
-        let exits = streams.into_iter().filter_map(|stream| {
-            stream
-                .join()
-                .map_or(Some(Exit::Problems), |category| category.map(Exit::from))
-        });
-        Ok(exits.reduce(|first, _| first).unwrap_or(Exit::Ok))
+        // Join every thread, and report the first failure.
+        let mut failure = None;
+        for stream in streams {
+            let exit = match stream.join() {
+                Ok(category) => category.map(Exit::from),
+                Err(_) => Some(Exit::Problems),
+            };
+            failure = failure.or(exit);
+        }
+        Ok(failure.unwrap_or(Exit::Ok))
     })
 }

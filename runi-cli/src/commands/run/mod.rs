@@ -5,11 +5,11 @@ mod service;
 
 use crate::cli::{DataFormat, GlobalArgs};
 use crate::error::{CommandError, Exit};
-use crate::intervals::{IntervalArgs, offer_readers, print_notice};
-use crate::machine::check_threads;
+use crate::host::check_threads;
+use crate::intervals::{IntervalArgs, print_notice, suggest_downstream};
 use crate::progress::ProgressThread;
+use crate::recovery::{self, RecoveryPolicy};
 use crate::render::run::to_text;
-use crate::render::text::plural;
 use crate::shell::{Shell, StatusTone, write_stderr};
 use crate::telemetry::TelemetryExporter;
 use crate::{artifact, comparison, keys, workspace};
@@ -18,14 +18,14 @@ use runi_diff::DiffRequest;
 use runi_engine::run::{RerunMode, RunOptions, RunOutcome};
 use runi_engine::runner::{BackfillPlanner, RunnerEvent, RunnerSummary};
 use runi_io::alerts::send_not_started;
-use runi_io::commit::{SweepReport, sweep};
 use runi_io::run_log::LastOutputs;
 use runi_lang::workspace::manifest::SignaturePurpose;
-use runi_lang::workspace::{RunnableScenarios, Workspace};
-use runi_model::diagnostics::run::OUTPUT_REFUSED;
+use runi_lang::workspace::{MissingRequirements, RunnableScenarios, Workspace};
 use runi_model::ir::Pipeline;
-use runi_model::record::{NotRun, NotRunReason, NotWritten, RunRecord, RunStatus};
-use runi_sbom::{Artifact, ArtifactReference, ArtifactSigner, ArtifactTree, sign_outputs};
+use runi_model::record::{NotRun, NotRunReason, RunRecord, RunStatus};
+use runi_sbom::{
+    Artifact, ArtifactReference, ArtifactSigner, ArtifactTree, record_last_version, sign_outputs,
+};
 use serde_json::json;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
@@ -52,7 +52,14 @@ pub(crate) struct RunArgs {
     pub scenarios: Vec<String>,
     /// Run only scenarios changed since REF (default: the base of `runi diff`), and those
     /// downstream
-    #[arg(long, value_name = "REF", num_args = 0..=1, require_equals = true, default_missing_value = "", conflicts_with = "scenarios")]
+    #[arg(
+        long,
+        value_name = "REF",
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "",
+        conflicts_with = "scenarios"
+    )]
     pub changed: Option<String>,
     /// Run a verified artifact with the data in the current directory: DIR, DIR:VERSION or
     /// DIR@sha256:DIGEST
@@ -77,7 +84,13 @@ pub(crate) struct RunArgs {
     pub format: DataFormat,
     /// Intervals or scenarios to compute in parallel, each with its own `--memory`; they still
     /// commit in order
-    #[arg(long, short = 'j', value_name = "N", default_value = "1", value_parser = clap::value_parser!(u16).range(1..=256))]
+    #[arg(
+        long,
+        short = 'j',
+        value_name = "N",
+        default_value = "1",
+        value_parser = clap::value_parser!(u16).range(1..=256)
+    )]
     pub jobs: u16,
     /// Workers per source (default: one per core, or one for small inputs)
     #[arg(long, value_name = "N")]
@@ -93,7 +106,13 @@ pub(crate) struct RunArgs {
     #[arg(long)]
     pub wait: bool,
     /// Sign the output files with this key (default: the only trusted one)
-    #[arg(long, value_name = "KEY", num_args = 0..=1, require_equals = true, default_missing_value = "")]
+    #[arg(
+        long,
+        value_name = "KEY",
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = ""
+    )]
     pub sign: Option<String>,
     /// Rerun completed intervals, reread incremental sources and write already committed batches
     /// again, without truncating tables; with SINK, keep checkpoints and force only that sink
@@ -120,21 +139,15 @@ pub(super) fn exec(
     let key = signing_key(args, global)?;
 
     // Even if the workspace has errors now, a killed run must not stay half-published.
-    let connectors = workspace::connectors(global, &workspace::open(global)?, &root);
-    let swept = sweep(&root, &connectors)?;
-    print_swept(&swept, shell);
-    // The same outputs would now be overwritten, before anybody could look at the change.
-    if swept
-        .publishes
-        .refused
-        .iter()
-        .any(|(_, output)| matches!(output.reason, NotWritten::Refused { .. }))
-    {
-        return Ok(Exit::Refused);
-    }
+    let recovered = recovery::recover(
+        &root,
+        &workspace::connectors(global, &workspace::open(global)?, &root),
+        RecoveryPolicy::StopOnConflict,
+        shell,
+    )?;
 
     let selectors = match &args.changed {
-        Some(since) => changed(since, global)?,
+        Some(since) => changed_selectors(since, global)?,
         None => args.scenarios.clone(),
     };
     if args.changed.is_some() && selectors.is_empty() {
@@ -145,8 +158,13 @@ pub(super) fn exec(
         return Ok(Exit::Ok);
     }
 
+    let missing = if args.keep_going {
+        MissingRequirements::Allow
+    } else {
+        MissingRequirements::Reject
+    };
     let (workspace, mut selected) =
-        workspace::select(global, &selectors, args.keep_going, is_json, shell)?;
+        workspace::select(global, &selectors, missing, args.format, shell)?;
     if !selected.is_ready() {
         send_alerts(
             &selected,
@@ -154,34 +172,26 @@ pub(super) fn exec(
             &mut TelemetryExporter::new(&workspace, &root, &selected.pipelines, shell),
             shell,
         );
-        return Ok(workspace::exit_of_errors(&selected.errors));
+        return Ok(workspace::exit_for_errors(&selected.errors));
     }
-    if let Some(artifact) = artifact.as_ref().filter(|_| global.variables.is_empty()) {
-        artifact::use_plan(artifact, &workspace, &mut selected.pipelines)?;
+    if let Some(artifact) = &artifact
+        && global.variables.is_empty()
+    {
+        artifact.apply_plan(&workspace, &mut selected.pipelines)?;
     }
 
-    let mut options = RunOptions::new(root, connectors);
+    let mut options = workspace::run_options(global, &workspace, &root, &selected.pipelines);
     options.artifact = artifact.map(|artifact| artifact.digest().to_string());
-    options.project.clone_from(&workspace.manifest().name);
     if let Some(sink) = &args.rerun {
-        options.rerun = RerunMode::plan(
-            sink.as_deref(),
-            &selected.pipelines,
-            &swept.publishes.completed,
-        )?;
+        options.rerun =
+            RerunMode::plan(sink.as_deref(), &selected.pipelines, &recovered.completed)?;
     }
-    options.secrets = workspace::secrets(
-        global,
-        &workspace,
-        selected.pipelines.iter().flat_map(Pipeline::secrets),
-    );
     configure(&mut options, args, global)?;
 
-    follow::check_flags(args, &selected.pipelines)?;
-    if let Some(pipeline) = selected
-        .pipelines
-        .first()
-        .filter(|_| args.follow && global.slice.is_some())
+    follow::check_flags(args, global, &selected.pipelines)?;
+    if args.follow
+        && global.slice.is_some()
+        && let Some(pipeline) = selected.pipelines.first()
     {
         return Ok(service::exec(pipeline, &options, shell));
     }
@@ -192,17 +202,12 @@ pub(super) fn exec(
     }
 
     let failure = run_batches(&workspace, &selected.pipelines, &options, key, args, shell)?;
-    let recovered = if swept.publishes.refused.is_empty() {
-        Exit::Ok
-    } else {
-        Exit::Refused
-    };
-    Ok(failure.unwrap_or(recovered))
+    Ok(failure.unwrap_or(recovery::exit_code(&recovered)))
 }
 
-/// Selects the scenarios that changed since a revision, or else the default branch, and all that
-/// read from them.
-fn changed(since: &str, global: &GlobalArgs) -> Result<Vec<String>, CommandError> {
+/// Selectors for the scenarios that changed since a revision, or else the default branch, and
+/// everything downstream.
+fn changed_selectors(since: &str, global: &GlobalArgs) -> Result<Vec<String>, CommandError> {
     let request = if since.is_empty() {
         DiffRequest::Branch
     } else {
@@ -242,9 +247,9 @@ fn send_alerts(
 /// a process.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Ends the process if it outlives a signal for long. A request to a server does not notice
-/// signals.
-pub(super) fn exit_when_overdue(interrupt: Arc<AtomicBool>) {
+/// Forces an exit [`SHUTDOWN_TIMEOUT`] after an interrupt, since blocking network requests do not
+/// observe signals.
+pub(super) fn enforce_shutdown_timeout(interrupt: Arc<AtomicBool>) {
     // Without the thread, a second signal still ends the process.
     let _ = std::thread::Builder::new()
         .name("overdue".to_owned())
@@ -261,7 +266,7 @@ pub(super) fn exit_when_overdue(interrupt: Arc<AtomicBool>) {
         });
 }
 
-/// A flag that a signal sets. A second signal ends the process.
+/// Returns a flag that the first interrupt sets. A second interrupt exits the process.
 pub(crate) fn interrupt_flag() -> Arc<AtomicBool> {
     let interrupt = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&interrupt);
@@ -274,46 +279,6 @@ pub(crate) fn interrupt_flag() -> Arc<AtomicBool> {
     interrupt
 }
 
-pub(super) fn print_swept(swept: &SweepReport, shell: &Shell) {
-    if !swept.publishes.completed.is_empty() {
-        shell.status(
-            StatusTone::Note,
-            "Completed",
-            "the outputs of a run that ended while it published them; `runi runs` lists it",
-        );
-    }
-
-    for unfinished in &swept.publishes.unfinished {
-        // The scenarios that use these outputs report this as their error.
-        shell.warn(&format!(
-            "an earlier run has not published all of its outputs: {}",
-            unfinished.message
-        ));
-    }
-
-    for (slug, output) in &swept.publishes.refused {
-        if let Some(message) = output.reason.message() {
-            let error = CommandError::new(Exit::Refused, format!("`{}` {message}", output.path))
-                .hint(format!("`runi run {slug}` writes it again"));
-            shell.error(&CommandError {
-                code: Some(OUTPUT_REFUSED.id.to_owned()),
-                ..error
-            });
-        }
-    }
-
-    if swept.files > 0 {
-        shell.status(
-            StatusTone::Note,
-            "Removed",
-            &format!(
-                "{} of runs that were killed",
-                plural(swept.files as u64, "unfinished file")
-            ),
-        );
-    }
-}
-
 pub(super) fn print_outcome(outcome: &RunOutcome, is_json: bool, shell: &Shell) {
     if !is_json {
         shell.print(&to_text(&outcome.record));
@@ -323,7 +288,7 @@ pub(super) fn print_outcome(outcome: &RunOutcome, is_json: bool, shell: &Shell) 
     }
 }
 
-pub(super) fn reason(scenario: &NotRun) -> String {
+pub(super) fn not_run_reason(scenario: &NotRun) -> String {
     let slug = scenario
         .interval
         .iter()
@@ -369,7 +334,7 @@ fn open_artifact(
         artifact.files()?,
         global.directory(),
     )));
-    artifact::remember_run(&artifact, &workspace::root(global)?)?;
+    record_last_version(&artifact, &workspace::root(global)?)?;
     Ok(Some(artifact))
 }
 
@@ -402,14 +367,14 @@ fn configure(
 
     if let Some(slice) = &global.slice {
         options.slices = slice.steps.clone();
-        options.last_outputs = Arc::new(LastOutputs::of_others(
+        options.last_outputs = Arc::new(LastOutputs::from_upstream(
             &options.root,
             &slice.upstream_outputs,
         )?);
     }
 
     options.interrupt = interrupt_flag();
-    exit_when_overdue(Arc::clone(&options.interrupt));
+    enforce_shutdown_timeout(Arc::clone(&options.interrupt));
     Ok(())
 }
 
@@ -441,7 +406,7 @@ fn run_with_progress(
                 shell.error(&error.into());
             }
             RunnerEvent::Waiting { pipeline, wait } => {
-                exports.waits();
+                exports.retrying();
                 shell.status(
                     StatusTone::Warn,
                     "Retrying",
@@ -457,7 +422,7 @@ fn run_with_progress(
             RunnerEvent::NotRun(scenario) => {
                 not_run += 1;
                 if not_run <= NOT_RUN_SHOWN {
-                    shell.status(StatusTone::Warn, "Skipped", &reason(scenario));
+                    shell.status(StatusTone::Warn, "Skipped", &not_run_reason(scenario));
                 }
             }
         },
@@ -541,7 +506,7 @@ fn run_batches(
     let summary = run_with_progress(&mut planner, &pipelines, options, args, &mut exports, shell)?;
 
     if args.rerun.is_some() && summary.category().is_none() {
-        offer_readers(workspace, selected, &args.intervals, shell);
+        suggest_downstream(workspace, selected, &args.intervals, shell);
     }
     if let Some((name, key)) = &key {
         sign_runs(&summary, &options.root, name, key, shell)?;

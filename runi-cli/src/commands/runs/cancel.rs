@@ -1,4 +1,4 @@
-//! `runi runs cancel`: stops a run of the cluster.
+//! `runi runs cancel`: cancels a cluster run.
 
 use crate::cli::GlobalArgs;
 use crate::cluster::ClusterSession;
@@ -68,8 +68,8 @@ pub(super) fn exec(
     Ok(Exit::Ok)
 }
 
-/// The runs of the same scenario that have not ended. The newest come first, so none starts because
-/// the one before was cancelled.
+/// The unfinished runs of the same scenario, newest first, so that cancelling one does not start
+/// the next.
 fn unfinished(cluster: &ClusterSession, like: &Run) -> Result<Vec<Run>, CommandError> {
     let mut request = ListRunsRequest {
         workspace: like.workspace.clone(),

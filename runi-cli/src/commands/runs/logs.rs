@@ -1,4 +1,4 @@
-//! `runi runs logs`: prints what a run of the cluster has printed.
+//! `runi runs logs`: prints the log of a cluster run.
 
 use crate::cli::GlobalArgs;
 use crate::cluster::ClusterSession;
@@ -51,7 +51,7 @@ pub(super) fn exec(
 
         let result = cluster.read(async |client| client.read_log(request.clone()).await, print);
         printed = printed.max(read);
-        // If the log has ended because the login has expired, this call renews it.
+        // If the stream ended because the token expired, this call refreshes it.
         let run =
             cluster.call(async |client| client.get_run(GetRunRequest { id: id.clone() }).await);
         if result.is_ok() || cluster.login().token() == login.token() {
@@ -59,7 +59,7 @@ pub(super) fn exec(
         }
     };
 
-    // A job has no log, and only whoever has started it gets its report.
+    // A job has a report instead of a log, which only its submitter can read.
     if run.job().is_some() {
         match cluster
             .call(async |client| client.get_job(GetRunRequest { id: id.clone() }).await)?

@@ -15,6 +15,7 @@ use crate::render::text::{duration, number, plural, table};
 use crate::shell::{Shell, StatusTone};
 use crate::workspace;
 use clap::{Args, Subcommand};
+use pause::PauseAction;
 use runi_api::json;
 use runi_api::v1::ListRunsRequest;
 use runi_engine::runner::{BackfillPlanner, IntervalSpan};
@@ -96,8 +97,8 @@ impl RunsCommand {
             Self::Why(args) => why::exec(args, global, shell),
             Self::Trigger(args) => trigger::exec(args, global, shell),
             Self::Cancel(args) => cancel::exec(args, global, shell),
-            Self::Pause(args) => pause::exec(args, false, global, shell),
-            Self::Resume(args) => pause::exec(args, true, global, shell),
+            Self::Pause(args) => pause::exec(args, PauseAction::Pause, global, shell),
+            Self::Resume(args) => pause::exec(args, PauseAction::Resume, global, shell),
         }
     }
 }
@@ -175,7 +176,7 @@ pub(super) fn exec(
     match args.format {
         DataFormat::Json => shell.print_json(&records)?,
         DataFormat::Human if records.is_empty() => {
-            shell.note("the log has no runs; `--cluster` lists those of a cluster")
+            shell.note("the log has no runs; `--cluster` lists cluster runs")
         }
         DataFormat::Human => shell.print(&list(&records)),
     }
@@ -190,7 +191,8 @@ fn list_cluster(args: &RunsArgs, global: &GlobalArgs, shell: &Shell) -> Result<E
         ..ListRunsRequest::default()
     };
 
-    let (cluster, mut runs) = (ClusterSession::connect()?, Vec::new());
+    let cluster = ClusterSession::connect()?;
+    let mut runs = Vec::new();
     loop {
         let page = cluster.call(async |client| client.list_runs(request.clone()).await)?;
         runs.extend(page.runs.into_iter().filter(|run| {
@@ -226,13 +228,11 @@ fn verify(log: &RunLog, shell: &Shell) -> Result<Exit, CommandError> {
     Ok(Exit::Differences)
 }
 
-/// How a run ended, and what is special about it.
+/// The status of a run, with notes such as `(replay)`.
 fn status(record: &RunRecord) -> String {
-    let (replay, later) = (
-        (!record.replayed.is_empty()).then_some("replay"),
-        record.completed_at.is_some().then_some("completed later"),
-    );
-    let notes = [replay, later, render::run::lost_alert(record)]
+    let replay = (!record.replayed.is_empty()).then_some("replay");
+    let later = record.completed_at.is_some().then_some("completed later");
+    let notes = [replay, later, render::run::undelivered_alert(record)]
         .into_iter()
         .flatten();
     notes.fold(record.status.to_string(), |status, note| {
@@ -240,8 +240,8 @@ fn status(record: &RunRecord) -> String {
     })
 }
 
-/// Whether the log has earlier and later intervals of a scenario, but not those between them.
-/// Another machine may have processed them.
+/// Whether the log has gaps between the intervals of a scenario. Another host may have processed
+/// them.
 fn has_gaps(records: &[RunRecord], environment: &str) -> bool {
     let mut done: BTreeMap<(&str, IntervalUnit), BTreeSet<Interval>> = BTreeMap::new();
     for record in records
@@ -261,7 +261,7 @@ fn has_gaps(records: &[RunRecord], environment: &str) -> bool {
     done.values().any(|intervals| !gaps(intervals).is_empty())
 }
 
-/// Asks the outputs of the selected scenarios which intervals they have.
+/// Reads the completed intervals from the outputs of the selected scenarios.
 fn spans(selectors: &[String], global: &GlobalArgs) -> Result<Vec<IntervalSpan>, CommandError> {
     let (workspace, report) = workspace::check(global)?;
     if report.has_errors() {
@@ -271,8 +271,7 @@ fn spans(selectors: &[String], global: &GlobalArgs) -> Result<Vec<IntervalSpan>,
         .hint("`runi check` shows them"));
     }
     let pipelines = workspace.pipelines(&*workspace::engine(), selectors)?;
-    let mut options = workspace::run_options(global, &workspace, &workspace::root(global)?);
-    options.project.clone_from(&workspace.manifest().name);
+    let options = workspace::run_options(global, &workspace, &workspace::root(global)?, &pipelines);
     Ok(BackfillPlanner::new(&pipelines, &options).spans()?)
 }
 

@@ -1,5 +1,4 @@
-//! `runi runs pause` and `runi runs resume`: stop schedules and streams of the cluster, and let
-//! them go on.
+//! `runi runs pause` and `runi runs resume`: pause and resume a cluster's schedules and streams.
 
 use crate::cli::GlobalArgs;
 use crate::cluster::ClusterSession;
@@ -19,13 +18,20 @@ pub(crate) struct PauseArgs {
     pub workspace: Option<String>,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum PauseAction {
+    Pause,
+    Resume,
+}
+
 pub(super) fn exec(
     args: &PauseArgs,
-    resume: bool,
+    action: PauseAction,
     global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let (workspace, environment) = target(args.workspace.as_ref(), global)?;
+    let resume = action == PauseAction::Resume;
     let request = PauseSchedulesRequest {
         workspace,
         environment,

@@ -1,4 +1,4 @@
-//! `runi runs ps`: lists the scenarios of the cluster, how they are doing, and when they run.
+//! `runi runs ps`: lists deployed scenarios with their status and schedules.
 
 use crate::cli::{DataFormat, GlobalArgs};
 use crate::cluster::ClusterSession;
@@ -38,10 +38,8 @@ pub(super) fn exec(
     global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
-    let (cluster, workspace) = (
-        ClusterSession::connect()?,
-        args.workspace.clone().unwrap_or_default(),
-    );
+    let cluster = ClusterSession::connect()?;
+    let workspace = args.workspace.clone().unwrap_or_default();
     let is_wanted = |environment: &String| {
         global
             .env

@@ -1,8 +1,8 @@
-//! `runi runs trigger`: runs scenarios of the cluster again.
+//! `runi runs trigger`: starts or backfills deployed scenarios.
 
 use crate::cli::GlobalArgs;
-use crate::cluster::{ClusterSession, once};
-use crate::commands::apply::started;
+use crate::cluster::{ClusterSession, idempotent};
+use crate::commands::apply::report_started;
 use crate::error::{CommandError, Exit};
 use crate::intervals::IntervalArgs;
 use crate::shell::Shell;
@@ -40,7 +40,7 @@ pub(crate) struct TriggerArgs {
     pub wait: bool,
 }
 
-/// The workspace with this name, or that of the current directory, and the selected environment.
+/// The workspace and environment of a deployment. `name` defaults to the current workspace.
 pub(crate) fn target(
     name: Option<&String>,
     global: &GlobalArgs,
@@ -67,16 +67,16 @@ pub(super) fn exec(
     let cluster = ClusterSession::connect()?;
     let [start, end] = [args.intervals.start, args.intervals.end]
         .map(|time| time.map(|time| time.to_string()).unwrap_or_default());
-    let (scenarios, again, accept_gaps) = (args.scenarios.clone(), args.rerun, args.accept_gaps);
-    let request = once(StartRunsRequest {
+    let (scenarios, rerun, accept_gaps) = (args.scenarios.clone(), args.rerun, args.accept_gaps);
+    let request = idempotent(StartRunsRequest {
         workspace,
         environment,
         scenarios,
         start,
         end,
-        again,
+        rerun,
         accept_gaps,
     });
-    let answer = cluster.call(async |client| client.start_runs(request()).await)?;
-    started(&cluster, &answer.runs, args.wait, shell)
+    let response = cluster.call(async |client| client.start_runs(request()).await)?;
+    report_started(&cluster, &response.runs, args.wait, shell)
 }

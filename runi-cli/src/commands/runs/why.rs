@@ -1,4 +1,4 @@
-//! `runi runs why`: explains what has happened to a run of the cluster.
+//! `runi runs why`: explains the scheduling decisions for a cluster run.
 
 use crate::cli::{DataFormat, GlobalArgs};
 use crate::cluster::ClusterSession;
@@ -44,7 +44,12 @@ pub(super) fn exec(
         .decisions;
 
     if args.format == DataFormat::Json {
-        return shell.print_json(&serde_json::json!({ "run": json::value(&run), "decisions": json::list(&decisions) })).map(|()| Exit::Ok);
+        return shell
+            .print_json(&serde_json::json!({
+                "run": json::value(&run),
+                "decisions": json::list(&decisions),
+            }))
+            .map(|()| Exit::Ok);
     }
 
     for event in &run.events {

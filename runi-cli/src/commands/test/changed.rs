@@ -31,7 +31,7 @@ pub(super) fn retain(
             .flatten()
             .collect()
     };
-    let known = known(suite.root, revision, global, of_tests)?;
+    let known = base_fingerprints(suite.root, revision, global, of_tests)?;
     let mut now = suite.fingerprints(tests).into_iter();
     tests.retain(|_| {
         now.next()
@@ -41,8 +41,8 @@ pub(super) fn retain(
     Ok(())
 }
 
-/// Prints an error of [`retain`] or [`known`] as a test that cannot run, because an empty report
-/// would look as if nothing had failed.
+/// Prints an error from [`retain`] or [`base_fingerprints`] as a broken test, because an empty
+/// report would look like a success.
 pub(super) fn report(
     error: CommandError,
     format: TestFormat,
@@ -59,7 +59,7 @@ pub(super) fn report(
     let result = TestResult {
         kind: "check",
         name: "--changed-since".to_owned(),
-        place: format!("{MANIFEST}:1"),
+        location: format!("{MANIFEST}:1"),
         outcome,
     };
 
@@ -75,7 +75,7 @@ pub(super) fn report(
 
 /// The fingerprints that `collect` finds in the merge base of `revision` and `HEAD`. If this
 /// version cannot be compiled, there are none.
-pub(super) fn known(
+pub(super) fn base_fingerprints(
     root: &Path,
     revision: &str,
     global: &GlobalArgs,

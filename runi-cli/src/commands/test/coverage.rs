@@ -78,9 +78,9 @@ pub(super) fn report(
             "\n#### Coverage: {total}\n\n{}",
             code_block(&coverage.to_text())
         )),
-        // A program expects one document.
+        // Stdout must contain a single document.
         TestFormat::Json | TestFormat::Junit => shell.message(&coverage.to_text()),
-        // The runner of GitHub reads `##[command]` anywhere in a line of the log.
+        // The GitHub Actions runner interprets `##[command]` anywhere in a log line.
         TestFormat::Github => shell.message(&coverage.to_text().replace("##[", "## [")),
     }
 

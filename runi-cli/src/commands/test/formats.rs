@@ -1,4 +1,4 @@
-//! The results of tests for CI systems: JUnit, annotations of GitHub, and Markdown.
+//! Renders test results for CI systems: JUnit, GitHub annotations and Markdown.
 
 use clap::ValueEnum;
 use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
@@ -51,7 +51,7 @@ pub(crate) fn counts(tests: &[TestRuns]) -> String {
 pub(super) struct TestReportEntry {
     pub(super) name: String,
     /// `path:line`.
-    pub(super) place: String,
+    pub(super) location: String,
     pub(super) duration: Duration,
     pub(super) problem: Option<TestReportFailure>,
 }
@@ -68,7 +68,9 @@ const FLAKY: &str = "flaky";
 
 impl TestReportEntry {
     fn file_and_line(&self) -> (&str, &str) {
-        self.place.rsplit_once(':').unwrap_or((&self.place, "1"))
+        self.location
+            .rsplit_once(':')
+            .unwrap_or((&self.location, "1"))
     }
 }
 
@@ -100,7 +102,7 @@ pub(super) fn entries(tests: &[TestRuns]) -> Vec<TestReportEntry> {
         });
         TestReportEntry {
             name: format!("{} {}", test.result.kind, test.result.name),
-            place: test.result.place.clone(),
+            location: test.result.location.clone(),
             duration: test.duration,
             problem,
         }

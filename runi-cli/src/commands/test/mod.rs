@@ -10,7 +10,7 @@ mod update;
 pub(super) use formats::counts;
 
 use crate::artifact;
-use crate::cli::GlobalArgs;
+use crate::cli::{DataFormat, GlobalArgs};
 use crate::comparison;
 use crate::error::{CommandError, Exit};
 use crate::render::diagnostic::path_and_line;
@@ -19,7 +19,7 @@ use crate::shell::{Shell, StatusTone};
 use crate::workspace;
 use clap::Args;
 use formats::TestFormat;
-use runi_lang::workspace::Workspace;
+use runi_lang::workspace::{MissingRequirements, Workspace};
 use runi_model::diagnostic::Diagnostic;
 use runi_sbom::{Artifact, ArtifactReference};
 use runi_test::coverage::{CoverageReport, PartialRun};
@@ -67,7 +67,12 @@ pub(crate) struct TestArgs {
     #[arg(long, value_name = "I/N")]
     pub partition: Option<TestPartition>,
     /// Run each test N times to find flakes (default: only a test that fails runs again)
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), conflicts_with_all = ["update", "review"])]
+    #[arg(
+        long,
+        value_name = "N",
+        value_parser = clap::value_parser!(u32).range(1..),
+        conflicts_with_all = ["update", "review"]
+    )]
     pub repeat: Option<u32>,
     #[command(flatten)]
     pub coverage: coverage::CoverageArgs,
@@ -175,7 +180,7 @@ fn test(
         return Ok(exit);
     }
 
-    // Synthetic rows reach much, but nobody has said what they should become.
+    // Property tests reach a lot of code, but have no expected outputs.
     let passed: Vec<&SuiteTest<'_>> = passed
         .into_iter()
         .filter(|test| !matches!(test.definition, TestDefinition::Properties(..)))
@@ -239,7 +244,7 @@ pub(super) fn test_artifact(
 fn unpack(artifact: &Artifact, global: &GlobalArgs) -> Result<(TempDir, GlobalArgs), CommandError> {
     let directory =
         tempfile::tempdir().map_err(CommandError::io("create", std::env::temp_dir()))?;
-    artifact::unpack(artifact, directory.path())?;
+    artifact.unpack(directory.path())?;
     let global = GlobalArgs {
         directory: Some(directory.path().to_owned()),
         ..global.clone()
@@ -255,8 +260,12 @@ fn with_suite<T>(
     shell: &Shell,
     work: impl FnOnce(&TestSuite<'_>) -> Result<T, CommandError>,
 ) -> Result<T, CommandError> {
+    let error_format = match format {
+        TestFormat::Json => DataFormat::Json,
+        _ => DataFormat::Human,
+    };
     let (workspace, mut selected) =
-        workspace::select(global, &[], true, format == TestFormat::Json, shell)?;
+        workspace::select(global, &[], MissingRequirements::Allow, error_format, shell)?;
     let root = workspace::root(global)?;
 
     if !selected.is_ready() {
@@ -273,13 +282,13 @@ fn with_suite<T>(
                 shell,
             )?;
         }
-        return Err(CommandError::reported(workspace::exit_of_errors(
+        return Err(CommandError::reported(workspace::exit_for_errors(
             &selected.errors,
         )));
     }
 
     if let Some(artifact) = artifact {
-        artifact::use_plan(artifact, &workspace, &mut selected.pipelines)?;
+        artifact.apply_plan(&workspace, &mut selected.pipelines)?;
     }
     work(&TestSuite {
         workspace: &workspace,
@@ -290,7 +299,7 @@ fn with_suite<T>(
 }
 
 fn as_test(error: &Diagnostic, workspace: &Workspace) -> TestRuns {
-    let place = path_and_line(&error.span, &|path: &str| {
+    let location = path_and_line(&error.span, &|path: &str| {
         workspace.text(path).map(|text| text.to_string())
     });
     let outcome = TestOutcome::Broken {
@@ -300,7 +309,7 @@ fn as_test(error: &Diagnostic, workspace: &Workspace) -> TestRuns {
         TestResult {
             kind: "check",
             name: error.code.clone(),
-            place,
+            location,
             outcome,
         },
         Duration::ZERO,

@@ -1,4 +1,4 @@
-//! `runi test --mutants`: reports the mistakes that the tests would not notice.
+//! `runi test --mutants`: runs mutation tests, and reports the surviving mutants.
 
 use super::formats::{self, MARKDOWN_BYTES, TestFormat, TestReportEntry, TestReportFailure};
 use super::{TestArgs, changed};
@@ -42,10 +42,9 @@ fn test(
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let selection = TestSelection::select(suite.workspace, &args.names)?;
-    let known = args
-        .changed_since
-        .as_ref()
-        .map(|revision| changed::known(suite.root, revision, global, MutantSet::fingerprints));
+    let known = args.changed_since.as_ref().map(|revision| {
+        changed::base_fingerprints(suite.root, revision, global, MutantSet::fingerprints)
+    });
     let known = known
         .transpose()
         .map_err(|error| changed::report(error, args.format, suite, shell))?
@@ -136,7 +135,7 @@ fn entries(report: &MutationReport) -> Vec<TestReportEntry> {
             replacement,
             ..
         } = mutant;
-        // Several mutants can have one place, and CI systems need unique names.
+        // Several mutants can share a position, and CI systems need unique names.
         let replacement = if replacement.is_empty() {
             "nothing"
         } else {
@@ -149,7 +148,7 @@ fn entries(report: &MutationReport) -> Vec<TestReportEntry> {
         let name = name.split_whitespace().collect::<Vec<_>>().join(" ");
         TestReportEntry {
             name,
-            place: format!("{path}:{line}"),
+            location: format!("{path}:{line}"),
             duration: Duration::ZERO,
             problem,
         }
@@ -180,7 +179,7 @@ fn entries(report: &MutationReport) -> Vec<TestReportEntry> {
         });
         TestReportEntry {
             name: format!("{kind} {name}"),
-            place: format!("{path}:{line}"),
+            location: format!("{path}:{line}"),
             duration: Duration::ZERO,
             problem,
         }

@@ -1,6 +1,6 @@
 //! `runi test --properties` and `--write-examples`, which run scenarios on synthetic rows.
 
-use super::update::{ask, can_ask};
+use super::update::{ask, can_prompt};
 use super::{TestArgs, with_suite};
 use crate::cli::GlobalArgs;
 use crate::error::{CommandError, Exit};
@@ -20,13 +20,21 @@ pub(crate) struct PropertyArgs {
     pub properties: bool,
     /// Generate `Examples:` tables for uncovered code, and add them after confirmation
     #[arg(long, groups = ["synthetic", "writes"])]
-    #[arg(conflicts_with_all = ["artifact", "review", "format", "changed_since", "partition", "repeat", "coverage", "mutants"])]
+    #[arg(conflicts_with_all = [
+        "artifact", "review", "format", "changed_since", "partition", "repeat", "coverage",
+        "mutants",
+    ])]
     pub write_examples: bool,
     /// Random seed for --properties and --write-examples (default: 0)
     #[arg(long, value_name = "N", conflicts_with = "mutants")]
     pub seed: Option<u64>,
     /// Rows of each source for --properties and --write-examples (default: 100)
-    #[arg(long, value_name = "N", conflicts_with = "mutants", value_parser = clap::value_parser!(u64).range(1..=10_000))]
+    #[arg(
+        long,
+        value_name = "N",
+        conflicts_with = "mutants",
+        value_parser = clap::value_parser!(u64).range(1..=10_000)
+    )]
     pub rows: Option<u64>,
 }
 
@@ -106,7 +114,8 @@ fn write(suite: &TestSuite<'_>, args: &TestArgs, shell: &Shell) -> Result<Exit, 
         .hint("`runi test` shows why"));
     }
 
-    // It expects what the contracts say, so it does not notice a mistake in them or in a step.
+    // Synthetic tests derive their expectations from the contracts, so they cannot catch a mistake
+    // in a contract or a step.
     let passed: Vec<&SuiteTest<'_>> = passed
         .into_iter()
         .filter(|test| !matches!(test.definition, TestDefinition::Synthetic(..)))
@@ -131,7 +140,7 @@ fn write(suite: &TestSuite<'_>, args: &TestArgs, shell: &Shell) -> Result<Exit, 
         return Ok(Exit::Ok);
     }
 
-    if !args.goldens.yes && !can_ask() {
+    if !args.goldens.yes && !can_prompt() {
         shell.note(&format!(
             "nothing was written, because Runi can only ask in a terminal; add \
              `--yes` to write {count}"
@@ -148,11 +157,9 @@ fn write(suite: &TestSuite<'_>, args: &TestArgs, shell: &Shell) -> Result<Exit, 
     }
 
     let mut changes = Vec::new();
-    let texts = proposals.files(suite).map_err(|path| {
-        CommandError::problems(format!(
-            "nothing was written, because Runi could not read `{path}` with these examples"
-        ))
-        .hint("move some scenarios to another file, or paste the examples yourself")
+    let texts = proposals.files(suite).map_err(|error| {
+        CommandError::problems(format!("nothing was written, because {error}"))
+            .hint("move some scenarios to another file, or paste the examples yourself")
     })?;
     for (path, (old, new)) in texts {
         let file = runi_state::path_without_links(suite.root, path)

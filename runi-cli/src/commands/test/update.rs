@@ -23,25 +23,25 @@ pub(crate) struct GoldenUpdateArgs {
     pub review: bool,
 }
 
-/// Whether somebody sees a question and can answer it.
-pub(super) fn can_ask() -> bool {
+/// Whether the user can be prompted interactively.
+pub(super) fn can_prompt() -> bool {
     std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
 }
 
-/// The answer in lower case. `None` at the end of the input.
+/// Prompts the user, and returns the response in lower case. `None` at the end of the input.
 pub(super) fn ask(question: &str, shell: &Shell) -> Result<Option<String>, CommandError> {
     shell.error_text(&format!("\x1b[1m{question}\x1b[0m"));
-    let mut answer = String::new();
+    let mut response = String::new();
     let read = std::io::stdin()
-        .read_line(&mut answer)
+        .read_line(&mut response)
         .map_err(CommandError::io("read", "stdin"))?;
-    Ok((read > 0).then(|| answer.trim().to_lowercase()))
+    Ok((read > 0).then(|| response.trim().to_lowercase()))
 }
 
 impl GoldenUpdateArgs {
     /// Fails before any test runs.
     pub(super) fn check(self) -> Result<(), CommandError> {
-        if self.review && !can_ask() {
+        if self.review && !can_prompt() {
             return Err(CommandError::usage("`--review` needs a terminal").hint(
                 "`runi test` shows the changes, and `runi test --update --yes` accepts all of them",
             ));
@@ -56,8 +56,8 @@ impl GoldenUpdateArgs {
         results: &mut [TestResult],
         shell: &Shell,
     ) -> Result<(), CommandError> {
-        // If nobody can answer, the failed tests show what would change.
-        if !(self.yes || (self.update || self.review) && can_ask()) {
+        // Without a prompt, the failed tests show what would change.
+        if !(self.yes || (self.update || self.review) && can_prompt()) {
             return Ok(());
         }
         let mut updates = GoldenUpdates::new(*suite, results);
@@ -67,18 +67,18 @@ impl GoldenUpdateArgs {
                 return Ok(());
             }
 
-            let goes_on = if self.review {
+            let should_continue = if self.review {
                 review(&mut updates, &pending, results, shell)?
             } else {
                 self.accept_all(&mut updates, &pending, results, shell)?
             };
-            for place in updates.end_round(results) {
+            for location in updates.end_round(results) {
                 shell.note(&format!(
-                    "the golden at {place} reads an updated file; run `runi test`"
+                    "the golden at {location} reads an updated file; run `runi test`"
                 ));
             }
 
-            if !goes_on {
+            if !should_continue {
                 return Ok(());
             }
         }
@@ -113,9 +113,9 @@ impl GoldenUpdateArgs {
         Ok(true)
     }
 
-    /// Says how to accept the goldens that still differ.
+    /// Explains how to accept the goldens that still differ.
     pub(super) fn hint(self, pending: usize, names: &[String], shell: &Shell) {
-        if pending == 0 || (self.update || self.review) && can_ask() {
+        if pending == 0 || (self.update || self.review) && can_prompt() {
             return;
         }
         let names: String = names
@@ -127,7 +127,7 @@ impl GoldenUpdateArgs {
         } else {
             ""
         };
-        let flags = if can_ask() {
+        let flags = if can_prompt() {
             "--review"
         } else {
             "--update --yes"
@@ -139,7 +139,7 @@ impl GoldenUpdateArgs {
     }
 }
 
-/// The text of a failed golden, as a change that is offered. Its help would only name this command.
+/// Reformats a failed golden as a proposed change, without the help that suggests this command.
 fn change(text: &str) -> String {
     let lines: Vec<&str> = text
         .lines()
@@ -148,8 +148,8 @@ fn change(text: &str) -> String {
     lines.join("\n").replacen("  FAILED", "  change", 1)
 }
 
-/// Each accepted golden is written at once, so it stays if the user stops. Returns `false` in this
-/// case.
+/// Reviews goldens one at a time, and writes each accepted one immediately. Returns `false` if the
+/// user quits.
 fn review(
     updates: &mut GoldenUpdates<'_>,
     pending: &[usize],

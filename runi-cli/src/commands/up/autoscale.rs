@@ -1,10 +1,10 @@
-//! The options of `runi up` with which a cluster adds and removes nodes, and what
-//! `runi cluster status` says about them.
+//! The autoscaler options of `runi up`, and its section in `runi cluster status`.
 
 use crate::render::text::table;
 use crate::shell::Shell;
 use clap::Args;
 use runi_api::v1::{self as api, AutoscaledNode};
+use runi_model::scalar::InvalidDuration;
 use std::time::Duration;
 
 #[derive(Debug, Args)]
@@ -28,17 +28,35 @@ pub(crate) struct AutoscaleArgs {
     #[arg(long, value_name = "N", requires = "scale_up_command")]
     pub autoscale_max: Option<u16>,
     /// How long a run must be pending before a node is added
-    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = duration, requires = "scale_up_command")]
+    #[arg(
+        long,
+        value_name = "DURATION",
+        default_value = "1m",
+        value_parser = duration,
+        requires = "scale_up_command"
+    )]
     pub scale_up_after: Duration,
     /// How long an autoscaled node must be idle before it is removed
-    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = duration, requires = "scale_up_command")]
+    #[arg(
+        long,
+        value_name = "DURATION",
+        default_value = "10m",
+        value_parser = duration,
+        requires = "scale_up_command"
+    )]
     pub scale_down_after: Duration,
     /// Timeout for a scaling command, and for a new node to connect
-    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = duration, requires = "scale_up_command")]
+    #[arg(
+        long,
+        value_name = "DURATION",
+        default_value = "10m",
+        value_parser = duration,
+        requires = "scale_up_command"
+    )]
     pub scale_timeout: Duration,
 }
 
-fn duration(text: &str) -> Result<Duration, &'static str> {
+fn duration(text: &str) -> Result<Duration, InvalidDuration> {
     text.parse()
         .map(|duration: runi_model::scalar::Duration| Duration::from_millis(duration.ms))
 }

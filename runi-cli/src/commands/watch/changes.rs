@@ -52,7 +52,7 @@ impl FileWatcher {
     }
 
     /// Whether something has changed since the last [`Self::wait`].
-    pub(super) fn are_waiting(&self) -> bool {
+    pub(super) fn has_pending_changes(&self) -> bool {
         match &self.detector {
             ChangeDetector::Events(events) => events.pending.any.load(SeqCst),
             ChangeDetector::Polling(digest) => *digest != listing_digest(&self.root),

@@ -10,19 +10,19 @@ use std::fs::Metadata;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
-/// A burst of edits is over after this time without one. It is longer than a tick of the clock of
-/// files, so a later edit gets another time.
+/// The quiet period that ends a burst of edits. It exceeds the file system's timestamp resolution,
+/// so a later edit gets a different modification time.
 const QUIET: Duration = Duration::from_millis(50);
-/// A program that writes all the time does not delay a round for longer.
+/// Limits how long a continuous writer can delay a round.
 const LONGEST: Duration = Duration::from_secs(2);
 
-/// The size and the time of each file, by its path in the workspace.
+/// The size and modification time of each file, by workspace-relative path.
 type Listing = BTreeMap<String, (u64, Option<SystemTime>)>;
 
 pub(super) struct EditTracker {
     root: PathBuf,
     changes: FileWatcher,
-    /// The files before the last round. So an edit during a round is found after it.
+    /// The listing from before the last round, so that edits during a round are detected after it.
     seen: Listing,
 }
 
@@ -37,12 +37,13 @@ impl EditTracker {
     }
 
     /// Whether an input has changed since the round has started.
-    pub(super) fn are_waiting(&self, inputs: &WatchedInputs) -> bool {
-        self.changes.are_waiting() && !changed(&self.seen, &list(&self.root), inputs).is_empty()
+    pub(super) fn has_pending_changes(&self, inputs: &WatchedInputs) -> bool {
+        self.changes.has_pending_changes()
+            && !changed(&self.seen, &list(&self.root), inputs).is_empty()
     }
 
-    /// The inputs that the next burst of edits changes, adds or removes. `None` if `stops` has
-    /// become true.
+    /// Waits for the next burst of edits, and returns the inputs that it changed, added or removed.
+    /// `None` once `stops` returns true.
     pub(super) fn next(
         &mut self,
         inputs: &WatchedInputs,
@@ -84,8 +85,8 @@ fn list(root: &Path) -> Listing {
     files
 }
 
-/// Tells whether this process prints to a file. If the glob of a source matches it, each round
-/// would start the next one.
+/// Returns a predicate for files that stdout or stderr are redirected to. If a source's glob
+/// matched one, each round would trigger the next.
 #[cfg(unix)]
 fn own_logs() -> impl Fn(&Metadata) -> bool {
     use std::os::fd::AsFd;

@@ -24,7 +24,7 @@ pub(super) struct WatchReporter<'a> {
 }
 
 impl WatchReporter<'_> {
-    /// Prints `event` for programs, or calls `text` for people.
+    /// Prints `event` in JSON mode, and otherwise calls `text`.
     fn print(&self, event: impl FnOnce() -> Value, text: impl FnOnce(&Shell)) {
         if self.is_json {
             self.shell.print(&format!("{}\n", event()))
@@ -90,7 +90,14 @@ impl WatchReporter<'_> {
             unchanged,
             still_failing,
         } = tested;
-        let event = || json!({ "event": "tested", "ran": results.len(), "unchanged": unchanged, "still_failing": still_failing });
+        let event = || {
+            json!({
+                "event": "tested",
+                "ran": results.len(),
+                "unchanged": unchanged,
+                "still_failing": still_failing,
+            })
+        };
         let failing = if *still_failing > 0 {
             format!(", of which {still_failing} failed")
         } else {

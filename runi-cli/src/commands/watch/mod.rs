@@ -5,10 +5,10 @@ mod edits;
 mod events;
 mod runs;
 
-use super::run::{exit_when_overdue, interrupt_flag};
+use super::run::{enforce_shutdown_timeout, interrupt_flag};
 use crate::cli::{DataFormat, GlobalArgs};
 use crate::error::{CommandError, Exit};
-use crate::machine::check_threads;
+use crate::host::check_threads;
 use crate::shell::Shell;
 use crate::workspace;
 use clap::Args;
@@ -52,11 +52,11 @@ pub(crate) struct WatchArgs {
     pub format: DataFormat,
 }
 
-/// After this number of tests for each core, their results are printed, and a signal ends the
-/// round.
+/// The number of tests per core in one chunk. Results are printed and signals are checked between
+/// chunks.
 const TESTS_AT_ONCE: usize = 4;
 
-/// Runs until a signal arrives, or nobody reads its output.
+/// Runs until a signal arrives or stdout is closed.
 pub(super) fn exec(
     args: &WatchArgs,
     global: &GlobalArgs,
@@ -66,8 +66,8 @@ pub(super) fn exec(
     let root = workspace::root(global)?;
     let (workspace, report) = workspace::check(global)?;
 
-    // Mistakes in the command end it. Later, an edit can cause the same errors, and the next one
-    // can correct them.
+    // These errors are fatal only at startup. If an edit causes them later, the next edit can fix
+    // them.
     if args.run && !args.yes {
         runs::check_environment(&workspace)?;
     }
@@ -76,7 +76,7 @@ pub(super) fn exec(
     }
 
     let interrupt = interrupt_flag();
-    exit_when_overdue(Arc::clone(&interrupt));
+    enforce_shutdown_timeout(Arc::clone(&interrupt));
     let mut watch = WatchSession {
         args,
         global,
@@ -150,7 +150,7 @@ impl WatchSession<'_> {
                             .inspect(|result| self.events.test(result)),
                     );
                 }
-                (results, !self.edits.are_waiting(&self.inputs))
+                (results, !self.edits.has_pending_changes(&self.inputs))
             },
         )?;
 
@@ -177,10 +177,10 @@ impl WatchSession<'_> {
             self.runs
                 .due(&self.workspace, &*workspace::engine(), report, &selection)?;
         pipelines.retain(|pipeline| {
-            let Some(obstacle) = runs::obstacle(pipeline, &self.workspace, self.args.yes) else {
+            let Some(reason) = runs::skip_reason(pipeline, &self.workspace, self.args.yes) else {
                 return true;
             };
-            self.events.not_run(&pipeline.slug, &obstacle);
+            self.events.not_run(&pipeline.slug, &reason);
             self.runs.done(&pipeline.slug);
             false
         });
@@ -195,15 +195,9 @@ impl WatchSession<'_> {
 
         let options = RunOptions {
             interrupt: Arc::clone(&self.interrupt),
-            ..workspace::run_options(self.global, &self.workspace, &self.root)
+            ..workspace::run_options(self.global, &self.workspace, &self.root, &pipelines)
         };
-        let failed = runs::run(
-            &pipelines,
-            &self.workspace,
-            options,
-            self.global,
-            &self.events,
-        )?;
+        let failed = runs::run(&pipelines, options, &self.events)?;
         pipelines
             .iter()
             .filter(|pipeline| !failed.contains(&pipeline.slug))

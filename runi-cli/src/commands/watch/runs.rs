@@ -1,24 +1,22 @@
 //! The runs of `runi watch --run`, and what they may write without `--yes`.
 
 use super::events::WatchReporter;
-use crate::cli::GlobalArgs;
-use crate::commands::run::{print_swept, reason};
+use crate::commands::run::not_run_reason;
 use crate::comparison;
 use crate::error::CommandError;
 use crate::intervals::print_notice;
+use crate::recovery::{RecoveryPolicy, recover};
 use crate::shell::StatusTone;
-use crate::workspace;
 use runi_engine::run::{RerunMode, RunOptions};
 use runi_engine::runner::{BackfillPlanner, IntervalRange, RunnerEvent};
-use runi_io::commit::sweep;
 use runi_lang::workspace::{DEFAULT_ENVIRONMENT, Workspace};
 use runi_model::ir::{NodeKind, Pipeline, scheme};
-use runi_model::record::{NotWritten, RunStatus};
+use runi_model::record::RunStatus;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// Refuses an environment whose outputs other people may read. `RUNI_ENV` can select it unnoticed,
-/// and so can an edit of `Runi.toml`.
+/// Rejects an environment whose outputs may be shared. `RUNI_ENV` or an edit of `Runi.toml` can
+/// select one unnoticed.
 pub(super) fn check_environment(workspace: &Workspace) -> Result<(), CommandError> {
     let environment = workspace.environment();
     if environment.outputs.is_some()
@@ -38,8 +36,8 @@ pub(super) fn check_environment(workspace: &Workspace) -> Result<(), CommandErro
     .hint("or add `--yes`, if each edit should do this"))
 }
 
-/// Why an edit must not start a scenario.
-pub(super) fn obstacle(
+/// Why an edit must not trigger this scenario, or `None` if it may.
+pub(super) fn skip_reason(
     pipeline: &Pipeline,
     workspace: &Workspace,
     is_confirmed: bool,
@@ -51,7 +49,7 @@ pub(super) fn obstacle(
         ));
     }
 
-    // A place of its own takes all outputs of an environment, but not its alerts.
+    // An environment's `outputs` setting redirects all sinks, but not alerts.
     let sinks = pipeline
         .sinks
         .iter()
@@ -78,33 +76,18 @@ pub(super) fn obstacle(
 /// Runs the pipelines, and returns the slugs of those that have failed or could not start.
 pub(super) fn run(
     pipelines: &[Pipeline],
-    workspace: &Workspace,
     mut options: RunOptions,
-    global: &GlobalArgs,
     events: &WatchReporter<'_>,
 ) -> Result<BTreeSet<String>, CommandError> {
-    let swept = sweep(&options.root, &options.connectors)?;
-    print_swept(&swept, events.shell);
-    // As in `runi run`, somebody gets to look at the changed outputs before they are overwritten.
-    if swept
-        .publishes
-        .refused
-        .iter()
-        .any(|(_, output)| matches!(output.reason, NotWritten::Refused { .. }))
-    {
-        return Err(CommandError::problems(
-            "something else has changed the outputs of a run that was killed",
-        )
-        .hint("review them; the next edit overwrites them"));
-    }
-    options.project.clone_from(&workspace.manifest().name);
-    options.secrets = workspace::secrets(
-        global,
-        workspace,
-        pipelines.iter().flat_map(Pipeline::secrets),
-    );
-    // The last interval is done, but with other code or other rows. A scenario that reads its own
-    // output would count the same rows twice.
+    recover(
+        &options.root,
+        &options.connectors,
+        RecoveryPolicy::StopOnConflict,
+        events.shell,
+    )?;
+
+    // The last interval is complete but stale, so rerun it. The exception is a scenario that reads
+    // its own output, which would count the same rows twice.
     let reads_itself = |pipeline: &Pipeline| {
         pipeline
             .nodes
@@ -159,7 +142,7 @@ pub(super) fn run(
             );
         }
         RunnerEvent::NotRun(scenario) => {
-            events.not_run(&scenario.slug, &reason(scenario));
+            events.not_run(&scenario.slug, &not_run_reason(scenario));
             failed.insert(scenario.slug.clone());
         }
     })?;

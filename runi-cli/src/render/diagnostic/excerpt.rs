@@ -70,7 +70,8 @@ impl SourceExcerpt {
         let first = labels.iter().position(LabeledSpan::primary).unwrap_or(0);
         let mut primary = None;
         for (at, label) in labels.iter_mut().enumerate() {
-            let (from, to) = (label.offset(), label.offset() + label.len());
+            let from = label.offset();
+            let to = label.offset() + label.len();
             let (Some(new_from), Some(new_to)) = (new_offset(from), new_offset(to)) else {
                 continue;
             };
@@ -138,16 +139,14 @@ impl SourceCode for SourceExcerpt {
             _ => contents.column(),
         };
 
-        let (data, place, line, count) = (
-            contents.data(),
-            *contents.span(),
-            contents.line(),
-            contents.line_count(),
-        );
+        let data = contents.data();
+        let contents_span = *contents.span();
+        let line = contents.line();
+        let count = contents.line_count();
         Ok(Box::new(MietteSpanContents::new_named(
             self.name.clone(),
             data,
-            place,
+            contents_span,
             line,
             column,
             count,

@@ -30,7 +30,7 @@ pub(crate) fn print(
         .map(|found| &found.span)
         .collect();
     let source = |path: &str| {
-        source(path).map(|text| without(text, secrets.iter().filter(|place| place.path == path)))
+        source(path).map(|text| redact(text, secrets.iter().filter(|span| span.path == path)))
     };
     for diagnostic in diagnostics {
         let text = renderer.render(diagnostic, &source);
@@ -42,9 +42,9 @@ pub(crate) fn print(
     }
 }
 
-/// Replaces places of a text by asterisks.
-fn without<'p>(mut text: String, places: impl Iterator<Item = &'p &'p DiagnosticSpan>) -> String {
-    for range in places.filter_map(|place| place.text_range()) {
+/// Replaces the given spans of `text` with asterisks.
+fn redact<'p>(mut text: String, spans: impl Iterator<Item = &'p &'p DiagnosticSpan>) -> String {
+    for range in spans.filter_map(|span| span.text_range()) {
         let (start, end) = (usize::from(range.start()), usize::from(range.end()));
         if text.get(start..end).is_some() {
             text.replace_range(start..end, &"*".repeat(end - start));
@@ -120,7 +120,7 @@ impl MietteReport {
             .labels
             .iter()
             .partition(|label| label.span.path == diagnostic.span.path);
-        let mut labels: Vec<LabeledSpan> = span(&diagnostic.span)
+        let mut labels: Vec<LabeledSpan> = source_span(&diagnostic.span)
             .map(|span| {
                 LabeledSpan::new_primary_with_span(
                     Some(diagnostic.label.clone()).filter(|label| !label.is_empty()),
@@ -132,7 +132,7 @@ impl MietteReport {
         labels.extend(here.iter().filter_map(|label| {
             Some(LabeledSpan::new_with_span(
                 Some(label.message.clone()),
-                span(&label.span)?,
+                source_span(&label.span)?,
             ))
         }));
 
@@ -169,7 +169,7 @@ impl MietteReport {
             related: elsewhere
                 .into_iter()
                 .map(|label| {
-                    let mut labels: Vec<LabeledSpan> = span(&label.span)
+                    let mut labels: Vec<LabeledSpan> = source_span(&label.span)
                         .map(|span| LabeledSpan::new_primary_with_span(None, span))
                         .into_iter()
                         .collect();
@@ -188,40 +188,40 @@ impl MietteReport {
     }
 }
 
-fn span(place: &DiagnosticSpan) -> Option<SourceSpan> {
-    let range = place.text_range()?;
+fn source_span(span: &DiagnosticSpan) -> Option<SourceSpan> {
+    let range = span.text_range()?;
     Some(SourceSpan::new(
         usize::from(range.start()).into(),
         usize::from(range.len()),
     ))
 }
 
-/// The excerpt for a place, if its file is available.
+/// The excerpt for a span, if its file is available.
 fn excerpt(
-    place: &DiagnosticSpan,
+    span: &DiagnosticSpan,
     source: &dyn Fn(&str) -> Option<String>,
     labels: &mut [LabeledSpan],
 ) -> Option<SourceExcerpt> {
-    let text = source(&place.path)?;
+    let text = source(&span.path)?;
     // miette rejects the whole report if a span is outside of the text.
     let fits = labels
         .iter()
         .all(|label| label.offset() + label.len() <= text.len());
-    fits.then(|| SourceExcerpt::new(&place.path, &text, labels))
+    fits.then(|| SourceExcerpt::new(&span.path, &text, labels))
 }
 
 /// `path:line`, or `path` if the text is not available.
 pub(crate) fn path_and_line(
-    place: &DiagnosticSpan,
+    span: &DiagnosticSpan,
     source: &dyn Fn(&str) -> Option<String>,
 ) -> String {
-    match (place.text_range(), source(&place.path)) {
+    match (span.text_range(), source(&span.path)) {
         (Some(range), Some(text)) => format!(
             "{}:{}",
-            place.path,
+            span.path,
             LineIndex::new(&text).position(range.start()).line
         ),
-        _ => place.path.clone(),
+        _ => span.path.clone(),
     }
 }
 

@@ -1,5 +1,5 @@
-//! Renders every finding with excerpts of both versions, affected places, and results from current
-//! data. This is often longer than a screen, so what is denied comes last.
+//! Renders every finding with excerpts of both versions, its impact, and evidence from current
+//! data. The output often exceeds a screen, so denied changes come last.
 
 use super::{importance, mark, side};
 use crate::render::diagnostic::DiagnosticRenderer;
@@ -13,8 +13,8 @@ use runi_model::diagnostic::{Diagnostic, DiagnosticLabel, DiagnosticSpan, Severi
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-/// How many affected places are listed under a finding.
-const PLACES_SHOWN: usize = 8;
+/// The maximum number of impact lines under a finding.
+const MAX_IMPACT_LINES: usize = 8;
 
 pub(super) fn to_text(diff: &WorkspaceDiff, color: bool) -> String {
     let renderer = DiffRenderer {
@@ -122,10 +122,8 @@ impl DiffRenderer<'_> {
             FindingDecision::Accepted { .. } | FindingDecision::Allowed => Severity::Note,
         };
 
-        let (now, then) = (
-            change.after.as_ref().map(place),
-            change.before.as_ref().map(|span| self.old(span)),
-        );
+        let now = change.after.as_ref().map(diagnostic_span);
+        let then = change.before.as_ref().map(|span| self.old(span));
         let labels = match (&now, &then) {
             (Some(_), Some(then)) => vec![DiagnosticLabel {
                 span: then.clone(),
@@ -196,7 +194,7 @@ impl DiffRenderer<'_> {
     }
 }
 
-fn place(span: &FileSpan) -> DiagnosticSpan {
+fn diagnostic_span(span: &FileSpan) -> DiagnosticSpan {
     DiagnosticSpan::range(span.path.clone(), span.range)
 }
 
@@ -235,11 +233,14 @@ fn affected(hits: &[ImpactHit]) -> Vec<String> {
     let all = lines.len();
     let mut out: Vec<String> = lines
         .into_iter()
-        .take(PLACES_SHOWN)
+        .take(MAX_IMPACT_LINES)
         .map(|(_, line)| line)
         .collect();
-    if all > PLACES_SHOWN {
-        out.push(format!("and {} more", number((all - PLACES_SHOWN) as u64)));
+    if all > MAX_IMPACT_LINES {
+        out.push(format!(
+            "and {} more",
+            number((all - MAX_IMPACT_LINES) as u64)
+        ));
     }
     if let Some(first) = out.first_mut() {
         first.insert_str(0, &format!("{} affected: ", number(all as u64)));

@@ -1,5 +1,5 @@
-//! Renders a comparison on one screen. The most important changes come first, with their place,
-//! their effect and the next step. Those that do not fit are counted.
+//! Renders a comparison on one screen. The most important changes come first, with their location,
+//! their effect and the next step. The rest are only counted.
 
 use super::{by_decision, importance, mark};
 use crate::render::diagnostic::path_and_line;
@@ -240,7 +240,7 @@ fn is_same_change(one: &DiffFinding, other: &DiffFinding) -> bool {
         && !has_own_details(other)
 }
 
-/// A change of one or several items, with its place, whom it affects, and what to do.
+/// Summarizes a change to one or more items, with its location, its impact and a suggested fix.
 fn change(findings: &[&DiffFinding], locator: &SpanLocator<'_>) -> Option<SummaryBlock> {
     let finding = findings.first()?;
     let DiffFinding {

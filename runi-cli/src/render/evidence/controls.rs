@@ -1,5 +1,5 @@
-//! Which tables of evidence belong to which control. The titles are summaries, and not the words of
-//! the frameworks.
+//! Maps the controls of each compliance framework to evidence tables. The titles are summaries, not
+//! the official wording.
 
 use clap::ValueEnum;
 use serde::Serialize;
@@ -20,9 +20,9 @@ pub(crate) enum ComplianceFramework {
 pub(crate) struct ComplianceControl {
     pub id: &'static str,
     pub title: &'static str,
-    /// Those of its exhibits.
+    /// The topics of its exhibits.
     pub topics: &'static [&'static str],
-    /// What the control needs, and Runi cannot know.
+    /// What the control requires but Runi cannot observe.
     pub unseen: &'static str,
 }
 
@@ -40,15 +40,14 @@ const fn control(
     }
 }
 
-const ACCESS: &[&str] = &["accounts", "roles", "refusals"];
+const ACCESS: &[&str] = &["accounts", "roles", "denials"];
 const CHANGES: &[&str] = &["rules", "approvals", "releases", "tests"];
-const LOGS: &[&str] = &["audit", "approvals", "refusals"];
+const LOGS: &[&str] = &["audit", "approvals", "denials"];
 
-const OTHER_ACCESS: &str = "who can reach the machines, buckets and databases without Runi";
-const REVIEWS: &str =
-    "who has decided that somebody needs access, and whether anybody reviews this";
-const READERS: &str = "whether anybody reads the records and acts on them";
-const OTHER_CHANGES: &str = "why a change was made, and changes of machines and of Runi itself";
+const OTHER_ACCESS: &str = "who can reach the nodes, buckets and databases without Runi";
+const REVIEWS: &str = "who approved each user's access, and whether it is reviewed";
+const READERS: &str = "whether the records are reviewed and acted on";
+const OTHER_CHANGES: &str = "why a change was made, and changes to nodes and to Runi itself";
 const OTHER_ERRORS: &str = "errors that no contract or check describes";
 
 const SOC2: &[ComplianceControl] = &[
@@ -108,7 +107,7 @@ const ISO27001: &[ComplianceControl] = &[
         "A.8.2",
         "Privileged access is restricted",
         &["accounts", "audit"],
-        "who is root on a member, or has a backup",
+        "who is root on a server, or has a backup",
     ),
     control("A.8.15", "Activities are logged", LOGS, READERS),
     control(
@@ -168,7 +167,7 @@ const GDPR: &[ComplianceControl] = &[
     ),
     control(
         "Art. 17",
-        "People are erased on request",
+        "Personal data is erased on request",
         &["erasures"],
         "the requests themselves, and copies in sources, backups and other systems",
     ),
@@ -187,7 +186,7 @@ const GDPR: &[ComplianceControl] = &[
     control(
         "Art. 32",
         "Processing is secure",
-        &["accounts", "roles", "refusals", "personal-data"],
+        &["accounts", "roles", "denials", "personal-data"],
         OTHER_ACCESS,
     ),
 ];

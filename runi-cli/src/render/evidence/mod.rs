@@ -1,4 +1,4 @@
-//! Evidence by the controls of a framework: as text, as JSON and as OSCAL.
+//! Renders compliance evidence as text, JSON and OSCAL.
 
 mod controls;
 mod oscal;
@@ -13,7 +13,7 @@ use runi_api::v1::{self as api, CollectEvidenceRequest, Evidence};
 use serde::Serialize;
 use std::fmt::Write as _;
 
-const NOTICE: &str = "This is what one cluster of Runi has recorded. It is evidence, and does \
+const NOTICE: &str = "This is what one Runi cluster has recorded. It is evidence, and does \
      not say that a control is met or that anybody complies. Controls that are not listed have \
      no evidence here. Let your auditor review which evidence belongs to which control.";
 
@@ -29,7 +29,7 @@ pub(crate) struct EvidenceReport {
     collected: String,
     collected_by: String,
     audit_hash: String,
-    /// The number of records of the audit log that do not follow from the one before.
+    /// The number of audit records that break the hash chain.
     pub damaged: u32,
     pub controls: &'static [ComplianceControl],
     exhibits: Vec<EvidenceExhibit>,
@@ -121,7 +121,9 @@ impl EvidenceReport {
             ),
         };
         format!(
-            "It covers {of} from {start} until {end}.\n`{collected_by}` has exported it at {collected}.\n{log} Its last hash is {audit_hash}."
+            "It covers {of} from {start} until {end}.\n\
+             `{collected_by}` exported it at {collected}.\n\
+             {log} Its last hash is {audit_hash}."
         )
     }
 
@@ -152,10 +154,8 @@ impl EvidenceReport {
         }
 
         for (at, exhibit) in self.exhibits.iter().enumerate() {
-            let (gaps, table) = (
-                indent(&exhibit.gaps.join("\n"), 2),
-                indent(&exhibit.table(), 2),
-            );
+            let gaps = indent(&exhibit.gaps.join("\n"), 2);
+            let table = indent(&exhibit.table(), 2);
             let _ = writeln!(
                 text,
                 "\nExhibit {}: {}\n{}\n\n{}",

@@ -1,5 +1,5 @@
-//! Evidence as assessment results of OSCAL. They have an observation for each control and no
-//! findings, because a finding is a judgement.
+//! Renders evidence as OSCAL assessment results. Each control gets an observation but no finding,
+//! because a finding is a judgment.
 
 use super::{ComplianceControl, EvidenceExhibit, EvidenceReport};
 use crate::render::text::indent;
@@ -18,7 +18,8 @@ fn property(name: &str, value: &str) -> Value {
     json!({ "name": name, "ns": NAMESPACE, "value": value })
 }
 
-/// An id begins with a letter, and has no spaces or brackets: `Art. 5(2)` becomes `art-5-2`.
+/// Converts a control ID to an OSCAL token, which starts with a letter and has no spaces or
+/// brackets: `Art. 5(2)` becomes `art-5-2`.
 fn token(control: &ComplianceControl) -> String {
     let id = control
         .id
@@ -34,8 +35,8 @@ fn token(control: &ComplianceControl) -> String {
 }
 
 pub(crate) fn oscal(report: &EvidenceReport) -> Value {
-    let (plan, ids): (_, Vec<String>) =
-        (new_id(), report.exhibits.iter().map(|_| new_id()).collect());
+    let plan = new_id();
+    let ids: Vec<String> = report.exhibits.iter().map(|_| new_id()).collect();
 
     let observation = |control: &ComplianceControl| {
         let evidence = |(at, exhibit): (usize, &EvidenceExhibit)| {
@@ -63,7 +64,11 @@ pub(crate) fn oscal(report: &EvidenceReport) -> Value {
             "remarks": exhibit.gaps.join("\n\n"),
         })
     };
-    let no_plan = json!({ "uuid": plan, "title": "No assessment plan", "description": "No assessor has planned this export." });
+    let no_plan = json!({
+        "uuid": plan,
+        "title": "No assessment plan",
+        "description": "No assessor has planned this export.",
+    });
     let resources: Vec<Value> = ids
         .iter()
         .zip(&report.exhibits)
@@ -77,26 +82,35 @@ pub(crate) fn oscal(report: &EvidenceReport) -> Value {
         .map(|control| json!({ "control-id": token(control) }))
         .collect();
 
-    json!({ "assessment-results": {
-        "uuid": new_id(),
-        "metadata": {
-            "title": report.title,
-            "last-modified": report.collected,
-            "version": report.collected,
-            "oscal-version": VERSION,
-            "remarks": report.notice,
-        },
-        "import-ap": { "href": format!("#{plan}") },
-        "results": [{
+    json!({
+        "assessment-results": {
             "uuid": new_id(),
-            "title": report.title,
-            "description": report.scope(),
-            "start": report.start,
-            "end": report.end,
-            "props": [property("audit-hash", &report.audit_hash), property("damaged-records", &report.damaged.to_string())],
-            "reviewed-controls": { "control-selections": [{ "include-controls": controls }] },
-            "observations": report.controls.iter().map(observation).collect::<Vec<_>>(),
-        }],
-        "back-matter": { "resources": resources },
-    } })
+            "metadata": {
+                "title": report.title,
+                "last-modified": report.collected,
+                "version": report.collected,
+                "oscal-version": VERSION,
+                "remarks": report.notice,
+            },
+            "import-ap": { "href": format!("#{plan}") },
+            "results": [
+                {
+                    "uuid": new_id(),
+                    "title": report.title,
+                    "description": report.scope(),
+                    "start": report.start,
+                    "end": report.end,
+                    "props": [
+                        property("audit-hash", &report.audit_hash),
+                        property("damaged-records", &report.damaged.to_string()),
+                    ],
+                    "reviewed-controls": {
+                        "control-selections": [{ "include-controls": controls }],
+                    },
+                    "observations": report.controls.iter().map(observation).collect::<Vec<_>>(),
+                },
+            ],
+            "back-matter": { "resources": resources },
+        },
+    })
 }

@@ -1,4 +1,4 @@
-//! The privacy report as text or HTML, in words for people who do not know Runi.
+//! Renders the privacy report as text or HTML, for readers who do not know Runi.
 
 mod html;
 

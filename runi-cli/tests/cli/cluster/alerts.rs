@@ -62,7 +62,7 @@ fn a_run_without_its_secret_causes_an_alert() {
     );
     assert!(
         errors(&cluster.run(space.root(), &["plan"]))
-            .contains("`runi cluster secret set rows/key` stores it")
+            .contains("create it with `runi cluster secret set rows/key`")
     );
     assert_eq!(
         cluster

@@ -22,7 +22,7 @@ pub(super) fn id(message: &str) -> String {
 }
 
 #[test]
-fn a_change_needs_the_approval_of_somebody_else() {
+fn a_change_needs_approval_from_another_account() {
     let space = two_herds(ROLES).committed();
     let root = space.root();
     let cluster = Cluster::start(root);
@@ -77,7 +77,7 @@ fn a_change_needs_the_approval_of_somebody_else() {
     let comment = space.text(".runi/ci/comment.md");
     assert!(
         comment.contains("~ ours  (changed, herd `team`)")
-            && comment.contains("`team` demands 1 approval"),
+            && comment.contains("`team` requires 1 approval"),
         "{comment}"
     );
 
@@ -120,7 +120,13 @@ fn a_change_needs_the_approval_of_somebody_else() {
     check_evidence(&cluster, root, &second);
     let last = propose(&["cluster", "rollback"]);
     cluster.text(root, &["cluster", "auth", "remove", "olga"]);
-    cluster.expect("bob", root, &["cluster", "approve", &last], 2, "no change");
+    cluster.expect(
+        "bob",
+        root,
+        &["cluster", "approve", &last],
+        2,
+        "no pending change",
+    );
     check_who_may_export_evidence(&cluster, root);
 }
 
@@ -162,7 +168,7 @@ fn check_evidence(cluster: &Cluster, root: &Path, second: &str) {
             "approvals",
             &format!("\"bob\",\"approved the change {second}"),
         ),
-        ("refusals", "somebody else has to approve it"),
+        ("denials", "another account must approve it"),
         ("tests", "0 passed"),
         ("quality", "\"ours\",\"the run succeeds\",\"2\",\"0\""),
         ("audit", "removed the account `cy`"),
@@ -236,7 +242,7 @@ fn check_who_may_approve(cluster: &Cluster, root: &Path, first: &str) {
         root,
         &["cluster", "approve", first],
         1,
-        "somebody else has to approve it",
+        "another account must approve it",
     );
     cluster.expect(
         "dev",
@@ -245,7 +251,13 @@ fn check_who_may_approve(cluster: &Cluster, root: &Path, first: &str) {
         1,
         "that can `approve:plans`",
     );
-    cluster.expect("ada", root, &["cluster", "approve", first], 2, "no change");
+    cluster.expect(
+        "ada",
+        root,
+        &["cluster", "approve", first],
+        2,
+        "no pending change",
+    );
     cluster.expect("ada", root, &["cluster", "approve"], 0, "0 changes");
     cluster.expect(
         "bob",

@@ -58,11 +58,11 @@ fn a_herd_reads_its_own_records_and_no_others() {
         "stored the secret `team/spare`",
         "removed the secret `team/spare`",
         "applied sha256:",
-        "`one` got `secret://team/key`",
+        "`one` received `secret://team/key`",
         "started ours of `team`",
         "cancelled the run",
-        "`bob` was refused to start runs in the herd `team`",
-        "`eve` was refused to read the audit log of the herd `team`",
+        "`bob` was denied permission to start runs in the herd `team`",
+        "`eve` was denied permission to read the audit log of the herd `team`",
     ] {
         assert!(ours.contains(record), "{record}: {ours}");
     }
@@ -79,7 +79,7 @@ fn a_herd_reads_its_own_records_and_no_others() {
     // Later records of others do not count for the limit.
     let last = cluster.text(root, &["cluster", "audit", "--herd", "team", "--last", "1"]);
     assert!(
-        last.lines().count() == 1 && last.contains("`eve` was refused"),
+        last.lines().count() == 1 && last.contains("`eve` was denied"),
         "{last}"
     );
     assert!(

@@ -123,7 +123,7 @@ fn a_node_is_added_once_for_waiting_runs_and_removed_when_it_is_idle() {
             });
             let status = cluster.run(root, &["cluster", "status"]);
             assert!(
-                errors(&status).contains("adds no more nodes")
+                errors(&status).contains("stopped adding nodes")
                     && errors(&status).contains("is too small"),
                 "{}",
                 errors(&status)
@@ -131,7 +131,7 @@ fn a_node_is_added_once_for_waiting_runs_and_removed_when_it_is_idle() {
             assert_eq!(
                 cluster
                     .text(root, &["cluster", "audit"])
-                    .matches("adds the node")
+                    .matches("started adding the node")
                     .count(),
                 2
             );
@@ -169,7 +169,7 @@ fn commands_that_fail_or_hang_and_nodes_that_never_come_are_reported() {
         "10m",
     );
     cluster.wait_for(root, &["cluster", "audit"], |audit| {
-        audit.matches("adds the node").count() > 1
+        audit.matches("started adding the node").count() > 1
     });
     let audit = cluster.text(root, &["cluster", "audit"]);
     let mut rest = audit.as_str();
@@ -177,7 +177,7 @@ fn commands_that_fail_or_hang_and_nodes_that_never_come_are_reported() {
         "(exit status: 3): no capacity for (the token)",
         "cannot remove",
         "removed the node",
-        "adds the node",
+        "started adding the node",
     ] {
         rest = rest
             .split_once(part)
@@ -193,8 +193,8 @@ fn commands_that_fail_or_hang_and_nodes_that_never_come_are_reported() {
             .contains("the cluster cannot")
     );
     for (add, problem) in [
-        ("true", "it has not connected within 1s"),
-        ("sleep 20", "the command has not ended within 1s"),
+        ("true", "it did not connect within 1s"),
+        ("sleep 20", "the command timed out after 1s"),
     ] {
         cluster.kill("one");
         start(&mut cluster, add, "true", "1s");

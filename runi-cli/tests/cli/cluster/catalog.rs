@@ -36,7 +36,7 @@ fn a_catalog_has_the_last_successful_run_and_only_readable_herds() {
     };
     let first = catalog();
     let fields = [
-        "/place",
+        "/location",
         "/contract",
         "/contractVersion",
         "/scenario",
@@ -81,7 +81,7 @@ fn a_catalog_has_the_last_successful_run_and_only_readable_herds() {
             pages.push(
                 page.datasets
                     .into_iter()
-                    .map(|dataset| dataset.place.replace("own/out/", ""))
+                    .map(|dataset| dataset.location.replace("own/out/", ""))
                     .collect::<Vec<_>>()
                     .join(" "),
             );
@@ -107,7 +107,7 @@ fn a_catalog_has_the_last_successful_run_and_only_readable_herds() {
     cluster.text(root, &["apply"]);
     let moved = catalog();
     assert!(
-        moved[0]["place"] == "own/out/new.csv" && moved[0]["lastSuccess"].is_null(),
+        moved[0]["location"] == "own/out/new.csv" && moved[0]["lastSuccess"].is_null(),
         "{moved}"
     );
 }

@@ -71,9 +71,11 @@ fn send(
 
 impl Cluster {
     fn browser(&self) -> ureq::Agent {
-        let roots = [
-            ureq::tls::Certificate::from_pem(self.own_credentials().authority.as_bytes()).unwrap(),
-        ];
+        let roots =
+            [
+                ureq::tls::Certificate::from_pem(self.own_credentials().ca_certificate.as_bytes())
+                    .unwrap(),
+            ];
         let tls = ureq::tls::TlsConfig::builder()
             .root_certs(roots.into())
             .build();
@@ -118,13 +120,13 @@ fn a_dataset_has_a_history_which_only_its_herd_sees() {
     );
     check_who_may_annotate(&cluster, root);
 
-    let describe = |account, place| {
+    let describe = |account, location| {
         serde_json::from_str::<Value>(
             &cluster
                 .run_as(
                     account,
                     root,
-                    &["cluster", "catalog", place, "--format", "json"],
+                    &["cluster", "catalog", location, "--format", "json"],
                 )
                 .1,
         )
@@ -167,7 +169,7 @@ fn a_dataset_has_a_history_which_only_its_herd_sees() {
         .as_str()
         .unwrap();
     assert_eq!(
-        describe("bob", input)["details"]["dataset"]["place"],
+        describe("bob", input)["details"]["dataset"]["location"],
         "data/rows.csv"
     );
 
@@ -181,7 +183,7 @@ fn a_dataset_has_a_history_which_only_its_herd_sees() {
         root,
         &["cluster", "catalog", &id(&theirs)],
         2,
-        "no dataset",
+        "does not exist",
     );
 
     check_run_pagination(&cluster, &ours);
@@ -355,7 +357,7 @@ fn check_page_visibility(cluster: &Cluster, ours: &Value, theirs: &Value) {
         cluster
             .page("ada", "index.html?health=failed&find=THEIRS")
             .1
-            .contains("whose output it reads, has failed")
+            .contains("upstream scenario")
     );
     assert!(
         cluster

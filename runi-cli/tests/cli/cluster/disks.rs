@@ -25,11 +25,11 @@ pub(super) fn free(disk: &Path) {
 }
 
 fn assert_read_only(cluster: &Cluster, root: &Path) {
-    let refused = cluster.set_secret(root, "team/refused");
+    let rejected = cluster.set_secret(root, "team/refused");
     assert!(
-        refused.status.code() == Some(4) && errors(&refused).contains("runi explain E1301"),
+        rejected.status.code() == Some(4) && errors(&rejected).contains("runi explain E1301"),
         "{}",
-        errors(&refused)
+        errors(&rejected)
     );
     assert!(
         cluster
@@ -128,7 +128,7 @@ fn changes_go_on_while_most_servers_have_room() {
     assert!(
         !cluster
             .text(root, &["runs", "why", "copy"])
-            .contains("runs on `one`")
+            .contains("running on `one`")
     );
     // It does not learn this, so it must not accept the token.
     cluster.text(root, &["cluster", "auth", "remove", "ada"]);
@@ -136,15 +136,15 @@ fn changes_go_on_while_most_servers_have_room() {
         serde_json::from_slice(&std::fs::read(&account).unwrap()).unwrap();
     login["addresses"] = vec![cluster.addresses(root)["one"].clone()].into();
     std::fs::write(&account, login.to_string()).unwrap();
-    let refused = cluster
+    let rejected = cluster
         .command(root, &["cluster", "secret", "list"])
         .env("RUNI_CLUSTER", &account)
         .output()
         .unwrap();
     assert!(
-        errors(&refused).contains("disk of this server is full"),
+        errors(&rejected).contains("this server's disk is full"),
         "{}",
-        errors(&refused)
+        errors(&rejected)
     );
     // Prometheus has to learn of the disk, but nothing about herds.
     let address = &cluster.addresses(root)["one"];

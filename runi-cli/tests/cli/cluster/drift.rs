@@ -140,11 +140,11 @@ fn nothing_remains_of_a_scenario_and_a_herd_that_are_removed() {
         &text[..text.find("@herd(old)").unwrap()],
     );
     std::fs::remove_file(space.path("herds/old.herd")).unwrap();
-    let refused = cluster.run(root, &["apply"]);
+    let rejected = cluster.run(root, &["apply"]);
     assert!(
-        errors(&refused).contains("removes 1 scenario and 1 herd"),
+        errors(&rejected).contains("removes 1 scenario and 1 herd"),
         "{}",
-        errors(&refused)
+        errors(&rejected)
     );
     assert!(
         cluster
@@ -156,7 +156,7 @@ fn nothing_remains_of_a_scenario_and_a_herd_that_are_removed() {
     // Its run has waited all the time, and must not start now.
     cluster.text(root, &["cluster", "drain", "one", "--undo"]);
     cluster.wait_for(root, &["runs", "--cluster"], |text| {
-        text.contains("succeeded") && text.contains("not declared any more")
+        text.contains("succeeded") && text.contains("no longer deployed")
     });
     assert!(!space.exists("out/gone.csv"));
     // Nobody else gets the secrets of the herd.
@@ -200,7 +200,7 @@ fn a_plan_does_not_show_the_workspace_of_others() {
         .output()
         .unwrap();
     assert!(
-        plan.stdout.is_empty() && errors(&plan).contains("no role of the herd `team`"),
+        plan.stdout.is_empty() && errors(&plan).contains("no role in the herd `team`"),
         "{}",
         errors(&plan)
     );

@@ -27,14 +27,14 @@ fn a_signal_or_a_timeout_is_named() {
     cluster.text(root, &["apply"]);
     let [_, inner] = cluster.slice("one");
     assert!(signal(inner, "KILL"));
-    fails_with(&cluster, root, "signal", "the signal SIGKILL has killed it");
+    fails_with(&cluster, root, "signal", "killed by signal SIGKILL");
 
     cluster.text(root, &["runs", "trigger"]);
     let [outer, _] = cluster.slice("one");
     // Once it prints, the inner process ends with the outer one.
     cluster.wait_for(root, &["runs", "logs", "copy-rows"], |log| !log.is_empty());
     assert!(signal(outer, "USR1"));
-    fails_with(&cluster, root, "signal", "the signal SIGUSR1 has killed it");
+    fails_with(&cluster, root, "signal", "killed by signal SIGUSR1");
 
     cluster.text(root, &["runs", "trigger"]);
     let [_, inner] = cluster.slice("one");
@@ -42,7 +42,12 @@ fn a_signal_or_a_timeout_is_named() {
     eventually("the end of the slice", || {
         (!signal(inner, "TERM")).then_some(())
     });
-    fails_with(&cluster, root, "signal", "has asked it to stop (SIGTERM");
+    fails_with(
+        &cluster,
+        root,
+        "signal",
+        "interrupted by a signal on its node (SIGTERM",
+    );
 
     space.replace(
         "features/copy.dsl",
@@ -95,6 +100,6 @@ fn the_limit_for_threads_is_named() {
         &cluster,
         root,
         "threads",
-        "it needs more threads than the 2 that it may use",
+        "out of threads: exceeded the limit of 2",
     );
 }

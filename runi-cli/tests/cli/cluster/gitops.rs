@@ -144,7 +144,7 @@ fn only_good_commits_of_a_branch_are_applied() {
         "{told}"
     );
     cluster.text(root, &["cluster", "secret", "remove", "team/git"]);
-    sync(4, "its secret was removed");
+    sync(4, "the repository's secret was removed");
 
     check_unsafe_settings_are_rejected(&cluster, root);
 }
@@ -180,11 +180,27 @@ fn follow_beside_a_stalled_remote(cluster: &Cluster, space: &Space) {
 
 fn check_unsafe_settings_are_rejected(cluster: &Cluster, root: &Path) {
     for (url, option, part) in [
-        ("ext::sh -c id", "--branch=main", "looks like"),
-        ("--upload-pack=id", "--branch=main", "looks like"),
-        (root.to_str().unwrap(), "--branch=main", "looks like"),
-        ("file:///etc", "--branch=main", "looks like"),
-        ("http://example.com/a.git", "--branch=main", "looks like"),
+        (
+            "ext::sh -c id",
+            "--branch=main",
+            "expected a repository URL",
+        ),
+        (
+            "--upload-pack=id",
+            "--branch=main",
+            "expected a repository URL",
+        ),
+        (
+            root.to_str().unwrap(),
+            "--branch=main",
+            "expected a repository URL",
+        ),
+        ("file:///etc", "--branch=main", "expected a repository URL"),
+        (
+            "http://example.com/a.git",
+            "--branch=main",
+            "expected a repository URL",
+        ),
         (
             "https://ada:hunter2@example.com/a.git",
             "--branch=main",
@@ -193,12 +209,12 @@ fn check_unsafe_settings_are_rejected(cluster: &Cluster, root: &Path) {
         (
             "https://example.com\\@localhost/a.git",
             "--branch=main",
-            "write the address as",
+            "write the URL as",
         ),
         (
             "https://example.com/a.git",
             "--branch=--upload-pack=id",
-            "not the name of a branch",
+            "not a valid branch name",
         ),
         (
             "https://example.com/a.git",
@@ -272,7 +288,7 @@ fn a_branch_has_the_permissions_of_its_account_and_waits_for_approvals() {
         root,
         &["cluster", "gitops", "sync"],
         2,
-        "follows no branch",
+        "does not follow a branch",
     );
 
     check_commits_cannot_bypass_the_policy(&cluster, &space);
@@ -290,7 +306,7 @@ fn a_branch_has_the_permissions_of_its_account_and_waits_for_approvals() {
         root,
         &["cluster", "approve", &id],
         1,
-        "somebody else has to approve it",
+        "another account must approve it",
     );
     cluster.expect("bob", root, &["cluster", "approve", &id], 0, &head);
     cluster.wait_for(root, &["cluster", "gitops", "list"], |text| {
@@ -335,7 +351,7 @@ fn check_commits_cannot_bypass_the_policy(cluster: &Cluster, space: &Space) {
         root,
         &["cluster", "gitops", "sync"],
         1,
-        "`bot` has no role of the herd `team` that can `apply:herd`",
+        "`bot` has no role in the herd `team` that can `apply:herd`",
     );
     git(root, &["reset", "-q", "--hard", "HEAD~"]);
     space.write("Runi.toml", "[workspace]\nname = \"team\"\n");
@@ -377,7 +393,7 @@ fn check_approvals_after_a_rollback(cluster: &Cluster, space: &Space) {
         root,
         &["cluster", "approve", &id],
         1,
-        "somebody else has to approve it",
+        "another account must approve it",
     );
 
     // The branch and its account do not replace each other's proposals.
@@ -402,7 +418,7 @@ fn check_approvals_after_a_rollback(cluster: &Cluster, space: &Space) {
         root,
         &["cluster", "approve", &id],
         1,
-        "somebody else has to approve it",
+        "another account must approve it",
     );
     cluster.expect("bob", root, &["cluster", "approve", &own], 0, "has 1 of 1");
 }
@@ -461,7 +477,7 @@ fn a_merge_has_an_author_if_it_has_changes_of_its_own_and_data_is_not_a_herd() {
         root,
         &["cluster", "approve", &id],
         1,
-        "somebody else has to approve it",
+        "another account must approve it",
     );
     cluster.expect("bob", root, &["cluster", "approve", &id], 0, "has 1 of 1");
 }
@@ -513,7 +529,7 @@ fn a_new_leader_follows_by_itself_and_applies_nothing_twice() {
 
     cluster.text(root, &["cluster", "rollback"]);
     cluster.wait_for(root, &["cluster", "gitops", "list"], |text| {
-        text.contains("somebody has applied another version")
+        text.contains("another version was applied")
     });
     assert_eq!(cluster.releases(root), 3);
 }
@@ -548,7 +564,7 @@ fn a_rollback_during_a_build_lasts() {
     cluster.text(&root, &["cluster", "rollback"]);
     drop(release);
     cluster.wait_for(&root, &["cluster", "gitops", "list"], |text| {
-        text.contains("somebody has applied another version")
+        text.contains("another version was applied")
     });
     assert_eq!(cluster.releases(&root), 3);
     cluster.says(&root, &["cluster", "catalog"], 0, "out/ours.csv");

@@ -162,7 +162,7 @@ Scenario: copy
     assert!(
         cluster
             .text(root, &["runs", "why", "copy"])
-            .contains("waits for the erasure")
+            .contains("waiting for the erasure")
     );
     assert_eq!(
         space.table("copies/all").len(),
@@ -220,7 +220,7 @@ fn check_erasure_records(cluster: &Cluster, root: &Path) {
     );
     let evidence = cluster.text(root, &["cluster", "evidence", "--framework", "gdpr"]);
     assert!(
-        evidence.contains("Art. 17") && evidence.matches("ended the erasure").count() == 2,
+        evidence.contains("Art. 17") && evidence.matches("finished the erasure").count() == 2,
         "{evidence}"
     );
     [root, cluster.home.path()]
@@ -393,7 +393,7 @@ fn an_erasure_comes_after_older_replays_and_only_those_who_may_erase_cancel_it()
     cluster.run_as("ola", root, &["runs", "cancel", &cancelled]);
     let evidence = cluster.text(root, &["cluster", "evidence", "--framework", "gdpr"]);
     assert!(
-        evidence.contains(&format!("ended the erasure {cancelled}")),
+        evidence.contains(&format!("finished the erasure {cancelled}")),
         "{evidence}"
     );
 
@@ -475,7 +475,7 @@ fn an_erasure_removes_the_files_of_killed_runs_and_names_directories_that_it_doe
     cluster.text(root, &["cluster", "drain", "one"]);
     let (code, text) = cluster.end_of_job(&cluster.start_erasure(ANN));
     assert!(
-        code == 1 && text.contains("`load` has run on `one`"),
+        code == 1 && text.contains("`load` previously ran on `one`"),
         "{text}"
     );
     cluster.expect(
@@ -483,7 +483,7 @@ fn an_erasure_removes_the_files_of_killed_runs_and_names_directories_that_it_doe
         root,
         &["replay", "load", "--cluster"],
         1,
-        "`load` has run on `one`",
+        "`load` previously ran on `one`",
     );
     std::fs::write(
         text.split_once("touch '")

@@ -58,7 +58,7 @@ fn each_time_gets_one_run_while_two_servers_believe_that_they_lead() {
                 cluster.start_node(command, name, SERVER);
             }
             cluster.wait_for(root, &["cluster", "status"], |status| {
-                !status.contains("does not answer")
+                !status.contains("server, unreachable")
             });
             let addresses = cluster.addresses(root);
             let others = |not: &str| {
@@ -111,7 +111,7 @@ fn each_time_gets_one_run_while_two_servers_believe_that_they_lead() {
 
             // The successor dies while a time is due.
             cluster.wait_for(root, &["cluster", "status"], |status| {
-                !status.contains("does not answer")
+                !status.contains("server, unreachable")
             });
             let successor = cluster.leader(root);
             cluster.use_addresses(&others(&successor));

@@ -60,15 +60,15 @@ fn the_leader_leaves_without_its_keys_and_can_join_again() {
     cluster.wait_for_end(name);
     assert!(!cluster.addresses(root).contains_key(name));
     cluster.store_secret(root, "team/after");
-    for file in ["secrets.key", "authority.key", "barn"] {
+    for file in ["secrets.key", "ca.key", "barn"] {
         assert!(!cluster.state(name).join(file).exists(), "{file}");
     }
     // A service that starts it again must not found a cluster of its own.
-    let refused = cluster.on(name, root, SERVER).output().unwrap();
+    let rejected = cluster.on(name, root, SERVER).output().unwrap();
     assert!(
-        errors(&refused).contains("has left"),
+        errors(&rejected).contains("has left"),
         "{}",
-        errors(&refused)
+        errors(&rejected)
     );
 
     let token = cluster.text(root, &["cluster", "join-token"]);
@@ -97,14 +97,14 @@ fn a_server_stays_while_the_others_need_it() {
     cluster.add_three(root);
     cluster.kill("three");
     // The leader has not noticed this yet.
-    let refused = cluster
+    let rejected = cluster
         .on("two", root, &["cluster", "leave"])
         .output()
         .unwrap();
     assert!(
-        errors(&refused).contains("too few servers"),
+        errors(&rejected).contains("would lose the quorum"),
         "{}",
-        errors(&refused)
+        errors(&rejected)
     );
     assert!(
         !cluster
@@ -118,14 +118,14 @@ fn a_server_stays_while_the_others_need_it() {
         .output()
         .unwrap();
     assert!(left.status.success(), "{}", errors(&left));
-    let refused = cluster
+    let rejected = cluster
         .on("one", root, &["cluster", "leave"])
         .output()
         .unwrap();
     assert!(
-        errors(&refused).contains("the only server"),
+        errors(&rejected).contains("the only server"),
         "{}",
-        errors(&refused)
+        errors(&rejected)
     );
     cluster.store_secret(root, "team/after");
 }

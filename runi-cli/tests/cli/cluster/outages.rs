@@ -1,7 +1,7 @@
 //! Runs while the cluster has no leader, and runs whose agent is lost.
 
+use super::blocking_server::BlockingServer;
 use super::caller::Caller;
-use super::gate::Gate;
 use super::placement::team;
 use super::processes::{control_groups, entries, eventually, signal};
 use super::{Cluster, SERVER};
@@ -45,7 +45,7 @@ impl Cluster {
 fn a_run_outlives_a_long_time_without_a_leader() {
     // An agent needs some seconds to find the next leader.
     let timeout = Duration::from_secs(20);
-    let gate = Gate::closed();
+    let gate = BlockingServer::closed();
     let space = gate.space();
     let root = space.root();
     let mut cluster = Cluster::new();
@@ -81,7 +81,7 @@ fn a_run_outlives_a_long_time_without_a_leader() {
 
 #[test]
 fn the_run_of_a_lost_agent_is_done_again_with_the_result_of_one() {
-    let gate = Gate::closed();
+    let gate = BlockingServer::closed();
     let space = gate.space();
     let root = space.root();
     let mut cluster = Cluster::new();
@@ -113,7 +113,7 @@ fn the_run_of_a_lost_agent_is_done_again_with_the_result_of_one() {
     );
     let why = cluster.text(root, &["runs", "why", "copy"]);
     assert!(
-        why.contains("the agent `first` is lost") && why.contains("the agent `second` is lost"),
+        why.contains("the agent `first` was lost") && why.contains("the agent `second` was lost"),
         "{why}"
     );
     assert_eq!(space.table("out/rows").len(), 2);
@@ -133,7 +133,7 @@ fn an_agent_does_not_wait_for_a_server_that_stands_still() {
         silent.local_addr().unwrap().to_string(),
         cluster.own_credentials().address,
     ];
-    runi_cluster::remember_servers(&cluster.state("agent"), &addresses).unwrap();
+    runi_cluster::store_server_addresses(&cluster.state("agent"), &addresses).unwrap();
     cluster.add(
         "agent",
         root,
@@ -145,7 +145,7 @@ fn an_agent_does_not_wait_for_a_server_that_stands_still() {
 
 #[test]
 fn a_lost_agent_is_noticed_while_other_things_change() {
-    let gate = Gate::closed();
+    let gate = BlockingServer::closed();
     let space = gate.space();
     let root = space.root();
     let mut cluster = Cluster::new();
@@ -173,14 +173,14 @@ fn a_lost_agent_is_noticed_while_other_things_change() {
             .remove(0);
         run.events
             .iter()
-            .any(|event| event.message.contains("the agent `agent` is lost"))
+            .any(|event| event.message.contains("the agent `agent` was lost"))
             .then_some(())
     });
 }
 
 #[test]
 fn an_agent_removes_what_it_has_left_when_it_was_killed() {
-    let gate = Gate::closed();
+    let gate = BlockingServer::closed();
     let space = gate.space();
     let root = space.root();
     let mut cluster = Cluster::new();

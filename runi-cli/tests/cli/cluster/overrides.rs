@@ -59,15 +59,15 @@ fn an_override_reaches_the_runs_until_it_ends() {
         "lest",
         "2",
         2,
-        "only those with a role in all of its herds see the reason",
+        "visible only to accounts with a role in all of its herds",
     );
     set("rita", "lest", "2", 1, "`apply:scenarios`");
-    set("dev", "least", "1", 1, "changes no scenario");
+    set("dev", "least", "1", 1, "does not affect any scenario");
     set("dev", "ours.memory", "2GiB", 1, "more than the 1024 MiB");
-    set("dev", "ours.memory", "1", 2, "from `64MiB` on");
+    set("dev", "ours.memory", "1", 2, "at least `64MiB`");
     set("dev", "ours.disk", "1", 2, "`ours.cpu` or `ours.memory`");
     set("dev", "theirs.cpu", "1", 2, "there is no scenario");
-    set("dev", "result", "mine", 1, "no role of the herd `other`");
+    set("dev", "result", "mine", 1, "no role in the herd `other`");
     set("rita", "least", "6", 1, "`apply:scenarios`");
     check_invalid_overrides(&cluster, root, &until);
 
@@ -82,7 +82,7 @@ fn an_override_reaches_the_runs_until_it_ends() {
         root,
         &["apply"],
         1,
-        "a scenario changes only while the override lasts",
+        "a scenario changes only while the override is active",
     );
     space.replace("Runi.toml", "least = 1", "most = 1");
     space.replace("features/all.dsl", "$least", "$most");
@@ -90,7 +90,7 @@ fn an_override_reaches_the_runs_until_it_ends() {
         root,
         &["apply"],
         1,
-        "an override does not fit this version: there is no variable `least`",
+        "an override is incompatible with this version: there is no variable `least`",
     );
 
     end_overrides(&cluster, root);
@@ -133,7 +133,7 @@ fn check_overrides_are_reported(cluster: &Cluster, root: &Path, until: &str) {
         root,
         &["runs", "why", "ours"],
         0,
-        "gets `least` = `6` until",
+        "using the override `least` = `6` until",
     );
     cluster.says(
         root,
@@ -257,7 +257,7 @@ Scenario: daily
         root,
         &["cluster", "config", "set", "b", "two", "--until", &later],
         1,
-        "a run could get only `b`",
+        "a run could receive only `b`",
     );
     cluster.text(
         root,
@@ -267,7 +267,7 @@ Scenario: daily
         root,
         &["cluster", "config", "unset", "a"],
         1,
-        "a run could get only `b`",
+        "a run could receive only `b`",
     );
     ["b", "a"]
         .iter()
@@ -275,7 +275,7 @@ Scenario: daily
 }
 
 #[test]
-fn the_catalog_credits_a_run_to_the_places_that_it_has_used() {
+fn the_catalog_credits_a_run_to_the_locations_that_it_used() {
     let space = two_herds("reader = [\"@rita\"]");
     space.write(
         "Runi.toml",
@@ -301,7 +301,7 @@ fn the_catalog_credits_a_run_to_the_places_that_it_has_used() {
         let dataset = &json(&["cluster", "catalog", "--herd", "team"])[0];
         format!(
             "{} {}",
-            dataset["place"].as_str().unwrap(),
+            dataset["location"].as_str().unwrap(),
             dataset["lastSuccess"]["rows"]
         )
     };
@@ -311,8 +311,8 @@ fn the_catalog_credits_a_run_to_the_places_that_it_has_used() {
             .unwrap()
             .len()
     };
-    let input = |place: &str| {
-        json(&["cluster", "catalog", place])["details"]["upstream"][0]
+    let input = |location: &str| {
+        json(&["cluster", "catalog", location])["details"]["upstream"][0]
             .as_str()
             .unwrap()
             .to_owned()
@@ -353,7 +353,7 @@ fn the_catalog_credits_a_run_to_the_places_that_it_has_used() {
     );
     check_dashboard_follows_overrides(&cluster, &space);
 
-    // The declared places know nothing of the runs that went elsewhere.
+    // The declared locations know nothing of the runs that went elsewhere.
     ["to", "from"]
         .iter()
         .for_each(|name| drop(cluster.text(root, &["cluster", "config", "unset", name])));

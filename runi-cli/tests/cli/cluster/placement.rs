@@ -54,9 +54,9 @@ fn a_taint_keeps_runs_away_until_their_herd_tolerates_it() {
     cluster.wait_for(root, &["runs", "ps"], |text| text.contains("succeeded"));
     // Each decision is explained with the herd as it was then.
     let why = cluster.text(root, &["runs", "why", "copy"]);
-    let (before, after) = why.split_once("runs on `one`").unwrap();
+    let (before, after) = why.split_once("running on `one`").unwrap();
     assert!(
-        before.contains("`one` has the taint `gpu`") && after.contains("`one` has room"),
+        before.contains("`one` has the taint `gpu`") && after.contains("`one` fits"),
         "{why}"
     );
 }
@@ -104,14 +104,14 @@ fn decisions_are_repeated_with_what_was_known_then() {
     };
     let before = why(&cluster);
     let (waited, started) = before
-        .split_once("may have 1 at the same time")
+        .split_once("is limited to 1 at a time")
         .unwrap()
         .1
-        .split_once("runs on `two`")
+        .split_once("running on `two`")
         .unwrap();
     for part in [waited, started] {
         assert!(
-            part.contains("`one` lacks the label `zone=eu`") && part.contains("`two` has "),
+            part.contains("`one` lacks the label `zone=eu`") && part.contains("`two` fits"),
             "{before}"
         );
     }

@@ -41,7 +41,7 @@ fn a_role_permits_only_its_verbs_and_kinds() {
     assert_eq!(
         who(
             &["cluster", "audit", "--herd", "team"],
-            "refused to read logs"
+            "denied permission to read logs"
         ),
         "aud"
     );
@@ -65,7 +65,7 @@ fn a_role_permits_only_its_verbs_and_kinds() {
         root,
         &["cluster", "auth", "can-i", "run", "team"],
         1,
-        "no: `dev` has no role of the herd `team` that can `cancel:runs`",
+        "no: `dev` has no role in the herd `team` that can `cancel:runs`",
     );
     cluster.expect("kim", root, &["apply"], 0, "herd team");
     cluster.expect(
@@ -80,7 +80,7 @@ fn a_role_permits_only_its_verbs_and_kinds() {
         root,
         &["cluster", "auth", "can-i", "cancel", "team"],
         2,
-        "write `cancel:runs`",
+        "expected `cancel:runs`",
     );
 }
 

@@ -50,7 +50,7 @@ fn a_workspace_runs_on_a_cluster() {
     assert!(
         cluster
             .text(root, &["runs", "why", SCENARIO])
-            .contains("waits for `validate-and-enrich-trades`")
+            .contains("waiting for `validate-and-enrich-trades`")
     );
 
     // Without a change, nothing runs again, not even after a crash.
@@ -69,7 +69,7 @@ fn a_workspace_runs_on_a_cluster() {
 }
 
 #[test]
-fn a_plan_names_changes_and_is_refused_when_it_is_stale() {
+fn a_plan_names_changes_and_is_rejected_when_it_is_stale() {
     let space = trades();
     let root = space.root();
     let cluster = Cluster::start(root);
@@ -90,7 +90,7 @@ fn a_plan_names_changes_and_is_refused_when_it_is_stale() {
     cluster.text(root, &["apply", "--wait"]);
     let stale = cluster.run(root, &["apply", "change.plan"]);
     assert!(
-        stale.status.code() == Some(1) && errors(&stale).contains("make a new one"),
+        stale.status.code() == Some(1) && errors(&stale).contains("create a new plan"),
         "{}",
         errors(&stale)
     );
@@ -101,11 +101,11 @@ fn a_plan_names_changes_and_is_refused_when_it_is_stale() {
         "features/trades.dsl",
         &text[..text.find("@module(layer=gold").unwrap()],
     );
-    let refused = cluster.run(root, &["apply"]);
+    let rejected = cluster.run(root, &["apply"]);
     assert!(
-        refused.status.code() == Some(1) && errors(&refused).contains("--remove"),
+        rejected.status.code() == Some(1) && errors(&rejected).contains("--remove"),
         "{}",
-        errors(&refused)
+        errors(&rejected)
     );
     cluster.text(root, &["apply", "--remove", "--wait"]);
     assert!(!cluster.text(root, &["runs", "ps"]).contains(SCENARIO));
@@ -160,7 +160,7 @@ fn secrets_come_from_the_cluster_and_stay_in_memory() {
     assert!(
         cluster
             .text(root, &["runs", "why", "validate-and-enrich-trades"])
-            .contains("gets `secret://finance/mask-key`")
+            .contains("sending `secret://finance/mask-key`")
     );
     assert!(
         cluster
@@ -188,11 +188,11 @@ fn secrets_come_from_the_cluster_and_stay_in_memory() {
         "name = \"sales\"",
     );
     space.replace("features/trades.dsl", "@herd(finance)", "@herd(sales)");
-    let refused = cluster.run(root, &["apply", "--wait"]);
+    let rejected = cluster.run(root, &["apply", "--wait"]);
     assert!(
-        errors(&refused).contains("belongs to another herd"),
+        errors(&rejected).contains("belongs to another herd"),
         "{}",
-        errors(&refused)
+        errors(&rejected)
     );
 }
 
@@ -234,7 +234,7 @@ fn a_run_survives_a_restart_of_its_node_and_is_cancelled() {
     assert!(node.wait().unwrap().success());
     cluster.add("one", root, &["up", "--listen", "127.0.0.1:0"]);
     cluster.wait_for(root, &["runs", "why", "copy-rows"], |text| {
-        text.contains("will run again")
+        text.contains("; retrying")
     });
     cluster.wait_for(root, &["runs", "ps"], |text| text.contains("running"));
     cluster.text(root, &["runs", "cancel", "copy-rows"]);
@@ -248,23 +248,12 @@ fn roles_decide_who_may_do_what() {
     let root = space.root();
     let cluster = Cluster::start(root);
     cluster.text(root, &["apply", "--wait"]);
-    // `ada` may run and approve, servers of `support-desk` may read, and `eve` may do nothing.
+    // `ada` may run and approve, members of `support-desk` may read, and `eve` may do nothing.
     let accounts = tempfile::tempdir().unwrap();
     for (name, group) in [("ada", "x"), ("bob", "support-desk"), ("eve", "x")] {
         let file = accounts.path().join(name);
-        cluster.text(
-            root,
-            &[
-                "cluster",
-                "auth",
-                "add",
-                name,
-                "--group",
-                group,
-                "--out",
-                file.to_str().unwrap(),
-            ],
-        );
+        let options = ["--group", group, "--out", file.to_str().unwrap()];
+        cluster.text(root, &[["cluster", "auth", "add", name], options].concat());
     }
     let run_as = |name: &str, arguments: &[&str]| {
         let output = cluster
@@ -283,6 +272,11 @@ fn roles_decide_who_may_do_what() {
     };
     assert_eq!(run_as("ada", &["runs", "trigger", SCENARIO, "--wait"]).0, 0);
     assert_eq!(run_as("bob", &["runs", "trigger", SCENARIO]).0, 1);
+    // The scenario has no checkpoint, so the flag would be ignored.
+    assert_eq!(
+        run_as("ada", &["runs", "trigger", SCENARIO, "--accept-gaps"]).0,
+        2
+    );
     assert!(
         run_as("bob", &["runs", "ps"]).1.contains(SCENARIO)
             && !run_as("eve", &["runs", "ps"]).1.contains(SCENARIO)
@@ -343,7 +337,7 @@ fn roles_decide_who_may_do_what() {
     assert!(
         log.status.success()
             && text.contains("`ada` applied")
-            && text.contains("`bob` was refused to start runs in the herd `finance`"),
+            && text.contains("`bob` was denied permission to start runs in the herd `finance`"),
         "{text}"
     );
 }
@@ -387,8 +381,8 @@ fn a_herd_reaches_only_the_hosts_that_it_lists() {
     cluster.text(root, &["apply", "--wait"]);
     assert_eq!(space.text("out/rows.csv"), "id,name\n7,web\n");
     space.replace("features/copy.dsl", &source(listed), &source(other));
-    let refused = cluster.run(root, &["apply", "--wait"]);
-    assert_eq!(refused.status.code(), Some(1), "{}", errors(&refused));
+    let rejected = cluster.run(root, &["apply", "--wait"]);
+    assert_eq!(rejected.status.code(), Some(1), "{}", errors(&rejected));
     assert_eq!(space.text("out/rows.csv"), "id,name\n7,web\n");
 }
 
@@ -404,7 +398,7 @@ fn a_run_that_needs_too_much_memory_says_so() {
     let cluster = Cluster::start(root);
     let failed = cluster.run(root, &["apply", "--wait"]);
     assert!(
-        errors(&failed).contains("needs more memory than the 8 MiB"),
+        errors(&failed).contains("exceeded the limit of 8 MiB"),
         "{}",
         errors(&failed)
     );
@@ -548,7 +542,7 @@ fn a_repeated_request_starts_nothing_twice() {
                 .await
                 .unwrap_err()
                 .message()
-                .contains("another request")
+                .contains("a different request")
         );
     });
 }

@@ -191,7 +191,7 @@ fn a_laptop_catches_up_and_runs_each_day_once() {
         let applied = cluster.run(root, &["apply"]);
         assert_eq!(
             String::from_utf8_lossy(&applied.stdout).trim(),
-            "~ load  (another schedule, does not run, herd `team`)"
+            "~ load  (new schedule, does not run, herd `team`)"
         );
         assert!(
             errors(&applied).contains("0 runs")
@@ -340,7 +340,7 @@ fn a_backfill_has_a_run_for_each_day_and_readers_follow() {
     assert!(
         cluster
             .text(root, &["plan"])
-            .contains("~ by-hand  (another schedule")
+            .contains("~ by-hand  (new schedule")
     );
     space.replace(
         "features/days.dsl",
@@ -372,15 +372,15 @@ fn check_invalid_backfills(cluster: &Cluster, root: &Path, one: &str, two: &str)
             &["total", "--start", one][..],
             "no selected scenario has an `@interval`",
         ),
-        (&["load", "--start", "2999-01-01"], "has not ended yet"),
+        (&["load", "--start", "2999-01-01"], "is not complete yet"),
         (&["load", "--start", two, "--end", one], "is after `--end`"),
         (&["load", "--start", "1990-01-01"], "more than 1000 runs"),
     ] {
-        let refused = cluster.run(root, &[&["runs", "trigger"], arguments].concat());
+        let rejected = cluster.run(root, &[&["runs", "trigger"], arguments].concat());
         assert!(
-            refused.status.code() == Some(2) && errors(&refused).contains(message),
+            rejected.status.code() == Some(2) && errors(&rejected).contains(message),
             "{}",
-            errors(&refused)
+            errors(&rejected)
         );
     }
 }

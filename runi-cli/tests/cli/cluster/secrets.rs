@@ -1,6 +1,6 @@
 //! Looks for the value of a secret wherever it could leak, and asks for it as another herd.
 
-use super::gate::Gate;
+use super::blocking_server::BlockingServer;
 use super::placement::team;
 use super::processes::eventually;
 use super::{Cluster, SERVER, TIMEOUT};
@@ -33,16 +33,16 @@ fn forms() -> [String; 4] {
     ]
 }
 
-fn assert_hidden(place: &str, text: &str) {
+fn assert_hidden(location: &str, text: &str) {
     assert!(
         !forms().iter().any(|form| text.contains(form)),
-        "the secret is in {place}: {text}"
+        "the secret is in {location}: {text}"
     );
 }
 
 /// A server without data, and the node `agent`, whose run has the canary and waits at the gate.
 /// Both print all that they can.
-fn running(gate: &Gate, root: &Path) -> Cluster {
+fn running(gate: &BlockingServer, root: &Path) -> Cluster {
     let mut cluster = Cluster::new();
     let home = cluster.home.path().to_owned();
     let start = |cluster: &mut Cluster, name, arguments: &[&str]| {
@@ -90,7 +90,7 @@ fn running(gate: &Gate, root: &Path) -> Cluster {
 
 #[test]
 fn no_process_log_or_file_shows_a_secret() {
-    let gate = Gate::closed();
+    let gate = BlockingServer::closed();
     let space = gate.space();
     let root = space.root();
     let cluster = running(&gate, root);
@@ -136,7 +136,7 @@ fn no_process_log_or_file_shows_a_secret() {
     assert!(
         cluster
             .text(root, &["runs", "why", "copy"])
-            .contains("`agent` gets `secret://team/key`")
+            .contains("sending `secret://team/key` to `agent`")
     );
     for command in [
         &["runs", "logs", "copy"][..],
@@ -182,7 +182,7 @@ fn rival() -> Space {
 
 #[test]
 fn another_herd_does_not_get_a_secret() {
-    let gate = Gate::closed();
+    let gate = BlockingServer::closed();
     let (space, rival) = (gate.space(), rival());
     let root = space.root();
     let cluster = running(&gate, root);
@@ -201,22 +201,22 @@ fn another_herd_does_not_get_a_secret() {
 }
 
 fn ask_with_commands(cluster: &Cluster, rival: &Space, run: &str) {
-    let refused = |arguments: &[&str], reason: &str| {
+    let rejected = |arguments: &[&str], reason: &str| {
         let (code, text) = cluster.run_as("eve", rival.root(), arguments);
         assert!(code != 0 && text.contains(reason), "{arguments:?}: {text}");
     };
-    refused(
+    rejected(
         &["cluster", "secret", "rotate", "team/key", "--force"],
-        "no role of the herd `team`",
+        "no role in the herd `team`",
     );
-    refused(
+    rejected(
         &["cluster", "secret", "remove", "team/key"],
-        "no role of the herd `team`",
+        "no role in the herd `team`",
     );
-    refused(&["runs", "logs", run], "no run");
-    refused(&["runs", "why", run], "no run");
-    refused(&["cluster", "backup", "copy.backup"], "only administrators");
-    refused(
+    rejected(&["runs", "logs", run], "no run");
+    rejected(&["runs", "why", run], "no run");
+    rejected(&["cluster", "backup", "copy.backup"], "only administrators");
+    rejected(
         &["cluster", "join-token", "--agent", "--herd", "team"],
         "only administrators",
     );
@@ -231,12 +231,12 @@ fn ask_with_commands(cluster: &Cluster, rival: &Space, run: &str) {
 }
 
 fn ask_with_scenarios(cluster: &Cluster, rival: &Space) {
-    let refused = |reason: &str| {
+    let rejected = |reason: &str| {
         let (code, text) = cluster.run_as("eve", rival.root(), &["apply", "--remove"]);
         assert!(code != 0 && text.contains(reason), "{reason}: {text}");
     };
     rival.replace("herds/rival.herd", "secret://rival/", "secret://team/");
-    refused("belongs to another herd");
+    rejected("belongs to another herd");
     // It takes the name of the herd.
     rival.write(
         "herds/team.herd",
@@ -245,11 +245,11 @@ fn ask_with_scenarios(cluster: &Cluster, rival: &Space) {
             .replace("\"rival\"", "\"team\""),
     );
     rival.replace("features/all.dsl", "@herd(rival)", "@herd(team)");
-    refused("the herd `team` belongs to the workspace `team`");
+    rejected("the herd `team` belongs to the workspace `team`");
     // It takes the name of the workspace, too.
     fs::remove_file(rival.path("herds/rival.herd")).unwrap();
     rival.replace("Runi.toml", "rival", "team");
-    refused("no role of the herd `team`");
+    rejected("no role in the herd `team`");
 }
 
 fn code<T>(answer: Result<T, Status>) -> Code {
@@ -271,7 +271,7 @@ async fn next_start(orders: &mut Streaming<api::Order>) -> Option<api::Start> {
 }
 
 /// Whoever has a node of the other herd can make any call with its certificate.
-async fn ask_as_agent(cluster: &Cluster, root: &Path, victim: &Value, gate: &Gate) {
+async fn ask_as_agent(cluster: &Cluster, root: &Path, victim: &Value, gate: &BlockingServer) {
     let join_token = cluster
         .text(
             root,
@@ -367,7 +367,7 @@ async fn ask_as_agent(cluster: &Cluster, root: &Path, victim: &Value, gate: &Gat
     cluster.text(root, &["cluster", "drain", "agent", "--wait"]);
     cluster.text(root, &["runs", "trigger"]);
     cluster.wait_for(root, &["runs", "why", "copy"], |why| {
-        why.contains("waits for data of the herd `team`")
+        why.contains("waiting for a data directory for the herd `team`")
     });
     cluster.text(root, &["cluster", "remove", "thief"]);
     assert!(next_start(&mut orders).await.is_none());
@@ -399,8 +399,9 @@ async fn ask_with_run_token(cluster: &Cluster, token: String, run: String) {
         ),
         Code::Unauthenticated
     );
-    let mut logins =
-        LoginsClient::new(secure_channel(&credentials.address, &credentials.authority).unwrap());
+    let mut logins = LoginsClient::new(
+        secure_channel(&credentials.address, &credentials.ca_certificate).unwrap(),
+    );
     let login = api::LogInRequest {
         id_token: token,
         signing_key: String::new(),

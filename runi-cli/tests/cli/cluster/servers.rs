@@ -81,7 +81,7 @@ fn earlier_versions_and_backups_bring_everything_back() {
 }
 
 #[test]
-fn a_server_refuses_to_start_with_damaged_files() {
+fn a_server_does_not_start_with_damaged_files() {
     let space = Space::orders().committed();
     let root = space.root();
     let mut cluster = Cluster::start(root);
@@ -115,7 +115,7 @@ fn a_server_refuses_to_start_with_damaged_files() {
         ("node.json", Vec::clear),
         ("secrets.key", |bytes| bytes[0] ^= 1),
         ("secrets.key", Vec::clear),
-        ("authority.key", Vec::clear),
+        ("ca.key", Vec::clear),
     ];
     for (file, damage) in damages {
         let copy = tempfile::tempdir().unwrap();
@@ -141,20 +141,20 @@ fn a_server_refuses_to_start_with_damaged_files() {
             root,
             &["up", "--listen", "127.0.0.1:0", "--name", "one", "--state"],
         );
-        let mut refused = server
+        let mut rejected = server
             .arg(copy.path())
             .stderr(Stdio::piped())
             .spawn()
             .unwrap();
         let start = Instant::now();
-        while refused.try_wait().unwrap().is_none() && start.elapsed() < Duration::from_secs(20) {
+        while rejected.try_wait().unwrap().is_none() && start.elapsed() < Duration::from_secs(20) {
             std::thread::sleep(Duration::from_millis(50));
         }
-        let _ = refused.kill();
-        let refused = refused.wait_with_output().unwrap();
-        let text = errors(&refused);
+        let _ = rejected.kill();
+        let rejected = rejected.wait_with_output().unwrap();
+        let text = errors(&rejected);
         assert!(
-            refused.status.code() == Some(4) && !text.contains("panicked"),
+            rejected.status.code() == Some(4) && !text.contains("panicked"),
             "{file}: {text}"
         );
     }
@@ -192,14 +192,14 @@ fn three_servers_survive_the_loss_of_any_one() {
     // A server gets the keys of the cluster, so its token works only once.
     for (name, reason) in [
         ("three", "already has a node"),
-        ("seven", "has used this token"),
+        ("seven", "token was already used"),
     ] {
-        let refused = errors(&cluster.attempt(
+        let rejected = errors(&cluster.attempt(
             root,
             name,
             &["up", "--listen", "127.0.0.1:0", "--join", used.trim()],
         ));
-        assert!(refused.contains(reason), "{refused}");
+        assert!(rejected.contains(reason), "{rejected}");
     }
     let token = cluster.text(root, &["cluster", "join-token", "--agent", "--herd", "hr"]);
     cluster.add(
@@ -221,7 +221,7 @@ fn three_servers_survive_the_loss_of_any_one() {
         .for_each(|name| drop(cluster.text(root, &["cluster", "drain", name, "--wait"])));
     cluster.text(root, &["runs", "trigger", SCENARIO]);
     cluster.wait_for(root, &["runs", "ps"], |text| {
-        text.contains("waits for data of the herd `finance`")
+        text.contains("waiting for a data directory for the herd `finance`")
     });
     servers
         .iter()
@@ -275,7 +275,7 @@ fn check_rejected_joins_and_removal(cluster: &mut Cluster, root: &Path) {
             "five",
             &["up", "--listen", "127.0.0.1:0", "--join", token.trim()]
         )
-        .contains("only run scenarios")
+        .contains("the token is for agents")
     );
     assert!(
         attempt("four", &["cluster", "agent", "--join", token.trim()])
@@ -304,11 +304,11 @@ fn check_rejected_joins_and_removal(cluster: &mut Cluster, root: &Path) {
         "{}",
         errors(&output)
     );
-    let refused = cluster.run(root, &["cluster", "remove", "six"]);
+    let rejected = cluster.run(root, &["cluster", "remove", "six"]);
     assert!(
-        refused.status.code() == Some(2) && errors(&refused).contains("no node"),
+        rejected.status.code() == Some(2) && errors(&rejected).contains("no node"),
         "{}",
-        errors(&refused)
+        errors(&rejected)
     );
 }
 
@@ -402,11 +402,11 @@ fn a_revoked_join_token_lets_nobody_join_and_a_new_leader_lists_missing_nodes() 
         "only administrators",
     );
     cluster.text(root, &["cluster", "join-token", "--revoke"]);
-    let refused = cluster.attempt(root, "late", &join);
+    let rejected = cluster.attempt(root, "late", &join);
     assert!(
-        !refused.status.success() && errors(&refused).contains("was revoked"),
+        !rejected.status.success() && errors(&rejected).contains("was revoked"),
         "{}",
-        errors(&refused)
+        errors(&rejected)
     );
 
     cluster.kill("one");

@@ -56,7 +56,7 @@ fn the_result_is_that_of_a_run_on_a_laptop() {
 
 #[cfg(feature = "wasm")]
 #[test]
-fn components_run_in_slices_and_programs_are_refused() {
+fn components_run_in_slices_and_programs_are_rejected() {
     let space = crate::plugins::with_steps(
         "  @step(name=Here)\n    @do name = same(name) || '1'\n  \
          @step(name=Rows)\n    @do name = same(name) || '2'\n    @resources(cpu=0.25, memory=300MiB)\n  \
@@ -72,10 +72,11 @@ fn components_run_in_slices_and_programs_are_refused() {
     );
     crate::plugins::as_program(&space, "");
     space.commit("a program");
-    let refused = cluster.command(root, &["apply"]).output().unwrap();
+    let rejected = cluster.command(root, &["apply"]).output().unwrap();
     assert!(
-        String::from_utf8_lossy(&refused.stderr).contains("a cluster does not start programs"),
-        "{refused:?}"
+        String::from_utf8_lossy(&rejected.stderr)
+            .contains("a process plugin, which a cluster does not run"),
+        "{rejected:?}"
     );
 }
 
@@ -100,7 +101,7 @@ fn a_step_without_enough_memory_is_named() {
     let run = eventually("the end of the run", || cluster.ended_run(root));
     assert_eq!(
         run["reason"],
-        "its step `Long` has failed: it needs more memory than the 8 MiB that it may use"
+        "step `Long` failed: out of memory: exceeded the limit of 8 MiB"
     );
     assert!(
         run["usage"][0]["cause"] == "memory"
@@ -164,7 +165,7 @@ fn a_step_sees_nothing_and_ends_with_its_run() {
     let run = eventually("the end of the run", || cluster.ended_run(root));
     assert_eq!(
         run["reason"],
-        "its step `Compare` has failed: the signal SIGKILL has killed it"
+        "step `Compare` failed: killed by signal SIGKILL"
     );
 
     cluster.text(root, &["runs", "trigger"]);
@@ -176,7 +177,7 @@ fn a_step_sees_nothing_and_ends_with_its_run() {
     assert!(signal(outer, "STOP") && signal(inner, "KILL"));
     let run = eventually("the end of the run", || cluster.ended_run(root));
     assert!(
-        run["reason"] == "the signal SIGKILL has killed it" && has_ended(step).is_some(),
+        run["reason"] == "killed by signal SIGKILL" && has_ended(step).is_some(),
         "{run}"
     );
 

@@ -169,7 +169,7 @@ fn a_stream_follows_through_versions_pauses_and_failures() {
     assert!(
         cluster
             .text(root, &["runs", "why", second["id"].as_str().unwrap()])
-            .contains("stops, because a newer run replaces it")
+            .contains("stopping: superseded by a newer run")
     );
 
     cluster.text(root, &["runs", "pause", "clicks"]);
@@ -286,10 +286,10 @@ fn a_renamed_stream_does_not_add_its_rows_again() {
     let cluster = Cluster::start(space.root());
     cluster.text(space.root(), &["apply", "--wait"]);
     space.replace("features/all.dsl", "Scenario: clicks", "Scenario: taps");
-    let refused = super::errors(&cluster.run(space.root(), &["apply", "--remove"]));
+    let rejected = super::errors(&cluster.run(space.root(), &["apply", "--remove"]));
     assert!(
-        refused.contains("the new stream `taps` would start with its oldest records"),
-        "{refused}"
+        rejected.contains("the new stream `taps` would start from its oldest records"),
+        "{rejected}"
     );
 }
 
@@ -333,7 +333,7 @@ fn a_run_that_waits_for_a_stream_says_so_and_gets_its_turn() {
     let mut cluster = Cluster::start(root);
     cluster.text(root, &["apply"]);
     cluster.wait_for(root, &["runs", "ps"], |text| {
-        text.contains("the stream `clicks` keeps its room")
+        text.contains("the stream `clicks` holds its capacity")
     });
     assert!(
         !errors(&cluster.run(root, &["runs", "why", "reader"]))
@@ -392,7 +392,7 @@ fn a_stream_stops_until_its_herd_has_a_budget_again() {
     set_price("1000000000000");
     // A budget begins anew with each month.
     cluster.wait_for(root, &["runs", "ps"], |text| {
-        text.contains("waits because the herd `team` has used up its budget") || month() != first
+        text.contains("waiting because the herd `team` has used up its budget") || month() != first
     });
     click(&space, 2);
     space.write("herds/team.herd", "name = \"team\"\n");

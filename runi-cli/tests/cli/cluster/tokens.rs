@@ -109,9 +109,11 @@ impl Cluster {
     /// The keys that everybody can read.
     fn public_keys(&self) -> Value {
         let Credentials {
-            address, authority, ..
+            address,
+            ca_certificate,
+            ..
         } = self.own_credentials();
-        let roots = [ureq::tls::Certificate::from_pem(authority.as_bytes()).unwrap()];
+        let roots = [ureq::tls::Certificate::from_pem(ca_certificate.as_bytes()).unwrap()];
         let tls = ureq::tls::TlsConfig::builder()
             .root_certs(roots.into())
             .build();
@@ -142,7 +144,7 @@ fn a_narrow_token_does_no_more_than_it_says_and_its_account_can() {
         root,
         &["runs", "trigger", "ours"],
         1,
-        "this token cannot",
+        "this token lacks the permission",
     );
     cluster.narrow(
         "ada",
@@ -164,14 +166,14 @@ fn a_narrow_token_does_no_more_than_it_says_and_its_account_can() {
         root,
         &["runs", "trigger", "theirs"],
         1,
-        "not for the herd `other`",
+        "not valid for the herd `other`",
     );
     cluster.expect(
         "script",
         root,
         &["cluster", "auth", "can-i", "read", "other"],
         1,
-        "not for the herd `other`",
+        "not valid for the herd `other`",
     );
     assert!(
         !cluster
@@ -191,14 +193,14 @@ fn a_narrow_token_does_no_more_than_it_says_and_its_account_can() {
         root,
         &["cluster", "auth", "token"],
         1,
-        "cannot create others",
+        "cannot create other tokens",
     );
     cluster.expect(
         "ada",
         root,
         &["cluster", "auth", "token", "--for", "2d"],
         2,
-        "a day at most",
+        "at most one day",
     );
     cluster.expect(
         "ada",
@@ -257,7 +259,7 @@ fn check_scoped_tokens_of_an_administrator(cluster: &Cluster, space: &Space) {
         root,
         &["runs", "logs", "ours"],
         1,
-        "this token cannot `read:logs`",
+        "this token lacks the permission `read:logs`",
     );
     // What the account loses, the token loses.
     space.replace("herds/team.herd", "\"run\"", "\"read\"");
@@ -270,7 +272,13 @@ fn check_scoped_tokens_of_an_administrator(cluster: &Cluster, space: &Space) {
         "`ada` has no role",
     );
     space.replace("herds/other.herd", "@ada", "@eve");
-    cluster.expect("deploy", root, &["apply"], 1, "not for the herd `other`");
+    cluster.expect(
+        "deploy",
+        root,
+        &["apply"],
+        1,
+        "not valid for the herd `other`",
+    );
 }
 
 #[test]
@@ -390,7 +398,7 @@ fn check_strangers_cannot_revoke(cluster: &Cluster, root: &Path, first: &str) {
 }
 
 #[test]
-fn crafted_tokens_are_refused() {
+fn crafted_tokens_are_rejected() {
     let space = Space::empty();
     let root = space.root();
     let (cluster, other) = (Cluster::start(root), Cluster::start(root));
@@ -417,7 +425,7 @@ fn crafted_tokens_are_refused() {
         validation.set_audience(&[audience]);
         decode::<Value>(&token, &key, &validation).map(|data| data.claims)
     };
-    let said = verify(&audience(&cluster.own_credentials().authority)).unwrap();
+    let said = verify(&audience(&cluster.own_credentials().ca_certificate)).unwrap();
     assert!(
         said["herds"] == json!(["team"]) && said["sub"].as_str().unwrap().starts_with("account:"),
         "{said}"
@@ -531,10 +539,10 @@ fn each_server_knows_at_once_that_a_token_is_created_or_revoked() {
             };
             // A repeated call finds no token.
             let _ = patiently(async || admin.revoke_token(request.clone()).await).await;
-            let refused = patiently(async || script.get_status(api::GetStatusRequest {}).await)
+            let rejected = patiently(async || script.get_status(api::GetStatusRequest {}).await)
                 .await
                 .unwrap_err();
-            assert_eq!(refused.code(), Code::Unauthenticated);
+            assert_eq!(rejected.code(), Code::Unauthenticated);
         }
     });
 }
@@ -592,7 +600,7 @@ fn no_plan_and_no_hint_names_a_scenario_of_another_herd() {
         root,
         &["apply", "--remove"],
         1,
-        "no role of the herd `other`",
+        "no role in the herd `other`",
     );
 }
 
@@ -686,7 +694,9 @@ fn a_herd_that_the_cluster_does_not_have_gets_a_warning() {
         assert!(output.status.success(), "{output:?}");
         String::from_utf8(output.stderr).unwrap()
     };
-    assert!(set("team/key").contains("no herd `team`; this counts once `runi apply` adds it"));
+    assert!(
+        set("team/key").contains("no herd `team`; this takes effect once `runi apply` adds it")
+    );
     cluster.text(root, &["apply"]);
     assert!(
         set("taem/key").contains("no herd `taem`; did you mean `team`?")
@@ -710,13 +720,13 @@ fn a_herd_that_the_cluster_does_not_have_gets_a_warning() {
         root,
         &token,
         0,
-        "no herd `othre` that you can see; this counts",
+        "no herd `othre` that you can see; this takes effect",
     );
     cluster.expect(
         "eve",
         root,
         &token,
         0,
-        "no herd `team` that you can see; this counts",
+        "no herd `team` that you can see; this takes effect",
     );
 }

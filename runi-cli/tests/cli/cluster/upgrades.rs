@@ -34,7 +34,7 @@ fn edit_node(state: &Path, edit: impl FnOnce(&mut serde_json::Map<String, Value>
 }
 
 #[test]
-fn what_a_later_version_has_written_is_refused() {
+fn what_a_later_version_has_written_is_rejected() {
     use redb::ReadableTable;
     let space = Space::empty();
     let root = space.root();
@@ -43,7 +43,7 @@ fn what_a_later_version_has_written_is_refused() {
     cluster.text(root, &["cluster", "backup", "backup"]);
     stop(&mut cluster, "one");
     let state = cluster.state("one");
-    let assert_refused = |output: Output| {
+    let assert_rejected = |output: Output| {
         let text = errors(&output);
         assert!(
             output.status.code() == Some(4)
@@ -64,7 +64,7 @@ fn what_a_later_version_has_written_is_refused() {
     edit_node(&state, |node| {
         assert_eq!(node.insert("version".to_owned(), 2.into()), Some(1.into()))
     });
-    assert_refused(start());
+    assert_rejected(start());
     // Files without a version are those of the first one.
     edit_node(&state, |node| drop(node.remove("version")));
 
@@ -72,7 +72,7 @@ fn what_a_later_version_has_written_is_refused() {
         let database = redb::Database::open(state.join("barn/state.redb")).unwrap();
         let change = database.begin_write().unwrap();
         let mut table = change
-            .open_table(redb::TableDefinition::<(), &[u8]>::new("position"))
+            .open_table(redb::TableDefinition::<(), &[u8]>::new("applied_state"))
             .unwrap();
         let before = table.get(()).unwrap().unwrap().value().to_vec();
         table.insert((), position).unwrap();
@@ -82,7 +82,7 @@ fn what_a_later_version_has_written_is_refused() {
     };
     // Nothing after the number is as this version expects it.
     let position = replace_position(&[2, 255]);
-    assert_refused(start());
+    assert_rejected(start());
     replace_position(&position);
 
     // A backup has a line of JSON. Then comes the length of the position, and its format.
@@ -92,7 +92,7 @@ fn what_a_later_version_has_written_is_refused() {
         let mut changed = backup.clone();
         changed[at] = later;
         space.write("later", changed);
-        assert_refused(cluster.run(
+        assert_rejected(cluster.run(
             root,
             &["cluster", "restore", "later", "--state", "restored"],
         ));
@@ -168,7 +168,7 @@ fn servers_are_restarted_in_turn_while_runs_go_on() {
             wait_for_two_runs();
             cluster.add(name, root, SERVER);
             cluster.wait_for(root, &["cluster", "status"], |status| {
-                !status.contains("does not answer")
+                !status.contains("server, unreachable")
             });
             caller.use_addresses(addresses(&cluster));
         }

@@ -24,7 +24,8 @@ impl Cluster {
 
     pub(super) fn scrape_at(&self, address: &str, token: &str) -> (u16, String) {
         let credentials = self.own_credentials();
-        let roots = [ureq::tls::Certificate::from_pem(credentials.authority.as_bytes()).unwrap()];
+        let roots =
+            [ureq::tls::Certificate::from_pem(credentials.ca_certificate.as_bytes()).unwrap()];
         let tls = ureq::tls::TlsConfig::builder()
             .root_certs(roots.into())
             .build();
@@ -220,7 +221,9 @@ fn a_herd_sees_what_it_has_used_and_stays_within_its_budget() {
         let waiting = sum(&cluster.metrics(), &["runi_active_runs", "team", "waiting"]);
         if month() == first {
             assert!(
-                why.contains("has reached `warn` of its budget") && ratio >= 10.0 && waiting == 1.0,
+                why.contains("has reached the `warn` threshold of its budget")
+                    && ratio >= 10.0
+                    && waiting == 1.0,
                 "{why} {ratio} {waiting}"
             );
             break;
@@ -361,7 +364,7 @@ fn check_exported_telemetry(receiver: &Receiver, run: &Value) {
     );
     eventually("the trace", || {
         (receiver.has("/v1/traces", TRACE.to_be_bytes())
-            && receiver.has("/v1/traces", "runs on `one`"))
+            && receiver.has("/v1/traces", "running on `one`"))
         .then_some(())
     });
 }

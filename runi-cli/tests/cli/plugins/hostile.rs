@@ -41,7 +41,7 @@ fn a_component_stays_within_its_limits() {
             "(loop $again (br $again))",
             "fuel = 9_000_000_000_000\ntimeout = \"50ms\"",
             4,
-            &["E2304", "has not answered within 50ms"],
+            &["E2304", "did not respond within 50ms"],
         ),
         (
             "(loop $again (drop (memory.grow (i32.const 16))) (br $again))",
@@ -134,7 +134,11 @@ fn results_must_be_what_was_declared() {
             )]),
             ["E2305", "as timestamp, but"],
         ),
-        (FUNCTION, damaged, ["E2305", "something else than a stream"]),
+        (
+            FUNCTION,
+            damaged,
+            ["E2305", "something other than an Arrow IPC stream"],
+        ),
         (
             STEP,
             stream(vec![("name", texts(1))]),
@@ -181,7 +185,7 @@ fn a_program_needs_permission_and_has_limits() {
             ready("echo hello"),
             "",
             1,
-            ["E2303", "something else than a message"],
+            ["E2303", "not a protocol message"],
         ),
         (
             ready("while true; do true; done"),
@@ -193,7 +197,7 @@ fn a_program_needs_permission_and_has_limits() {
             ready("sleep 600"),
             "timeout = \"100ms\"",
             4,
-            ["E2304", "has not answered"],
+            ["E2304", "did not respond"],
         ),
         // The memory belongs to a child of the program.
         (

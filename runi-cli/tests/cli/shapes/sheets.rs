@@ -1,10 +1,45 @@
 //! Workbooks as sources.
 
-use super::{copy, file, run};
+use super::{copy, file};
+use crate::support::Space;
 
 const REPORT: &str = r#"type=spreadsheet, range="A3:E12", header=2, date_order=dmy"#;
 const SALES: &str =
     "region string; day date; \"sold units\" int32; \"sold amount\" decimal(8, 2); note string";
+
+/// Runs the scenario. Returns its output without the header, and the line and the errors of each
+/// quarantined record.
+fn run(space: &Space) -> (String, Vec<String>) {
+    space.runi(&["run"]).exits(0);
+    let errors = |row: &serde_json::Map<String, serde_json::Value>| {
+        let errors: Vec<&str> = row["errors"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|error| error.as_str().unwrap())
+            .collect();
+        format!(
+            "{}: {}",
+            row["line"],
+            errors
+                .join(" & ")
+                .replace(" cannot be converted to its type", "")
+        )
+    };
+    (
+        space
+            .text("out/rows.csv")
+            .split_once('\n')
+            .unwrap()
+            .1
+            .to_owned(),
+        space
+            .json_lines("out/bad.jsonl")
+            .iter()
+            .map(errors)
+            .collect(),
+    )
+}
 
 #[test]
 fn a_report_has_the_same_rows_in_all_formats() {
@@ -53,7 +88,7 @@ fn arguments_choose_the_cells() {
 }
 
 #[test]
-fn dates_are_read_as_people_type_them_but_never_guessed() {
+fn dates_are_read_as_users_type_them_but_never_guessed() {
     for name in ["report.xlsx", "report_1904.xlsx"] {
         let (rows, errors) = run(&copy(
             name,

@@ -4,7 +4,7 @@ use super::{copy, file};
 use crate::support::Space;
 
 #[test]
-fn check_refuses_arguments_that_cannot_work() {
+fn check_rejects_arguments_that_cannot_work() {
     let space = copy("a.csv", "", "type=csv", "");
     let cases = [
         (

@@ -1,26 +1,11 @@
 //! A directory as a stream, through the command line.
 
-use super::{COUNT, SINKS, counts, event, quarantined, space};
-use crate::support::{Space, stage};
+use super::{COUNT, SINKS, arrive, counts, event, quarantined, space};
+use crate::support::stage;
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
 const FEATURE: &str = "features/stream.dsl";
-
-pub fn arrive(space: &Space, name: &str, seconds: &[u64]) {
-    space.write(
-        "events/.new",
-        seconds
-            .iter()
-            .map(|second| event(*second, "ann", *second, 1) + "\n")
-            .collect::<String>(),
-    );
-    std::fs::rename(
-        space.path("events/.new"),
-        space.path(&format!("events/{name}.jsonl")),
-    )
-    .unwrap();
-}
 
 #[test]
 fn each_run_processes_the_new_files() {
@@ -152,4 +137,14 @@ fn a_diff_says_which_changes_stop_a_stream() {
             run.stderr
         );
     }
+}
+
+#[test]
+fn parallel_jobs_without_a_batch_scenario_are_a_usage_error() {
+    let space = space(&["@window(1m, on=at, watermark=10s)", COUNT, SINKS]);
+    arrive(&space, "a", &[1]);
+    space
+        .runi(&["run", "--jobs", "2"])
+        .exits(2)
+        .stderr_has(&["`--jobs` only applies to batch scenarios"]);
 }

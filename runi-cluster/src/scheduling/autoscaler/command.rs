@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
 
-/// How much of the end of its output is read, in bytes.
+/// How much of the output's tail is read, in bytes.
 const TAIL: u64 = 16 << 10;
 /// The maximum length of the line that is reported, in characters.
 const MAX_LINE: usize = 300;
@@ -14,14 +14,14 @@ const MAX_LINE: usize = 300;
 /// Why a scaling command failed. Each message continues the phrase "the command".
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HookError {
-    #[error("cannot be started: {0}")]
+    #[error("failed to start: {0}")]
     Io(#[from] io::Error),
-    #[error("has failed ({status}){detail}")]
+    #[error("failed ({status}){detail}")]
     Failed {
         status: std::process::ExitStatus,
         detail: String,
     },
-    #[error("has not ended within {}s{detail}", timeout.as_secs())]
+    #[error("timed out after {}s{detail}", timeout.as_secs())]
     TimedOut { timeout: Duration, detail: String },
 }
 

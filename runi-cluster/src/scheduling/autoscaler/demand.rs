@@ -17,8 +17,7 @@ pub(super) struct CapacityNeed {
 }
 
 impl CapacityNeed {
-    /// What a node needs to take any one part of the run: the run itself, or one of its
-    /// executors.
+    /// The capacity needed for the largest part of the run: the run itself, or an executor.
     pub(super) fn largest(&self) -> ResourceAmount {
         self.request
             .executors
@@ -28,8 +27,8 @@ impl CapacityNeed {
             })
     }
 
-    /// Why nodes like this one could not take the run, even if they had no others. At most `max`
-    /// of them would join the `own` ones.
+    /// Why idle nodes like `node` could not take the run. At most `max` of them would be added to
+    /// the `own` nodes.
     pub(super) fn obstacle(
         &self,
         node: &AgentNode,
@@ -61,16 +60,15 @@ impl CapacityNeed {
         }
         if !node.is_reachable {
             return Some(
-                "has no room for all executors, and is not reachable from other agents".to_owned(),
+                "cannot fit all executors, and is not reachable from other agents".to_owned(),
             );
         }
 
         let all = [own, &vec![node; max.min(self.request.executors.len() + 1)]].concat();
-        (!fits(&all))
-            .then(|| format!("has too little room for all executors with `--autoscale-max {max}`"))
+        (!fits(&all)).then(|| format!("cannot fit all executors with `--autoscale-max {max}`"))
     }
 
-    /// Whether a node that cannot take the other run cannot take this one either.
+    /// Whether this need is at least as demanding as `other`.
     pub(super) fn includes(&self, other: &Self) -> bool {
         self.request.herd == other.request.herd
             && self.herd == other.herd
@@ -114,12 +112,12 @@ pub(super) fn variables(need: Option<&CapacityNeed>) -> Vec<(&'static str, Strin
 /// The result of a trial placement of all admitted runs.
 pub(super) struct CapacityDemand {
     pub needs: Vec<CapacityNeed>,
-    /// The nodes that are about to get one.
+    /// The nodes that are about to receive a run.
     pub chosen: BTreeSet<String>,
 }
 
-/// The controller knows which runs wait for nothing else. But a node may have joined since its
-/// last round, so they are placed again.
+/// Repeats the placement of the runs that the controller last admitted, because a node may have
+/// joined since that round.
 pub(super) fn demand(
     fleet: &Fleet,
     nodes: &[AgentNode],

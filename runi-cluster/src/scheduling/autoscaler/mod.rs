@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! joining → working → (drained, and without runs) → removing
-//!    └────── its command fails, or it does not come ───┘
+//!    └────── its command fails, or it never joins ─────┘
 //! ```
 //!
 //! A node is recorded before its command starts, so a new leader waits for it instead of adding
@@ -34,16 +34,16 @@ use tokio::task::JoinHandle;
 
 const AUTOSCALER: Key<AutoscalerRecord> = Key::new("autoscaler");
 
-/// The name in the audit log. No account has it.
+/// The actor name in the audit log. It is not a valid account name.
 const AUDIT_ACTOR: &str = "the cluster";
 const TICK: Duration = Duration::from_millis(500);
-/// The longest time between two attempts.
+/// The maximum retry delay.
 const MAX_BACKOFF: Duration = Duration::from_secs(15 * 60);
 
 /// The autoscaler settings that a server uses while it is the leader.
 #[derive(Debug, Clone)]
 pub struct AutoscalerConfig {
-    /// The shell commands that add and remove one node.
+    /// The shell command that adds one node. `remove` is its counterpart.
     pub add: String,
     pub remove: String,
     /// The bounds on the number of autoscaled nodes. Other nodes do not count.
@@ -53,7 +53,7 @@ pub struct AutoscalerConfig {
     pub add_after: Duration,
     /// How long a node is idle before it is removed.
     pub remove_after: Duration,
-    /// How long a command may take, and a node to connect.
+    /// The timeout for a command, and for a new node to connect.
     pub timeout: Duration,
 }
 
@@ -66,8 +66,8 @@ struct AutoscalerRecord {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct ManagedNode {
     phase: NodePhase,
-    /// The key of its join token. Another node with the same name is not the cluster's to
-    /// remove.
+    /// The key of the node's join token, which distinguishes it from an unmanaged node with the
+    /// same name.
     join_token: String,
 }
 
@@ -78,7 +78,7 @@ enum NodePhase {
     Removing,
 }
 
-/// `None` if the cluster has not added anything.
+/// The autoscaler status. `None` if it has never added a node.
 pub(crate) fn describe(barn: &Barn) -> Result<Option<api::AutoscalerStatus>, BarnError> {
     let node = |(name, added): (String, ManagedNode)| {
         let phase = match added.phase {
@@ -105,7 +105,7 @@ pub(crate) struct Fleet {
     pub agents: Arc<AgentPool>,
 }
 
-/// The background loop. It never returns.
+/// Runs the autoscaler while this server is the leader. Never returns.
 pub(crate) async fn run(fleet: Fleet, config: AutoscalerConfig) {
     let mut memory = LeaderMemory::default();
     loop {
@@ -126,10 +126,10 @@ pub(crate) async fn run(fleet: Fleet, config: AutoscalerConfig) {
 struct LeaderMemory {
     leads_since: Option<Instant>,
     nodes: BTreeMap<String, NodeWatch>,
-    /// Since when runs have lacked a node.
+    /// When each run started waiting for a node.
     waiting: BTreeMap<String, Instant>,
     /// Needs that a new node could not satisfy, kept while such runs wait.
-    unhelped: Vec<CapacityNeed>,
+    unsatisfiable: Vec<CapacityNeed>,
     /// Needs whose scale-up failed. Each has its own backoff, so that it does not delay the others.
     failed: Vec<(CapacityNeed, ScalingBackoff)>,
     /// The backoff for scaling up to the minimum.
@@ -137,8 +137,8 @@ struct LeaderMemory {
 }
 
 impl LeaderMemory {
-    /// A run that has lacked a node for long enough, and that a new one might take: the first of
-    /// those with the fewest failures.
+    /// The next need to scale up for: among runs that have waited long enough and that a new node
+    /// might unblock, the first with the fewest failures.
     fn next_need(
         &mut self,
         needs: &[CapacityNeed],
@@ -151,8 +151,8 @@ impl LeaderMemory {
             )
         };
         self.waiting = needs.iter().map(|need| since(&need.request.run)).collect();
-        self.unhelped
-            .retain(|unhelped| needs.iter().any(|need| need.includes(unhelped)));
+        self.unsatisfiable
+            .retain(|unsatisfiable| needs.iter().any(|need| need.includes(unsatisfiable)));
         self.failed
             .retain(|(failed, _)| needs.iter().any(|need| need.includes(failed)));
 
@@ -162,7 +162,11 @@ impl LeaderMemory {
                 .is_some_and(|since| since.elapsed() >= config.add_after)
         };
         let open = needs.iter().filter(|need| {
-            has_waited(need) && !self.unhelped.iter().any(|unhelped| need.includes(unhelped))
+            has_waited(need)
+                && !self
+                    .unsatisfiable
+                    .iter()
+                    .any(|unsatisfiable| need.includes(unsatisfiable))
         });
         let due = open.filter(|need| self.backoffs(need).all(ScalingBackoff::is_over));
         due.min_by_key(|need| self.backoffs(need).map(|backoff| backoff.failures).max())
@@ -197,12 +201,12 @@ impl LeaderMemory {
 
 #[derive(Default)]
 struct NodeWatch {
-    /// Since when it joins, is idle, or is missing.
+    /// When the node started joining, became idle, or went missing.
     since: Option<Instant>,
     is_connected: bool,
     need: Option<CapacityNeed>,
     command: Option<JoinHandle<Result<(), HookError>>>,
-    /// How its last command has ended, until this is stored.
+    /// The result of the last command, until it is stored.
     result: Option<Result<(), HookError>>,
     removing: ScalingBackoff,
 }
@@ -233,9 +237,9 @@ struct ScalingStep<'a> {
     stored: AutoscalerRecord,
     revision: u64,
     nodes: Vec<AgentNode>,
-    /// The added nodes that have joined.
+    /// The managed nodes that have joined.
     joined: BTreeMap<String, NodeRecord>,
-    /// Of all nodes with these names.
+    /// The revisions of the registered nodes with managed names.
     revisions: BTreeMap<String, u64>,
     queue: Vec<Run>,
     demand: CapacityDemand,
@@ -256,17 +260,17 @@ async fn step(
 
     let (mut joined, mut revisions) = (BTreeMap::new(), BTreeMap::new());
     for (name, added) in &stored.nodes {
-        let Some((known, revision)) = NODES.get(barn, name)? else {
+        let Some((registered, revision)) = NODES.get(barn, name)? else {
             continue;
         };
         revisions.insert(name.clone(), revision);
-        if known.join_token.starts_with(&added.join_token) {
-            joined.insert(name.clone(), known);
+        if registered.join_token.starts_with(&added.join_token) {
+            joined.insert(name.clone(), registered);
         }
     }
 
-    // No run starts on a drained node, so the queue has all of its runs if it is read
-    // afterwards.
+    // Read the queue last. No run starts on a drained node, so it then contains all runs of such
+    // nodes.
     let queue: Vec<Run> = active_runs(barn)?.into_iter().map(|(run, _)| run).collect();
     let demand = demand(fleet, &nodes, &queue)?;
     memory
@@ -285,15 +289,15 @@ async fn step(
         demand,
     };
 
-    // Agents that have not found a new leader yet may have room.
-    let knows_all = memory
+    // Agents that have not reconnected to a new leader yet may have free capacity.
+    let is_grace_over = memory
         .leads_since
         .get_or_insert_with(Instant::now)
         .elapsed()
         > RECONNECT_GRACE;
     let need = memory
         .next_need(&step.demand.needs, config)
-        .filter(|_| knows_all);
+        .filter(|_| is_grace_over);
 
     for (name, added) in &step.stored.nodes {
         let watched = memory.nodes.entry(name.clone()).or_default();
@@ -306,9 +310,9 @@ async fn step(
         }
 
         let has_changed = match added.phase {
-            NodePhase::Joining => step.joining(name, added, memory).await?,
-            NodePhase::Working => step.working(name, watched, need.as_ref()).await?,
-            NodePhase::Removing => step.removing(name, watched).await?,
+            NodePhase::Joining => step.reconcile_joining(name, added, memory).await?,
+            NodePhase::Working => step.reconcile_working(name, watched, need.as_ref()).await?,
+            NodePhase::Removing => step.reconcile_removing(name, watched).await?,
         };
         if has_changed {
             return Ok(());
@@ -320,7 +324,7 @@ async fn step(
         .nodes
         .values()
         .any(|added| added.phase == NodePhase::Joining);
-    // Nodes that could not be removed count, too, because they may still cost money.
+    // Nodes whose removal failed count toward the maximum, because they may still cost money.
     let is_wanted = need.is_some() || step.in_service() < config.min && memory.adding.is_over();
     if is_wanted && !is_joining && step.stored.nodes.len() < config.max {
         step.add(need, memory).await?;
@@ -332,7 +336,7 @@ impl ScalingStep<'_> {
     fn in_service(&self) -> usize {
         self.joined
             .values()
-            .filter(|known| !known.is_drained)
+            .filter(|registered| !registered.is_drained)
             .count()
     }
 
@@ -352,8 +356,7 @@ impl ScalingStep<'_> {
         need.obstacle(node, &own, self.config.max)
     }
 
-    /// Stores a change with its record in the audit log, unless someone else has changed the added
-    /// nodes.
+    /// Commits and audits a change, unless the autoscaler record was changed concurrently.
     async fn store(
         &self,
         transaction: Transaction,
@@ -378,23 +381,23 @@ impl ScalingStep<'_> {
     }
 
     /// A transaction that is conditional on the node's revision.
-    fn about(&self, name: &str) -> Transaction {
+    fn node_transaction(&self, name: &str) -> Transaction {
         Transaction::default().require(
             NODES.key(name),
             self.revisions.get(name).copied().unwrap_or_default(),
         )
     }
 
-    /// Like [`Self::about`], and drains the node if it has joined.
+    /// Like [`Self::node_transaction`], and drains the node if it has joined.
     fn draining(&self, name: &str) -> Result<Transaction, BarnError> {
-        let Some(known) = self.joined.get(name) else {
-            return Ok(self.about(name));
+        let Some(registered) = self.joined.get(name) else {
+            return Ok(self.node_transaction(name));
         };
-        self.about(name).try_put(
+        self.node_transaction(name).try_put(
             &NODES.key(name),
             &NodeRecord {
                 is_drained: true,
-                ..known.clone()
+                ..registered.clone()
             },
         )
     }
@@ -412,12 +415,12 @@ impl ScalingStep<'_> {
 
         let action = match &need {
             Some(need) => format!(
-                "adds the node `{name}` for the run {}, which needs {}",
+                "started adding the node `{name}` for the run {}, which needs {}",
                 need.request.run,
                 need.largest()
             ),
             None => format!(
-                "adds the node `{name}` to have at least {}",
+                "started adding the node `{name}` to reach the minimum of {}",
                 self.config.min
             ),
         };
@@ -453,8 +456,9 @@ impl ScalingStep<'_> {
         Ok(())
     }
 
-    /// This and the next two return whether they have tried to change something.
-    async fn joining(
+    /// Reconciles a joining node. Like the other phase handlers, returns whether it attempted a
+    /// change.
+    async fn reconcile_joining(
         &self,
         name: &str,
         added: &ManagedNode,
@@ -467,19 +471,19 @@ impl ScalingStep<'_> {
             (Some(Err(problem)), _) => format!("the command {problem}"),
             (_, None) if waited <= self.config.timeout => return Ok(false),
             (_, None) => format!(
-                "it has not connected within {}s",
+                "it did not connect within {}s",
                 self.config.timeout.as_secs()
             ),
             (_, Some(node)) => {
-                let unhelped = watched
+                let unsatisfiable = watched
                     .need
                     .clone()
                     .and_then(|need| Some((self.obstacle(&need, node)?, need)));
 
-                let problem = unhelped.as_ref().map(|(obstacle, need)| {
+                let problem = unsatisfiable.as_ref().map(|(obstacle, need)| {
                     format!(
-                        "adds no more nodes for the run {} and those like it, because \
-                         `{name}` {obstacle}",
+                        "stopped adding nodes for the run {} and similar runs, because `{name}` \
+                         {obstacle}",
                         need.request.run
                     )
                 });
@@ -491,13 +495,19 @@ impl ScalingStep<'_> {
                 };
 
                 if self
-                    .store(self.about(name).remove(&added.join_token), &action, change)
+                    .store(
+                        self.node_transaction(name).remove(&added.join_token),
+                        &action,
+                        change,
+                    )
                     .await?
                 {
                     if let Some(need) = std::mem::take(watched).need {
                         memory.failed.retain(|(failed, _)| !need.includes(failed));
                     }
-                    memory.unhelped.extend(unhelped.map(|(_, need)| need));
+                    memory
+                        .unsatisfiable
+                        .extend(unsatisfiable.map(|(_, need)| need));
                     memory.adding = ScalingBackoff::default();
                 }
                 return Ok(true);
@@ -526,7 +536,7 @@ impl ScalingStep<'_> {
         Ok(true)
     }
 
-    async fn working(
+    async fn reconcile_working(
         &self,
         name: &str,
         watched: &mut NodeWatch,
@@ -552,21 +562,21 @@ impl ScalingStep<'_> {
             return Ok(false);
         }
 
-        let (known, since) = (
-            self.joined.get(name),
-            watched.since.get_or_insert_with(Instant::now).elapsed(),
-        );
-        if known.is_none_or(|known| known.is_drained) {
-            let removal = known.iter().fold(self.about(name), |removal, _| {
-                removal.remove(NODES.key(name))
-            });
-            let action = format!("took the node `{name}` out of the cluster");
+        let registered = self.joined.get(name);
+        let since = watched.since.get_or_insert_with(Instant::now).elapsed();
+        if registered.is_none_or(|registered| registered.is_drained) {
+            let removal = registered
+                .iter()
+                .fold(self.node_transaction(name), |removal, _| {
+                    removal.remove(NODES.key(name))
+                });
+            let action = format!("deregistered the node `{name}`");
             if self
                 .store(removal, &action, |stored| {
                     stored.set(name, NodePhase::Removing, None)
                 })
                 .await?
-                && known.is_some()
+                && registered.is_some()
             {
                 self.fleet.agents.disconnect(name);
             }
@@ -589,7 +599,11 @@ impl ScalingStep<'_> {
         .map(|_| true)
     }
 
-    async fn removing(&self, name: &str, watched: &mut NodeWatch) -> Result<bool, BarnError> {
+    async fn reconcile_removing(
+        &self,
+        name: &str,
+        watched: &mut NodeWatch,
+    ) -> Result<bool, BarnError> {
         match watched.result.take() {
             Some(Ok(())) => {
                 let action = format!("removed the node `{name}`");

@@ -1,4 +1,4 @@
-//! Tests of what nodes are added for.
+//! Tests of scale-up decisions.
 
 use super::*;
 use crate::scheduling::placement::{PlacementRequest, ResourceAmount};
@@ -22,7 +22,7 @@ fn need(herd: &str, size: u64, executors: &[u64]) -> CapacityNeed {
 }
 
 #[test]
-fn a_run_for_which_the_command_fails_does_not_hold_up_others() {
+fn a_failing_scale_up_does_not_block_other_runs() {
     let zero = Duration::ZERO;
     let autoscaler = AutoscalerConfig {
         add: String::new(),

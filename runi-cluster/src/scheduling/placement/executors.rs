@@ -14,8 +14,8 @@ impl ClusterLoad {
         request: &PlacementRequest,
         nodes: &'n [AgentNode],
     ) -> Result<Placement<'n>, WaitReason> {
-        // An agent can name an address that others cannot reach. It must not use up all attempts
-        // while the others are large enough.
+        // An agent may advertise an unreachable address. Avoid agents that lost executors, so that
+        // they do not exhaust the attempts.
         let trusted = |node: &AgentNode| AgentNode {
             is_reachable: node.is_reachable && !request.lost_agents.contains(&node.name),
             ..node.clone()
@@ -29,13 +29,13 @@ impl ClusterLoad {
 
         let placed = share
             .arrange(request, candidates, &self.used)
-            .and_then(|positions| {
-                let mut chosen = positions.iter().filter_map(|at| nodes.get(*at));
+            .and_then(|indexes| {
+                let mut chosen = indexes.iter().filter_map(|index| nodes.get(*index));
                 let placement = Placement {
                     agent: chosen.next()?,
                     executors: chosen.collect(),
                 };
-                self.count(request, positions.into_iter().map(Some));
+                self.count(request, indexes.into_iter().map(Some));
                 Some(placement)
             });
         placed.ok_or_else(|| share.wait_for_executors(request, nodes))
@@ -43,7 +43,7 @@ impl ClusterLoad {
 }
 
 impl HerdShare {
-    /// The position of the node for each part of the request.
+    /// The node index for each part of the request.
     fn arrange(
         &self,
         request: &PlacementRequest,
@@ -51,7 +51,7 @@ impl HerdShare {
         used: &[ResourceAmount],
     ) -> Option<Vec<usize>> {
         self.distribute(request, nodes, used, None).or_else(|| {
-            // The run's agent can have executors even if others cannot reach it.
+            // The run's own agent can host executors even if it is unreachable from others.
             let free = nodes.iter().zip(used).enumerate();
             let possible = free.filter(|(_, (node, used))| {
                 self.obstacle(&request.herd, request.needs, node, **used)
@@ -63,9 +63,8 @@ impl HerdShare {
         })
     }
 
-    /// Large parts choose first. Each takes the agent with the fewest parts of this run, so that
-    /// the run gets the disks and the networks of many nodes. `own` is the run's agent, if that
-    /// is decided.
+    /// Places the largest parts first, each on the agent with the fewest parts of this run, to
+    /// spread disk and network load. `own` is the run's agent, if already chosen.
     fn distribute(
         &self,
         request: &PlacementRequest,
@@ -83,29 +82,30 @@ impl HerdShare {
         });
 
         let mut loads: Vec<(ResourceAmount, usize)> = used.iter().map(|used| (*used, 0)).collect();
-        let mut positions = vec![0; parts.len()];
+        let mut indexes = vec![0; parts.len()];
         for (part, needs) in parts {
-            let is_allowed = |at: usize, node: &AgentNode| {
+            let is_allowed = |index: usize, node: &AgentNode| {
                 if part == 0 {
-                    own.is_none_or(|own| own == at)
+                    own.is_none_or(|own| own == index)
                 } else {
-                    node.is_reachable || own == Some(at)
+                    node.is_reachable || own == Some(index)
                 }
             };
 
             let all = nodes.iter().zip(&mut loads).enumerate();
-            let possible = all.filter(|(at, (node, (used, _)))| {
-                is_allowed(*at, node) && self.obstacle(&request.herd, needs, node, *used).is_none()
+            let possible = all.filter(|(index, (node, (used, _)))| {
+                is_allowed(*index, node)
+                    && self.obstacle(&request.herd, needs, node, *used).is_none()
             });
-            let (at, (_, load)) = possible
-                .min_by_key(|(at, (node, (used, parts)))| (*parts, node.free(*used), *at))?;
+            let (index, (_, load)) = possible
+                .min_by_key(|(index, (node, (used, parts)))| (*parts, node.free(*used), *index))?;
 
             *load = (load.0.plus(needs), load.1 + 1);
-            *positions.get_mut(part)? = at;
-            own = own.or((part == 0).then_some(at));
+            *indexes.get_mut(part)? = index;
+            own = own.or((part == 0).then_some(index));
         }
 
-        Some(positions)
+        Some(indexes)
     }
 
     fn fits_when_idle(&self, request: &PlacementRequest, nodes: &[AgentNode]) -> bool {
@@ -120,8 +120,7 @@ impl HerdShare {
     fn wait_for_executors(&self, request: &PlacementRequest, nodes: &[AgentNode]) -> WaitReason {
         if self.fits_when_idle(request, nodes) {
             return WaitReason::ForRuns(
-                "waits until there is room for the run and all of its executors at the same time"
-                    .to_owned(),
+                "waiting for enough capacity for the run and all of its executors".to_owned(),
             );
         }
 
@@ -150,10 +149,10 @@ impl HerdShare {
                     .map(|node| &node.name),
                 ", ",
             );
-            format!("waits for agents that accept executors: other agents cannot reach {names}")
+            format!("waiting for agents that accept executors: other agents cannot reach {names}")
         } else {
             format!(
-                "waits for more or larger agents: with its executors, it needs {}",
+                "waiting for more or larger agents: the run and its executors need {}",
                 request.total()
             )
         })
@@ -161,7 +160,7 @@ impl HerdShare {
 }
 
 impl AgentNode {
-    /// The memory, and then the cores.
+    /// The free memory and CPU, in that order.
     fn free(&self, used: ResourceAmount) -> (u64, u64) {
         let ResourceAmount(cpu_milli, memory) = self.capacity.minus(used);
         (memory, cpu_milli)

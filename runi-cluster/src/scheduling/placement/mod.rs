@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 pub(crate) struct ResourceAmount(pub u64, pub u64);
 
 impl ResourceAmount {
-    pub(crate) fn of(resources: Option<Resources>) -> Self {
+    pub(crate) fn from_limits(resources: Option<Resources>) -> Self {
         resources
             .map(|resources| Self(resources.cpu_milli, resources.memory))
             .unwrap_or_default()
@@ -48,7 +48,7 @@ impl std::fmt::Display for ResourceAmount {
     }
 }
 
-/// An agent that is connected.
+/// A connected agent, as placement sees it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct AgentNode {
     pub name: String,
@@ -56,14 +56,14 @@ pub(crate) struct AgentNode {
     pub labels: BTreeMap<String, String>,
     /// Only herds that tolerate all of these taints are scheduled here.
     pub taints: BTreeSet<String>,
-    /// The herds whose data it has. `*` means all.
+    /// The herds whose data is available on this node. `*` means all.
     pub herds: Vec<String>,
-    /// Whether its system enforces all limits.
+    /// Whether the host enforces all resource limits.
     pub is_strict: bool,
     pub is_drained: bool,
-    /// Whether its disk has no room for a run's files.
+    /// Whether its disk is full.
     pub is_full: bool,
-    /// Whether other agents can connect to it, so that it can have executors of their runs.
+    /// Whether other agents can connect to it, which is required to host their executors.
     #[serde(default)]
     pub is_reachable: bool,
 }
@@ -79,32 +79,32 @@ struct HerdShare {
     slices: u64,
 }
 
-/// A run that could start now.
+/// A run that is ready for placement.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct PlacementRequest {
     pub run: String,
     pub herd: String,
-    /// On its own agent.
+    /// The resources needed on the run's own agent.
     pub needs: ResourceAmount,
-    /// What each of its executors needs in addition.
+    /// The additional resources for each executor.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub executors: Vec<ResourceAmount>,
-    /// The agents whose executors earlier attempts have lost.
+    /// The agents on which earlier attempts lost executors.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lost_agents: Vec<String>,
 }
 
 impl PlacementRequest {
-    pub(crate) fn of(run: &Run) -> Self {
+    pub(crate) fn for_run(run: &Run) -> Self {
         let executors = run
             .executors
             .iter()
-            .map(|executor| ResourceAmount::of(executor.limits))
+            .map(|executor| ResourceAmount::from_limits(executor.limits))
             .collect();
         Self {
             run: run.id.clone(),
             herd: run.herd.clone(),
-            needs: ResourceAmount::of(run.limits),
+            needs: ResourceAmount::from_limits(run.limits),
             executors,
             lost_agents: run.lost_agents.clone(),
         }
@@ -121,7 +121,7 @@ impl PlacementRequest {
     }
 }
 
-/// Where a run starts.
+/// The agents chosen for a run.
 pub(crate) struct Placement<'n> {
     pub agent: &'n AgentNode,
     pub executors: Vec<&'n AgentNode>,
@@ -130,13 +130,13 @@ pub(crate) struct Placement<'n> {
 /// Why a run cannot start.
 #[derive(Debug, PartialEq)]
 pub(crate) enum WaitReason {
-    /// It can start when others have ended.
+    /// Capacity will be available when other runs finish.
     ForRuns(String),
-    /// It needs a node that is not there.
+    /// No connected node is suitable.
     ForNodes(String),
 }
 
-/// Why an agent does not get a run. The later in this list, the closer it is to getting it.
+/// Why an agent cannot take a run. Later variants are closer to being eligible.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum PlacementObstacle {
     Drained,
@@ -152,7 +152,7 @@ enum PlacementObstacle {
 /// The current allocations. Every method must receive the same nodes in the same order.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ClusterLoad {
-    /// For each node.
+    /// The allocated resources, by node index.
     used: Vec<ResourceAmount>,
     herds: BTreeMap<String, HerdShare>,
 }
@@ -176,29 +176,29 @@ impl ClusterLoad {
             herds,
         };
 
-        let positions: BTreeMap<&String, usize> = nodes
+        let indexes: BTreeMap<&String, usize> = nodes
             .iter()
             .enumerate()
-            .map(|(at, node)| (&node.name, at))
+            .map(|(index, node)| (&node.name, index))
             .collect();
         for run in running {
             load.count(
-                &PlacementRequest::of(run),
-                reserved(run).map(|(agent, _)| positions.get(agent).copied()),
+                &PlacementRequest::for_run(run),
+                reserved(run).map(|(agent, _)| indexes.get(agent).copied()),
             );
         }
         load
     }
 
-    /// A run counts for its herd even while its agent is missing. `nodes` has one for each of its
-    /// parts.
+    /// Records an allocation. `nodes` has a node index for each part, or `None` for a missing
+    /// agent, whose runs still count toward the herd's quota.
     fn count(
         &mut self,
         request: &PlacementRequest,
         nodes: impl IntoIterator<Item = Option<usize>>,
     ) {
         for (needs, node) in request.parts().zip(nodes) {
-            if let Some(used) = node.and_then(|at| self.used.get_mut(at)) {
+            if let Some(used) = node.and_then(|index| self.used.get_mut(index)) {
                 *used = used.plus(needs);
             }
         }
@@ -207,7 +207,7 @@ impl ClusterLoad {
         share.slices += 1;
     }
 
-    /// Gives a run to an agent, or explains why it has to wait. A run that waits changes nothing.
+    /// Allocates a run to an agent, or explains why it must wait. The load is unchanged on failure.
     ///
     /// Uses best-fit bin packing, which keeps capacity free for large runs.
     pub(crate) fn place<'n>(
@@ -218,7 +218,7 @@ impl ClusterLoad {
         let share = self.herds.get(&request.herd).cloned().unwrap_or_default();
         share.check_quotas(request)?;
 
-        let judged = || {
+        let evaluated = || {
             nodes.iter().zip(&self.used).map(|(node, used)| {
                 (
                     node,
@@ -227,7 +227,7 @@ impl ClusterLoad {
                 )
             })
         };
-        let possible = judged()
+        let possible = evaluated()
             .enumerate()
             .filter(|(_, (_, _, obstacle))| obstacle.is_none());
         let chosen = possible.min_by_key(|(_, (node, used, _))| {
@@ -235,9 +235,9 @@ impl ClusterLoad {
             (memory, cpu_milli, &node.name)
         });
 
-        let Some((at, (node, ..))) = chosen else {
-            let least = judged().filter_map(|(_, _, obstacle)| obstacle).max();
-            let closest = judged()
+        let Some((index, (node, ..))) = chosen else {
+            let least = evaluated().filter_map(|(_, _, obstacle)| obstacle).max();
+            let closest = evaluated()
                 .filter(|(_, _, obstacle)| *obstacle == least)
                 .map(|(node, ..)| node);
             return Err(share.wait(request, least, closest));
@@ -246,28 +246,28 @@ impl ClusterLoad {
         if !request.executors.is_empty() {
             return self.place_with_executors(&share, request, nodes);
         }
-        self.count(request, [Some(at)]);
+        self.count(request, [Some(index)]);
         Ok(Placement {
             agent: node,
             executors: Vec::new(),
         })
     }
 
-    /// Whether its herd may start a run. If not, another node would not help.
+    /// Whether the herd's quotas admit the run. If not, adding a node would not help.
     pub(crate) fn is_within_quotas(&self, request: &PlacementRequest) -> bool {
         self.herds
             .get(&request.herd)
             .is_none_or(|share| share.check_quotas(request).is_ok())
     }
 
-    /// Says of each agent whether it could take a run. Those that come closest are first.
+    /// Explains for each agent whether it could take a run, best candidates first.
     pub(crate) fn verdicts<'n>(
         &self,
         request: &PlacementRequest,
         nodes: &'n [AgentNode],
     ) -> Vec<(&'n AgentNode, String)> {
         let share = self.herds.get(&request.herd).cloned().unwrap_or_default();
-        let mut judged: Vec<_> = nodes
+        let mut evaluated: Vec<_> = nodes
             .iter()
             .zip(&self.used)
             .map(|(node, used)| {
@@ -278,17 +278,19 @@ impl ClusterLoad {
                 )
             })
             .collect();
-        judged.sort_by_key(|(obstacle, free, node)| {
+        evaluated.sort_by_key(|(obstacle, free, node)| {
             (obstacle.map(Reverse), free.1, free.0, &node.name)
         });
 
         let verdict = |obstacle, free, node: &AgentNode| match obstacle {
-            None => format!("has room, with {free} free"),
+            None => format!("fits, with {free} free"),
             Some(PlacementObstacle::Drained) => "is drained".to_owned(),
             Some(PlacementObstacle::Labels) => {
                 format!("lacks the label {}", labels(share.missing_labels(node)))
             }
-            Some(PlacementObstacle::Data) => format!("has no data of the herd `{}`", request.herd),
+            Some(PlacementObstacle::Data) => {
+                format!("has no data directory for the herd `{}`", request.herd)
+            }
             Some(PlacementObstacle::Taints) => format!(
                 "has the taint {}",
                 quoted(node.taints.difference(&share.tolerates), ", ")
@@ -299,7 +301,7 @@ impl ClusterLoad {
             Some(PlacementObstacle::NoRoom) => format!("has only {free} free"),
         };
 
-        judged
+        evaluated
             .into_iter()
             .map(|(obstacle, free, node)| (node, verdict(obstacle, free, node)))
             .collect()
@@ -311,7 +313,7 @@ impl HerdShare {
         let (herd, slices) = (&request.herd, self.slices);
         if self.quotas.slices.is_some_and(|quota| slices >= quota) {
             return Err(WaitReason::ForRuns(format!(
-                "waits for another run of the herd `{herd}`, which may have {slices} at the same \
+                "waiting for another run of the herd `{herd}`, which is limited to {slices} at a \
                  time"
             )));
         }
@@ -321,7 +323,8 @@ impl HerdShare {
         );
         if !self.used.plus(request.total()).fits_in(quota) {
             return Err(WaitReason::ForRuns(format!(
-                "waits for another run of the herd `{herd}`, because both exceed its quota"
+                "waiting for another run of the herd `{herd}`, because together they would \
+                 exceed its quota"
             )));
         }
         Ok(())
@@ -368,7 +371,7 @@ impl HerdShare {
         }
     }
 
-    /// Names the obstacle of the agents that come closest, because removing it helps most.
+    /// Reports the obstacle of the best candidates, because removing it helps most.
     fn wait<'n>(
         &self,
         request: &PlacementRequest,
@@ -378,18 +381,19 @@ impl HerdShare {
         let herd = &request.herd;
         WaitReason::ForNodes(match obstacle {
             None | Some(PlacementObstacle::Drained) => {
-                "waits for an agent: all are drained or not connected".to_owned()
+                "waiting for an agent: all are drained or disconnected".to_owned()
             }
             Some(PlacementObstacle::Labels) => {
                 format!(
-                    "waits for an agent with the label {}, which the herd `{herd}` demands",
+                    "waiting for an agent with the label {}, which the herd `{herd}` requires",
                     labels(self.labels.iter())
                 )
             }
             Some(PlacementObstacle::Data) => {
                 let names = quoted(closest.map(|node| &node.name), " or ");
                 format!(
-                    "waits for data of the herd `{herd}`: start {names} with `--data {herd}=DIR`"
+                    "waiting for a data directory for the herd `{herd}`: start {names} with \
+                     `--data {herd}=DIR`"
                 )
             }
             Some(PlacementObstacle::Taints) => {
@@ -401,22 +405,25 @@ impl HerdShare {
                     ", ",
                 );
                 format!(
-                    "waits for an agent without the taint {taints}, or until the herd `{herd}` \
-                     has it in `[isolation] tolerates`"
+                    "waiting for an agent without the taint {taints}; to tolerate it, add it to \
+                     `[isolation] tolerates` of the herd `{herd}`"
                 )
             }
             Some(PlacementObstacle::NotStrict) => format!(
-                "waits for an agent that enforces all limits, which the herd `{herd}` demands"
+                "waiting for an agent that enforces all limits, which the herd `{herd}` requires"
             ),
             Some(PlacementObstacle::TooSmall) => {
-                format!("waits for a larger agent: it needs {}", request.needs)
+                format!(
+                    "waiting for a larger agent: the run needs {}",
+                    request.needs
+                )
             }
             Some(PlacementObstacle::DiskFull) => format!(
-                "waits for room on the disk of {}",
+                "waiting for free disk space on {}",
                 quoted(closest.map(|node| &node.name), " or ")
             ),
             Some(PlacementObstacle::NoRoom) => {
-                return WaitReason::ForRuns("waits until an agent has room".to_owned());
+                return WaitReason::ForRuns("waiting for an agent with free capacity".to_owned());
             }
         })
     }
@@ -433,7 +440,7 @@ fn labels<'a>(labels: impl Iterator<Item = (&'a String, &'a String)>) -> String 
     quoted(labels.map(|(name, value)| format!("{name}={value}")), ", ")
 }
 
-/// What the events of a run say about a decision.
+/// The event message for a placement decision.
 pub(crate) fn outcome(placed: Result<Placement<'_>, WaitReason>) -> String {
     match placed {
         Ok(Placement { agent, executors }) => {
@@ -445,12 +452,12 @@ pub(crate) fn outcome(placed: Result<Placement<'_>, WaitReason>) -> String {
 
 pub(crate) fn runs_on<'a>(agent: &str, executors: impl Iterator<Item = &'a String>) -> String {
     match quoted(executors.collect::<BTreeSet<_>>().into_iter(), ", ") {
-        others if others.is_empty() => format!("runs on `{agent}`"),
-        others => format!("runs on `{agent}`, with executors on {others}"),
+        others if others.is_empty() => format!("running on `{agent}`"),
+        others => format!("running on `{agent}`, with executors on {others}"),
     }
 }
 
-/// Of the waiting runs of a herd, the one with the highest rank starts first.
+/// A run's priority within its herd. Higher ranks start first.
 pub(crate) fn rank(run: &Run) -> u8 {
     match run.priority() {
         Priority::Low => 0,

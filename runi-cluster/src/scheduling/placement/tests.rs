@@ -1,4 +1,4 @@
-//! Tests of the decisions.
+//! Tests of placement decisions.
 
 use super::*;
 
@@ -40,7 +40,7 @@ fn shop() -> Herd {
 fn decide(size: u64, herd: &Herd, running: &[Run], nodes: &[AgentNode]) -> String {
     outcome(
         ClusterLoad::new(nodes, [herd].into_iter(), running.iter())
-            .place(&PlacementRequest::of(&run(size, "")), nodes),
+            .place(&PlacementRequest::for_run(&run(size, "")), nodes),
     )
 }
 
@@ -79,7 +79,7 @@ fn the_fullest_agent_with_room_is_chosen() {
     assert_eq!([500, 1000, 3000].map(choose), ["c", "b", "a"].map(runs_on));
     assert_eq!(
         choose(5000),
-        "waits for a larger agent: it needs 5 cores and 0 MiB"
+        "waiting for a larger agent: the run needs 5 cores and 0 MiB"
     );
     assert!(choose(u64::MAX).contains("larger"));
     let other = AgentNode {
@@ -110,7 +110,7 @@ fn herds_have_quotas_and_demand_labels() {
     assert_eq!(decide(500, &herd, &running, &nodes), runs_on("a"));
     assert!(decide(501, &herd, &running, &nodes).contains("quota"));
     herd.quotas.slices = Some(2);
-    assert!(decide(1, &herd, &running, &nodes).contains("at the same time"));
+    assert!(decide(1, &herd, &running, &nodes).contains("at a time"));
 }
 
 #[test]
@@ -125,11 +125,11 @@ fn a_herd_has_to_tolerate_each_taint_of_an_agent() {
     ];
     herd.isolation.tolerates.insert("gpu".to_owned());
     assert_eq!(decide(1, &herd, &[], &nodes), runs_on("b"));
-    assert!(decide(1, &herd, &[], &nodes[..1]).contains("without the taint `spot`,"));
-    // Room on another agent will come by itself.
+    assert!(decide(1, &herd, &[], &nodes[..1]).contains("without the taint `spot`;"));
+    // The other agent will eventually have capacity.
     assert_eq!(
         decide(1, &herd, &[run(4000, "b")], &nodes),
-        "waits until an agent has room"
+        "waiting for an agent with free capacity"
     );
     herd.isolation.tolerates.insert("spot".to_owned());
     assert_eq!(decide(1, &herd, &[], &nodes), runs_on("a"));
@@ -160,39 +160,40 @@ fn executors_go_to_different_agents_that_others_can_reach() {
     let decide = |size, herd: &Herd, nodes: &[AgentNode]| {
         outcome(
             ClusterLoad::new(nodes, [herd].into_iter(), [].iter()).place(
-                &PlacementRequest::of(&with_executors(size, "", &[""; 2])),
+                &PlacementRequest::for_run(&with_executors(size, "", &[""; 2])),
                 nodes,
             ),
         )
     };
-    let (mut herd, nodes) = (shop(), [node("a", "eu"), reachable("b"), reachable("c")]);
+    let mut herd = shop();
+    let nodes = [node("a", "eu"), reachable("b"), reachable("c")];
     assert_eq!(
         decide(500, &herd, &nodes),
-        "runs on `a`, with executors on `b`, `c`"
+        "running on `a`, with executors on `b`, `c`"
     );
     assert_eq!(
         decide(4000, &herd, &nodes),
-        "runs on `a`, with executors on `b`, `c`"
+        "running on `a`, with executors on `b`, `c`"
     );
     assert_eq!(
         decide(3000, &herd, &nodes[..2]),
-        "runs on `a`, with executors on `a`, `b`"
+        "running on `a`, with executors on `a`, `b`"
     );
 
-    // A laptop needs no address.
+    // A single node needs no address.
     assert_eq!(
         decide(1500, &herd, &nodes[..1]),
-        "runs on `a`, with executors on `a`"
+        "running on `a`, with executors on `a`"
     );
     assert!(
         decide(3000, &herd, &[node("a", "eu"), node("b", "eu")]).contains("cannot reach `a`, `b`")
     );
     assert!(
         decide(4001, &herd, &nodes)
-            .contains("more or larger agents: with its executors, it needs 9.002 cores")
+            .contains("more or larger agents: the run and its executors need 9.002 cores")
     );
 
-    // An executor sees rows of the herd, so it has the same demands as the run.
+    // An executor sees the herd's rows, so the run's constraints apply to it.
     let foreign = AgentNode {
         herds: vec!["hr".to_owned()],
         ..reachable("d")
@@ -214,7 +215,7 @@ fn executors_go_to_different_agents_that_others_can_reach() {
     ];
     assert_eq!(
         decide(500, &herd, &nodes),
-        "runs on `a`, with executors on `a`"
+        "running on `a`, with executors on `a`"
     );
 
     herd.quotas.memory_bytes = Some(1999);
@@ -231,32 +232,33 @@ fn executors_avoid_an_agent_that_the_run_has_lost_unless_they_need_it() {
         };
         outcome(
             ClusterLoad::new(&nodes, [].iter(), [].iter())
-                .place(&PlacementRequest::of(&run), &nodes),
+                .place(&PlacementRequest::for_run(&run), &nodes),
         )
     };
     let small = decide(500);
     assert!(
-        small.starts_with("runs on `a`") && !small.contains("`b`"),
+        small.starts_with("running on `a`") && !small.contains("`b`"),
         "{small}"
     );
-    assert_eq!(decide(4000), "runs on `a`, with executors on `b`, `c`");
+    assert_eq!(decide(4000), "running on `a`, with executors on `b`, `c`");
 }
 
 #[test]
 fn a_run_gets_all_of_its_executors_or_nothing() {
     let nodes = [reachable("a"), reachable("b"), reachable("c")];
-    let request = PlacementRequest::of(&with_executors(3000, "", &[""; 2]));
+    let request = PlacementRequest::for_run(&with_executors(3000, "", &[""; 2]));
     let mut load = ClusterLoad::new(&nodes, [].iter(), [].iter());
     assert_eq!(
         outcome(load.place(&request, &nodes)),
-        "runs on `c`, with executors on `a`, `b`"
+        "running on `c`, with executors on `a`, `b`"
     );
     let before = load.clone();
-    assert!(
-        matches!(load.place(&request, &nodes), Err(WaitReason::ForRuns(reason)) if reason.contains("all of its executors"))
-    );
+    assert!(matches!(
+        load.place(&request, &nodes),
+        Err(WaitReason::ForRuns(reason)) if reason.contains("all of its executors")
+    ));
     assert_eq!(load, before);
-    // The next round knows the same.
+    // The next round reconstructs the same load.
     assert_eq!(
         ClusterLoad::new(
             &nodes,

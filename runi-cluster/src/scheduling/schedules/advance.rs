@@ -34,18 +34,18 @@ impl FromIterator<Run> for RunsByScenario {
     }
 }
 
-/// What has to be stored together.
+/// Changes that must be committed atomically.
 #[derive(Debug, Default)]
 pub(super) struct ScheduleChanges {
-    /// Of each scenario that has a schedule.
+    /// The new state of each scheduled scenario.
     pub states: BTreeMap<String, ScheduleState>,
-    /// New runs. Those that are skipped from the start tell people what was left out.
+    /// New runs, including already skipped ones that record missed ticks.
     pub runs: Vec<Run>,
-    /// The ids of runs that have to stop.
+    /// The ids of the runs to cancel.
     pub cancelled: Vec<String>,
 }
 
-/// A run's interval. If it names none, it processes the last one that is complete when it starts.
+/// A run's interval, which defaults to the last complete one at its start.
 pub(super) fn interval_of(run: &Run, deployment: &Deployment) -> Option<Interval> {
     let unit = deployment.scenarios.get(&run.scenario)?.interval?;
     run.interval.parse().ok().or_else(|| {
@@ -56,8 +56,8 @@ pub(super) fn interval_of(run: &Run, deployment: &Deployment) -> Option<Interval
     })
 }
 
-/// `active` are the runs that have not ended, and `ended` those that have since the last call, in
-/// this order.
+/// Advances all schedules to `now`. `active` holds the unfinished runs, and `ended` those that
+/// finished since the last call, in completion order.
 pub(super) fn advance(
     deployment: &Deployment,
     mut states: BTreeMap<String, ScheduleState>,
@@ -67,13 +67,13 @@ pub(super) fn advance(
     now: i64,
 ) -> ScheduleChanges {
     let mut changes = ScheduleChanges::default();
-    // For each herd, the runs that wait behind another one of their scenario.
+    // The number of runs per herd that are queued behind another run of the same scenario.
     let mut backlogs: BTreeMap<&String, usize> = BTreeMap::new();
     for (name, deployed) in &deployment.scenarios {
         *backlogs.entry(&deployed.herd).or_default() += active.of(name).len().saturating_sub(1);
     }
 
-    for name in writers_first(deployment) {
+    for name in topological_order(deployment) {
         let Some(deployed) = deployment.scenarios.get(name) else {
             continue;
         };
@@ -82,7 +82,7 @@ pub(super) fn advance(
         };
 
         let mut state = match states.remove(name) {
-            Some(state) => state.adapted(schedule, deployed.interval, now),
+            Some(state) => state.adapt(schedule, deployed.interval, now),
             None => ScheduleState::new(schedule, deployed.interval, now),
         };
         for run in ended
@@ -100,12 +100,12 @@ pub(super) fn advance(
             active: &active,
             ended,
         };
-        state.inputs.notice(&reader);
-        state.served(&reader);
+        state.inputs.observe_upstream(&reader);
+        state.clear_consumed_inputs(&reader);
 
         let busy = activity(deployed, schedule.overlap, active.of(name), now);
 
-        // An interval is done for good, so its run must not come before that of its writer.
+        // An interval is processed only once, so its run must not precede the upstream run.
         let behind = lagging_upstream(deployed, &changes.states, now);
 
         state.waits.clear();
@@ -113,25 +113,28 @@ pub(super) fn advance(
         let undecided = (*backlog >= MAX_RUNS).then(|| state.clone());
         let mut decision = match schedule.trigger {
             _ if state.paused_by.is_some() => ScheduleDecision {
-                skipped: state.give_up(schedule, now).into_iter().collect(),
+                skipped: state
+                    .drop_expired_inputs(schedule, now)
+                    .into_iter()
+                    .collect(),
                 ..ScheduleDecision::default()
             },
-            // A change must fit into a message between servers. The next call continues here.
+            // A transaction must fit into a Raft message. The next call continues from here.
             _ if changes.runs.len() >= MAX_RUNS => ScheduleDecision::default(),
-            ScheduleTrigger::Cron { .. } => state.by_clock(
+            ScheduleTrigger::Cron { .. } => state.evaluate_cron(
                 schedule,
                 busy,
                 behind.map(|(time, writer)| (time, reader.named(writer))),
                 now,
             ),
-            ScheduleTrigger::Inputs => state.by_inputs(schedule, &reader, busy, now),
+            ScheduleTrigger::Inputs => state.evaluate_inputs(schedule, &reader, busy, now),
         };
 
-        // All herds share the queue. A single run still starts, so that one scenario that catches
-        // up does not stop the others.
+        // All herds share the queue. Single runs still start, so that one scenario's catch-up does
+        // not block the others.
         if let Some(undecided) = undecided.filter(|_| decision.runs.len() > 1) {
             (state, decision) = (undecided, ScheduleDecision::default());
-            "waits until other scenarios of its herd have caught up".clone_into(&mut state.waits);
+            "waiting for other scenarios in its herd to catch up".clone_into(&mut state.waits);
         }
         *backlog += decision.runs.len().saturating_sub(1);
 
@@ -188,11 +191,11 @@ fn activity(
     };
 
     match runs {
-        [] => ScenarioActivity::No,
+        [] => ScenarioActivity::Idle,
         own if policy == OverlapPolicy::Cancel && !own.iter().all(is_replaced) => {
             ScenarioActivity::Irreplaceable
         }
-        own if own.iter().all(|run| run.due.is_some()) => ScenarioActivity::Schedule,
+        own if own.iter().all(|run| run.due.is_some()) => ScenarioActivity::Scheduled,
         _ => ScenarioActivity::Irreplaceable,
     }
 }
@@ -250,10 +253,11 @@ fn create_runs(
             .as_ref()
             .is_some_and(|schedule| schedule.trigger == ScheduleTrigger::Inputs)
         {
-            // The interval may be done, but with the earlier inputs.
-            run.again = interval.is_some();
+            // The interval may already have been processed, but with older inputs.
+            run.rerun = interval.is_some();
         } else {
-            // With the same pattern, a writer and its reader are due at the same time.
+            // With the same cron pattern, upstream and downstream scenarios are due at the same
+            // time.
             let writers = deployed.after.iter().flat_map(|writer| active.of(writer));
             let writers = writers.filter(|writer| {
                 writer.due.is_some() || interval.is_some() && !writer.interval.is_empty()
@@ -265,13 +269,13 @@ fn create_runs(
             run.after = read.map(|writer| writer.id.clone()).collect();
         }
 
-        add_event(&mut run, format!("was due at {}", time_text(due)));
+        add_event(&mut run, format!("scheduled for {}", time_text(due)));
         active.add(run.clone());
         changes.runs.push(run);
     }
 }
 
-fn writers_first(deployment: &Deployment) -> Vec<&String> {
+fn topological_order(deployment: &Deployment) -> Vec<&String> {
     let names: Vec<&String> = deployment.scenarios.keys().collect();
     let writers = deployment.scenarios.values().map(|reader| {
         reader

@@ -6,7 +6,7 @@
 
 use super::advance::{RunsByScenario, interval_of};
 use super::state::{
-    DueRun, ScenarioActivity, ScheduleDecision, ScheduleState, WAITS_FOR_ITSELF, oldest,
+    DueRun, OVERLAP_REASON, ScenarioActivity, ScheduleDecision, ScheduleState, oldest,
 };
 use crate::deploy::deployment::{DeployedScenario, Deployment};
 use crate::scheduling::backfill::{MAX_RUNS, between, overlap, text};
@@ -17,33 +17,34 @@ use runi_model::schedule::Schedule;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Intervals are strings, as in a run. They are empty if the reader has none.
+/// The upstream progress of a scenario with `after=inputs`. Intervals are strings as in a run, and
+/// empty if the scenario has none.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct UpstreamState {
-    /// When the reader began to follow. It takes earlier intervals for complete.
+    /// When tracking began. Earlier intervals are assumed to be complete.
     since: i64,
     /// The intervals of the reader that have new inputs.
     fresh: BTreeMap<String, TriggerCause>,
-    /// Intervals and the writers whose last run for them has failed.
+    /// Pairs of an interval and an upstream scenario whose last run for it failed.
     failed: BTreeSet<(String, String)>,
-    /// For each writer with intervals, the end of the newest one that has succeeded.
+    /// The end of the newest successful interval, by upstream scenario.
     reached: BTreeMap<String, i64>,
 }
 
-/// The run at the start of a chain. Each reader passes it on.
+/// The run at the start of a trigger chain. Each downstream run inherits it.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 struct TriggerCause {
     created: i64,
-    /// When it has published.
+    /// When it published.
     due: i64,
-    /// When the last writer has ended that has published for this interval, in seconds and
+    /// When the latest upstream run that published for this interval ended, in seconds and
     /// nanoseconds.
     #[serde(default)]
     newest: (i64, i32),
 }
 
 impl TriggerCause {
-    fn of(run: &Run) -> Self {
+    fn from_run(run: &Run) -> Self {
         let (created, due) = if run.caused.is_some() {
             (run.caused, run.due)
         } else {
@@ -61,7 +62,7 @@ impl TriggerCause {
     }
 }
 
-/// A scenario with `after=inputs`, and what continues around it.
+/// A scenario with `after=inputs`, and the runs of its deployment.
 pub(super) struct DownstreamScenario<'a> {
     pub deployment: &'a Deployment,
     pub name: &'a str,
@@ -80,7 +81,7 @@ impl DownstreamScenario<'_> {
             .is_some_and(|other| other.herd == self.deployed.herd)
         {
             true => format!("`{name}`"),
-            false => "a scenario of another herd".to_owned(),
+            false => "a scenario in another herd".to_owned(),
         }
     }
 }
@@ -98,7 +99,7 @@ impl UpstreamState {
     }
 
     /// Processes the upstream runs that have ended.
-    pub(super) fn notice(&mut self, reader: &DownstreamScenario<'_>) {
+    pub(super) fn observe_upstream(&mut self, reader: &DownstreamScenario<'_>) {
         let (follows, unit) = (&reader.deployed.follows, reader.deployed.interval);
         self.failed
             .retain(|(_, writer)| follows.contains_key(writer));
@@ -112,8 +113,8 @@ impl UpstreamState {
                     self.failed
                         .insert((text(written.filter(|_| unit.is_some())), writer.clone()));
                 } else if run.state() == run::State::Succeeded {
-                    // If the writer has received another unit in the meantime, no run can repeat
-                    // what has failed.
+                    // If the upstream interval unit has changed, the failed interval can never be
+                    // rerun.
                     let is_open = |(failed, written): (Interval, Interval)| {
                         failed.unit == written.unit && failed != written
                     };
@@ -137,7 +138,7 @@ impl UpstreamState {
         }
     }
 
-    /// `like` is any interval of the writer.
+    /// The end of an upstream scenario's newest successful interval. `like` supplies the unit.
     fn reached(&self, writer: &str, like: Interval) -> i64 {
         self.reached
             .get(writer)
@@ -147,7 +148,7 @@ impl UpstreamState {
 
     fn published(&mut self, reader: &DownstreamScenario<'_>, run: &Run, written: Option<Interval>) {
         let ended = run.ended.unwrap_or_default().seconds;
-        let cause = TriggerCause::of(run);
+        let cause = TriggerCause::from_run(run);
         let intervals: Vec<Option<Interval>> = match (reader.deployed.interval, written) {
             (None, _) => vec![None],
             (Some(unit), None) => vec![Some(unit.containing(ended).previous())],
@@ -173,22 +174,22 @@ impl UpstreamState {
     fn obstacle(
         &self,
         reader: &DownstreamScenario<'_>,
-        above: &BTreeSet<&String>,
+        ancestors: &BTreeSet<&String>,
         interval: Option<Interval>,
         due: i64,
     ) -> Option<String> {
         let of = |name: &str| reader.deployment.scenarios.get(name);
         let named = |name: &str| reader.named(name);
 
-        let is_earlier = |run: &&Run| TriggerCause::of(run).created <= due;
-        let mut earlier = above
+        let is_earlier = |run: &&Run| TriggerCause::from_run(run).created <= due;
+        let mut earlier = ancestors
             .iter()
             .flat_map(|name| reader.active.of(name))
             .filter(is_earlier);
         if let Some(run) =
             earlier.find(|run| overlap(interval_of(run, reader.deployment), interval))
         {
-            return Some(format!("waits for {}", named(&run.scenario)));
+            return Some(format!("waiting for {}", named(&run.scenario)));
         }
 
         if let Some((_, writer)) = self
@@ -196,7 +197,7 @@ impl UpstreamState {
             .iter()
             .find(|(failed, _)| overlap(failed.parse().ok(), interval))
         {
-            return Some(format!("waits for {}, which has failed", named(writer)));
+            return Some(format!("waiting for {}, which failed", named(writer)));
         }
 
         let interval = interval?;
@@ -214,14 +215,14 @@ impl UpstreamState {
             .follows
             .keys()
             .find(is_behind)
-            .map(|writer| format!("waits until {} has completed {interval}", named(writer)))
+            .map(|writer| format!("waiting for {} to complete {interval}", named(writer)))
     }
 }
 
 impl ScheduleState {
-    /// Forgets the inputs that a run of `runi apply` or `runi runs trigger` has read. A run that is
-    /// cancelled or skipped leaves them to the schedule.
-    pub(super) fn served(&mut self, reader: &DownstreamScenario<'_>) {
+    /// Clears the pending inputs that a manual run has read. A cancelled or skipped run leaves them
+    /// pending.
+    pub(super) fn clear_consumed_inputs(&mut self, reader: &DownstreamScenario<'_>) {
         for run in reader
             .ended
             .of(reader.name)
@@ -237,19 +238,19 @@ impl ScheduleState {
                 continue;
             };
 
-            // A run whose interval was done has no record, and has read nothing.
+            // A run whose interval was already processed has no record, and read nothing.
             if run.state() == run::State::Succeeded && (key.is_empty() || !run.record.is_empty()) {
                 self.inputs.fresh.remove(&key);
             } else if run.state() == run::State::Failed && !run.after.is_empty() {
-                // It stood in for the run of the schedule, which would not be repeated either.
+                // It replaced the scheduled run, which would not be retried either.
                 self.inputs.fresh.remove(&key);
                 self.started(cause.due, cause.due, key);
             }
         }
     }
 
-    /// Decides for `after=inputs`.
-    pub(super) fn by_inputs(
+    /// Evaluates an `after=inputs` schedule.
+    pub(super) fn evaluate_inputs(
         &mut self,
         schedule: &Schedule,
         reader: &DownstreamScenario<'_>,
@@ -260,15 +261,15 @@ impl ScheduleState {
         if self.inputs.fresh.is_empty() {
             return decision;
         }
-        if busy != ScenarioActivity::No {
-            WAITS_FOR_ITSELF.clone_into(&mut self.waits);
+        if busy != ScenarioActivity::Idle {
+            OVERLAP_REASON.clone_into(&mut self.waits);
             return decision;
         }
 
-        let above = above(reader);
+        let ancestors = ancestors(reader);
         for (key, TriggerCause { created, due, .. }) in self.inputs.fresh.clone() {
             let interval = key.parse().ok();
-            match self.inputs.obstacle(reader, &above, interval, due) {
+            match self.inputs.obstacle(reader, &ancestors, interval, due) {
                 Some(reason) => self.waits = reason,
                 None if decision.runs.len() < MAX_RUNS => {
                     self.inputs.fresh.remove(&key);
@@ -283,34 +284,38 @@ impl ScheduleState {
             }
         }
 
-        decision.skipped.extend(self.give_up(schedule, now));
+        decision
+            .skipped
+            .extend(self.drop_expired_inputs(schedule, now));
         decision
     }
 
-    /// Forgets intervals that have waited for longer than `catch_up`, and says so. Otherwise, they
-    /// would pile up.
-    pub(super) fn give_up(&mut self, schedule: &Schedule, now: i64) -> Option<String> {
+    /// Drops pending intervals older than `catch_up`, so that they do not accumulate. Returns the
+    /// skip reason.
+    pub(super) fn drop_expired_inputs(&mut self, schedule: &Schedule, now: i64) -> Option<String> {
         let is_old = |interval: &String, cause: &mut TriggerCause| {
             !interval.is_empty() && cause.due < oldest(schedule, now)
         };
         let old: Vec<(String, TriggerCause)> = self.inputs.fresh.extract_if(.., is_old).collect();
         old.iter().for_each(|(_, cause)| self.owe(cause.due));
-        let ((first, _), (last, _)) = (old.first()?, old.last()?);
+        let (first, _) = old.first()?;
+        let (last, _) = old.last()?;
         let until = if first == last {
             String::new()
         } else {
             format!(" to {last}")
         };
         Some(format!(
-            "the inputs of {first}{until} have waited too long for `catch_up={}`",
+            "the inputs of {first}{until} are older than `catch_up={}`",
             schedule.catch_up
         ))
     }
 }
 
 /// All transitive upstream scenarios along `after=inputs` edges.
-fn above<'a>(reader: &DownstreamScenario<'a>) -> BTreeSet<&'a String> {
-    let (mut found, mut next) = (BTreeSet::new(), vec![reader.deployed]);
+fn ancestors<'a>(reader: &DownstreamScenario<'a>) -> BTreeSet<&'a String> {
+    let mut found = BTreeSet::new();
+    let mut next = vec![reader.deployed];
     while let Some(deployed) = next.pop() {
         let new = deployed
             .follows
@@ -321,8 +326,8 @@ fn above<'a>(reader: &DownstreamScenario<'a>) -> BTreeSet<&'a String> {
     found
 }
 
-/// Whether a successful run has written one of these sinks. A table that has its rows already is
-/// not written, and neither is a day that is done.
+/// Whether a successful run wrote any of `sinks`. Up-to-date tables and already processed intervals
+/// are not written.
 fn has_published(run: &Run, sinks: &BTreeSet<String>, has_interval: bool) -> bool {
     let is_written = |record: RunRecord| {
         record
@@ -330,7 +335,7 @@ fn has_published(run: &Run, sinks: &BTreeSet<String>, has_interval: bool) -> boo
             .iter()
             .any(|output| sinks.contains(&output.name))
     };
-    // An earlier attempt may have published before its agent was lost. Without an interval, only a
-    // record that is too large is missing.
+    // An earlier attempt may have published before its agent was lost. Without an interval, the
+    // record is missing only if it was too large.
     run.attempt > 1 || serde_json::from_str(&run.record).map_or(!has_interval, is_written)
 }

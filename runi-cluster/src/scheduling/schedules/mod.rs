@@ -15,11 +15,11 @@ pub(crate) use state::ScheduleState;
 use super::run_manager::RunManager;
 use super::runs::cancel;
 use crate::deploy::deployment::{DEPLOYMENTS, Deployment, deployment_key};
-use crate::store::keys::scenario_id;
+use crate::store::keys::EnvironmentId;
 use crate::store::runs::{
     ENDED, QUEUE, RUNS, active_runs, has_ended, latest_key, latest_run, put_run,
 };
-use crate::store::table::{Table, TableRow};
+use crate::store::table::{Nested, Table, TableRow};
 use crate::store::{Barn, BarnError, Transaction};
 use crate::util::seconds_now;
 use advance::{RunsByScenario, advance};
@@ -29,16 +29,15 @@ use runi_telemetry::WorkSummary;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-const SCHEDULES: Table<ScheduleState> = Table::new("schedules/");
+const SCHEDULES: Table<Nested<EnvironmentId, str>, ScheduleState> = Table::new("schedules/");
 
-pub(crate) fn schedule_table(workspace: &str, environment: &str) -> Table<ScheduleState> {
-    SCHEDULES.with_prefix(&scenario_id(workspace, environment, ""))
+pub(crate) fn schedule_table(workspace: &str, environment: &str) -> Table<str, ScheduleState> {
+    SCHEDULES.under(&EnvironmentId::new(workspace, environment))
 }
 
-/// Who starts the runs. No account has this name.
+/// The `started_by` value of scheduled runs. It is not a valid account name.
 const STARTED_BY: &str = "its schedule";
-/// How often the leader looks at the clock. A timer for the next time would not notice that the
-/// node has slept.
+/// The clock polling interval. A timer for the next tick would not notice a suspend.
 const TICK: Duration = Duration::from_millis(250);
 
 fn timestamp(seconds: i64) -> Timestamp {
@@ -49,11 +48,11 @@ fn time_text(seconds: i64) -> String {
     timestamp(seconds).to_string()
 }
 
-/// The background loop. It never returns.
+/// Evaluates schedules while this server is the leader. Never returns.
 pub(crate) async fn run(runs: RunManager) {
     let barn = &runs.barn;
     let mut deployments = DeploymentCache::default();
-    // The revision and the minute of the last decision. Patterns have no seconds.
+    // The revision and minute of the last evaluation. Cron patterns have minute resolution.
     let mut decided = None;
 
     loop {
@@ -106,7 +105,7 @@ pub(crate) async fn run(runs: RunManager) {
         match made.await {
             Ok(is_complete) => decided = is_complete.then_some((revision, now / 60)),
             Err(error) => {
-                tracing::warn!(%error, "cannot start the runs of schedules");
+                tracing::warn!(%error, "cannot start scheduled runs");
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
         }
@@ -118,8 +117,8 @@ pub(crate) async fn run(runs: RunManager) {
 pub(crate) struct DeploymentCache {
     read_at: Option<u64>,
     pub all: BTreeMap<String, (Deployment, u64)>,
-    /// Those that had nothing to store, with the minute and the revisions of all that this was
-    /// decided from.
+    /// The deployments that needed no update, with the minute and the input revisions of that
+    /// evaluation.
     quiet: BTreeMap<String, (i64, [Vec<u64>; 4])>,
 }
 
@@ -143,8 +142,7 @@ impl DeploymentCache {
 /// A change of the schedules of one deployment.
 struct ScheduleUpdate {
     transaction: Transaction,
-    /// The runs that it cancels or skips. Those that wait end with it, and the agents of the others
-    /// have to be told afterwards.
+    /// The cancelled and skipped runs. Agents must be notified of running ones after the commit.
     stopped: Vec<Run>,
 }
 
@@ -156,10 +154,10 @@ fn prepare(
 ) -> Result<Vec<ScheduleUpdate>, BarnError> {
     deployments.update(barn)?;
 
-    // The order matters. If someone else starts runs in the meantime, the revision of their state
-    // is outdated. A run that ends in the meantime is in both lists.
+    // The read order matters. Runs that start concurrently invalidate the state's revision, and a
+    // run that ends concurrently appears in both lists.
     let stored = SCHEDULES.rows(barn)?;
-    // The first schedule has no state yet, but it must not overlook the runs of `runi apply`.
+    // A first schedule has no state yet, but must still see the runs of `runi apply`.
     let has_schedule = |(deployment, _): &(Deployment, u64)| {
         deployment
             .scenarios
@@ -175,8 +173,8 @@ fn prepare(
     ends.sort_by_key(|end| end.revision);
     let mut ids = RUNS.new_ids(barn)?;
 
-    let (mut ended, mut rest): (BTreeMap<String, Vec<(Run, u64)>>, _) =
-        (BTreeMap::new(), Transaction::default());
+    let mut ended: BTreeMap<String, Vec<(Run, u64)>> = BTreeMap::new();
+    let mut rest = Transaction::default();
     for end in ends {
         let run = RUNS.get(barn, end.id())?;
         match run.map(|(run, _)| {
@@ -208,10 +206,8 @@ fn prepare(
             .iter()
             .take_while(|entry| entry.key.starts_with(table.prefix()))
             .collect();
-        let (active, ended) = (
-            active.remove(key).unwrap_or_default(),
-            ended.remove(key).unwrap_or_default(),
-        );
+        let active = active.remove(key).unwrap_or_default();
+        let ended = ended.remove(key).unwrap_or_default();
 
         let [of_active, of_ended] = [&active, &ended].map(|runs| {
             runs.iter()
@@ -237,7 +233,7 @@ fn prepare(
                 }
                 // The other workspaces continue.
                 Err(error) => {
-                    tracing::warn!(%error, deployment = %key, "cannot start the runs of schedules")
+                    tracing::warn!(%error, deployment = %key, "cannot start scheduled runs")
                 }
             }
         }
@@ -360,8 +356,8 @@ fn prepare_one(
     })
 }
 
-/// The schedules of a deployment, with how late they are at this time. The caller has to hide those
-/// of other herds.
+/// The schedules of a deployment and their lateness at `now`. The caller must filter them by
+/// permission.
 pub(crate) fn describe(
     barn: &Barn,
     deployment: &Deployment,
@@ -397,7 +393,7 @@ pub(crate) fn describe(
         }
 
         if one.late_seconds > 0 && one.reason.is_empty() {
-            one.reason = trouble(barn, &one)?
+            one.reason = last_failure_reason(barn, &one)?
                 .unwrap_or_else(|| "no run has succeeded since it was due".to_owned());
         }
         described.push(one);
@@ -416,8 +412,8 @@ pub(crate) fn states(
     table.rows(barn)?.iter().map(state).collect()
 }
 
-/// What has become of the last run of a scenario, unless it has succeeded.
-fn trouble(barn: &Barn, schedule: &api::Schedule) -> Result<Option<String>, BarnError> {
+/// The reason for the state of a scenario's latest run, unless it succeeded.
+fn last_failure_reason(barn: &Barn, schedule: &api::Schedule) -> Result<Option<String>, BarnError> {
     let (run, _) = latest_run(
         barn,
         &schedule.workspace,

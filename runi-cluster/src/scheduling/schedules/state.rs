@@ -9,43 +9,43 @@ use runi_model::scalar::Duration;
 use runi_model::schedule::{CronTimes, OverlapPolicy, Schedule, ScheduleTrigger};
 use serde::{Deserialize, Serialize};
 
-/// A clock that is set back by more than this was wrong before. Otherwise, a wrong year would
+/// A backward clock jump larger than this is treated as a correction. Otherwise, a wrong year would
 /// silence all schedules.
 const CORRECTION: i64 = 24 * 3600;
-/// A time does not count as missed before this, even without catch-up. An election takes a moment.
+/// A tick is not missed until this many seconds have passed, even without catch-up, to allow for an
+/// election.
 const GRACE: i64 = 60;
 
-/// All times are in seconds since the Unix epoch.
+/// The state of one schedule. All times are Unix seconds.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ScheduleState {
-    /// What the rest was computed for.
+    /// The trigger for which the other fields were computed.
     trigger: ScheduleTrigger,
     unit: Option<IntervalUnit>,
     pub paused_by: Option<String>,
-    /// No time until this one is due any more.
+    /// All ticks up to this time have been handled.
     handled: i64,
-    /// The first time after `handled`.
+    /// The first tick after `handled`.
     pub next: Option<i64>,
-    /// The intervals that have ended until this time have received a run, or were left out on
-    /// purpose.
+    /// All intervals that ended by this time have a run, or were skipped deliberately.
     covered: i64,
-    /// The last time that has received runs, and the newest of their intervals.
+    /// The last tick that created runs, and the newest of their intervals.
     pub last: Option<(i64, String)>,
-    /// The first time that has not been followed by a success.
+    /// The earliest tick that no successful run has followed.
     owed: Option<i64>,
-    /// Why a run that is due does not start.
+    /// Why a due run has not started.
     pub waits: String,
     pub(super) inputs: UpstreamState,
 }
 
-/// What keeps a scenario busy.
+/// The kind of active runs that a scenario has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ScenarioActivity {
-    No,
-    /// Runs of its schedule have not ended.
-    Schedule,
-    /// A run has not ended that the schedule must not replace: someone has started it, or no new
-    /// run would process its interval.
+    Idle,
+    /// Only scheduled runs are active.
+    Scheduled,
+    /// An active run must not be replaced: it was started manually, or no new run would process its
+    /// interval.
     Irreplaceable,
 }
 
@@ -58,29 +58,29 @@ pub(super) struct DueRun {
     pub caused: Option<i64>,
 }
 
-/// What a schedule does now.
+/// The result of evaluating a schedule.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct ScheduleDecision {
     pub runs: Vec<DueRun>,
-    /// Why something that was due gets no run.
+    /// The reasons for skipped ticks.
     pub skipped: Vec<String>,
     /// Whether the earlier runs of the schedule are cancelled.
     pub cancels: bool,
 }
 
-pub(super) const WAITS_FOR_ITSELF: &str = "waits for an earlier run of the same scenario";
+pub(super) const OVERLAP_REASON: &str = "waiting for an earlier run of the same scenario";
 
 fn seconds(duration: Duration) -> i64 {
     i64::try_from(duration.ms / 1000).unwrap_or(i64::MAX)
 }
 
-/// What was due before this time does not run any more.
+/// The start of the catch-up window. Earlier ticks are skipped.
 pub(super) fn oldest(schedule: &Schedule, now: i64) -> i64 {
     now.saturating_sub(seconds(schedule.catch_up).max(GRACE))
 }
 
 impl ScheduleState {
-    /// A new schedule owes nothing for the past.
+    /// Creates the state of a new schedule, which has no missed ticks.
     pub(crate) fn new(schedule: &Schedule, unit: Option<IntervalUnit>, now: i64) -> Self {
         Self {
             trigger: schedule.trigger.clone(),
@@ -96,13 +96,13 @@ impl ScheduleState {
         }
     }
 
-    /// Goes on with a schedule that may have changed. A pause stays, and so does what is owed.
-    pub(super) fn adapted(self, schedule: &Schedule, unit: Option<IntervalUnit>, now: i64) -> Self {
+    /// Migrates the state to a possibly changed schedule, preserving a pause and any overdue tick.
+    pub(super) fn adapt(self, schedule: &Schedule, unit: Option<IntervalUnit>, now: i64) -> Self {
         if self.trigger == schedule.trigger && self.unit == unit {
             return self;
         }
         let new = Self::new(schedule, unit, now);
-        // The intervals since the last time of the earlier pattern must not be lost.
+        // Preserve the intervals since the last tick of the old pattern.
         let covered = if self.unit == unit && self.trigger != ScheduleTrigger::Inputs {
             self.covered
         } else {
@@ -134,8 +134,8 @@ impl ScheduleState {
         .unwrap_or_default()
     }
 
-    /// Records a successful run, whoever has started it. A backfill of earlier intervals does not
-    /// make the outputs fresh.
+    /// Records a successful run, scheduled or manual. A backfill of earlier intervals does not make
+    /// the outputs fresh.
     pub(super) fn succeeded(&mut self, run: &Run, interval: Option<Interval>) {
         let is_in_time = run.due.is_some()
             || run
@@ -152,8 +152,8 @@ impl ScheduleState {
         }
     }
 
-    /// Records runs for the times from `first` to `last`. An earlier interval does not replace a
-    /// newer one that is still owed.
+    /// Records runs for the ticks from `first` to `last`. An earlier interval does not replace a
+    /// newer one that is still overdue.
     pub(super) fn started(&mut self, first: i64, last: i64, interval: String) {
         let owed = self
             .last
@@ -168,10 +168,10 @@ impl ScheduleState {
         self.owed = Some(self.owed.map_or(due, |owed| owed.min(due)));
     }
 
-    /// Decides for a cron pattern. All times that are due become one run, or one for each interval
-    /// that has ended since the last time. `behind` is the first time of a writer that has no runs
-    /// yet, and the name of this writer. No time from then on is due.
-    pub(super) fn by_clock(
+    /// Evaluates a cron schedule. Due ticks are coalesced into one run, or one per interval that
+    /// ended since the last tick. `behind` is the earliest unhandled upstream tick and its
+    /// scenario; ticks from then on are not due yet.
+    pub(super) fn evaluate_cron(
         &mut self,
         schedule: &Schedule,
         busy: ScenarioActivity,
@@ -184,7 +184,7 @@ impl ScheduleState {
         {
             self.pass(&times, times.until(now).unwrap_or(now));
             self.owed = self.owed.filter(|owed| *owed <= now);
-            // No run can reach an interval of the future.
+            // No run could satisfy a future interval.
             self.last
                 .iter_mut()
                 .for_each(|(_, interval)| interval.clear());
@@ -194,15 +194,15 @@ impl ScheduleState {
             return decision;
         };
         if busy == ScenarioActivity::Irreplaceable
-            || busy == ScenarioActivity::Schedule && schedule.overlap == OverlapPolicy::Wait
+            || busy == ScenarioActivity::Scheduled && schedule.overlap == OverlapPolicy::Wait
         {
-            WAITS_FOR_ITSELF.clone_into(&mut self.waits);
+            OVERLAP_REASON.clone_into(&mut self.waits);
             return decision;
         }
 
         let horizon = match behind {
             Some((time, writer)) if time <= first => {
-                self.waits = format!("waits for {writer}, which is paused or behind its schedule");
+                self.waits = format!("waiting for {writer}, which is paused or behind schedule");
                 return decision;
             }
             Some((time, _)) => time - 1,
@@ -213,7 +213,8 @@ impl ScheduleState {
             return decision;
         };
         let last_until = |time: i64| times.until(time.min(horizon)).unwrap_or(first).max(first);
-        let (due, oldest) = (last_until(now), oldest(schedule, now));
+        let due = last_until(now);
+        let oldest = oldest(schedule, now);
         // The clock was wrong for a while, and is right again.
         if self.last.as_ref().is_some_and(|(last, _)| *last == due) {
             self.pass(&times, due);
@@ -227,24 +228,25 @@ impl ScheduleState {
             } else {
                 format!(" to {}", time_text(missed))
             };
-            let (first_text, limit) = (time_text(first), schedule.catch_up);
+            let first_text = time_text(first);
+            let limit = schedule.catch_up;
             decision.skipped.push(format!(
-                "was due at {first_text}{until}, which is too long ago for `catch_up={limit}`"
+                "scheduled for {first_text}{until}, which is older than `catch_up={limit}`"
             ));
             self.owe(first);
             self.covered = self.covered.max(missed);
         }
 
         if due >= oldest
-            && busy == ScenarioActivity::Schedule
+            && busy == ScenarioActivity::Scheduled
             && schedule.overlap == OverlapPolicy::Skip
         {
             decision.skipped.push(format!(
-                "was due at {}, but the run before had not ended",
+                "scheduled for {}, but the previous run was still active",
                 time_text(due)
             ));
         } else if due >= oldest {
-            decision.cancels = busy == ScenarioActivity::Schedule;
+            decision.cancels = busy == ScenarioActivity::Scheduled;
             let intervals = self.intervals(due, &mut decision.skipped);
             self.started(first, due, text(intervals.last().copied().flatten()));
             decision.runs = intervals
@@ -279,7 +281,7 @@ impl ScheduleState {
         let kept = kept.take(MAX_RUNS).last().unwrap_or(last);
         if kept > first {
             skipped.push(format!(
-                "{first} to {} are left out, because at most {MAX_RUNS} runs start at once",
+                "skipped {first} to {}, because at most {MAX_RUNS} runs can start at once",
                 kept.previous()
             ));
         }

@@ -1,4 +1,4 @@
-//! Replays schedules with a clock of their own.
+//! Simulates schedules with a fake clock.
 
 mod clock;
 mod inputs;
@@ -29,7 +29,7 @@ fn cron(pattern: &str, zone: &str) -> Schedule {
     })
 }
 
-fn follower() -> Schedule {
+fn after_inputs() -> Schedule {
     Schedule::new(ScheduleTrigger::Inputs)
 }
 
@@ -46,16 +46,29 @@ fn deployment(scenarios: &[Scenario<'_>]) -> Deployment {
             .collect();
         let interval = Some(unit).filter(|unit| !unit.is_empty());
         let deployed = json!({
-            "herd": "shop", "digest": "", "outputs": [], "secrets": {}, "after": after, "schedule": schedule, "interval": interval, "follows": follows,
+            "herd": "shop",
+            "digest": "",
+            "outputs": [],
+            "secrets": {},
+            "after": after,
+            "schedule": schedule,
+            "interval": interval,
+            "follows": follows,
         });
         (name.to_string(), deployed)
     };
     let scenarios: BTreeMap<String, Value> = scenarios.iter().map(deployed).collect();
-    serde_json::from_value(json!({ "version": 1, "artifact": "", "workspace": "shop", "environment": "dev", "scenarios": scenarios }))
-        .unwrap()
+    serde_json::from_value(json!({
+        "version": 1,
+        "artifact": "",
+        "workspace": "shop",
+        "environment": "dev",
+        "scenarios": scenarios,
+    }))
+    .unwrap()
 }
 
-/// A leader, whose runs end when the test says so.
+/// A simulated leader whose runs end when the test says so.
 struct Replay {
     deployment: Deployment,
     states: BTreeMap<String, ScheduleState>,
@@ -81,10 +94,8 @@ impl Replay {
 
     fn runs(&mut self, now: i64) -> Vec<Run> {
         self.now = now;
-        let (active, ended): (RunsByScenario, RunsByScenario) = (
-            self.active.iter().cloned().collect(),
-            self.ended.drain(..).collect(),
-        );
+        let active: RunsByScenario = self.active.iter().cloned().collect();
+        let ended: RunsByScenario = self.ended.drain(..).collect();
         let mut ids = std::iter::repeat_with(|| {
             self.count += 1;
             self.count.to_string()
@@ -125,7 +136,7 @@ impl Replay {
             .join(", ")
     }
 
-    /// Ends the oldest run of a scenario, which has written this sink.
+    /// Ends the oldest run of a scenario, as if it had written `sink`.
     fn end(&mut self, scenario: &str, state: run::State, sink: &str) {
         let mut run = self.active.remove(
             self.active
@@ -134,8 +145,20 @@ impl Replay {
                 .unwrap(),
         );
         let record = json!({
-            "run_id": "", "engine": "", "feature": "", "scenario": "", "slug": "", "environment": "", "status": "succeeded", "started_at": "",
-            "finished_at": "", "duration_ms": 0, "stages": [], "contracts": {}, "lineage": [], "inputs": [],
+            "run_id": "",
+            "engine": "",
+            "feature": "",
+            "scenario": "",
+            "slug": "",
+            "environment": "",
+            "status": "succeeded",
+            "started_at": "",
+            "finished_at": "",
+            "duration_ms": 0,
+            "stages": [],
+            "contracts": {},
+            "lineage": [],
+            "inputs": [],
             "outputs": [{ "name": sink, "path": "", "bytes": 0, "digest": "", "rows": 1 }],
         });
         run.set_state(state);
@@ -155,10 +178,8 @@ impl Replay {
     }
 
     fn trigger(&mut self, scenario: &str, interval: &str, after: &[&str]) {
-        let (id, after) = (
-            format!("{scenario}{interval}"),
-            after.iter().map(ToString::to_string).collect(),
-        );
+        let id = format!("{scenario}{interval}");
+        let after = after.iter().map(ToString::to_string).collect();
         let created = Some(timestamp(self.now));
         self.active.push(Run {
             id,

@@ -28,14 +28,14 @@ pub(super) fn check_signing_key(key: &str) -> Result<(), Status> {
     match key.is_empty() || PublicKey::from_base64(key).is_ok() {
         true => Ok(()),
         false => Err(Status::invalid_argument(
-            "`signing_key` is not a public key for ECDSA P-256 in Base64",
+            "`signing_key` is not a Base64-encoded ECDSA P-256 public key",
         )),
     }
 }
 
 pub(super) fn permissions(word: &str) -> Result<&'static [Permission], Status> {
     Permission::named(word).map_err(|wanted| {
-        Status::invalid_argument(format!("this permission is unknown; write {wanted}"))
+        Status::invalid_argument(format!("unknown permission; expected {wanted}"))
     })
 }
 
@@ -43,18 +43,18 @@ fn check_provider(provider: &api::Provider) -> Result<(), Status> {
     let issuer = &provider.issuer;
     if !is_secure(issuer) {
         return Err(Status::invalid_argument(format!(
-            "`{issuer}` must be an address that begins with `https://`"
+            "`{issuer}` must be an `https://` URL"
         )));
     }
     if PUBLIC_ISSUERS.contains(&issuer.as_str()) && provider.require.is_empty() {
         return Err(Status::invalid_argument(format!(
-            "everybody can get a token from `{issuer}`, so `require` must say who may log in"
+            "anyone can get a token from `{issuer}`, so `require` must restrict who may log in"
         )));
     }
     Ok(())
 }
 
-/// Returns the caller if it is an administrator. `action` is what it wants to do.
+/// Returns the caller if it is an administrator. `action` describes the request for the audit log.
 pub(super) async fn require_admin<T>(
     cluster: &Cluster,
     request: &Request<T>,
@@ -111,8 +111,8 @@ pub(super) async fn create_account(
 
     if !is_name(&name) || !groups.iter().all(|group| is_name(group)) {
         return Err(Status::invalid_argument(
-            "names of accounts and groups have up to 200 letters, digits, `-`, `_`, `.`, `@`, \
-             `/`, `:` and `+`",
+            "account and group names must consist of at most 200 letters, digits, `-`, `_`, `.`, \
+             `@`, `/`, `:` and `+`",
         ));
     }
     check_signing_key(&signing_key)?;
@@ -129,7 +129,7 @@ pub(super) async fn create_account(
         .create_account(&name, wanted, days, signing_key, &by.name)
         .await?;
     Ok(Response::new(api::NewAccount {
-        account: Some(account.described(&name)),
+        account: Some(account.to_api(&name)),
         token,
     }))
 }
@@ -169,7 +169,7 @@ pub(super) async fn trust_provider(
     let by = require_admin(cluster, &request, "trust identity providers").await?;
     let mut provider = request.into_inner().provider.unwrap_or_default();
     if provider.audience.is_empty() {
-        provider.audience = audience(cluster.identity.authority());
+        provider.audience = audience(cluster.identity.ca_certificate());
     }
     check_provider(&provider)?;
     cluster.auth.trust_provider(&provider, &by.name).await?;
@@ -210,7 +210,8 @@ pub(super) async fn read_audit(
         None if caller.is_admin => {}
         None => {
             let reason =
-                "only administrators can read the whole audit log; `--herd` names your herd"
+                "only administrators can read the whole audit log; use `--herd` to select your \
+                 herd"
                     .to_owned();
             return Err(cluster
                 .auth

@@ -19,37 +19,39 @@ use std::collections::BTreeSet;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-/// The maximum length of the log of an attempt, in bytes. The rest is omitted.
+/// The maximum log size per attempt, in bytes. The rest is dropped.
 const MAX_LOG: u64 = 4 << 20;
-/// The maximum length of a part.
+/// The maximum size of a log chunk, in bytes.
 const MAX_PART: usize = 256 << 10;
-/// The maximum length of a record.
+/// The maximum size of a run record, in bytes.
 const MAX_RECORD: usize = 1 << 20;
-/// The maximum length of what an agent says about itself.
+/// The maximum size of a registration request, in bytes.
 const MAX_OFFER: usize = 64 << 10;
-/// The maximum length of the reason why a run has ended, in characters.
+/// The maximum length of an end reason, in characters.
 const MAX_REASON: usize = 4096;
 
 pub(crate) struct AgentsService(pub(crate) Cluster);
 
-/// The name of the agent that makes a call.
+/// The name of the calling agent.
 fn agent<T>(request: &Request<T>) -> Result<String, Status> {
     caller(request)?
         .agent
-        .ok_or_else(|| Status::permission_denied("only agents can do this"))
+        .ok_or_else(|| Status::permission_denied("only agents can make this request"))
 }
 
 impl AgentsService {
-    /// The run of an attempt, if this agent runs it.
+    /// The run of an attempt, if it is assigned to this agent.
     async fn own_run(&self, attempt: Option<&Attempt>, agent: &str) -> Result<(Run, u64), Status> {
-        // A new leader may not have the last changes yet.
+        // A new leader may not have applied the latest changes yet.
         self.0.barn.catch_up().await?;
         let attempt = attempt.ok_or_else(|| Status::invalid_argument("`attempt` is missing"))?;
         let run = RUNS.get(&self.0.barn, &attempt.run)?;
         run.filter(|(run, _)| {
             run.state() == State::Running && run.agent == agent && run.attempt == attempt.number
         })
-        .ok_or_else(|| Status::failed_precondition("another agent runs it now, or it has ended"))
+        .ok_or_else(|| {
+            Status::failed_precondition("the run was reassigned, or has already finished")
+        })
     }
 }
 
@@ -90,10 +92,10 @@ impl api::agents_server::Agents for AgentsService {
             }
             let attempt = (run.id.clone(), run.attempt);
             if !active.contains(&attempt) {
-                mark_lost(&mut run, &format!("the agent `{name}` has restarted"));
+                mark_lost(&mut run, &format!("the agent `{name}` restarted"));
                 cluster.runs.save(&run, revision).await?;
             } else if run.cancelled_by.is_empty() {
-                // What remains has to stop.
+                // Attempts that remain in the set are cancelled below.
                 active.remove(&attempt);
             }
         }
@@ -118,7 +120,7 @@ impl api::agents_server::Agents for AgentsService {
         );
 
         let orders = first.chain(ReceiverStream::new(cluster.agents.connect(offer)));
-        cluster.telemetry.note(&name, "an agent has connected");
+        cluster.telemetry.log_node_event(&name, "agent connected");
         Ok(Response::new(orders.boxed()))
     }
 
@@ -128,7 +130,7 @@ impl api::agents_server::Agents for AgentsService {
     ) -> Result<Response<api::UploadArtifactRequest>, Status> {
         let name = agent(&request)?;
         let digest = request.into_inner().digest;
-        // A new leader may not know the run yet, and a rejection lets it fail.
+        // A new leader may not know the run yet, and a rejection would fail it.
         self.0.barn.catch_up().await?;
         let queue = active_runs(&self.0.barn)?;
         if !queue
@@ -136,7 +138,7 @@ impl api::agents_server::Agents for AgentsService {
             .any(|(run, _)| run.agent == name && run.artifact == digest)
         {
             return Err(Status::permission_denied(
-                "the agent has no run of this artifact",
+                "the agent has no run that uses this artifact",
             ));
         }
         let archive = self.0.artifacts.archive(&digest)?;
@@ -158,11 +160,11 @@ impl api::agents_server::Agents for AgentsService {
         let (run, _) = self.own_run(attempt.as_ref(), &name).await?;
         if text.len() > MAX_PART {
             return Err(Status::invalid_argument(format!(
-                "a part of a log has at most {MAX_PART} bytes"
+                "a log chunk must not exceed {MAX_PART} bytes"
             )));
         }
 
-        let table = log_table(&run.id).with_prefix(&format!("{:04}/", run.attempt));
+        let table = log_table(&run.id).under(&format!("{:04}", run.attempt));
         let last = table.rows_before(&self.0.barn, "", 1)?;
         let end = |last: &TableRow<String, Plain>| {
             Some(last.id().parse::<u64>().ok()? + last.bytes.len() as u64)
@@ -188,13 +190,13 @@ impl api::agents_server::Agents for AgentsService {
         let progress = request.into_inner();
         if progress.record.len() > MAX_RECORD || progress.domain.len() > MAX_REASON {
             return Err(Status::invalid_argument(format!(
-                "a record has at most {MAX_RECORD} bytes"
+                "a run record must not exceed {MAX_RECORD} bytes"
             )));
         }
         loop {
             let (run, revision) = self.own_run(progress.attempt.as_ref(), &name).await?;
             if run.following.is_none() {
-                return Err(Status::invalid_argument("the run does not follow a stream"));
+                return Err(Status::invalid_argument("the run is not a stream"));
             }
             if self.0.runs.save_progress(run, revision, &progress).await? {
                 return Ok(Response::new(api::Acknowledged {}));
@@ -243,7 +245,7 @@ impl api::agents_server::Agents for AgentsService {
         let usage = usage.unwrap_or_default();
         if record.len().max(work.len()).max(usage.encoded_len()) > MAX_RECORD {
             return Err(Status::invalid_argument(format!(
-                "a record has at most {MAX_RECORD} bytes"
+                "a run record must not exceed {MAX_RECORD} bytes"
             )));
         }
         if output
@@ -251,7 +253,7 @@ impl api::agents_server::Agents for AgentsService {
             .is_some_and(|output| output.encoded_len() > MAX_JOB)
         {
             return Err(Status::invalid_argument(format!(
-                "the output of a job has at most {MAX_JOB} bytes"
+                "job output must not exceed {MAX_JOB} bytes"
             )));
         }
 
@@ -259,11 +261,11 @@ impl api::agents_server::Agents for AgentsService {
         let state = State::try_from(state).unwrap_or_default();
         if !matches!(state, State::Succeeded | State::Failed | State::Cancelled) {
             return Err(Status::invalid_argument(
-                "a run ends as succeeded, failed or cancelled",
+                "the final state must be succeeded, failed or cancelled",
             ));
         }
 
-        // An agent of an earlier version reports neither of them.
+        // Older agents do not report a work summary.
         let work: WorkSummary = serde_json::from_str(&work).unwrap_or_default();
         loop {
             let (mut run, revision) = self.own_run(attempt.as_ref(), &name).await?;
@@ -300,7 +302,7 @@ impl api::agents_server::Agents for AgentsService {
                     .iter()
                     .for_each(|attempt| self.0.agents.forget(&name, attempt));
                 if let Err(error) = metadata::record_examples(&self.0.barn, &run, examples).await {
-                    tracing::debug!(%error, "the examples of quarantined rows are not stored");
+                    tracing::debug!(%error, "cannot store the sample of quarantined rows");
                 }
                 return Ok(Response::new(api::Acknowledged {}));
             }

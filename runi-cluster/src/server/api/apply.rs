@@ -3,7 +3,7 @@
 use super::approvals::change;
 use super::deployments::require_any_role;
 use super::plans::{PlanComparison, compare};
-use super::runs::{IdempotencyKey, commit_new_runs, earlier_runs};
+use super::runs::{IdempotencyKey, commit_new_runs, previously_started_runs};
 use super::{RpcResult, caller, traceparent};
 use crate::auth::caller::Caller;
 use crate::auth::rbac::{HERDS, StoredHerd};
@@ -26,26 +26,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 use tonic::{Request, Response, Status};
 
-/// The error message for a plan that is out of date.
-pub(crate) const STALE_PLAN: &str =
-    "the cluster has changed since this plan was made; make a new one";
-
-/// Where a plan comes from, if not from the caller alone.
+/// The origin of a plan, beyond its caller.
 #[derive(Default)]
 pub(crate) struct ApplyContext {
-    /// What is stored together with the plan.
+    /// Changes to commit together with the plan.
     pub transaction: Transaction,
-    /// Who must not approve it.
+    /// The accounts that may not approve the plan.
     pub authors: Vec<String>,
-    /// `None` unless it comes from a branch.
+    /// The source commit, for a GitOps plan.
     pub fetched: Option<FetchedCommit>,
-    /// The span of whoever has asked for it. Empty if there is none.
+    /// The W3C `traceparent` of the request, or empty.
     pub traceparent: String,
 }
 
 pub(crate) enum ApplyOutcome {
     Started(Vec<Run>),
-    /// Says which approvals are missing.
+    /// A message that lists the missing approvals.
     Waiting(String),
 }
 
@@ -54,7 +50,7 @@ pub(super) async fn apply(
     request: Request<api::ApplyRequest>,
 ) -> RpcResult<api::ApplyResponse> {
     let caller = caller(&request)?;
-    let key = IdempotencyKey::of(&request, &caller);
+    let key = IdempotencyKey::from_request(&request, &caller);
     let origin = ApplyContext {
         traceparent: traceparent(&request),
         ..ApplyContext::default()
@@ -65,7 +61,7 @@ pub(super) async fn apply(
         .ok_or_else(|| Status::invalid_argument("`plan` is missing"))?;
 
     cluster.barn.catch_up().await?;
-    if let Some(runs) = earlier_runs(cluster, key.as_ref(), &caller).await? {
+    if let Some(runs) = previously_started_runs(cluster, key.as_ref(), &caller).await? {
         return Ok(Response::new(api::ApplyResponse { runs }));
     }
 
@@ -87,7 +83,7 @@ pub(crate) async fn apply_as(
 ) -> Result<ApplyOutcome, Status> {
     let PlanComparison {
         declared,
-        known,
+        previous,
         plan,
         needs,
         revisions,
@@ -96,13 +92,13 @@ pub(crate) async fn apply_as(
         return Ok(ApplyOutcome::Started(Vec::new()));
     }
 
-    let wanted = &declared.deployment;
+    let desired = &declared.deployment;
     let overrides = cluster
         .artifacts
-        .check_overrides(wanted, known.as_ref())
+        .check_overrides(desired, previous.as_ref())
         .await?;
     let transaction = origin.transaction.require(
-        overrides_key(&wanted.workspace, &wanted.environment),
+        overrides_key(&desired.workspace, &desired.environment),
         overrides,
     );
 
@@ -111,39 +107,44 @@ pub(crate) async fn apply_as(
         .find(&plan.artifact)?
         .map(|stored| (stored.by, stored.commit))
         .ok_or_else(stale)?;
-    let change = change(&plan, known.as_ref(), &commit, origin.fetched.is_some());
+    let change = change(&plan, previous.as_ref(), &commit, origin.fetched.is_some());
     let authors = origin.authors.into_iter().chain([uploader]);
     let (transaction, demands) = match cluster
         .approvals
         .check(transaction, change, &caller.name, authors)
         .await?
     {
-        ApprovalStatus::Given(transaction, demands) => (transaction, demands),
+        ApprovalStatus::Granted(transaction, demands) => (transaction, demands),
         ApprovalStatus::Missing(reason) => return Ok(ApplyOutcome::Waiting(reason)),
     };
 
-    let (transaction, affected) =
-        scenarios_to_run(&cluster.barn, transaction, &plan, known.as_ref(), wanted)?;
+    let (transaction, affected) = scenarios_to_run(
+        &cluster.barn,
+        transaction,
+        &plan,
+        previous.as_ref(),
+        desired,
+    )?;
     let ids = RUNS.new_ids(&cluster.barn)?;
-    let mut runs = new_runs(ids, wanted, &affected, &caller.name, &|herd| {
+    let mut runs = new_runs(ids, desired, &affected, &caller.name, &|herd| {
         declared.herds.get(herd)
     });
     runs.iter_mut()
         .for_each(|run| run.traceparent.clone_from(&origin.traceparent));
 
     let mut transaction = write_deployment(transaction, &plan, &declared, &revisions)?;
-    if let Some(known) = &known {
-        transaction = deliveries::forget(&cluster.barn, transaction, known, wanted)?;
+    if let Some(previous) = &previous {
+        transaction = deliveries::forget(&cluster.barn, transaction, previous, desired)?;
     }
     transaction = metadata::record_contracts(&cluster.barn, transaction, &declared, &caller.name)?;
-    transaction = runs.iter().fold(transaction, drift::expect);
+    transaction = runs.iter().fold(transaction, drift::mark_unproven);
 
     let approved_by = demands
         .iter()
         .map(|demand| (demand.herd.clone(), demand.approved_by.clone()))
         .collect();
     let release = ReleaseRecord {
-        artifact: wanted.artifact.clone(),
+        artifact: desired.artifact.clone(),
         time: SystemTime::now(),
         by: caller.name.clone(),
         approved_by,
@@ -159,14 +160,14 @@ pub(crate) async fn apply_as(
         &demands,
     )?;
 
-    // So the first page after the change need not read the artifact again.
+    // Seed the cache, so that the next dashboard request need not reopen the artifact.
     cluster.catalogs.offer(&plan.artifact, declared.catalog);
     if commit_new_runs(cluster, transaction, &runs, key.as_ref()).await? {
         return Ok(ApplyOutcome::Started(runs));
     }
 
     // A concurrent retry of the same request may have won.
-    earlier_runs(cluster, key.as_ref(), caller)
+    previously_started_runs(cluster, key.as_ref(), caller)
         .await?
         .map(ApplyOutcome::Started)
         .ok_or_else(stale)
@@ -196,8 +197,9 @@ async fn revalidate(
     Ok(current)
 }
 
+/// The error for a plan that is out of date. `ABORTED` tells callers to start again from a new plan.
 fn stale() -> Status {
-    Status::failed_precondition(STALE_PLAN)
+    Status::aborted("the cluster has changed since this plan was made; create a new plan")
 }
 
 /// The scenarios that a plan starts. Paused streams stay paused, and a scenario that is no longer a
@@ -206,8 +208,8 @@ fn scenarios_to_run(
     barn: &Barn,
     mut transaction: Transaction,
     plan: &api::Plan,
-    known: Option<&Deployment>,
-    wanted: &Deployment,
+    previous: Option<&Deployment>,
+    desired: &Deployment,
 ) -> Result<(Transaction, BTreeSet<String>), BarnError> {
     let running = plan
         .actions
@@ -215,19 +217,19 @@ fn scenarios_to_run(
         .filter(|action| action.kind() != Kind::Reschedule);
     let mut affected: BTreeSet<String> = running
         .map(|action| action.scenario.clone())
-        .filter(|name| wanted.scenarios.contains_key(name))
+        .filter(|name| desired.scenarios.contains_key(name))
         .collect();
 
-    for (name, _) in known.into_iter().flat_map(Deployment::services) {
-        let paused = paused_key(&wanted.workspace, &wanted.environment, name);
-        if !wanted
+    for (name, _) in previous.into_iter().flat_map(Deployment::services) {
+        let paused = paused_key(&desired.workspace, &desired.environment, name);
+        if !desired
             .scenarios
             .get(name)
             .is_some_and(DeployedScenario::is_service)
         {
             transaction = transaction.remove(paused);
         } else if let Some(pause) = paused.row(barn)?
-            && StreamService::of(barn, wanted, name)?.is_stopped()
+            && StreamService::load(barn, desired, name)?.is_stopped()
         {
             // The new version starts when the pause ends.
             transaction = transaction.require(paused, pause.revision);
@@ -245,19 +247,19 @@ fn write_deployment(
     declared: &DeclaredState,
     revisions: &BTreeMap<String, u64>,
 ) -> Result<Transaction, BarnError> {
-    let wanted = &declared.deployment;
-    let deployment = deployment_key(&wanted.workspace, &wanted.environment);
+    let desired = &declared.deployment;
+    let deployment = deployment_key(&desired.workspace, &desired.environment);
     let mut transaction = transaction
         .require(&deployment, plan.revision)
-        .try_put(&deployment, wanted)?;
+        .try_put(&deployment, desired)?;
 
     for (name, revision) in revisions {
         let stored = match declared.herds.get(name) {
             Some(herd) => StoredHerd {
-                workspace: wanted.workspace.clone(),
+                workspace: desired.workspace.clone(),
                 herd: herd.clone(),
             },
-            None => retired(&wanted.workspace, name),
+            None => retired(&desired.workspace, name),
         };
         transaction = transaction
             .require(HERDS.key(name), *revision)
@@ -269,7 +271,7 @@ fn write_deployment(
         .iter()
         .filter(|action| action.kind() == Kind::Remove && !action.scenario.is_empty())
     {
-        transaction = drift::forget(transaction, wanted, &removed.scenario);
+        transaction = drift::forget(transaction, desired, &removed.scenario);
     }
     Ok(transaction)
 }

@@ -1,4 +1,4 @@
-//! Changes that wait for approvals.
+//! Listing and approving proposals.
 
 use super::{RpcResult, caller};
 use crate::auth::rbac::find_herd;
@@ -10,8 +10,8 @@ use runi_api::v1::{self as api, Plan};
 use std::collections::BTreeSet;
 use tonic::{Request, Response, Status};
 
-/// What a plan changes in each herd. A scenario that only runs again is no change.
-fn effects(plan: &Plan, known: Option<&Deployment>) -> BTreeSet<(String, String)> {
+/// The effects of a plan on each herd. A rerun is not a change.
+fn effects(plan: &Plan, previous: Option<&Deployment>) -> BTreeSet<(String, String)> {
     let mut effects = BTreeSet::new();
     for action in &plan.actions {
         let verb = match action.kind() {
@@ -27,8 +27,8 @@ fn effects(plan: &Plan, known: Option<&Deployment>) -> BTreeSet<(String, String)
         } else {
             format!("`{}`", action.scenario)
         };
-        if let Some(before) = known
-            .and_then(|known| known.scenarios.get(&action.scenario))
+        if let Some(before) = previous
+            .and_then(|previous| previous.scenarios.get(&action.scenario))
             .filter(|before| before.herd != action.herd)
         {
             effects.insert((before.herd.clone(), format!("moves {what} to another herd")));
@@ -39,10 +39,10 @@ fn effects(plan: &Plan, known: Option<&Deployment>) -> BTreeSet<(String, String)
     effects
 }
 
-/// A plan as something to approve. `commit` is that of its artifact, and may be empty.
+/// Describes a plan for approval. `commit` is the artifact's commit, and may be empty.
 pub(super) fn change(
     plan: &Plan,
-    known: Option<&Deployment>,
+    previous: Option<&Deployment>,
     commit: &str,
     is_branch: bool,
 ) -> ChangeRequest {
@@ -56,26 +56,26 @@ pub(super) fn change(
         workspace: plan.workspace.clone(),
         environment: plan.environment.clone(),
         revision: plan.revision,
-        // A commit that waits and a rollback of the same account must not replace each other. No
-        // override has such a name.
+        // A pending commit and a rollback from the same account must not replace each other. No
+        // override can have this name.
         subject: if is_branch {
             "the branch".to_owned()
         } else {
             String::new()
         },
         title: format!("the artifact {}{commit}", plan.artifact),
-        effects: effects(plan, known),
+        effects: effects(plan, previous),
     }
 }
 
-/// How many approvals the herds require for a plan.
+/// The approvals that each herd requires for a plan.
 pub(super) fn required_approvals(
     cluster: &Cluster,
     plan: &Plan,
-    known: Option<&Deployment>,
+    previous: Option<&Deployment>,
 ) -> Result<Vec<api::Demand>, Status> {
     let mut demands = Vec::new();
-    for herd in effects(plan, known)
+    for herd in effects(plan, previous)
         .into_iter()
         .map(|(herd, _)| herd)
         .collect::<BTreeSet<_>>()

@@ -9,7 +9,7 @@ use crate::catalog::cache::CurrentCatalogs;
 use crate::catalog::{deliveries, metadata};
 use crate::deploy::deployment::Deployment;
 use crate::server::cluster::Cluster;
-use crate::store::keys::environment_id;
+use crate::store::keys::EnvironmentId;
 use runi_api::v1 as api;
 use runi_catalog::{Catalog, Dataset};
 use runi_lang::workspace::Permission;
@@ -19,7 +19,7 @@ use tonic::{Request, Response, Status};
 
 /// Parses a page token into a deployment id, a scenario and a sink index. It stays valid if the
 /// scenario is removed.
-fn position(token: &str) -> Option<(&str, &str, usize)> {
+fn parse_page_token(token: &str) -> Option<(&str, &str, usize)> {
     if token.is_empty() {
         return Some(("", "", 0));
     }
@@ -28,7 +28,7 @@ fn position(token: &str) -> Option<(&str, &str, usize)> {
     Some((deployment, scenario, sink.parse().ok()?))
 }
 
-/// A catalog, the position of a dataset in it, and the dataset.
+/// A catalog, the index of a dataset in it, and the dataset.
 type DatasetRef<'c> = (&'c Catalog, usize, &'c Dataset);
 
 pub(super) async fn list_datasets(
@@ -41,8 +41,8 @@ pub(super) async fn list_datasets(
         page_size: size,
         page_token,
     } = request.into_inner();
-    let after = position(&page_token)
-        .ok_or_else(|| Status::invalid_argument("`page_token` is not from an earlier answer"))?;
+    let after = parse_page_token(&page_token)
+        .ok_or_else(|| Status::invalid_argument("`page_token` is invalid"))?;
 
     let CurrentCatalogs {
         built: catalogs,
@@ -55,7 +55,7 @@ pub(super) async fn list_datasets(
             .await?;
     }
 
-    // A list that lacks a workspace must not look complete.
+    // Fail rather than return an incomplete list.
     for (entry, error) in failed {
         let Deployment {
             workspace,
@@ -69,10 +69,9 @@ pub(super) async fn list_datasets(
             .filter(|own| herd.is_empty() || **own == herd)
         {
             if is_allowed(cluster, &caller, Permission::ReadCatalog, own)? {
-                let (reason, next) = (
-                    error.message(),
-                    "`runi cluster catalog --herd HERD` lists a herd of another workspace",
-                );
+                let reason = error.message();
+                let next =
+                    "use `runi cluster catalog --herd HERD` to list a herd of another workspace";
                 return Err(Status::internal(format!(
                     "the leader cannot build the catalog of `{workspace}` in `{environment}`: \
                      {reason}; {next}"
@@ -87,7 +86,8 @@ pub(super) async fn list_datasets(
         readable.contains(&dataset.herd) && (herd.is_empty() || dataset.herd == herd)
     };
     for catalog in &catalogs {
-        let key = environment_id(&catalog.workspace, &catalog.environment);
+        let id = EnvironmentId::new(&catalog.workspace, &catalog.environment);
+        let key: &str = id.as_ref();
         let mut written: BTreeMap<&str, Vec<&Dataset>> = BTreeMap::new();
         for dataset in catalog.datasets.iter().filter(is_wanted) {
             dataset
@@ -100,7 +100,7 @@ pub(super) async fn list_datasets(
             for (sink, dataset) in own
                 .into_iter()
                 .enumerate()
-                .filter(|(sink, _)| (key.as_str(), name, *sink) > after)
+                .filter(|(sink, _)| (key, name, *sink) > after)
             {
                 if datasets.len() == page_size(size) {
                     return Ok(Response::new(api::ListDatasetsResponse {
@@ -108,7 +108,7 @@ pub(super) async fn list_datasets(
                         next_page_token: last,
                     }));
                 }
-                datasets.push(deliveries::described(&cluster.barn, catalog, dataset)?);
+                datasets.push(deliveries::dataset_to_api(&cluster.barn, catalog, dataset)?);
                 last = format!("{key}/{name}/{sink}");
             }
         }
@@ -120,10 +120,10 @@ pub(super) async fn list_datasets(
     }))
 }
 
-/// The catalogs as they are now, with the results of all runs that have ended.
+/// The current catalogs, including the results of all finished runs.
 async fn load_catalogs(cluster: &Cluster) -> Result<CurrentCatalogs, Status> {
     cluster.barn.catch_up().await?;
-    // A cluster that is full can still be read.
+    // Reads must keep working when the cluster is read-only.
     if let Err(error) = cluster.catalogs.credit_waiting().await {
         tracing::debug!(%error, "some results are not stored yet");
     }
@@ -135,20 +135,22 @@ pub(super) async fn current_catalogs(cluster: &Cluster) -> Result<Vec<Arc<Catalo
     Ok(load_catalogs(cluster).await?.built)
 }
 
-/// A dataset that the caller may see, with its position. To others, it looks like one that does not
-/// exist.
-pub(super) fn known_dataset<'c>(
+/// Finds a dataset. Returns `NOT_FOUND` if the caller may not see it.
+pub(super) fn visible_dataset<'c>(
     cluster: &Cluster,
     catalogs: &'c [Arc<Catalog>],
     id: &str,
     caller: &Caller,
 ) -> Result<DatasetRef<'c>, Status> {
-    let missing =
-        || Status::not_found(format!("there is no dataset `{id}`, or you may not see it"));
+    let missing = || {
+        Status::not_found(format!(
+            "the dataset `{id}` does not exist, or you do not have access to it"
+        ))
+    };
     let found = catalogs.iter().find_map(|catalog| {
         catalog
             .find(id)
-            .map(|(at, dataset)| (&**catalog, at, dataset))
+            .map(|(index, dataset)| (&**catalog, index, dataset))
     });
     let found = found.ok_or_else(missing)?;
     if is_allowed(cluster, caller, Permission::ReadCatalog, &found.2.herd)? {
@@ -164,15 +166,16 @@ pub(super) async fn get_dataset(
 ) -> RpcResult<api::DatasetDetails> {
     let caller = caller(&request)?;
     let catalogs = current_catalogs(cluster).await?;
-    let (catalog, _, dataset) = known_dataset(cluster, &catalogs, &request.get_ref().id, &caller)?;
+    let (catalog, _, dataset) =
+        visible_dataset(cluster, &catalogs, &request.get_ref().id, &caller)?;
 
     let readable = herds_with(cluster, &caller, Permission::ReadCatalog, &catalogs)?;
-    let is_shown = |other: &&Dataset| readable.contains(&other.herd);
+    let is_visible = |other: &&Dataset| readable.contains(&other.herd);
     let ids = |others: &BTreeSet<usize>| {
         others
             .iter()
-            .filter_map(|at| catalog.datasets.get(*at))
-            .filter(is_shown)
+            .filter_map(|index| catalog.datasets.get(*index))
+            .filter(is_visible)
             .map(|other| other.id.clone())
             .collect()
     };
@@ -181,8 +184,8 @@ pub(super) async fn get_dataset(
         let origins = column
             .upstream
             .iter()
-            .filter_map(|at| catalog.column(*at))
-            .filter(|(other, _)| is_shown(other));
+            .filter_map(|index| catalog.column(*index))
+            .filter(|(other, _)| is_visible(other));
         api::Column {
             name: column.name.clone(),
             r#type: column.ty.to_string(),
@@ -202,7 +205,7 @@ pub(super) async fn get_dataset(
 
     let barn = &cluster.barn;
     Ok(Response::new(api::DatasetDetails {
-        dataset: Some(deliveries::described(barn, catalog, dataset)?),
+        dataset: Some(deliveries::dataset_to_api(barn, catalog, dataset)?),
         owner: dataset.owner().to_owned(),
         columns: columns.collect(),
         upstream: ids(&dataset.upstream),
@@ -212,7 +215,7 @@ pub(super) async fn get_dataset(
     }))
 }
 
-/// The herds with datasets in which the caller may do something.
+/// The herds with datasets in which the caller has `permission`.
 pub(super) fn herds_with(
     cluster: &Cluster,
     caller: &Caller,
@@ -246,7 +249,7 @@ pub(super) async fn list_dataset_runs(
     } = request.into_inner();
 
     let catalogs = current_catalogs(cluster).await?;
-    let (catalog, _, dataset) = known_dataset(cluster, &catalogs, &id, &caller)?;
+    let (catalog, _, dataset) = visible_dataset(cluster, &catalogs, &id, &caller)?;
     cluster
         .auth
         .require(&caller, Permission::ReadRuns, &dataset.herd)
@@ -285,7 +288,7 @@ pub(super) async fn remove_annotation(
     change_annotation(cluster, &caller(&request)?, id, name, None).await
 }
 
-/// Without a text, the annotation is removed.
+/// Sets an annotation, or removes it if `text` is `None`.
 async fn change_annotation(
     cluster: &Cluster,
     caller: &Caller,
@@ -294,7 +297,7 @@ async fn change_annotation(
     text: Option<String>,
 ) -> RpcResult<api::Annotation> {
     let catalogs = current_catalogs(cluster).await?;
-    let (_, _, dataset) = known_dataset(cluster, &catalogs, id, caller)?;
+    let (_, _, dataset) = visible_dataset(cluster, &catalogs, id, caller)?;
     cluster
         .auth
         .require(caller, Permission::WriteAnnotations, &dataset.herd)
@@ -303,7 +306,7 @@ async fn change_annotation(
     let action = format!(
         "{} the annotation `{name}` of `{}`",
         if text.is_some() { "set" } else { "removed" },
-        dataset.place
+        dataset.location
     );
     loop {
         let (transaction, annotation) =

@@ -20,20 +20,20 @@ use runi_telemetry::ScenarioLabels;
 use std::collections::BTreeMap;
 use tonic::{Request, Response, Status};
 
-/// How many sums are read at once.
+/// The number of usage records read per page.
 const PAGE: usize = 1000;
-/// More would not fit into a response.
+/// The maximum number of report lines that fit into a response.
 const MAX_LINES: usize = 100_000;
-/// Higher prices are mistakes.
+/// A sanity limit for prices.
 const MAX_PRICE: f64 = 1e15;
 
-/// Checks a day of a request.
+/// Parses a date field, using `default` if it is empty.
 fn day(field: &str, text: &str, default: String) -> Result<String, Status> {
     match text.parse::<Date>() {
         _ if text.is_empty() => Ok(default),
         Ok(date) => Ok(date.to_string()),
         Err(_) => Err(Status::invalid_argument(format!(
-            "`{field}` must be a day such as `2026-01-05`"
+            "`{field}` must be a date such as `2026-01-05`"
         ))),
     }
 }
@@ -56,8 +56,8 @@ fn lines(
             String::new()
         }
     };
-    let (has_scenarios, has_datasets) =
-        (request.by() != Level::Herd, request.by() == Level::Dataset);
+    let has_scenarios = request.by() != Level::Herd;
+    let has_datasets = request.by() == Level::Dataset;
 
     'days: while let entries @ [.., last] = USED.rows_after(barn, &after, PAGE)?.as_slice() {
         last.id().clone_into(&mut after);
@@ -76,7 +76,7 @@ fn lines(
                 continue;
             }
 
-            for (place, amounts) in datasets {
+            for (location, amounts) in datasets {
                 let [workspace, environment, name, domain] = [
                     &scenario.workspace,
                     &scenario.environment,
@@ -90,7 +90,7 @@ fn lines(
                     workspace,
                     environment,
                     name,
-                    named(has_datasets, &place),
+                    named(has_datasets, &location),
                 ];
 
                 let (last_domain, sum, cost) = sums.entry(names).or_default();
@@ -141,7 +141,8 @@ fn report(
     request: api::GetCostRequest,
 ) -> Result<api::CostReport, Status> {
     let barn = &cluster.barn;
-    let (declared, (prices, _)) = (declared_herds(barn)?, PriceList::read(barn)?);
+    let declared = declared_herds(barn)?;
+    let (prices, _) = PriceList::read(barn)?;
 
     let mut known: BTreeMap<String, bool> = BTreeMap::new();
     let mut is_readable = |herd: &str| {
@@ -169,7 +170,7 @@ fn report(
         from: request.from,
         to: request.to,
         lines,
-        prices: prices.described(),
+        prices: prices.to_api(),
         currency: prices.currency,
         budgets,
         cluster,
@@ -255,8 +256,8 @@ pub(super) async fn set_prices(
         .filter(|_| list.currency != currency)
     {
         let message = format!(
-            "earlier prices are in {}, and sums need one currency; `--from {first}` replaces all \
-             of them",
+            "earlier prices are in {}, and all prices must use one currency; use `--from \
+             {first}` to replace them all",
             list.currency
         );
         return Err(Status::failed_precondition(message));
@@ -288,7 +289,7 @@ pub(super) async fn set_prices(
     {
         true => Ok(Response::new(given)),
         false => Err(Status::aborted(
-            "somebody else has set prices at the same time; try again",
+            "the prices were modified concurrently; try again",
         )),
     }
 }

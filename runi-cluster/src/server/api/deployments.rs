@@ -15,7 +15,7 @@ use runi_lang::workspace::manifest::DEFAULT_ENVIRONMENT;
 use std::collections::BTreeSet;
 use tonic::{Request, Response, Status};
 
-/// How many releases are listed.
+/// The maximum number of releases to list.
 const MAX_RELEASES: usize = 100;
 
 /// Substitutes the default environment for an empty name.
@@ -29,8 +29,8 @@ pub(super) fn or_default(environment: String) -> String {
 
 pub(super) fn not_deployed(workspace: &str, environment: &str) -> Status {
     Status::not_found(format!(
-        "the cluster does not run `{workspace}` in the environment `{environment}`; `--env` \
-         names another one"
+        "`{workspace}` is not deployed in the environment `{environment}`; use `--env` to choose \
+         another one"
     ))
 }
 
@@ -159,7 +159,7 @@ pub(super) async fn list_scenarios(
                 latest_run(barn, &deployment.workspace, &deployment.environment, name)?;
             let service = deployed
                 .is_service()
-                .then(|| StreamService::of(barn, &deployment, name))
+                .then(|| StreamService::load(barn, &deployment, name))
                 .transpose()?;
             scenarios.push(api::Scenario {
                 restart: service.as_ref().and_then(StreamService::restart),

@@ -1,4 +1,4 @@
-//! Evidence for auditors. It is for those who can read the audit log.
+//! Compliance evidence exports, which require access to the audit log.
 
 use super::{RpcResult, caller};
 use crate::server::cluster::Cluster;
@@ -26,7 +26,7 @@ pub(super) async fn collect_evidence(
         .map(|(start, end)| start..end)
         .filter(|period| !period.is_empty());
     let period = period
-        .ok_or_else(|| Status::invalid_argument("the period needs a start, and an end after it"))?;
+        .ok_or_else(|| Status::invalid_argument("the period needs a start and a later end"))?;
 
     cluster.barn.catch_up().await?;
     let herd = Some(herd).filter(|herd| !herd.is_empty());
@@ -39,9 +39,10 @@ pub(super) async fn collect_evidence(
         }
         None if caller.is_admin => {}
         None => {
-            let reason = "only administrators can export the evidence of the whole cluster; \
-                 `--herd` names your herd"
-                .to_owned();
+            let reason =
+                "only administrators can export evidence for the whole cluster; use `--herd` to \
+                 select your herd"
+                    .to_owned();
             return Err(cluster
                 .auth
                 .deny(&caller.name, "export evidence", reason)

@@ -1,7 +1,7 @@
-//! Starts erasures and replays, and tells how they have ended.
+//! Starts erasures and replays, and returns their results.
 
 use super::deployments::{not_deployed, or_default, require_reader};
-use super::runs::{IdempotencyKey, commit_new_runs, earlier_runs};
+use super::runs::{IdempotencyKey, commit_new_runs, previously_started_runs};
 use super::{RpcResult, caller, traceparent};
 use crate::auth::caller::Caller;
 use crate::deploy::deployment::{Deployment, deployment_key};
@@ -18,8 +18,8 @@ use runi_model::diagnostics::quoted_list;
 use std::collections::BTreeSet;
 use tonic::{Request, Response, Status};
 
-/// The preview of an erasure tells whether a herd knows a person, so it needs as much as the
-/// erasure.
+/// The permission that a job requires. An erasure preview reveals whether a data subject exists, so
+/// it requires the same as an erasure.
 pub(super) fn permission(job: Job) -> Option<Permission> {
     match job {
         Job::NoJob => None,
@@ -33,18 +33,19 @@ pub(super) async fn start_job(
     cluster: &Cluster,
     mut request: Request<api::StartJobRequest>,
 ) -> RpcResult<Run> {
-    let (caller, traceparent) = (caller(&request)?, traceparent(&request));
-    let asked = std::mem::take(request.get_mut());
+    let caller = caller(&request)?;
+    let traceparent = traceparent(&request);
+    let job_request = std::mem::take(request.get_mut());
     // The request hash is stored, and an unkeyed one would reveal the data subject to brute force.
-    let key = IdempotencyKey::of(&request, &caller)
-        .map(|key| key.with_content(cluster.vault.request_hash(&asked.encode_to_vec())));
+    let key = IdempotencyKey::from_request(&request, &caller)
+        .map(|key| key.with_content(cluster.vault.request_hash(&job_request.encode_to_vec())));
 
-    let job = asked.job();
+    let job = job_request.job();
     let permission = permission(job)
         .ok_or_else(|| Status::invalid_argument("a job needs either `erasure` or `replay`"))?;
-    if asked.encoded_len() > MAX_JOB {
+    if job_request.encoded_len() > MAX_JOB {
         return Err(Status::invalid_argument(format!(
-            "a job has at most {} MiB; divide the records among several files",
+            "a job must not exceed {} MiB; split the records into several files",
             MAX_JOB >> 20
         )));
     }
@@ -52,7 +53,7 @@ pub(super) async fn start_job(
     cluster.barn.catch_up().await?;
     let earlier = async || {
         Ok::<_, Status>(
-            earlier_runs(cluster, key.as_ref(), &caller)
+            previously_started_runs(cluster, key.as_ref(), &caller)
                 .await?
                 .and_then(|mut runs| runs.pop()),
         )
@@ -61,11 +62,12 @@ pub(super) async fn start_job(
         return Ok(Response::new(run));
     }
 
-    let (workspace, environment) = (&asked.workspace, or_default(asked.environment.clone()));
+    let workspace = &job_request.workspace;
+    let environment = or_default(job_request.environment.clone());
     let deployed = deployment_key(workspace, &environment);
     let unknown = || not_deployed(workspace, &environment);
     let (deployment, revision) = deployed.get(&cluster.barn)?.ok_or_else(unknown)?;
-    let (herd, scenario) = match &asked.replay {
+    let (herd, scenario) = match &job_request.replay {
         Some(api::Replay { scenario, .. }) => {
             (herd_to_replay(&deployment, scenario)?, scenario.as_str())
         }
@@ -73,7 +75,10 @@ pub(super) async fn start_job(
             herd_to_erase(
                 cluster,
                 &deployment,
-                asked.erasure.as_ref().map_or("", |erasure| &erasure.herd),
+                job_request
+                    .erasure
+                    .as_ref()
+                    .map_or("", |erasure| &erasure.herd),
                 &caller,
             )
             .await?,
@@ -99,7 +104,7 @@ pub(super) async fn start_job(
     let transaction = cluster.runs.with_job(
         Transaction::default().require(&deployed, revision),
         &run,
-        &asked,
+        &job_request,
     )?;
     if commit_new_runs(
         cluster,
@@ -116,7 +121,7 @@ pub(super) async fn start_job(
     earlier()
         .await?
         .map(Response::new)
-        .ok_or_else(|| Status::aborted("the deployment has changed at the same time; try again"))
+        .ok_or_else(|| Status::aborted("the deployment was modified concurrently; try again"))
 }
 
 fn herd_to_replay(deployment: &Deployment, scenario: &str) -> Result<String, Status> {
@@ -134,8 +139,8 @@ fn herd_to_replay(deployment: &Deployment, scenario: &str) -> Result<String, Sta
         .clone())
 }
 
-/// A slice has the secrets and the files of one herd. `named` is empty if the caller has named
-/// none.
+/// The herd that an erasure targets. A slice has the secrets and files of only one herd. `named` is
+/// empty if the caller gave none.
 async fn herd_to_erase(
     cluster: &Cluster,
     deployment: &Deployment,
@@ -155,10 +160,8 @@ async fn herd_to_erase(
     }
 
     require_reader(cluster, caller, deployment).await?;
-    let (workspace, names) = (
-        &deployment.workspace,
-        quoted_list(&herds.into_iter().cloned().collect::<Vec<_>>()),
-    );
+    let workspace = &deployment.workspace;
+    let names = quoted_list(&herds.into_iter().cloned().collect::<Vec<_>>());
     Err(Status::invalid_argument(match names.is_empty() {
         true => format!("`{workspace}` has no scenarios"),
         false => format!(
@@ -180,8 +183,11 @@ pub(super) async fn get_job(
         .map(|(run, _)| run)
         .filter(|run| run.started_by == caller.name);
     let found = run.and_then(|run| Some((permission(run.job())?, run)));
-    let (permission, run) =
-        found.ok_or_else(|| Status::not_found(format!("you have started no job `{id}`")))?;
+    let (permission, run) = found.ok_or_else(|| {
+        Status::not_found(format!(
+            "the job `{id}` does not exist, or was started by another account"
+        ))
+    })?;
     cluster.auth.require(&caller, permission, &run.herd).await?;
     Ok(Response::new(api::JobStatus {
         output: cluster.runs.job_output(&run)?,

@@ -37,12 +37,12 @@ use tonic::{Request, Response, Status};
 /// The header that makes a request safe to retry.
 pub(crate) const IDEMPOTENCY_KEY: &str = "idempotency-key";
 
-/// The header of W3C Trace Context. Runs join the trace of the request that starts them.
+/// The W3C Trace Context header. Runs join the trace of the request that starts them.
 pub(crate) const TRACEPARENT: &str = "traceparent";
 
 type RpcResult<T> = Result<Response<T>, Status>;
 
-/// Empty if the request has no valid one.
+/// The request's `traceparent` header. Empty if it is missing or invalid.
 fn traceparent<T>(request: &Request<T>) -> String {
     let parent = request
         .metadata()
@@ -57,5 +57,5 @@ fn caller<T>(request: &Request<T>) -> Result<Caller, Status> {
         .extensions()
         .get::<Caller>()
         .cloned()
-        .ok_or_else(|| Status::unauthenticated("nobody has checked who calls"))
+        .ok_or_else(|| Status::unauthenticated("the request was not authenticated"))
 }

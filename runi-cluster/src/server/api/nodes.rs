@@ -17,7 +17,7 @@ pub(super) async fn get_status(
     let caller = caller(&request)?;
     let servers = cluster.barn.servers();
 
-    // A new leader also lists the nodes that it has not heard of.
+    // Include registered nodes that have not connected to this leader.
     let mut used: BTreeMap<_, _> = cluster
         .membership
         .node_names()?
@@ -65,10 +65,10 @@ pub(super) async fn backup(
     cluster: &Cluster,
     request: Request<api::BackupRequest>,
 ) -> RpcResult<BackupStream> {
-    let by = require_admin(cluster, &request, "copy the state of the cluster").await?;
+    let by = require_admin(cluster, &request, "back up the cluster state").await?;
     let parts = cluster.membership.backup(&by.name).await?;
     let cluster = cluster.clone();
-    // The token may be revoked in the meantime.
+    // The token may be revoked while the backup is streaming.
     Ok(Response::new(
         parts
             .map(move |part| {
@@ -89,7 +89,7 @@ pub(super) async fn create_join_token(
     let api::CreateJoinTokenRequest { only_agent, herds } = request.into_inner();
     if !only_agent && !herds.is_empty() {
         return Err(Status::invalid_argument(
-            "servers have the secrets of all herds, so `herds` is only for agents",
+            "`herds` applies only to agents, because servers hold the secrets of all herds",
         ));
     }
     let join_token = cluster

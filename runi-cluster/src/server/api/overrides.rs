@@ -17,46 +17,47 @@ use std::collections::BTreeSet;
 use std::time::SystemTime;
 use tonic::{Code, Request, Response, Status};
 
-/// What has to last longer belongs in the workspace.
+/// The maximum duration of an override. Permanent changes belong in the workspace.
 const MAX_DAYS: u32 = 366;
-/// The maximum length of each text, in bytes. The audit log must have room for all of an override.
+/// The maximum length of each field in bytes, so that a whole override fits into an audit record.
 const MAX_TEXT: usize = 300;
 
-fn at_the_same_time() -> Status {
-    Status::aborted("the deployment or its overrides have changed at the same time; try again")
+fn concurrent_change() -> Status {
+    Status::aborted("the deployment or its overrides were modified concurrently; try again")
 }
 
-/// Checks what does not depend on the workspace.
-fn checked(wanted: Option<Override>, by: &str) -> Result<Override, Status> {
-    let wanted = wanted.ok_or_else(|| Status::invalid_argument("`override` is missing"))?;
+/// Validates the fields that do not depend on the workspace.
+fn validate(requested: Option<Override>, by: &str) -> Result<Override, Status> {
+    let requested = requested.ok_or_else(|| Status::invalid_argument("`override` is missing"))?;
     let texts = [
-        &wanted.name,
-        &wanted.scenario,
-        &wanted.value,
-        &wanted.reason,
+        &requested.name,
+        &requested.scenario,
+        &requested.value,
+        &requested.reason,
     ];
     if texts
         .iter()
         .any(|text| text.len() > MAX_TEXT || text.chars().any(char::is_control))
     {
         return Err(Status::invalid_argument(format!(
-            "a name, a value and a reason are each one line of at most {MAX_TEXT} bytes"
+            "the name, value and reason must each be a single line of at most {MAX_TEXT} bytes"
         )));
     }
 
-    let (now, seconds) = (SystemTime::now(), wanted.until.unwrap_or_default().seconds);
+    let now = SystemTime::now();
+    let seconds = requested.until.unwrap_or_default().seconds;
     if seconds <= Timestamp::from(now).seconds
         || seconds > Timestamp::from(now + DAY * MAX_DAYS).seconds
     {
         return Err(Status::invalid_argument(format!(
-            "an override has to end in the future, and within {MAX_DAYS} days"
+            "an override must expire in the future, and within {MAX_DAYS} days"
         )));
     }
 
     Ok(Override {
         until: Some(Timestamp { seconds, nanos: 0 }),
         by: by.to_owned(),
-        ..wanted
+        ..requested
     })
 }
 
@@ -67,16 +68,16 @@ pub(super) fn visible_overrides(
     environment: &str,
     caller: &Caller,
 ) -> Result<Vec<Override>, Status> {
-    let mut shown = Vec::new();
+    let mut visible = Vec::new();
     for mut one in active(&cluster.barn, workspace, environment)?.0 {
         one.herds.retain(|herd| {
             is_allowed(cluster, caller, Permission::ReadRuns, herd).unwrap_or(false)
         });
         if !one.herds.is_empty() {
-            shown.push(one);
+            visible.push(one);
         }
     }
-    Ok(shown)
+    Ok(visible)
 }
 
 /// Rejects callers that can change no scenario of a deployment, before the cluster compiles
@@ -105,11 +106,11 @@ async fn require_developer(
                 .require(caller, Permission::ApplyScenarios, herd)
                 .await
         }
-        None => Err(at_the_same_time()),
+        None => Err(concurrent_change()),
     }
 }
 
-/// Compiler errors can mention the files and variables of any herd.
+/// Redacts compiler errors, which can mention the files and variables of any herd.
 fn redact_error(
     cluster: &Cluster,
     error: Status,
@@ -128,15 +129,15 @@ fn redact_error(
     {
         return error;
     }
-    let next = "only those with a role in all of its herds see the reason, but \
-         `runi check --var NAME=VALUE` shows errors";
+    let next = "the reason is visible only to accounts with a role in all of its herds, but `runi check \
+         --var NAME=VALUE` shows errors";
     Status::new(
         error.code(),
-        format!("the overrides would not fit the workspace; {next}"),
+        format!("the overrides would be incompatible with the workspace; {next}"),
     )
 }
 
-/// The herds whose scenarios an override changes, if it is valid beside the others.
+/// Validates an override together with the others, and returns the herds that it affects.
 async fn affected_herds(
     cluster: &Cluster,
     new: &Override,
@@ -146,17 +147,17 @@ async fn affected_herds(
 ) -> Result<BTreeSet<String>, Status> {
     let all = [others, std::slice::from_ref(new)].concat();
     if new.scenario.is_empty() {
-        let shown = |error| redact_error(cluster, error, deployment, caller);
+        let redact = |error| redact_error(cluster, error, deployment, caller);
         let before = cluster
             .artifacts
             .with_variables(deployment, others)
             .await
-            .map_err(shown)?;
+            .map_err(redact)?;
         let after = cluster
             .artifacts
             .with_variables(deployment, &all)
             .await
-            .map_err(shown)?;
+            .map_err(redact)?;
         let changed = before
             .scenarios
             .iter()
@@ -195,7 +196,8 @@ pub(super) async fn set_override(
         environment,
         r#override,
     } = request.into_inner();
-    let (environment, mut new) = (or_default(environment), checked(r#override, &caller.name)?);
+    let environment = or_default(environment);
+    let mut new = validate(r#override, &caller.name)?;
 
     cluster.barn.catch_up().await?;
     let deployed = deployment_key(&workspace, &environment);
@@ -213,15 +215,15 @@ pub(super) async fn set_override(
         .map(|at| overrides.remove(at));
     let mut herds = affected_herds(cluster, &new, &overrides, &deployment, &caller).await?;
     if herds.is_empty() {
-        let next = "`runi cluster config unset` brings back the value of `Runi.toml`";
+        let next = "`runi cluster config unset` restores the value from `Runi.toml`";
         return Err(Status::failed_precondition(format!(
-            "this value of `{}` changes no scenario; {next}",
+            "this value of `{}` does not affect any scenario; {next}",
             new.name
         )));
     }
 
     new.herds = herds.iter().cloned().collect();
-    // The herds of the earlier value lose it.
+    // The herds of the replaced override are affected too.
     herds.extend(replaced.iter().flat_map(|replaced| replaced.herds.clone()));
     for herd in &herds {
         cluster
@@ -230,7 +232,7 @@ pub(super) async fn set_override(
             .await?;
     }
 
-    // The same request may come twice, and the first one has used up the approvals.
+    // Retries are idempotent: the first request has already consumed the approvals.
     if replaced.as_ref() == Some(&new) {
         return Ok(Response::new(new));
     }
@@ -256,7 +258,7 @@ pub(super) async fn set_override(
         .check(transaction, change, &caller.name, [])
         .await?
     {
-        ApprovalStatus::Given(transaction, demands) => (transaction, demands),
+        ApprovalStatus::Granted(transaction, demands) => (transaction, demands),
         ApprovalStatus::Missing(reason) => {
             return Err(Status::failed_precondition(format!(
                 "{reason}; then repeat this command"
@@ -269,7 +271,7 @@ pub(super) async fn set_override(
     if cluster.barn.commit(transaction).await?.committed {
         Ok(Response::new(new))
     } else {
-        Err(at_the_same_time())
+        Err(concurrent_change())
     }
 }
 
@@ -291,10 +293,8 @@ fn describe_change(
     } else {
         format!(", with the reason {:?}", new.reason)
     };
-    let (action, detail) = (
-        format!("set an override for `{workspace}` in `{environment}`"),
-        format!(": {title}{reason}"),
-    );
+    let action = format!("set an override for `{workspace}` in `{environment}`");
+    let detail = format!(": {title}{reason}");
 
     let effects = herds
         .iter()
@@ -326,7 +326,7 @@ pub(super) async fn list_overrides(
     }))
 }
 
-/// This needs no approval, because it brings back a value that was approved.
+/// Needs no approval, because it restores an approved value.
 pub(super) async fn remove_override(
     cluster: &Cluster,
     request: Request<api::RemoveOverrideRequest>,
@@ -338,27 +338,25 @@ pub(super) async fn remove_override(
         name,
         scenario,
     } = request.into_inner();
-    let (environment, name) = (
-        or_default(environment),
-        Override {
-            name,
-            scenario,
-            ..Override::default()
-        }
-        .key(),
-    );
+    let environment = or_default(environment);
+    let name = Override {
+        name,
+        scenario,
+        ..Override::default()
+    }
+    .key();
 
     cluster.barn.catch_up().await?;
     let (mut overrides, revision) = active(&cluster.barn, &workspace, &environment)?;
-    let is_shown = visible_overrides(cluster, &workspace, &environment, &caller)?
+    let is_visible = visible_overrides(cluster, &workspace, &environment, &caller)?
         .iter()
         .any(|one| one.key() == name);
     let at = overrides
         .iter()
-        .position(|one| is_shown && one.key() == name);
+        .position(|one| is_visible && one.key() == name);
     let removed = overrides.remove(at.ok_or_else(|| {
         Status::not_found(format!(
-            "`{name}` has no override; `runi cluster config list` shows all"
+            "`{name}` has no override; `runi cluster config list` lists them"
         ))
     })?);
 
@@ -382,7 +380,7 @@ pub(super) async fn remove_override(
                 Status::new(
                     error.code(),
                     format!(
-                        "end the overrides that need `{name}` first: {}",
+                        "first remove the overrides that depend on `{name}`: {}",
                         error.message()
                     ),
                 )
@@ -394,7 +392,7 @@ pub(super) async fn remove_override(
     let transaction = transaction
         .require(&key, revision)
         .put(&key, &Overrides { overrides });
-    let action = format!("ended the override of `{name}` for `{workspace}` in `{environment}`");
+    let action = format!("removed the override of `{name}` for `{workspace}` in `{environment}`");
     let transaction = record_approved(
         transaction,
         removed.herds.clone(),
@@ -407,6 +405,6 @@ pub(super) async fn remove_override(
     if cluster.barn.commit(transaction).await?.committed {
         Ok(Response::new(removed))
     } else {
-        Err(at_the_same_time())
+        Err(concurrent_change())
     }
 }

@@ -1,10 +1,10 @@
-//! The pages of the dashboard. Each shows only what the other calls would give the same caller.
+//! Dashboard pages. Each shows only what the API would return to the same caller.
 
-use super::catalog::{current_catalogs, herds_with, known_dataset};
+use super::catalog::{current_catalogs, herds_with, visible_dataset};
 use super::cost::get_cost;
 use super::deployments::is_allowed;
 use super::nodes::get_status;
-use super::runs::{known_run, list_runs};
+use super::runs::{list_runs, visible_run};
 use super::{RpcResult, caller};
 use crate::auth::caller::Caller;
 use crate::auth::rbac::{HERDS, StoredHerd};
@@ -28,7 +28,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tonic::{Code, Request, Response, Status};
 
-/// How many runs the list of runs shows at once, and the page of a dataset.
+/// The number of runs shown on the runs page, and on a dataset page.
 const RUNS_PER_PAGE: u32 = 50;
 const RUNS_OF_DATASET: usize = 20;
 
@@ -37,7 +37,7 @@ struct DashboardView {
     cluster: Cluster,
     caller: Caller,
     catalogs: Vec<Arc<Catalog>>,
-    /// The herds with datasets whose catalogs it may read, and those whose runs it may read.
+    /// The herds whose catalogs, and whose runs, the caller may read.
     datasets: BTreeSet<String>,
     runs: BTreeSet<String>,
 }
@@ -59,7 +59,7 @@ pub(super) async fn get_page(
         );
         return Ok(Response::new(api::Page {
             status: 403,
-            html: pages::notice("There is nothing that you may see", &text),
+            html: pages::notice("You do not have access to any data", &text),
         }));
     }
 
@@ -88,7 +88,7 @@ impl DashboardView {
         };
         let rendered = match PageName::parse(name) {
             Some(name) => self.render(&site, name, query).await,
-            None => Err(Status::not_found("there is no page with this name")),
+            None => Err(Status::not_found("there is no such page")),
         };
         match rendered {
             Ok(html) => Ok(api::Page { status: 200, html }),
@@ -102,7 +102,7 @@ impl DashboardView {
         }
     }
 
-    /// A request of the same caller.
+    /// An internal request on behalf of the same caller.
     fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         request.extensions_mut().insert(self.caller.clone());
@@ -122,7 +122,7 @@ impl DashboardView {
             PageName::Dataset(id) => self.dataset(site, id)?,
             PageName::Columns(id) => {
                 let (catalog, at, dataset) =
-                    known_dataset(cluster, &self.catalogs, id, &self.caller)?;
+                    visible_dataset(cluster, &self.catalogs, id, &self.caller)?;
                 pages::columns(site, catalog, dataset, at)
             }
             PageName::Runs => {
@@ -142,10 +142,10 @@ impl DashboardView {
             }
             PageName::Run(id) => {
                 let (run, _) =
-                    known_run(cluster, id, &self.caller).map_err(|error| match error.code() {
+                    visible_run(cluster, id, &self.caller).map_err(|error| match error.code() {
                         Code::NotFound => Status::not_found(
-                            "there is no such run, you may not see it, or only \
-                         its summary is still kept",
+                            "the run does not exist, you do not have access to it, or only its \
+                             summary is retained",
                         ),
                         _ => error,
                     })?;
@@ -158,8 +158,8 @@ impl DashboardView {
                         false => Vec::new(),
                     };
 
-                // With other values, it may have written other locations than those to which the
-                // catalog would link.
+                // With different variables, the run may have written locations other than those in
+                // the catalog.
                 let now =
                     variables(&cluster.barn, &run.workspace, &run.environment)?.remove(&run.herd);
                 let is_alike = now.unwrap_or_default() == variables_of(&cluster.barn, &run)?;
@@ -237,7 +237,8 @@ impl DashboardView {
         &self,
         render: impl FnOnce(&[DatasetRow<'_>]) -> String,
     ) -> Result<String, Status> {
-        let (outcomes, unknown) = (self.outcomes()?, RunOutcomes::default());
+        let outcomes = self.outcomes()?;
+        let unknown = RunOutcomes::default();
         let mut rows = Vec::new();
         for catalog in &self.catalogs {
             rows.extend(
@@ -258,8 +259,9 @@ impl DashboardView {
     fn dataset(&self, site: &PageContext<'_>, id: &str) -> Result<String, Status> {
         let barn = &self.cluster.barn;
         let (catalog, at, dataset) =
-            known_dataset(&self.cluster, &self.catalogs, id, &self.caller)?;
-        let (outcomes, unknown) = (self.outcomes()?, RunOutcomes::default());
+            visible_dataset(&self.cluster, &self.catalogs, id, &self.caller)?;
+        let outcomes = self.outcomes()?;
+        let unknown = RunOutcomes::default();
         let outcome = |dataset: &Dataset| outcomes.get(dataset.id.as_str()).unwrap_or(&unknown);
 
         let runs = if self.runs.contains(&dataset.herd) {
@@ -285,7 +287,7 @@ impl DashboardView {
 
     fn herds(&self) -> Result<Vec<HerdRow>, Status> {
         let barn = &self.cluster.barn;
-        // No file declares the herd of scenarios that name none.
+        // The default herd is not declared in any file.
         let mut rows: BTreeMap<String, HerdRow> = self
             .runs
             .iter()
@@ -307,10 +309,8 @@ impl DashboardView {
                 Permission::ReadRuns,
                 &herd.name,
             )? {
-                let (cpu_milli, memory) = (
-                    herd.quotas.cpu_milli.unwrap_or_default(),
-                    herd.quotas.memory_bytes.unwrap_or_default(),
-                );
+                let cpu_milli = herd.quotas.cpu_milli.unwrap_or_default();
+                let memory = herd.quotas.memory_bytes.unwrap_or_default();
                 let roles = herd
                     .roles
                     .into_iter()

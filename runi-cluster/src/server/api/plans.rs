@@ -22,7 +22,7 @@ use tonic::{Request, Status};
 /// The difference between an artifact and the current deployment.
 pub(super) struct PlanComparison {
     pub declared: DeclaredState,
-    pub known: Option<Deployment>,
+    pub previous: Option<Deployment>,
     pub plan: api::Plan,
     /// The permissions that applying the plan requires, by herd.
     pub needs: BTreeSet<(String, Permission)>,
@@ -35,7 +35,7 @@ pub(crate) async fn make_plan(
     request: Request<api::MakePlanRequest>,
 ) -> RpcResult<api::Plan> {
     let caller = caller(&request)?;
-    require_any_role(cluster, &caller, "make plans").await?;
+    require_any_role(cluster, &caller, "create plans").await?;
     let api::MakePlanRequest {
         artifact,
         environment,
@@ -53,13 +53,14 @@ pub(crate) async fn make_plan(
 
     let PlanComparison {
         declared,
-        known,
+        previous,
         mut plan,
         ..
     } = compare(cluster, &artifact, &environment, keep_drift).await?;
     require_reader(cluster, &caller, &declared.deployment).await?;
 
-    // Anybody can give a workspace the name of another one, and the plan lists what this one has.
+    // Anyone can reuse another workspace's name, and the plan would reveal that workspace's
+    // scenarios.
     let key = deployment_key(&declared.deployment.workspace, &environment);
     if let Some((stored, _)) = key.get(&cluster.barn)? {
         require_reader(cluster, &caller, &stored).await?;
@@ -67,13 +68,13 @@ pub(crate) async fn make_plan(
 
     cluster
         .artifacts
-        .check_overrides(&declared.deployment, known.as_ref())
+        .check_overrides(&declared.deployment, previous.as_ref())
         .await?;
-    plan.demands = required_approvals(cluster, &plan, known.as_ref())?;
+    plan.demands = required_approvals(cluster, &plan, previous.as_ref())?;
     redact_plan(cluster, plan, &declared.deployment, &caller)
 }
 
-/// Reads an artifact that was uploaded, and compares it with what the cluster runs at the moment.
+/// Compares an uploaded artifact with the current deployment.
 pub(super) async fn compare(
     cluster: &Cluster,
     artifact: &str,
@@ -82,9 +83,9 @@ pub(super) async fn compare(
 ) -> Result<PlanComparison, Status> {
     let (opened, _directory) = cluster.artifacts.open(artifact).await?;
     let name = environment.to_owned();
-    // Large workspaces take long.
+    // This is slow for large workspaces.
     let read = move || {
-        DeclaredState::of(&opened, &name)
+        DeclaredState::from_artifact(&opened, &name)
             .map_err(|error| Status::invalid_argument(error.to_string()))
     };
     let declared = blocking(read).await?;
@@ -92,34 +93,35 @@ pub(super) async fn compare(
         Status::not_found(format!("the workspace has no environment `{environment}`"))
     })?;
 
-    let wanted = &declared.deployment;
-    if let Some(reason) = wanted
+    let desired = &declared.deployment;
+    if let Some(reason) = desired
         .foreign_secret()
         .or_else(|| declared.obstacle.clone())
     {
         return Err(Status::failed_precondition(reason));
     }
 
-    let known = deployment_key(&wanted.workspace, environment).get(&cluster.barn)?;
-    let (known, revision) = known.map_or((None, 0), |(known, revision)| (Some(known), revision));
-    if let Some(reason) = known
+    let previous = deployment_key(&desired.workspace, environment).get(&cluster.barn)?;
+    let (previous, revision) =
+        previous.map_or((None, 0), |(previous, revision)| (Some(previous), revision));
+    if let Some(reason) = previous
         .as_ref()
-        .and_then(|known| wanted.renamed_stream(known))
+        .and_then(|previous| desired.renamed_stream(previous))
     {
         return Err(Status::failed_precondition(reason));
     }
 
-    let mut plan = scenario_plan(cluster, wanted, known.as_ref(), revision, keep_drift)?;
+    let mut plan = scenario_plan(cluster, desired, previous.as_ref(), revision, keep_drift)?;
     let mut revisions = BTreeMap::new();
     plan.actions
         .extend(herd_actions(cluster, &declared, &mut revisions)?);
 
-    // Whoever moves a scenario to another herd needs the consent of both.
-    let moved = known
+    // Moving a scenario requires permission in both herds.
+    let moved = previous
         .iter()
-        .flat_map(|known| &known.scenarios)
+        .flat_map(|previous| &previous.scenarios)
         .filter(|(name, before)| {
-            wanted
+            desired
                 .scenarios
                 .get(*name)
                 .is_some_and(|deployed| deployed.herd != before.herd)
@@ -141,7 +143,7 @@ pub(super) async fn compare(
 
     Ok(PlanComparison {
         declared,
-        known,
+        previous,
         plan,
         needs,
         revisions,
@@ -151,24 +153,24 @@ pub(super) async fn compare(
 /// The actions for a deployment's scenarios.
 fn scenario_plan(
     cluster: &Cluster,
-    wanted: &Deployment,
-    known: Option<&Deployment>,
+    desired: &Deployment,
+    previous: Option<&Deployment>,
     revision: u64,
     keep_drift: bool,
 ) -> Result<api::Plan, Status> {
     let drifted = if keep_drift {
         BTreeSet::new()
     } else {
-        drift::drifted(&cluster.barn, wanted)?
+        drift::drifted(&cluster.barn, desired)?
     };
     Ok(api::Plan {
         keep_drift,
-        ..wanted.plan(known, revision, &drifted)
+        ..desired.plan(previous, revision, &drifted)
     })
 }
 
-/// The plan for an artifact that runs already. `None` if something may have changed. This needs no
-/// look into the artifact, which can be large.
+/// A fast path that plans an already deployed artifact without opening it. `None` if anything may
+/// have changed.
 fn plan_if_unchanged(
     cluster: &Cluster,
     artifact: &str,
@@ -184,26 +186,26 @@ fn plan_if_unchanged(
 
     let own = deployments
         .iter()
-        .find(|(known, _)| known.artifact == artifact && known.environment == environment);
-    let Some((known, revision)) = own else {
+        .find(|(previous, _)| previous.artifact == artifact && previous.environment == environment);
+    let Some((previous, revision)) = own else {
         return Ok(None);
     };
 
     // All environments share the herds, and other artifacts may have changed them.
     if deployments
         .iter()
-        .any(|(other, _)| other.workspace == known.workspace && other.artifact != artifact)
+        .any(|(other, _)| other.workspace == previous.workspace && other.artifact != artifact)
     {
         return Ok(None);
     }
 
     Ok(Some((
-        known.clone(),
-        scenario_plan(cluster, known, Some(known), *revision, keep_drift)?,
+        previous.clone(),
+        scenario_plan(cluster, previous, Some(previous), *revision, keep_drift)?,
     )))
 }
 
-/// The herds that are new, changed or not declared any more.
+/// The actions for added, changed and removed herds.
 fn herd_actions(
     cluster: &Cluster,
     declared: &DeclaredState,
@@ -211,22 +213,22 @@ fn herd_actions(
 ) -> Result<Vec<Action>, Status> {
     let mut actions = Vec::new();
     for (name, herd) in &declared.herds {
-        let known = HERDS.get(&cluster.barn, name)?;
+        let previous = HERDS.get(&cluster.barn, name)?;
         revisions.insert(
             name.clone(),
-            known.as_ref().map_or(0, |(_, revision)| *revision),
+            previous.as_ref().map_or(0, |(_, revision)| *revision),
         );
 
-        let kind = match known.map(|(known, _)| known) {
+        let kind = match previous.map(|(previous, _)| previous) {
             None => Kind::Add,
-            Some(known) if known.workspace != declared.deployment.workspace => {
+            Some(previous) if previous.workspace != declared.deployment.workspace => {
                 let message = format!(
                     "the herd `{name}` belongs to the workspace `{}`; use another name",
-                    known.workspace
+                    previous.workspace
                 );
                 return Err(Status::failed_precondition(message));
             }
-            Some(known) if known.herd != *herd => Kind::Change,
+            Some(previous) if previous.herd != *herd => Kind::Change,
             Some(_) => continue,
         };
         actions.push(Action {

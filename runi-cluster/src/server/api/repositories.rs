@@ -28,8 +28,8 @@ const MIN_COMMIT_DIGITS: usize = 12;
 
 fn missing(workspace: &str, environment: &str) -> Status {
     Status::not_found(format!(
-        "the cluster follows no branch for `{workspace}` in `{environment}`; \
-         `runi cluster gitops list` shows all"
+        "the cluster does not follow a branch for `{workspace}` in `{environment}`; see `runi \
+         cluster gitops list`"
     ))
 }
 
@@ -37,7 +37,7 @@ fn readers(herds: BTreeSet<String>) -> AuditReaders {
     herds.into_iter().map(|herd| (herd, None)).collect()
 }
 
-fn described(repository: &Repository) -> String {
+fn describe_branch(repository: &Repository) -> String {
     let Repository {
         workspace,
         environment,
@@ -48,8 +48,8 @@ fn described(repository: &Repository) -> String {
     format!("`{branch}` of {url} for `{workspace}` in `{environment}`")
 }
 
-/// The herds that a commit can change at the moment. Before the first one, this is the herd with
-/// the workspace's name.
+/// The herds that a commit can currently change. Before the first deployment, this is the
+/// workspace's default herd.
 fn herds_of_workspace(
     cluster: &Cluster,
     repository: &Repository,
@@ -105,7 +105,7 @@ fn visible_repository(
         .as_mut()
         .filter(|progress| readable < herds.len() && !progress.reason.is_empty())
     {
-        "only those with a role in all herds of the workspace see the reason"
+        "the reason is visible only to accounts with a role in all herds of the workspace"
             .clone_into(&mut progress.reason);
     }
     Ok((readable > 0).then_some(repository))
@@ -125,21 +125,21 @@ fn check_account_and_secret(cluster: &Cluster, repository: &Repository) -> Resul
                 "there is no account `{name}`; {next}"
             )));
         }
-        // The cluster would never learn that the provider has blocked its owner.
+        // The cluster would not learn if the provider blocked the user.
         Some((account, _)) if !account.provider.is_empty() => {
             return Err(Status::failed_precondition(format!(
-                "commits cannot be applied with the account of a login; {next}"
+                "commits cannot be applied as an account from an identity provider; {next}"
             )));
         }
         Some(_) => {}
     }
 
-    // The text is not repeated, because it may be the password itself.
+    // Do not echo the value, because it may be the password itself.
     let (herd, name) = secret.split_once('/').unwrap_or_default();
     if !secret.is_empty() && secret_key(herd, name).row(&cluster.barn)?.is_none() {
         return Err(Status::not_found(
-            "the cluster has no secret with this name; `runi cluster secret set HERD/NAME` \
-             stores one",
+            "the cluster has no secret with this name; create it with `runi cluster secret set \
+             HERD/NAME`",
         ));
     }
     Ok(())
@@ -150,29 +150,29 @@ pub(super) async fn add_repository(
     request: Request<api::AddRepositoryRequest>,
 ) -> RpcResult<Repository> {
     let caller = require_admin(cluster, &request, "add repositories").await?;
-    let wanted = request
+    let requested = request
         .into_inner()
         .repository
         .ok_or_else(|| Status::invalid_argument("`repository` is missing"))?;
 
     let repository = Repository {
-        environment: or_default(wanted.environment),
-        account: if wanted.account.is_empty() {
+        environment: or_default(requested.environment),
+        account: if requested.account.is_empty() {
             caller.name.clone()
         } else {
-            wanted.account
+            requested.account
         },
-        every: if wanted.every == 0 {
+        every: if requested.every == 0 {
             DEFAULT_POLL_SECONDS
         } else {
-            wanted.every
+            requested.every
         },
         id: uuid::Uuid::new_v4().to_string(),
         requests: 1,
         force: String::new(),
         remove: String::new(),
         progress: Some(Progress::default()),
-        ..wanted
+        ..requested
     };
 
     check_settings(&repository).map_err(invalid_argument)?;
@@ -184,8 +184,8 @@ pub(super) async fn add_repository(
         .require(&key, 0)
         .put(&key, &repository);
     let action = format!(
-        "let the cluster follow {} as `{}`",
-        described(&repository),
+        "started following {} as `{}`",
+        describe_branch(&repository),
         repository.account
     );
     let herds = readers(herds_of_workspace(cluster, &repository)?);
@@ -194,7 +194,7 @@ pub(super) async fn add_repository(
         .commit(record_for(herds, transaction, &caller.name, action)?)
         .await?;
 
-    // The same request may come twice.
+    // A retry of the same request succeeds.
     let settings = |one: &Repository| {
         (
             [
@@ -209,13 +209,15 @@ pub(super) async fn add_repository(
         )
     };
     match key.get(&cluster.barn)? {
-        Some((known, _)) if settings(&known) == settings(&repository) => Ok(Response::new(known)),
-        Some((known, _)) => Err(Status::already_exists(format!(
-            "the cluster follows {}; use `runi cluster gitops remove` first",
-            described(&known)
+        Some((existing, _)) if settings(&existing) == settings(&repository) => {
+            Ok(Response::new(existing))
+        }
+        Some((existing, _)) => Err(Status::already_exists(format!(
+            "the cluster already follows {}; use `runi cluster gitops remove` first",
+            describe_branch(&existing)
         ))),
         None => Err(Status::aborted(
-            "somebody has removed it at the same time; try again",
+            "the repository was removed concurrently; try again",
         )),
     }
 }
@@ -227,11 +229,11 @@ pub(super) async fn list_repositories(
     let caller = caller(&request)?;
     cluster.barn.catch_up().await?;
     let all = REPOSITORIES.values(&cluster.barn)?;
-    let shown = all
+    let visible = all
         .into_iter()
         .filter_map(|repository| visible_repository(cluster, repository, &caller).transpose());
     Ok(Response::new(api::ListRepositoriesResponse {
-        repositories: shown.collect::<Result<_, _>>()?,
+        repositories: visible.collect::<Result<_, _>>()?,
     }))
 }
 
@@ -247,16 +249,15 @@ pub(super) async fn sync_repository(
         remove,
     } = request.into_inner();
     let environment = or_default(environment);
-    let (key, missing) = (repository_key(&workspace, &environment), || {
-        missing(&workspace, &environment)
-    });
+    let key = repository_key(&workspace, &environment);
+    let missing = || missing(&workspace, &environment);
 
     cluster.barn.catch_up().await?;
     loop {
         let (mut repository, revision) = key.get(&cluster.barn)?.ok_or_else(missing)?;
         visible_repository(cluster, repository.clone(), &caller)?.ok_or_else(missing)?;
 
-        // A request also undoes a rollback. What lifts a guard can change the herds, too.
+        // A sync also undoes a rollback. `force` and `remove` can additionally change herds.
         let herds = herds_of_workspace(cluster, &repository)?;
         for herd in &herds {
             cluster
@@ -271,7 +272,7 @@ pub(super) async fn sync_repository(
             }
         }
 
-        let mut action = format!("asked to apply {}", described(&repository));
+        let mut action = format!("requested a sync of {}", describe_branch(&repository));
         let head = repository.progress.clone().unwrap_or_default().head;
         for (named, allowed, phrase) in [
             (&force, &mut repository.force, "rewrite"),
@@ -282,15 +283,15 @@ pub(super) async fn sync_repository(
             }
             if named.len() < MIN_COMMIT_DIGITS || !head.starts_with(named) {
                 let message = format!(
-                    "the cluster has seen the commit `{}` last; name it with {MIN_COMMIT_DIGITS} \
-                     digits or more",
+                    "the latest commit that the cluster has seen is `{}`; specify it with at \
+                     least {MIN_COMMIT_DIGITS} digits",
                     short(&head)
                 );
                 return Err(Status::failed_precondition(message));
             }
             allowed.clone_from(&head);
             action.push_str(&format!(
-                ", and let the commit {head} {phrase} what was applied"
+                ", and allowed the commit {head} to {phrase} what was applied"
             ));
         }
 
@@ -325,10 +326,8 @@ pub(super) async fn remove_repository(
             .get(&cluster.barn)?
             .ok_or_else(|| missing(&workspace, &environment))?;
 
-        let (herds, action) = (
-            herds_of_workspace(cluster, &repository)?,
-            format!("stopped following {}", described(&repository)),
-        );
+        let herds = herds_of_workspace(cluster, &repository)?;
+        let action = format!("stopped following {}", describe_branch(&repository));
         let removal = record_for(
             readers(herds),
             Transaction::default().require(&key, revision).remove(&key),

@@ -27,19 +27,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant, SystemTime};
 use tonic::{Request, Response, Status};
 
-const REQUESTS: Table<IdempotencyRecord> = Table::new("requests/");
+const REQUESTS: Table<str, IdempotencyRecord> = Table::new("requests/");
 
-/// The size of a page if the caller does not choose one.
+/// The default page size.
 const DEFAULT_PAGE_SIZE: usize = 100;
 const MAX_PAGE: usize = 1000;
-/// How many decisions about a run are repeated.
+/// The maximum number of placement decisions to replay.
 const MAX_DECISIONS: usize = 10;
-/// How many parts of a log are sent at once.
+/// The number of log chunks per response message.
 const LOG_PARTS: usize = 16;
 
-/// After this time, a watch has to begin again.
+/// The maximum duration of a streaming call, after which the client must reconnect.
 const MAX_STREAM_DURATION: Duration = Duration::from_secs(3600);
-/// How long a watch takes to notice that another server leads.
+/// How often a watch checks for a leader change.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) type LogStream = BoxStream<'static, Result<api::LogChunk, Status>>;
@@ -55,7 +55,7 @@ pub(super) fn page_size(wanted: u32) -> usize {
 
 /// Identifies a request across retries, so that it starts runs only once.
 pub(crate) struct IdempotencyKey {
-    /// Where its response is stored.
+    /// The key of the stored response.
     key: Key<IdempotencyRecord>,
     /// The hash of the request.
     content: String,
@@ -69,13 +69,13 @@ struct IdempotencyRecord {
 }
 
 impl IdempotencyKey {
-    /// `None` if the request has no idempotency key.
-    pub(super) fn of(request: &Request<impl Message>, caller: &Caller) -> Option<Self> {
+    /// Reads the key from a request. `None` if it has none.
+    pub(super) fn from_request(request: &Request<impl Message>, caller: &Caller) -> Option<Self> {
         let key = request
             .metadata()
             .get(IDEMPOTENCY_KEY)
             .filter(|key| !key.is_empty())?;
-        // A scoped token must not get the responses to wider ones.
+        // A scoped token must not receive responses that were stored for a broader one.
         let scope = serde_json::to_string(&caller.scope).ok()?;
         let key = REQUESTS
             .key(&blake3::hash(format!("{}\n{scope}\n{key:?}", caller.name).as_bytes()).to_hex());
@@ -87,14 +87,14 @@ impl IdempotencyKey {
         })
     }
 
-    /// The same with another hash.
+    /// Replaces the request hash.
     pub(super) fn with_content(self, content: String) -> Self {
         Self { content, ..self }
     }
 }
 
-/// A run that the caller may see. To others, it looks like one that does not exist.
-pub(super) fn known_run(
+/// Finds a run. Returns `NOT_FOUND` if the caller may not see it.
+pub(super) fn visible_run(
     cluster: &Cluster,
     id: &str,
     caller: &Caller,
@@ -108,9 +108,9 @@ pub(super) fn known_run(
     }
 }
 
-/// The runs that the same request has started before. The response is kept for about a day after
-/// the last attempt.
-pub(super) async fn earlier_runs(
+/// The runs that an earlier request with the same idempotency key started. They are remembered for
+/// about a day after the last retry.
+pub(super) async fn previously_started_runs(
     cluster: &Cluster,
     request: Option<&IdempotencyKey>,
     caller: &Caller,
@@ -123,7 +123,7 @@ pub(super) async fn earlier_runs(
     };
     if known.content != request.content {
         return Err(Status::invalid_argument(format!(
-            "another request had the same `{IDEMPOTENCY_KEY}`; choose a new one"
+            "this `{IDEMPOTENCY_KEY}` was already used for a different request; choose a new one"
         )));
     }
 
@@ -156,12 +156,12 @@ pub(super) async fn earlier_runs(
             .commit(Transaction::default().renew(&known.lease, now, DAY))
             .await
     {
-        tracing::debug!(%error, "the answer to a request is not kept longer");
+        tracing::debug!(%error, "cannot renew the lease of an idempotency key");
     }
     Ok(Some(runs))
 }
 
-/// Stores new runs with the other changes of a transaction. `false` if its conditions do not hold.
+/// Commits new runs with the rest of a transaction. Returns `false` if a condition fails.
 pub(super) async fn commit_new_runs(
     cluster: &Cluster,
     mut transaction: Transaction,
@@ -170,7 +170,7 @@ pub(super) async fn commit_new_runs(
 ) -> Result<bool, Status> {
     for run in runs {
         transaction = put_run(transaction, run);
-        // A job says nothing about a scenario's state.
+        // A job does not count as a scenario's latest run.
         if !run.job().is_some() {
             transaction = transaction.put(&latest_key(run), &run.id);
         }
@@ -178,13 +178,13 @@ pub(super) async fn commit_new_runs(
 
     if let Some(IdempotencyKey { key, content }) = request {
         let runs = runs.iter().map(|run| run.id.clone()).collect();
-        let answered = IdempotencyRecord {
+        let response = IdempotencyRecord {
             lease: uuid::Uuid::new_v4().to_string(),
             content: content.clone(),
             runs,
         };
-        transaction = transaction.require(key, 0).try_put(key, &answered)?;
-        transaction = transaction.grant(&answered.lease, SystemTime::now() + DAY, [key]);
+        transaction = transaction.require(key, 0).try_put(key, &response)?;
+        transaction = transaction.grant(&response.lease, SystemTime::now() + DAY, [key]);
     }
 
     Ok(cluster.barn.commit(transaction).await?.committed)
@@ -195,7 +195,7 @@ pub(super) async fn start_runs(
     request: Request<api::StartRunsRequest>,
 ) -> RpcResult<api::StartRunsResponse> {
     let caller = caller(&request)?;
-    let key = IdempotencyKey::of(&request, &caller);
+    let key = IdempotencyKey::from_request(&request, &caller);
     let parent = traceparent(&request);
     let api::StartRunsRequest {
         workspace,
@@ -203,14 +203,14 @@ pub(super) async fn start_runs(
         scenarios,
         start,
         end,
-        again,
+        rerun,
         accept_gaps,
     } = request.into_inner();
-    let backfill = Backfill::of(&start, &end, again).map_err(invalid_argument)?;
+    let backfill = Backfill::parse(&start, &end, rerun).map_err(invalid_argument)?;
     let environment = or_default(environment);
 
     cluster.barn.catch_up().await?;
-    if let Some(runs) = earlier_runs(cluster, key.as_ref(), &caller).await? {
+    if let Some(runs) = previously_started_runs(cluster, key.as_ref(), &caller).await? {
         return Ok(Response::new(api::StartRunsResponse { runs }));
     }
 
@@ -245,6 +245,15 @@ pub(super) async fn start_runs(
         }
     }
 
+    let has_checkpoints = named()
+        .filter_map(|name| deployment.scenarios.get(name))
+        .any(|scenario| scenario.is_stream || scenario.is_incremental);
+    if accept_gaps && !has_checkpoints {
+        return Err(Status::invalid_argument(
+            "`--accept-gaps` only applies to streams and incremental sources",
+        ));
+    }
+
     let ids = RUNS.new_ids(&cluster.barn)?;
     let mut runs = match &backfill {
         Some(backfill) => backfill
@@ -274,10 +283,10 @@ pub(super) async fn start_runs(
         return Ok(Response::new(api::StartRunsResponse { runs }));
     }
     // A concurrent retry of the same request may have won.
-    match earlier_runs(cluster, key.as_ref(), &caller).await? {
+    match previously_started_runs(cluster, key.as_ref(), &caller).await? {
         Some(runs) => Ok(Response::new(api::StartRunsResponse { runs })),
         None => Err(Status::aborted(
-            "the deployment has changed at the same time; try again",
+            "the deployment was modified concurrently; try again",
         )),
     }
 }
@@ -294,9 +303,7 @@ pub(super) async fn list_runs(
         page_token,
     } = request.into_inner();
     if !page_token.is_empty() && page_token.parse::<uuid::Uuid>().is_err() {
-        return Err(Status::invalid_argument(
-            "`page_token` is not from an earlier answer",
-        ));
+        return Err(Status::invalid_argument("`page_token` is invalid"));
     }
 
     let size = self::page_size(page_size);
@@ -363,21 +370,23 @@ pub(super) async fn watch_runs(
     let parts = stream::try_unfold(
         (cluster.barn.revisions(), start),
         move |(mut revisions, mut after)| {
-            let (cluster, token, workspace) =
-                (cluster.clone(), caller.token.clone(), workspace.clone());
+            let cluster = cluster.clone();
+            let token = caller.token.clone();
+            let workspace = workspace.clone();
             async move {
                 loop {
                     let now = *revisions.borrow_and_update();
                     if !cluster.barn.is_leader() || begin.elapsed() > MAX_STREAM_DURATION {
                         return Err(Status::unavailable(
-                            "another server leads now, or the call has taken an hour; begin again",
+                            "the leader changed, or the request reached its limit of one hour; \
+                             reconnect",
                         ));
                     }
 
                     let caller = cluster.auth.authenticate(&token)?;
                     let changes = cluster.barn.changes(after, RUNS.prefix());
                     let changes = changes.ok_or_else(|| {
-                        Status::out_of_range("these changes are forgotten; list the runs again")
+                        Status::out_of_range("this revision is too old; list the runs again")
                     })?;
                     after = changes.last().map_or(after, |last| last.revision).max(now);
 
@@ -435,7 +444,7 @@ pub(super) async fn get_run(
     let caller = caller(&request)?;
     cluster.barn.catch_up().await?;
     Ok(Response::new(
-        known_run(cluster, &request.into_inner().id, &caller)?.0,
+        visible_run(cluster, &request.into_inner().id, &caller)?.0,
     ))
 }
 
@@ -445,7 +454,7 @@ pub(super) async fn explain_run(
 ) -> RpcResult<api::Explanation> {
     let caller = caller(&request)?;
     cluster.barn.catch_up().await?;
-    let (run, _) = known_run(cluster, &request.into_inner().id, &caller)?;
+    let (run, _) = visible_run(cluster, &request.into_inner().id, &caller)?;
 
     let barn = cluster.barn.clone();
     // A round can have thousands of runs.
@@ -475,12 +484,12 @@ pub(super) async fn cancel_run(
     cluster.barn.catch_up().await?;
 
     loop {
-        let (mut run, revision) = known_run(cluster, &id, &caller)?;
+        let (mut run, revision) = visible_run(cluster, &id, &caller)?;
         if has_ended(&run) || !run.cancelled_by.is_empty() {
             return Ok(Response::new(run));
         }
 
-        // Whoever may only run scenarios must not stop an erasure.
+        // Permission to cancel ordinary runs does not extend to jobs.
         let of_job = super::jobs::permission(run.job())
             .filter(|_| !run.job().is_preview() || run.started_by == caller.name);
         cluster
@@ -494,7 +503,7 @@ pub(super) async fn cancel_run(
                 "`runi runs pause {name}` stops it, and `runi runs trigger {name}` restarts it"
             );
             return Err(Status::failed_precondition(format!(
-                "`{name}` is a stream, which the cluster would start again; {next}"
+                "`{name}` is a stream, which the cluster would restart; {next}"
             )));
         }
 
@@ -534,7 +543,7 @@ pub(super) async fn read_log(
         .require(
             &caller,
             Permission::ReadLogs,
-            &known_run(cluster, &id, &caller)?.0.herd,
+            &visible_run(cluster, &id, &caller)?.0.herd,
         )
         .await?;
 
@@ -551,14 +560,13 @@ pub(super) async fn read_log(
                     revisions.borrow_and_update();
                     if begin.elapsed() > MAX_STREAM_DURATION {
                         return Err(Status::unavailable(
-                            "the call has taken an hour; begin again",
+                            "the request reached its limit of one hour; reconnect",
                         ));
                     }
 
-                    // The state comes first. What is printed after it was read comes with the next
-                    // part.
+                    // Read the run state before the log, so that no final output is missed.
                     let caller = cluster.auth.authenticate(&token)?;
-                    let (run, _) = known_run(&cluster, &id, &caller)?;
+                    let (run, _) = visible_run(&cluster, &id, &caller)?;
                     cluster
                         .auth
                         .require(&caller, Permission::ReadLogs, &run.herd)
@@ -626,7 +634,7 @@ fn select_scenarios(
         chosen.extend(deployment.scenarios.keys().cloned());
     }
 
-    // A stream that nobody has named continues as it is.
+    // Streams restart only if they are selected by name.
     for (name, _) in deployment
         .services()
         .filter(|(name, _)| named().all(|named| named != name.as_str()))

@@ -57,15 +57,16 @@ pub(super) async fn pause_schedules(
         scenarios,
         resume,
     } = request.into_inner();
-    let (environment, barn) = (or_default(environment), &cluster.barn);
+    let environment = or_default(environment);
+    let barn = &cluster.barn;
     let key = deployment_key(&workspace, &environment);
 
-    // The leader may change the state of a schedule at the same time.
+    // Retry on conflicts with the scheduler.
     loop {
         barn.catch_up().await?;
         let missing = || {
             Status::not_found(format!(
-                "`{workspace}` has no schedule or stream in `{environment}` that you may see"
+                "`{workspace}` has no schedule or stream in `{environment}` that you can access"
             ))
         };
         let (deployment, revision) = key.get(barn)?.ok_or_else(missing)?;

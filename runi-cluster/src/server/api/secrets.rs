@@ -29,7 +29,8 @@ pub(super) async fn set_secret(
     };
     if !is_name(&herd) || !is_name(&name) || value.is_empty() {
         return Err(Status::invalid_argument(
-            "a secret has a herd and a name of letters, digits, `-`, `_` and `.`, and a value",
+            "a secret needs a herd, a value, and a name that consists of letters, digits, `-`, \
+             `_` and `.`",
         ));
     }
 
@@ -42,7 +43,7 @@ pub(super) async fn set_secret(
         .change(&herd, &name, SecretChange::Set(&value), force, &caller.name)
         .await?;
 
-    // After a commit, this server knows all earlier changes without asking the others.
+    // After a commit, the local replica is up to date without a read barrier.
     Ok(unknown_herds(cluster, &caller, std::slice::from_ref(&herd))?.attach_to(secret))
 }
 

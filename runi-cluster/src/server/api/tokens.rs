@@ -12,11 +12,11 @@ use runi_api::v1 as api;
 use std::time::Duration;
 use tonic::{Request, Response, Status};
 
-/// How long a scoped token is valid if the caller does not say it.
+/// The default lifetime of a scoped token.
 const DEFAULT_TTL: Duration = Duration::from_secs(15 * 60);
-/// A token has to fit into a header.
+/// The maximum number of herds in a scope. A token must fit into a header.
 const MAX_HERDS: usize = 20;
-/// Each upload reads all tokens, because they have the keys that sign artifacts.
+/// The maximum number of tokens per account. Each upload reads all tokens for their signing keys.
 const MAX_TOKENS: usize = 200;
 
 pub(super) async fn create_token(
@@ -32,9 +32,8 @@ pub(super) async fn create_token(
     } = request.into_inner();
 
     if caller.scope.is_some() {
-        let reason = "a token of `runi cluster auth token` cannot create others; use the \
-             credentials of the account"
-            .to_owned();
+        let reason =
+            "a scoped token cannot create other tokens; use the account's credentials".to_owned();
         return Err(cluster
             .auth
             .deny(&caller.name, "create a token", reason)
@@ -48,12 +47,14 @@ pub(super) async fn create_token(
     };
     if valid > DAY {
         return Err(Status::invalid_argument(
-            "such a token is valid for a day at most; for longer ones, use `runi cluster auth add`",
+            "a scoped token is valid for at most one day; for a longer lifetime, use `runi \
+             cluster auth add`",
         ));
     }
     if herds.len() > MAX_HERDS || !herds.iter().all(|herd| is_name(herd)) {
         return Err(Status::invalid_argument(format!(
-            "name up to {MAX_HERDS} herds as `runi runs ps` shows them, or none for all"
+            "specify at most {MAX_HERDS} herds as `runi runs ps` shows them, or none for all \
+             herds"
         )));
     }
     check_signing_key(&signing_key)?;
@@ -76,8 +77,8 @@ pub(super) async fn create_token(
         .is_none()
     {
         return Err(Status::resource_exhausted(format!(
-            "an account can create {MAX_RECORDS_PER_MINUTE} tokens in a minute; use one several \
-             times"
+            "an account can create at most {MAX_RECORDS_PER_MINUTE} tokens per minute; reuse an \
+             existing token"
         )));
     }
 
@@ -91,7 +92,7 @@ pub(super) async fn create_token(
         >= MAX_TOKENS
     {
         let message = format!(
-            "an account can have {MAX_TOKENS} valid tokens; let them end sooner, or use \
+            "an account can have at most {MAX_TOKENS} valid tokens; use shorter lifetimes, or \
              `runi cluster auth revoke`"
         );
         return Err(Status::resource_exhausted(message));

@@ -1,5 +1,5 @@
-//! Warns of herds and secrets that the cluster does not have. They are not rejected, because people
-//! can add them in either order.
+//! Warnings about unknown herds and missing secrets. These are not errors, because users can create
+//! them in any order.
 
 use super::deployments::is_allowed;
 use crate::auth::caller::Caller;
@@ -33,8 +33,8 @@ impl ResponseWarnings {
 /// Warnings are headers, whose size is limited.
 const MAX_WARNINGS: usize = 10;
 
-/// Has a warning for each secret without which a scenario cannot start, if the caller may list its
-/// herd's secrets.
+/// Warns about each missing secret that a scenario needs, if the caller may list that herd's
+/// secrets.
 pub(super) fn missing_secrets(
     cluster: &Cluster,
     caller: &Caller,
@@ -47,7 +47,7 @@ pub(super) fn missing_secrets(
             .map(move |secret| (deployed, secret))
     });
     let needed: BTreeSet<(&str, &str)> = references
-        .filter(|(_, (_, is_created))| !**is_created)
+        .filter(|(_, (_, generate_if_missing))| !**generate_if_missing)
         .filter_map(|(deployed, (reference, _))| secret_scope(reference, &deployed.herd))
         .collect();
 
@@ -57,8 +57,8 @@ pub(super) fn missing_secrets(
             && cluster.secrets.value(herd, name)?.is_none()
         {
             warnings.push(format!(
-                "the secret `secret://{herd}/{name}` is missing; \
-                 `runi cluster secret set {herd}/{name}` stores it"
+                "the secret `secret://{herd}/{name}` is missing; create it with `runi cluster \
+                 secret set {herd}/{name}`"
             ));
         }
     }
@@ -67,8 +67,8 @@ pub(super) fn missing_secrets(
     Ok(ResponseWarnings(warnings))
 }
 
-/// Has a warning for each of these herds that no applied workspace has. A herd in which the caller
-/// may read nothing looks the same.
+/// Warns about each herd that no deployed workspace has. Herds that the caller cannot read are
+/// reported the same way.
 pub(super) fn unknown_herds(
     cluster: &Cluster,
     caller: &Caller,
@@ -87,7 +87,7 @@ pub(super) fn unknown_herds(
         return Ok(ResponseWarnings::default());
     }
 
-    // No file declares the herd of scenarios that name none.
+    // The default herd is not declared in any file.
     for deployment in DEPLOYMENTS.values(&cluster.barn)? {
         known.extend(
             deployment
@@ -105,7 +105,7 @@ pub(super) fn unknown_herds(
     };
     let warning = |herd: &String| {
         let next = nearest(herd, known.iter()).map_or_else(
-            || "this counts once `runi apply` adds it".to_owned(),
+            || "this takes effect once `runi apply` adds it".to_owned(),
             |near| format!("did you mean `{near}`?"),
         );
         format!("the cluster has no herd `{herd}`{seen}; {next}")

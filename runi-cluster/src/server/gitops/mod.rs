@@ -26,16 +26,16 @@ type BuildResult = Result<Vec<u8>, Box<dyn std::error::Error + Send + Sync>>;
 
 /// How often the repository list is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// For a sync whose result could not be stored.
+/// The retry policy for a sync whose result could not be stored.
 const SYNC_RETRY: RetryPolicy =
     RetryPolicy::exponential(Duration::from_secs(2)).max_delay(Duration::from_secs(60));
 
-/// What the tasks share.
+/// State shared by the sync tasks.
 struct BranchSyncer {
     cluster: Cluster,
-    /// For temporary directories.
+    /// The parent of the temporary build directories.
     directory: PathBuf,
-    /// One build at a time leaves the rest of the node to the server.
+    /// Builds are serialized, so that they do not starve the server.
     build: tokio::sync::Mutex<CommitBuilder>,
 }
 
@@ -43,7 +43,7 @@ struct BranchSyncer {
 struct SyncTask {
     task: JoinHandle<()>,
     started: Instant,
-    /// The revision of the state when it started.
+    /// The store revision when the sync started.
     revision: u64,
 }
 
@@ -53,7 +53,7 @@ impl Drop for SyncTask {
     }
 }
 
-/// The first digits of a commit.
+/// Abbreviates a commit id.
 pub(crate) fn short(commit: &str) -> &str {
     commit.get(..12).unwrap_or(commit)
 }
@@ -72,18 +72,18 @@ fn is_due(barn: &Barn, repository: &Repository, last: &SyncTask) -> bool {
         || progress.state() == State::Waiting && may_be_approved()
 }
 
-/// The background loop. It never returns.
+/// Polls the repositories while this server is the leader. Never returns.
 pub(crate) async fn run(cluster: Cluster, directory: PathBuf, build: CommitBuilder) {
-    // A server that was killed has left its downloads.
+    // Remove downloads left behind by a crash.
     let _ = tokio::fs::remove_dir_all(&directory).await;
     let barn = cluster.barn.clone();
-    let follower = Arc::new(BranchSyncer {
+    let syncer = Arc::new(BranchSyncer {
         cluster,
         directory,
         build: build.into(),
     });
 
-    let mut looks: BTreeMap<String, SyncTask> = BTreeMap::new();
+    let mut tasks: BTreeMap<String, SyncTask> = BTreeMap::new();
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         let revision = *barn.revisions().borrow();
@@ -98,26 +98,24 @@ pub(crate) async fn run(cluster: Cluster, directory: PathBuf, build: CommitBuild
             continue;
         };
 
-        looks.retain(|id, _| repositories.iter().any(|repository| repository.id == *id));
+        tasks.retain(|id, _| repositories.iter().any(|repository| repository.id == *id));
         for repository in repositories {
-            if looks
+            if tasks
                 .get(&repository.id)
                 .is_none_or(|last| is_due(&barn, &repository, last))
             {
-                let (follower, key) = (
-                    Arc::clone(&follower),
-                    repository_key(&repository.workspace, &repository.environment),
-                );
+                let syncer = Arc::clone(&syncer);
+                let key = repository_key(&repository.workspace, &repository.environment);
                 let task = tokio::spawn(async move {
                     // Retry here, because the trigger, such as an approval, does not recur.
                     let mut backoff = SYNC_RETRY.backoff();
-                    while let Err(error) = follower.sync(&key).await {
-                        tracing::debug!(error = error.message(), %key, "the branch is tried again");
+                    while let Err(error) = syncer.sync(&key).await {
+                        tracing::debug!(error = error.message(), %key, "retrying the sync");
                         tokio::time::sleep(backoff.next_delay()).await;
                     }
                 });
 
-                looks.insert(
+                tasks.insert(
                     repository.id,
                     SyncTask {
                         task,

@@ -4,7 +4,7 @@ use super::{BranchSyncer, short};
 use crate::auth::caller::Caller;
 use crate::deploy::deployment::{FetchedCommit, deployment_key};
 use crate::deploy::git::{GitError, GitRemote, repository_key};
-use crate::server::api::apply::{ApplyContext, ApplyOutcome, STALE_PLAN, apply_as};
+use crate::server::api::apply::{ApplyContext, ApplyOutcome, apply_as};
 use crate::server::api::plans::make_plan;
 use crate::store::Transaction;
 use crate::store::table::{Key, Protobuf};
@@ -37,7 +37,7 @@ fn sync_command(repository: &Repository) -> String {
 
 fn diverge(repository: &Repository, progress: &mut Progress) {
     let reason = format!(
-        "somebody has applied another version; the next commit replaces it, or `{}`",
+        "another version was applied; to replace it, push a commit or use `{}`",
         sync_command(repository)
     );
     set(progress, State::Diverged, &reason);
@@ -45,11 +45,11 @@ fn diverge(repository: &Repository, progress: &mut Progress) {
 
 /// Whether a retry could succeed.
 fn is_transient(error: &Status) -> bool {
-    matches!(error.code(), Code::Unavailable | Code::Aborted) || error.message() == STALE_PLAN
+    matches!(error.code(), Code::Unavailable | Code::Aborted)
 }
 
 impl BranchSyncer {
-    /// An error means that the cluster was busy with something else, and nothing is stored.
+    /// Syncs one repository. An error is transient, and means that nothing was stored.
     pub(super) async fn sync(&self, key: &Key<Repository, Protobuf>) -> Result<(), Status> {
         let barn = &self.cluster.barn;
         barn.catch_up().await?;
@@ -70,8 +70,8 @@ impl BranchSyncer {
         Ok(())
     }
 
-    /// Stores progress. `None` if the repository was removed since it was read, or if other
-    /// progress was stored, such as by another leader.
+    /// Builds the transaction that stores progress. `None` if the repository was removed or its
+    /// progress changed concurrently.
     fn report(
         &self,
         read: &Repository,
@@ -85,7 +85,7 @@ impl BranchSyncer {
             return Ok(None);
         };
 
-        // The branch could come back to this commit, and must then be held again.
+        // Consent is single-use: if the branch returns to this commit, it must be confirmed again.
         for allowed in [&mut now.force, &mut now.remove] {
             if *allowed != progress.head || progress.state() == State::Applied {
                 allowed.clear();
@@ -106,7 +106,7 @@ impl BranchSyncer {
         progress: &mut Progress,
     ) -> Result<(), Status> {
         let cluster = &self.cluster;
-        let is_asked =
+        let is_requested =
             std::mem::replace(&mut progress.answered, repository.requests) < repository.requests;
 
         runi_state::create_private_directory(&self.directory)?;
@@ -126,13 +126,13 @@ impl BranchSyncer {
             Some(None) => Err(GitError::SecretRemoved),
             _ => remote.head().await,
         };
-        let Some(head) = reached(head, progress) else {
+        let Some(head) = record_reachability(head, progress) else {
             return Ok(());
         };
 
         let running = self.running(repository)?;
-        if head == progress.head && !is_asked && progress.state() != State::Waiting {
-            // A rollback has to last until someone has corrected the branch.
+        if head == progress.head && !is_requested && progress.state() != State::Waiting {
+            // A rollback must last until the branch is fixed.
             if progress.state() == State::Applied && running != progress.deployed {
                 diverge(repository, progress);
             }
@@ -149,7 +149,7 @@ impl BranchSyncer {
                 (progress.head, progress.artifact) = (head, String::new());
                 return Err(Status::failed_precondition(error.to_string()));
             }
-            let Some(head) = reached(fetched, progress) else {
+            let Some(head) = record_reachability(fetched, progress) else {
                 return Ok(());
             };
 
@@ -158,13 +158,11 @@ impl BranchSyncer {
             let follows =
                 !progress.applied.is_empty() && remote.contains(&head, &progress.applied).await;
             if !follows && !progress.applied.is_empty() && repository.force != head {
-                let (applied, next) = (
-                    short(&progress.applied),
-                    format!("{} --force {}", sync_command(repository), short(&head)),
-                );
+                let applied = short(&progress.applied);
+                let next = format!("{} --force {}", sync_command(repository), short(&head));
                 let reason = format!(
-                    "the branch does not contain {applied} any more, which was applied; if this \
-                     is right, use `{next}`"
+                    "the branch no longer contains the applied commit {applied}; if this is \
+                     intended, use `{next}`"
                 );
                 set(progress, State::Rewritten, &reason);
                 return Ok(());
@@ -205,7 +203,7 @@ impl BranchSyncer {
         Ok(())
     }
 
-    /// The digest of the artifact that runs. Empty if there is none.
+    /// The digest of the deployed artifact, or an empty string.
     fn running(&self, repository: &Repository) -> Result<String, Status> {
         let key = deployment_key(&repository.workspace, &repository.environment);
         Ok(key
@@ -214,7 +212,7 @@ impl BranchSyncer {
             .unwrap_or_default())
     }
 
-    /// What the account of a repository may do at the moment.
+    /// The repository's account, with its current permissions.
     fn account(&self, repository: &Repository) -> Result<Caller, Status> {
         let message = format!(
             "the account `{}` was removed; add the repository again with `--as ACCOUNT`",
@@ -272,12 +270,12 @@ impl BranchSyncer {
         );
         drop(build);
 
-        // The first line is the key that the slice has made for itself. It counts for this one
+        // The first line is the slice's ephemeral public key, which is trusted only for this
         // artifact.
         let end = output
             .iter()
             .position(|byte| *byte == b'\n')
-            .ok_or_else(|| Status::internal("the build has printed no artifact"))?;
+            .ok_or_else(|| Status::internal("the build produced no artifact"))?;
         let key = String::from_utf8_lossy(&output.slice(..end)).into_owned();
         Ok(self
             .cluster
@@ -302,13 +300,13 @@ impl BranchSyncer {
         // The slice checked this too, but it has run untrusted tests.
         if plan.workspace != repository.workspace {
             return Err(Status::permission_denied(format!(
-                "the artifact is not that of `{}`",
+                "the artifact does not belong to `{}`",
                 repository.workspace
             )));
         }
 
-        // A rollback during the build has to last, and the slice has compared the commit with
-        // another version.
+        // Preserve a rollback that happened during the build: the slice compared the commit with a
+        // different version.
         let running = self.running(repository)?;
         if running != progress.deployed && !plan.actions.is_empty() {
             diverge(repository, progress);
@@ -338,7 +336,7 @@ impl BranchSyncer {
                 progress,
                 State::Removes,
                 &format!(
-                    "if this is right, use `{next}`: the commit removes {}",
+                    "if this is intended, use `{next}`: the commit removes {}",
                     removed.join(", ")
                 ),
             );
@@ -360,7 +358,7 @@ impl BranchSyncer {
             // The progress is committed with the plan, so no leader applies the commit twice.
             let transaction = self
                 .report(repository, &applied)?
-                .ok_or_else(|| Status::aborted("the repository has changed"))?;
+                .ok_or_else(|| Status::aborted("the repository was modified concurrently"))?;
             let fetched = Some(FetchedCommit {
                 url: repository.url.clone(),
                 commit: progress.head.clone(),
@@ -384,8 +382,11 @@ impl BranchSyncer {
     }
 }
 
-/// Notes whether the remote has answered. What is known about the last commit stays.
-fn reached(response: Result<String, GitError>, progress: &mut Progress) -> Option<String> {
+/// Records whether the remote was reachable, and preserves the status of the last commit.
+fn record_reachability(
+    response: Result<String, GitError>,
+    progress: &mut Progress,
+) -> Option<String> {
     progress.unreachable = response
         .as_ref()
         .err()

@@ -28,13 +28,13 @@ use tonic::body::Body;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::{Code, Status};
 
-/// The maximum size of a body in bytes. In JSON, artifacts are in Base64.
+/// The maximum body size in bytes, allowing for Base64-encoded artifacts.
 const MAX_BODY: usize = MAX_MESSAGE / 3 * 4 + 1024;
 
 /// The body limit for unauthenticated callers.
 const MAX_LOGIN: usize = 128 << 10;
 
-/// A call, and the HTTP request for it.
+/// The HTTP binding of an RPC.
 pub(super) struct RestRoute {
     method: Method,
     /// For example, `/v1/runs/{id}`.
@@ -81,7 +81,7 @@ fn route(call: MethodDescriptor) -> Option<RestRoute> {
 }
 
 impl RestRoute {
-    /// The parameters in the path, if it fits.
+    /// Extracts the path parameters. `None` if the path does not match.
     fn parameters(&self, path: &str) -> Option<Map<String, Value>> {
         let mut found = Map::new();
         let mut parts = path.split('/');
@@ -100,7 +100,7 @@ impl RestRoute {
     }
 }
 
-/// Replaces escapes such as `%20`.
+/// Percent-decodes a path segment.
 fn decode(text: &str) -> Option<String> {
     url::form_urlencoded::parse(format!("a={}", text.replace('+', "%2B")).as_bytes())
         .next()
@@ -200,7 +200,7 @@ async fn call(services: GrpcServices, request: Request<Body>) -> Result<Response
         .collect();
     if matching.is_empty() {
         return Err(Status::not_found(format!(
-            "there is no `{path}`; `/openapi.json` lists everything"
+            "`{path}` was not found; `/openapi.json` lists all routes"
         )));
     }
 
@@ -339,7 +339,7 @@ fn parameter(text: &str) -> Value {
     }
 }
 
-/// Messages that are known only by their descriptors.
+/// A codec for messages that are known only by their descriptors.
 #[derive(Clone)]
 struct DynamicCodec(MethodDescriptor);
 
@@ -390,7 +390,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_call_of_people_has_a_route() {
+    fn every_public_rpc_has_a_route() {
         let calls = |service| POOL.get_service_by_name(service).unwrap().methods().len();
         assert_eq!(
             ROUTES.len(),

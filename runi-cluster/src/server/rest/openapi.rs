@@ -7,8 +7,8 @@ use prost_reflect::{FieldDescriptor, FileDescriptor, Kind, MessageDescriptor};
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, HashMap};
 
-/// The calls that start runs only once if they are repeated with the same key.
-const REPEATABLE: [&str; 2] = ["Apply", "StartRuns"];
+/// The RPCs that accept an idempotency key.
+const IDEMPOTENT_RPCS: [&str; 3] = ["Apply", "StartJob", "StartRuns"];
 
 pub(super) fn document(routes: &[RestRoute]) -> Value {
     let mut schemas = BTreeMap::new();
@@ -20,10 +20,16 @@ pub(super) fn document(routes: &[RestRoute]) -> Value {
         let (in_path, others): (Vec<_>, Vec<_>) = fields
             .into_iter()
             .partition(|field| route.path.contains(&format!("{{{}}}", field.name())));
-        let parameter = |field: &FieldDescriptor, place: &str, schemas: &mut _| {
+        let parameter = |field: &FieldDescriptor, param_location: &str, schemas: &mut _| {
             let schema = field_schema(field, schemas);
-            let described = described(field.path(), &comments);
-            json!({ "name": field.name(), "in": place, "required": place == "path", "schema": schema, "description": described })
+            let description = description(field.path(), &comments);
+            json!({
+                "name": field.name(),
+                "in": param_location,
+                "required": param_location == "path",
+                "schema": schema,
+                "description": description,
+            })
         };
         let mut parameters: Vec<Value> = in_path
             .iter()
@@ -32,12 +38,17 @@ pub(super) fn document(routes: &[RestRoute]) -> Value {
 
         let mut operation = json!({
             "operationId": route.call.name(),
-            "description": described(route.call.path(), &comments),
+            "description": description(route.call.path(), &comments),
             "responses": {
-                "200": { "description": "The call has succeeded.", "content": content(&route.call.output(), route.call.is_server_streaming(), &mut schemas) },
+                "200": {
+                    "description": "The call succeeded.",
+                    "content": content(&route.call.output(), route.call.is_server_streaming(), &mut schemas),
+                },
                 "default": {
-                    "description": "The call was refused.",
-                    "content": { "application/json": { "schema": { "$ref": "#/components/schemas/Error" } } },
+                    "description": "The call failed.",
+                    "content": {
+                        "application/json": { "schema": { "$ref": "#/components/schemas/Error" } },
+                    },
                 },
             },
         });
@@ -52,7 +63,13 @@ pub(super) fn document(routes: &[RestRoute]) -> Value {
                     )
                 })
                 .collect();
-            operation["requestBody"] = json!({ "content": { "application/json": { "schema": { "type": "object", "properties": properties } } } });
+            operation["requestBody"] = json!({
+                "content": {
+                    "application/json": {
+                        "schema": { "type": "object", "properties": properties },
+                    },
+                },
+            });
         } else {
             parameters.extend(
                 others
@@ -61,11 +78,11 @@ pub(super) fn document(routes: &[RestRoute]) -> Value {
             );
         }
 
-        if REPEATABLE.contains(&route.call.name()) {
+        if IDEMPOTENT_RPCS.contains(&route.call.name()) {
             parameters.push(json!({
                 "name": IDEMPOTENCY_KEY, "in": "header", "schema": { "type": "string" },
-                "description": "Any text. If the same request comes again with it within a day, \
-                     it starts no runs, and gets the same answer.",
+                "description": "Any string. A retry of the same request with the same key within a day \
+                     starts no runs, and returns the same response.",
             }));
         }
 
@@ -86,7 +103,7 @@ pub(super) fn document(routes: &[RestRoute]) -> Value {
     );
     json!({
         "openapi": "3.1.0",
-        "info": { "title": "Runi", "version": env!("CARGO_PKG_VERSION"), "description": "The interface of a cluster." },
+        "info": { "title": "Runi", "version": env!("CARGO_PKG_VERSION"), "description": "The Runi cluster API." },
         "security": [{ "token": [] }],
         "paths": paths,
         "components": { "schemas": schemas, "securitySchemes": { "token": { "type": "http", "scheme": "bearer" } } },
@@ -100,22 +117,32 @@ fn content(
 ) -> Value {
     let schema = message_schema(message, schemas);
     match is_stream {
-        // A client that knows server-sent events reads each as such an object.
-        true => json!({ "text/event-stream": { "schema": {
-            "type": "object",
-            "required": ["data"],
-            "properties": { "data": { "type": "string", "contentMediaType": "application/json", "contentSchema": schema } },
-        } } }),
+        // Describes the server-sent events as a client parses them.
+        true => json!({
+            "text/event-stream": {
+                "schema": {
+                    "type": "object",
+                    "required": ["data"],
+                    "properties": {
+                        "data": {
+                            "type": "string",
+                            "contentMediaType": "application/json",
+                            "contentSchema": schema,
+                        },
+                    },
+                },
+            },
+        }),
         false => json!({ "application/json": { "schema": schema } }),
     }
 }
 
-/// The comment on something. Not everything needs one.
-fn described<'c>(path: &[i32], comments: &'c HashMap<Vec<i32>, String>) -> &'c str {
+/// The comment at a descriptor path, or an empty string.
+fn description<'c>(path: &[i32], comments: &'c HashMap<Vec<i32>, String>) -> &'c str {
     comments.get(path).map_or("", String::as_str)
 }
 
-/// The comments of a file, by the path of what they describe.
+/// The comments of a file, by descriptor path.
 fn comments(file: &FileDescriptor) -> HashMap<Vec<i32>, String> {
     let source = file
         .file_descriptor_proto()
@@ -161,7 +188,11 @@ fn message_schema(message: &MessageDescriptor, schemas: &mut BTreeMap<String, Va
         let properties: Map<String, Value> = message.fields().map(property).collect();
         schemas.insert(
             name.clone(),
-            json!({ "type": "object", "description": described(message.path(), &comments), "properties": properties }),
+            json!({
+                "type": "object",
+                "description": description(message.path(), &comments),
+                "properties": properties,
+            }),
         );
     }
 

@@ -1,8 +1,8 @@
 //! Finds the end of a long log on the local disk.
 //!
-//! The library lists the log from its last checkpoint on. An object store starts there, but a
-//! directory can only be read as a whole, and a stream adds millions of entries to it. So this
-//! store looks for the names that can follow the checkpoint.
+//! delta-rs lists the log from its last checkpoint on. An object store can start a listing there,
+//! but a directory can only be read as a whole, and a stream adds millions of entries. This store
+//! probes for the names that can follow the checkpoint instead.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -59,7 +59,7 @@ impl LocalStore {
             }
         };
 
-        // Other programs also write checkpoints in several files, whose names cannot be guessed.
+        // Other writers also create multi-part checkpoints, whose names cannot be guessed.
         find(self.last.unwrap_or(first), "checkpoint.parquet")??;
         let (mut found, mut next) = (Vec::new(), first);
         for version in first..=self.last.unwrap_or(u64::MAX - 1) {

@@ -2,13 +2,14 @@
 
 mod long_log;
 
-use crate::object;
+use crate::object::{self, ObjectStores};
 use deltalake_core::logstore::{StorageConfig, commit_uri_from_version, default_logstore};
 use deltalake_core::{DeltaResult, DeltaTable, DeltaTableBuilder, DeltaTableError};
 use long_log::LocalStore;
 use object_store::ObjectStoreExt;
 use object_store::prefix::PrefixStore;
 use runi_io::path::remote_address;
+use runi_io::{ErrorCategory, StorageError};
 use runi_model::error::with_causes;
 use std::path::Path;
 use std::sync::Arc;
@@ -16,11 +17,12 @@ use url::Url;
 
 /// The location of a table, as its log has it.
 pub(crate) fn url(table: &Path) -> DeltaResult<Url> {
-    let shown = table.to_string_lossy();
-    let failed =
-        |why: String| DeltaTableError::generic(format!("cannot use the path `{shown}`: {why}"));
+    let display_name = table.to_string_lossy();
+    let failed = |why: String| {
+        DeltaTableError::generic(format!("cannot use the path `{display_name}`: {why}"))
+    };
     // The library would decode it, and find another table.
-    if let Some(escape) = escape(&shown) {
+    if let Some(escape) = escape(&display_name) {
         return Err(failed(format!(
             "a Delta table cannot have `{escape}` in its path; use another name"
         )));
@@ -33,7 +35,7 @@ pub(crate) fn url(table: &Path) -> DeltaResult<Url> {
         .map_err(|error| failed(error.to_string()))
 }
 
-/// The first part of a path that has another meaning in an address, such as `%20`.
+/// The first percent escape in a path, such as `%20`.
 fn escape(path: &str) -> Option<&str> {
     let is_escape = |at: &usize| {
         path.as_bytes()
@@ -47,14 +49,13 @@ fn escape(path: &str) -> Option<&str> {
 }
 
 /// The newest version of a table. `None` if there is no table at this path or address.
-pub(crate) async fn load(table: &Path) -> DeltaResult<Option<DeltaTable>> {
-    let mut table = unloaded(table)?;
+pub(crate) async fn load(stores: &ObjectStores, table: &Path) -> DeltaResult<Option<DeltaTable>> {
+    let mut table = unloaded(stores, table)?;
     if !table.verify_deltatable_existence().await? {
         return Ok(None);
     }
     table.load().await?;
-    // The library ignores an empty entry, and with it the rows that somebody wanted to add or
-    // remove.
+    // delta-rs ignores an empty entry, and with it the change that a writer meant to commit.
     let entry = commit_uri_from_version(Some(table.snapshot()?.version()));
     if table
         .log_store()
@@ -71,21 +72,25 @@ pub(crate) async fn load(table: &Path) -> DeltaResult<Option<DeltaTable>> {
 }
 
 /// A version that has a checkpoint in one file.
-pub(crate) async fn load_version(table: &Path, version: u64) -> DeltaResult<DeltaTable> {
-    let mut table = open(table, Some(version))?;
+pub(crate) async fn load_version(
+    stores: &ObjectStores,
+    table: &Path,
+    version: u64,
+) -> DeltaResult<DeltaTable> {
+    let mut table = open(stores, table, Some(version))?;
     table.load_version(version).await?;
     Ok(table)
 }
 
 /// A table whose log is not read yet.
-pub(crate) fn unloaded(table: &Path) -> DeltaResult<DeltaTable> {
-    open(table, None)
+pub(crate) fn unloaded(stores: &ObjectStores, table: &Path) -> DeltaResult<DeltaTable> {
+    open(stores, table, None)
 }
 
-fn open(table: &Path, last: Option<u64>) -> DeltaResult<DeltaTable> {
+fn open(stores: &ObjectStores, table: &Path, last: Option<u64>) -> DeltaResult<DeltaTable> {
     let url = url(table)?;
     match remote_address(table) {
-        Some(address) => connect(address, &url),
+        Some(address) => connect(stores, address, &url),
         None => DeltaTableBuilder::from_url(url.clone())?
             .with_storage_backend(Arc::new(LocalStore::until(last)), url)
             .build(),
@@ -102,9 +107,8 @@ pub(crate) fn checkpoint_name(version: u64) -> String {
     format!("_delta_log/{version:020}.checkpoint.parquet")
 }
 
-fn connect(address: &str, url: &Url) -> DeltaResult<DeltaTable> {
-    let (store, path) =
-        object::store(address).map_err(|error| DeltaTableError::generic(error.to_string()))?;
+fn connect(stores: &ObjectStores, address: &str, url: &Url) -> DeltaResult<DeltaTable> {
+    let (store, path) = stores.get(address).map_err(wrapped)?;
     let table = Arc::new(PrefixStore::new(Arc::clone(&store), path));
     Ok(DeltaTable::new(default_logstore(
         table,
@@ -134,9 +138,28 @@ pub(crate) fn message(error: &DeltaTableError) -> String {
         .to_owned()
 }
 
+/// Passes an error through delta-rs without losing its type, which [`io_error`] needs.
+pub(crate) fn wrapped(error: impl std::error::Error + Send + Sync + 'static) -> DeltaTableError {
+    DeltaTableError::GenericError {
+        source: Box::new(error),
+    }
+}
+
 /// The error of the operating system or of a store that has caused `error`. `None` if something is
 /// wrong with the table itself.
 pub(crate) fn io_error(error: &DeltaTableError) -> Option<std::io::Error> {
+    if let DeltaTableError::GenericError { source } = error
+        && let Some(error) = source.downcast_ref::<StorageError>()
+        && error.category() == ErrorCategory::Environment
+    {
+        return Some(match error {
+            StorageError::Io { source, .. } => {
+                std::io::Error::new(source.kind(), source.to_string())
+            }
+            other => std::io::Error::other(other.to_string()),
+        });
+    }
+
     object::failed_request(&with_causes(error)).or_else(|| os_error(error))
 }
 

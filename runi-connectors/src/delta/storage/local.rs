@@ -74,7 +74,7 @@ impl TableStorage for LocalTableStorage<'_> {
         Ok(self.0.join(name).exists())
     }
 
-    fn place(&self, files: &[FilePlacement]) -> Result<bool, StorageError> {
+    fn place_files(&self, files: &[FilePlacement]) -> Result<bool, StorageError> {
         for (staged, name) in files {
             let data_file = self.0.join(name);
             let directory = data_file.parent().unwrap_or(&data_file);

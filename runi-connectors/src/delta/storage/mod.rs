@@ -4,6 +4,7 @@ mod local;
 mod object;
 
 use crate::common::staging::StagedUploads;
+use crate::object::ObjectStores;
 use runi_io::StorageError;
 use runi_io::path::FileId;
 use runi_io::source::DataFile;
@@ -19,26 +20,26 @@ pub(crate) type FilePlacement = (PathBuf, String);
 #[serde(untagged)]
 pub(super) enum EntryId {
     File(FileId),
-    /// The version of an object, as its store calls it.
+    /// The object's `ETag` or modification time.
     Object(String),
 }
 
-/// Every method can be called again after an error, also by another process.
+/// The storage operations of a commit. Every method can be retried after an error, even by another
+/// process.
 pub(super) trait TableStorage: Debug + Send + Sync {
-    /// Rejects a place with files that is not a table. Maintenance of the table, such as a vacuum,
-    /// would delete these files.
+    /// Rejects a non-empty location that is not a table, because a vacuum would delete its files.
     fn check_empty(&self) -> Result<(), StorageError>;
 
     /// Whether the log has no entry.
     fn is_new(&self) -> Result<bool, StorageError>;
 
-    /// `None` if the log does not have this version.
+    /// Identifies the log entry of a version. `None` if it does not exist.
     fn entry(&self, version: u64) -> Result<Option<EntryId>, StorageError>;
 
     /// Creates the log if it is missing.
     fn create_log(&self) -> Result<(), StorageError>;
 
-    /// Does now whatever could prevent the commit later. Readers see no change.
+    /// Performs the steps that could make the commit fail. Readers see no change.
     fn prepare(&self, entry: &Path, files: &[FilePlacement]) -> Result<(), StorageError>;
 
     /// A data file with this number of bytes.
@@ -47,15 +48,15 @@ pub(super) trait TableStorage: Debug + Send + Sync {
     /// Whether the table has this file.
     fn has(&self, name: &str) -> Result<bool, StorageError>;
 
-    /// Puts staged files into the table. Readers ignore them until a commit. Returns false if one
-    /// of them is lost.
-    fn place(&self, files: &[FilePlacement]) -> Result<bool, StorageError>;
+    /// Moves staged files into the table, where readers ignore them until the commit. Returns
+    /// `false` if one is missing.
+    fn place_files(&self, files: &[FilePlacement]) -> Result<bool, StorageError>;
 
-    /// Takes the files out of a table that has not accepted them.
+    /// Removes the files of a rejected commit from the table.
     fn withdraw(&self, files: &[FilePlacement]) -> Result<(), StorageError>;
 
-    /// Creates an entry of the log from a staged file. Returns false if it exists already. All
-    /// `files` are durable before.
+    /// Makes `files` durable, then creates a log entry from a staged file. Returns `false` if the
+    /// entry already exists.
     fn commit(
         &self,
         version: u64,
@@ -70,19 +71,11 @@ pub(super) trait TableStorage: Debug + Send + Sync {
     fn remove_parts(&self, version: u64) -> Result<(), StorageError>;
 }
 
-pub(super) fn storage(table: &Path) -> Box<dyn TableStorage + '_> {
+pub(super) fn storage<'a>(stores: &'a ObjectStores, table: &'a Path) -> Box<dyn TableStorage + 'a> {
     match runi_io::path::remote_address(table) {
-        Some(address) => Box::new(object::ObjectTableStorage(address)),
+        Some(address) => Box::new(object::ObjectTableStorage { stores, address }),
         None => Box::new(local::LocalTableStorage(table)),
     }
-}
-
-/// Deletes files that a table did not get.
-///
-/// # Errors
-/// When the store cannot delete them.
-pub(crate) fn withdraw(table: &Path, files: &[FilePlacement]) -> Result<(), StorageError> {
-    storage(table).withdraw(files)
 }
 
 fn not_empty(table: &Path, name: &str) -> StorageError {
@@ -97,12 +90,13 @@ fn not_empty(table: &Path, name: &str) -> StorageError {
 /// Data files in an object store that no commit refers to yet.
 #[derive(Debug)]
 pub(super) struct UploadedFiles {
+    pub(super) stores: ObjectStores,
     pub(super) table: PathBuf,
     pub(super) files: Vec<FilePlacement>,
 }
 
 impl StagedUploads for UploadedFiles {
     fn withdraw(&self) -> Result<(), StorageError> {
-        withdraw(&self.table, &self.files)
+        storage(&self.stores, &self.table).withdraw(&self.files)
     }
 }

@@ -1,10 +1,10 @@
-//! Tables in an object store. A commit is a conditional request: the store refuses it if the entry
-//! exists already.
+//! Tables in an object store. A commit is a conditional put, which fails if the entry already
+//! exists.
 
 use super::{EntryId, FilePlacement, TableStorage, not_empty};
 use crate::delta::data_file::file_id;
 use crate::delta::log::entry_name;
-use crate::object::{store, table_file, upload, wait};
+use crate::object::{ObjectStores, table_file, upload, wait};
 use futures::{StreamExt, TryStreamExt};
 use object_store::path::Path as ObjectPath;
 use object_store::{Attributes, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode};
@@ -18,15 +18,18 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// The number of files that are uploaded at the same time.
-const AT_ONCE: usize = 8;
+const CONCURRENCY: usize = 8;
 
-/// The address of the table.
 #[derive(Debug)]
-pub(super) struct ObjectTableStorage<'a>(pub(super) &'a str);
+pub(super) struct ObjectTableStorage<'a> {
+    pub(super) stores: &'a ObjectStores,
+    /// The URL of the table.
+    pub(super) address: &'a str,
+}
 
 impl ObjectTableStorage<'_> {
     fn object(&self, name: &str) -> Result<(Arc<dyn ObjectStore>, ObjectPath), StorageError> {
-        let (store, table) = store(self.0)?;
+        let (store, table) = self.stores.get(self.address)?;
         // The names of partitions are encoded already.
         let path = ObjectPath::parse(format!("{table}/{name}")).map_err(StorageError::context(
             format!("cannot use `{name}` in a table"),
@@ -38,13 +41,14 @@ impl ObjectTableStorage<'_> {
     fn head(&self, name: &str) -> Result<Option<ObjectMeta>, StorageError> {
         let (store, path) = self.object(name)?;
         if_found(wait(async move { store.head(&path).await }))
-            .map_err(StorageError::io("read", self.0))
+            .map_err(StorageError::io("read", self.address))
     }
 
     fn upload(&self, files: &[FilePlacement]) -> Result<(), StorageError> {
         let mut requests = Vec::new();
         for (staged, name) in files {
-            let (staged, (store, path)) = (staged.clone(), self.object(name)?);
+            let staged = staged.clone();
+            let (store, path) = self.object(name)?;
             // Thousands of partitions must not be open at the same time.
             requests.push(async move {
                 let rows =
@@ -57,19 +61,19 @@ impl ObjectTableStorage<'_> {
         }
         let all = async move {
             futures::stream::iter(requests)
-                .buffer_unordered(AT_ONCE)
+                .buffer_unordered(CONCURRENCY)
                 .try_collect::<Vec<()>>()
                 .await
         };
         wait(all)
             .map(drop)
-            .map_err(StorageError::io("write", self.0))
+            .map_err(StorageError::io("write", self.address))
     }
 }
 
 impl TableStorage for ObjectTableStorage<'_> {
     fn check_empty(&self) -> Result<(), StorageError> {
-        let (store, table) = store(self.0)?;
+        let (store, table) = self.stores.get(self.address)?;
         let prefix = table.clone();
         let name = move |found: ObjectMeta| {
             found
@@ -80,7 +84,7 @@ impl TableStorage for ObjectTableStorage<'_> {
                 .to_owned()
         };
 
-        // A first run uploads its files before it decides to publish, and may have been killed
+        // A first run uploads its files before it decides to commit, and may have been killed
         // then.
         let is_foreign = |name: &String| {
             ready(file_id(name).is_none() && name.split('/').next() != Some(SINK_STATE_DIRECTORY))
@@ -95,14 +99,18 @@ impl TableStorage for ObjectTableStorage<'_> {
         });
 
         first
-            .map_err(StorageError::io("read", self.0))?
-            .map_or(Ok(()), |name| Err(not_empty(Path::new(self.0), &name)))
+            .map_err(StorageError::io("read", self.address))?
+            .map_or(Ok(()), |name| {
+                Err(not_empty(Path::new(self.address), &name))
+            })
     }
 
     fn is_new(&self) -> Result<bool, StorageError> {
         let (store, log) = self.object("_delta_log")?;
         let first = wait(async move { store.list(Some(&log)).try_next().await });
-        Ok(first.map_err(StorageError::io("read", self.0))?.is_none())
+        Ok(first
+            .map_err(StorageError::io("read", self.address))?
+            .is_none())
     }
 
     fn entry(&self, version: u64) -> Result<Option<EntryId>, StorageError> {
@@ -119,21 +127,21 @@ impl TableStorage for ObjectTableStorage<'_> {
         Ok(())
     }
 
-    /// An upload can take long, and fail.
+    /// Uploads the files now, because that is slow and can fail.
     fn prepare(&self, _: &Path, files: &[FilePlacement]) -> Result<(), StorageError> {
         self.upload(files)
     }
 
     fn open(&self, name: &str, bytes: u64) -> Result<DataFile, StorageError> {
-        table_file(self.0, name, bytes)
+        table_file(self.stores, self.address, name, bytes)
     }
 
     fn has(&self, name: &str) -> Result<bool, StorageError> {
         Ok(self.head(name)?.is_some())
     }
 
-    /// Only uploads what somebody has deleted since [`TableStorage::prepare`].
-    fn place(&self, files: &[FilePlacement]) -> Result<bool, StorageError> {
+    /// Only uploads files that were deleted since [`TableStorage::prepare`].
+    fn place_files(&self, files: &[FilePlacement]) -> Result<bool, StorageError> {
         let mut missing = Vec::new();
         for (file, is_there) in files.iter().zip(
             files
@@ -153,7 +161,7 @@ impl TableStorage for ObjectTableStorage<'_> {
         for (_, name) in files {
             let (store, path) = self.object(name)?;
             if_found(wait(async move { store.delete(&path).await }))
-                .map_err(StorageError::io("write", self.0))?;
+                .map_err(StorageError::io("write", self.address))?;
         }
         Ok(())
     }
@@ -176,7 +184,7 @@ impl TableStorage for ObjectTableStorage<'_> {
         }) {
             Ok(_) => Ok(true),
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(false),
-            Err(error) => Err(StorageError::io("write", self.0)(error)),
+            Err(error) => Err(StorageError::io("write", self.address)(error)),
         }
     }
 

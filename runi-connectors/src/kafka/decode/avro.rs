@@ -13,11 +13,10 @@ use serde_json::Value;
 /// How deeply values may be nested.
 const MAX_DEPTH: u32 = 100;
 
-/// The most bytes of JSON for each byte of a message. A list can claim to have billions of items
-/// that need no bytes.
+/// The maximum bytes of JSON per byte of a message. A list can declare billions of zero-size items.
 const MAX_GROWTH: usize = 1024;
 
-/// The parser calls itself for each level of a schema, and follows references while it does so.
+/// The parser recurses into each level of a schema, and into its references.
 const STACK_PER_SCHEMA: usize = 4 << 20;
 
 #[derive(Debug)]
@@ -63,17 +62,16 @@ impl AvroDecoder {
             limit,
             out,
         };
-        let whole = input.value(&self.schema, 0).and(if input.rest.is_empty() {
-            Ok(())
-        } else {
-            Err("bytes are left over")
-        });
-        whole.map_err(|why| format!("does not match its Avro schema: {why}"))
+        input.value(&self.schema, 0)?;
+        if !input.rest.is_empty() {
+            return Err(AvroError::TrailingBytes.into());
+        }
+        Ok(())
     }
 }
 
-/// A schema without its defaults and aliases, which say nothing about the bytes. Registries accept
-/// wrong ones, but the parser does not.
+/// Strips defaults and aliases, which do not affect decoding. Registries accept invalid ones, but
+/// the parser does not.
 fn for_writers(text: &str) -> Result<String, WriterSchemaError> {
     fn remove(value: &mut Value) {
         match value {
@@ -90,7 +88,32 @@ fn for_writers(text: &str) -> Result<String, WriterSchemaError> {
     Ok(schema.to_string())
 }
 
-type AvroResult<T> = Result<T, &'static str>;
+/// Why the bytes of a message do not match its schema.
+#[derive(Debug, Clone, Copy, thiserror::Error)]
+pub(super) enum AvroError {
+    #[error("it ends too early")]
+    Truncated,
+    #[error("bytes are left over")]
+    TrailingBytes,
+    #[error("a number is too long")]
+    VarintTooLong,
+    #[error("a length or an index is negative")]
+    NegativeLength,
+    #[error("a string is not UTF-8")]
+    NotUtf8,
+    #[error("it is nested too deeply, or is too large as JSON")]
+    LimitExceeded,
+    #[error("a type is not defined")]
+    UndefinedType,
+    #[error("a union has no such branch")]
+    UnknownBranch,
+    #[error("a boolean is neither 0 nor 1")]
+    InvalidBoolean,
+    #[error("an enum has no such symbol")]
+    UnknownSymbol,
+}
+
+type AvroResult<T> = Result<T, AvroError>;
 
 struct AvroInput<'a> {
     rest: &'a [u8],
@@ -102,11 +125,11 @@ struct AvroInput<'a> {
 
 impl<'a> AvroInput<'a> {
     fn take(&mut self, length: usize) -> AvroResult<&'a [u8]> {
-        self.rest.split_off(..length).ok_or("it ends too early")
+        self.rest.split_off(..length).ok_or(AvroError::Truncated)
     }
 
     fn array<const N: usize>(&mut self) -> AvroResult<[u8; N]> {
-        self.take(N)?.try_into().map_err(|_| "it ends too early")
+        self.take(N)?.try_into().map_err(|_| AvroError::Truncated)
     }
 
     fn long(&mut self) -> AvroResult<i64> {
@@ -118,11 +141,11 @@ impl<'a> AvroInput<'a> {
                 return Ok((zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed());
             }
         }
-        Err("a number is too long")
+        Err(AvroError::VarintTooLong)
     }
 
     fn index(&mut self) -> AvroResult<usize> {
-        usize::try_from(self.long()?).map_err(|_| "a length or an index is negative")
+        usize::try_from(self.long()?).map_err(|_| AvroError::NegativeLength)
     }
 
     fn bytes(&mut self) -> AvroResult<&'a [u8]> {
@@ -131,7 +154,7 @@ impl<'a> AvroInput<'a> {
     }
 
     fn string(&mut self) -> AvroResult<&'a str> {
-        str::from_utf8(self.bytes()?).map_err(|_| "a text is not UTF-8")
+        str::from_utf8(self.bytes()?).map_err(|_| AvroError::NotUtf8)
     }
 
     /// The items of a list or a map come in blocks.
@@ -157,18 +180,18 @@ impl<'a> AvroInput<'a> {
 
     fn value(&mut self, schema: &'a Schema, depth: u32) -> AvroResult<()> {
         if depth > MAX_DEPTH || self.out.len() > self.limit {
-            return Err("it is nested too deeply, or is too large as JSON");
+            return Err(AvroError::LimitExceeded);
         }
 
         match schema {
             Schema::Ref { name } => {
-                self.value(self.names.get(name).ok_or("a type is not defined")?, depth)
+                self.value(self.names.get(name).ok_or(AvroError::UndefinedType)?, depth)
             }
             Schema::Union(union) => {
                 let branch = union
                     .variants()
                     .get(self.index()?)
-                    .ok_or("a union has no such branch")?;
+                    .ok_or(AvroError::UnknownBranch)?;
                 self.value(branch, depth)
             }
             Schema::Array(list) => self.blocks(*b"[]", |input| {
@@ -196,7 +219,7 @@ impl<'a> AvroInput<'a> {
         match schema {
             Schema::Boolean => match self.array::<1>()? {
                 [byte @ (0 | 1)] => text::plain(byte == 1, self.out),
-                _ => return Err("a boolean is neither 0 nor 1"),
+                _ => return Err(AvroError::InvalidBoolean),
             },
             Schema::Int | Schema::Long => text::plain(self.long()?, self.out),
             Schema::Float => text::float(f32::from_le_bytes(self.array()?), self.out),
@@ -217,7 +240,7 @@ impl<'a> AvroInput<'a> {
                 symbols
                     .symbols
                     .get(self.index()?)
-                    .ok_or("an enum has no such symbol")?,
+                    .ok_or(AvroError::UnknownSymbol)?,
                 self.out,
             ),
             Schema::Decimal(decimal) => {
@@ -231,15 +254,23 @@ impl<'a> AvroInput<'a> {
             Schema::Date => text::date(self.long()?, self.out),
             Schema::TimeMillis => text::time(self.long()?, 1000, self.out),
             Schema::TimeMicros => text::time(self.long()?, 1_000_000, self.out),
-            Schema::TimestampMillis => text::timestamp(self.long()?, 1000, true, self.out),
-            Schema::TimestampMicros => text::timestamp(self.long()?, 1_000_000, true, self.out),
-            Schema::TimestampNanos => text::timestamp(self.long()?, 1_000_000_000, true, self.out),
-            Schema::LocalTimestampMillis => text::timestamp(self.long()?, 1000, false, self.out),
+            Schema::TimestampMillis => {
+                text::timestamp(self.long()?, 1000, text::Zone::Utc, self.out)
+            }
+            Schema::TimestampMicros => {
+                text::timestamp(self.long()?, 1_000_000, text::Zone::Utc, self.out)
+            }
+            Schema::TimestampNanos => {
+                text::timestamp(self.long()?, 1_000_000_000, text::Zone::Utc, self.out)
+            }
+            Schema::LocalTimestampMillis => {
+                text::timestamp(self.long()?, 1000, text::Zone::Local, self.out)
+            }
             Schema::LocalTimestampMicros => {
-                text::timestamp(self.long()?, 1_000_000, false, self.out)
+                text::timestamp(self.long()?, 1_000_000, text::Zone::Local, self.out)
             }
             Schema::LocalTimestampNanos => {
-                text::timestamp(self.long()?, 1_000_000_000, false, self.out)
+                text::timestamp(self.long()?, 1_000_000_000, text::Zone::Local, self.out)
             }
             // `value` has read all but the first of these.
             Schema::Null

@@ -17,8 +17,6 @@ use std::sync::Arc;
 /// A batch ends after this much text, because a small message can be large as JSON.
 const MAX_TEXT: usize = 32 << 20;
 
-const TOMBSTONE: &str = "is a tombstone, but the contract has no field `_deleted boolean`";
-
 pub(super) struct MessageBatches {
     pub(super) decoder: Arc<MessageDecoder>,
     pub(super) seq: u64,
@@ -48,22 +46,22 @@ impl MessageBatches {
             None if parts.iter().any(|(_, part)| *part == EnvelopePart::Deleted) => {
                 text::copy(b"{}", out)
             }
-            None => Err(TOMBSTONE.to_owned()),
+            None => Err(super::PoisonMessage::Tombstone),
         };
         let span = RecordSpan {
             start: start as u32,
             end: out.len() as u32,
         };
-        if let Err(refusal) = written
-            .map_err(RecordRejection::Malformed)
+        if let Err(rejection) = written
+            .map_err(RecordRejection::from)
             .and_then(|()| objects.split(out, span, SpecialBytes::default(), cells))
         {
-            return Ok(Err(refusal));
+            return Ok(Err(rejection));
         }
 
         let row = cells.get_mut(base..).unwrap_or_default();
         if values.format != MessageFormat::Json {
-            // NaN and infinity are texts here, because JSON has no such numbers.
+            // NaN and infinity are strings here, because JSON has no such numbers.
             let floats = row
                 .iter_mut()
                 .zip(schema.fields())
@@ -97,7 +95,7 @@ impl MessageBatches {
             .or_else(|| self.messages.part(&message.key))
             .unwrap_or_default();
         let bytes = bytes.get(..MAX_RAW).unwrap_or(bytes);
-        // Escapes keep all bytes, and an erasure still finds the texts among them.
+        // Escaping preserves every byte, and an erasure can still find strings in the result.
         let raw = str::from_utf8(bytes)
             .ok()
             .filter(|text| !text.contains('\0'))
@@ -131,14 +129,13 @@ impl SourcePiece for MessageBatches {
             return Ok(None);
         }
 
-        let (width, partition) = (schema.fields().len(), self.messages.partition);
+        let width = schema.fields().len();
+        let partition = self.messages.partition;
         let file: Arc<str> = format!("{address}/{partition}").into();
         let mut out = Vec::with_capacity(self.messages.bytes().len());
-        let (mut cells, mut rows, mut malformed) = (
-            Vec::with_capacity(waiting.len().min(*batch_rows) * width),
-            Vec::new(),
-            Vec::new(),
-        );
+        let mut cells = Vec::with_capacity(waiting.len().min(*batch_rows) * width);
+        let mut rows = Vec::new();
+        let mut malformed = Vec::new();
 
         for message in waiting.iter().take(*batch_rows) {
             let start = out.len();
@@ -164,7 +161,8 @@ impl SourcePiece for MessageBatches {
         }
 
         let data = Buffer::from_vec(out);
-        let (mut arrays, mut failures) = (Vec::with_capacity(width), Vec::new());
+        let mut arrays = Vec::with_capacity(width);
+        let mut failures = Vec::new();
         for (column, field) in schema.fields().iter().enumerate() {
             let built = build(
                 field.data_type(),
@@ -282,7 +280,7 @@ impl RawRecords for RawMessages {
         true
     }
 
-    fn quotes_texts(&self) -> bool {
+    fn quotes_strings(&self) -> bool {
         true
     }
 

@@ -14,7 +14,7 @@ pub(super) const HEADERS: &str = "_headers";
 /// The column that marks a tombstone, in sources and in sinks.
 pub(crate) const DELETED: &str = "_deleted";
 
-/// What a field gets.
+/// The part of a message that fills a field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum EnvelopePart {
     Key,
@@ -71,9 +71,7 @@ impl EnvelopePart {
                     .part(&message.headers)
                     .filter(|headers| headers.len() <= MAX_VALUE)
                 else {
-                    return Ok(Err(
-                        "has a header that is too large, or whose name is not UTF-8".to_owned(),
-                    ));
+                    return Ok(Err(PoisonMessage::InvalidHeader));
                 };
                 out.extend_from_slice(headers);
                 return Ok(Ok(CellSpan::new(CellKind::Nested, start, out.len())));
@@ -85,8 +83,10 @@ impl EnvelopePart {
                 let Some(milliseconds) = message.timestamp else {
                     return Ok(Ok(CellSpan::NULL));
                 };
-                text::timestamp(milliseconds, 1000, true, out);
-                return Ok(JsonScanner::new(out, start, out.len()).whole());
+                text::timestamp(milliseconds, 1000, text::Zone::Utc, out);
+                return Ok(JsonScanner::new(out, start, out.len())
+                    .whole()
+                    .map_err(PoisonMessage::Json));
             }
         };
 
@@ -94,7 +94,7 @@ impl EnvelopePart {
         Ok(Ok(CellSpan::new(CellKind::Bare, start, out.len())))
     }
 
-    /// A key is a text, JSON, or a value with the ID of a schema.
+    /// Decodes a key, which is a string, JSON, or a value with a schema ID.
     fn key(
         self,
         bytes: &[u8],
@@ -107,10 +107,12 @@ impl EnvelopePart {
         let mut is_json = is_nested || self == Self::KeyField && bytes.starts_with(b"{");
 
         let written = if bytes.len() > MAX_VALUE {
-            Err(text::TOO_LARGE.to_owned())
+            Err(PoisonMessage::TooLarge)
         } else if *field.data_type() == DataType::BinaryView {
             text::hex(bytes, out);
-            return Ok(JsonScanner::new(out, start, out.len()).whole());
+            return Ok(JsonScanner::new(out, start, out.len())
+                .whole()
+                .map_err(PoisonMessage::Json));
         } else if let Some((id, body)) = unframe(bytes)
             && let Some(writer) = values.writer(id)?
         {
@@ -120,7 +122,7 @@ impl EnvelopePart {
             text::copy(bytes, out)
         };
         if let Err(why) = written {
-            return Ok(Err(format!("has a key that {why}")));
+            return Ok(Err(PoisonMessage::InvalidKey(Box::new(why))));
         }
 
         let Some(mut cell) = is_json
@@ -142,8 +144,8 @@ impl EnvelopePart {
             return Ok(Ok(cell));
         }
 
-        // A key is often a record. Its other entries may be sensitive, so they never take the place
-        // of a missing one.
+        // A key is often a record. Its other entries may be sensitive, so they never substitute for
+        // a missing one.
         if self == Self::KeyField {
             let mut entry = CellSpan::NULL;
             let record = JsonScanner::new(out, start, out.len()).record(
@@ -161,7 +163,7 @@ impl EnvelopePart {
     }
 }
 
-/// The same text, which any type accepts if it can parse it.
+/// Makes a JSON string untyped, so that any type can parse it.
 pub(super) fn as_csv(cell: CellSpan, data: &[u8]) -> CellSpan {
     let start = cell.start() as usize;
     if cell.kind() == CellKind::Text {

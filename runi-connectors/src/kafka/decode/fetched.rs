@@ -11,7 +11,7 @@ use runi_model::types::DataType;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// Writes bytes as a JSON text.
+/// Writes bytes as a JSON string.
 type WriteText = fn(&[u8], &mut Vec<u8>);
 
 #[derive(Debug, Clone)]
@@ -23,7 +23,7 @@ pub(crate) struct FetchedMessages {
     /// depend on the contract.
     size: usize,
     limits: ReadOptions,
-    /// For the value of a header. `None` if nobody needs headers.
+    /// Formats a header value. `None` if headers are not read.
     header_value: Option<WriteText>,
 }
 
@@ -35,13 +35,13 @@ pub(super) struct FetchedMessage {
     pub(super) key: Option<Range<usize>>,
     /// `None` for a tombstone.
     pub(super) value: Option<Range<usize>>,
-    /// A JSON object. `None` if a name is not UTF-8, or nobody needs them.
+    /// The headers as a JSON object. `None` if a name is not UTF-8, or headers are not read.
     pub(super) headers: Option<Range<usize>>,
 }
 
 impl FetchedMessages {
-    /// No messages yet.
-    pub(crate) fn like(contract: Option<&Contract>, options: &ReadOptions) -> Self {
+    /// An empty buffer for the messages of a source with this contract.
+    pub(crate) fn for_source(contract: Option<&Contract>, options: &ReadOptions) -> Self {
         let header_value =
             contract
                 .and_then(|contract| contract.field(HEADERS))
@@ -70,7 +70,7 @@ impl FetchedMessages {
             && (self.len() >= self.limits.batch_rows || self.size >= self.limits.chunk_bytes)
     }
 
-    /// Returns the offset after the message.
+    /// Adds a message, and returns the next offset.
     pub(crate) fn push(&mut self, message: &impl rdkafka::Message) -> u64 {
         let start = self.data.len();
         let [key, value] = [message.key(), message.payload()].map(|bytes| {
@@ -123,7 +123,7 @@ impl FetchedMessages {
     }
 
     /// A hash of the partition and the offsets.
-    pub(crate) fn outline(&self) -> u64 {
+    pub(crate) fn offsets_hash(&self) -> u64 {
         let add = |hash: u64, message: &FetchedMessage| {
             (hash ^ message.offset)
                 .wrapping_mul(0x9E37_79B9_7F4A_7C15)
@@ -139,7 +139,7 @@ impl FetchedMessages {
         self.data.get(range.clone()?)
     }
 
-    /// Without tombstones.
+    /// The message values, skipping tombstones.
     pub(super) fn values(&self) -> impl Iterator<Item = &[u8]> {
         self.list
             .iter()

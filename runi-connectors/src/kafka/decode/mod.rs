@@ -27,11 +27,47 @@ use runi_model::lock;
 use rustc_hash::FxHashMap;
 use std::sync::{Arc, Mutex};
 
-/// The most bytes of a value, also as JSON.
+/// The maximum size of a value in bytes, before and after conversion to JSON.
 const MAX_VALUE: usize = 16 << 20;
 
-/// Why a message is not a row, as a phrase that continues "the record …".
-type PoisonMessage = String;
+/// Why a message cannot be read as a row. The text continues "the record …".
+#[derive(Debug, thiserror::Error)]
+enum PoisonMessage {
+    #[error("has more than 16 MiB")]
+    TooLarge,
+    #[error("is not UTF-8")]
+    NotUtf8,
+    #[error("contains a NUL byte")]
+    NulByte,
+    #[error("is a tombstone, but the contract has no field `_deleted boolean`")]
+    Tombstone,
+    #[error("has a header that is too large, or whose name is not UTF-8")]
+    InvalidHeader,
+    #[error("has a key that {0}")]
+    InvalidKey(Box<Self>),
+    #[error("does not start with the ID of a schema, which `format={format}` needs")]
+    MissingSchemaId { format: &'static str },
+    #[error("has a schema that the registry does not know: {id}")]
+    UnknownSchema { id: u32 },
+    #[error("has a schema for another format than `{format}`: {id}")]
+    WrongFormat { format: &'static str, id: u32 },
+    #[error("has a schema that cannot be read: {0}")]
+    InvalidSchema(String),
+    #[error("does not match its Avro schema: {0}")]
+    Avro(#[from] avro::AvroError),
+    #[error("names a message that its Protobuf schema does not have")]
+    UnknownMessageType,
+    #[error("does not match its Protobuf schema: {0}")]
+    Protobuf(#[from] prost_reflect::prost::DecodeError),
+    #[error(transparent)]
+    Json(#[from] runi_io::json::JsonScanError),
+}
+
+impl From<PoisonMessage> for runi_formats::text::RecordRejection {
+    fn from(poison: PoisonMessage) -> Self {
+        Self::Malformed(poison.to_string())
+    }
+}
 
 /// The schema with which a message was written.
 #[derive(Debug)]
@@ -39,7 +75,7 @@ pub(crate) enum WriterSchema {
     Json,
     Avro(Box<avro::AvroDecoder>),
     Protobuf(FileDescriptor),
-    /// With the error of its parser.
+    /// The schema cannot be parsed, for this reason.
     Invalid(String),
 }
 
@@ -55,7 +91,7 @@ impl WriterSchema {
         .unwrap_or_else(|error| Self::Invalid(error.to_string()))
     }
 
-    /// `None` unless this is Protobuf.
+    /// The first message type of a Protobuf schema.
     pub(crate) fn first_message(&self) -> Option<MessageDescriptor> {
         if let Self::Protobuf(file) = self {
             file.messages().next()
@@ -64,8 +100,7 @@ impl WriterSchema {
         }
     }
 
-    /// A field of Protobuf whose number belongs to another field in `next`, or that has another
-    /// number there.
+    /// A Protobuf field whose number differs in `next`.
     pub(crate) fn moved_field(&self, next: &Self) -> Option<String> {
         protobuf::moved_field(&self.first_message()?, &next.first_message()?)
     }
@@ -75,12 +110,12 @@ impl WriterSchema {
             Self::Json => text::copy(body, out),
             Self::Avro(reader) => reader.to_json(body, out),
             Self::Protobuf(file) => protobuf::to_json(file, body, out),
-            Self::Invalid(why) => Err(format!("has a schema that cannot be read: {why}")),
+            Self::Invalid(why) => Err(PoisonMessage::InvalidSchema(why.clone())),
         }
     }
 }
 
-/// The ID of the schema and the rest, if the bytes start as those of a registry's serializer do.
+/// Splits a message in the Confluent wire format into its schema ID and its body.
 fn unframe(bytes: &[u8]) -> Option<(u32, &[u8])> {
     let ([0, id @ ..], body) = bytes.split_first_chunk::<5>()? else {
         return None;
@@ -93,7 +128,7 @@ fn unframe(bytes: &[u8]) -> Option<(u32, &[u8])> {
 struct ValueDecoder {
     format: MessageFormat,
     registry: Option<Arc<SchemaRegistry>>,
-    /// Also has the IDs that the registry does not know, so that it is asked only once.
+    /// A cache that includes unknown IDs, so that the registry is asked only once.
     writers: Mutex<FxHashMap<u32, Option<Arc<WriterSchema>>>>,
 }
 
@@ -111,38 +146,34 @@ impl ValueDecoder {
         Ok(found)
     }
 
-    /// Only an error of the registry stops a run, because it says nothing about the message.
+    /// Converts a value to JSON. Only a registry error fails the run, because it says nothing about
+    /// the message.
     fn to_json(
         &self,
         value: &[u8],
         out: &mut Vec<u8>,
     ) -> Result<Result<(), PoisonMessage>, StorageError> {
-        let (format, framed) = (self.format.name(), unframe(value));
+        let format = self.format.name();
+        let framed = unframe(value);
         if value.len() > MAX_VALUE {
-            return Ok(Err(text::TOO_LARGE.to_owned()));
+            return Ok(Err(PoisonMessage::TooLarge));
         }
         if self.format == MessageFormat::Json {
             return Ok(text::copy(framed.map_or(value, |(_, body)| body), out));
         }
 
         let Some((id, body)) = framed else {
-            return Ok(Err(format!(
-                "does not start with the ID of a schema, which `format={format}` needs"
-            )));
+            return Ok(Err(PoisonMessage::MissingSchemaId { format }));
         };
         let Some(writer) = self.writer(id)? else {
-            return Ok(Err(format!(
-                "has a schema that the registry does not know: {id}"
-            )));
+            return Ok(Err(PoisonMessage::UnknownSchema { id }));
         };
 
         Ok(match (&*writer, self.format) {
             (WriterSchema::Avro(_), MessageFormat::Avro)
             | (WriterSchema::Protobuf(_), MessageFormat::Protobuf)
             | (WriterSchema::Invalid(_), _) => writer.to_json(body, out),
-            _ => Err(format!(
-                "has a schema for another format than `{format}`: {id}"
-            )),
+            _ => Err(PoisonMessage::WrongFormat { format, id }),
         })
     }
 }
@@ -161,7 +192,7 @@ pub(crate) struct MessageDecoder {
 }
 
 impl MessageDecoder {
-    /// Also returns the drift of the `first` messages.
+    /// Creates a decoder, and returns the drift of the `first` messages.
     ///
     /// # Errors
     /// When the contract does not allow this drift, or the registry fails.
@@ -211,11 +242,9 @@ impl MessageDecoder {
             .collect();
 
         let (schema, objects, drift) = runi_formats::json::open(spec, &head, &elsewhere)?;
-        let (source, address, batch_rows) = (
-            spec.name.into(),
-            spec.location.path.clone(),
-            options.rows_for(&schema),
-        );
+        let source = spec.name.into();
+        let address = spec.location.path.clone();
+        let batch_rows = options.rows_for(&schema);
         Ok((
             Self {
                 source,

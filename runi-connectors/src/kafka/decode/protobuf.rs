@@ -9,8 +9,8 @@ use prost_reflect::{
 use protox::file::{File, FileResolver, GoogleFileResolver};
 use std::collections::HashMap;
 
-/// Files that a registry knows, so that schemas import them without a reference. Those of Protobuf
-/// itself come with the compiler.
+/// Files that registries provide, so that schemas can import them without a reference. The
+/// well-known types come with the compiler.
 pub(crate) const BUILT_IN: [(&str, &str); 5] = [
     (
         "confluent/meta.proto",
@@ -24,7 +24,10 @@ pub(crate) const BUILT_IN: [(&str, &str); 5] = [
     ),
     (
         "confluent/type/decimal.proto",
-        r#"syntax = "proto3"; package confluent.type; message Decimal { bytes value = 1; uint32 precision = 2; int32 scale = 3; }"#,
+        concat!(
+            r#"syntax = "proto3"; package confluent.type; "#,
+            "message Decimal { bytes value = 1; uint32 precision = 2; int32 scale = 3; }"
+        ),
     ),
     (
         "google/type/date.proto",
@@ -32,7 +35,10 @@ pub(crate) const BUILT_IN: [(&str, &str); 5] = [
     ),
     (
         "google/type/money.proto",
-        r#"syntax = "proto3"; package google.type; message Money { string currency_code = 1; int64 units = 2; int32 nanos = 3; }"#,
+        concat!(
+            r#"syntax = "proto3"; package google.type; "#,
+            "message Money { string currency_code = 1; int64 units = 2; int32 nanos = 3; }"
+        ),
     ),
     (
         "google/type/timeofday.proto",
@@ -52,8 +58,8 @@ const STANDARD: [&str; 3] = [
 /// The name of the schema itself among its imports.
 const MAIN: &str = "runi-registered.proto";
 
-/// The parser calls itself for each level of a schema. Comments can hide how many there are, so
-/// each bracket gets this much stack.
+/// The parser recurses into each level of a schema. Comments can hide the depth, so reserve this
+/// much stack per bracket.
 const STACK_PER_BRACKET: usize = 32 << 10;
 
 /// The most opening brackets of a schema and its imports.
@@ -132,14 +138,12 @@ pub(super) fn to_json(
     mut body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), PoisonMessage> {
-    let descriptor = find_message(file, &mut body)
-        .ok_or("names a message that its Protobuf schema does not have")?;
-    let decoded = DynamicMessage::decode(descriptor, body)
-        .map_err(|error| format!("does not match its Protobuf schema: {error}"))?;
+    let descriptor = find_message(file, &mut body).ok_or(PoisonMessage::UnknownMessageType)?;
+    let decoded = DynamicMessage::decode(descriptor, body)?;
     let limit = out.len() + MAX_VALUE;
     message(&decoded, out, limit);
     if out.len() > limit {
-        Err(text::TOO_LARGE.to_owned())
+        Err(PoisonMessage::TooLarge)
     } else {
         Ok(())
     }
@@ -178,7 +182,7 @@ fn message(decoded: &DynamicMessage, out: &mut Vec<u8>, limit: usize) {
         "google.protobuf.Timestamp" => text::instant(
             number(1),
             u32::try_from(number(2)).unwrap_or(u32::MAX),
-            true,
+            text::Zone::Utc,
             out,
         ),
         "google.type.Date" => text::plain(

@@ -8,15 +8,20 @@ use std::io::Write as _;
 
 pub(super) const NULL: &[u8] = b"null";
 
-pub(super) const TOO_LARGE: &str = "has more than 16 MiB";
+/// Whether a timestamp is an instant or a wall-clock time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Zone {
+    Utc,
+    Local,
+}
 
 /// Adds bytes that should be text already.
 pub(super) fn copy(bytes: &[u8], out: &mut Vec<u8>) -> Result<(), PoisonMessage> {
     if simdutf8::basic::from_utf8(bytes).is_err() {
-        return Err("is not UTF-8".to_owned());
+        return Err(PoisonMessage::NotUtf8);
     }
     if memchr::memchr(0, bytes).is_some() {
-        return Err("contains a NUL byte".to_owned());
+        return Err(PoisonMessage::NulByte);
     }
     out.extend_from_slice(bytes);
     Ok(())
@@ -126,19 +131,19 @@ pub(super) fn time(value: i64, per_second: i64, out: &mut Vec<u8>) {
 }
 
 /// As [`time`], from 1970.
-pub(super) fn timestamp(value: i64, per_second: i64, is_utc: bool, out: &mut Vec<u8>) {
+pub(super) fn timestamp(value: i64, per_second: i64, zone: Zone, out: &mut Vec<u8>) {
     instant(
         value.div_euclid(per_second),
         nanos(value, per_second),
-        is_utc,
+        zone,
         out,
     );
 }
 
-pub(super) fn instant(seconds: i64, nanos: u32, is_utc: bool, out: &mut Vec<u8>) {
+pub(super) fn instant(seconds: i64, nanos: u32, zone: Zone, out: &mut Vec<u8>) {
     or_number(
         DateTime::from_timestamp(seconds, nanos).map(|time| time.naive_utc()),
-        if is_utc { "Z" } else { "" },
+        if zone == Zone::Utc { "Z" } else { "" },
         seconds,
         out,
     );

@@ -35,7 +35,14 @@ fn is_union(field: &Field) -> bool {
 
 fn nullable(field: &Field, name: &str, namespace: &str) -> Result<Value, UnsupportedColumn> {
     let logical = |ty: &str, logical: &str| json!({ "type": ty, "logicalType": logical });
-    let decimal = |precision: u8, scale: i8| json!({ "type": "bytes", "logicalType": "decimal", "precision": precision, "scale": scale });
+    let decimal = |precision: u8, scale: i8| {
+        json!({
+            "type": "bytes",
+            "logicalType": "decimal",
+            "precision": precision,
+            "scale": scale,
+        })
+    };
 
     let ty = match field.data_type() {
         DataType::Null => json!("null"),
@@ -70,7 +77,8 @@ fn nullable(field: &Field, name: &str, namespace: &str) -> Result<Value, Unsuppo
             json!({ "type": "array", "items": nullable(item, name, namespace)? })
         }
         DataType::Map(entries, _) => {
-            json!({ "type": "map", "values": nullable(map_value(entries).ok_or_else(|| unsupported(field))?, name, namespace)? })
+            let value = map_value(entries).ok_or_else(|| unsupported(field))?;
+            json!({ "type": "map", "values": nullable(value, name, namespace)? })
         }
         DataType::Struct(fields) => record(&format!("{name}_record"), namespace, fields)?,
         _ => return Err(unsupported(field)),
@@ -155,7 +163,7 @@ fn block(items: std::ops::Range<usize>, to: &mut Vec<u8>, item: impl Fn(usize, &
     long(0, to);
 }
 
-/// Avro has the `sint64` of Protobuf.
+/// Writes a zigzag varint, like Protobuf's `sint64`.
 fn long(value: i64, to: &mut Vec<u8>) {
     encode_varint(((value << 1) ^ (value >> 63)).cast_unsigned(), to);
 }

@@ -1,7 +1,7 @@
 //! Writes rows as the messages of a topic, to a file from which they are produced later.
 //!
 //! The file has the key and the value of each message, each after its length. The values lack the
-//! ID of their schema, which is known only when the run publishes.
+//! ID of their schema, which is known only when the run commits.
 
 mod avro;
 mod protobuf;
@@ -22,11 +22,11 @@ use runi_model::ir::{MessageFormat, TopicOptions};
 use std::io::{self, Read, Write as _};
 use std::sync::Arc;
 
-/// The most bytes of a key and a value. With its headers, such a message is below the limit that
-/// brokers have by default.
+/// The maximum size of a key and a value in bytes. With headers, this stays below the brokers'
+/// default limit.
 const MAX_MESSAGE: usize = 1_000_000;
 
-/// In the place of the length of a key that is null, or of the value of a tombstone.
+/// The length that stands for a null key, or for the value of a tombstone.
 const NULL: u32 = u32::MAX;
 
 /// The text of the schema for a registry. `None` for JSON.
@@ -103,10 +103,8 @@ impl FileEncoder for MessageEncoder {
                 .collect::<Result<_, _>>()?;
         }
         let all = StructArray::try_new_with_length(self.fields.clone(), columns, None, rows)?;
-        let (field, options) = (
-            Arc::new(Field::new("", all.data_type().clone(), false)),
-            runi_io::json::encoder_options(),
-        );
+        let field = Arc::new(Field::new("", all.data_type().clone(), false));
+        let options = runi_io::json::encoder_options();
         let mut json = (format == MessageFormat::Json)
             .then(|| make_encoder(&field, &all, &options))
             .transpose()?;
@@ -132,7 +130,7 @@ impl FileEncoder for MessageEncoder {
                     .map_err(|error| EncodeError::Unsupported(error.to_string()))?,
             }
             if key.map_or(0, <[u8]>::len) + value.len() > MAX_MESSAGE {
-                let why = "a row has more than 1 MB, which brokers refuse; shorten it in a step, \
+                let why = "a row has more than 1 MB, which brokers reject; shorten it in a step, \
                      or quarantine such rows with a rule";
                 return Err(EncodeError::Unsupported(why.to_owned()));
             }
@@ -194,7 +192,7 @@ fn items(offsets: &[i32], row: usize) -> std::ops::Range<usize> {
     at(row)..at(row + 1)
 }
 
-/// The field of the values of a map. `None` unless its keys are texts.
+/// The value field of a map. `None` unless its keys are strings.
 fn map_value(entries: &Field) -> Option<&FieldRef> {
     let DataType::Struct(parts) = entries.data_type() else {
         return None;

@@ -158,7 +158,7 @@ fn write_value(
                 delimited(tag, &inner, to);
             }
         }
-        // The error would have the value.
+        // The library's error would contain the value.
         _ => delimited(
             tag,
             array_value_to_string(array, row)

@@ -1,5 +1,6 @@
-//! The changes of a table, through logical decoding.
-//! `docs/adr/0086-followers-get-old-and-new-rows.md` has the reasons.
+//! Change data capture through [logical
+//! decoding](https://www.postgresql.org/docs/current/logicaldecoding.html). See ADR 0086 for the
+//! design.
 //!
 //! ```text
 //! published  whether the server sends all changes of the table, with the old rows
@@ -33,11 +34,11 @@ use std::time::{Duration, Instant};
 use tokio_postgres::Row;
 use tokio_postgres::types::FromSqlOwned;
 
-/// The only publication that Runi reads. A scenario cannot name another, so the owners of the
-/// tables decide which of them can be followed.
+/// The only publication that Runi reads. A scenario cannot name another, so table owners decide
+/// which tables can be streamed.
 const PUBLICATION: &str = "runi";
 
-/// How often a snapshot gives way to statements that lock its table.
+/// How often a snapshot is retried after yielding to a statement that locks its table.
 const ATTEMPTS: usize = 20;
 
 pub(super) struct PgChangeFeed {
@@ -58,7 +59,7 @@ fn problem(code: &DiagnosticCode, address: &str, message: &str) -> StorageError 
     StorageError::External {
         category,
         code: code.id,
-        message: format!("cannot follow `{address}`: {message}"),
+        message: format!("cannot stream changes from `{address}`: {message}"),
     }
 }
 
@@ -68,9 +69,12 @@ fn first<T: FromSqlOwned>(
     rows: &[Row],
     column: usize,
 ) -> Result<T, StorageError> {
-    let row = rows
-        .first()
-        .ok_or_else(|| StorageError::bug("cannot follow a table", "a query has no result"))?;
+    let row = rows.first().ok_or_else(|| {
+        StorageError::bug(
+            "cannot stream changes from a table",
+            "a query has no result",
+        )
+    })?;
     row.try_get(column).map_err(|error| session.failed(&error))
 }
 
@@ -84,7 +88,7 @@ impl PgChangeFeed {
         writer_id: &str,
     ) -> Result<Self, StorageError> {
         let session = databases.session(connection, "read", address)?;
-        let slot = ReplicationSlot::new(session.about(address), writer_id, &table)?;
+        let slot = ReplicationSlot::new(session.for_table(address), writer_id, &table)?;
         Ok(Self {
             databases: Arc::clone(databases),
             connection: connection.to_owned(),
@@ -94,8 +98,8 @@ impl PgChangeFeed {
         })
     }
 
-    /// Waits until the transactions have ended that have written something by now.
-    fn outwait(&self, interrupt: &AtomicBool) -> Result<(), StorageError> {
+    /// Waits for all write transactions that are currently in progress.
+    fn wait_for_transactions(&self, interrupt: &AtomicBool) -> Result<(), StorageError> {
         let session = &self.session;
         let own: i64 = first(
             session,
@@ -103,7 +107,7 @@ impl PgChangeFeed {
             0,
         )?;
 
-        let mut tells_at = Instant::now() + Duration::from_secs(2);
+        let mut next_warning = Instant::now() + Duration::from_secs(2);
         loop {
             let oldest: i64 = first(
                 session,
@@ -120,21 +124,21 @@ impl PgChangeFeed {
                 return Err(StorageError::Interrupted);
             }
 
-            if Instant::now() > tells_at {
+            if Instant::now() > next_warning {
                 let (address, id) = (session.address(), oldest as u32);
                 tracing::warn!(
                     target: "runi::waiting",
                     "for a transaction to end before the snapshot of `{address}`: \
                      `select * from pg_stat_activity where backend_xid = '{id}'`"
                 );
-                tells_at += Duration::from_secs(60);
+                next_warning += Duration::from_secs(60);
             }
             std::thread::sleep(Duration::from_millis(50));
         }
     }
 
-    /// Starts to read the table. If a statement such as `truncate` comes between the locks of two
-    /// connections, it goes first.
+    /// Starts reading the table. If a statement such as `truncate` queues between the locks of two
+    /// connections, this yields to it and retries.
     fn read(&self, spec: &SourceSpec<'_>) -> Result<(Arc<PgSnapshot>, OpenSource), StorageError> {
         let connect = || {
             self.databases
@@ -181,11 +185,11 @@ impl ChangeFeed for PgChangeFeed {
         let published = PublishedTable::find(&self.session, table, spec)?;
 
         // A transaction from before the publication cannot be decoded.
-        self.outwait(interrupt)?;
+        self.wait_for_transactions(interrupt)?;
         let offset = self.slot.start()?;
         // A transaction writes its commit to the log before others see it. So one before `offset`
         // could still be missing in the snapshot.
-        self.outwait(interrupt)?;
+        self.wait_for_transactions(interrupt)?;
 
         let (snapshot, rows) = self.read(spec)?;
         let session = &snapshot.session;
@@ -269,7 +273,7 @@ impl ChangeFeed for PgChangeFeed {
             Err(DecodeStop::Reload(why)) => return Ok(FeedUpdate::Reload(why.to_owned())),
             Err(DecodeStop::Damaged) => {
                 return Err(StorageError::bug(
-                    "cannot follow a table",
+                    "cannot stream changes from a table",
                     "a message of the server cannot be decoded",
                 ));
             }
@@ -279,14 +283,12 @@ impl ChangeFeed for PgChangeFeed {
             .included
             .clone()
             .filter(|included| offset < included.end);
-        let (count, cursor) = (
-            changed.len() as u64,
-            FeedCursor {
-                offset,
-                table: from.table.clone(),
-                included,
-            },
-        );
+        let count = changed.len() as u64;
+        let cursor = FeedCursor {
+            offset,
+            table: from.table.clone(),
+            included,
+        };
         let Some(rows) = values::open(&self.session, spec, published, &changed)? else {
             return Ok(FeedUpdate::Reload(
                 "its types do not accept the values of a changed row any more".to_owned(),

@@ -1,4 +1,6 @@
-//! Decodes the messages of the plugin `pgoutput` in version 1, and sums up what they change.
+//! Decodes version 1 of the [`pgoutput`
+//! protocol](https://www.postgresql.org/docs/current/protocol-logicalrep-message-formats.html), and
+//! computes the net changes.
 //!
 //! The server sends whole transactions in the order of their commits. Each change removes a row,
 //! adds one, or does both. So the sum needs no key: a row that is added and removed again counts
@@ -15,7 +17,7 @@ const OVERHEAD: usize = 128;
 const WITHOUT_OLD_ROW: DecodeStop =
     DecodeStop::Reload("a row has changed while its replica identity was not `full`");
 
-/// The texts of a row, each after its length. The length of null is negative.
+/// The text values of a row, each prefixed by its length. Null has a negative length.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct TupleValues(Vec<u8>);
 
@@ -61,7 +63,7 @@ impl From<bytes::TryGetError> for DecodeStop {
 #[derive(Clone, Copy)]
 enum TupleCell<'m> {
     Known(Option<&'m [u8]>),
-    /// A large value that an update has not changed. Only the old row has it.
+    /// An unchanged TOAST value, which only the old row contains.
     Unchanged,
 }
 
@@ -71,8 +73,8 @@ pub(super) struct PgOutputDecoder {
     ids: Vec<u32>,
     from: FeedCursor,
     bounds: FeedLimits,
-    /// For each table, where its rows have the columns. `None` if one is missing.
-    places: HashMap<u32, Option<Vec<usize>>>,
+    /// For each table, the indices of the columns in its tuples. `None` if a column is missing.
+    column_indices: HashMap<u32, Option<Vec<usize>>>,
     /// The rows that the current transaction adds (1) and removes (-1). `None` if the stream has it
     /// already.
     current: Option<Vec<(TupleValues, i64)>>,
@@ -95,13 +97,13 @@ impl PgOutputDecoder {
         from: FeedCursor,
         bounds: FeedLimits,
     ) -> Self {
-        let (places, sum, reached) = (HashMap::new(), HashMap::new(), from.offset);
+        let (column_indices, sum, reached) = (HashMap::new(), HashMap::new(), from.offset);
         Self {
             names,
             ids,
             from,
             bounds,
-            places,
+            column_indices,
             current: None,
             sum,
             seen: 0,
@@ -112,7 +114,8 @@ impl PgOutputDecoder {
         }
     }
 
-    /// `number` counts all messages, also those of other tables. Returns whether it takes more.
+    /// Decodes a message, and returns whether to continue. `number` counts all messages, including
+    /// those of other tables.
     pub(super) fn add(&mut self, message: &[u8], number: u64) -> bool {
         self.stop = self.decode(message).err();
         let is_full = self.bytes > self.bounds.bytes;
@@ -152,16 +155,15 @@ impl PgOutputDecoder {
         let rest = &mut message;
         match rest.try_get_u8()? {
             b'B' => {
-                let (commit, _time, id) = (
-                    rest.try_get_u64()?,
-                    rest.try_get_u64()?,
-                    rest.try_get_u32()?,
-                );
+                let commit = rest.try_get_u64()?;
+                let _time = rest.try_get_u64()?;
+                let id = rest.try_get_u32()?;
                 self.current = (!self.has(commit, id)).then(Vec::new);
             }
             b'C' => {
-                let (_flags, _commit, end) =
-                    (rest.try_get_u8()?, rest.try_get_u64()?, rest.try_get_u64()?);
+                let _flags = rest.try_get_u8()?;
+                let _commit = rest.try_get_u64()?;
+                let end = rest.try_get_u64()?;
                 for (values, count) in self.current.take().into_iter().flatten() {
                     self.seen += 1;
                     self.sum.entry(values).or_insert((self.seen, 0)).1 += count;
@@ -171,14 +173,15 @@ impl PgOutputDecoder {
             b'R' => {
                 let id = rest.try_get_u32()?;
                 let columns = columns(rest)?;
-                let place =
+                let index =
                     |name: &String| columns.iter().position(|column| *column == name.as_bytes());
-                self.places
-                    .insert(id, self.names.iter().map(place).collect());
+                self.column_indices
+                    .insert(id, self.names.iter().map(index).collect());
             }
             _ if self.current.is_none() => {}
             b'T' => {
-                let (tables, _options) = (rest.try_get_u32()?, rest.try_get_u8()?);
+                let tables = rest.try_get_u32()?;
+                let _options = rest.try_get_u8()?;
                 for _ in 0..tables {
                     if self.ids.contains(&rest.try_get_u32()?) {
                         return Err(DecodeStop::Reload("it was truncated"));
@@ -207,11 +210,11 @@ impl PgOutputDecoder {
     }
 
     fn change(&mut self, kind: u8, rest: &mut &[u8]) -> Result<(), DecodeStop> {
-        let places = self
-            .places
+        let column_indices = self
+            .column_indices
             .get(&rest.try_get_u32()?)
             .ok_or(DecodeStop::Damaged)?;
-        let places = places
+        let column_indices = column_indices
             .as_ref()
             .ok_or(DecodeStop::Reload("its columns have changed"))?;
 
@@ -229,10 +232,10 @@ impl PgOutputDecoder {
         for (cells, count) in [(&old, -1), (&new, 1)] {
             let Some(cells) = cells else { continue };
             let mut row = Vec::new();
-            for place in places {
+            for index in column_indices {
                 match (
-                    cells.get(*place).ok_or(DecodeStop::Damaged)?,
-                    old.as_ref().and_then(|old| old.get(*place)),
+                    cells.get(*index).ok_or(DecodeStop::Damaged)?,
+                    old.as_ref().and_then(|old| old.get(*index)),
                 ) {
                     (TupleCell::Known(value), _)
                     | (TupleCell::Unchanged, Some(TupleCell::Known(value))) => {
@@ -260,15 +263,15 @@ fn text<'m>(rest: &mut &'m [u8]) -> Result<&'m [u8], DecodeStop> {
 
 /// The names of the columns of a table.
 fn columns<'m>(rest: &mut &'m [u8]) -> Result<Vec<&'m [u8]>, DecodeStop> {
-    let (_schema, _table, _identity, count) = (
-        text(rest)?,
-        text(rest)?,
-        rest.try_get_u8()?,
-        rest.try_get_u16()?,
-    );
+    let _schema = text(rest)?;
+    let _table = text(rest)?;
+    let _identity = rest.try_get_u8()?;
+    let count = rest.try_get_u16()?;
     let mut names = Vec::new();
     for _ in 0..count {
-        let (_flags, name, _type) = (rest.try_get_u8()?, text(rest)?, rest.try_get_u64()?);
+        let _flags = rest.try_get_u8()?;
+        let name = text(rest)?;
+        let _type = rest.try_get_u64()?;
         names.push(name);
     }
     Ok(names)

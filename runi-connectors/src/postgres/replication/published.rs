@@ -1,4 +1,5 @@
-//! Finds out whether the server sends all changes of a table, and what else can change its rows.
+//! Verifies that the server publishes all changes of a table, and detects DDL that changes its
+//! rows.
 
 use super::{PUBLICATION, first, problem};
 use crate::postgres::PgTableName;
@@ -103,7 +104,7 @@ impl PublishedTable {
             return Err(problem(&NOT_PUBLISHED, session.address(), &why));
         }
 
-        // This comes first, because a published table without any identity refuses updates.
+        // Check this first, because a published table without a replica identity rejects updates.
         let fix = |part: &LeafTable| format!("alter table {} replica identity full", part.name);
         let fixes: Vec<String> = parts
             .iter()
@@ -229,7 +230,7 @@ fn parts(session: &PgSession, table: &str) -> Result<Vec<LeafTable>, StorageErro
         .map_err(|error| session.failed(&error))
 }
 
-/// A text that changes if the table was out of the publication for a while.
+/// A fingerprint that changes if the table was temporarily removed from the publication.
 fn publication(session: &PgSession, table: &str) -> Result<String, StorageError> {
     let query = format!(
         "{PARTS} select pubinsert and pubupdate and pubdelete and pubtruncate and not \

@@ -1,9 +1,9 @@
 //! The replication slot of a stream. Reading does not move it, so a batch that fails can be read
 //! again.
 //!
-//! A slot has no place for a note. But the offsets of the log are multiples of eight, and Runi
-//! moves a slot to one byte before an offset. So an odd offset tells that outputs depend on a slot,
-//! and an even one that no snapshot was committed yet.
+//! A slot cannot store metadata. But WAL offsets are multiples of eight, and Runi advances a slot
+//! to one byte before an offset. An odd offset therefore means that outputs depend on the slot, and
+//! an even one that no snapshot has been committed yet.
 
 use super::pgoutput::PgOutputDecoder;
 use super::{PUBLICATION, first, problem};
@@ -20,7 +20,8 @@ use std::time::{Duration, Instant};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Error, Row};
 
-/// How long another session may use the slot. That of a killed process ends when its query does.
+/// How long to wait for a slot that another session uses. A killed process releases it when its
+/// query ends.
 const SLOT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A slot that keeps more bytes causes a warning.
@@ -31,8 +32,8 @@ const AHEAD: &str = "is ahead of the outputs. If another copy of the workspace r
 
 pub(super) struct ReplicationSlot {
     session: PgSession,
-    /// A scenario cannot choose it, so it cannot move or drop the slot of another program. It has
-    /// only letters, digits and `_`.
+    /// Derived by Runi, so that a scenario cannot advance or drop another application's slot. It
+    /// contains only letters, digits and `_`.
     name: String,
     /// As in SQL.
     user: String,
@@ -120,7 +121,7 @@ impl ReplicationSlot {
         .map(i64::unsigned_abs)
     }
 
-    /// `None` if it does not exist.
+    /// The state of the slot, or `None` if it does not exist.
     pub(super) fn state(&self) -> Result<Option<SlotState>, StorageError> {
         let session = &self.session;
         let found = session.query(
@@ -169,8 +170,8 @@ impl ReplicationSlot {
         Ok(is_taken.then(|| format!("the replication slot `{}` {AHEAD}", self.name)))
     }
 
-    /// Also for the other slots of Runi in this database. If a scenario was removed or renamed,
-    /// nothing else would tell about its slot.
+    /// Warns about retained WAL for all of Runi's slots in this database. Nothing else would report
+    /// the slot of a removed or renamed scenario.
     pub(super) fn warnings(&self) -> Result<Vec<String>, StorageError> {
         let query = format!(
             "select slot_name::text, kept, safe_wal_size from pg_replication_slots, \
@@ -237,7 +238,8 @@ impl ReplicationSlot {
     }
 
     pub(super) fn advance(&self, offset: u64) -> Result<(), StorageError> {
-        let (name, to) = (&self.name, lsn(offset.saturating_sub(1)));
+        let name = &self.name;
+        let to = lsn(offset.saturating_sub(1));
         self.execute(&format!(
             "select pg_replication_slot_advance(slot_name, {to}) from pg_replication_slots where \
              slot_name = '{name}' and confirmed_flush_lsn <= {to}"
@@ -290,7 +292,7 @@ impl ReplicationSlot {
         })
     }
 
-    /// Sends a request that needs the slot for itself.
+    /// Sends a request that needs exclusive use of the slot.
     fn request<T: Send + 'static, F>(
         &self,
         request: impl Fn(Arc<Client>) -> F,
@@ -298,14 +300,12 @@ impl ReplicationSlot {
     where
         F: Future<Output = Result<T, Error>> + Send + 'static,
     {
-        let (
-            started,
-            Self {
-                session,
-                name,
-                user,
-            },
-        ) = (Instant::now(), self);
+        let started = Instant::now();
+        let Self {
+            session,
+            name,
+            user,
+        } = self;
 
         loop {
             let error = match wait(request(session.client()))

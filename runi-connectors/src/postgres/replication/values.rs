@@ -1,12 +1,12 @@
 //! Turns changed rows into the binary format of `copy`.
 //!
-//! The log has each value as the text of its type, such as `{1,2}` for an array. The server reads
-//! these texts again, and applies the expressions with which a snapshot reads the table. So a value
-//! is the same in both ways, whatever its type.
+//! The log holds each value in its type's text form, such as `{1,2}` for an array. The server
+//! parses these again and applies the expressions that a snapshot uses, so both paths give the same
+//! value for any type.
 
 use super::pgoutput::{ChangedTuple, push_value};
 use super::published::PublishedTable;
-use crate::common::transaction::refusal;
+use crate::common::transaction::rejection_reason;
 use crate::postgres::catalog::TableColumn;
 use crate::postgres::session::PgSession;
 use bytes::Bytes;
@@ -29,8 +29,8 @@ enum TupleValueSource {
     Converted(usize),
 }
 
-/// `None` if the server does not accept a value, for example because a domain has got a constraint
-/// since.
+/// Opens changed rows as a source. Returns `None` if the server rejects a value, for example
+/// because a domain has gained a constraint.
 pub(super) fn open(
     session: &PgSession,
     spec: &SourceSpec<'_>,
@@ -45,7 +45,9 @@ pub(super) fn open(
             .iter()
             .filter(|origin| !matches!(origin, TupleValueSource::Unread))
             .count();
-        let (sql, encoding) = ty.map_or((String::new(), CopyEncoding::Text), |ty| column.sent(ty));
+        let (sql, encoding) = ty.map_or((String::new(), CopyEncoding::Text), |ty| {
+            column.copy_expression(ty)
+        });
         encodings.push(encoding);
         origins.push(match ty {
             None => TupleValueSource::Unread,
@@ -61,7 +63,8 @@ pub(super) fn open(
         .iter()
         .find(|(_, column, _)| column.name == DELETED_FIELD)
         .map_or(0, |(text, ..)| *text);
-    let (query, mut file) = (query(&converted), Vec::new());
+    let query = query(&converted);
+    let mut file = Vec::new();
     for rows in changed.chunks(ROWS) {
         let rows: Vec<Vec<Option<&[u8]>>> = rows.iter().map(|row| texts(row, deleted)).collect();
         let text = |row: &Vec<Option<&[u8]>>, at: usize| {
@@ -83,7 +86,7 @@ pub(super) fn open(
         });
         let results = match results {
             Ok(results) => results,
-            Err(error) => return refusal(error).map(|_| None),
+            Err(error) => return rejection_reason(error).map(|_| None),
         };
 
         for (row, result) in rows.iter().zip(&results) {
@@ -111,7 +114,7 @@ pub(super) fn open(
     )))
 }
 
-/// The texts of all columns that are read. That of [`DELETED_FIELD`] has the index `deleted`.
+/// The text values of all columns that are read, with [`DELETED_FIELD`] at the index `deleted`.
 fn texts(row: &ChangedTuple, deleted: usize) -> Vec<Option<&[u8]>> {
     let mut texts: Vec<Option<&[u8]>> = row.values.texts().collect();
     texts.insert(
@@ -121,19 +124,23 @@ fn texts(row: &ChangedTuple, deleted: usize) -> Vec<Option<&[u8]>> {
     texts
 }
 
-/// Its parameters are the texts of each column.
+/// The conversion query, whose parameters are one text array per column.
 fn query(converted: &[(usize, &TableColumn, String)]) -> String {
-    let (mut results, mut casts, mut arrays, mut names) =
-        (Vec::new(), String::new(), Vec::new(), String::new());
+    let mut results = Vec::new();
+    let mut casts = String::new();
+    let mut arrays = Vec::new();
+    let mut names = String::new();
     for (number, (_, column, sql)) in (1..).zip(converted) {
         results.push(sql.as_str());
         casts += &format!("c{number}::{} as {}, ", column.ty, quote_name(&column.name));
         arrays.push(format!("${number}::text[]"));
         names += &format!("c{number}, ");
     }
-    let (results, arrays) = (results.join(", "), arrays.join(", "));
+    let results = results.join(", ");
+    let arrays = arrays.join(", ");
     format!(
-        r#"select {results} from (select {casts}n as "runi:row" from unnest({arrays}) with ordinality u({names}n)) t order by t."runi:row""#
+        "select {results} from (select {casts}n as \"runi:row\" \
+         from unnest({arrays}) with ordinality u({names}n)) t order by t.\"runi:row\""
     )
 }
 

@@ -1,10 +1,10 @@
 //! A connection to a server.
 
 use crate::common::tls;
-use crate::sql::session::{DUPLICATE, RowCallback, refused};
+use crate::sql::session::{DUPLICATE, RowCallback, rejected};
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error, IoError, Opts, OptsBuilder, ServerError, SslOpts, Value};
-use runi_io::LATER;
+use runi_io::RETRY_HINT;
 use runi_io::runtime::runtime;
 use rustls::RootCertStore;
 use std::fmt::Write as _;
@@ -13,8 +13,8 @@ use std::time::Duration;
 use url::Url;
 use zeroize::Zeroizing;
 
-/// Names and texts are quoted as in standard SQL, a value that does not fit is an error, and all
-/// times are in UTC. A run can last longer than the limits of the server.
+/// Selects standard SQL quoting, strict mode and UTC, and raises timeouts that a long run would
+/// exceed.
 const SETTINGS: &str = "set names utf8mb4, autocommit = 1, time_zone = '+00:00', \
      sql_safe_updates = 0, sql_big_selects = 1, sql_select_limit = 18446744073709551615, \
      wait_timeout = 2000000, net_write_timeout = 600, lock_wait_timeout = 30, \
@@ -22,16 +22,16 @@ const SETTINGS: &str = "set names utf8mb4, autocommit = 1, time_zone = '+00:00',
      'ANSI_QUOTES,NO_BACKSLASH_ESCAPES,STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,NO_ENGINE_SUBSTITUTION'";
 
 /// Without a higher level, MariaDB compares each row with each other one if a table has no index.
-const OF_MARIADB: &str = "set max_statement_time = 0, join_cache_level = 4";
-const OF_MYSQL: &str = "set max_execution_time = 0";
+const MARIADB_SETTINGS: &str = "set max_statement_time = 0, join_cache_level = 4";
+const MYSQL_SETTINGS: &str = "set max_execution_time = 0";
 
-const CONNECT: Duration = Duration::from_secs(15);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long a statement may take that does not depend on the number of rows.
-const ANSWER: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) struct MySqlConnection {
-    /// `None` after its end.
+    /// `None` once the connection is closed.
     conn: Option<Conn>,
     options: Opts,
     pub(super) is_mariadb: bool,
@@ -53,22 +53,22 @@ fn wait<T: Send>(request: impl Future<Output = io::Result<T>> + Send) -> io::Res
             .spawn_scoped(scope, || runtime.block_on(request))
             .map(|it| it.join())
     });
-    result?.map_err(|_| io::Error::other("the server has sent an invalid answer"))?
+    result?.map_err(|_| io::Error::other("the server sent an invalid response"))?
 }
 
-async fn within<T>(
+async fn with_timeout<T>(
     limit: Duration,
     request: impl Future<Output = Result<T, Error>>,
 ) -> io::Result<T> {
-    let late = |_| {
+    let timed_out = |_| {
         io::Error::new(
             ErrorKind::TimedOut,
-            format!("the server does not answer; {LATER}"),
+            format!("the server does not respond; {RETRY_HINT}"),
         )
     };
     tokio::time::timeout(limit, request)
         .await
-        .map_err(late)?
+        .map_err(timed_out)?
         .map_err(failed)
 }
 
@@ -78,19 +78,19 @@ impl MySqlConnection {
         let mut url = Url::parse(&url.replacen("mariadb://", "mysql://", 1))
             .map_err(|error| invalid(error.to_string()))?;
 
-        let encryption = tls::authorities(&mut url)?.map(|mut authorities| {
-            // The library takes the default, and panics without one. This fails if there is one
-            // already.
+        let encryption = tls::ca_certificates(&mut url)?.map(|mut ca_certificates| {
+            // The driver uses the default crypto provider, and panics without one. This fails if
+            // one is already installed.
             let _ = rustls::crypto::ring::default_provider().install_default();
-            authorities
+            ca_certificates
                 .retain(|certificate| RootCertStore::empty().add(certificate.clone()).is_ok());
-            let authorities = authorities
+            let ca_certificates = ca_certificates
                 .into_iter()
                 .map(|certificate| certificate.to_vec().into())
                 .collect();
             SslOpts::default()
                 .with_disable_built_in_roots(true)
-                .with_root_certs(authorities)
+                .with_root_certs(ca_certificates)
         });
 
         let password = password
@@ -117,21 +117,29 @@ impl MySqlConnection {
         let connect = async {
             let mut conn = Conn::new(options.clone()).await?;
             let version: Option<Value> = conn.query_first("select version()").await?;
-            let is_mariadb = matches!(version, Some(Value::Bytes(version)) if String::from_utf8_lossy(&version).contains("MariaDB"));
+            let is_mariadb = matches!(
+                version,
+                Some(Value::Bytes(version))
+                    if String::from_utf8_lossy(&version).contains("MariaDB")
+            );
             conn.query_drop(SETTINGS).await?;
-            conn.query_drop(if is_mariadb { OF_MARIADB } else { OF_MYSQL })
-                .await?;
+            conn.query_drop(if is_mariadb {
+                MARIADB_SETTINGS
+            } else {
+                MYSQL_SETTINGS
+            })
+            .await?;
             Ok((conn, is_mariadb))
         };
-        // Whatever the server says, it is not about rows.
+        // A connection error must never count as a rejection of rows.
         let (conn, is_mariadb) =
-            wait(within(CONNECT, connect)).map_err(|error| match error.kind() {
+            wait(with_timeout(CONNECT_TIMEOUT, connect)).map_err(|error| match error.kind() {
                 ErrorKind::PermissionDenied => io::Error::other(format!(
                     "{error}; check the user and the password of the connection"
                 )),
                 _ if error.to_string().contains("certificate") => io::Error::other(format!(
-                    "{error}; name the certificate of its authority in the \
-                     address: `?sslrootcert=/path/ca.pem`"
+                    "{error}; add its CA certificate to the \
+                     URL: `?sslrootcert=/path/ca.pem`"
                 )),
                 _ => io::Error::other(error.to_string()),
             })?;
@@ -153,10 +161,13 @@ impl MySqlConnection {
         wait(async { request.await.map_err(failed) })
     }
 
-    /// Without an answer, nobody knows whether the transaction is committed, and the next run finds
-    /// out.
+    /// Commits the transaction. After a timeout the outcome is unknown, and the next run resolves
+    /// it.
     pub(super) fn commit(&mut self) -> io::Result<()> {
-        wait(within(ANSWER, self.conn()?.query_drop("commit")))
+        wait(with_timeout(
+            RESPONSE_TIMEOUT,
+            self.conn()?.query_drop("commit"),
+        ))
     }
 
     pub(super) fn insert(&mut self, sql: &str, values: Vec<Value>) -> io::Result<()> {
@@ -164,8 +175,7 @@ impl MySqlConnection {
         wait(async { request.await.map_err(failed) })
     }
 
-    /// It is a prepared statement, because the server would round floats to six digits in the text
-    /// of a result.
+    /// Runs a query as a prepared statement, because the text protocol rounds floats to six digits.
     pub(super) fn query(&mut self, sql: &str, each: &mut RowCallback<'_>) -> io::Result<()> {
         let conn = self.conn()?;
         let result = wait(async move {
@@ -202,13 +212,13 @@ impl Drop for MySqlConnection {
             conn.query_drop("rollback; do release_all_locks()").await?;
             conn.disconnect().await
         };
-        if let Err(error) = wait(within(CONNECT, end)) {
+        if let Err(error) = wait(with_timeout(CONNECT_TIMEOUT, end)) {
             tracing::debug!(%error, "the connection has already ended");
         }
     }
 }
 
-/// The text of a cell. That of a number is written to `number`.
+/// Formats a cell. A number is written to the buffer `number`.
 fn text<'a>(value: &'a Value, number: &'a mut String) -> io::Result<Option<&'a [u8]>> {
     number.clear();
     match value {
@@ -228,7 +238,7 @@ fn text<'a>(value: &'a Value, number: &'a mut String) -> io::Result<Option<&'a [
     Ok(Some(number.as_bytes()))
 }
 
-/// Converts an error of the library, without the values that many messages of the server contain.
+/// Converts a driver error, removing the row values that many server messages contain.
 fn failed(error: Error) -> io::Error {
     let ServerError {
         code,
@@ -239,7 +249,7 @@ fn failed(error: Error) -> io::Error {
         Error::Io(IoError::Io(error)) if error.to_string().contains("certificate") => {
             return io::Error::other(error.to_string());
         }
-        Error::Io(IoError::Io(error)) => return io::Error::other(format!("{error}; {LATER}")),
+        Error::Io(IoError::Io(error)) => return io::Error::other(format!("{error}; {RETRY_HINT}")),
         other => return io::Error::other(other.to_string()),
     };
 
@@ -248,22 +258,22 @@ fn failed(error: Error) -> io::Error {
             io::Error::new(ErrorKind::PermissionDenied, message)
         }
         (1205, _) => io::Error::other(format!(
-            "another session has kept the table or its rows locked for 30 s; {LATER}"
+            "another session has kept the table or its rows locked for 30 s; {RETRY_HINT}"
         )),
         (1412, _) => runi_io::StaleSnapshot.into(),
-        (1062 | 1586, _) => refused(DUPLICATE),
+        (1062 | 1586, _) => rejected(DUPLICATE),
         // These name a column or a constraint.
-        (1048 | 1364 | 1451 | 1452 | 3819 | 4025, _) | (_, "42") => refused(message),
-        (1265 | 1366, _) | (_, "01" | "22") => refused(format!(
+        (1048 | 1364 | 1451 | 1452 | 3819 | 4025, _) | (_, "42") => rejected(message),
+        (1265 | 1366, _) | (_, "01" | "22") => rejected(format!(
             "a value does not fit the type of its column (error {code}); change that type, or \
              cast the value"
         )),
-        (_, "21" | "23" | "44" | "45") => refused(format!(
-            "a constraint or a trigger of the table refuses a row (error {code})"
+        (_, "21" | "23" | "44" | "45") => rejected(format!(
+            "a constraint or a trigger of the table rejects a row (error {code})"
         )),
         // The server is full, read-only, or in conflict with another session.
         (1021 | 1114 | 1290, _) | (_, "08" | "40") => {
-            io::Error::other(format!("{message}; {LATER}"))
+            io::Error::other(format!("{message}; {RETRY_HINT}"))
         }
         _ => io::Error::other(format!(
             "the server reports the error {code}, which `perror {code}` explains"

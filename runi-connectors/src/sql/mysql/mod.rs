@@ -1,10 +1,10 @@
-//! Databases of MySQL and MariaDB.
+//! MySQL and MariaDB databases.
 
 mod connection;
 
 use super::session::{
     ColumnDomain, ROWS, RelationColumn, RowCallback, SessionAccess, SqlRelation, SqlSession,
-    StagedColumn, StagedRows, create_rows, list, number, texts,
+    StagedColumn, StagedRows, create_rows, list, number, query_strings,
 };
 use super::values::{self, BoundValue};
 use connection::MySqlConnection;
@@ -43,7 +43,7 @@ impl MySql {
             SessionAccess::Read => {
                 "set transaction isolation level repeatable read; start transaction read only"
             }
-            // After it has got the lock of a table, a load has to see all earlier ones.
+            // Once it holds the table's lock, a load must see all earlier loads.
             SessionAccess::Write => {
                 "set session transaction isolation level read committed; \
                  start transaction"
@@ -63,7 +63,7 @@ impl MySql {
         self.connection.execute(&probe)
     }
 
-    /// Makes texts equal only if their bytes are.
+    /// The collation that compares strings by their bytes.
     fn exact(&self) -> &'static str {
         if self.connection.is_mariadb {
             "utf8mb4_nopad_bin"
@@ -240,7 +240,7 @@ impl SqlSession for MySql {
     }
 
     fn tables(&mut self) -> io::Result<Vec<TableName>> {
-        let found = texts(
+        let found = query_strings(
             self,
             "select table_name from information_schema.tables where table_schema = database()",
         )?;
@@ -262,7 +262,7 @@ impl SqlSession for MySql {
             "select transactions from information_schema.tables left join \
              information_schema.engines using (engine) {about}"
         );
-        let Some([transactions]) = texts(self, &query)?.pop() else {
+        let Some([transactions]) = query_strings(self, &query)?.pop() else {
             return Ok(None);
         };
 
@@ -271,13 +271,16 @@ impl SqlSession for MySql {
              null, extra, collation_name, column_comment from information_schema.columns {about} \
              order by ordinal_position"
         );
-        let columns = texts(self, &query)?.into_iter().map(column).collect();
+        let columns = query_strings(self, &query)?
+            .into_iter()
+            .map(column)
+            .collect();
 
         let query = format!(
             "select index_name, column_name from information_schema.statistics {about} and \
              non_unique = 0 order by index_name, seq_in_index"
         );
-        let indexes: Vec<[String; 2]> = texts(self, &query)?;
+        let indexes: Vec<[String; 2]> = query_strings(self, &query)?;
         let primary_key = indexes
             .iter()
             .filter(|[index, _]| index == "PRIMARY")
@@ -289,7 +292,7 @@ impl SqlSession for MySql {
         let mut relation = SqlRelation {
             columns,
             primary_key,
-            is_read_only: (transactions != "YES").then_some(why),
+            read_only_reason: (transactions != "YES").then_some(why),
             ..SqlRelation::default()
         };
         relation.add_unique(&indexes);
@@ -303,7 +306,7 @@ impl SqlSession for MySql {
              delete_rule not in ('NO ACTION', 'RESTRICT')",
             literal(&table.name)
         );
-        Ok(texts(self, &query)?.pop().map(|[name]| name))
+        Ok(query_strings(self, &query)?.pop().map(|[name]| name))
     }
 
     fn name(&self, table: &TableName) -> String {
@@ -360,14 +363,14 @@ impl SqlSession for MySql {
         format!("create table if not exists {table} ({parts}{index}) engine = InnoDB")
     }
 
-    /// Without this word, the statement would commit.
+    /// Without `temporary`, the statement would commit implicitly.
     fn drop_temporary(&self, table: &str) -> String {
         format!("drop temporary table {table}")
     }
 
     fn selected(&self, column: &RelationColumn) -> io::Result<String> {
         let name = quote_name(&column.name);
-        // As texts, zero dates and times of more than a day are quarantined like other invalid
+        // As strings, zero dates and times longer than a day are quarantined like other invalid
         // cells.
         Ok(match column.values {
             ColumnDomain::Instants => format!("concat({name}, 'Z')"),

@@ -1,5 +1,5 @@
-//! Converts the columns of a result to the texts of their cells. The server chooses the smallest
-//! form for each chunk, and does not use the types that Arrow has for decimals and times.
+//! Converts the columns of a result to text. The server picks the narrowest representation for each
+//! chunk, and does not use Arrow's decimal and time types.
 
 use arrow::array::{
     Array, ArrayRef, AsArray, BinaryArray, Int64Array, StringArray, StringBuilder, StructArray,
@@ -11,12 +11,12 @@ use std::fmt::Write as _;
 
 const NANOSECONDS: i64 = 1_000_000_000;
 
-/// `ty` and `scale` are those of the column in Snowflake. `None` if the values do not have a form
-/// of this type.
-pub(super) fn of(values: &ArrayRef, ty: &str, scale: i64) -> Option<BinaryArray> {
+/// Converts a column with the Snowflake type `ty` and this `scale`. Returns `None` if its Arrow
+/// layout does not fit that type.
+pub(super) fn to_text(values: &ArrayRef, ty: &str, scale: i64) -> Option<BinaryArray> {
     let texts = match (ty, values.data_type()) {
         (_, DataType::Binary) => return values.as_binary_opt().cloned(),
-        // An integer counts the units of the last place.
+        // The integer is the unscaled value.
         ("fixed", stored) if stored.is_integer() && scale > 0 => {
             let units = integers(values)?.unary::<_, Decimal128Type>(i128::from);
             cast(

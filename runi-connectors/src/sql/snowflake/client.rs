@@ -1,9 +1,9 @@
-//! A session in the protocol that the drivers of Snowflake speak: JSON over HTTPS.
+//! A session in the protocol of Snowflake's drivers: JSON over HTTPS.
 
-use super::http::{RequestKind, SnowflakeHttp, invalid_answer};
+use super::http::{RequestKind, SnowflakeHttp, invalid_response};
 use super::login;
-use crate::sql::session::refused;
-use runi_io::LATER;
+use crate::sql::session::rejected;
+use runi_io::RETRY_HINT;
 use runi_model::ir::SnowflakeUrl;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -30,7 +30,7 @@ const RESULTS: &str = "application/snowflake";
 /// wait.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// What the server does with a text.
+/// What the server does with a statement.
 #[derive(Clone, Copy)]
 pub(super) enum StatementMode {
     Run,
@@ -54,7 +54,7 @@ pub(super) struct SnowflakeResponse {
 
 struct SessionTokens {
     session: Zeroizing<String>,
-    /// It gets a new token for the session, which is needed each hour.
+    /// Renews the session token, which expires every hour.
     master: Zeroizing<String>,
 }
 
@@ -70,7 +70,7 @@ impl std::fmt::Debug for SnowflakeClient {
     }
 }
 
-/// The text under a key, which is empty if it is missing.
+/// The string under a key, or an empty one.
 pub(super) fn text<'a>(object: &'a Value, key: &str) -> &'a str {
     object.get(key).and_then(Value::as_str).unwrap_or_default()
 }
@@ -96,19 +96,19 @@ impl<'a> SnowflakeRequest<'a> {
             .then(|| Url::parse_with_params(&format!("{}{path}", http.base), settings).ok())
             .flatten();
         Ok(Self {
-            url: url.ok_or_else(invalid_answer)?,
+            url: url.ok_or_else(invalid_response)?,
             body,
             accept: JSON,
             kind: RequestKind::Statement,
         })
     }
 
-    /// Each try has the same `requestId`, by which the server knows that it must not run a
+    /// Sends the request. Retries reuse its `requestId`, so that the server does not run a
     /// statement twice.
     fn send(&self, http: &SnowflakeHttp, token: Option<&str>) -> io::Result<SnowflakeResponse> {
         let body = Zeroizing::new(self.body.map(Value::to_string).unwrap_or_default());
         let start = chrono::Utc::now().timestamp_millis().to_string();
-        let answer = http.send(self.kind, |earlier| {
+        let response = http.send(self.kind, |earlier| {
             let mut url = self.url.clone();
             url.query_pairs_mut()
                 .append_pair("request_guid", &Uuid::new_v4().to_string());
@@ -128,19 +128,17 @@ impl<'a> SnowflakeRequest<'a> {
                 .header("content-type", JSON)
                 .header("accept", self.accept)
                 .body(body.as_bytes())
-                .map_err(|_| invalid_answer())
+                .map_err(|_| invalid_response())
         })?;
-        serde_json::from_slice(&answer).map_err(|_| invalid_answer())
+        serde_json::from_slice(&response).map_err(|_| invalid_response())
     }
 }
 
 impl SnowflakeClient {
     pub(super) fn open(url: &SnowflakeUrl, secret: Option<Zeroizing<Vec<u8>>>) -> io::Result<Self> {
-        let (http, body, id) = (
-            SnowflakeHttp::new(url)?,
-            login::body(url, secret)?,
-            Uuid::new_v4().to_string(),
-        );
+        let http = SnowflakeHttp::new(url)?;
+        let body = login::body(url, secret)?;
+        let id = Uuid::new_v4().to_string();
         let mut settings = vec![
             ("requestId", id.as_str()),
             ("databaseName", url.database.as_str()),
@@ -196,17 +194,15 @@ impl SnowflakeClient {
     /// new one.
     fn call(&self, call: &SnowflakeRequest<'_>) -> io::Result<SnowflakeResponse> {
         let used = runi_model::lock(&self.tokens).session.clone();
-        let answer = call.send(&self.http, Some(used.as_str()))?;
-        if answer.code.as_deref() != Some(TOKEN_EXPIRED) {
-            return Ok(answer);
+        let response = call.send(&self.http, Some(used.as_str()))?;
+        if response.code.as_deref() != Some(TOKEN_EXPIRED) {
+            return Ok(response);
         }
 
         let mut tokens = runi_model::lock(&self.tokens);
         if tokens.session == used {
-            let (body, id) = (
-                json!({"oldSessionToken": used.as_str(), "requestType": "RENEW"}),
-                Uuid::new_v4().to_string(),
-            );
+            let body = json!({"oldSessionToken": used.as_str(), "requestType": "RENEW"});
+            let id = Uuid::new_v4().to_string();
             let renewal = SnowflakeRequest {
                 kind: call.kind,
                 ..SnowflakeRequest::new(
@@ -230,9 +226,9 @@ impl SnowflakeClient {
         call.send(&self.http, Some(new.as_str()))
     }
 
-    /// Waits until the server has done the task. When `interrupt` is set, the server is told to
-    /// stop, because a warehouse costs money.
-    pub(super) fn ask(
+    /// Submits a statement and waits for the response. When `interrupt` is set, the statement is
+    /// aborted, because a running warehouse costs money.
+    pub(super) fn submit(
         &self,
         sql: &str,
         task: StatementMode,
@@ -244,13 +240,13 @@ impl SnowflakeClient {
         };
 
         let id = id.as_str();
-        let answer = std::thread::scope(|scope| {
+        let response = std::thread::scope(|scope| {
             let (done, ended) = mpsc::channel::<()>();
             std::thread::Builder::new().spawn_scoped(scope, move || {
                 while ended.recv_timeout(PAUSE) == Err(RecvTimeoutError::Timeout) {
                     // It is repeated, because it may arrive before the statement.
                     if interrupt.load(Relaxed) {
-                        self.tell(
+                        self.send_best_effort(
                             "/queries/v1/abort-request",
                             &[("requestId", &Uuid::new_v4().to_string())],
                             &json!({"requestId": id}),
@@ -258,15 +254,15 @@ impl SnowflakeClient {
                     }
                 }
             })?;
-            let answer = self.wait_for(sql, task, id);
+            let response = self.wait_for(sql, task, id);
             drop(done);
-            answer
+            response
         });
 
         if interrupt.load(Relaxed) {
             Err(ErrorKind::Interrupted.into())
         } else {
-            answer
+            response
         }
     }
 
@@ -289,7 +285,7 @@ impl SnowflakeClient {
             RESULTS
         };
 
-        let mut answer = self.call(&SnowflakeRequest {
+        let mut response = self.call(&SnowflakeRequest {
             accept,
             ..SnowflakeRequest::new(
                 &self.http,
@@ -299,27 +295,32 @@ impl SnowflakeClient {
             )?
         })?;
 
-        while answer
+        while response
             .code
             .as_deref()
             .is_some_and(|code| IN_PROGRESS.contains(&code))
         {
             std::thread::sleep(PAUSE);
-            answer = self.call(&SnowflakeRequest {
+            response = self.call(&SnowflakeRequest {
                 accept,
-                ..SnowflakeRequest::new(&self.http, text(&answer.data, "getResultUrl"), &[], None)?
+                ..SnowflakeRequest::new(
+                    &self.http,
+                    text(&response.data, "getResultUrl"),
+                    &[],
+                    None,
+                )?
             })?;
         }
-        Ok(answer)
+        Ok(response)
     }
 
     /// Runs a statement, and returns the description of its result.
     pub(super) fn run(&self, sql: &str) -> io::Result<Value> {
-        self.ask(sql, StatementMode::Run, None)?.data()
+        self.submit(sql, StatementMode::Run, None)?.data()
     }
 
     /// Sends a request whose failure does no harm.
-    fn tell(&self, path: &str, settings: &[(&str, &str)], body: &Value) {
+    fn send_best_effort(&self, path: &str, settings: &[(&str, &str)], body: &Value) {
         if let Err(error) =
             SnowflakeRequest::new(&self.http, path, settings, Some(body)).and_then(|call| {
                 self.call(&SnowflakeRequest {
@@ -337,7 +338,7 @@ impl Drop for SnowflakeClient {
     /// The end of the session removes its temporary tables, and undoes a transaction that has
     /// failed.
     fn drop(&mut self) {
-        self.tell("/session", &[("delete", "true")], &json!({}));
+        self.send_best_effort("/session", &[("delete", "true")], &json!({}));
     }
 }
 
@@ -358,11 +359,9 @@ impl SnowflakeResponse {
             return Ok(self.data);
         }
 
-        let (code, state, id) = (
-            self.code.as_deref().unwrap_or_default(),
-            text(&self.data, "sqlState"),
-            text(&self.data, "queryId"),
-        );
+        let code = self.code.as_deref().unwrap_or_default();
+        let state = text(&self.data, "sqlState");
+        let id = text(&self.data, "queryId");
         let message = self
             .message
             .as_deref()
@@ -388,11 +387,11 @@ impl SnowflakeResponse {
             ),
             // The session has ended, or a statement was stopped.
             _ if code.starts_with("390") || state.starts_with("57") => {
-                io::Error::other(format!("{message}; {LATER}"))
+                io::Error::other(format!("{message}; {RETRY_HINT}"))
             }
             // The compiler sees no rows.
-            _ if state.starts_with("42") || state.starts_with("02") => refused(message),
-            (_, "22") if code.starts_with('1') => refused(format!(
+            _ if state.starts_with("42") || state.starts_with("02") => rejected(message),
+            (_, "22") if code.starts_with('1') => rejected(format!(
                 "a value does not fit the type of its column (error {code}{history}); change \
                  that type, or cast the value"
             )),
@@ -404,7 +403,8 @@ impl SnowflakeResponse {
 /// Doubles each backslash in a text literal. Unlike in standard SQL, it would start an escape, and
 /// could end the literal.
 fn with_plain_backslashes(sql: &str) -> String {
-    let (mut plain, mut quote) = (String::with_capacity(sql.len()), None);
+    let mut plain = String::with_capacity(sql.len());
+    let mut quote = None;
     for c in sql.chars() {
         match (quote, c) {
             (None, '\'' | '"') => quote = Some(c),

@@ -2,7 +2,7 @@
 
 use crate::common::tls;
 use runi_http::{AttemptError, ClientBuilder, RetryPolicy, is_loopback};
-use runi_io::LATER;
+use runi_io::RETRY_HINT;
 use runi_model::ir::SnowflakeUrl;
 use std::io::{self, ErrorKind};
 use std::time::Duration;
@@ -19,7 +19,8 @@ const RETRY: RetryPolicy = RetryPolicy::exponential(Duration::from_millis(250)).
 const AMBIGUOUS_STATUSES: [u16; 5] = [307, 308, 400, 403, 405];
 const AMBIGUOUS_RETRIES: u32 = 4;
 
-/// The most bytes of an answer. The server cuts results into chunks of at most 160 MB.
+/// The maximum size of a response in bytes. The server splits results into chunks of at most 160
+/// MB.
 pub(super) const MAX_BYTES: u64 = 1 << 30;
 
 pub(super) struct SnowflakeHttp {
@@ -66,14 +67,14 @@ impl SnowflakeHttp {
     pub(super) fn new(url: &SnowflakeUrl) -> io::Result<Self> {
         let secure = format!("https://{}", url.server);
         let is_local = Url::parse(&secure).is_ok_and(|url| is_loopback(&url));
-        let base = if is_local && url.authorities.is_none() {
+        let base = if is_local && url.ca_file.is_none() {
             format!("http://{}", url.server)
         } else {
             secure
         };
 
         let mut client = ClientBuilder::for_url(&base).connect_timeout(CONNECT_TIMEOUT);
-        if let Some(path) = &url.authorities {
+        if let Some(path) = &url.ca_file {
             client = client.trust_only(tls::certificates(Some(path))?);
         }
 
@@ -135,7 +136,7 @@ impl SnowflakeHttp {
 
 fn status_error(host: &str, status: StatusCode, retries: u32) -> AttemptError<io::Error> {
     match status.as_u16() {
-        408 | 429 | 500..600 => unavailable(host, &format!("it answers {status}")),
+        408 | 429 | 500..600 => unavailable(host, &format!("it responded with {status}")),
         code if AMBIGUOUS_STATUSES.contains(&code) && retries < AMBIGUOUS_RETRIES => {
             AttemptError::transient(rejected(host, status))
         }
@@ -145,7 +146,7 @@ fn status_error(host: &str, status: StatusCode, retries: u32) -> AttemptError<io
 
 fn transport_error(host: &str, error: &ureq::Error) -> AttemptError<io::Error> {
     if matches!(error, ureq::Error::BadUri(_) | ureq::Error::Http(_)) {
-        return AttemptError::Permanent(invalid_answer());
+        return AttemptError::Permanent(invalid_response());
     }
 
     let reason = error.to_string();
@@ -157,20 +158,20 @@ fn transport_error(host: &str, error: &ureq::Error) -> AttemptError<io::Error> {
 }
 
 fn unavailable(host: &str, reason: &str) -> AttemptError<io::Error> {
-    let message = format!("`{host}` cannot be reached: {reason}; {LATER}");
+    let message = format!("`{host}` cannot be reached: {reason}; {RETRY_HINT}");
     AttemptError::transient(io::Error::other(message))
 }
 
 fn rejected(host: &str, status: StatusCode) -> io::Error {
     io::Error::other(format!(
-        "`{host}` answers {status}; check the account in the address, and that its network \
+        "`{host}` responded with {status}; check the account in the address, and that its network \
          policy allows this machine"
     ))
 }
 
-pub(super) fn invalid_answer() -> io::Error {
+pub(super) fn invalid_response() -> io::Error {
     io::Error::new(
         ErrorKind::Unsupported,
-        "the server has sent an answer that Runi cannot read",
+        "the server sent a response that Runi cannot read",
     )
 }

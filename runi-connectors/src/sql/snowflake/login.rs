@@ -1,4 +1,4 @@
-//! What a login tells the server: who the user is, a proof of it, and the settings of the session.
+//! Builds the login request: user, credentials and session parameters.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;

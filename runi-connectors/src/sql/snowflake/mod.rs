@@ -1,12 +1,12 @@
-//! Databases of Snowflake.
+//! Snowflake databases.
 //!
 //! The server does not notice when a client is killed, so an open transaction would keep its locks
 //! for hours. And even `create temporary table` would commit it. So a session only lets the server
 //! compile its changes, and sends all of them as one request to commit them.
 //!
-//! Until then it has no lock. Instead, each table has a version in [`VERSIONS`], and the
-//! transaction fails unless it is still the one that the session has seen before it read anything
-//! else.
+//! Until then it holds no lock, and uses optimistic concurrency control instead: each table has a
+//! version in [`VERSIONS`], and the transaction fails unless that is still the version that the
+//! session saw before its first read.
 
 mod cells;
 mod client;
@@ -16,13 +16,13 @@ mod result;
 mod types;
 mod upload;
 
+use super::endpoint::TableAddress;
 use super::session::{
     LOAD, ROWS, RelationColumn, RowCallback, SqlRelation, SqlSession, StagedColumn, StagedRows,
-    number, texts,
+    number, query_strings,
 };
-use super::site::TableAddress;
 use client::{SnowflakeClient, StatementMode, text};
-use runi_io::LATER;
+use runi_io::RETRY_HINT;
 use runi_model::ir::{SnowflakeUrl, TableName};
 use runi_model::sql::literal;
 use runi_model::sql::quote_name;
@@ -34,8 +34,8 @@ use zeroize::Zeroizing;
 
 const VERSIONS: &str = "runi_versions";
 
-/// The text that cannot become a number, and so ends a transaction that came too late.
-const OVERTAKEN: &str = "runi_overtaken";
+/// A string that cannot be cast to a number, which aborts a conflicting transaction.
+const CONFLICT_MARKER: &str = "runi_overtaken";
 
 #[derive(Debug)]
 pub(super) struct SnowflakeSession {
@@ -68,7 +68,7 @@ impl HeldVersion {
             version,
         } = self;
         let next = format!(
-            "case when version <= {version} then '{}' else '{OVERTAKEN}' || version end",
+            "case when version <= {version} then '{}' else '{CONFLICT_MARKER}' || version end",
             version.saturating_add(1)
         );
         format!("update {versions} set version = cast({next} as bigint) where {row}")
@@ -124,7 +124,7 @@ impl SnowflakeSession {
         )?;
 
         rows.retain(|[schema, ..]| schema.eq_ignore_ascii_case(&table.schema));
-        rows.sort_by_key(|[_, key, place, _]| (key.clone(), place.parse::<u32>().ok()));
+        rows.sort_by_key(|[_, key, sequence, _]| (key.clone(), sequence.parse::<u32>().ok()));
         Ok(rows
             .into_iter()
             .map(|[_, key, _, column]| [key, column])
@@ -134,7 +134,9 @@ impl SnowflakeSession {
 
 impl SqlSession for SnowflakeSession {
     fn execute(&mut self, sql: &str) -> io::Result<()> {
-        self.client.ask(sql, StatementMode::Compile, None)?.data()?;
+        self.client
+            .submit(sql, StatementMode::Compile, None)?
+            .data()?;
         self.changes.push(sql.to_owned());
         Ok(())
     }
@@ -152,7 +154,7 @@ impl SqlSession for SnowflakeSession {
         self.read(
             &self
                 .client
-                .ask(sql, StatementMode::Run, Some(interrupt))?
+                .submit(sql, StatementMode::Run, Some(interrupt))?
                 .data()?,
             each,
         )
@@ -185,19 +187,18 @@ impl SqlSession for SnowflakeSession {
         };
 
         for sql in requests {
-            let answer = self.client.ask(&sql, task, None)?;
-            if !answer.success {
+            let response = self.client.submit(&sql, task, None)?;
+            if !response.success {
                 if let Err(error) = self.scratch("rollback") {
                     tracing::debug!(%error, "the end of the session undoes the transaction");
                 }
-                if answer.mentions(OVERTAKEN) {
+                if response.mentions(CONFLICT_MARKER) {
                     return Err(io::Error::other(format!(
-                        "another run has loaded the table in the meantime; {LATER}"
+                        "another run has loaded the table in the meantime; {RETRY_HINT}"
                     )));
                 }
-                // The rows have passed all checks, so the cause is not theirs, and they must not be
-                // given up.
-                return answer
+                // The rows have passed all checks, so this is not a permanent rejection.
+                return response
                     .data()
                     .map(drop)
                     .map_err(|error| io::Error::other(error.to_string()));
@@ -208,7 +209,8 @@ impl SqlSession for SnowflakeSession {
 
     fn hold(&mut self, address: &TableAddress) -> io::Result<bool> {
         let own = address.own(VERSIONS);
-        let (versions, target) = (self.name(&own), literal(&address.target()));
+        let versions = self.name(&own);
+        let target = literal(&address.target());
         if self.describe(&own)?.is_none() {
             self.create_schema(&own)?;
             self.define(&format!(
@@ -246,7 +248,7 @@ impl SqlSession for SnowflakeSession {
             version: version.unwrap_or(0),
         };
         self.client
-            .ask(&held.guard(), StatementMode::Compile, None)?
+            .submit(&held.guard(), StatementMode::Compile, None)?
             .data()?;
         self.held.push(held);
         Ok(true)
@@ -288,14 +290,15 @@ impl SqlSession for SnowflakeSession {
     }
 
     fn stage(&mut self, rows: &StagedRows<'_>, columns: &[StagedColumn<'_>]) -> io::Result<()> {
-        let (typed, lines) = (self.rows(), format!("runi_lines_{}", self.held.len()));
+        let typed = self.rows();
+        let lines = format!("runi_lines_{}", self.held.len());
         // Its stage needs no privilege, and it ends with the session.
         self.scratch(&format!("create temporary table {lines} (v variant)"))?;
         let sent = upload::rows(&self.client, &lines, rows, columns)?;
 
         let run = |sql: String| {
             self.client
-                .ask(&sql, StatementMode::Run, Some(rows.interrupt))?
+                .submit(&sql, StatementMode::Run, Some(rows.interrupt))?
                 .data()
         };
         if sent > 0 {
@@ -321,7 +324,7 @@ impl SqlSession for SnowflakeSession {
         match number(self, &format!("select count(*) from {typed}"))?.unwrap_or(0) {
             arrived if arrived == sent => Ok(()),
             arrived => Err(io::Error::other(format!(
-                "the server has loaded {arrived} of {sent} rows; {LATER}"
+                "the server has loaded {arrived} of {sent} rows; {RETRY_HINT}"
             ))),
         }
     }
@@ -332,7 +335,7 @@ impl SqlSession for SnowflakeSession {
     }
 
     fn tables(&mut self) -> io::Result<Vec<TableName>> {
-        let found = texts(
+        let found = query_strings(
             self,
             "select table_schema, table_name from information_schema.tables where table_schema \
              <> 'INFORMATION_SCHEMA'",
@@ -351,18 +354,18 @@ impl SqlSession for SnowflakeSession {
 
     /// Unlike a query of `information_schema`, these statements need no warehouse.
     fn describe(&mut self, table: &TableName) -> io::Result<Option<SqlRelation>> {
-        let answer = self.client.ask(
+        let response = self.client.submit(
             &format!("describe table {}", self.name(table)),
             StatementMode::Run,
             None,
         )?;
-        if answer.is_missing() {
+        if response.is_missing() {
             return Ok(None);
         }
 
         let columns = result::named(
             &self.client.http,
-            &answer.data()?,
+            &response.data()?,
             ["name", "type", "kind", "null?", "default"],
         )?;
         let mut relation = SqlRelation {
@@ -387,7 +390,7 @@ impl SqlSession for SnowflakeSession {
     }
 
     fn column_type(&self, ty: &DataType) -> String {
-        types::of(ty)
+        types::sql_type(ty)
     }
 
     fn selected(&self, column: &RelationColumn) -> io::Result<String> {

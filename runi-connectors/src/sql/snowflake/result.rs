@@ -1,9 +1,9 @@
-//! Reads the rows of a result. The first ones are in the answer, and the others in chunks that lie
-//! in a store. Queries have theirs in Arrow, and other statements in JSON.
+//! Reads the rows of a result. The first ones are inline in the response, and the rest are chunks
+//! in cloud storage. Queries return Arrow, and other statements JSON.
 
 use super::cells;
 use super::client::text;
-use super::http::{MAX_BYTES, RequestKind, SnowflakeHttp, invalid_answer};
+use super::http::{MAX_BYTES, RequestKind, SnowflakeHttp, invalid_response};
 use crate::sql::session::RowCallback;
 use arrow::array::{Array, RecordBatch};
 use arrow::buffer::Buffer;
@@ -24,7 +24,7 @@ const AHEAD: usize = 3;
 
 const GZIP: [u8; 2] = [0x1f, 0x8b];
 
-/// What precedes the length of each message in a stream of Arrow.
+/// The continuation marker that precedes each message length in an Arrow stream.
 const CONTINUATION: [u8; 4] = [0xff; 4];
 
 pub(super) fn items<'a>(object: &'a Value, key: &str) -> &'a [Value] {
@@ -34,20 +34,20 @@ pub(super) fn items<'a>(object: &'a Value, key: &str) -> &'a [Value] {
         .map_or(&[], Vec::as_slice)
 }
 
-/// The rows of a small result, with the cells of these columns. Null is an empty text.
+/// Returns these columns of a small result. Null becomes an empty string.
 pub(super) fn named<const N: usize>(
     http: &SnowflakeHttp,
     result: &Value,
     names: [&str; N],
 ) -> io::Result<Vec<[String; N]>> {
-    let places = names.map(|name| {
+    let indices = names.map(|name| {
         items(result, "rowtype")
             .iter()
             .position(|column| text(column, "name").eq_ignore_ascii_case(name))
     });
     let mut rows = Vec::new();
     each_row(http, result, &mut |cells| {
-        rows.push(places.map(|at| {
+        rows.push(indices.map(|at| {
             String::from_utf8_lossy(at.and_then(|at| *cells.get(at)?).unwrap_or_default())
                 .into_owned()
         }));
@@ -67,19 +67,20 @@ pub(super) fn each_row(
 ) -> io::Result<()> {
     let columns = items(result, "rowtype");
     let mut rows = if is_arrow(result) {
-        of_arrow(
+        read_arrow_rows(
             BASE64_STANDARD
                 .decode(text(result, "rowsetBase64"))
-                .map_err(|_| invalid_answer())?,
+                .map_err(|_| invalid_response())?,
             columns,
             each,
         )?
     } else {
-        of_json(items(result, "rowset"), each)?
+        read_json_rows(items(result, "rowset"), each)?
     };
 
     std::thread::scope(|scope| -> io::Result<()> {
-        let (mut chunks, mut loading) = (items(result, "chunks").iter(), VecDeque::new());
+        let mut chunks = items(result, "chunks").iter();
+        let mut loading = VecDeque::new();
         loop {
             for chunk in chunks.by_ref().take(AHEAD - loading.len()) {
                 loading.push_back(
@@ -90,14 +91,14 @@ pub(super) fn each_row(
             let Some(next) = loading.pop_front() else {
                 return Ok(());
             };
-            let bytes = unpacked(next.join().map_err(|_| invalid_answer())??)?;
+            let bytes = decompress(next.join().map_err(|_| invalid_response())??)?;
             rows += if is_arrow(result) {
-                of_arrow(bytes, columns, each)?
+                read_arrow_rows(bytes, columns, each)?
             } else {
                 // A chunk has the rows without the brackets around them.
-                of_json(
+                read_json_rows(
                     &serde_json::from_slice::<Vec<Value>>(&[&b"["[..], &bytes, b"]"].concat())
-                        .map_err(|_| invalid_answer())?,
+                        .map_err(|_| invalid_response())?,
                     each,
                 )?
             };
@@ -138,11 +139,11 @@ fn download(http: &SnowflakeHttp, result: &Value, chunk: &Value) -> io::Result<V
             .fold(Request::get(url.as_str()), |request, (name, value)| {
                 request.header(*name, *value)
             });
-        request.body(&[][..]).map_err(|_| invalid_answer())
+        request.body(&[][..]).map_err(|_| invalid_response())
     })
 }
 
-fn unpacked(bytes: Vec<u8>) -> io::Result<Vec<u8>> {
+fn decompress(bytes: Vec<u8>) -> io::Result<Vec<u8>> {
     if !bytes.starts_with(&GZIP) {
         return Ok(bytes);
     }
@@ -150,14 +151,14 @@ fn unpacked(bytes: Vec<u8>) -> io::Result<Vec<u8>> {
     MultiGzDecoder::new(bytes.as_slice())
         .take(MAX_BYTES)
         .read_to_end(&mut plain)
-        .map_err(|_| invalid_answer())?;
+        .map_err(|_| invalid_response())?;
     Ok(plain)
 }
 
 /// Returns the number of rows.
-fn of_json(rows: &[Value], each: &mut RowCallback<'_>) -> io::Result<usize> {
+fn read_json_rows(rows: &[Value], each: &mut RowCallback<'_>) -> io::Result<usize> {
     for row in rows {
-        let cells = row.as_array().ok_or_else(invalid_answer)?;
+        let cells = row.as_array().ok_or_else(invalid_response)?;
         each(
             &cells
                 .iter()
@@ -169,11 +170,15 @@ fn of_json(rows: &[Value], each: &mut RowCallback<'_>) -> io::Result<usize> {
 }
 
 /// Returns the number of rows. `columns` are their descriptions.
-fn of_arrow(bytes: Vec<u8>, columns: &[Value], each: &mut RowCallback<'_>) -> io::Result<usize> {
+fn read_arrow_rows(
+    bytes: Vec<u8>,
+    columns: &[Value],
+    each: &mut RowCallback<'_>,
+) -> io::Result<usize> {
     let mut rows = 0;
-    for batch in batches(&Buffer::from_vec(bytes)).ok_or_else(invalid_answer)? {
+    for batch in batches(&Buffer::from_vec(bytes)).ok_or_else(invalid_response)? {
         let converted = |(values, column)| {
-            cells::of(
+            cells::to_text(
                 values,
                 text(column, "type"),
                 column.get("scale").and_then(Value::as_i64).unwrap_or(0),
@@ -182,7 +187,7 @@ fn of_arrow(bytes: Vec<u8>, columns: &[Value], each: &mut RowCallback<'_>) -> io
         let texts: Option<Vec<_>> = batch.columns().iter().zip(columns).map(converted).collect();
         let texts = texts
             .filter(|texts| texts.len() == columns.len())
-            .ok_or_else(invalid_answer)?;
+            .ok_or_else(invalid_response)?;
 
         let mut cells = Vec::with_capacity(texts.len());
         for row in 0..batch.num_rows() {
@@ -199,8 +204,8 @@ fn of_arrow(bytes: Vec<u8>, columns: &[Value], each: &mut RowCallback<'_>) -> io
     Ok(rows)
 }
 
-/// Reads a stream of Arrow. The usual reader would refuse a missing timestamp whose parts claim
-/// that they are never null.
+/// Reads an Arrow stream. The standard reader would reject a null timestamp whose child fields are
+/// declared non-nullable.
 fn batches(stream: &Buffer) -> Option<Vec<RecordBatch>> {
     let (mut at, mut schema, mut batches) = (0, None, Vec::new());
     while at < stream.len() {
@@ -227,10 +232,8 @@ fn batches(stream: &Buffer) -> Option<Vec<RecordBatch>> {
                     .collect::<Vec<_>>(),
             )));
         } else {
-            let (body, batch) = (
-                stream.slice_with_length(at, size),
-                message.header_as_record_batch()?,
-            );
+            let body = stream.slice_with_length(at, size);
+            let batch = message.header_as_record_batch()?;
             batches.push(
                 read_record_batch(
                     &body,

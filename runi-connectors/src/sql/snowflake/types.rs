@@ -7,10 +7,10 @@ use runi_model::types::{DataType, TimeUnit};
 /// The type of all columns with semi-structured values.
 pub(super) const JSON: &str = "json";
 
-/// Texts and bytes get at least these lengths if a table names none.
+/// The minimum default lengths of string and binary columns.
 const UNLIMITED: [(&str, u64); 2] = [("varchar", 16 << 20), ("binary", 8 << 20)];
 
-pub(super) fn of(ty: &DataType) -> String {
+pub(super) fn sql_type(ty: &DataType) -> String {
     match ty {
         DataType::Boolean => "boolean",
         DataType::UInt64 => "number(20,0)",
@@ -89,7 +89,7 @@ pub(super) fn column([name, ty, kind, nullable, default]: [String; 5]) -> Relati
 /// The type of a column among the staged rows. An `insert` does not convert between all kinds of
 /// timestamps, so it has that of its target.
 fn staged(column: &StagedColumn<'_>) -> String {
-    let own = of(column.ty);
+    let own = sql_type(column.ty);
     let kind = |ty: &str| {
         ["timestamp_ntz", "timestamp_ltz", "timestamp_tz"]
             .into_iter()

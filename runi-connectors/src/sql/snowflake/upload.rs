@@ -1,11 +1,11 @@
-//! Sends staged rows to the stage of a temporary table, as lines of JSON in which each value is a
-//! text.
+//! Uploads staged rows to the stage of a temporary table, as JSON lines in which every value is a
+//! string.
 //!
-//! `put` only tells where a file has to go. The client encrypts it, and sends it to the store of
-//! the cloud in which the account is.
+//! `put` only returns the destination. The client encrypts the file, and uploads it to the
+//! account's cloud storage.
 
 use super::client::{SnowflakeClient, StatementMode, text};
-use super::http::{RequestKind, SnowflakeHttp, invalid_answer};
+use super::http::{RequestKind, SnowflakeHttp, invalid_response};
 use crate::sql::session::{StagedColumn, StagedRows};
 use crate::sql::values::{self, BoundValue as Cell};
 use aes::cipher::block_padding::Pkcs7;
@@ -51,7 +51,7 @@ pub(super) fn rows(
         send(
             &client.http,
             &client
-                .ask(&sql, StatementMode::Put, Some(rows.interrupt))?
+                .submit(&sql, StatementMode::Put, Some(rows.interrupt))?
                 .data()?,
             &name,
             packed.finish()?,
@@ -130,9 +130,10 @@ fn encrypt(material: &Value, file: &mut Vec<u8>) -> io::Result<EncryptionEnvelop
     let master = Zeroizing::new(
         BASE64_STANDARD
             .decode(text(material, "queryStageMasterKey"))
-            .map_err(|_| invalid_answer())?,
+            .map_err(|_| invalid_response())?,
     );
-    let (mut key, mut iv) = (Zeroizing::new(vec![0; master.len()]), [0; BLOCK]);
+    let mut key = Zeroizing::new(vec![0; master.len()]);
+    let mut iv = [0; BLOCK];
     getrandom::fill(&mut key)
         .and_then(|()| getrandom::fill(&mut iv))
         .map_err(|error| io::Error::other(error.to_string()))?;
@@ -142,12 +143,16 @@ fn encrypt(material: &Value, file: &mut Vec<u8>) -> io::Result<EncryptionEnvelop
         24 => with::<aes::Aes192>(&master, &mut key, &iv, file),
         _ => with::<aes::Aes256>(&master, &mut key, &iv, file),
     }
-    .ok_or_else(invalid_answer)?;
+    .ok_or_else(invalid_response)?;
 
     let id = material
         .get("smkId")
         .map(|id| id.as_str().map_or_else(|| id.to_string(), str::to_owned));
-    let material = json!({"queryId": text(material, "queryId"), "smkId": id, "keySize": (master.len() * 8).to_string()});
+    let material = json!({
+        "queryId": text(material, "queryId"),
+        "smkId": id,
+        "keySize": (master.len() * 8).to_string(),
+    });
     Ok(EncryptionEnvelope {
         key: BASE64_STANDARD.encode(key.as_slice()),
         iv: BASE64_STANDARD.encode(iv),
@@ -200,12 +205,10 @@ fn destination(stage: &Value, name: &str) -> io::Result<UploadDestination> {
     };
     let is_set = |name: &str| stage.get(name).and_then(Value::as_bool) == Some(true);
     let (bucket, path) = bucket_and_path(stage, name);
-    let (region, endpoint) = (
-        text(stage, "region"),
-        text(stage, "endPoint")
-            .trim_start_matches("https://")
-            .trim_end_matches('/'),
-    );
+    let region = text(stage, "region");
+    let endpoint = text(stage, "endPoint")
+        .trim_start_matches("https://")
+        .trim_end_matches('/');
     let of_google = |url, header| UploadDestination {
         url,
         prefix: "x-goog-meta-",
@@ -227,12 +230,12 @@ fn destination(stage: &Value, name: &str) -> io::Result<UploadDestination> {
                 secret_key: secret("AWS_SECRET_KEY"),
                 token,
             };
-            // The library that signs would panic for a text that no header can have.
+            // The signing library would panic on a string that is invalid in a header.
             if !format!("{region}{}{}", credential.key_id, secret("AWS_TOKEN"))
                 .bytes()
                 .all(|byte| byte.is_ascii_graphic())
             {
-                return Err(invalid_answer());
+                return Err(invalid_response());
             }
             let url = format!("https://{bucket}.{host}/{path}");
             UploadDestination {
@@ -244,10 +247,8 @@ fn destination(stage: &Value, name: &str) -> io::Result<UploadDestination> {
             }
         }
         "AZURE" => {
-            let (account, host) = (
-                text(stage, "storageAccount"),
-                endpoint.trim_start_matches("blob."),
-            );
+            let account = text(stage, "storageAccount");
+            let host = endpoint.trim_start_matches("blob.");
             let url = format!(
                 "https://{account}.blob.{host}/{bucket}/{path}?{}",
                 secret("AZURE_SAS_TOKEN").trim_start_matches('?')
@@ -291,9 +292,9 @@ fn destination(stage: &Value, name: &str) -> io::Result<UploadDestination> {
     })
 }
 
-/// `answer` is that of the `put`.
-fn send(http: &SnowflakeHttp, answer: &Value, name: &str, mut file: Vec<u8>) -> io::Result<()> {
-    let stage = answer.get("stageInfo").ok_or_else(invalid_answer)?;
+/// Uploads a file to the destination in the `put` response.
+fn send(http: &SnowflakeHttp, response: &Value, name: &str, mut file: Vec<u8>) -> io::Result<()> {
+    let stage = response.get("stageInfo").ok_or_else(invalid_response)?;
     let UploadDestination {
         url,
         prefix,
@@ -304,7 +305,7 @@ fn send(http: &SnowflakeHttp, answer: &Value, name: &str, mut file: Vec<u8>) -> 
     let url = http.address(&url)?;
 
     let mut metadata = vec![(digest, BASE64_STANDARD.encode(Sha256::digest(&file)))];
-    if let Some(material) = answer
+    if let Some(material) = response
         .get("encryptionMaterial")
         .filter(|material| material.is_object())
     {
@@ -321,7 +322,7 @@ fn send(http: &SnowflakeHttp, answer: &Value, name: &str, mut file: Vec<u8>) -> 
         });
         let mut request = request
             .body(HttpRequestBody::empty())
-            .map_err(|_| invalid_answer())?;
+            .map_err(|_| invalid_response())?;
 
         if let Some(credential) = &credential {
             AwsAuthorizer::new(credential, "s3", text(stage, "region"))

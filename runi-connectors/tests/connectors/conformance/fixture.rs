@@ -7,6 +7,7 @@ use runi_io::StorageError;
 use runi_io::connector::{Connector, StateTarget, contract_of, drain};
 use runi_io::sink::{BatchIdentity, BoxedStagedOutput, CommitOutcome, PreparedCommit, SinkSpec};
 use runi_io::source::{OpenSource, ReadOptions, SourceSpec};
+use runi_model::contract::Contract;
 use runi_model::ir::{DataLocation, WriteMode};
 use std::path::Path;
 use std::sync::Arc;
@@ -18,10 +19,27 @@ pub(super) fn unique_name() -> String {
     format!("t{}", Uuid::now_v7().simple())
 }
 
+/// The traits that a connector may have besides `Source` and `TransactionalSink`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum OptionalTrait {
+    Checkpoints,
+    Markers,
+    Log,
+    Changes,
+    Eraser,
+    Maintenance,
+    Discovery,
+}
+
 pub(super) struct Fixture {
     pub(super) location: DataLocation,
     pub(super) mode: WriteMode,
     pub(super) connector: Connector,
+    /// The optional traits that the connector must have.
+    pub(super) traits: &'static [OptionalTrait],
+    /// The error for a location that does not exist.
+    pub(super) is_missing: fn(&StorageError) -> bool,
+    contract: Contract,
     partition: Vec<String>,
     connect: Box<dyn Fn(&Path) -> Connector>,
     root: TempDir,
@@ -32,6 +50,7 @@ impl Fixture {
     pub(super) fn new(
         location: DataLocation,
         mode: WriteMode,
+        traits: &'static [OptionalTrait],
         connect: impl Fn(&Path) -> Connector + 'static,
     ) -> Self {
         let root = tempdir().unwrap();
@@ -39,6 +58,9 @@ impl Fixture {
             location,
             mode,
             connector: connect(root.path()),
+            traits,
+            is_missing: |error| matches!(error, StorageError::NoInput { .. }),
+            contract: contract_of("Row", &rows(&[]).schema()),
             partition: Vec::new(),
             connect: Box::new(connect),
             root,
@@ -74,14 +96,29 @@ impl Fixture {
         ids: &[i64],
     ) -> Result<BoxedStagedOutput, StorageError> {
         let (rows, run_id) = (rows(ids), Uuid::now_v7().to_string());
-        let mut writer = connector.write(&SinkSpec {
+        let spec = self.sink_spec(&self.location, &run_id, &rows);
+        stage_rows(connector, &spec, &rows)
+    }
+
+    pub(super) fn sink_spec<'a>(
+        &'a self,
+        location: &'a DataLocation,
+        run_id: &'a str,
+        rows: &RecordBatch,
+    ) -> SinkSpec<'a> {
+        SinkSpec {
             mode: &self.mode,
             partition: &self.partition,
-            run_id: &run_id,
-            ..crate::sink::support::spec(self.root(), &self.location, rows.schema())
-        })?;
-        writer.write(&rows)?;
-        writer.finish()
+            run_id,
+            ..crate::sink::support::spec(self.root(), location, rows.schema())
+        }
+    }
+
+    /// The fixture's location, with a suffix appended to its name.
+    pub(super) fn sibling(&self, suffix: &str) -> DataLocation {
+        let mut location = self.location.clone();
+        location.path.push_str(suffix);
+        location
     }
 
     /// Runs phase one. Dropping the staged output aborts the transaction.
@@ -106,45 +143,76 @@ impl Fixture {
     pub(super) fn load(&self, ids: &[i64]) {
         let (mut staged, prepared) = self.prepare(ids, &BatchIdentity::default());
         staged.keep(true);
-        assert_eq!(commit(&self.connector, &prepared), CommitOutcome::Published);
+        assert_eq!(commit(&self.connector, &prepared), CommitOutcome::Committed);
         staged.keep(false);
     }
 
     pub(super) fn open(&self, location: &DataLocation) -> Result<OpenSource, StorageError> {
-        let contract = contract_of("Row", &rows(&[]).schema());
-        let spec = SourceSpec::of("rows", location, Some(&contract), self.root());
         let source = self.connector.source().unwrap();
         source
-            .for_run(&[&self.location])
+            .for_run(&[location])
             .as_deref()
             .unwrap_or(source)
-            .read(&spec, &ReadOptions::default())
+            .read(&self.source_spec(location), &ReadOptions::default())
     }
 
-    /// The sorted IDs that a new run reads. Also checks the other column of each row.
+    pub(super) fn source_spec<'a>(&'a self, location: &'a DataLocation) -> SourceSpec<'a> {
+        SourceSpec::of("rows", location, Some(&self.contract), self.root())
+    }
+
+    /// The sorted IDs that a new run reads.
     pub(super) fn ids(&self) -> Vec<i64> {
-        let mut ids = Vec::new();
-        drain::<StorageError>(self.open(&self.location), &mut |decoded| {
-            let found = decoded.rows.batch;
-            let values = found.column(0).as_primitive::<Int64Type>().values();
-            let texts = cast(found.column(1), &DataType::Utf8).unwrap();
-            assert_eq!(&texts, rows(values).column(1));
-            ids.extend_from_slice(values);
-            Ok(())
-        })
-        .unwrap();
-        ids.sort_unstable();
-        ids
+        read_ids(self.open(&self.location))
     }
 
     /// The IDs after loading `first` and then `second`.
     pub(super) fn expected(&self, first: &[i64], second: &[i64]) -> Vec<i64> {
-        if self.mode.keeps_rows() {
+        if self.mode.is_incremental() {
             [first, second].concat()
         } else {
             second.to_vec()
         }
     }
+}
+
+/// Writes rows, up to but not including phase one.
+pub(super) fn stage_rows(
+    connector: &Connector,
+    spec: &SinkSpec<'_>,
+    rows: &RecordBatch,
+) -> Result<BoxedStagedOutput, StorageError> {
+    let mut writer = connector.write(spec)?;
+    writer.write(rows)?;
+    writer.finish()
+}
+
+/// The ID and the note of each row, sorted.
+pub(super) fn read_rows(source: Result<OpenSource, StorageError>) -> Vec<(i64, Option<String>)> {
+    let mut rows = Vec::new();
+    drain::<StorageError>(source, &mut |decoded| {
+        let batch = decoded.rows.batch;
+        let ids = batch.column(0).as_primitive::<Int64Type>().values();
+        let notes = cast(batch.column(1), &DataType::Utf8).unwrap();
+        let notes = notes
+            .as_string::<i32>()
+            .iter()
+            .map(|note| note.map(str::to_owned));
+        rows.extend(ids.iter().copied().zip(notes));
+        Ok(())
+    })
+    .unwrap();
+    rows.sort_unstable();
+    rows
+}
+
+/// The sorted IDs of rows that [`rows`] has created. Also checks their notes.
+pub(super) fn read_ids(source: Result<OpenSource, StorageError>) -> Vec<i64> {
+    let mut ids = Vec::new();
+    for (id, note) in read_rows(source) {
+        assert_eq!(note.as_deref(), note_of(id));
+        ids.push(id);
+    }
+    ids
 }
 
 /// Runs phase two.
@@ -154,9 +222,12 @@ pub(super) fn commit(connector: &Connector, prepared: &PreparedCommit) -> Commit
     results.remove(0).unwrap()
 }
 
-fn rows(ids: &[i64]) -> RecordBatch {
-    let text = |id: &i64| [Some(""), Some("it's \"é\",\n\\"), None][*id as usize % 3];
-    let texts: ArrayRef = Arc::new(ids.iter().map(text).collect::<StringArray>());
+fn note_of(id: i64) -> Option<&'static str> {
+    [Some(""), Some("it's \"é\",\n\\"), None][id as usize % 3]
+}
+
+pub(super) fn rows(ids: &[i64]) -> RecordBatch {
+    let texts: ArrayRef = Arc::new(ids.iter().copied().map(note_of).collect::<StringArray>());
     let ids: ArrayRef = Arc::new(Int64Array::from(ids.to_vec()));
     RecordBatch::try_from_iter_with_nullable([("id", ids, true), ("note", texts, true)]).unwrap()
 }

@@ -1,26 +1,34 @@
 //! The conformance suite that every connector passes.
 //!
 //! To add a connector, write a function that returns its [`Fixture`], and list it below. Those
-//! marked `#[ignore]` need a server or a program, and `tests/oracles/databases/test_conformance.py`
-//! runs them.
+//! marked `#[ignore]` need a server or an external tool. The pytest suite runs them through
+//! `tests/oracles/support/conformance.py`.
 
 #![cfg(unix)]
 
 mod checks;
 mod fixture;
 
+use fixture::OptionalTrait::{self, Changes, Checkpoints, Discovery, Eraser, Maintenance, Markers};
 use fixture::{Fixture, unique_name};
+use runi_connectors::plugin::PluginConnector;
 use runi_connectors::postgres::PostgresConnector;
 use runi_connectors::sql::SqlConnector;
 use runi_connectors::{DatabaseLogin, file_connectors};
-use runi_io::secret::SecretOrigins;
-use runi_model::ir::{DataLocation, DatabaseSystem, StorageFormat, WriteMode, database};
+use runi_io::StorageError;
+use runi_io::secret::{SecretOrigin, SecretOrigins};
+use runi_model::ir::{
+    DataLocation, DatabaseSystem, Plugin, PluginFiles, PluginLimits, PluginProgram, PluginType,
+    StorageFormat, WriteMode, database,
+};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// Defines a module with one test per check for each `name: fixture;`.
 macro_rules! conformance {
     ($($(#[$attribute:meta])* $name:ident: $fixture:expr;)*) => {$(
         mod $name {
+            check!($(#[$attribute])* the_connector_has_the_declared_traits, $fixture);
             check!($(#[$attribute])* a_missing_location_is_no_input, $fixture);
             check!($(#[$attribute])* rows_round_trip, $fixture);
             check!($(#[$attribute])* uncommitted_rows_are_invisible, $fixture);
@@ -30,6 +38,10 @@ macro_rules! conformance {
             check!($(#[$attribute])* a_concurrent_writer_is_rejected_or_serialized, $fixture);
             check!($(#[$attribute])* a_late_recovery_keeps_newer_rows, $fixture);
             check!($(#[$attribute])* a_new_run_sees_a_commit_while_an_older_run_reads, $fixture);
+            check!($(#[$attribute])* one_commit_covers_two_outputs, $fixture);
+            check!($(#[$attribute])* an_upsert_replaces_rows_with_the_same_key, $fixture);
+            check!($(#[$attribute])* a_log_is_read_by_offset, $fixture);
+            check!($(#[$attribute])* a_written_dataset_is_discovered, $fixture);
             check!($(#[$attribute])* a_checkpoint_commits_with_its_rows, $fixture);
             check!($(#[$attribute])* markers_belong_to_their_writer, $fixture);
             check!($(#[$attribute])* an_erasure_deletes_only_matching_rows, $fixture);
@@ -67,6 +79,10 @@ conformance! {
     #[ignore = "needs MySQL or MariaDB"]
     #[cfg(feature = "mysql")]
     mysql: mysql_table();
+    #[ignore = "needs a Snowflake emulator"]
+    snowflake: snowflake_table();
+    #[ignore = "needs PyArrow"]
+    plugin: plugin_location();
     #[ignore = "needs S3"]
     s3_file: files("s3://bucket", StorageFormat::parquet(), WriteMode::OVERWRITE);
     #[ignore = "needs S3"]
@@ -75,9 +91,15 @@ conformance! {
     s3_delta: files("s3://bucket", StorageFormat::Delta, WriteMode::Append);
 }
 
+const SQL_TRAITS: &[OptionalTrait] = &[Checkpoints, Markers, Eraser, Discovery];
+
 fn files(directory: &str, format: StorageFormat, mode: WriteMode) -> Fixture {
+    let traits: &[OptionalTrait] = match format {
+        StorageFormat::Delta => &[Checkpoints, Markers, Eraser, Maintenance],
+        _ => &[Markers],
+    };
     let location = DataLocation::new(format!("{directory}/{}", unique_name()), format);
-    Fixture::new(location.clone(), mode, move |_| {
+    Fixture::new(location.clone(), mode, traits, move |_| {
         file_connectors().get(&location).unwrap().clone()
     })
 }
@@ -90,6 +112,7 @@ fn database_file(system: DatabaseSystem) -> Fixture {
     Fixture::new(
         DataLocation::new("shop.db/orders", format),
         WriteMode::Append,
+        SQL_TRAITS,
         |root| SqlConnector::new(BTreeMap::new(), SecretOrigins::new(), root.to_owned()).into(),
     )
 }
@@ -116,7 +139,8 @@ fn postgres_table(mode: WriteMode) -> Fixture {
         connection: "shop".to_owned(),
     };
     let location = DataLocation::new(format!("{database}/public.{}", unique_name()), format);
-    Fixture::new(location, mode, move |root| {
+    let traits = &[Checkpoints, Markers, Changes, Eraser, Discovery];
+    Fixture::new(location, mode, traits, move |root| {
         PostgresConnector::new(logins.clone(), SecretOrigins::new(), root.to_owned()).into()
     })
 }
@@ -129,9 +153,65 @@ fn mysql_table() -> Fixture {
         connection: Some("shop".to_owned()),
     };
     let location = DataLocation::new(format!("{database}/{}", unique_name()), format);
-    Fixture::new(location, WriteMode::Append, move |root| {
+    Fixture::new(location, WriteMode::Append, SQL_TRAITS, move |root| {
         SqlConnector::new(logins.clone(), SecretOrigins::new(), root.to_owned()).into()
     })
+}
+
+fn snowflake_table() -> Fixture {
+    let (database, mut logins) = server();
+    let reference = "secret://shop".to_owned();
+    logins.get_mut("shop").unwrap().password = Some(reference.clone());
+    let origin = SecretOrigin::Variable("RUNI_TEST_PASSWORD".to_owned());
+    let secrets = SecretOrigins::from([(reference, origin)]);
+
+    let format = StorageFormat::Database {
+        system: DatabaseSystem::Snowflake,
+        connection: Some("shop".to_owned()),
+    };
+    let location = DataLocation::new(format!("{database}/public.{}", unique_name()), format);
+    Fixture::new(location, WriteMode::Append, SQL_TRAITS, move |root| {
+        SqlConnector::new(logins.clone(), secrets.clone(), root.to_owned()).into()
+    })
+}
+
+/// A location of `plugin.py`, which stores its rows in `$RUNI_TEST_DIRECTORY`.
+fn plugin_location() -> Fixture {
+    let library = include_bytes!("../../../../runi-plugin/template/python/runi_plugin.py");
+    let files = [
+        ("main.py".to_owned(), include_bytes!("plugin.py").to_vec()),
+        ("runi_plugin.py".to_owned(), library.to_vec()),
+    ];
+    let plugin = Arc::new(Plugin {
+        name: "batches".to_owned(),
+        digest: String::new(),
+        program: PluginProgram::Command(vec!["python3".to_owned(), "main.py".to_owned()]),
+        limits: PluginLimits {
+            fuel: 60_000_000_000,
+            ..PluginLimits::default()
+        },
+        hosts: Vec::new(),
+        files: PluginFiles(Arc::new(files.into())),
+    });
+
+    let directory = std::env::var("RUNI_TEST_DIRECTORY").unwrap();
+    let connector = PluginType {
+        plugin: Arc::clone(&plugin),
+        name: "batches".to_owned(),
+        reads: true,
+        options: [("directory".to_owned(), directory)].into(),
+        secrets: BTreeMap::new(),
+    };
+    let location = DataLocation::new(
+        format!("plugin://batches/{}", unique_name()),
+        StorageFormat::Plugin(connector),
+    );
+    let mut fixture = Fixture::new(location, WriteMode::Append, &[], move |root| {
+        PluginConnector::new(vec![Arc::clone(&plugin)], root.to_owned(), |_| None).into()
+    });
+    // The plugin protocol has no error kinds, so a plugin reports this like any other failure.
+    fixture.is_missing = |error| matches!(error, StorageError::Plugin { .. });
+    fixture
 }
 
 #[cfg(feature = "kafka")]
@@ -143,6 +223,7 @@ fn topic() -> Fixture {
 
     let cluster = MockCluster::new(1).unwrap();
     cluster.create_topic("orders", 2, 1).unwrap();
+    cluster.create_topic("orders_second", 2, 1).unwrap();
     // The mock would create any topic on first use.
     cluster.topic_error("orders_missing", UNKNOWN).unwrap();
     // The closure owns the cluster, which thus lives as long as the fixture.
@@ -155,7 +236,8 @@ fn topic() -> Fixture {
         key: None,
     };
     let location = topic.at(&brokers(), "orders").unwrap();
-    Fixture::new(location, WriteMode::Append, move |root| {
+    let traits = &[OptionalTrait::Log, Discovery];
+    Fixture::new(location, WriteMode::Append, traits, move |root| {
         let login = KafkaLogin {
             brokers: brokers(),
             password: None,

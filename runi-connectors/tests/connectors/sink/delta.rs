@@ -86,9 +86,9 @@ fn a_table_is_created_overwritten_and_appended_to() {
     assert_eq!(read(&table), rows(0, 10));
     write(&spec(root.path(), &location, schema()), &[rows(10, 20)]);
     assert_eq!(ids(&read(&table)), (10..20).collect::<Vec<_>>());
-    let published = write(&appending(root.path(), &location), &[rows(20, 25)]);
+    let summary = write(&appending(root.path(), &location), &[rows(20, 25)]);
     assert_eq!(
-        (published.rows, published.path),
+        (summary.rows, summary.path),
         (5, table.canonicalize().unwrap())
     );
     assert_eq!(ids(&read(&table)), (10..25).collect::<Vec<_>>());
@@ -206,7 +206,7 @@ fn a_table_gets_new_columns() {
 
 /// Spark notes a wider type in the log, and leaves the files as they are.
 #[test]
-fn a_table_that_another_program_has_widened_is_read_but_not_written() {
+fn a_table_widened_by_another_writer_is_read_but_not_written() {
     let root = tempdir().unwrap();
     let location = delta("t");
     let batch =
@@ -355,7 +355,7 @@ fn a_commit_in_the_log_is_valid_even_if_a_later_step_fails() {
 }
 
 #[test]
-fn a_table_has_a_recent_checkpoint_and_loses_the_old_ones_that_it_has_not_asked_for() {
+fn a_table_keeps_a_recent_checkpoint_and_drops_old_extra_ones() {
     let (root, location) = (tempdir().unwrap(), delta("t"));
     for id in 0..120 {
         write(&appending(root.path(), &location), &[rows(id, id + 1)]);

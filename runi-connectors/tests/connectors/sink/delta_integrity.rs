@@ -99,8 +99,8 @@ fn assert_vacuum_keeps(root: &Path, needed: &str, context: &str) {
         file.unwrap().set_modified(ten_days_ago).unwrap();
     }
 
-    let existing = ExistingTable::open(root, &table, Arc::default()).unwrap();
-    existing.carry_out(MaintenanceTask::Vacuum(None)).unwrap();
+    let existing = ExistingTable::open(&Default::default(), root, &table, Arc::default()).unwrap();
+    existing.execute(MaintenanceTask::Vacuum(None)).unwrap();
 
     assert!(table.join(needed).exists(), "{context}");
     assert!(!table.join("orphan.parquet").exists(), "{context}");

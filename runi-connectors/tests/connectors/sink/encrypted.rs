@@ -1,6 +1,6 @@
 //! Parquet files that are encrypted with a key of the environment.
 
-use super::support::{open, parquet, publish, read_parquet, rows, schema, spec, write};
+use super::support::{commit_outputs, open, parquet, read_parquet, rows, schema, spec, write};
 use crate::source::{contract, field};
 use arrow::array::{Int64Array, RecordBatch};
 use parquet::arrow::ArrowWriter;
@@ -74,7 +74,7 @@ fn files_have_all_rows_but_only_for_those_with_the_key() {
         .write(&spec(root.path(), &location, schema()))
         .unwrap();
     sink.write(&batch).unwrap();
-    publish(root.path(), vec![sink.finish().unwrap()]).unwrap();
+    commit_outputs(root.path(), vec![sink.finish().unwrap()]).unwrap();
 
     let bytes = std::fs::read(root.path().join("t.parquet")).unwrap();
     assert_eq!(
@@ -150,7 +150,7 @@ fn a_changed_file_is_an_error() {
         .write(&spec(root.path(), &location, schema()))
         .unwrap();
     sink.write(&rows(0, 1000)).unwrap();
-    publish(root.path(), vec![sink.finish().unwrap()]).unwrap();
+    commit_outputs(root.path(), vec![sink.finish().unwrap()]).unwrap();
     let path = root.path().join("t.parquet");
     let bytes = std::fs::read(&path).unwrap();
     for at in [100, bytes.len() - 40] {
@@ -176,7 +176,7 @@ fn files_from_before_the_key_are_still_read() {
 }
 
 #[test]
-fn files_of_other_programs_need_one_key_for_all_columns() {
+fn files_from_other_writers_need_one_key_for_all_columns() {
     let root = tempdir().unwrap();
     let batch = RecordBatch::try_from_iter([(
         "id",

@@ -23,24 +23,24 @@ fn parquet_contains_the_rows_and_the_metadata() {
     let root = tempdir().unwrap();
     let location = parquet("out/t.parquet");
     // More than one block, and an incomplete last one.
-    let published = write(
+    let summary = write(
         &spec(root.path(), &location, schema()),
         &[rows(0, 70_000), rows(70_000, 150_001)],
     );
-    assert_eq!(published.rows, 150_001);
+    assert_eq!(summary.rows, 150_001);
     assert_eq!(
-        published.bytes,
-        std::fs::metadata(&published.path).unwrap().len()
+        summary.bytes,
+        std::fs::metadata(&summary.path).unwrap().len()
     );
     assert_eq!(
-        published.digest,
+        summary.digest,
         format!(
             "blake3:{}",
-            blake3::hash(&std::fs::read(&published.path).unwrap()).to_hex()
+            blake3::hash(&std::fs::read(&summary.path).unwrap()).to_hex()
         )
     );
-    assert_eq!(read_parquet(&published.path), rows(0, 150_001));
-    let reader = SerializedFileReader::new(File::open(&published.path).unwrap()).unwrap();
+    assert_eq!(read_parquet(&summary.path), rows(0, 150_001));
+    let reader = SerializedFileReader::new(File::open(&summary.path).unwrap()).unwrap();
     let pairs = reader
         .metadata()
         .file_metadata()
@@ -63,11 +63,11 @@ fn parquet_starts_a_row_group_every_million_rows() {
         vec![Arc::new(Int64Array::from_iter_values(0..1_100_000))],
     )
     .unwrap();
-    let published = write(
+    let summary = write(
         &spec(root.path(), &location, schema),
         std::slice::from_ref(&batch),
     );
-    let reader = SerializedFileReader::new(File::open(&published.path).unwrap()).unwrap();
+    let reader = SerializedFileReader::new(File::open(&summary.path).unwrap()).unwrap();
     let groups: Vec<i64> = reader
         .metadata()
         .row_groups()
@@ -75,7 +75,7 @@ fn parquet_starts_a_row_group_every_million_rows() {
         .map(|group| group.num_rows())
         .collect();
     assert_eq!(groups, [1_048_576, 51_424]);
-    assert_eq!(read_parquet(&published.path), batch);
+    assert_eq!(read_parquet(&summary.path), batch);
 }
 
 #[test]
@@ -94,11 +94,11 @@ fn parquet_has_no_dictionary_and_no_compression_where_they_save_nothing() {
     );
     let batch =
         RecordBatch::try_new(Arc::clone(&schema), vec![Arc::new(tokens), Arc::new(kinds)]).unwrap();
-    let published = write(
+    let summary = write(
         &spec(root.path(), &location, schema),
         std::slice::from_ref(&batch),
     );
-    let reader = SerializedFileReader::new(File::open(&published.path).unwrap()).unwrap();
+    let reader = SerializedFileReader::new(File::open(&summary.path).unwrap()).unwrap();
     let settings = |column: usize| -> Vec<(bool, bool)> {
         let chunks = reader
             .metadata()
@@ -116,15 +116,15 @@ fn parquet_has_no_dictionary_and_no_compression_where_they_save_nothing() {
     };
     assert_eq!(settings(0), [(true, true), (false, true), (false, false)]);
     assert_eq!(settings(1), [(true, true); 3]);
-    assert_eq!(read_parquet(&published.path), batch);
+    assert_eq!(read_parquet(&summary.path), batch);
 }
 
 #[test]
 fn arrow_contains_the_rows() {
     let root = tempdir().unwrap();
     let location = arrow("t.arrow");
-    let published = write(&spec(root.path(), &location, schema()), &[rows(0, 70_000)]);
-    assert_eq!(read_arrow(&published.path), rows(0, 70_000));
+    let summary = write(&spec(root.path(), &location, schema()), &[rows(0, 70_000)]);
+    assert_eq!(read_arrow(&summary.path), rows(0, 70_000));
 }
 
 #[test]
@@ -157,18 +157,18 @@ fn the_bytes_do_not_depend_on_the_batches() {
 fn an_empty_output_still_has_its_columns() {
     let root = tempdir().unwrap();
     let location = parquet("t.parquet");
-    let published = write(&spec(root.path(), &location, schema()), &[]);
-    assert_eq!(read_parquet(&published.path), rows(0, 0));
+    let summary = write(&spec(root.path(), &location, schema()), &[]);
+    assert_eq!(read_parquet(&summary.path), rows(0, 0));
     let location = csv("t.csv");
-    let published = write(&spec(root.path(), &location, schema()), &[]);
+    let summary = write(&spec(root.path(), &location, schema()), &[]);
     assert_eq!(
-        std::fs::read_to_string(published.path).unwrap(),
+        std::fs::read_to_string(summary.path).unwrap(),
         "id,name,price,ratio,ok,day,at\n"
     );
 }
 
 #[test]
-fn csv_distinguishes_null_and_empty_text() {
+fn csv_distinguishes_null_from_an_empty_string() {
     let root = tempdir().unwrap();
     let schema = Arc::new(Schema::new(vec![
         Field::new("a", DataType::Utf8, true),
@@ -200,10 +200,10 @@ fn csv_distinguishes_null_and_empty_text() {
             ..CsvDialect::default()
         }),
     );
-    let published = write(&spec(root.path(), &location, schema), &[batch]);
+    let summary = write(&spec(root.path(), &location, schema), &[batch]);
     let expected =
         "a|'b|c'\n'x|y'|1.5\n''|NA\nNA|-0.25\n'NA'|1e20\n'it''s'|inf\n'two\nlines'|3.0\n";
-    assert_eq!(std::fs::read_to_string(published.path).unwrap(), expected);
+    assert_eq!(std::fs::read_to_string(summary.path).unwrap(), expected);
 }
 
 #[test]
@@ -211,14 +211,14 @@ fn csv_can_be_read_by_arrow() {
     let root = tempdir().unwrap();
     let location = csv("t.csv");
     let expected = rows(0, 20_000);
-    let published = write(
+    let summary = write(
         &spec(root.path(), &location, schema()),
         std::slice::from_ref(&expected),
     );
     let mut reader = arrow::csv::ReaderBuilder::new(schema())
         .with_header(true)
         .with_batch_size(1 << 20)
-        .build(File::open(published.path).unwrap())
+        .build(File::open(summary.path).unwrap())
         .unwrap();
     let found = reader.next().unwrap().unwrap();
     for (column, field) in schema().fields().iter().enumerate() {
@@ -248,14 +248,14 @@ fn csv_can_be_read_by_arrow() {
 fn json_keeps_every_key() {
     let root = tempdir().unwrap();
     let location = json("t.jsonl");
-    let published = write(&spec(root.path(), &location, schema()), &[rows(0, 2)]);
+    let summary = write(&spec(root.path(), &location, schema()), &[rows(0, 2)]);
     let expected = concat!(
         r#"{"id":0,"name":null,"price":null,"ratio":null,"ok":null,"day":null,"at":null}"#,
         "\n",
         r#"{"id":1,"name":"","price":-48.99,"ratio":0.125,"ok":false,"day":"1970-01-02","at":"1970-01-01T00:00:01.234567Z"}"#,
         "\n",
     );
-    assert_eq!(std::fs::read_to_string(published.path).unwrap(), expected);
+    assert_eq!(std::fs::read_to_string(summary.path).unwrap(), expected);
 }
 
 #[test]
@@ -408,7 +408,7 @@ fn a_batch_with_other_columns_is_rejected() {
     .unwrap();
     let error = sink.write(&nulls).unwrap_err();
     assert!(
-        matches!(&error, StorageError::Other { message, .. } if message.contains("`id` must not be null")),
+        matches!(&error, StorageError::SinkRejected { message, .. } if message.contains("`id` must not be null")),
         "{error}"
     );
     let two = Arc::new(Schema::new(vec![

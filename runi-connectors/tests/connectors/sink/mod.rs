@@ -2,14 +2,14 @@
 
 // These tests need the links, permissions and signals of Unix.
 #![cfg(unix)]
+mod commit;
 mod crash;
 mod delta;
 mod delta_integrity;
 mod encrypted;
 mod formats;
-mod places;
+mod locations;
 mod pruned;
-mod publish;
 pub(crate) mod recovery;
 mod round_trip;
 pub(crate) mod support;

@@ -178,7 +178,7 @@ fn edit(root: &Path, change: &dyn Fn(Value) -> Value) {
     }
 }
 
-/// Other writers cut off texts, and the rest of a second after milliseconds.
+/// Other writers truncate strings, and timestamps to milliseconds.
 fn as_others(mut stats: Value) -> Value {
     for bounds in ["minValues", "maxValues"] {
         for (name, value) in stats[bounds].as_object_mut().unwrap() {
@@ -225,7 +225,7 @@ proptest! {
 }
 
 #[test]
-fn each_type_leaves_out_files() {
+fn files_are_pruned_for_each_type() {
     let root = tempdir().unwrap();
     let location = delta("t");
     let row = |n: i64| {

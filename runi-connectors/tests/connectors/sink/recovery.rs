@@ -1,13 +1,14 @@
-//! Kills runs while they publish, and checks that all outputs come from the same run after the
+//! Kills runs while they commit, and checks that all outputs come from the same run after the
 //! recovery. The test binary runs itself as the child process.
 
 use crate::sink::support::{
-    arrow, csv, delta, json, leftovers, open, opened, parquet, publish, rows, schema, spec, sweep,
+    arrow, commit_outputs, csv, delta, json, leftovers, open, opened, parquet, rows, schema, spec,
+    sweep,
 };
 use crate::sink::tables::active_files;
 use runi_connectors::file_connectors;
 use runi_io::StorageError;
-use runi_io::commit::{RecoveredCommits, RunningMarker, SweepReport};
+use runi_io::commit::{PendingRunRecord, RecoveredCommits, SweepReport};
 use runi_io::run_log::RunLog;
 use runi_io::sink::{
     BatchIdentity, BoxedStagedOutput, CommitOutcome, DynSink, PreparedCommit, SinkSpec, SinkWriter,
@@ -22,10 +23,10 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use tempfile::{TempDir, tempdir};
 
-const ROOT: &str = "RUNI_TEST_PUBLISH_ROOT";
-const STEP: &str = "RUNI_TEST_PUBLISH_STEP";
-/// A variable with a file outside of the workspace, which the child publishes first.
-const OUTSIDE: &str = "RUNI_TEST_PUBLISH_OUTSIDE";
+const ROOT: &str = "RUNI_TEST_COMMIT_ROOT";
+const STEP: &str = "RUNI_TEST_COMMIT_STEP";
+/// A variable with a file outside of the workspace, which the child commits first.
+const OUTSIDE: &str = "RUNI_TEST_COMMIT_OUTSIDE";
 
 /// The child can die after its decision, and after each of the outputs.
 const STEPS: usize = 1 + 6;
@@ -67,7 +68,7 @@ fn record() -> RunRecord {
     serde_json::from_str(text).unwrap()
 }
 
-/// The status and the numbers of written and refused outputs of run 2 in the run log.
+/// The status and the numbers of written and conflicting outputs of run 2 in the run log.
 fn logged(root: &Path) -> Vec<(RunStatus, usize, usize)> {
     let log = RunLog::at(root);
     assert_eq!(log.verify().unwrap(), []);
@@ -84,11 +85,11 @@ fn killed() -> ! {
     std::process::abort()
 }
 
-/// The local disk. The process dies after some steps of a publish.
+/// The local disk. The process dies after some steps of a commit.
 #[derive(Debug)]
-struct Deadly(Arc<AtomicUsize>, Arc<DynSink>);
+struct CrashingSink(Arc<AtomicUsize>, Arc<DynSink>);
 
-impl Deadly {
+impl CrashingSink {
     fn die_if_due(&self) {
         if self.0.load(Relaxed) == 1 {
             killed();
@@ -96,7 +97,7 @@ impl Deadly {
     }
 }
 
-impl TransactionalSink for Deadly {
+impl TransactionalSink for CrashingSink {
     type Prepared = PreparedCommit;
 
     fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn SinkWriter>, StorageError> {
@@ -115,10 +116,10 @@ impl TransactionalSink for Deadly {
     }
 }
 
-/// The child publishes run 2 and is killed after a given step.
+/// The child commits run 2 and is killed after a given step.
 #[test]
 #[ignore = "other tests start it as a child process"]
-fn child_dies_while_it_publishes() {
+fn child_dies_while_it_commits() {
     let (Ok(root), Ok(step)) = (std::env::var(ROOT), std::env::var(STEP)) else {
         return;
     };
@@ -130,22 +131,22 @@ fn child_dies_while_it_publishes() {
     }
     let steps_left = Arc::new(AtomicUsize::new(step));
     let connectors =
-        file_connectors().map_sinks(|sink| Arc::new(Deadly(Arc::clone(&steps_left), sink)));
+        file_connectors().map_sinks(|sink| Arc::new(CrashingSink(Arc::clone(&steps_left), sink)));
     let outputs = staged
         .into_iter()
         .map(|staged| ("out".to_owned(), staged))
         .collect();
-    let published = runi_io::commit::publish(
+    let result = runi_io::commit::commit_outputs(
         Path::new(&root),
         &connectors,
         outputs,
         &BatchIdentity::default(),
-        Some(RunningMarker {
+        Some(PendingRunRecord {
             record: record(),
             alerts: Vec::new(),
         }),
     );
-    panic!("the child was not killed: {published:?}");
+    panic!("the child was not killed: {result:?}");
 }
 
 /// A workspace with the outputs of run 1, where run 2 was killed after `step` steps.
@@ -156,11 +157,11 @@ pub(crate) fn died_after(step: usize) -> TempDir {
 /// [`died_after`], with an output outside of the workspace.
 fn died_with(step: usize, outside: Option<&Path>) -> TempDir {
     let root = tempdir().unwrap();
-    publish(root.path(), staged(root.path(), 1)).unwrap();
+    commit_outputs(root.path(), staged(root.path(), 1)).unwrap();
     let mut child = Command::new(std::env::current_exe().unwrap());
     child
         .args([
-            "sink::recovery::child_dies_while_it_publishes",
+            "sink::recovery::child_dies_while_it_commits",
             "--exact",
             "--ignored",
         ])
@@ -240,7 +241,7 @@ fn runs(root: &Path) -> Vec<i64> {
     ]
 }
 
-fn tidy(root: &Path) {
+fn assert_clean(root: &Path) {
     for directory in ["", "out", "other", "out/table", "appended"] {
         assert!(
             !root.join(directory).join(".runi-tmp").exists(),
@@ -248,7 +249,7 @@ fn tidy(root: &Path) {
             leftovers(&root.join(directory))
         );
     }
-    for directory in [".runi/tmp", ".runi/publish"] {
+    for directory in [".runi/tmp", ".runi/commits"] {
         assert_eq!(
             std::fs::read_dir(root.join(directory)).unwrap().count(),
             0,
@@ -279,7 +280,7 @@ fn completed() -> RecoveredCommits {
 
 /// The journal of run 2.
 fn journal(root: &Path) -> PathBuf {
-    std::fs::read_dir(root.join(".runi/publish"))
+    std::fs::read_dir(root.join(".runi/commits"))
         .unwrap()
         .next()
         .unwrap()
@@ -291,12 +292,12 @@ fn journal(root: &Path) -> PathBuf {
 const COMPLETED: [(RunStatus, usize, usize); 1] = [(RunStatus::Succeeded, 6, 0)];
 
 #[test]
-fn an_interrupted_publish_is_completed_after_any_step() {
+fn an_interrupted_commit_is_completed_after_any_step() {
     for step in 1..=STEPS {
         let root = died_after(step);
-        assert_eq!(sweep(root.path()).publishes, completed(), "step {step}");
+        assert_eq!(sweep(root.path()).commits, completed(), "step {step}");
         assert_eq!(runs(root.path()), [2; 6], "step {step}");
-        tidy(root.path());
+        assert_clean(root.path());
         assert_eq!(
             sweep(root.path()),
             SweepReport::default(),
@@ -307,7 +308,7 @@ fn an_interrupted_publish_is_completed_after_any_step() {
 }
 
 #[test]
-fn a_sink_completes_the_publish_before_it_writes() {
+fn a_sink_completes_the_commit_before_it_writes() {
     for step in [1, 3, STEPS - 1] {
         let root = died_after(step);
         let sink = opened(root.path(), &arrow("out/d.arrow")).unwrap();
@@ -318,7 +319,7 @@ fn a_sink_completes_the_publish_before_it_writes() {
 }
 
 #[test]
-fn another_workspace_completes_the_publish_before_it_writes() {
+fn another_workspace_completes_the_commit_before_it_writes() {
     let (root, other) = (died_after(3), tempdir().unwrap());
     let path = root.path().join("out/d.arrow");
     let sink = opened(other.path(), &arrow(path.to_str().unwrap())).unwrap();
@@ -344,7 +345,7 @@ fn several_processes_can_recover_at_the_same_time() {
     sweep(root.path());
     assert_eq!(runs(root.path()), [2; 6]);
     assert_eq!(logged(root.path()).len(), 1);
-    tidy(root.path());
+    assert_clean(root.path());
 }
 
 #[test]
@@ -355,12 +356,12 @@ fn an_output_that_was_changed_since_is_not_overwritten() {
     let log = root.path().join("out/table/_delta_log");
     let foreign = r#"{"commitInfo":{"timestamp":1,"operation":"WRITE"}}"#;
     std::fs::write(log.join("00000000000000000001.json"), foreign).unwrap();
-    let refused = sweep(root.path()).publishes.refused;
-    let refused: Vec<_> = refused
+    let conflicts = sweep(root.path()).commits.conflicts;
+    let conflicts: Vec<_> = conflicts
         .iter()
         .map(|(slug, output)| (slug.as_str(), output.path.as_str()))
         .collect();
-    assert_eq!(refused, [("s", "out/table"), ("s", "out/a.csv")]);
+    assert_eq!(conflicts, [("s", "out/table"), ("s", "out/a.csv")]);
     assert_eq!(
         std::fs::read_to_string(root.path().join("out/a.csv")).unwrap(),
         "newer"
@@ -375,16 +376,16 @@ fn an_output_that_was_changed_since_is_not_overwritten() {
 }
 
 #[test]
-fn a_refused_output_stays_refused_until_it_is_logged() {
+fn a_conflict_persists_until_it_is_logged() {
     let root = died_after(1);
     std::fs::write(root.path().join("out/a.csv"), "newer").unwrap();
     let log = root.path().join(".runi/runs");
     std::fs::write(&log, "no directory").unwrap();
     recover(root.path()).unwrap_err();
     std::fs::remove_file(log).unwrap();
-    let refused = sweep(root.path()).publishes.refused;
+    let conflicts = sweep(root.path()).commits.conflicts;
     assert_eq!(
-        refused
+        conflicts
             .iter()
             .map(|(_, output)| output.path.as_str())
             .collect::<Vec<_>>(),
@@ -395,18 +396,18 @@ fn a_refused_output_stays_refused_until_it_is_logged() {
 }
 
 #[test]
-fn a_sweep_keeps_the_claims_of_other_workspaces() {
-    let (other, place) = (tempdir().unwrap(), tempdir().unwrap());
-    let outside = place.path().canonicalize().unwrap().join("bound.csv");
+fn a_sweep_keeps_the_locks_of_other_workspaces() {
+    let (other, location) = (tempdir().unwrap(), tempdir().unwrap());
+    let outside = location.path().canonicalize().unwrap().join("bound.csv");
     let root = died_with(1, Some(&outside));
     // A run of the other workspace was killed too, before it could lock the same output.
-    let names: Vec<_> = std::fs::read_dir(place.path().join(".runi-tmp"))
+    let names: Vec<_> = std::fs::read_dir(location.path().join(".runi-tmp"))
         .unwrap()
         .map(|entry| entry.unwrap().path())
         .collect();
     let output_lock = names
         .iter()
-        .find(|path| path.to_str().unwrap().contains("claim-"))
+        .find(|path| path.to_str().unwrap().contains("lock-"))
         .unwrap();
     std::fs::create_dir_all(other.path().join(".runi/tmp")).unwrap();
     std::fs::write(
@@ -427,12 +428,12 @@ fn a_sweep_keeps_the_claims_of_other_workspaces() {
 }
 
 #[test]
-fn rows_that_somebody_deleted_are_reported() {
+fn deleted_staged_rows_are_reported() {
     let root = died_after(1);
     std::fs::remove_dir_all(root.path().join("other/.runi-tmp")).unwrap();
-    let refused = sweep(root.path()).publishes.refused;
+    let conflicts = sweep(root.path()).commits.conflicts;
     assert_eq!(
-        refused
+        conflicts
             .iter()
             .map(|(_, output)| output.path.as_str())
             .collect::<Vec<_>>(),
@@ -442,7 +443,7 @@ fn rows_that_somebody_deleted_are_reported() {
 }
 
 #[test]
-fn a_publish_that_cannot_be_completed_is_an_error_and_nothing_is_lost() {
+fn a_commit_that_cannot_be_completed_is_an_error_and_nothing_is_lost() {
     let root = died_after(1);
     let (directory, aside) = (root.path().join("other"), root.path().join("aside"));
     std::fs::rename(&directory, &aside).unwrap();
@@ -457,7 +458,7 @@ fn a_publish_that_cannot_be_completed_is_an_error_and_nothing_is_lost() {
         );
         let error = opened(root.path(), &delta("appended")).unwrap_err();
         assert!(
-            error.code() == "E0812" && error.to_string().contains(".runi/publish/"),
+            error.code() == "E0812" && error.to_string().contains(".runi/commits/"),
             "{error}"
         );
         assert!(opened(root.path(), &csv("out/unrelated.csv")).is_ok());
@@ -511,8 +512,8 @@ fn only_a_sealed_journal_can_write_outside_of_the_workspace() {
         );
         // The seal is not valid in another workspace.
         let clone = tempfile::tempdir().unwrap();
-        std::fs::create_dir_all(clone.path().join(".runi/publish")).unwrap();
-        std::fs::write(clone.path().join(".runi/publish/0"), &text).unwrap();
+        std::fs::create_dir_all(clone.path().join(".runi/commits")).unwrap();
+        std::fs::write(clone.path().join(".runi/commits/0"), &text).unwrap();
         assert_eq!(recover(clone.path()).unwrap_err().code(), "E0814");
         std::fs::write(&journal, &text).unwrap();
         assert_eq!(recover(root.path()).unwrap().completed.len(), 1);
@@ -531,16 +532,20 @@ fn a_forged_table_path_is_rejected() {
     let root = died_after(2);
     let journal = journal(root.path());
     let text = std::fs::read_to_string(&journal).unwrap();
-    for place in [
+    for location in [
         other.path().to_str().unwrap().to_owned(),
         format!("file://{}", other.path().display()),
         "appended".to_owned(),
     ] {
         let mut decision: serde_json::Value =
             serde_json::from_str(text.lines().next().unwrap()).unwrap();
-        decision["steps"][0]["plan"]["table"]["change"]["table"]["path"] = place.clone().into();
+        decision["steps"][0]["plan"]["table"]["change"]["table"]["path"] = location.clone().into();
         std::fs::write(&journal, decision.to_string()).unwrap();
-        assert_eq!(recover(root.path()).unwrap_err().code(), "E0814", "{place}");
+        assert_eq!(
+            recover(root.path()).unwrap_err().code(),
+            "E0814",
+            "{location}"
+        );
     }
     assert_eq!(std::fs::read_dir(other.path()).unwrap().count(), 0);
 }
@@ -575,11 +580,11 @@ fn later_rows_of_the_same_sink_do_not_hide_a_commit() {
     let journal = journal(root.path());
     let text = std::fs::read(&journal).unwrap();
     sweep(root.path());
-    // Everything is published, but the run is not logged. Then another run writes to all outputs.
+    // Everything is committed, but the run is not logged. Then another run writes to all outputs.
     std::fs::remove_dir_all(root.path().join(".runi/runs")).unwrap();
-    publish(root.path(), staged(root.path(), 3)).unwrap();
+    commit_outputs(root.path(), staged(root.path(), 3)).unwrap();
     std::fs::write(&journal, text).unwrap();
-    assert_eq!(sweep(root.path()).publishes, completed());
+    assert_eq!(sweep(root.path()).commits, completed());
     assert_eq!(runs(root.path()), [3; 6], "no file of a table is missing");
 }
 
@@ -589,9 +594,9 @@ fn an_incomplete_journal_is_ignored() {
     let journal = journal(root.path());
     let text = std::fs::read(&journal).unwrap();
     std::fs::write(&journal, &text[..text.len() / 2]).unwrap();
-    assert_eq!(sweep(root.path()).publishes, RecoveredCommits::default());
+    assert_eq!(sweep(root.path()).commits, RecoveredCommits::default());
     assert_eq!(runs(root.path()), [1; 6]);
-    for directory in [".runi/publish", ".runi/tmp"] {
+    for directory in [".runi/commits", ".runi/tmp"] {
         assert_eq!(
             std::fs::read_dir(root.path().join(directory))
                 .unwrap()
@@ -602,25 +607,25 @@ fn an_incomplete_journal_is_ignored() {
     }
 }
 
-/// The temporary directories below these places.
-fn temporary(root: &Path, places: &[&str]) -> Vec<String> {
-    places
+/// The temporary directories below these directories.
+fn temporary(root: &Path, locations: &[&str]) -> Vec<String> {
+    locations
         .iter()
-        .filter(|place| root.join(place).join(".runi-tmp").exists())
-        .map(|place| (*place).to_owned())
+        .filter(|location| root.join(location).join(".runi-tmp").exists())
+        .map(|location| (*location).to_owned())
         .collect()
 }
 
 #[test]
-fn rows_that_nobody_can_publish_any_more_are_removed() {
-    let place = tempdir().unwrap();
-    let outside = place.path().canonicalize().unwrap().join("bound.csv");
+fn unrecoverable_staged_rows_are_removed() {
+    let location = tempdir().unwrap();
+    let outside = location.path().canonicalize().unwrap().join("bound.csv");
     for step in 1..=STEPS {
         let root = died_with(step, Some(&outside));
-        // Without the journal, nobody knows the decision of the killed run.
+        // Without the journal, the decision of the killed run is lost.
         std::fs::remove_dir_all(root.path().join(".runi")).unwrap();
         assert_eq!(sweep(root.path()), SweepReport::default());
-        publish(root.path(), staged(root.path(), 3)).unwrap();
+        commit_outputs(root.path(), staged(root.path(), 3)).unwrap();
         drop(opened(root.path(), &csv(outside.to_str().unwrap())).unwrap());
         assert_eq!(
             temporary(root.path(), &["", "out", "other", "out/table", "appended"]),
@@ -628,7 +633,7 @@ fn rows_that_nobody_can_publish_any_more_are_removed() {
             "step {step}"
         );
         assert_eq!(
-            temporary(place.path(), &[""]),
+            temporary(location.path(), &[""]),
             Vec::<String>::new(),
             "step {step}"
         );
@@ -636,9 +641,9 @@ fn rows_that_nobody_can_publish_any_more_are_removed() {
 }
 
 #[test]
-fn a_moved_workspace_completes_its_publish() {
-    let place = tempdir().unwrap();
-    let outside = place.path().canonicalize().unwrap().join("bound.csv");
+fn a_moved_workspace_completes_its_commit() {
+    let location = tempdir().unwrap();
+    let outside = location.path().canonicalize().unwrap().join("bound.csv");
     for step in [1, 2, 4, STEPS] {
         let home = tempdir().unwrap();
         let (root, moved) = (died_with(step, Some(&outside)), home.path().join("moved"));
@@ -647,7 +652,7 @@ fn a_moved_workspace_completes_its_publish() {
         // machine.
         let other = tempdir().unwrap();
         drop(opened(other.path(), &csv(outside.to_str().unwrap())).unwrap());
-        assert_eq!(sweep(&moved).publishes, completed(), "step {step}");
+        assert_eq!(sweep(&moved).commits, completed(), "step {step}");
         assert_eq!(runs(&moved), [2; 6], "step {step}");
         assert!(
             std::fs::read_to_string(&outside)
@@ -655,7 +660,7 @@ fn a_moved_workspace_completes_its_publish() {
                 .contains("\n200,"),
             "step {step}"
         );
-        tidy(&moved);
+        assert_clean(&moved);
         assert_eq!(logged(&moved), [(RunStatus::Succeeded, 7, 0)]);
         std::fs::remove_file(&outside).unwrap();
     }
@@ -663,9 +668,9 @@ fn a_moved_workspace_completes_its_publish() {
 
 #[test]
 #[cfg(unix)]
-fn a_copy_of_a_workspace_completes_a_publish_only_inside_of_itself() {
-    let place = tempdir().unwrap();
-    let outside = place.path().canonicalize().unwrap().join("bound.csv");
+fn a_copy_of_a_workspace_completes_a_commit_only_inside_of_itself() {
+    let location = tempdir().unwrap();
+    let outside = location.path().canonicalize().unwrap().join("bound.csv");
     let copied = |root: &Path, home: &Path| {
         // Like a move to another disk, this keeps the times of the files.
         assert!(
@@ -680,14 +685,14 @@ fn a_copy_of_a_workspace_completes_a_publish_only_inside_of_itself() {
     };
     let (root, home) = (died_after(3), tempdir().unwrap());
     let copy = copied(root.path(), home.path());
-    assert_eq!(sweep(&copy).publishes, completed());
+    assert_eq!(sweep(&copy).commits, completed());
     assert_eq!(runs(&copy), [2; 6]);
     assert_ne!(
         runs(root.path()),
         [2; 6],
         "the first workspace is unchanged"
     );
-    assert_eq!(sweep(root.path()).publishes.completed.len(), 1);
+    assert_eq!(sweep(root.path()).commits.completed.len(), 1);
 
     let (root, home) = (died_with(1, Some(&outside)), tempdir().unwrap());
     let copy = copied(root.path(), home.path());

@@ -9,8 +9,8 @@ use arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit};
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 use runi_connectors::file_connectors;
 use runi_io::StorageError;
-use runi_io::commit::{PublishOutcome, SweepReport};
-use runi_io::sink::{BatchIdentity, BoxedStagedOutput, CommittedOutput, SinkSpec, SinkWriter};
+use runi_io::commit::{CommitReport, SweepReport};
+use runi_io::sink::{BatchIdentity, BoxedStagedOutput, OutputSummary, SinkSpec, SinkWriter};
 use runi_model::ir::{CsvDialect, DataLocation, StorageFormat, WriteMode};
 use std::fs::File;
 use std::path::Path;
@@ -105,7 +105,7 @@ pub(crate) fn spec<'a>(
         deletion_vectors: false,
         time_travel: None,
         renamed: Vec::new(),
-        again: false,
+        rerun: false,
         root,
         schema,
         run_id: "run-1",
@@ -128,28 +128,31 @@ pub(crate) fn opened(
     open(&spec(root, location, schema()))
 }
 
-/// Writes the batches and publishes them.
-pub(crate) fn write(spec: &SinkSpec<'_>, batches: &[RecordBatch]) -> CommittedOutput {
+/// Writes the batches and commits them.
+pub(crate) fn write(spec: &SinkSpec<'_>, batches: &[RecordBatch]) -> OutputSummary {
     let mut sink = open(spec).unwrap();
     for batch in batches {
         sink.write(batch).unwrap();
     }
     let staged = sink.finish().unwrap();
-    let published = staged.published();
-    assert_eq!(publish(spec.root, vec![staged]).unwrap().unwritten, []);
-    published
+    let summary = staged.summary();
+    assert_eq!(
+        commit_outputs(spec.root, vec![staged]).unwrap().unwritten,
+        []
+    );
+    summary
 }
 
-/// Publishes the outputs of a run that has no run log.
-pub(crate) fn publish(
+/// Commits the outputs of a run that has no run log.
+pub(crate) fn commit_outputs(
     root: &Path,
     staged: Vec<BoxedStagedOutput>,
-) -> Result<PublishOutcome, StorageError> {
+) -> Result<CommitReport, StorageError> {
     let outputs = staged
         .into_iter()
         .map(|staged| ("out".to_owned(), staged))
         .collect();
-    let (outcome, journal) = runi_io::commit::publish(
+    let (outcome, journal) = runi_io::commit::commit_outputs(
         root,
         &file_connectors(),
         outputs,
@@ -205,5 +208,5 @@ pub(crate) fn leftovers(directory: &Path) -> Vec<String> {
         return Vec::new();
     };
     let names = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap());
-    names.filter(|name| !name.starts_with("claim-")).collect()
+    names.filter(|name| !name.starts_with("lock-")).collect()
 }

@@ -1,5 +1,5 @@
-//! Compares the CSV reader with the `csv` crate, and checks types, malformed records, checkpoints
-//! and drift.
+//! Compares the CSV reader with the `csv` crate, and checks types, malformed records, line
+//! numbers and drift.
 
 use super::{contract, csv_at, field, read, required, some, tiny, try_read};
 use proptest::prelude::*;
@@ -624,7 +624,7 @@ fn files_of_another_format_are_recognized() {
     for (content, parts) in [
         (with_mark.as_slice(), ["is UTF-16", "`encoding=\"utf-16\"`"]),
         (&utf_16, ["is UTF-16", "`encoding=\"utf-16le\"`"]),
-        (&packed, ["is packed with gzip", "`compression=gzip`"]),
+        (&packed, ["is compressed with gzip", "`compression=gzip`"]),
         (
             b"PAR1\x15\x04\x15 \n",
             ["is a Parquet file", "`type=parquet`"],
@@ -677,7 +677,7 @@ fn files_of_another_format_are_recognized() {
             "x.bin",
             format,
             &packed,
-            &["is packed with gzip", "`gunzip`"],
+            &["is compressed with gzip", "`gunzip`"],
         );
     }
     fails(

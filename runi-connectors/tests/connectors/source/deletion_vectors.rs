@@ -1,4 +1,4 @@
-//! Delta tables in which other programs have deleted rows.
+//! Delta tables in which other writers have deleted rows.
 
 use super::typed::{delta_field, log, trades, write_parquet};
 use super::{Everything, tiny, try_read};

@@ -1,8 +1,9 @@
 //! A Parquet source rejects the data files of a Delta table, on disk and in an object store.
 
-use super::try_read;
-use runi_connectors::object::{StoreSettings, configure_stores};
-use runi_io::source::ReadOptions;
+use runi_connectors::object::{ObjectStores, StoreSettings};
+use runi_connectors::{file_connectors, file_connectors_with};
+use runi_io::connector::Connectors;
+use runi_io::source::{ReadOptions, SourceSpec};
 use runi_model::ir::{DataLocation, StorageFormat};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
@@ -16,7 +17,7 @@ const FILES: [&str; 3] = [
     "lake/t2/day=1/b.parquet",
 ];
 
-fn assert_only_delta_is_rejected(root: &Path, prefix: &str) {
+fn assert_only_delta_is_rejected(connectors: &Connectors, root: &Path, prefix: &str) {
     // The files are empty, so a source that accepts them fails later and names the file.
     for (path, expected) in [
         ("lake/t", "`type=delta`"),
@@ -31,7 +32,9 @@ fn assert_only_delta_is_rejected(root: &Path, prefix: &str) {
         ("lake/**/b*", "day=1/b.parquet"),
     ] {
         let location = DataLocation::new(format!("{prefix}{path}"), StorageFormat::parquet());
-        let error = try_read(root, &location, None, ReadOptions::default()).unwrap_err();
+        let spec = SourceSpec::of("rows", &location, None, root);
+        let source = connectors.read(&spec, &ReadOptions::default());
+        let error = source.err().unwrap().to_string();
         assert!(error.contains(expected), "{path}: {error}");
     }
 }
@@ -44,7 +47,7 @@ fn on_disk() {
         std::fs::write(file, "").unwrap();
     }
 
-    assert_only_delta_is_rejected(root.path(), "");
+    assert_only_delta_is_rejected(&file_connectors(), root.path(), "");
 }
 
 /// Answers S3's `ListObjectsV2` with [`FILES`], and any other request with 404.
@@ -85,12 +88,13 @@ fn in_an_object_store() {
         ("AWS_ALLOW_HTTP", "true"),
         ("AWS_SKIP_SIGNATURE", "true"),
     ];
-    configure_stores(StoreSettings {
+    let stores = ObjectStores::new(StoreSettings {
         values: settings
             .map(|(name, value)| (name.into(), value.into()))
             .into(),
         ..StoreSettings::default()
     });
 
-    assert_only_delta_is_rejected(tempdir().unwrap().path(), "s3://bucket/");
+    let connectors = file_connectors_with(&stores);
+    assert_only_delta_is_rejected(&connectors, tempdir().unwrap().path(), "s3://bucket/");
 }

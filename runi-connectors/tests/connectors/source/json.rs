@@ -18,7 +18,7 @@ fn value() -> impl Strategy<Value = Value> {
     ]
 }
 
-fn text_of(value: &Value) -> Option<String> {
+fn string_of(value: &Value) -> Option<String> {
     match value {
         Value::Null => None,
         Value::String(text) => Some(text.clone()),
@@ -54,10 +54,10 @@ proptest! {
             let list = c.as_array().map(|items| format!("[{}]", items.iter().map(Value::to_string).collect::<Vec<_>>().join(", ")));
             failures.extend((int.is_none() && !b.is_null()).then_some((index, 0)));
             failures.extend((list.is_none() && !c.is_null()).then_some((index, 2)));
-            prop_assert_eq!(got, &vec![int, text_of(a), list]);
+            prop_assert_eq!(got, &vec![int, string_of(a), list]);
             let raw = &all.raw[index];
-            prop_assert_eq!(&raw[0], &("text".to_owned(), text_of(a)));
-            prop_assert_eq!(&raw[2], &("int".to_owned(), text_of(b)));
+            prop_assert_eq!(&raw[0], &("text".to_owned(), string_of(a)));
+            prop_assert_eq!(&raw[2], &("int".to_owned(), string_of(b)));
         }
         prop_assert_eq!(&all.failures, &failures);
     }

@@ -151,7 +151,7 @@ pub(crate) fn try_read(
     all.drift
         .extend(reader.late_drift().iter().map(ToString::to_string));
     all.files = reader.finish().map_err(|e| e.to_string())?;
-    let (done, total) = reader.position();
+    let (done, total) = reader.progress();
     assert_eq!(done, total);
     assert_eq!(
         all.files.iter().map(|file| file.records).sum::<u64>(),

@@ -536,7 +536,7 @@ fn a_pipe_is_rejected() {
 }
 
 #[test]
-fn batches_with_long_texts_have_few_rows() {
+fn batches_with_long_strings_have_few_rows() {
     let home = tempfile::tempdir().unwrap();
     // The file contains the text once.
     let texts = DictionaryArray::<Int32Type>::new(
@@ -572,7 +572,7 @@ fn batches_with_long_texts_have_few_rows() {
 }
 
 #[test]
-fn a_very_large_compressed_batch_is_refused() {
+fn a_very_large_compressed_batch_is_rejected() {
     let home = tempfile::tempdir().unwrap();
     let rows = batch(vec![("id", Arc::new(Int64Array::from(vec![7; 10_000])))]);
     let options = IpcWriteOptions::default()

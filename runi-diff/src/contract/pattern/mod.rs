@@ -12,9 +12,9 @@ use nfa::{Nfa, NfaState, StateId};
 use rustc_hash::{FxHashMap, FxHashSet};
 use std::collections::VecDeque;
 
-/// Limit for pairs of state sets.
+/// The maximum number of state set pairs to explore.
 const MAX_PAIRS: usize = 20_000;
-/// Limit for visits of states, over all pairs.
+/// The maximum number of state visits, over all pairs.
 const MAX_STEPS: usize = 1_000_000;
 
 /// Matches every string. Stands in for the pattern of a field without one.
@@ -44,7 +44,7 @@ pub(super) fn compare(old: &str, new: &str) -> Option<PatternDifference> {
 /// The visited state sets of one NFA.
 struct StateSets<'n> {
     nfa: &'n Nfa,
-    known: FxHashMap<Box<[StateId]>, usize>,
+    visited_sets: FxHashMap<Box<[StateId]>, usize>,
     sets: Vec<Box<[StateId]>>,
     /// Whether a string that ends in the set matches.
     accepting: Vec<bool>,
@@ -54,7 +54,7 @@ impl<'n> StateSets<'n> {
     fn new(nfa: &'n Nfa) -> Self {
         Self {
             nfa,
-            known: FxHashMap::default(),
+            visited_sets: FxHashMap::default(),
             sets: Vec::new(),
             accepting: Vec::new(),
         }
@@ -76,7 +76,7 @@ impl<'n> StateSets<'n> {
             }
             *steps += 1;
             match self.nfa.state(id) {
-                Some(NfaState::Split(ways)) => open.extend(ways),
+                Some(NfaState::Split(branches)) => open.extend(branches),
                 Some(NfaState::Start(next)) if at_start => open.push(*next),
                 // `End` states are kept, because the string may end here.
                 Some(NfaState::Chars(..) | NfaState::End(_) | NfaState::Match) => set.push(id),
@@ -88,14 +88,14 @@ impl<'n> StateSets<'n> {
         let set: Box<[StateId]> = set.into();
         // At the start, a set may accept the empty string although the same states do not accept it
         // later. So it gets its own index.
-        if let Some(known) = self.known.get(&set).filter(|_| !at_start) {
-            return *known;
+        if !at_start && let Some(index) = self.visited_sets.get(&set) {
+            return *index;
         }
 
         let accepting = self.accepts(&set, at_start, steps);
         let number = self.sets.len();
         if !at_start {
-            self.known.insert(set.clone(), number);
+            self.visited_sets.insert(set.clone(), number);
         }
         self.sets.push(set);
         self.accepting.push(accepting);
@@ -113,7 +113,7 @@ impl<'n> StateSets<'n> {
             *steps += 1;
             match self.nfa.state(id) {
                 Some(NfaState::Match) => return true,
-                Some(NfaState::Split(ways)) => open.extend(ways),
+                Some(NfaState::Split(branches)) => open.extend(branches),
                 Some(NfaState::End(next)) => open.push(*next),
                 Some(NfaState::Start(next)) if at_start => open.push(*next),
                 Some(NfaState::Start(_) | NfaState::Chars(..)) | None => {}
@@ -163,7 +163,7 @@ impl PairSearch<'_> {
             sets: first,
             from: None,
         }];
-        let mut known = FxHashSet::from_iter([first]);
+        let mut seen = FxHashSet::from_iter([first]);
         let mut open = VecDeque::from([0]);
         let mut found = PatternDifference::default();
 
@@ -200,10 +200,10 @@ impl PairSearch<'_> {
                 if self.steps > MAX_STEPS || visited.len() > MAX_PAIRS {
                     return None;
                 }
-                if !useless && known.insert(next) {
+                if !useless && seen.insert(next) {
                     visited.push(VisitedPair {
                         sets: next,
-                        from: Some((at, readable(low, high)?)),
+                        from: Some((at, readable_char(low, high)?)),
                     });
                     open.push_back(visited.len() - 1);
                 }
@@ -241,7 +241,7 @@ impl PairSearch<'_> {
         let mut seen = FxHashSet::default();
         let mut is_new = |c: u32| {
             let taken = transitions.iter().fold(0_u128, |taken, ranges| {
-                taken << 1 | u128::from(takes(ranges, c))
+                taken << 1 | u128::from(contains_char(ranges, c))
             });
             transitions.len() > 128 || seen.insert(taken)
         };
@@ -257,20 +257,20 @@ impl PairSearch<'_> {
         let Some(sets) = self.sides.get_mut(side) else {
             return 0;
         };
-        let mut looked = 0;
+        let mut transition_count = 0;
         let next: Vec<StateId> = sets
             .transitions(set)
-            .inspect(|_| looked += 1)
-            .filter(|(ranges, _)| takes(ranges, c))
+            .inspect(|_| transition_count += 1)
+            .filter(|(ranges, _)| contains_char(ranges, c))
             .map(|(_, next)| next)
             .collect();
-        self.steps += looked;
+        self.steps += transition_count;
         sets.closure(next, false, &mut self.steps)
     }
 }
 
 /// Whether sorted ranges contain a character.
-fn takes(ranges: &[(u32, u32)], c: u32) -> bool {
+fn contains_char(ranges: &[(u32, u32)], c: u32) -> bool {
     let at = ranges.partition_point(|(_, high)| *high < c);
     ranges.get(at).is_some_and(|(low, _)| *low <= c)
 }
@@ -296,7 +296,7 @@ fn previous_char(c: u32) -> u32 {
 }
 
 /// A character of the range, preferably a readable one.
-fn readable(low: u32, high: u32) -> Option<char> {
+fn readable_char(low: u32, high: u32) -> Option<char> {
     let preferred = ['a', 'A', '0', 'x', 'X', '9', '-', '!', 'à', '一'];
     let preferred = preferred
         .into_iter()

@@ -10,7 +10,7 @@ use regex_syntax::hir::{Class, Hir, HirKind, Look};
 
 pub(super) type StateId = u32;
 
-/// Limit for states, because repetitions such as `{1,100000}` are unrolled.
+/// The maximum number of states. Repetitions such as `{1,100000}` are unrolled.
 const MAX_STATES: usize = 20_000;
 
 #[derive(Debug)]
@@ -33,7 +33,8 @@ pub(super) struct Nfa {
 }
 
 impl Nfa {
-    /// `None` if the pattern is invalid, too large, or contains unsupported assertions.
+    /// Builds the NFA. Returns `None` if the pattern is invalid, too large, or contains unsupported
+    /// assertions.
     pub(super) fn new(pattern: &str) -> Option<Self> {
         let hir = regex_syntax::parse(&runi_model::pattern::anchored(pattern).ok()?).ok()?;
         let mut nfa = Self {
@@ -41,9 +42,9 @@ impl Nfa {
             start: 0,
         };
         let end = nfa.add(NfaState::Match)?;
-        let after = nfa.any_text(end)?;
+        let after = nfa.any_string(end)?;
         let inner = nfa.build(&hir, after)?;
-        nfa.start = nfa.any_text(inner)?;
+        nfa.start = nfa.any_string(inner)?;
         Some(nfa)
     }
 
@@ -64,19 +65,19 @@ impl Nfa {
     }
 
     /// Matches `.*` including line breaks, then continues in `next`.
-    fn any_text(&mut self, next: StateId) -> Option<StateId> {
-        let again = self.add(NfaState::Split(vec![next]))?;
+    fn any_string(&mut self, next: StateId) -> Option<StateId> {
+        let loop_head = self.add(NfaState::Split(vec![next]))?;
         let any = self.add(NfaState::Chars(
             Box::new([(0, u32::from(char::MAX))]),
-            again,
+            loop_head,
         ))?;
-        self.split(again, any);
-        Some(again)
+        self.split(loop_head, any);
+        Some(loop_head)
     }
 
     fn split(&mut self, at: StateId, to: StateId) {
-        if let Some(NfaState::Split(ways)) = self.states.get_mut(at as usize) {
-            ways.push(to);
+        if let Some(NfaState::Split(branches)) = self.states.get_mut(at as usize) {
+            branches.push(to);
         }
     }
 
@@ -105,19 +106,21 @@ impl Nfa {
                 .iter()
                 .rev()
                 .try_fold(next, |next, part| self.build(part, next)),
-            HirKind::Alternation(ways) => {
-                let ways: Option<Vec<StateId>> =
-                    ways.iter().map(|way| self.build(way, next)).collect();
-                self.add(NfaState::Split(ways?))
+            HirKind::Alternation(branches) => {
+                let branches: Option<Vec<StateId>> = branches
+                    .iter()
+                    .map(|branch| self.build(branch, next))
+                    .collect();
+                self.add(NfaState::Split(branches?))
             }
             HirKind::Repetition(repetition) => {
                 let (sub, min) = (&repetition.sub, repetition.min);
                 let mut from = match repetition.max {
                     None => {
-                        let again = self.add(NfaState::Split(vec![next]))?;
-                        let body = self.build(sub, again)?;
-                        self.split(again, body);
-                        again
+                        let loop_head = self.add(NfaState::Split(vec![next]))?;
+                        let body = self.build(sub, loop_head)?;
+                        self.split(loop_head, body);
+                        loop_head
                     }
                     // Each optional repetition can jump straight to the end, which keeps state sets
                     // small.

@@ -39,7 +39,7 @@ fn reasons(edits: &[(&str, &str)], manifests: [&str; 2]) -> Vec<String> {
 }
 
 #[test]
-fn each_part_of_the_identity_counts() {
+fn each_part_of_the_batch_identity_is_compared() {
     let manifest = "[workspace]\nname = \"shop\"\n[env.prod]\n";
     for (from, to, wanted) in [
         (
@@ -73,7 +73,7 @@ fn each_part_of_the_identity_counts() {
 }
 
 #[test]
-fn other_changes_add_no_rows_twice() {
+fn other_changes_keep_appends_idempotent() {
     let manifest = "[workspace]\nname = \"shop\"\n";
     for edits in [
         // The last batch is replaced.
@@ -112,7 +112,7 @@ fn the_fixture_shows_a_renamed_sink() {
 }
 
 #[test]
-fn another_mode_of_a_sink_is_reported() {
+fn a_changed_write_mode_is_reported() {
     for (mode, wanted) in [
         (
             "",

@@ -7,7 +7,7 @@ use runi_model::compatibility::CompatibilityVerdict;
 
 const CONTRACT: (&str, &str) = ("contracts/all.contract", CONTRACTS);
 
-/// The rule, part and message of each change that somebody has to review.
+/// The rule, part and message of each change that needs a review.
 fn to_review(diff: &WorkspaceDiff) -> Vec<String> {
     let changes = diff.findings().map(|finding| &finding.change);
     let changes = changes.filter(|change| {

@@ -215,7 +215,7 @@ fn equivalent_conditions_are_not_a_change() {
 }
 
 #[test]
-fn similar_conditions_with_another_meaning_are_a_change() {
+fn similar_conditions_with_different_semantics_are_a_change() {
     for (old, new) in [
         ("b <> 0 and a / b > 1", "a / b > 1 and b <> 0"),
         ("not (a > b)", "(a > b) is not true"),

@@ -98,7 +98,7 @@ fn the_destinations_of_alerts_count_in_each_environment() {
 }
 
 #[test]
-fn settings_that_no_plan_has_are_compared() {
+fn settings_outside_of_plans_are_compared() {
     let manifest = format!(
         "{MANIFEST}[env.prod.stores]\nAWS_REGION = \"a\"\n[env.prod.connections.db]\nurl = \"postgres://u@db/a\"\n[env.al]\noutputs = \"al\"\n[env.al.alerts]\ndesk = \"a.jsonl\"\n"
     );
@@ -154,7 +154,7 @@ fn settings_that_no_plan_has_are_compared() {
 }
 
 #[test]
-fn a_sink_that_writes_elsewhere_or_otherwise_breaks_its_consumers() {
+fn a_changed_sink_target_or_format_breaks_its_consumers() {
     let manifest = "[env.dev.connections.a]\nurl = \"kafka://a:1\"\nregistry = \"http://r\"\n[env.dev.connections.b]\nurl = \"kafka://b:1\"\n[env.prod]\nbase = \"dev\"\n[env.prod.vars]\nx = 1\n";
     let topic = "type=kafka, connection=a, topic=t, format=json";
     for (sink, from, to, rule) in [

@@ -11,7 +11,7 @@ Scenario: Brief
 "#;
 
 #[test]
-fn the_rows_of_a_golden_count() {
+fn changed_golden_rows_are_reported() {
     let rows = "{\"id\":\"1\"}\n";
     let files = |golden: Option<&'static str>| {
         let files = [
@@ -38,7 +38,7 @@ fn the_rows_of_a_golden_count() {
         (
             Some("{\"id\":\"2\"}\n"),
             "V020",
-            "the golden `golden/brief.jsonl` has other rows",
+            "the golden `golden/brief.jsonl` has different rows",
         ),
     ] {
         assert_eq!(

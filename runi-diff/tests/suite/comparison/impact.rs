@@ -86,7 +86,7 @@ fn to_text(hits: &[ImpactHit]) -> Vec<String> {
 }
 
 #[test]
-fn a_column_is_followed_into_computed_columns() {
+fn a_column_is_traced_into_computed_columns() {
     let mut files = sample_files("flights");
     let pipelines = plans(&files);
     let engine = engine();
@@ -268,7 +268,7 @@ fn a_change_of_a_whole_contract_affects_scenarios() {
 }
 
 #[test]
-fn nested_fields_are_followed_under_other_names() {
+fn nested_fields_are_traced_through_renames() {
     let pipelines = plans(&sample_files("trades"));
     let engine = engine();
     let index = ImpactIndex::new("", &pipelines, engine.as_ref());
@@ -280,7 +280,7 @@ fn nested_fields_are_followed_under_other_names() {
 }
 
 #[test]
-fn the_columns_of_a_reusable_step_are_followed() {
+fn the_columns_of_a_reusable_step_are_traced() {
     let pipelines = plans(&sample_files("flights"));
     let engine = engine();
     let index = ImpactIndex::new("", &pipelines, engine.as_ref());

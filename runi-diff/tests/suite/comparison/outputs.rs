@@ -83,7 +83,7 @@ fn a_reader_can_reject_new_columns() {
 }
 
 #[test]
-fn a_reader_can_reject_another_order() {
+fn a_reader_can_reject_reordered_columns() {
     let [before, _] = ["before", "after"].map(|side| fixture("P007", side));
     let with = |columns: &str| before.replace("select id from", &format!("select {columns} from"));
     let wanted = "the sink `trades` now writes its columns in another order, which `TradeOnly` does not allow in the source `trades` of \"Brief\"";

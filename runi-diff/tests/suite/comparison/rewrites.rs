@@ -198,7 +198,7 @@ fn equivalent_rewrites_are_not_a_change() {
 }
 
 #[test]
-fn similar_texts_with_another_meaning_are_a_change() {
+fn similar_sql_with_different_semantics_is_a_change() {
     let cases: &[(&str, &[Edit<'_>], &str)] = &[
         (
             "other limits",

@@ -86,7 +86,7 @@ fn git_diff(repo: &TestRepository, args: &[&str]) -> BTreeSet<String> {
 }
 
 #[test]
-fn changed_files_are_those_of_git_diff() {
+fn changed_files_match_git_diff() {
     for seed in 0..4 {
         let (repo, commits) = random_history(seed, 24);
         let mut random = Random::new(seed + 100);
@@ -138,7 +138,7 @@ fn changed_files_are_those_of_git_diff() {
 }
 
 #[test]
-fn merge_bases_are_those_of_git() {
+fn merge_bases_match_git() {
     for seed in 10..14 {
         let (repo, commits) = random_history(seed, 40);
         let repository = repo.open();

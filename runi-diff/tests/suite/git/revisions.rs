@@ -110,7 +110,7 @@ fn revisions_that_are_not_commits_are_rejected() {
 }
 
 #[test]
-fn a_tag_cannot_pass_for_a_branch() {
+fn a_tag_cannot_shadow_a_branch() {
     let (repo, ids) = history();
     repo.git(&["update-ref", "refs/remotes/origin/next", &ids[0]]);
     repo.git(&[
@@ -276,7 +276,7 @@ fn a_shallow_clone_reports_missing_history() {
 }
 
 #[test]
-fn the_default_branch_is_that_of_the_remote_then_a_common_name_then_the_only_one() {
+fn the_default_branch_is_the_remote_head_then_a_common_name_then_the_only_branch() {
     let name = |repository: &GitRepository| repository.default_branch().map(|branch| branch.name);
     let (repo, ids) = history();
     assert_eq!(name(&repo.open()).unwrap(), "main");

@@ -285,7 +285,7 @@ fn large_blobs_and_lfs_pointers_are_not_read() {
 }
 
 #[test]
-fn a_commit_knows_the_contents_of_its_files_by_their_ids() {
+fn a_commit_compares_file_contents_by_blob_id() {
     const POINTER: &str = "version https://git-lfs.github.com/spec/v1\noid sha256:00\nsize 12\n";
     for format in ["--object-format=sha1", "--object-format=sha256"] {
         let repo =

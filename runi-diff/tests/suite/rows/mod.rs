@@ -83,7 +83,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: cases(12), max_shrink_iters: 200, ..ProptestConfig::default() })]
 
     #[test]
-    fn other_rows_are_never_compatible(versions in versions(), environment in prop_oneof![Just("dev"), Just("test")]) {
+    fn changes_that_alter_rows_are_never_compatible(versions in versions(), environment in prop_oneof![Just("dev"), Just("test")]) {
         let environment = if binds_dev(&versions) { "dev" } else { environment };
         let [old, new] = versions.each_ref().map(version);
         let Ok(before) = run(old.path(), environment) else { return Ok(()) };

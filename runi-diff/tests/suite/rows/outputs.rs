@@ -68,7 +68,7 @@ pub(crate) fn run(root: &Path, environment: &str) -> Result<BTreeMap<String, Out
         ));
     }
     let pipelines = workspace.pipelines(&*engine(), &[]).unwrap();
-    let mut options = RunOptions::new(root, file_connectors());
+    let mut options = RunOptions::new(root, "test", file_connectors());
     options.workers = Some(1);
     options.recorded = false;
     options.secrets = pipelines

@@ -1,4 +1,4 @@
-//! A small workspace with many parts that can have other texts.
+//! A small workspace with many parts that have alternative contents.
 
 use proptest::prelude::*;
 

@@ -1,4 +1,5 @@
-//! The functions, aggregates and window functions that give Runi's answers in the crate.
+//! The functions, aggregates and window functions that give the same results in the crate as in
+//! Runi.
 
 use super::{DataFusionScope, constant, is_float, is_time, number, typed};
 use crate::translate::{PERIODS, bare, is_nested};
@@ -6,7 +7,7 @@ use crate::{EmitResult, Unsupported};
 use runi_model::types::DataType;
 use runi_sql::resolved::{AggregateCall, OverClause, Scalar, SortKey};
 
-/// Runi uses them as they are, for values that are not lists or structs.
+/// Functions that Runi uses unmodified, for arguments that are not lists or structs.
 const PLAIN: &str = "abs acos ascii asin atan atan2 btrim cbrt character_length chr concat \
      concat_ws contains cos current_date degrees ends_with exp greatest initcap isnan least left \
      levenshtein ln log log10 log2 lower lpad ltrim make_date md5 octet_length pi power radians \

@@ -22,14 +22,14 @@ use std::collections::BTreeSet;
 /// Guarded conditions repeat their parts, so nested ones could grow without bounds.
 const MAX_LENGTH: usize = 1 << 20;
 /// Keywords that are common as names of columns, and need no quotes.
-const HARMLESS: [&str; 6] = ["id", "name", "account", "year", "month", "day"];
+const UNRESERVED_KEYWORDS: [&str; 6] = ["id", "name", "account", "year", "month", "day"];
 
 /// What an expression can read.
 #[derive(Clone, Copy)]
 struct DataFusionScope<'a> {
     /// The SQL of each column.
     columns: &'a [String],
-    /// Those of the query around it.
+    /// The columns of the enclosing query.
     outer: &'a [String],
     /// The name of each view in the `select`, and in the crate.
     views: &'a [(String, String)],
@@ -73,7 +73,7 @@ pub(super) fn over(scalar: &Scalar, columns: &[String]) -> EmitResult<String> {
     .to_owned())
 }
 
-/// A name only gets quotes if it needs them.
+/// Quotes an identifier if necessary.
 pub(super) fn name(name: &str) -> EmitResult<String> {
     if name.is_empty() || quote::one_line(name) != name {
         return Err(Unsupported::new(format!("the name {name:?}")));
@@ -81,7 +81,7 @@ pub(super) fn name(name: &str) -> EmitResult<String> {
     let is_word = name.starts_with(|c: char| c.is_ascii_alphabetic())
         && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
     let is_plain = is_word
-        && (HARMLESS.contains(&name)
+        && (UNRESERVED_KEYWORDS.contains(&name)
             || !ALL_KEYWORDS.contains(&name.to_ascii_uppercase().as_str()));
     Ok(if is_plain {
         name.to_owned()
@@ -132,7 +132,7 @@ fn typed(sql: &str, ty: &DataType) -> EmitResult<String> {
     Ok(format!("cast({} as {})", bare(sql), type_name(ty)?))
 }
 
-/// `None` is null.
+/// Writes a typed literal. `None` is null.
 pub(super) fn literal(text: Option<&str>, ty: &DataType) -> EmitResult<String> {
     match text {
         None if *ty == DataType::Null => Ok("null".to_owned()),
@@ -200,7 +200,8 @@ impl DataFusionScope<'_> {
     }
 
     fn cast(&self, prefix: &str, value: &Scalar, to: &DataType) -> EmitResult<String> {
-        let (sql, from) = (self.scalar(value)?, &value.ty);
+        let sql = self.scalar(value)?;
+        let from = &value.ty;
         if from.is_equivalent(to) || from.is_textual() && to.is_textual() {
             return Ok(sql);
         }

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 
 #[derive(Default)]
 struct DataFusionSelect {
-    /// The last clause that it has.
+    /// The last clause added so far.
     last: SelectClause,
     columns: Vec<String>,
     distinct: bool,
@@ -126,16 +126,20 @@ fn inputs(relation: &Relation) -> Vec<&Relation> {
         .collect()
 }
 
-/// DataFusion believes that such a column is still constant after an outer join has added nulls,
-/// and does not sort by it.
+/// Whether a relation has a constant column. DataFusion assumes that it is still constant after an
+/// outer join has added nulls, and does not sort by it.
 fn has_constant(relation: &Relation) -> bool {
     let is_literal = |value: &Scalar| matches!(value.kind, ScalarKind::Literal(_));
     inputs(relation).iter().any(|input| match &input.kind {
         RelationKind::Values(_) => true,
         RelationKind::Project(_, values) => values.iter().any(is_literal),
-        RelationKind::Filter(_, condition) => parts(condition, "and")
-            .iter()
-            .any(|part| matches!(&part.kind, ScalarKind::Binary(left, op, right) if op == "=" && (is_literal(left) || is_literal(right)))),
+        RelationKind::Filter(_, condition) => parts(condition, "and").iter().any(|part| {
+            matches!(
+                &part.kind,
+                ScalarKind::Binary(left, op, right)
+                    if op == "=" && (is_literal(left) || is_literal(right))
+            )
+        }),
         _ => false,
     })
 }
@@ -150,7 +154,8 @@ fn has_one_row(relation: &Relation) -> bool {
 
 impl DataFusionScope<'_> {
     fn subquery(&self, relation: &Relation, outer: &[String]) -> EmitResult<String> {
-        // DataFusion makes a join of it, which is wrong if it also groups or counts the rows.
+        // DataFusion decorrelates the subquery into a join, which is wrong if it groups or counts
+        // rows.
         let counts = |input: &&Relation| {
             matches!(
                 input.kind,
@@ -215,7 +220,11 @@ impl DataFusionScope<'_> {
     }
 
     /// A `select` with a table, and without clauses after `last`.
-    fn up_to(&self, relation: &Relation, last: SelectClause) -> EmitResult<DataFusionSelect> {
+    fn select_up_to(
+        &self,
+        relation: &Relation,
+        last: SelectClause,
+    ) -> EmitResult<DataFusionSelect> {
         let select = self.select(relation)?;
         if select.last > last || select.from.is_empty() {
             self.nested(&select, relation, "sub")
@@ -250,8 +259,9 @@ impl DataFusionScope<'_> {
 
     /// Only rows for which all conditions are true remain, so a null in a sub-query does no harm.
     fn conditions(&self, columns: &[String], conditions: &[Scalar]) -> EmitResult<String> {
-        let (scope, mut all, mut others) =
-            (DataFusionScope { columns, ..*self }, Vec::new(), Vec::new());
+        let scope = DataFusionScope { columns, ..*self };
+        let mut all = Vec::new();
+        let mut others = Vec::new();
         for part in conditions
             .iter()
             .flat_map(|condition| parts(condition, "and"))
@@ -281,7 +291,7 @@ impl DataFusionScope<'_> {
             }
         }
 
-        // On their own, DataFusion can use the parts that cannot fail to join.
+        // Emitted separately, the infallible conjuncts can be used as join conditions.
         others.sort_by_key(|part| part.can_fail);
         for part in others.iter().filter(|part| !part.can_fail) {
             all.push(scope.scalar(part)?);
@@ -325,7 +335,7 @@ impl DataFusionScope<'_> {
                 let select = if input.columns.is_empty() {
                     self.select(input)?
                 } else {
-                    self.up_to(input, SelectClause::Window)?
+                    self.select_up_to(input, SelectClause::Window)?
                 };
                 DataFusionSelect {
                     columns: self.values(&select.columns, values)?,
@@ -334,7 +344,7 @@ impl DataFusionScope<'_> {
                 }
             }
             RelationKind::Filter(input, condition) => {
-                let mut select = self.up_to(input, SelectClause::Group)?;
+                let mut select = self.select_up_to(input, SelectClause::Group)?;
                 if select.last == SelectClause::Where {
                     select = self.nested(&select, input, "sub")?;
                 }
@@ -352,7 +362,7 @@ impl DataFusionScope<'_> {
             }
             RelationKind::Group(input, keys, aggregates) => self.group(input, keys, aggregates)?,
             RelationKind::Window(input, functions) => {
-                let mut select = self.up_to(input, SelectClause::Having)?;
+                let mut select = self.select_up_to(input, SelectClause::Having)?;
                 let added = self.values(&select.columns, functions)?;
                 select.columns.extend(added);
                 select.with(SelectClause::Window, "")
@@ -363,7 +373,7 @@ impl DataFusionScope<'_> {
             RelationKind::Distinct(input) => DataFusionSelect {
                 last: SelectClause::Distinct,
                 distinct: true,
-                ..self.up_to(input, SelectClause::Columns)?
+                ..self.select_up_to(input, SelectClause::Columns)?
             },
             RelationKind::Sort(input, keys) => self.sort(input, keys)?,
             // DataFusion would drop the order below it.
@@ -379,7 +389,7 @@ impl DataFusionScope<'_> {
                 } else {
                     String::new()
                 };
-                self.up_to(input, SelectClause::Order)?
+                self.select_up_to(input, SelectClause::Order)?
                     .with(SelectClause::Limit, &(fetch + &skip))
             }
         })
@@ -396,7 +406,7 @@ impl DataFusionScope<'_> {
             return Err(Unsupported::new("several aggregates with `order by`"));
         }
 
-        let select = self.up_to(input, SelectClause::Where)?;
+        let select = self.select_up_to(input, SelectClause::Where)?;
         let scope = DataFusionScope {
             columns: &select.columns,
             ..*self
@@ -419,7 +429,7 @@ impl DataFusionScope<'_> {
         Ok(DataFusionSelect { columns, ..select }.with(SelectClause::Group, &clause))
     }
 
-    /// Positions are safe from columns of the result that have the same name as one of the input.
+    /// Sorts by ordinal where possible, because an output column could shadow an input column.
     fn sort(&self, input: &Relation, keys: &[SortKey]) -> EmitResult<DataFusionSelect> {
         let position = |(at, key): (usize, &SortKey)| match key.value.kind {
             ScalarKind::Column { depth: 0, index }
@@ -437,7 +447,7 @@ impl DataFusionScope<'_> {
             .collect::<Option<Vec<_>>>()
         {
             Some(positions) => (
-                self.up_to(input, SelectClause::Distinct)?,
+                self.select_up_to(input, SelectClause::Distinct)?,
                 positions.join(", "),
             ),
             None if keys
@@ -447,7 +457,7 @@ impl DataFusionScope<'_> {
                 return Err(Unsupported::new("a constant in `order by`"));
             }
             None => {
-                let select = self.up_to(input, SelectClause::Table)?;
+                let select = self.select_up_to(input, SelectClause::Table)?;
                 let keys = DataFusionScope {
                     columns: &select.columns,
                     ..*self
@@ -493,10 +503,8 @@ impl DataFusionScope<'_> {
             ));
         }
 
-        let (left, right) = (
-            self.up_to(left, SelectClause::Join)?,
-            self.up_to(right, SelectClause::Table)?,
-        );
+        let left = self.select_up_to(left, SelectClause::Join)?;
+        let right = self.select_up_to(right, SelectClause::Table)?;
         let both = [left.columns.as_slice(), &right.columns].concat();
         let on = format!(" on {}", self.conditions(&both, conditions)?);
 

@@ -1,8 +1,8 @@
-//! Steps that another process computes, so that they have limits of their own.
+//! Runs steps in a separate process with its own resource limits.
 //!
-//! That process is a function from rows to rows. The run still reads all sources, counts all rows
-//! and writes all outputs, so the process needs no data, no network and no secret. Each connection
-//! begins with a [`SliceTask`](wire::SliceTask), and the process forgets it at its end. See
+//! The process is a pure function from rows to rows. The run still reads all sources, counts all
+//! rows and writes all outputs, so the process needs no storage, network or secrets. Each
+//! connection starts with a [`SliceTask`](wire::SliceTask), and no state outlives it. See
 //! `docs/adr/0049-a-step-in-a-slice-is-a-function.md`.
 
 mod query;
@@ -50,7 +50,7 @@ impl fmt::Debug for StepSlice {
     }
 }
 
-/// How a run talks to the slice of a step.
+/// The client for a step that runs in a slice.
 #[derive(Debug, Clone)]
 pub(crate) struct RemoteStep {
     pub(crate) step: String,
@@ -59,21 +59,19 @@ pub(crate) struct RemoteStep {
 }
 
 impl RemoteStep {
-    /// `inputs` has a batch without rows for each input.
+    /// Connects and sends the task. `inputs` holds one empty batch per input, which carries its
+    /// schema.
     fn start(
         &self,
         mut work: SliceWork,
         inputs: &[RecordBatch],
     ) -> Result<SliceConnection, EngineError> {
-        let (now, sizes) = (
-            self.evaluation.clock.0,
-            SizeLimits::in_config(&self.evaluation.options),
-        );
+        let now = self.evaluation.clock.0;
+        let sizes = SizeLimits::in_config(&self.evaluation.options);
         let clock = (now.timestamp(), now.timestamp_subsec_nanos());
-        let (plugins, reveals) = (
-            work.plugins(),
-            PluginCalls::in_config(&self.evaluation.options).is_some_and(|calls| calls.reveals),
-        );
+        let plugins = work.plugins();
+        let reveals =
+            PluginCalls::in_config(&self.evaluation.options).is_some_and(|calls| calls.reveals);
         let task = SliceTask {
             step: self.step.clone(),
             clock,
@@ -88,14 +86,14 @@ impl RemoteStep {
         Ok(connection)
     }
 
-    fn answer<T: DeserializeOwned>(
+    fn receive_response<T: DeserializeOwned>(
         &self,
         connection: &SliceConnection,
     ) -> Result<(T, Vec<RecordBatch>), EngineError> {
-        let (answer, batches) = wire::receive::<Result<T, RemoteStepError>>(connection)
+        let (response, batches) = wire::receive::<Result<T, RemoteStepError>>(connection)
             .map_err(|error| self.lost(error))?;
         Ok((
-            answer.map_err(|failure| failure.into_error(&self.step))?,
+            response.map_err(|failure| failure.into_error(&self.step))?,
             batches,
         ))
     }
@@ -107,19 +105,20 @@ impl RemoteStep {
         }
     }
 
-    fn misunderstood(&self) -> EngineError {
+    fn protocol_error(&self) -> EngineError {
         EngineError::bug(
             &format!("cannot use the result of step `{}`", self.step),
-            "its slice has sent other rows than expected",
+            "its slice sent unexpected rows",
         )
     }
 }
 
-/// Computes a step for the run at the other end, until it closes the connection. The run gets all
-/// errors. What does not fit into memory is written to encrypted files in `directory`.
+/// Executes a step for the run at the other end of `connection`, until the connection closes.
+/// Errors are sent to the run. Data that does not fit in memory spills to encrypted files in
+/// `directory`.
 pub fn serve_step(connection: &SliceConnection, directory: &Path) {
     let serve = || {
-        let (mut task, inputs) = wire::receive::<SliceTask>(connection).map_err(run_is_gone)?;
+        let (mut task, inputs) = wire::receive::<SliceTask>(connection).map_err(connection_lost)?;
         let evaluation = task.evaluation();
         match &task.work {
             SliceWork::Rows(node) => rows::serve(connection, node, &inputs, evaluation),
@@ -129,12 +128,12 @@ pub fn serve_step(connection: &SliceConnection, directory: &Path) {
         }
     };
     if let Err(error) = serve() {
-        // If this fails, the run does not wait for an answer any more.
-        let _ = wire::send(connection, &Err::<(), _>(RemoteStepError::of(error)), &[]);
+        // If this fails, the run is no longer waiting for a response.
+        let _ = wire::send(connection, &Err::<(), _>(RemoteStepError::new(error)), &[]);
     }
     let _ = connection.shutdown(std::net::Shutdown::Both);
 }
 
-fn run_is_gone(error: io::Error) -> EngineError {
+fn connection_lost(error: io::Error) -> EngineError {
     EngineError::context("cannot exchange rows with the run")(error)
 }

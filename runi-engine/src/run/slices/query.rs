@@ -5,7 +5,7 @@
 //! one can stream. Meanwhile, the slice sends the result.
 
 use super::wire::{self, QueryWork, RemoteStepError, SliceTask, SliceWork};
-use super::{RemoteStep, SliceConnection, run_is_gone};
+use super::{RemoteStep, SliceConnection, connection_lost};
 use crate::error::EngineError;
 use crate::run::executor::join;
 use crate::run::feed_writer::FeedWriter;
@@ -49,8 +49,7 @@ pub(crate) struct RemoteQuery {
     left_out: Arc<AtomicU64>,
 }
 
-/// Closes a connection that several threads use, so that neither they nor the other end wait for
-/// it.
+/// Shuts down a shared connection on drop, which unblocks both the local threads and the peer.
 struct CloseOnDrop<C: Deref<Target = SliceConnection>>(pub C);
 
 impl<C: Deref<Target = SliceConnection>> Drop for CloseOnDrop<C> {
@@ -60,7 +59,7 @@ impl<C: Deref<Target = SliceConnection>> Drop for CloseOnDrop<C> {
 }
 
 impl RemoteQuery {
-    /// `plan` only tells what the query reads and returns. `rows` has the estimated number of rows
+    /// `plan` is only used for the query's inputs and schema. `rows` holds the estimated row count
     /// of each view.
     pub(crate) fn new(
         remote: RemoteStep,
@@ -125,8 +124,9 @@ impl RemoteQuery {
 
         let (results, receiver) = mpsc::channel(DEPTH);
         let shared = Arc::new((Mutex::new(receiver), CloseOnDrop(Arc::clone(&connection))));
-        // The result is complete when the slice says so, even if a view is not.
-        let (to_slice, errors) = (Arc::clone(&connection), results.downgrade());
+        // The slice may complete the result before it has received every view.
+        let to_slice = Arc::clone(&connection);
+        let errors = results.downgrade();
         let sending = remote.clone();
         spawn(move || {
             if let (Err(error), Some(errors)) =
@@ -182,7 +182,7 @@ fn send_views(
             .chain([Ok(None)])
         {
             match wire::send(connection, &(), batch?.as_slice()) {
-                // The slice needs no more rows, or has failed. Its answer says which.
+                // The slice needs no more rows or has failed; its response has the details.
                 Err(error) if matches!(error.kind(), BrokenPipe | ConnectionReset) => return Ok(()),
                 sent => sent.map_err(|error| remote.lost(error))?,
             }
@@ -191,8 +191,8 @@ fn send_views(
     Ok(())
 }
 
-/// Returns the number of groups that `@min_group` has left out. `pass_on` says whether more rows
-/// are needed.
+/// Receives the result, and returns the number of groups suppressed by `@min_group`. `pass_on`
+/// returns whether more rows are needed.
 fn receive_result(
     remote: &RemoteStep,
     connection: &SliceConnection,
@@ -208,7 +208,7 @@ fn receive_result(
     };
 
     loop {
-        let batches = match remote.answer(connection)? {
+        let batches = match remote.receive_response(connection)? {
             (QueryResponse::Done { left_out }, _) => return Ok(left_out),
             (QueryResponse::Rows, batches) => batches,
         };
@@ -216,7 +216,7 @@ fn receive_result(
             let batch = if types(&batch.schema()) == types(schema) {
                 batch
             } else {
-                return Err(remote.misunderstood());
+                return Err(remote.protocol_error());
             };
             if !pass_on(batch) {
                 return Err(EngineError::Interrupted);
@@ -304,11 +304,9 @@ fn compute(
     }
     streamed.iter().for_each(|feed| feed.stream(workers));
 
-    let (left_out, is_closed, runtime) = (
-        Arc::clone(&plan.left_out),
-        Notify::new(),
-        start_workers(workers)?,
-    );
+    let left_out = Arc::clone(&plan.left_out);
+    let is_closed = Notify::new();
+    let runtime = start_workers(workers)?;
 
     std::thread::scope(|scope| {
         let _closing = CloseOnDrop(connection);
@@ -327,22 +325,22 @@ fn compute(
             .spawn_scoped(scope, listen)
             .map_err(EngineError::context("cannot start a thread"))?;
 
-        let answer =
+        let response =
             async { send_result(connection, plan.execute(step, row_bytes, batch_rows)?).await };
         let result = runtime.block_on(async {
             tokio::select! {
-                result = answer => result,
+                result = response => result,
                 () = is_closed.notified() => Err(EngineError::Interrupted),
             }
         });
-        let answer = result
+        let response = result
             .map(|()| QueryResponse::Done {
                 left_out: left_out.load(Relaxed),
             })
-            .map_err(RemoteStepError::of);
-        let _ = wire::send(connection, &answer, &[]);
+            .map_err(RemoteStepError::new);
+        let _ = wire::send(connection, &response, &[]);
 
-        // The thread that listens may wait until somebody takes its rows.
+        // The listener thread may be blocked until its rows are consumed.
         runtime.shutdown_background();
         streamed.iter().for_each(FeedWriter::stop_reading);
         Ok(())
@@ -351,7 +349,7 @@ fn compute(
 
 fn receive_view(connection: &SliceConnection, feed: &FeedWriter) -> Result<(), EngineError> {
     for partition in 0.. {
-        match wire::receive::<()>(connection).map_err(run_is_gone)?.1 {
+        match wire::receive::<()>(connection).map_err(connection_lost)?.1 {
             batches if batches.is_empty() => break,
             batches => block_on(feed.send(partition, batches))?,
         }
@@ -381,7 +379,7 @@ async fn send_result(
             &Ok::<_, RemoteStepError>(QueryResponse::Rows),
             &[batch?],
         )
-        .map_err(run_is_gone)?;
+        .map_err(connection_lost)?;
     }
     // After a panic, the result is not complete.
     join(tasks).await

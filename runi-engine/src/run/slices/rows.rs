@@ -1,7 +1,7 @@
 //! A row-level step in a slice. The run sends a batch, and waits for its result.
 
 use super::wire::{self, RemoteStepError, SliceWork};
-use super::{RemoteStep, SliceConnection, run_is_gone};
+use super::{RemoteStep, SliceConnection, connection_lost};
 use crate::error::EngineError;
 use crate::quarantine::QuarantineReason;
 use crate::steps::{FailedRows, RowStep, StepOutput};
@@ -54,18 +54,20 @@ impl RemoteRows {
                 &[RecordBatch::new_empty(rows.batch.schema())],
             )?,
         };
-        // If the slice does not take the batch, its answer says why.
+        // If the slice rejects the batch, its response has the reason.
         let _ = wire::send(&connection, &(), std::slice::from_ref(&rows.batch))
             .map_err(|_| connection.shutdown(std::net::Shutdown::Write));
-        let (applied, batches) = self.remote.answer::<StepOutputHeader>(&connection)?;
+        let (applied, batches) = self
+            .remote
+            .receive_response::<StepOutputHeader>(&connection)?;
         lock(&self.idle).push(connection);
         output(applied, batches, rows)
             .filter(|output| output.rows.batch.schema() == *schema)
-            .ok_or_else(|| self.remote.misunderstood())
+            .ok_or_else(|| self.remote.protocol_error())
     }
 }
 
-/// Gives the rows their origins back. `None` if the answer does not fit the input.
+/// Restores the origins of the rows. Returns `None` if the response does not match the input.
 fn output(
     applied: StepOutputHeader,
     batches: Vec<RecordBatch>,
@@ -117,7 +119,7 @@ pub(super) fn serve(
     let step = RowStep::compile(node, &input.schema(), evaluation)?;
 
     loop {
-        for batch in wire::receive::<()>(connection).map_err(run_is_gone)?.1 {
+        for batch in wire::receive::<()>(connection).map_err(connection_lost)?.1 {
             let chunk = SourceChunk {
                 source: "".into(),
                 file: "".into(),
@@ -159,13 +161,13 @@ pub(super) fn serve(
                 }),
                 &batches,
             )
-            .map_err(run_is_gone)?;
+            .map_err(connection_lost)?;
         }
     }
 }
 
-/// Only the run has the original records. The slice needs origins to tell it which rows have
-/// failed.
+/// Placeholder records. Only the run has the originals, but the slice needs origins to report which
+/// rows failed.
 #[derive(Debug)]
 struct InRun;
 

@@ -1,8 +1,8 @@
-//! The messages between a run and the slice of a step. Both are the same program, so the format has
-//! no version.
+//! The wire protocol between a run and a step's slice. Both are the same binary, so it is
+//! unversioned.
 //!
-//! A message is a value as JSON, any number of batches as Arrow IPC, and an empty part. Each part
-//! follows its length.
+//! A message consists of a JSON value, any number of Arrow IPC batches, and an empty terminator.
+//! Each part is prefixed with its length as a little-endian `u64`.
 
 use super::SliceConnection;
 use crate::error::EngineError;
@@ -29,18 +29,18 @@ pub(super) struct SliceTask {
     pub step: String,
     /// The seconds and nanoseconds of `now()`.
     pub clock: (i64, u32),
-    /// Those of the run, so that the same rows pass wherever the step runs.
+    /// The run's size limits, so that the same rows pass wherever the step executes.
     pub sizes: SizeLimits,
     pub memory_limit: usize,
     pub work: SliceWork,
-    /// The files of the plugins of the step in base64, by the name of the plugin and by path.
+    /// The step's plugin files in base64, by plugin name and path.
     pub plugins: BTreeMap<String, BTreeMap<String, String>>,
     /// Whether errors may quote these plugins.
     pub reveals: bool,
 }
 
 impl SliceTask {
-    /// What the run has for its own expressions. This also gives the plugins their files.
+    /// Reconstructs the run's evaluation context, and attaches the files to their plugins.
     pub(super) fn evaluation(&mut self) -> EvaluationContext {
         for plugin in plugins_in_mut(self.work.bindings()).map(Arc::make_mut) {
             let files = self.plugins.get(&plugin.name).into_iter().flatten();
@@ -104,15 +104,27 @@ pub(super) enum RemoteStepError {
     Query(String),
     OutOfMemory(String),
     Plugin(Box<PluginError>),
+    System { context: String, message: String },
     Other(String),
 }
 
 impl RemoteStepError {
-    pub(super) fn of(error: EngineError) -> Self {
+    pub(super) fn new(error: EngineError) -> Self {
         match error {
             EngineError::Sql(QueryError::Query { message, .. }) => Self::Query(message),
             EngineError::Sql(QueryError::OutOfMemory { details, .. }) => Self::OutOfMemory(details),
             EngineError::Storage(StorageError::Plugin { error, .. }) => Self::Plugin(error),
+            EngineError::Storage(StorageError::System { context, message }) => {
+                Self::System { context, message }
+            }
+            EngineError::Storage(StorageError::Io {
+                action,
+                path,
+                source,
+            }) => Self::System {
+                context: format!("cannot {action} `{}`", path.display()),
+                message: source.to_string(),
+            },
             other => Self::Other(other.to_string()),
         }
     }
@@ -128,6 +140,9 @@ impl RemoteStepError {
                 reading: None,
                 error,
             }),
+            Self::System { context, message } => {
+                EngineError::Storage(StorageError::System { context, message })
+            }
             Self::Other(message) => EngineError::Other {
                 context: format!("step `{stage}` failed"),
                 message,
@@ -167,7 +182,7 @@ pub(super) fn receive<T: DeserializeOwned>(
 }
 
 fn part(mut connection: &SliceConnection) -> io::Result<Vec<u8>> {
-    /// More than nearly all batches have. A wrong length must not take all memory.
+    /// Caps the preallocation, so that a corrupt length cannot exhaust memory.
     const RESERVED: u64 = 32 << 20;
     let closed = || io::Error::new(io::ErrorKind::UnexpectedEof, "the connection is closed");
     let mut length = [0; 8];

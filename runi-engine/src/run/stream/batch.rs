@@ -1,4 +1,4 @@
-//! What a run has to know when it is a batch of a stream.
+//! The context of a run that executes one batch of a stream.
 
 use super::clock::{UNTIMED, times};
 use super::outputs::BatchFiles;
@@ -19,28 +19,28 @@ use runi_model::record::{BatchRecord, DriftRecord, RunRecord, StageRecord, Strea
 use std::sync::Mutex;
 
 /// The name of the outputs that only store the checkpoint. No sink can have it.
-pub(crate) const CHECKPOINT: &str = "#position";
+pub(crate) const CHECKPOINT: &str = "#checkpoint";
 
 /// The complete outputs of a run, with the names of their sinks.
 pub(super) type StagedOutputs = Vec<(String, BoxedStagedOutput)>;
 
 pub(crate) struct StreamBatch {
     sources: Vec<SourceBatch>,
-    /// The tables that are as the last batch has found them.
+    /// The tables that are unchanged since the last batch.
     unchanged: Vec<NodeId>,
     pub(crate) record: StreamRecord,
     pub(super) change: CheckpointChange,
     files: BatchFiles,
-    /// Whether the run log gets it even if it succeeds without quarantined rows.
+    /// Whether to log the batch even if it succeeds without quarantined rows.
     pub(crate) is_logged: bool,
-    /// Whether its windows are computed again later. Only then are their rows quarantined and
-    /// counted.
+    /// Whether its windows will be recomputed. Rows are only quarantined and counted in the final
+    /// batch.
     pub(crate) is_provisional: bool,
-    /// The windows whose earlier rows leave the sinks.
+    /// The windows whose earlier results are retracted from the sinks.
     pub(crate) replaced: Option<ReplacedWindows>,
 }
 
-/// The part of one source.
+/// One source's share of a batch.
 pub(super) struct SourceBatch {
     pub(super) node: NodeId,
     pub(super) name: String,
@@ -125,8 +125,8 @@ impl StreamBatch {
         }
     }
 
-    /// Whether its rows are the changes of a table.
-    pub(crate) fn follows_table(&self) -> bool {
+    /// Whether this is a batch of a CDC stream.
+    pub(crate) fn is_cdc(&self) -> bool {
         self.record.retained_bytes.is_some()
     }
 
@@ -135,7 +135,7 @@ impl StreamBatch {
         self.sources.iter().any(|source| source.node == node)
     }
 
-    /// `None` for a source that each batch reads as a whole.
+    /// Takes the released rows of a source. `None` for a source that every batch reads in full.
     pub(crate) fn take_source(&self, node: NodeId) -> Option<OpenSource> {
         lock(
             &self
@@ -207,8 +207,8 @@ impl StreamBatch {
             .stages
             .splice(..0, self.sources.iter().map(|source| source.stage.clone()));
         for source in &self.sources {
-            // The notes of a followed table are about its stream, and not about its columns.
-            let name = if self.follows_table() {
+            // The notes of a CDC source describe the stream, not its columns.
+            let name = if self.is_cdc() {
                 &source.stage.name
             } else {
                 &source.name
@@ -222,14 +222,14 @@ impl StreamBatch {
         }
     }
 
-    /// Leaves out the stages that will count the same rows again.
+    /// Drops the stages of a provisional batch, whose rows will be counted again.
     pub(crate) fn count_once(&self, record: &mut RunRecord) {
         if self.is_provisional {
             record.stages.truncate(self.sources.len());
         }
     }
 
-    /// What the run publishes, and as which batch.
+    /// Determines the outputs to commit, and the batch identity.
     pub(crate) fn decide(
         &self,
         outputs: StagedOutputs,
@@ -240,7 +240,7 @@ impl StreamBatch {
             .files
             .complete(outputs, self.change.next.as_ref(), context)?;
 
-        // No batch of a stream repeats the one before, even if it has equal rows.
+        // A stream batch is never a retry of the previous one, even if its rows are equal.
         let identity = self
             .change
             .next

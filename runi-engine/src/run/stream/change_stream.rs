@@ -1,9 +1,10 @@
-//! A stream whose source is a table. Its first batch is a snapshot, and each later one has the
-//! changes of whole transactions.
+//! Change data capture (CDC): a stream whose source is a table. The first batch is a snapshot, and
+//! each later one holds the changes of whole transactions.
 //!
-//! No row waits, so such a stream needs no window buffer. Where the changes do not tell the rows,
-//! such as after `truncate`, a new snapshot replaces them.
+//! No rows are buffered. When the changes do not determine the rows, such as after `truncate`, a
+//! new snapshot replaces them.
 
+use super::StreamMode;
 use super::batch::{SourceBatch, StreamBatch};
 use super::state::{SourceState, StreamState};
 use super::{HEARTBEAT, OpenStream};
@@ -24,19 +25,19 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Instant;
 
-/// If only other tables change, the stream commits after this many bytes of the log, so that the
-/// server can remove them.
+/// If only other tables change, the stream commits after this many bytes of WAL, so that the server
+/// can recycle them.
 const SEGMENT: u64 = 16 << 20;
-/// Fewer bytes are not worth a commit. Otherwise the commits of a change stream on the same server
-/// would cause each other.
+/// Less WAL than this is not worth a commit. Otherwise, a stream that writes to the same server
+/// would keep triggering itself.
 const NOISE: u64 = 1 << 20;
 
-/// What the outputs store.
+/// The checkpoint of a CDC stream.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct ChangeStreamCheckpoint {
     cursor: FeedCursor,
-    /// The digest of the scenario that has written the rows. With other steps, an old row would not
-    /// remove what it has added.
+    /// The digest of the scenario that wrote the rows. After a change, a before-image would no
+    /// longer retract the rows it produced.
     scenario: String,
 }
 
@@ -47,41 +48,41 @@ pub(super) struct ChangeStream {
     binding: Arc<ContractBinding>,
     scenario: String,
     feed: Box<dyn ChangeFeed>,
-    /// Where the outputs are after the last batch. `None` if the next batch must be a snapshot.
+    /// The cursor after the last batch. `None` if the next batch must be a snapshot.
     cursor: Option<FeedCursor>,
-    /// Where the outputs were when the stream began.
+    /// The cursor that was stored when the stream started.
     stored: Option<FeedCursor>,
-    /// Whether the outputs differed then, so that the slot may be ahead of `stored`.
+    /// Whether the outputs had diverged at the start, so that the replication slot may be ahead of
+    /// `stored`.
     is_ahead: bool,
-    /// Why this snapshot replaces earlier rows, as a main clause.
+    /// Why this snapshot replaces earlier rows, as a complete clause.
     reload: Option<String>,
-    /// Where the log ended when the stream last looked.
+    /// The end of the WAL at the last poll.
     end: u64,
-    /// Up to where it has read, which may not be committed yet.
+    /// The WAL offset read so far, which may not be committed yet.
     read: u64,
-    /// The server decodes a part of its log again for each batch. So the stream pauses as long as
-    /// this took, unless it is behind.
-    rests_until: Instant,
-    /// The bytes of its log that the server kept for this stream when it was last asked.
+    /// The server decodes part of its WAL again for each batch, so the stream pauses for as long as
+    /// that took, unless it is lagging.
+    paused_until: Instant,
+    /// The bytes of WAL that the server retained for this stream at the last poll.
     pub(super) retained: Option<u64>,
 }
 
 impl ChangeStream {
-    /// `None` if the scenario does not follow a table. `is_ahead` is whether some outputs have a
-    /// batch after `state`.
+    /// Opens the change feed. Returns `None` if the scenario has no CDC source. `is_ahead` is
+    /// whether some outputs have committed a batch after `state`.
     pub(super) fn open(
         pipeline: &Pipeline,
         state: &StreamState,
         is_ahead: bool,
         options: &RunOptions,
     ) -> Result<Option<Self>, EngineError> {
-        let Some((node, source)) = pipeline.followed_table() else {
+        let Some((node, source)) = pipeline.cdc_source() else {
             return Ok(None);
         };
-        let binding = source
-            .contract
-            .clone()
-            .ok_or_else(|| EngineError::bug("cannot follow a table", "it has no contract"))?;
+        let binding = source.contract.clone().ok_or_else(|| {
+            EngineError::bug("cannot stream changes from a table", "it has no contract")
+        })?;
 
         let spec = SourceSpec::of(
             &node.name,
@@ -122,7 +123,7 @@ impl ChangeStream {
             is_ahead,
             end: feed.end()?,
             read: 0,
-            rests_until: Instant::now(),
+            paused_until: Instant::now(),
             retained: None,
             binding,
             scenario,
@@ -135,18 +136,22 @@ impl ChangeStream {
         self.read < self.end
     }
 
-    /// In bytes of the log.
+    /// The lag in bytes of WAL.
     pub(super) fn lag(&self) -> u64 {
         self.end.saturating_sub(self.read)
     }
 
-    /// Call it when all outputs have the last batch.
-    pub(super) fn committed(&self, follows: bool) {
+    /// Advances the replication slot. Call this once all outputs have committed the last batch.
+    pub(super) fn committed(&self, mode: StreamMode) {
         let Some(cursor) = &self.cursor else { return };
-        // The server only finds out that it can remove a part of its log when it decodes this part
-        // again. The next batch would do this, too.
-        let times = if follows || self.is_behind() { 1 } else { 2 };
-        // The next batch tries it again, and reports an error.
+        // The server only releases WAL after decoding it again, so confirm twice if no batch
+        // follows.
+        let times = if mode.is_continuous() || self.is_behind() {
+            1
+        } else {
+            2
+        };
+        // The next batch retries, and reports the error.
         if let Err(error) = (0..times).try_for_each(|_| self.feed.confirm(cursor)) {
             tracing::warn!(source = self.name, %error, "cannot move a replication slot");
         }
@@ -174,7 +179,7 @@ impl ChangeStream {
             EngineError::Storage(StorageError::External {
                 category: ErrorCategory::Data,
                 code: SLOT_LOST.id,
-                message: format!("cannot follow `{address}`: {why}; {next}"),
+                message: format!("cannot stream changes from `{address}`: {why}; {next}"),
             })
         };
 
@@ -237,21 +242,21 @@ impl ChangeStream {
 }
 
 impl OpenStream<'_> {
-    /// The next batch of a stream that follows a table, if one is due. `is_quiet` is whether the
-    /// run log has got a batch recently.
-    pub(super) fn follow_table(
+    /// Prepares the next CDC batch, if one is due. `is_quiet` is whether a batch was logged
+    /// recently.
+    pub(super) fn next_cdc_batch(
         &mut self,
         pipeline: &Pipeline,
         options: &RunOptions,
-        follows: bool,
+        mode: StreamMode,
         is_quiet: bool,
     ) -> Result<Option<(Pipeline, Arc<StreamBatch>)>, EngineError> {
         let Some(table) = &mut self.change_stream else {
             return Ok(None);
         };
-        if follows && !table.is_behind() {
+        if mode.is_continuous() && !table.is_behind() {
             table.end = table.feed.end()?;
-            if !table.is_behind() || Instant::now() < table.rests_until {
+            if !table.is_behind() || Instant::now() < table.paused_until {
                 table.end = table.read;
                 return Ok(None);
             }
@@ -269,7 +274,7 @@ impl OpenStream<'_> {
             is_snapshot,
         ) = table.next(pipeline, options)?;
         (table.read, table.retained) = (cursor.offset, Some(retained));
-        table.rests_until = if is_snapshot {
+        table.paused_until = if is_snapshot {
             started
         } else {
             Instant::now() + started.elapsed()
@@ -279,9 +284,10 @@ impl OpenStream<'_> {
             .offset
             .saturating_sub(table.cursor.as_ref().map_or(0, |before| before.offset));
         let is_due = passed >= SEGMENT
-            || passed >= NOISE && (!follows || self.committed_at.elapsed() >= HEARTBEAT);
+            || passed >= NOISE
+                && (!mode.is_continuous() || self.committed_at.elapsed() >= HEARTBEAT);
         let commits = is_snapshot || count > 0 || table.is_behind() || is_due || self.must_commit;
-        if !commits && follows {
+        if !commits && mode.is_continuous() {
             return Ok(None);
         }
 
@@ -313,7 +319,7 @@ impl OpenStream<'_> {
             .iter_mut()
             .filter(|sink| is_snapshot && sink.route != RowRoute::Invalid)
         {
-            // A new table of a database gets its primary key from `mode=merge`.
+            // A new database table gets its primary key from `mode=merge`.
             if !is_missing(sink, options) {
                 sink.mode = WriteMode::OVERWRITE;
             }
@@ -323,7 +329,7 @@ impl OpenStream<'_> {
             .name_files(&mut pipeline, self.committed.batches + 1);
 
         let source = table.batch(rows, count, warnings);
-        let is_logged = commits && (!follows || !is_quiet || is_snapshot);
+        let is_logged = commits && (!mode.is_continuous() || !is_quiet || is_snapshot);
         let states =
             commits.then(|| (std::mem::replace(&mut self.committed, after.clone()), after));
         if commits {

@@ -8,7 +8,7 @@ use runi_model::ir::WindowKind;
 use runi_model::scalar::Duration;
 use serde::{Deserialize, Serialize};
 
-/// The time of a row that has none. Such a row does not wait.
+/// The sentinel for a row without an event time. Such rows are released immediately.
 pub(super) const UNTIMED: i64 = i64::MIN;
 
 const MINUTE: i64 = 60_000_000;
@@ -16,7 +16,7 @@ pub(super) const DAY: i64 = 24 * 60 * MINUTE;
 /// One event alone cannot move a clock further than this.
 const JUMP: i64 = 30 * DAY;
 
-/// The time of this machine.
+/// The local wall-clock time.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct WallTime(pub(super) i64);
 
@@ -31,7 +31,7 @@ impl WallTime {
     }
 }
 
-/// How far the events of a partition have come.
+/// The event-time progress of a partition.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub(super) struct PartitionClock {
     pub(super) newest: Option<i64>,
@@ -42,7 +42,7 @@ pub(super) struct PartitionClock {
 }
 
 impl PartitionClock {
-    /// `has_zone` is false if the time is that of an unknown place, which may be ahead of UTC.
+    /// Advances the clock. Without `has_zone`, `time` is a local time that may be ahead of UTC.
     pub(super) fn observe(&mut self, time: i64, has_zone: bool, now: WallTime) {
         let limit = if has_zone {
             now.0
@@ -75,10 +75,10 @@ impl PartitionClock {
     }
 }
 
-/// The time that all partitions have reached, apart from the idle ones. Each clock comes with
-/// whether its partition has unread records. Such a partition is never idle. `since` is when the
-/// stream began to listen.
-pub(super) fn present(
+/// The event time that all active partitions have reached. Each clock is paired with whether its
+/// partition has unread records, in which case it is never idle. `since` is when the stream
+/// started.
+pub(super) fn slowest_time(
     clocks: impl Iterator<Item = (PartitionClock, bool)>,
     idle: i64,
     since: i64,

@@ -1,5 +1,6 @@
-//! The loops around the steps of a stream.
+//! The driver loops of a stream.
 
+use super::StreamMode;
 use super::StreamRunner;
 use crate::error::EngineError;
 use crate::run::progress::InputProgress;
@@ -13,24 +14,24 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-/// A stream that has caught up starts a step this often. So records that arrive in between share a
+/// The polling interval of a stream that has caught up. Records that arrive within it share a
 /// commit.
 const TICK: Duration = Duration::from_millis(250);
 const BATCH_RETRY: RetryPolicy =
     RetryPolicy::exponential(Duration::from_millis(500)).max_delay(Duration::from_secs(60));
 
-/// Processes the records that are there now. Returns the outcome of the last batch, and adds the
-/// others to `earlier`.
+/// Processes the currently available records. Returns the outcome of the last batch, and appends
+/// the others to `earlier`.
 pub(crate) fn catch_up(
     pipeline: &Pipeline,
     options: &RunOptions,
     on_event: &mut dyn FnMut(RunnerEvent<'_>),
     earlier: &mut Vec<RunOutcome>,
 ) -> RunOutcome {
-    let mut stream = StreamRunner::new(pipeline, options.clone(), false);
+    let mut stream = StreamRunner::new(pipeline, options.clone(), StreamMode::CatchUp);
     loop {
         let mut starts = |options: &mut RunOptions| {
-            options.progress = Arc::new(InputProgress::of_new_run());
+            options.progress = Arc::new(InputProgress::for_new_run());
             on_event(RunnerEvent::Started {
                 pipeline,
                 progress: &options.progress,
@@ -48,9 +49,11 @@ pub(crate) fn catch_up(
     }
 }
 
-/// Processes a stream until `options.interrupt` is set, or a batch fails for a reason that does not
-/// go away by itself. Returns who has to act in this case. `on_batch` gets each outcome, and after
-/// a failure the time until the next attempt, if there is one.
+/// Runs a stream continuously, until `options.interrupt` is set or a batch fails permanently.
+/// Returns the error category in the latter case.
+///
+/// Transient failures are retried with exponential backoff. `on_batch` receives each outcome, with
+/// the retry delay if there is one.
 pub fn follow(
     pipeline: &Pipeline,
     options: &RunOptions,
@@ -59,15 +62,15 @@ pub fn follow(
     follow_watched(pipeline, options, on_batch, &mut |_| {})
 }
 
-/// The same as [`follow`]. `on_step` gets the state after each step that has not failed, also if it
-/// had no batch.
+/// Like [`follow`], but also calls `on_step` with the stream's metrics after every successful step,
+/// including idle ones.
 pub fn follow_watched(
     pipeline: &Pipeline,
     options: &RunOptions,
     on_batch: &mut dyn FnMut(RunOutcome, Option<Duration>),
     on_step: &mut dyn FnMut(StreamRecord),
 ) -> Option<ErrorCategory> {
-    let mut stream = StreamRunner::new(pipeline, options.clone(), true);
+    let mut stream = StreamRunner::new(pipeline, options.clone(), StreamMode::Continuous);
     let mut backoff = BATCH_RETRY.backoff();
 
     while !options.interrupt.load(Relaxed) {

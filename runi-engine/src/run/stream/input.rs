@@ -1,4 +1,4 @@
-//! Reads the records of a log or of files, for the first time or again.
+//! Reads and rereads the records of a log or a directory.
 
 use super::state::OffsetRanges;
 use crate::error::EngineError;
@@ -27,7 +27,7 @@ pub(super) struct StreamInput {
     pub(super) binding: Arc<ContractBinding>,
     pub(super) root: PathBuf,
     pub(super) key: Option<FileKey>,
-    /// `None` for files.
+    /// The log connection. `None` for a file source.
     pub(super) log: Option<Arc<dyn LogConnection>>,
 }
 
@@ -79,7 +79,7 @@ impl StreamInput {
         })
     }
 
-    /// `what` is a main clause.
+    /// The error for lost records. `what` describes them as a complete clause.
     pub(super) fn gone(&self, what: String) -> EngineError {
         EngineError::RecordsGone {
             slug: self.slug.clone(),
@@ -136,7 +136,7 @@ pub(super) fn offsets(rows: &RowBatch) -> Result<Vec<u64>, EngineError> {
         .collect())
 }
 
-/// Some of these rows, with their cells that could not be converted.
+/// Selects rows by index, together with their conversion failures.
 pub(super) fn take(
     rows: &RowBatch,
     failures: &[CellFailures],
@@ -177,19 +177,19 @@ pub(super) fn take(
     })
 }
 
-/// Reads the held records of a part again, after a start.
+/// Rereads the buffered records of a partition after a restart.
 pub(super) struct HeldRecordReader {
     input: Arc<StreamInput>,
     part: InputPartition,
     wanted: OffsetRanges,
-    /// What is still to be opened.
+    /// The offset ranges that remain to be read.
     spans: VecDeque<Range<u64>>,
     open: Option<InputBatches>,
     missing: u64,
 }
 
 impl HeldRecordReader {
-    /// A log is not asked for offsets that are not `available`.
+    /// Creates a reader for the `wanted` offsets. Offsets outside of `available` are not requested.
     pub(super) fn new(
         input: &Arc<StreamInput>,
         part: InputPartition,
@@ -260,16 +260,16 @@ impl HeldRecordReader {
         }
     }
 
-    /// After the last batch, a main clause if some records were not found.
+    /// Describes the records that were not found, if any. Call this after the last batch.
     pub(super) fn missing(&self) -> Option<String> {
-        let place = if let InputPartition::File(file) = &self.part {
+        let origin = if let InputPartition::File(file) = &self.part {
             format!("`{}`", file.name)
         } else {
             format!("partition {}", self.part.name())
         };
         (self.missing > 0).then(|| {
             format!(
-                "{place} has lost {} of the records that wait for their windows",
+                "{origin} has lost {} of the records that wait for their windows",
                 self.missing
             )
         })

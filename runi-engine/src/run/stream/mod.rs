@@ -1,4 +1,23 @@
-//! Streams: a loop of ordinary runs of the same plan.
+//! Micro-batch streaming: a loop of ordinary runs of the same plan.
+//!
+//! | Module | Responsibility |
+//! |---|---|
+//! | `source` | Tracks what one source has read, and discovers new records |
+//! | `input` | Reads records from a log or a directory |
+//! | `window_buffer` | Buffers rows until their windows are complete |
+//! | `spill` | Spills buffered rows to temporary files |
+//! | `clock` | Event time and the watermark |
+//! | `updates` | Provisional window results for `late=update` |
+//! | `replace` | Retracts earlier window results from the sinks |
+//! | `release` | Serves released rows as the source of a run |
+//! | `batch` | The rest of a run's stream context |
+//! | `outputs` | Checkpoints in tables and directories, and per-batch files |
+//! | `state` | The contents of a checkpoint |
+//! | `change_stream` | Change data capture (CDC) from a table |
+//! | `drive` | The driver loops: catch up once, or run until a signal |
+//!
+//! Only a commit changes the stored state. After any error, the in-memory state is discarded and
+//! restored from the checkpoint, as after a crash.
 //!
 //! ```text
 //! source   what one source has read, and what is new
@@ -36,6 +55,7 @@ mod window_buffer;
 pub(super) use batch::{CHECKPOINT, RepeatedRows, StreamBatch};
 pub(super) use state::StreamState;
 
+use super::checkpoint::PartialBatch;
 use super::{RunOptions, RunOutcome, recover, run_batch};
 use crate::error::EngineError;
 use change_stream::ChangeStream;
@@ -51,18 +71,19 @@ use std::time::{Duration, Instant};
 use updates::{WindowRanges, WindowUpdater};
 use window_buffer::{BatchCut, BufferLimits};
 
+/// Options that only apply to streams.
 #[derive(Debug, Clone)]
 pub struct StreamOptions {
-    /// Whether all windows are closed after the records that are there now.
+    /// Whether to close all windows once the available records are processed.
     pub closes: bool,
-    /// Whether a stream goes on although records are gone, or its state does not fit its scenario.
+    /// Whether to continue even if records were lost, or the stored state does not match the
+    /// scenario.
     pub accepts_gaps: bool,
-    /// The most records that a source reads for one batch. A file is never split.
+    /// The maximum number of records per source and batch. A file is never split.
     pub batch_records: usize,
-    /// The most memory for held rows, in bytes. Further rows wait in temporary files.
+    /// The memory limit for buffered rows, in bytes. Further rows spill to temporary files.
     pub cache_bytes: usize,
-    /// After this many batches, the small files of a Delta table are combined, and its old versions
-    /// are deleted.
+    /// The number of batches between compactions of a Delta table, which also expire old versions.
     pub maintenance_interval: u64,
 }
 
@@ -78,16 +99,30 @@ impl Default for StreamOptions {
     }
 }
 
-/// A stream that follows commits what it has read at least this often. It adds an uneventful batch
-/// to the run log at most this often.
+/// How long a [`StreamRunner`] keeps reading.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StreamMode {
+    /// Reads only the records that are available at the first step.
+    CatchUp,
+    /// Polls for new records at every step.
+    Continuous,
+}
+
+impl StreamMode {
+    fn is_continuous(self) -> bool {
+        self == Self::Continuous
+    }
+}
+
+/// A continuous stream commits its progress at least this often, and logs an uneventful batch at
+/// most this often.
 const HEARTBEAT: Duration = Duration::from_secs(60);
 
-/// A stream that can make one batch after another. [`follow`] and [`run`](super::run) are loops
-/// around it.
+/// Executes a stream one batch at a time. [`follow`] and [`run`](super::run) are loops around it.
 pub struct StreamRunner<'p> {
     pipeline: &'p Pipeline,
     options: RunOptions,
-    follows: bool,
+    mode: StreamMode,
     /// `None` before the first step, and after an error.
     open: Option<OpenStream<'p>>,
     logged: Option<Instant>,
@@ -96,7 +131,7 @@ pub struct StreamRunner<'p> {
 struct OpenStream<'p> {
     window: Option<&'p StreamWindow>,
     outputs: StreamOutputs,
-    /// Empty if it has a `change_stream`.
+    /// Empty for a CDC stream.
     sources: Vec<StreamSourceState>,
     change_stream: Option<ChangeStream>,
     committed: StreamState,
@@ -107,14 +142,14 @@ struct OpenStream<'p> {
     updates: Option<WindowUpdater<'p>>,
     /// Whether the stored state must be replaced, even without new rows.
     must_commit: bool,
-    /// When it began to follow, in microseconds. No partition can have been idle before.
+    /// When continuous streaming began, in microseconds. Partition idle time is measured from here.
     since: i64,
 }
 
 /// The windows of a batch.
 #[derive(Clone, Copy)]
 enum WrittenWindows<'w> {
-    /// Those that are final now. `before` is where the windows were closed until this step.
+    /// The windows that have just become final. `before` is the previous value of `closed`.
     Final {
         before: Option<i64>,
     },
@@ -122,21 +157,19 @@ enum WrittenWindows<'w> {
 }
 
 impl<'p> StreamRunner<'p> {
-    /// If it `follows`, each step looks for new records. Otherwise it only reads those that its
-    /// first step finds.
+    /// Creates a runner. Nothing is opened until the first [`Self::step`].
     #[must_use]
-    pub fn new(pipeline: &'p Pipeline, options: RunOptions, follows: bool) -> Self {
+    pub fn new(pipeline: &'p Pipeline, options: RunOptions, mode: StreamMode) -> Self {
         Self {
             pipeline,
             options,
-            follows,
+            mode,
             open: None,
             logged: None,
         }
     }
 
-    /// Whether it knows of records that it has not read yet, or of windows that it has to write
-    /// again.
+    /// Whether there are unread records, or windows that must be rewritten.
     #[must_use]
     pub fn is_behind(&self) -> bool {
         self.open
@@ -144,8 +177,8 @@ impl<'p> StreamRunner<'p> {
             .is_some_and(|open| open.is_behind() || open.stale().is_some())
     }
 
-    /// Reads some records, and runs a batch if rows are ready. `starts` is called before, and can
-    /// change the options of this run. `wait` is how long a log may wait for new records.
+    /// Reads some records, and runs a batch if any rows are ready. `wait` is the poll timeout for a
+    /// log. `starts` is called before the batch, and may change its options.
     pub fn step(
         &mut self,
         wait: Duration,
@@ -171,14 +204,15 @@ impl<'p> StreamRunner<'p> {
             self.logged = Some(Instant::now());
         }
 
-        self.open
-            .take_if(|_| outcome.record.status != RunStatus::Succeeded);
+        if outcome.record.status != RunStatus::Succeeded {
+            self.open = None;
+        }
         if let Some(open) = &mut self.open {
             open.outputs
-                .committed(&batch, self.pipeline, &self.options, self.follows);
-            open.change_stream
-                .iter()
-                .for_each(|change_stream| change_stream.committed(self.follows));
+                .committed(&batch, self.pipeline, &self.options, self.mode);
+            if let Some(change_stream) = &open.change_stream {
+                change_stream.committed(self.mode);
+            }
             // The user has not accepted gaps that appear later.
             self.options.stream.accepts_gaps = false;
         }
@@ -189,7 +223,7 @@ impl<'p> StreamRunner<'p> {
         &mut self,
         wait: Duration,
     ) -> Result<Option<(Pipeline, Arc<StreamBatch>)>, EngineError> {
-        let (pipeline, options, follows) = (self.pipeline, &self.options, self.follows);
+        let (pipeline, options, mode) = (self.pipeline, &self.options, self.mode);
         if options.interrupt.load(Relaxed) {
             return Err(EngineError::Interrupted);
         }
@@ -197,27 +231,27 @@ impl<'p> StreamRunner<'p> {
         let is_new = self.open.is_none();
         let open = match &mut self.open {
             Some(open) => open,
-            none => none.insert(OpenStream::new(pipeline, options, follows)?),
+            none => none.insert(OpenStream::new(pipeline, options, mode)?),
         };
         if open.change_stream.is_some() {
-            return open.follow_table(
+            return open.next_cdc_batch(
                 pipeline,
                 options,
-                follows,
+                mode,
                 self.logged
                     .is_some_and(|logged| logged.elapsed() < HEARTBEAT),
             );
         }
 
-        // The last batch was for final windows. If new records came first, they could keep the
-        // other windows waiting for ever.
+        // The last batch wrote final windows. Reading new records first could starve the
+        // provisional ones.
         if !is_new && let Some(stale) = open.stale() {
             return open
                 .provisional(pipeline, options, &stale)
                 .map(|batch| Some(self.with_logging(batch, true)));
         }
 
-        if follows && !is_new {
+        if mode.is_continuous() && !is_new {
             let mut wait = if open.is_behind() {
                 Duration::ZERO
             } else {
@@ -225,12 +259,12 @@ impl<'p> StreamRunner<'p> {
             };
             open.sources
                 .iter_mut()
-                .try_for_each(|source| source.look(std::mem::take(&mut wait), options))?;
+                .try_for_each(|source| source.poll(std::mem::take(&mut wait), options))?;
         }
 
         let now = WallTime::new();
         open.read(now)?;
-        let is_last = !follows && !open.is_behind();
+        let is_last = !mode.is_continuous() && !open.is_behind();
         let before = open.closed;
         let cuts = open.advance(now, is_last && options.stream.closes);
 
@@ -272,7 +306,7 @@ impl<'p> StreamRunner<'p> {
         commits: bool,
     ) -> (Pipeline, Arc<StreamBatch>) {
         batch.is_logged = commits
-            && (!self.follows
+            && (!self.mode.is_continuous()
                 || self
                     .logged
                     .is_none_or(|logged| logged.elapsed() >= HEARTBEAT));
@@ -281,27 +315,26 @@ impl<'p> StreamRunner<'p> {
 }
 
 impl<'p> OpenStream<'p> {
-    /// Asks the outputs where the stream stands, and reads the held records again.
+    /// Restores the stream from its outputs' checkpoints, and rereads the buffered records.
     fn new(
         pipeline: &'p Pipeline,
         options: &RunOptions,
-        follows: bool,
+        mode: StreamMode,
     ) -> Result<Self, EngineError> {
-        match Self::start(pipeline, options, follows, true) {
+        match Self::start(pipeline, options, mode, PartialBatch::Redo) {
             Err(EngineError::RecordsGone { .. }) if options.stream.accepts_gaps => {
-                Self::start(pipeline, options, follows, false)
+                Self::start(pipeline, options, mode, PartialBatch::Skip)
             }
             open => open,
         }
     }
 
-    /// Without `repeats`, the outputs that have the last batch keep it, and the others go on
-    /// without it.
+    /// Makes one attempt to open the stream.
     fn start(
         pipeline: &'p Pipeline,
         options: &RunOptions,
-        follows: bool,
-        repeats: bool,
+        mode: StreamMode,
+        partial: PartialBatch,
     ) -> Result<Self, EngineError> {
         let stream = pipeline
             .stream
@@ -309,20 +342,21 @@ impl<'p> OpenStream<'p> {
             .ok_or_else(|| EngineError::bug("cannot follow a scenario", "it is not a stream"))?;
 
         recover(pipeline, options)?;
-        let (mut outputs, committed) = StreamOutputs::find(pipeline, options, repeats)?;
+        let (mut outputs, committed) = StreamOutputs::find(pipeline, options, partial)?;
         let mut gap = outputs.gap(pipeline);
-        if !follows {
-            // As with other scenarios, a restore can go back to each run.
+        if !mode.is_continuous() {
+            // As with batch scenarios, keep a checkpoint for every run, so that a restore can
+            // return to it.
             outputs.recent.clear();
         }
-        if !outputs.is_later() && !outputs.is_ahead && !options.stream.accepts_gaps {
+        if !outputs.has_checkpoint() && !outputs.is_ahead && !options.stream.accepts_gaps {
             outputs::check_not_renamed(pipeline, options)?;
         }
 
-        let (state, is_changed) = committed.clone().fitted(
+        let (state, is_changed) = committed.clone().adapt_to(
             pipeline,
             stream,
-            outputs.is_later(),
+            outputs.has_checkpoint(),
             options.stream.accepts_gaps,
         )?;
 
@@ -343,10 +377,9 @@ impl<'p> OpenStream<'p> {
                 limits,
                 options,
             )?;
-            outputs
-                .attempts
-                .first()
-                .map_or(Ok(()), |attempt| source.check_repeatable(attempt))?;
+            if let Some(attempt) = outputs.attempts.first() {
+                source.check_repeatable(attempt)?;
+            }
             source.record_gap(gap.take());
             sources.push(source);
         }
@@ -368,7 +401,11 @@ impl<'p> OpenStream<'p> {
             committed_at: Instant::now(),
             closed: state.closed,
             watermark,
-            since: if follows { WallTime::new().0 } else { i64::MIN },
+            since: if mode.is_continuous() {
+                WallTime::new().0
+            } else {
+                i64::MIN
+            },
         })
     }
 
@@ -385,7 +422,7 @@ impl<'p> OpenStream<'p> {
         self.updates.as_ref()?.stale(self.watermark?)
     }
 
-    /// The numbers that users see. The totals are those of `state`.
+    /// The stream's metrics, with the totals from `state`.
     fn progress(&self, pipeline: &Pipeline, state: &StreamState) -> StreamRecord {
         StreamRecord {
             batches: state.batches,
@@ -413,14 +450,15 @@ impl<'p> OpenStream<'p> {
         }
     }
 
-    fn is_crowded(&self) -> bool {
+    fn is_nearly_full(&self) -> bool {
         self.sources
             .iter()
-            .any(|source| source.window_buffer.is_crowded())
+            .any(|source| source.window_buffer.is_nearly_full())
     }
 
     fn read(&mut self, now: WallTime) -> Result<(), EngineError> {
-        // If many rows wait, only the partitions that they wait for go on.
+        // Backpressure: when the buffer fills up, only read the partitions that hold back the
+        // watermark.
         let behind = self
             .sources
             .iter()
@@ -429,13 +467,13 @@ impl<'p> OpenStream<'p> {
         let slowest = behind
             .map(|(clock, _)| clock.newest)
             .min()
-            .filter(|_| self.is_crowded());
+            .filter(|_| self.is_nearly_full());
         self.sources
             .iter_mut()
             .try_for_each(|source| source.read(slowest, self.closed, now))?;
-        self.updates
-            .iter_mut()
-            .for_each(|updates| updates.note(&mut self.sources));
+        if let Some(updates) = &mut self.updates {
+            updates.track_new_rows(&mut self.sources);
+        }
         Ok(())
     }
 
@@ -445,15 +483,15 @@ impl<'p> OpenStream<'p> {
             return self.sources.iter().map(|_| BatchCut::NOTHING).collect();
         };
 
-        let is_crowded = self.is_crowded();
+        let is_nearly_full = self.is_nearly_full();
         // Files are not ordered by time, so a later one may have the first rows.
-        let waits = !is_crowded && self.sources.iter().any(StreamSourceState::has_unread_files);
-        let idle = if is_crowded && self.is_behind() {
+        let waits = !is_nearly_full && self.sources.iter().any(StreamSourceState::has_unread_files);
+        let idle = if is_nearly_full && self.is_behind() {
             0
         } else {
             micros(window.idle)
         };
-        let present = clock::present(
+        let slowest_time = clock::slowest_time(
             self.sources.iter().flat_map(StreamSourceState::clocks),
             idle,
             self.since,
@@ -467,8 +505,8 @@ impl<'p> OpenStream<'p> {
             .iter()
             .map(|source| source.reach().1)
             .fold(0, i64::max);
-        let watermark = present.map(|present| {
-            present
+        let watermark = slowest_time.map(|slowest_time| {
+            slowest_time
                 .saturating_sub(micros(window.watermark))
                 .saturating_sub(ahead)
         });
@@ -628,9 +666,9 @@ impl<'p> OpenStream<'p> {
         if let Some(window) = slides.filter(|_| !ends.is_empty()) {
             keep_windows(&mut pipeline, &window.node, &ends);
         }
-        replaced
-            .iter()
-            .for_each(|replaced| replaced.prepare(&mut pipeline));
+        if let Some(replaced) = &replaced {
+            replaced.prepare(&mut pipeline);
+        }
 
         let states =
             commits.then(|| (std::mem::replace(&mut self.committed, after.clone()), after));
@@ -642,7 +680,8 @@ impl<'p> OpenStream<'p> {
             self.outputs.change(states)?,
             files,
         );
-        (batch.is_provisional, batch.replaced) = (is_provisional, replaced);
+        batch.is_provisional = is_provisional;
+        batch.replaced = replaced;
         Ok((pipeline, batch))
     }
 
@@ -666,8 +705,8 @@ impl<'p> OpenStream<'p> {
     }
 }
 
-/// Lets a sliding window return only the windows that end after the first time of a pair, and not
-/// after the second. Its rows are also in other windows.
+/// Restricts a sliding window to the windows that end in one of the half-open ranges `(after,
+/// until]`. The batch's rows also belong to other windows, which must not be emitted.
 fn keep_windows(pipeline: &mut Pipeline, name: &str, ends: &[(Option<i64>, i64)]) {
     let Some(node) = pipeline.nodes.iter_mut().find(|node| node.name == name) else {
         return;

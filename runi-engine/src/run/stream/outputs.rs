@@ -1,15 +1,18 @@
-//! The outputs of a stream, which also keep its checkpoint.
+//! The outputs of a stream, which also store its checkpoint.
 //!
-//! A table stores the checkpoint in the commit of its rows. A directory gets a file with the number
-//! of the batch, and then a file with the checkpoint, both in the one decision of the run. If a
-//! batch is made again, it has the same number, so its file replaces that of the first try.
+//! A table stores the checkpoint in the same commit as its rows. A directory receives a numbered
+//! data file and then a checkpoint file, both in the run's two-phase commit. A retried batch has
+//! the same number, so its file overwrites that of the earlier attempt.
 
+use super::StreamMode;
 use super::batch::{CHECKPOINT, StagedOutputs, StreamBatch};
 use super::state::StreamState;
 use crate::error::EngineError;
 use crate::quarantine::default_sink;
 use crate::run::RunOptions;
-use crate::run::checkpoint::{RunCheckpoint, agree, gap, stored};
+use crate::run::checkpoint::{
+    PartialBatch, RunCheckpoint, common_checkpoint, gap, load_checkpoint,
+};
 use crate::run::context::RunContext;
 use crate::run::identity::writer_id;
 use arrow::array::{ArrayRef, RecordBatch, StringViewArray};
@@ -34,9 +37,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-/// A Delta table keeps this many of the last checkpoints, and those with which its files were
-/// combined. A restore can go back to them.
-const KEPT_CHECKPOINTS: usize = 20;
+/// The number of recent checkpoints that a Delta table retains for restores, in addition to those
+/// of compactions.
+const RETAINED_CHECKPOINTS: usize = 20;
 
 pub(super) struct StreamOutputs {
     /// The checkpoint from which the next batch starts.
@@ -45,15 +48,16 @@ pub(super) struct StreamOutputs {
     found: BTreeMap<String, i64>,
     /// Whether an output has a batch that the others lack. The next batch replaces it.
     pub(super) is_ahead: bool,
-    /// The state after this batch in each of these outputs. They may come from different attempts.
+    /// The state after that batch in each output that is ahead. These may come from different
+    /// attempts.
     pub(super) attempts: Vec<StreamState>,
-    /// The last checkpoints, which it will delete. Each checkpoint names them, so that the next
-    /// process can do this.
+    /// Recent checkpoints that await deletion. Each checkpoint lists them, so that the next process
+    /// can take over.
     pub(super) recent: VecDeque<i64>,
     /// Distinguishes the files of this stream from those of others in the same directory.
-    mark: String,
-    positions: Vec<CheckpointFile>,
-    /// Those that have started, by the name of their sink.
+    stream_id: String,
+    checkpoint_files: Vec<CheckpointFile>,
+    /// The compactions in progress, by sink name.
     compactions: BTreeMap<String, Box<dyn PendingCompaction>>,
 }
 
@@ -61,38 +65,41 @@ pub(super) struct StreamOutputs {
 struct CheckpointFile {
     sink: String,
     location: DataLocation,
-    /// Where it is on the disk.
+    /// The resolved path on disk.
     path: PathBuf,
-    /// The checkpoint that it had when the stream last saw it.
+    /// The checkpoint ID that the stream last saw in the file.
     id: i64,
 }
 
 /// The files that one batch writes.
 pub(super) struct BatchFiles {
-    /// The sinks that get a file with its number.
+    /// The sinks that receive a numbered file.
     numbered: BTreeSet<String>,
-    positions: Vec<CheckpointFile>,
+    checkpoint_files: Vec<CheckpointFile>,
 }
 
 /// The sinks that cannot store a checkpoint with their rows.
 pub(super) fn at_least_once(pipeline: &Pipeline) -> impl Iterator<Item = &SinkNode> {
-    pipeline.sinks.iter().filter(|sink| !has_checkpoint(sink))
+    pipeline
+        .sinks
+        .iter()
+        .filter(|sink| !stores_checkpoint(sink))
 }
 
-fn has_checkpoint(sink: &SinkNode) -> bool {
+fn stores_checkpoint(sink: &SinkNode) -> bool {
     sink.location.format.is_table() || sink.adds_files()
 }
 
-/// Fails if a stream with another title has added rows from the same source to the same output.
-/// That is probably this one before it was renamed, and a checkpoint belongs to a title. Only the
-/// run log can tell it, because several scenarios may add rows to one table.
+/// Fails if a stream with a different name has appended rows from the same source to the same
+/// output. It is probably this stream before a rename, and checkpoints are keyed by name. Only the
+/// run log can detect this, because several scenarios may append to one table.
 pub(super) fn check_not_renamed(
     pipeline: &Pipeline,
     options: &RunOptions,
 ) -> Result<(), EngineError> {
-    let is_in = |file: &FileRecord, place: &str| {
+    let is_in = |file: &FileRecord, output_path: &str| {
         file.path
-            .strip_prefix(place.trim_end_matches('/'))
+            .strip_prefix(output_path.trim_end_matches('/'))
             .is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', '@']))
     };
     let is_read = |input: &FileRecord| {
@@ -116,34 +123,39 @@ pub(super) fn check_not_renamed(
         Some(_) => format!("{}://{}", location.format.name(), location.path),
         None => location.path,
     };
-    let places: Vec<String> = sinks
+    let locations: Vec<String> = sinks
         .map(|sink| recorded(options.connectors.written(&sink.location)))
         .collect();
 
-    let mut tried = BTreeSet::new();
+    let mut checked = BTreeSet::new();
     // A damaged log must not stop a stream.
     for record in RunLog::at(&options.root).records().unwrap_or_default() {
         let is_other = record.stream.is_some()
             && record.environment == pipeline.environment
             && record.slug != pipeline.slug;
-        let place = places
-            .iter()
-            .find(|place| record.outputs.iter().any(|output| is_in(output, place)));
-        let place = place.filter(|_| {
-            is_other && record.inputs.iter().any(is_read) && tried.insert(record.slug.clone())
+        let output_path = locations.iter().find(|output_path| {
+            record
+                .outputs
+                .iter()
+                .any(|output| is_in(output, output_path))
         });
-        let Some(place) = place else { continue };
+        let output_path = output_path.filter(|_| {
+            is_other && record.inputs.iter().any(is_read) && checked.insert(record.slug.clone())
+        });
+        let Some(output_path) = output_path else {
+            continue;
+        };
 
         // The outputs may have been deleted since.
         let earlier = Pipeline {
             slug: record.slug,
             ..pipeline.clone()
         };
-        if !StreamOutputs::find(&earlier, options, true)
-            .is_ok_and(|(outputs, _)| !outputs.is_later() && !outputs.is_ahead)
+        if !StreamOutputs::find(&earlier, options, PartialBatch::Redo)
+            .is_ok_and(|(outputs, _)| !outputs.has_checkpoint() && !outputs.is_ahead)
         {
             let why = format!(
-                "the scenario `{}` has already added rows from the same source to `{place}`",
+                "the scenario `{}` has already added rows from the same source to `{output_path}`",
                 record.scenario
             );
             return Err(EngineError::StateNotKept {
@@ -156,14 +168,13 @@ pub(super) fn check_not_renamed(
 }
 
 impl StreamOutputs {
-    /// Finds the newest state that all outputs have reached. With `repeats`, the next batch can
-    /// repeat one that only some of them have.
+    /// Finds the newest state that all outputs have reached.
     pub(super) fn find(
         pipeline: &Pipeline,
         options: &RunOptions,
-        repeats: bool,
+        partial: PartialBatch,
     ) -> Result<(Self, StreamState), EngineError> {
-        let mark: String = blake3::hash(writer_id(&options.project, pipeline).as_bytes())
+        let stream_id: String = blake3::hash(writer_id(&options.project, pipeline).as_bytes())
             .to_hex()
             .chars()
             .take(12)
@@ -172,22 +183,22 @@ impl StreamOutputs {
         let needs_own = !pipeline
             .sinks
             .iter()
-            .any(|sink| has_checkpoint(sink) && sink.route != RowRoute::Invalid);
+            .any(|sink| stores_checkpoint(sink) && sink.route != RowRoute::Invalid);
         let own = at_least_once(pipeline).next().filter(|_| needs_own);
 
-        let (mut tables, mut positions) = (Vec::new(), Vec::new());
+        let (mut tables, mut checkpoint_files) = (Vec::new(), Vec::new());
         for sink in pipeline
             .sinks
             .iter()
-            .filter(|sink| has_checkpoint(sink))
+            .filter(|sink| stores_checkpoint(sink))
             .chain(own)
         {
             if sink.location.format.is_table() {
-                tables.push((sink, stored(pipeline, sink, options)?));
+                tables.push((sink, load_checkpoint(pipeline, sink, options)?));
                 continue;
             }
 
-            let location = checkpoint_location(sink, &mark);
+            let location = checkpoint_location(sink, &stream_id);
             let written = options.connectors.written(&location);
             if written.scheme().is_some() {
                 return Err(EngineError::sink(
@@ -198,7 +209,7 @@ impl StreamOutputs {
 
             let path = options.root.join(&written.path);
             let checkpoint = read_checkpoint(&path, &sink.name)?;
-            positions.push(CheckpointFile {
+            checkpoint_files.push(CheckpointFile {
                 sink: sink.name.clone(),
                 location,
                 path,
@@ -212,13 +223,14 @@ impl StreamOutputs {
             .map(|(_, checkpoint)| recent(checkpoint, options.stream.maintenance_interval))
             .unwrap_or_default();
 
-        let (id, found) = match agree(
+        let (id, found) = match common_checkpoint(
             &mut tables,
-            repeats,
-            options.stream.accepts_gaps && pipeline.followed_table().is_none(),
+            partial == PartialBatch::Redo,
+            options.stream.accepts_gaps && pipeline.cdc_source().is_none(),
         ) {
-            // A snapshot gives all change streams the same rows, also one that is new or restored.
-            Err(_) if pipeline.followed_table().is_some() => {
+            // A snapshot brings all outputs of a CDC stream up to date, including new and restored
+            // ones.
+            Err(_) if pipeline.cdc_source().is_some() => {
                 tables.sort_by_key(|(_, checkpoint)| {
                     Reverse(checkpoint.stream.as_ref().map(|(_, after)| after.batches))
                 });
@@ -255,8 +267,8 @@ impl StreamOutputs {
                 is_ahead,
                 attempts,
                 recent,
-                mark,
-                positions,
+                stream_id,
+                checkpoint_files,
                 compactions: BTreeMap::new(),
             },
             states.unwrap_or_default(),
@@ -268,12 +280,12 @@ impl StreamOutputs {
         gap(pipeline, &self.found)
     }
 
-    /// Whether earlier runs have read something.
-    pub(super) fn is_later(&self) -> bool {
+    /// Whether an earlier run has committed a checkpoint.
+    pub(super) fn has_checkpoint(&self) -> bool {
         self.id != NO_CHECKPOINT
     }
 
-    /// Lets the sinks with a directory write the file of this batch.
+    /// Points each directory sink at this batch's numbered file.
     pub(super) fn name_files(&self, pipeline: &mut Pipeline, number: u64) -> BatchFiles {
         let mut numbered = BTreeSet::new();
         for sink in pipeline.sinks.iter_mut().filter(|sink| sink.adds_files()) {
@@ -282,25 +294,26 @@ impl StreamOutputs {
             sink.location.path = format!(
                 "{}/part-{}-{number:010}.{extension}",
                 sink.location.path.trim_end_matches('/'),
-                self.mark
+                self.stream_id
             );
             sink.mode = WriteMode::OVERWRITE;
             numbered.insert(sink.name.clone());
         }
         BatchFiles {
             numbered,
-            positions: self.positions.clone(),
+            checkpoint_files: self.checkpoint_files.clone(),
         }
     }
 
-    /// `states` are those before and after the batch. Without them, nothing is committed.
+    /// Builds the checkpoint update from the `states` before and after the batch. With `None`,
+    /// nothing is committed.
     pub(super) fn change(
         &self,
         states: Option<(StreamState, StreamState)>,
     ) -> Result<CheckpointChange, EngineError> {
         let next = states
             .map(|(before, after)| {
-                RunCheckpoint::of_stream(self.id, before, after, self.recent.clone().into())
+                RunCheckpoint::for_stream(self.id, before, after, self.recent.clone().into())
             })
             .transpose()?;
         Ok(CheckpointChange {
@@ -313,13 +326,13 @@ impl StreamOutputs {
         })
     }
 
-    /// Records that all outputs have got a batch, and looks after the tables.
+    /// Records that all outputs have committed a batch, and runs table maintenance.
     pub(super) fn committed(
         &mut self,
         batch: &StreamBatch,
         pipeline: &Pipeline,
         options: &RunOptions,
-        follows: bool,
+        mode: StreamMode,
     ) {
         let Some(NewCheckpoint { id, .. }) = batch.change.next else {
             return;
@@ -330,13 +343,16 @@ impl StreamOutputs {
             .iter()
             .map(|sink| (sink.name.clone(), id))
             .collect();
-        self.positions.iter_mut().for_each(|file| file.id = id);
+        self.checkpoint_files
+            .iter_mut()
+            .for_each(|file| file.id = id);
         let every = options.stream.maintenance_interval;
         let is_due = batch.record.batches.is_multiple_of(every);
-        // So it does not have to wait for the combined files.
-        let starts_early = follows && (batch.record.batches + every / 5).is_multiple_of(every);
+        // Start compaction early, so that the stream does not have to wait for it.
+        let starts_early =
+            mode.is_continuous() && (batch.record.batches + every / 5).is_multiple_of(every);
         self.recent.extend((!is_due).then_some(id));
-        let old = if self.recent.len() > KEPT_CHECKPOINTS {
+        let old = if self.recent.len() > RETAINED_CHECKPOINTS {
             self.recent.pop_front()
         } else {
             None
@@ -377,7 +393,7 @@ impl StreamOutputs {
                 Ok(())
             };
             if let Err(error) = done {
-                tracing::warn!(sink = sink.name, %error, "cannot combine the files of a table, or delete its old versions");
+                tracing::warn!(sink = sink.name, %error, "cannot compact a table or expire its old versions");
             }
         }
     }
@@ -401,7 +417,7 @@ impl StreamOutputs {
 }
 
 impl BatchFiles {
-    /// Leaves out the empty files, and adds those with the checkpoint.
+    /// Drops the empty data files, and adds the checkpoint files.
     pub(super) fn complete(
         &self,
         mut outputs: StagedOutputs,
@@ -409,21 +425,21 @@ impl BatchFiles {
         context: &RunContext,
     ) -> Result<StagedOutputs, EngineError> {
         outputs.retain(|(sink, output)| {
-            let published = output.published();
-            // An earlier try of this batch may have had rows.
+            let summary = output.summary();
+            // An earlier attempt at this batch may have had rows.
             !self.numbered.contains(sink)
-                || published.rows > 0
-                || next.is_some() && published.path.exists()
+                || summary.rows > 0
+                || next.is_some() && summary.path.exists()
         });
 
         let Some(next) = next else { return Ok(outputs) };
         let text: ArrayRef = Arc::new(StringViewArray::from(vec![
             BASE64_STANDARD.encode(&next.bytes),
         ]));
-        let row = RecordBatch::try_from_iter([("position", text)])
+        let row = RecordBatch::try_from_iter([("checkpoint", text)])
             .map_err(EngineError::context("cannot store what the run has read"))?;
 
-        for file in &self.positions {
+        for file in &self.checkpoint_files {
             let sink = SinkNode {
                 name: file.sink.clone(),
                 ..default_sink(file.location.clone())
@@ -435,7 +451,7 @@ impl BatchFiles {
                 &context.run_id,
                 &context.interrupt,
             ))?;
-            // No other run can change it now, until this one has published.
+            // The file is now locked until this run has committed.
             if read_checkpoint(&file.path, &file.sink)?.id != file.id {
                 return Err(EngineError::sink(
                     &file.sink,
@@ -458,13 +474,12 @@ fn recent(checkpoint: &RunCheckpoint, maintenance_interval: u64) -> VecDeque<i64
         .filter(|(_, after)| !after.batches.is_multiple_of(maintenance_interval))
         .map(|_| checkpoint.id);
     let mut all: VecDeque<i64> = checkpoint.recent.iter().copied().chain(own).collect();
-    all.split_off(all.len().saturating_sub(KEPT_CHECKPOINTS))
+    all.split_off(all.len().saturating_sub(RETAINED_CHECKPOINTS))
 }
 
 fn read_checkpoint(path: &Path, sink: &str) -> Result<RunCheckpoint, EngineError> {
     #[derive(Deserialize)]
     struct Row {
-        #[serde(rename = "position")]
         checkpoint: String,
     }
 
@@ -505,7 +520,7 @@ fn read_checkpoint(path: &Path, sink: &str) -> Result<RunCheckpoint, EngineError
 }
 
 /// The checkpoint file of a sink that is not a table.
-fn checkpoint_location(sink: &SinkNode, mark: &str) -> DataLocation {
+fn checkpoint_location(sink: &SinkNode, stream_id: &str) -> DataLocation {
     let directory = if sink.adds_files() {
         format!(
             "{}/{SINK_STATE_DIRECTORY}",
@@ -515,7 +530,7 @@ fn checkpoint_location(sink: &SinkNode, mark: &str) -> DataLocation {
         format!("{}/streams", runi_state::DIRECTORY)
     };
     DataLocation::new(
-        format!("{directory}/position-{mark}"),
+        format!("{directory}/checkpoint-{stream_id}"),
         StorageFormat::json(),
     )
 }

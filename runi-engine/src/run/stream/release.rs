@@ -12,14 +12,14 @@ use std::sync::Mutex;
 
 pub(super) enum ReleasedRows {
     Rows(DecodedBatch),
-    /// The rows with these indices in a batch on the disk. The worker that gets them reads it.
+    /// The rows at these indices of a spilled batch, which the receiving worker reads from disk.
     Spilled(SpilledBatch, Vec<u32>),
 }
 
 /// The size that a row is assumed to have, in bytes. It decides how many workers a batch gets.
 const ROW_BYTES: u64 = 64;
 
-/// `read` is what the stream has read since its last batch.
+/// Serves `released` as a source. `read` lists the inputs read since the last batch.
 pub(super) fn open(
     input: &StreamInput,
     released: Vec<ReleasedRows>,
@@ -73,7 +73,7 @@ impl SourceReader for ReleasedRowsReader {
         Ok(())
     }
 
-    fn position(&self) -> (u64, u64) {
+    fn progress(&self) -> (u64, u64) {
         (0, self.bytes)
     }
 }

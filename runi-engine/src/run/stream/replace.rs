@@ -1,7 +1,7 @@
-//! Removes the earlier rows of the windows that a batch writes again.
+//! Retracts the earlier results of the windows that a batch rewrites.
 //!
-//! `mode=replace` does so for each window that has a new row. Each other window gets a row that
-//! only deletes, as with `delete=`. So all kinds of tables do this in the commit of their rows.
+//! `mode=replace` handles each window that has a new row. Every other window gets a tombstone row,
+//! as with `delete=`, so all table types retract rows in the same commit.
 
 use super::clock::times;
 use super::updates::{WindowGrid, WindowRanges};
@@ -29,7 +29,7 @@ pub(crate) struct ReplacedWindows {
 }
 
 impl ReplacedWindows {
-    /// Lets the sinks expect rows that only delete.
+    /// Configures the sinks to accept tombstone rows.
     pub(super) fn prepare(&self, pipeline: &mut Pipeline) {
         for sink in &mut pipeline.sinks {
             if let WriteMode::Replace { by, delete, .. } = &mut sink.mode
@@ -40,7 +40,7 @@ impl ReplacedWindows {
         }
     }
 
-    /// `output` is that of `sink`, and has the columns `schema`.
+    /// Wraps the writer of `sink`, whose rows have `schema`, so that it emits the tombstones.
     pub(crate) fn wrap(
         &self,
         sink: &SinkNode,
@@ -76,7 +76,7 @@ struct WindowReplacingWriter {
     schema: SchemaRef,
     /// The column with an edge of the window.
     column: String,
-    /// Its values for the windows that have not got a row yet, in microseconds.
+    /// The edges of the windows that have no row yet, in microseconds.
     empty: FxHashSet<i64>,
 }
 

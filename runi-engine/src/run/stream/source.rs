@@ -36,13 +36,13 @@ pub(super) struct StreamSourceState {
     by: Vec<String>,
     filters_late: bool,
     privacy: SourcePrivacy,
-    /// Without `held`, which the window buffer knows.
+    /// The checkpoint state, except for `held`, which the window buffer tracks.
     state: SourceState,
     pub(super) window_buffer: WindowBuffer,
-    /// What the log had when it was last asked.
+    /// The log's offset ranges at the last poll.
     available: PartitionOffsets,
     unread: VecDeque<DataFile>,
-    news: SourceActivity,
+    activity: SourceActivity,
 }
 
 /// What has happened since the last batch.
@@ -82,7 +82,8 @@ impl StreamSourceState {
             )
         })?;
 
-        let (key, root) = (options.connectors.key(&location)?, options.root.clone());
+        let key = options.connectors.key(&location)?;
+        let root = options.root.clone();
         let mut input = StreamInput {
             slug: pipeline.slug.clone(),
             name: source.name.clone(),
@@ -112,16 +113,16 @@ impl StreamSourceState {
             window_buffer: WindowBuffer::new(limits, &options.root),
             available: PartitionOffsets::new(),
             unread: VecDeque::new(),
-            news: SourceActivity::default(),
+            activity: SourceActivity::default(),
         };
 
-        source.look_and_restore(Duration::ZERO, held, options.stream.accepts_gaps, options)?;
-        source.news.held_before = source.window_buffer.len() as u64;
+        source.poll_and_restore(Duration::ZERO, held, options.stream.accepts_gaps, options)?;
+        source.activity.held_before = source.window_buffer.len() as u64;
         Ok(source)
     }
 
-    /// Fails if records of a batch are gone whose rows the next one replaces. `replaced` is the
-    /// state after this batch.
+    /// Fails if the batch to be redone cannot be reread in full. `replaced` is the state after that
+    /// batch.
     pub(super) fn check_repeatable(&self, replaced: &StreamState) -> Result<(), EngineError> {
         let old = replaced
             .sources
@@ -158,15 +159,15 @@ impl StreamSourceState {
     }
 
     pub(super) fn record_gap(&mut self, gap: Option<String>) {
-        self.news.gaps.extend(gap);
+        self.activity.gaps.extend(gap);
     }
 
-    /// Finds out what is new.
-    pub(super) fn look(&mut self, wait: Duration, options: &RunOptions) -> Result<(), EngineError> {
-        self.look_and_restore(wait, BTreeMap::new(), false, options)
+    /// Polls for new records.
+    pub(super) fn poll(&mut self, wait: Duration, options: &RunOptions) -> Result<(), EngineError> {
+        self.poll_and_restore(wait, BTreeMap::new(), false, options)
     }
 
-    fn look_and_restore(
+    fn poll_and_restore(
         &mut self,
         wait: Duration,
         held: BTreeMap<String, OffsetRanges>,
@@ -189,13 +190,13 @@ impl StreamSourceState {
 
         for (name, ranges) in held {
             let Some(part) = parts.get(&name) else {
-                let place = if self.input.log.is_some() {
+                let origin = if self.input.log.is_some() {
                     format!("partition {name}")
                 } else {
                     format!("`{name}`")
                 };
                 gaps.push(format!(
-                    "{place} has lost {} of the records that wait for their windows",
+                    "{origin} has lost {} of the records that wait for their windows",
                     ranges.count()
                 ));
                 continue;
@@ -206,22 +207,22 @@ impl StreamSourceState {
             } else {
                 None
             };
-            let mut again = HeldRecordReader::new(
+            let mut reader = HeldRecordReader::new(
                 &self.input,
                 part.clone(),
                 ranges,
                 available.unwrap_or(0..u64::MAX),
             );
-            while let Some(decoded) = again.next_batch()? {
+            while let Some(decoded) = reader.next_batch()? {
                 self.admit(part.clone(), decoded, None)?;
             }
-            gaps.extend(again.missing());
+            gaps.extend(reader.missing());
         }
 
         if let Some(gap) = gaps.first().filter(|_| !accepts_gaps) {
             return Err(self.input.gone(gap.clone()));
         }
-        self.news.gaps.extend(gaps);
+        self.activity.gaps.extend(gaps);
         Ok(())
     }
 
@@ -334,7 +335,7 @@ impl StreamSourceState {
             })
     }
 
-    /// The records or files that it knows of, and has not read.
+    /// The number of known but unread records or files.
     pub(super) fn lag(&self) -> u64 {
         self.state
             .clocks
@@ -362,8 +363,7 @@ impl StreamSourceState {
             .map_or((0, 0), |time| (time.from, time.to))
     }
 
-    /// Reads some of the new records. With `slowest`, it leaves out the partitions that have come
-    /// further.
+    /// Reads some of the new records. Partitions that are ahead of `slowest` are skipped.
     pub(super) fn read(
         &mut self,
         slowest: Option<Option<i64>>,
@@ -404,7 +404,7 @@ impl StreamSourceState {
                         gone: None,
                     },
                 );
-                self.news.inputs.push(read);
+                self.activity.inputs.push(read);
             }
             return Ok(());
         }
@@ -434,7 +434,7 @@ impl StreamSourceState {
 
         // A batch may follow thousands of steps, so a log is one input.
         let all = self
-            .news
+            .activity
             .inputs
             .pop()
             .into_iter()
@@ -447,7 +447,7 @@ impl StreamSourceState {
                 records: all.records + more.records,
                 ..all
             });
-        self.news.inputs.extend(all.map(|all| InputFile {
+        self.activity.inputs.extend(all.map(|all| InputFile {
             path: self.input.location.path.clone(),
             ..all
         }));
@@ -472,14 +472,14 @@ impl StreamSourceState {
                     .and(Err(error.into()))
             });
             let Some(mut decoded) = next? else { break };
-            self.news.read += (decoded.rows.len() + decoded.malformed.len()) as u64;
+            self.activity.read += (decoded.rows.len() + decoded.malformed.len()) as u64;
             if !decoded.malformed.is_empty() {
                 let malformed = std::mem::take(&mut decoded.malformed);
                 let rows = RowBatch {
                     batch: decoded.rows.batch.slice(0, 0),
                     origin: None,
                 };
-                self.news.malformed.push(DecodedBatch {
+                self.activity.malformed.push(DecodedBatch {
                     rows,
                     failures: Vec::new(),
                     records: malformed.len() as u64,
@@ -510,7 +510,7 @@ impl StreamSourceState {
         }
 
         let read = batches.source.reader.finish()?;
-        self.news.drift.extend(
+        self.activity.drift.extend(
             batches
                 .source
                 .drift
@@ -521,8 +521,8 @@ impl StreamSourceState {
         Ok(read)
     }
 
-    /// Holds the rows. `arrival` tells which windows are closed, and the time. It is `None` for
-    /// rows that were held before.
+    /// Buffers the rows. `arrival` holds the end of the closed windows and the current time; it is
+    /// `None` for rows restored from a checkpoint.
     fn admit(
         &mut self,
         part: InputPartition,
@@ -534,7 +534,8 @@ impl StreamSourceState {
             Some(time) => times(&rows.batch, &time.column)?,
             None => (vec![UNTIMED; rows.len()], false),
         };
-        let (keys, to) = (session_keys(&rows.batch, &self.by)?, self.reach().1);
+        let keys = session_keys(&rows.batch, &self.by)?;
+        let to = self.reach().1;
 
         let clock = self
             .state
@@ -546,8 +547,9 @@ impl StreamSourceState {
             })
             .or_default();
 
-        let (mut entries, mut late, mut early) =
-            (Vec::with_capacity(rows.len()), Vec::new(), Vec::new());
+        let mut entries = Vec::with_capacity(rows.len());
+        let mut late = Vec::new();
+        let mut early = Vec::new();
         for ((row, offset), time) in (0..).zip(offsets(&rows)?).zip(times) {
             if let Some((closed, now)) = arrival.filter(|_| time != UNTIMED) {
                 if now.is_far_before(time) {
@@ -569,13 +571,13 @@ impl StreamSourceState {
         }
 
         if self.filters_late {
-            self.news.filtered += std::mem::take(&mut late).len() as u64;
+            self.activity.filtered += std::mem::take(&mut late).len() as u64;
         }
         for (why, indices) in [(TimeRejection::Late, late), (TimeRejection::Future, early)]
             .into_iter()
             .filter(|(_, indices)| !indices.is_empty())
         {
-            self.news
+            self.activity
                 .rejected
                 .push((why, take(&rows, &[], indices)?.rows));
         }
@@ -591,23 +593,24 @@ impl StreamSourceState {
     }
 
     pub(super) fn has_read(&self) -> bool {
-        self.news.read > 0 || !self.news.inputs.is_empty()
+        self.activity.read > 0 || !self.activity.inputs.is_empty()
     }
 
-    /// Whether it has gone on without some records since its last batch.
+    /// Whether records were skipped since the last batch.
     pub(super) fn has_gaps(&self) -> bool {
-        !self.news.gaps.is_empty()
+        !self.activity.gaps.is_empty()
     }
 
     /// Whether it has something for the outputs, or has skipped records.
     pub(super) fn is_due(&self, cut: &BatchCut) -> bool {
-        !self.news.rejected.is_empty()
-            || !self.news.malformed.is_empty()
+        !self.activity.rejected.is_empty()
+            || !self.activity.malformed.is_empty()
             || self.has_gaps()
             || self.window_buffer.is_due(cut)
     }
 
-    /// `repeats` is where the windows were closed before, if a row can be in several batches.
+    /// Releases the rows in `cut`. If a row can be in several batches, `repeats` is the previous
+    /// end of the closed windows.
     pub(super) fn release(
         &mut self,
         cut: &BatchCut,
@@ -616,8 +619,8 @@ impl StreamSourceState {
         let before = self.window_buffer.len() as u64;
         let mut released = self.window_buffer.release(cut)?;
         let held = self.window_buffer.len() as u64;
-        let news = std::mem::replace(
-            &mut self.news,
+        let activity = std::mem::replace(
+            &mut self.activity,
             SourceActivity {
                 held_before: held,
                 ..SourceActivity::default()
@@ -625,7 +628,8 @@ impl StreamSourceState {
         );
 
         let count = |wanted: TimeRejection| {
-            news.rejected
+            activity
+                .rejected
                 .iter()
                 .filter(|(why, _)| *why == wanted)
                 .map(|(_, rows)| rows.len() as u64)
@@ -641,9 +645,9 @@ impl StreamSourceState {
         let stage = StageRecord {
             name: format!("{}#stream", self.input.name),
             kind: StageKind::Rows,
-            rows_in: news.held_before + news.read,
+            rows_in: activity.held_before + activity.read,
             passed: before - held
-                + news
+                + activity
                     .malformed
                     .iter()
                     .map(|decoded| decoded.records)
@@ -653,7 +657,7 @@ impl StreamSourceState {
                 .filters_late
                 .then(|| ClauseCount {
                     clause: "late".to_owned(),
-                    rows: news.filtered,
+                    rows: activity.filtered,
                 })
                 .into_iter()
                 .collect(),
@@ -667,11 +671,11 @@ impl StreamSourceState {
             busy_ms: 0,
         };
 
-        let late = count(TimeRejection::Late) + news.filtered;
-        released.extend(news.malformed.into_iter().map(ReleasedRows::Rows));
+        let late = count(TimeRejection::Late) + activity.filtered;
+        released.extend(activity.malformed.into_iter().map(ReleasedRows::Rows));
         Ok(SourceBatch {
             node: self.node,
-            source: Some(release::open(&self.input, released, news.inputs)).into(),
+            source: Some(release::open(&self.input, released, activity.inputs)).into(),
             repeated: self
                 .time
                 .as_ref()
@@ -680,11 +684,11 @@ impl StreamSourceState {
                     column: time.column.clone(),
                     before: closed.saturating_add(time.to),
                 }),
-            rejected: news.rejected,
-            notes: news.gaps.into_iter().chain(news.drift).collect(),
+            rejected: activity.rejected,
+            notes: activity.gaps.into_iter().chain(activity.drift).collect(),
             name: self.input.name.clone(),
             stage,
-            read: news.read,
+            read: activity.read,
             late,
         })
     }

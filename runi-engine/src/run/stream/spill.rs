@@ -20,8 +20,8 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
-/// A file frees its space when all of its rows are gone. So a new one begins when it has this share
-/// of all spilled bytes. There are then about a hundred files at most.
+/// A file is only freed once all of its rows are released, so a new one starts when it holds `1 /
+/// FILES` of the spilled bytes. That bounds the count at about a hundred files.
 const FILES: u64 = 16;
 /// Unless the limit is small, a file gets at least this many bytes.
 const LEAST_BYTES: u64 = 4 << 20;
@@ -31,7 +31,7 @@ pub(super) struct StreamSpill {
     root: PathBuf,
     /// In bytes.
     limit: u64,
-    /// The batches own them. The last one gets the next batch.
+    /// The files, which are owned by their batches. The last one receives the next batch.
     files: Vec<Weak<SealedFile>>,
 }
 
@@ -54,7 +54,7 @@ pub(super) struct SpilledBatch {
 struct RecordStyle {
     unpack: UnpackRecord,
     names_are_data: bool,
-    quotes_texts: bool,
+    quotes_strings: bool,
 }
 
 /// The number, the line and the offset of a record, as [`RawRecords`] returns them.
@@ -120,7 +120,7 @@ impl StreamSpill {
             style: RecordStyle {
                 unpack: raw.unpack(),
                 names_are_data: raw.names_are_data(),
-                quotes_texts: raw.quotes_texts(),
+                quotes_strings: raw.quotes_strings(),
             },
         })
     }
@@ -142,15 +142,13 @@ fn encode(
     failures: &[CellFailures],
     origins: &RowOrigins,
 ) -> Result<Vec<u8>, ArrowError> {
-    let (raw, mut places, mut records) = (
-        &origins.chunk.raw,
-        LargeBinaryBuilder::new(),
-        LargeBinaryBuilder::new(),
-    );
+    let raw = &origins.chunk.raw;
+    let mut positions = LargeBinaryBuilder::new();
+    let mut records = LargeBinaryBuilder::new();
     for at in (0..batch.num_rows()).map(|row| origins.record(row)) {
-        let place: RecordPosition = (raw.number(at), raw.line(at), raw.offset(at));
-        serde_json::to_writer(&mut places, &place).map_err(std::io::Error::from)?;
-        places.append_value([]);
+        let position: RecordPosition = (raw.number(at), raw.line(at), raw.offset(at));
+        serde_json::to_writer(&mut positions, &position).map_err(std::io::Error::from)?;
+        positions.append_value([]);
         records.append_value(raw.pack(at));
     }
 
@@ -162,7 +160,7 @@ fn encode(
         .iter()
         .cloned()
         .chain(failures)
-        .chain([places, records].map(|mut all| Arc::new(all.finish()) as ArrayRef));
+        .chain([positions, records].map(|mut all| Arc::new(all.finish()) as ArrayRef));
     let all = RecordBatch::try_from_iter(
         columns
             .enumerate()
@@ -206,12 +204,12 @@ impl SpilledBatch {
             })
             .collect();
 
-        let (places, records) = columns
+        let (positions, records) = columns
             .next()
             .zip(columns.next())
             .ok_or_else(|| ArrowError::IpcError("the records are missing".to_owned()))?;
         let raw = Box::new(SpilledRecords {
-            places: places.as_binary().clone(),
+            positions: positions.as_binary().clone(),
             packed: records.as_binary().clone(),
             style: self.style.clone(),
         });
@@ -231,7 +229,7 @@ impl SpilledBatch {
 }
 
 struct SpilledRecords {
-    places: LargeBinaryArray,
+    positions: LargeBinaryArray,
     packed: LargeBinaryArray,
     style: RecordStyle,
 }
@@ -243,9 +241,9 @@ impl fmt::Debug for SpilledRecords {
 }
 
 impl SpilledRecords {
-    fn place(&self, row: usize) -> RecordPosition {
+    fn position(&self, row: usize) -> RecordPosition {
         // This process has written the text, and the encryption shows that it is unchanged.
-        serde_json::from_slice(self.places.value(row)).unwrap_or_default()
+        serde_json::from_slice(self.positions.value(row)).unwrap_or_default()
     }
 }
 
@@ -255,26 +253,29 @@ impl RawRecords for SpilledRecords {
     }
 
     fn number(&self, row: usize) -> u64 {
-        self.place(row).0
+        self.position(row).0
     }
 
     fn line(&self, row: usize) -> Option<u64> {
-        self.place(row).1
+        self.position(row).1
     }
 
     fn offset(&self, row: usize) -> Option<(i32, u64)> {
-        self.place(row).2
+        self.position(row).2
     }
 
     fn names_are_data(&self) -> bool {
         self.style.names_are_data
     }
 
-    fn quotes_texts(&self) -> bool {
-        self.style.quotes_texts
+    fn quotes_strings(&self) -> bool {
+        self.style.quotes_strings
     }
 
     fn buffers(&self) -> Vec<Buffer> {
-        vec![self.places.values().clone(), self.packed.values().clone()]
+        vec![
+            self.positions.values().clone(),
+            self.packed.values().clone(),
+        ]
     }
 }

@@ -1,4 +1,5 @@
-//! What the outputs of a stream store with each batch. It names records, but contains no rows.
+//! The state that a stream's outputs store with each batch. It refers to records, but contains no
+//! row data.
 
 use super::clock::PartitionClock;
 use super::updates::ProvisionalWindows;
@@ -43,7 +44,7 @@ pub(super) struct SourceState {
     pub(super) files: BTreeMap<String, SeenFile>,
     /// The records that wait, by their partition or file.
     pub(super) held: BTreeMap<String, OffsetRanges>,
-    /// Only for a table, which has none of the above.
+    /// The cursor of a CDC source, which uses none of the fields above.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) followed: Option<super::change_stream::ChangeStreamCheckpoint>,
 }
@@ -110,8 +111,8 @@ impl OffsetRanges {
     }
 }
 
-/// For each source that a batch reads as a whole, a text that changes if other rows of it may be
-/// invalid. It is missing if this is unknown.
+/// A version digest for each source that is read in full, which changes whenever its set of invalid
+/// rows may change. Sources with an unknown version are omitted.
 pub(super) fn tables(
     pipeline: &Pipeline,
     connectors: &Connectors,
@@ -155,17 +156,17 @@ pub(super) fn tables(
 }
 
 impl StreamState {
-    /// The state for the scenario as it is now, with one entry for each of its sources, and whether
-    /// something of it is lost. `is_later` is whether the outputs have a position.
-    pub(super) fn fitted(
+    /// Adapts the stored state to the current scenario, with one entry per source, and returns
+    /// whether any state was lost. `has_checkpoint` is whether the outputs have a checkpoint.
+    pub(super) fn adapt_to(
         mut self,
         pipeline: &Pipeline,
         stream: &StreamSpec,
-        is_later: bool,
+        has_checkpoint: bool,
         accepts_gaps: bool,
     ) -> Result<(Self, bool), EngineError> {
         let mut why = None;
-        if is_later && self.shape != stream.shape() {
+        if has_checkpoint && self.shape != stream.shape() {
             why = Some("its window or the time of a join has changed".to_owned());
             (self.closed, self.provisional) = (None, None);
         }
@@ -193,14 +194,14 @@ impl StreamState {
                 Some(NodeKind::Source(source)) => source.location.path.clone(),
                 _ => String::new(),
             };
-            // A source may get another name, as long as it reads the same place.
+            // A source may be renamed, as long as it reads the same location.
             let is_renamed =
                 |old: &SourceState| stream.sources.iter().all(|source| source.name != old.name);
             let found = stored
                 .iter()
                 .position(|old| old.path == path && (old.name == *name || is_renamed(old)))
                 .map(|at| stored.remove(at));
-            if found.is_none() && is_later {
+            if found.is_none() && has_checkpoint {
                 why = Some(format!("earlier runs have not read `{path}` as a stream"));
             }
             self.sources.push(SourceState {

@@ -96,9 +96,8 @@ impl WindowGrid {
         time.saturating_sub(self.length).div_euclid(self.every)
     }
 
-    /// The windows that need the rows which the window buffer of a source has got since the last
-    /// call.
-    fn of_new_rows(self, source: &mut StreamSourceState) -> WindowRanges {
+    /// The windows affected by the rows that a source has buffered since the last call.
+    fn windows_of_new_rows(self, source: &mut StreamSourceState) -> WindowRanges {
         let (from, to) = source.reach();
         let of = |time: i64| {
             (
@@ -110,13 +109,13 @@ impl WindowGrid {
     }
 }
 
-/// What the checkpoint knows about the windows that are not final.
+/// The checkpointed state of the windows that are not final.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct ProvisionalWindows {
     pub(super) watermark: Option<i64>,
-    /// Those that have rows in the window buffer, or may have some in a sink.
+    /// Windows that have buffered rows, or may have results in a sink.
     open: WindowRanges,
-    /// Those that have got rows since they were last written.
+    /// Windows that have received rows since they were last written.
     stale: WindowRanges,
     /// The windows that the last batch has written, also the final ones.
     written: WindowRanges,
@@ -137,8 +136,8 @@ pub(super) struct WindowUpdater<'p> {
 }
 
 impl<'p> WindowUpdater<'p> {
-    /// `None` without `late=update`. `attempts` are the states after a batch that only some outputs
-    /// have. `sources` hold their rows again.
+    /// Restores the updater. Returns `None` without `late=update`. `attempts` are the states after
+    /// a partially committed batch, and `sources` must have restored their buffers.
     pub(super) fn new(
         stream: &'p StreamSpec,
         stored: Option<ProvisionalWindows>,
@@ -162,9 +161,9 @@ impl<'p> WindowUpdater<'p> {
 
         let is_stored = stored.is_some();
         let mut state = stored.unwrap_or_default();
-        // The checkpoint knows the windows of the rows that the sources hold again.
+        // The checkpoint already covers the windows of the restored rows.
         for (at, source) in sources.iter_mut().enumerate().filter(|_| is_stored) {
-            let held = grid.of_new_rows(source);
+            let held = grid.windows_of_new_rows(source);
             if Some(at) == windowed && source.has_gaps() {
                 // A window that has lost all of its rows keeps its last result.
                 state.open = state.open.and(&held);
@@ -192,10 +191,10 @@ impl<'p> WindowUpdater<'p> {
         })
     }
 
-    /// Finds the windows of the rows that the window buffers have got since the last call.
-    pub(super) fn note(&mut self, sources: &mut [StreamSourceState]) {
+    /// Marks the windows of newly buffered rows as stale.
+    pub(super) fn track_new_rows(&mut self, sources: &mut [StreamSourceState]) {
         for (at, source) in sources.iter_mut().enumerate() {
-            let windows = self.grid.of_new_rows(source);
+            let windows = self.grid.windows_of_new_rows(source);
             self.state.stale.add(&windows);
             if Some(at) == self.windowed {
                 self.state.open.add(&windows);

@@ -1,7 +1,7 @@
-//! Holds the rows of a source until their windows are complete.
+//! Buffers the rows of a source until their windows are complete.
 //!
-//! The window buffer knows the offset and the time of each row. The rows themselves are in the
-//! memory, or else in temporary files. After a kill, they are read again from their source.
+//! The buffer indexes each row by offset and event time. The rows themselves are in memory, or
+//! spilled to temporary files. After a crash, they are reread from their source.
 
 use super::clock::{UNTIMED, micros};
 use super::input::{InputPartition, take};
@@ -27,9 +27,9 @@ const DISK_PER_MEMORY: u64 = 32;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct BufferLimits {
-    /// The most rows that a source holds.
+    /// The maximum number of buffered rows per source.
     pub(super) rows: usize,
-    /// The most records that a source reads in one step.
+    /// The maximum number of records that a source reads per step.
     pub(super) step: usize,
     cache_bytes: usize,
     disk_bytes: u64,
@@ -67,7 +67,7 @@ struct BufferedChunk {
     latest: i64,
     /// See [`WindowBuffer::new_times`].
     is_new: bool,
-    kept: ChunkStorage,
+    storage: ChunkStorage,
 }
 
 enum ChunkStorage {
@@ -79,13 +79,13 @@ enum ChunkStorage {
     Disk(SpilledBatch),
 }
 
-/// The rows that a batch gets.
+/// Selects the buffered rows for a batch.
 pub(super) enum BatchCut {
-    /// It gets those before `fed`. Later batches do not need those before `done`.
+    /// The rows before `fed`. Those before `done` are also evicted.
     Before { fed: i64, done: i64 },
     /// For each key, the last time of its complete sessions.
     Sessions(FxHashMap<u32, i64>),
-    /// It gets the rows with these times. Later batches still need them.
+    /// The rows in these time ranges. None are evicted.
     Within(Vec<Range<i64>>),
 }
 
@@ -153,7 +153,7 @@ impl WindowBuffer {
         self.len
     }
 
-    pub(super) fn is_crowded(&self) -> bool {
+    pub(super) fn is_nearly_full(&self) -> bool {
         self.len > self.limits.rows / 2 || self.spill.bytes() > self.limits.disk_bytes / 2
     }
 
@@ -170,7 +170,7 @@ impl WindowBuffer {
         };
 
         // Rows without a time leave with the next batch, so the disk would not help them.
-        let kept = if self.memory.bytes() < self.limits.cache_bytes || latest == UNTIMED {
+        let storage = if self.memory.bytes() < self.limits.cache_bytes || latest == UNTIMED {
             let buffers = rows.buffers();
             self.memory.add(&buffers);
             ChunkStorage::Memory {
@@ -189,12 +189,12 @@ impl WindowBuffer {
             earliest,
             latest,
             is_new: true,
-            kept,
+            storage,
         });
         Ok(())
     }
 
-    /// The times of the rows that it has got since the last call.
+    /// The event times of the rows buffered since the last call.
     pub(super) fn new_times(&mut self) -> impl Iterator<Item = i64> {
         let chunks = self
             .chunks
@@ -266,7 +266,7 @@ impl WindowBuffer {
             parts
                 .entry(chunk.part.name())
                 .or_default()
-                .push(match &chunk.kept {
+                .push(match &chunk.storage {
                     ChunkStorage::Memory { rows, failures, .. } => {
                         ReleasedRows::Rows(take(rows, failures, fed)?)
                     }
@@ -286,7 +286,7 @@ impl WindowBuffer {
         }
 
         for chunk in self.chunks.extract_if(.., |chunk| chunk.entries.is_empty()) {
-            if let ChunkStorage::Memory { buffers, .. } = &chunk.kept {
+            if let ChunkStorage::Memory { buffers, .. } = &chunk.storage {
                 self.memory.remove(buffers);
             }
         }

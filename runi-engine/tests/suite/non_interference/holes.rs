@@ -1,4 +1,4 @@
-//! An engine that keeps quiet about some of the influences between columns.
+//! A deliberately unsound engine that omits some column dependencies.
 
 use runi_model::ir::MinGroup;
 use runi_model::schema::Schema;

@@ -94,7 +94,7 @@ fn an_unreachable_webhook_does_not_fail_the_run() {
 
 #[cfg(unix)]
 #[test]
-fn a_link_must_not_lead_an_alert_out_of_the_workspace() {
+fn an_alert_cannot_escape_the_workspace_through_a_symlink() {
     let other = tempfile::tempdir().unwrap();
     let fixture = fixture("al/watched.jsonl");
     std::os::unix::fs::symlink(other.path(), fixture.root().join("al")).unwrap();

@@ -17,9 +17,9 @@ fn fixture() -> Fixture {
     ])
 }
 
-fn run_with(fixture: &Fixture, again: bool) -> RunRecord {
+fn run_with(fixture: &Fixture, is_rerun: bool) -> RunRecord {
     let pipeline = &fixture.pipelines()[0];
-    let rerun = if again {
+    let rerun = if is_rerun {
         RerunMode::Sinks([(pipeline.slug.clone(), "all".to_owned())].into())
     } else {
         RerunMode::No
@@ -28,7 +28,7 @@ fn run_with(fixture: &Fixture, again: bool) -> RunRecord {
         pipeline,
         &RunOptions {
             rerun,
-            ..RunOptions::new(fixture.root(), file_connectors())
+            ..RunOptions::new(fixture.root(), "test", file_connectors())
         },
     );
     assert_eq!(
@@ -87,12 +87,12 @@ fn a_changed_scenario_replaces_the_rows_of_the_last_batch() {
     let text = fixture.lines("features/c.dsl").join("\n");
     fixture.write(
         "features/c.dsl",
-        &text.replace("Scenario: Copy", "# A comment.\n\nScenario: Copy"),
+        text.replace("Scenario: Copy", "# A comment.\n\nScenario: Copy"),
     );
     assert_eq!(unchanged(&run_with(&fixture, false)), ["all"]);
     fixture.write(
         "features/c.dsl",
-        &text.replace(
+        text.replace(
             " as rows",
             " as rows\n  @step(name=Some)\n    @do   keep where id > 3",
         ),
@@ -103,7 +103,7 @@ fn a_changed_scenario_replaces_the_rows_of_the_last_batch() {
     // No row is left, and then there are some again.
     fixture.write(
         "features/c.dsl",
-        &text.replace(
+        text.replace(
             " as rows",
             " as rows\n  @step(name=None)\n    @do   keep where id > 100",
         ),
@@ -116,7 +116,7 @@ fn a_changed_scenario_replaces_the_rows_of_the_last_batch() {
 }
 
 #[test]
-fn rows_of_another_scenario_are_added_once_although_it_writes_them_again() {
+fn an_upstream_rerun_does_not_duplicate_rows() {
     let contract = "Contract: Row\n  id int64 @required\n";
     for (format, path) in [("delta", "between"), ("parquet", "between.parquet")] {
         let first = |order: &str| {
@@ -140,7 +140,7 @@ fn rows_of_another_scenario_are_added_once_although_it_writes_them_again() {
             for pipeline in fixture.pipelines() {
                 let outcome = run(
                     &pipeline,
-                    &RunOptions::new(fixture.root(), file_connectors()),
+                    &RunOptions::new(fixture.root(), "test", file_connectors()),
                 );
                 assert_eq!(outcome.error.map(|error| error.to_string()), None);
             }
@@ -149,7 +149,7 @@ fn rows_of_another_scenario_are_added_once_although_it_writes_them_again() {
         assert_eq!(run_all(), [1, 2]);
         assert_eq!(run_all(), [1, 2], "{format}");
         // Several workers can write the same rows in another order. So can a changed scenario.
-        fixture.write("features/1.dsl", &first("desc"));
+        fixture.write("features/1.dsl", first("desc"));
         assert_eq!(run_all(), [1, 2], "{format}");
         fixture.write("in.csv", "id\n3\n");
         assert_eq!(run_all(), [1, 2, 3], "{format}");
@@ -157,7 +157,7 @@ fn rows_of_another_scenario_are_added_once_although_it_writes_them_again() {
 }
 
 #[test]
-fn rows_that_somebody_has_moved_are_not_replaced() {
+fn externally_moved_rows_are_not_replaced() {
     let fixture = fixture();
     let all = fixture.root().join("all");
     run_with(&fixture, false);
@@ -178,7 +178,7 @@ fn rows_that_somebody_has_moved_are_not_replaced() {
     let text = fixture.lines("features/c.dsl").join("\n");
     fixture.write(
         "features/c.dsl",
-        &text.replace(
+        text.replace(
             " as rows",
             " as rows\n  @step(name=Some)\n    @do   keep where id > 1",
         ),
@@ -202,7 +202,7 @@ fn two_projects_and_two_sinks_have_their_own_batches() {
     for (project, rows) in [("one", 2), ("two", 4), ("one", 4), ("two", 4)] {
         let options = RunOptions {
             project: project.to_owned(),
-            ..RunOptions::new(fixture.root(), file_connectors())
+            ..RunOptions::new(fixture.root(), "test", file_connectors())
         };
         assert!(run(pipeline, &options).error.is_none());
         assert_eq!(ids(&fixture.root().join("all")).len(), rows, "{project}");
@@ -225,7 +225,7 @@ fn the_quarantine_of_a_failed_run_is_added_once() {
         assert_eq!(files(), 1);
     }
     let text = fixture.lines("features/c.dsl").join("\n");
-    fixture.write("features/c.dsl", &text.replace("10%", "90%"));
+    fixture.write("features/c.dsl", text.replace("10%", "90%"));
     for _ in 0..2 {
         assert_eq!(fixture.outcome(1).record.status, RunStatus::Succeeded);
         assert_eq!(files(), 1);

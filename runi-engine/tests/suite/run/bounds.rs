@@ -52,7 +52,7 @@ fn with_memory(fixture: &Fixture, bytes: usize) -> RunOutcome {
     let options = RunOptions {
         memory_limit: bytes,
         workers: Some(1),
-        ..RunOptions::new(fixture.root(), file_connectors())
+        ..RunOptions::new(fixture.root(), "test", file_connectors())
     };
     run(&fixture.pipelines()[0], &options)
 }
@@ -74,7 +74,7 @@ fn the_memory_limit_applies_to_values() {
     assert!(with_memory(&fixture, 1).error.is_none());
     assert!(read(&fixture, "bad.jsonl").contains("a value is larger than 1 MiB"));
     let together: String = (0..80).map(|id| format!("{id},500000\n")).collect();
-    fixture.write("rows.csv", &format!("id,n\n{together}"));
+    fixture.write("rows.csv", format!("id,n\n{together}"));
     assert!(with_memory(&fixture, 1 << 30).error.is_none());
     let error = with_memory(&fixture, 128 << 20).error.unwrap();
     assert!(
@@ -113,7 +113,7 @@ fn a_select_with_a_too_large_value_fails() {
 fn a_batch_with_too_large_values_in_total_fails() {
     let rows: String = (0..40).map(|id| format!("{id},9000000\n")).collect();
     let fixture = fixture("s = repeat('x', n)");
-    fixture.write("rows.csv", &format!("id,n\n{rows}"));
+    fixture.write("rows.csv", format!("id,n\n{rows}"));
     let error = fixture.outcome(1).error.unwrap();
     assert!(
         error
@@ -148,7 +148,7 @@ fn spilled(sql: &str, memory: usize) -> (RunOutcome, String) {
     let options = RunOptions {
         memory_limit: memory,
         workers: Some(2),
-        ..RunOptions::new(fixture.root(), file_connectors())
+        ..RunOptions::new(fixture.root(), "test", file_connectors())
     };
     let outcome = run(&fixture.pipelines()[0], &options);
     let out = if outcome.error.is_some() {
@@ -178,7 +178,7 @@ fn large_sorts_and_joins_spill_to_disk() {
 }
 
 #[test]
-fn sorts_count_shared_texts_once() {
+fn sorts_count_shared_strings_once() {
     for sql in [
         "select r.id, r.a, o.b from rows r join others o on r.id = o.id order by o.b",
         "select r.a, o.b from rows r left join (select a, max(b) as b from others group by a) o on r.a = o.a order by o.b, r.a",
@@ -226,7 +226,7 @@ fn joined(sql: &str, workers: usize) -> Result<Vec<String>, EngineError> {
     let options = RunOptions {
         memory_limit: 8 << 20,
         workers: Some(workers),
-        ..RunOptions::new(fixture.root(), file_connectors())
+        ..RunOptions::new(fixture.root(), "test", file_connectors())
     };
     match run(&fixture.pipelines()[0], &options).error {
         Some(error) => Err(error),

@@ -8,7 +8,7 @@ use runi_connectors::file_connectors;
 use runi_engine::run::{RunOptions, RunOutcome, run};
 use runi_io::run_log::RunLog;
 use runi_io::sink::{
-    BatchIdentity, BoxedStagedOutput, CommitOutcome, CommittedOutput, DynSink, PreparedCommit,
+    BatchIdentity, BoxedStagedOutput, CommitOutcome, DynSink, OutputSummary, PreparedCommit,
     SinkSpec, SinkWriter, StagedOutput, TransactionalSink,
 };
 use runi_io::{ErrorCategory, StorageError};
@@ -74,8 +74,8 @@ impl SinkWriter for FaultySink {
 struct FaultyOutput(Faulty, BoxedStagedOutput);
 
 impl StagedOutput for FaultyOutput {
-    fn published(&self) -> CommittedOutput {
-        self.1.published()
+    fn summary(&self) -> OutputSummary {
+        self.1.summary()
     }
 
     fn prepare(&mut self, batch: &BatchIdentity) -> Result<PreparedCommit, StorageError> {
@@ -108,7 +108,7 @@ fn workspace() -> Fixture {
 
 fn run_after(fixture: &Fixture, calls: usize) -> (RunOutcome, bool) {
     let left = Arc::new(AtomicUsize::new(calls));
-    let mut options = RunOptions::new(fixture.root(), file_connectors());
+    let mut options = RunOptions::new(fixture.root(), "test", file_connectors());
     options.connectors = file_connectors()
         .map_sinks(|sink| Arc::new(FaultyConnector(Faulty(Arc::clone(&left)), sink)));
     let outcome = run(&fixture.pipelines()[0], &options);
@@ -135,7 +135,7 @@ fn temporary_files(directory: &Path) -> Vec<String> {
         if path.file_name().is_some_and(|name| name == ".runi-tmp")
             || path
                 .parent()
-                .is_some_and(|parent| parent.ends_with(".runi/publish"))
+                .is_some_and(|parent| parent.ends_with(".runi/commits"))
         {
             found.push(path.display().to_string());
         } else if path.is_dir() {
@@ -180,14 +180,14 @@ fn after_any_error_the_next_run_leaves_each_row_once() {
             "call {calls}: {error}"
         );
         let log = RunLog::at(fixture.root());
-        let published = log
+        let committed = log
             .records()
             .unwrap()
             .iter()
             .filter(|record| record.outputs.len() > 1)
             .count();
         assert_eq!(
-            (log.verify().unwrap().len(), published),
+            (log.verify().unwrap().len(), committed),
             (0, if error.code() == "E0815" { 3 } else { 2 }),
             "call {calls}"
         );
@@ -220,14 +220,14 @@ impl TransactionalSink for WithoutLog {
 }
 
 #[test]
-fn a_run_that_cannot_be_logged_says_that_its_outputs_are_published() {
+fn an_unlogged_run_reports_that_its_outputs_are_published() {
     let fixture = workspace();
     let log = fixture.root().join(".runi/runs/log.jsonl");
     let correct = || {
         std::fs::remove_dir(&log).unwrap();
         std::fs::rename(log.with_extension("aside"), &log).unwrap();
     };
-    let mut options = RunOptions::new(fixture.root(), file_connectors());
+    let mut options = RunOptions::new(fixture.root(), "test", file_connectors());
     options.connectors =
         file_connectors().map_sinks(|sink| Arc::new(WithoutLog(log.clone(), sink)));
     let outcome = run(&fixture.pipelines()[0], &options);
@@ -243,8 +243,8 @@ fn a_run_that_cannot_be_logged_says_that_its_outputs_are_published() {
         ),
         "{error}"
     );
-    let published = outputs(&fixture);
-    assert_eq!(published, ("id\n3\n".to_owned(), vec![3], vec![1, 2, 3]));
+    let committed = outputs(&fixture);
+    assert_eq!(committed, ("id\n3\n".to_owned(), vec![3], vec![1, 2, 3]));
     // The next run wants to add the record of the first one, and the log breaks again.
     correct();
     let error = run(&fixture.pipelines()[0], &options).error.unwrap();
@@ -257,7 +257,7 @@ fn a_run_that_cannot_be_logged_says_that_its_outputs_are_published() {
     );
     correct();
     assert!(fixture.outcome(1).error.is_none());
-    assert_eq!(outputs(&fixture), published);
+    assert_eq!(outputs(&fixture), committed);
     let records = RunLog::at(fixture.root()).records().unwrap();
     let is_there = |record: &&RunRecord| {
         record.run_id == outcome.record.run_id && record.completed_at.is_some()

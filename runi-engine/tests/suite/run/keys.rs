@@ -149,7 +149,7 @@ Scenario: Refer
 /// Adds a row to the source during the run. This usually happens in the second pass.
 fn run_with_growing_source(fixture: &Fixture) -> RunOutcome {
     let pipelines = fixture.pipelines();
-    let mut options = RunOptions::new(fixture.root(), file_connectors());
+    let mut options = RunOptions::new(fixture.root(), "test", file_connectors());
     (options.workers, options.buffer_bytes) = (Some(1), 1 << 20);
     let (progress, path) = (
         Arc::clone(&options.progress),
@@ -220,10 +220,7 @@ fn rows_that_need_too_much_memory_are_read_twice() {
     let packed = encoder.finish().unwrap();
     assert!(packed.len() < 1 << 20);
     std::fs::write(fixture.root().join("rows.csv.gz"), packed).unwrap();
-    fixture.write(
-        "features/k.dsl",
-        &FEATURE.replace("rows.csv", "rows.csv.gz"),
-    );
+    fixture.write("features/k.dsl", FEATURE.replace("rows.csv", "rows.csv.gz"));
     assert_eq!(counts(&fixture.run(2), "rows"), [200_001, 200_000, 1, 0]);
     assert!(fixture.lines("bad.jsonl")[0].contains("last"));
 }

@@ -31,7 +31,7 @@ fn read(contract: &str, step: &str, tags: &str) -> (u64, Vec<String>) {
     for pipeline in fixture.pipelines() {
         let outcome = run(
             &pipeline,
-            &RunOptions::new(fixture.root(), file_connectors()),
+            &RunOptions::new(fixture.root(), "test", file_connectors()),
         );
         assert_eq!(
             (

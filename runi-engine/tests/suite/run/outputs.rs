@@ -105,7 +105,7 @@ fn the_log_contains_the_real_path_of_an_output() {
 fn an_interrupted_run_publishes_nothing() {
     let fixture = fixture("", 10);
     let pipelines = fixture.pipelines();
-    let mut options = runi_engine::run::RunOptions::new(fixture.root(), file_connectors());
+    let mut options = runi_engine::run::RunOptions::new(fixture.root(), "test", file_connectors());
     options
         .interrupt
         .store(true, std::sync::atomic::Ordering::Relaxed);
@@ -139,7 +139,7 @@ fn an_old_source_is_reported_but_does_not_fail_the_run() {
     );
     fixture.write(
         "rows.csv",
-        &format!(
+        format!(
             "at\n2013-01-01T10:00:00Z\n{}\n",
             chrono::Utc::now().to_rfc3339_opts(chrono::SecondsFormat::Millis, true)
         ),

@@ -112,7 +112,7 @@ proptest! {
 }
 
 #[test]
-fn small_groups_are_left_out_and_counted() {
+fn small_groups_are_suppressed_and_counted() {
     let contract = "Contract: Row\n  id int64 @required\n  team string\n";
     let feature = "Feature: Teams\n\nScenario: Teams\n  @source(type=csv, path=\"in.csv\", contract=Row) as rows\n  @step(name=Count)\n    \
                    @do select team, count(*) as n, sum(count(*)) over () as total from rows group by team having count(*) > 1\n    \

@@ -48,7 +48,7 @@ fn events(
     keep_going: bool,
     on_event: &dyn Fn(&str, &RunOptions),
 ) -> (Vec<String>, RunnerSummary) {
-    let options = RunOptions::new(root, file_connectors());
+    let options = RunOptions::new(root, "test", file_connectors());
     let mut told = Vec::new();
     let mut current = None;
     let summary = run_all(pipelines, &options, keep_going, &mut |event| {
@@ -167,7 +167,7 @@ fn pipelines_in_a_cycle_are_rejected() {
         serde_json::from_str(&documents.replace("data/rows.csv", "out/report.csv")).unwrap();
     let error = run_all(
         &pipelines,
-        &RunOptions::new(fixture.root(), file_connectors()),
+        &RunOptions::new(fixture.root(), "test", file_connectors()),
         true,
         &mut |event| panic!("{event:?}"),
     )
@@ -183,7 +183,7 @@ fn pipelines_in_a_cycle_are_rejected() {
 
 /// The data arrives between two attempts. Errors in the data would only come again.
 #[test]
-fn a_run_starts_again_after_an_error_that_may_go_away() {
+fn a_run_is_retried_after_a_transient_error() {
     let fixture = chain(BAD);
     let retry = Some(runi_model::ir::ScenarioRetry {
         times: 3,

@@ -1,7 +1,7 @@
 //! Tests which problems prevent selected scenarios from running.
 
 use super::support::Fixture;
-use runi_lang::workspace::{RunnableScenarios, Workspace};
+use runi_lang::workspace::{MissingRequirements, RunnableScenarios, Workspace};
 use runi_sql::DataFusionEngine;
 
 const ROW: &str = "Contract: Row\n  @version(1.0.0)\n  @owner(x)\n  id int64 @required\n";
@@ -22,7 +22,12 @@ fn runnable(fixture: &Fixture, selectors: &[&str]) -> RunnableScenarios {
         .map(|selector| (*selector).to_owned())
         .collect();
     workspace
-        .runnable(&**DataFusionEngine::shared(), &report, &selectors, false)
+        .runnable(
+            &**DataFusionEngine::shared(),
+            &report,
+            &selectors,
+            MissingRequirements::Reject,
+        )
         .unwrap()
 }
 
@@ -133,7 +138,7 @@ fn addresses_need_a_connector() {
         ]);
         fixture.write(
             "Runi.toml",
-            &format!("[workspace]\nname = \"test\"\n{manifest}"),
+            format!("[workspace]\nname = \"test\"\n{manifest}"),
         );
         fixture.codes()
     };

@@ -39,7 +39,7 @@ fn in_slices(
         slices: steps
             .map(|node| (node.name.clone(), slice.clone()))
             .collect(),
-        ..RunOptions::new(fixture.root(), file_connectors())
+        ..RunOptions::new(fixture.root(), "test", file_connectors())
     }
 }
 
@@ -142,7 +142,7 @@ fn rows_and_quarantine_are_the_same_in_slices() {
 }
 
 #[test]
-fn small_groups_are_counted_and_the_time_is_that_of_the_run() {
+fn a_slice_counts_small_groups_and_uses_the_run_clock() {
     let fixture = scenario(
         "  @step(name=Timed)\n    @do first = now()\n  \
          @step(name=Groups)\n    @do select least(id, 2) as size, bool_and(first = now()) as same from input group by 1\n    @min_group(5, of=id)\n",

@@ -154,7 +154,7 @@ fn reasons_name_the_actual_problem_of_a_value() {
             "`123456789.5` is out of the range of decimal(10, 2)",
         ),
         (r#"{"d":"1,5"}"#, "cannot be converted to its type: `1,5`"),
-        (r#"{"i":"7"}"#, "is a text, because it is in quotes"),
+        (r#"{"i":"7"}"#, "is a string, because it is in quotes"),
         (r#"{"i":"300"}"#, "`300` is out of the range of int8"),
         (r#"{"i":1.5}"#, "`1.5` is not written as a whole number"),
         (
@@ -174,7 +174,7 @@ fn reasons_name_the_actual_problem_of_a_value() {
 }
 
 #[test]
-fn null_and_the_empty_text_survive_a_file_with_one_column() {
+fn null_and_the_empty_string_survive_a_single_column_file() {
     for (nulls, file) in [
         ("", "name\n\n\"\"\nx\n\n"),
         (", nulls=\"NA\"", "name\nNA\n\"\"\nx\nNA\n"),
@@ -189,7 +189,7 @@ fn null_and_the_empty_text_survive_a_file_with_one_column() {
         assert_eq!(fixture.lines("out.csv").join("\n") + "\n", file);
         fixture.write(
             "features/v.dsl",
-            &FEATURE
+            FEATURE
                 .replace(
                     "type=TYPE, path=\"rows\"",
                     &format!("type=csv, path=\"out.csv\"{nulls}"),

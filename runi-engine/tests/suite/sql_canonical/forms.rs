@@ -1,4 +1,4 @@
-//! Tests which texts have the same normal form.
+//! Tests which SQL has the same normal form.
 
 use super::support::{engine, schema};
 use runi_model::schema::{Column, Schema};

@@ -42,7 +42,8 @@ pub(super) struct JinjaGlobals {
 
 impl Object for JinjaGlobals {
     fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
-        let (name, library) = (key.as_str()?, &self.session.library);
+        let name = key.as_str()?;
+        let library = &self.session.library;
         let named = |what| Some(self.named(what));
 
         match name {
@@ -80,7 +81,8 @@ impl Object for JinjaTarget {
     }
 
     fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
-        let (key, library) = (key.as_str()?, &self.0.library);
+        let key = key.as_str()?;
+        let library = &self.0.library;
         if key == "type" {
             return Some(Value::from(library.dialect.name()));
         }
@@ -167,7 +169,8 @@ impl JinjaGlobals {
                 .map(|(_, value)| value.clone())
         };
         let second = |name: &str| args.get(1).cloned().or_else(|| keyword(name));
-        let (library, run) = (&self.session.library, || lock(&self.session.run));
+        let library = &self.session.library;
+        let run = || lock(&self.session.run);
         let read = |name: String| self.read(self.session.by_name.get(&name).copied(), &name);
 
         match (name, args) {

@@ -152,7 +152,10 @@ impl JinjaBlock<'_> {
 pub(in crate::dbt) fn blocks(code: &str) -> Vec<JinjaBlock<'_>> {
     static BLOCK: LazyLock<Option<Regex>> = LazyLock::new(|| {
         let kinds = "macro|test|docs|snapshot";
-        Regex::new(&format!(r"(?s)\{{#.*?#\}}|\{{%-?\s*({kinds})\s+([A-Za-z0-9_-]*[A-Za-z0-9_])(.*?\{{%-?\s*)end(?:{kinds})\s*-?%\}}")).ok()
+        let comment = r"\{#.*?#\}";
+        let start = format!(r"\{{%-?\s*({kinds})\s+([A-Za-z0-9_-]*[A-Za-z0-9_])");
+        let rest = format!(r"(.*?\{{%-?\s*)end(?:{kinds})\s*-?%\}}");
+        Regex::new(&format!("(?s){comment}|{start}{rest}")).ok()
     });
     let (mut line, mut counted) = (0, 0);
     let blocks = BLOCK

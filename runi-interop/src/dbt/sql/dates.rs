@@ -1,10 +1,10 @@
-//! Rewrites the functions for dates and times, which each warehouse spells in its own way.
+//! Rewrites date and time functions, whose syntax differs between warehouses.
 
 use super::TranslationNote;
 use super::expressions::{ExpressionRewriter, operand, text_of};
 use crate::dbt::DbtDialect;
 use runi_model::types::DataType;
-use sqlparser::ast::Expr;
+use sqlparser::ast::{CastKind, Expr};
 
 const UNITS: [&str; 8] = [
     "year", "quarter", "month", "week", "day", "hour", "minute", "second",
@@ -64,9 +64,9 @@ impl ExpressionRewriter<'_, '_> {
             ("dbt_today", _, [zone]) => {
                 format!("cast(cast(now() at time zone {zone} as timestamp) as date)")
             }
-            ("date" | "to_date", _, [value]) => self.cast(false, value, "date")?,
+            ("date" | "to_date", _, [value]) => self.cast(CastKind::Cast, value, "date")?,
             ("date", _, [year, month, day]) => format!("make_date({year}, {month}, {day})"),
-            ("datetime" | "timestamp", _, [value]) => self.cast(false, value, name)?,
+            ("datetime" | "timestamp", _, [value]) => self.cast(CastKind::Cast, value, name)?,
             (
                 "year" | "quarter" | "month" | "day" | "hour" | "minute" | "dayofweek"
                 | "dayofyear",
@@ -82,14 +82,14 @@ impl ExpressionRewriter<'_, '_> {
                     code.starts_with(['Y', 'y', 'm', 'd', 'H', 'M', 'S', 'b', 'B', 'a', 'A', 'j'])
                 };
                 if !text_of(pattern).is_some_and(|text| text.split('%').skip(1).all(is_common)) {
-                    self.unverified(name);
+                    self.note_unverified(name);
                 }
                 format!("to_char({value}, {pattern})")
             }
             ("to_char" | "to_date" | "to_timestamp", _, [_, _]) => {
                 return Err(TranslationNote::new(
                     name,
-                    format!("`{name}` has other patterns in Runi, such as `%Y-%m-%d`"),
+                    format!("`{name}` uses different format strings in Runi, such as `%Y-%m-%d`"),
                 ));
             }
             (_, "trunc", [value, part]) if is_bigquery && text_of(value).is_none() => {
@@ -167,7 +167,7 @@ impl ExpressionRewriter<'_, '_> {
 
     fn truncate(&mut self, unit: &str, value: &Expr) -> String {
         let sql = if self.dialect == DbtDialect::BigQuery && unit == "week" {
-            // Its weeks begin on Sunday.
+            // BigQuery weeks start on Sunday.
             format!(
                 "(date_trunc('week', {} + interval '1 day') - interval '1 day')",
                 operand(value)
@@ -209,7 +209,7 @@ impl ExpressionRewriter<'_, '_> {
             _ => {
                 return Err(TranslationNote::new(
                     name,
-                    "each warehouse counts weeks in another way; count the days instead",
+                    "each warehouse counts weeks differently; count the days instead",
                 ));
             }
         })
@@ -232,9 +232,9 @@ impl ExpressionRewriter<'_, '_> {
                 ));
             }
             ("isodow", _) => return Ok(format!("((date_part('dow', {value}) + 6) % 7 + 1)")),
-            ("date", _) => return self.cast(false, value, "date"),
+            ("date", _) => return self.cast(CastKind::Cast, value, "date"),
             ("second", DbtDialect::Postgres) | ("epoch", DbtDialect::Snowflake) => {
-                self.unverified(&written);
+                self.note_unverified(&written);
                 written.as_str()
             }
             ("dayofweek" | "dow", _) => "dow",

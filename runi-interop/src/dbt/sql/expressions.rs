@@ -13,8 +13,8 @@ use sqlparser::ast::{
 };
 use std::ops::ControlFlow;
 
-/// How often one query may ask the engine for a type.
-const MAX_QUESTIONS: usize = 1000;
+/// The maximum number of type lookups in one query.
+const MAX_TYPE_LOOKUPS: usize = 1000;
 
 /// What the expressions of a `select` can read.
 #[derive(Debug, Default)]
@@ -26,12 +26,12 @@ pub(super) struct RewriteScope {
     pub(super) aliases: Vec<(String, Expr)>,
 }
 
-/// SQL that is printed as it is. It must not need brackets.
+/// SQL that is printed verbatim. It must be usable as an operand without parentheses.
 pub(super) fn raw(sql: String) -> Expr {
     Expr::value(Value::Placeholder(sql))
 }
 
-/// The expression, in brackets if an operator could tear it apart.
+/// Prints an expression, in parentheses if operator precedence could change its meaning.
 pub(super) fn operand(expr: &Expr) -> String {
     match expr {
         Expr::Identifier(_)
@@ -44,7 +44,7 @@ pub(super) fn operand(expr: &Expr) -> String {
     }
 }
 
-/// The expression without the brackets around it, for locations that need none.
+/// Prints an expression without its outer parentheses.
 pub(super) fn bare(expr: &Expr) -> String {
     let sql = match expr {
         Expr::Nested(inner) => return bare(inner),
@@ -52,7 +52,7 @@ pub(super) fn bare(expr: &Expr) -> String {
         _ => return expr.to_string(),
     };
     let inner = sql.strip_prefix('(').and_then(|sql| sql.strip_suffix(')'));
-    // In `(a) + (b)`, the first bracket does not belong to the last one.
+    // In `(a) + (b)`, the first parenthesis does not match the last one.
     let is_enclosed = |inner: &&str| {
         !inner.contains(['\'', '"']) && inner.chars().try_fold(0_usize, step).is_some()
     };
@@ -102,8 +102,9 @@ impl QueryTranslator<'_> {
         .map_or(Ok(()), Err)
     }
 
-    /// In Runi, as in PostgreSQL and Snowflake, null is the greatest value.
-    pub(super) fn place_nulls(&self, keys: &mut [OrderByExpr]) {
+    /// Makes the warehouse's default null ordering explicit. In Runi, as in PostgreSQL and
+    /// Snowflake, null sorts as the greatest value.
+    pub(super) fn set_null_order(&self, keys: &mut [OrderByExpr]) {
         for options in keys
             .iter_mut()
             .map(|key| &mut key.options)
@@ -156,7 +157,7 @@ impl VisitorMut for ExpressionRewriter<'_, '_> {
             Ok(Some(sql)) => *expr = raw(sql),
             Ok(None) => {}
         }
-        if self.translator.questions > MAX_QUESTIONS {
+        if self.translator.type_lookups > MAX_TYPE_LOOKUPS {
             ControlFlow::Break(too_large())
         } else {
             ControlFlow::Continue(())
@@ -171,7 +172,7 @@ impl ExpressionRewriter<'_, '_> {
             .push(TranslationNote::new(near, reason));
     }
 
-    pub(super) fn unverified(&mut self, near: &str) {
+    pub(super) fn note_unverified(&mut self, near: &str) {
         self.remark(
             near,
             format!(
@@ -196,7 +197,7 @@ impl ExpressionRewriter<'_, '_> {
             return column.ty.clone();
         }
 
-        self.translator.questions += 1;
+        self.translator.type_lookups += 1;
         let tables: Vec<String> = self
             .scope
             .tables
@@ -257,11 +258,7 @@ impl ExpressionRewriter<'_, '_> {
                 ..
             } => {
                 return self
-                    .cast(
-                        matches!(kind, CastKind::TryCast | CastKind::SafeCast),
-                        expr,
-                        &data_type.to_string(),
-                    )
+                    .cast(kind.clone(), expr, &data_type.to_string())
                     .map(Some);
             }
             Expr::Function(function) => return self.function(function),
@@ -294,7 +291,7 @@ impl ExpressionRewriter<'_, '_> {
             Expr::Substring {
                 substring_from: Some(start),
                 ..
-            } if start.to_string().starts_with(['-', '0']) => self.unverified("substr"),
+            } if start.to_string().starts_with(['-', '0']) => self.note_unverified("substr"),
             Expr::Trim {
                 expr,
                 trim_characters: Some(characters),
@@ -304,18 +301,18 @@ impl ExpressionRewriter<'_, '_> {
                     .first()
                     .map(|characters| format!("btrim({expr}, {characters})")));
             }
-            Expr::CompoundFieldAccess { .. } | Expr::JsonAccess { .. } => self.unverified("["),
-            Expr::AtTimeZone { .. } => self.unverified("at time zone"),
-            Expr::RLike { .. } => self.unverified("rlike"),
-            Expr::Cast { .. } => self.unverified("format"),
+            Expr::CompoundFieldAccess { .. } | Expr::JsonAccess { .. } => self.note_unverified("["),
+            Expr::AtTimeZone { .. } => self.note_unverified("at time zone"),
+            Expr::RLike { .. } => self.note_unverified("rlike"),
+            Expr::Cast { .. } => self.note_unverified("format"),
             _ => {}
         }
 
         Ok(None)
     }
 
-    /// Writes out the cast of a value that is joined to a text, if Runi would print it in another
-    /// way.
+    /// Adds an explicit cast to an operand of a string concatenation, if Runi would format the
+    /// value differently.
     pub(super) fn as_text(&mut self, expr: &mut Expr) -> Result<(), TranslationNote> {
         if text_of(expr).is_none()
             && !matches!(
@@ -327,10 +324,14 @@ impl ExpressionRewriter<'_, '_> {
             )
         {
             match self.type_of(expr) {
-                DataType::Timestamp { .. } => *expr = raw(self.cast(false, expr, "string")?),
+                DataType::Timestamp { .. } => {
+                    *expr = raw(self.cast(CastKind::Cast, expr, "string")?)
+                }
                 // Only for the remark. The number stays, because the parser reads `a || b * c` as
                 // `(a || b) * c`.
-                DataType::Float32 | DataType::Float64 => drop(self.cast(false, expr, "string")?),
+                DataType::Float32 | DataType::Float64 => {
+                    drop(self.cast(CastKind::Cast, expr, "string")?)
+                }
                 _ => {}
             }
         }
@@ -357,7 +358,7 @@ impl ExpressionRewriter<'_, '_> {
         match op {
             Op::Divide => return self.divide(left, &operand(right), right),
             Op::DuckIntegerDivide => {
-                // Only whole numbers lose their remainder.
+                // Only integer division truncates.
                 let has_decimal = [left, right]
                     .into_iter()
                     .any(|side| matches!(self.type_of(side), DataType::Decimal { .. }));
@@ -379,7 +380,7 @@ impl ExpressionRewriter<'_, '_> {
                         ..
                     }
                 ) {
-                    self.unverified("||");
+                    self.note_unverified("||");
                 }
                 let is_date = self.type_of(left) == DataType::Date
                     && self.type_of(right) == DataType::Interval;
@@ -401,7 +402,7 @@ impl ExpressionRewriter<'_, '_> {
             | Op::Or => {}
             Op::Eq | Op::NotEq | Op::Lt | Op::LtEq | Op::Gt | Op::GtEq => {}
             Op::PGExp => return Some(format!("power(cast({left} as float64), {right})")),
-            other => self.unverified(&other.to_string()),
+            other => self.note_unverified(&other.to_string()),
         }
 
         None
@@ -414,16 +415,16 @@ impl ExpressionRewriter<'_, '_> {
         let as_float = Some(format!("(cast({dividend} as float64) / {by})"));
         // A quotient of decimals has only four digits more than its dividend.
         let exact = format!("cast({dividend} as decimal(38, 12)) / {by}");
-        let are_whole = left.is_integer() && right.is_integer();
+        let are_integers = left.is_integer() && right.is_integer();
 
         match self.dialect {
             _ if is_float(&left) || is_float(&right) || left == DataType::Interval => None,
             DbtDialect::DuckDb => as_float,
-            DbtDialect::BigQuery if are_whole => as_float,
-            DbtDialect::Postgres if are_whole => {
+            DbtDialect::BigQuery if are_integers => as_float,
+            DbtDialect::Postgres if are_integers => {
                 self.remark(
                     "/",
-                    "`/` drops the remainder of whole numbers; PostgreSQL keeps it \
+                    "`/` truncates integer division; PostgreSQL does not \
                      if one of them is a sum of `bigint`",
                 );
                 None
@@ -460,7 +461,7 @@ impl ExpressionRewriter<'_, '_> {
 
     pub(super) fn cast(
         &mut self,
-        may_fail: bool,
+        kind: CastKind,
         expr: &Expr,
         name: &str,
     ) -> Result<String, TranslationNote> {
@@ -468,11 +469,12 @@ impl ExpressionRewriter<'_, '_> {
         let to = data_type(&name, self.dialect).ok_or_else(|| {
             TranslationNote::new(&name, format!("the import does not know the type `{name}`"))
         })?;
-        let cast = if may_fail { "try_cast" } else { "cast" };
+        let is_try_cast = matches!(kind, CastKind::TryCast | CastKind::SafeCast);
+        let cast = if is_try_cast { "try_cast" } else { "cast" };
         let mut value = bare(expr);
 
         match &to {
-            // Runi cuts the fraction off, and the warehouses round.
+            // Runi truncates, whereas the warehouses round.
             DataType::Int64 => {
                 let from = self.type_of(expr);
                 if is_float(&from)
@@ -481,16 +483,16 @@ impl ExpressionRewriter<'_, '_> {
                     value = round_to_even(expr);
                 } else if from.is_numeric() && !from.is_integer() {
                     value = format!("round({value})");
-                } else if may_fail
+                } else if is_try_cast
                     && from == DataType::String
                     && matches!(self.dialect, DbtDialect::DuckDb | DbtDialect::Snowflake)
                 {
-                    // They also read a text with a fraction.
+                    // These warehouses also parse strings with a fractional part.
                     value = format!("round(try_cast({value} as decimal(38, 9)))");
                 } else if from == DataType::Unknown {
                     self.remark(
                         &name,
-                        "a cast to a whole number cuts the fraction off; the warehouse rounds",
+                        "a cast to an integer truncates, whereas the warehouse rounds",
                     );
                 }
             }
@@ -506,8 +508,7 @@ impl ExpressionRewriter<'_, '_> {
                     self.remark(
                         &name,
                         format!(
-                            "the text of a `{from}` can differ from that in {}, and so can \
-                             its hash",
+                            "a `{from}` may be formatted differently than in {}, which changes its hash",
                             self.dialect.name()
                         ),
                     );

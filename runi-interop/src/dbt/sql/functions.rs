@@ -11,7 +11,7 @@ use sqlparser::ast::{
 
 /// The functions that mean the same in Runi and in each warehouse that has them, unless they are
 /// rewritten.
-const SAME: &str = "abs any_value avg bool_and bool_or btrim char_length chr coalesce concat \
+const PORTABLE_FUNCTIONS: &str = "abs any_value avg bool_and bool_or btrim char_length chr coalesce concat \
      concat_ws contains corr count cume_dist current_date dense_rank ends_with exp first_value \
      greatest lag last_value lead least left length ln log10 lower lpad ltrim make_date max md5 \
      median min now nth_value ntile nullif nvl2 percent_rank rank repeat replace reverse right \
@@ -46,9 +46,9 @@ impl ExpressionRewriter<'_, '_> {
             .find(|(alias, _)| *alias == written)
             .map_or(written.as_str(), |(_, name)| name);
 
-        self.translator.place_nulls(&mut function.within_group);
+        self.translator.set_null_order(&mut function.within_group);
         if let Some(WindowType::WindowSpec(window)) = &mut function.over {
-            self.translator.place_nulls(&mut window.order_by);
+            self.translator.set_null_order(&mut window.order_by);
             if self.dialect == DbtDialect::Snowflake
                 && window.window_frame.is_none()
                 && matches!(name, "last_value" | "nth_value")
@@ -67,7 +67,7 @@ impl ExpressionRewriter<'_, '_> {
         if let FunctionArguments::List(list) = &mut function.args {
             for clause in &mut list.clauses {
                 if let FunctionArgumentClause::OrderBy(keys) = clause {
-                    self.translator.place_nulls(keys);
+                    self.translator.set_null_order(keys);
                 }
             }
             if name == "string_agg" && !function.within_group.is_empty() {
@@ -102,10 +102,10 @@ impl ExpressionRewriter<'_, '_> {
         if let Some(sql) = self.scalar(name, &args)? {
             return Ok(Some(sql));
         }
-        if !SAME.split(' ').any(|same| same == name)
+        if !PORTABLE_FUNCTIONS.split(' ').any(|same| same == name)
             || written == "listagg" && self.dialect == DbtDialect::Snowflake
         {
-            self.unverified(&written);
+            self.note_unverified(&written);
         }
         function.name = ObjectName::from(vec![Ident::new(name)]);
         Ok(None)
@@ -147,7 +147,7 @@ impl ExpressionRewriter<'_, '_> {
     }
 
     fn scalar(&mut self, name: &str, args: &[Expr]) -> Result<Option<String>, TranslationNote> {
-        let passes_null = matches!(self.dialect, DbtDialect::Snowflake | DbtDialect::BigQuery);
+        let propagates_null = matches!(self.dialect, DbtDialect::Snowflake | DbtDialect::BigQuery);
         let joined = |separator: &str| args.iter().map(operand).collect::<Vec<_>>().join(separator);
 
         Ok(Some(match (name, args) {
@@ -181,8 +181,8 @@ impl ExpressionRewriter<'_, '_> {
                     quotient
                 }
             }
-            ("concat", _) if passes_null => format!("({})", joined(" || ")),
-            ("greatest" | "least" | "concat_ws", _) if passes_null => {
+            ("concat", _) if propagates_null => format!("({})", joined(" || ")),
+            ("greatest" | "least" | "concat_ws", _) if propagates_null => {
                 format!(
                     "case when {} is not null then {name}({}) end",
                     joined(" is not null and "),
@@ -195,7 +195,7 @@ impl ExpressionRewriter<'_, '_> {
                 round_to_even(value)
             }
             ("dbt_md5", [text]) => format!("md5({text})"),
-            // BigQuery's `md5` returns bytes, and Runi's returns what `to_hex` makes of them.
+            // BigQuery's `md5` returns bytes, whereas Runi's is already hex-encoded.
             ("to_hex", [hash])
                 if self.dialect == DbtDialect::BigQuery && hash.to_string().starts_with("md5(") =>
             {

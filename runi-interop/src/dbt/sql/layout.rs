@@ -1,5 +1,5 @@
-//! The tokens of a query: their case and quotes before the translation, and the author's lines and
-//! comments after it.
+//! Token-level processing: normalizes case and quoting before the translation, and restores the
+//! original line breaks and comments after it.
 
 use super::TranslationNote;
 use crate::dbt::DbtDialect;
@@ -18,14 +18,14 @@ const OPENERS: [&str; 13] = [
     "else",
 ];
 
-/// Whether a name can be written without quotes wherever it stands.
+/// Whether a name needs no quotes in any context.
 pub(super) fn is_plain(name: &str) -> bool {
     is_ascii_name(name)
         && name == name.to_lowercase()
         && !ALL_KEYWORDS.contains(&name.to_uppercase().as_str())
 }
 
-/// A text as SQL on one line. A second line could be read as a tag of the scenario.
+/// Writes a string literal on a single line. A second line could be parsed as a scenario tag.
 pub(in crate::dbt) fn literal(text: &str) -> String {
     let escape = |c: char| match c {
         '\'' => "''".to_owned(),
@@ -40,8 +40,8 @@ pub(in crate::dbt) fn literal(text: &str) -> String {
     }
 }
 
-/// Runi's names are case-sensitive, so all names whose case the warehouse ignores become lower
-/// case.
+/// Tokenizes a query. Runi's identifiers are case-sensitive, so those that the warehouse treats as
+/// case-insensitive are lowercased.
 pub(super) fn tokens(
     sql: &str,
     grammar: &dyn sqlparser::dialect::Dialect,
@@ -126,8 +126,8 @@ fn split<'t>(tokens: impl Iterator<Item = &'t Token>) -> (Vec<String>, Vec<Strin
     (texts, gaps)
 }
 
-/// Adds the number of open brackets to each comma and bracket, so that those of a new call are not
-/// taken for those of a list.
+/// Tags each comma and parenthesis with its nesting depth, so that the diff does not confuse an
+/// inserted call with an existing list.
 fn with_depths(tokens: &[String]) -> Vec<(&str, isize)> {
     let mut depth = 0;
     let with_depth = tokens.iter().map(|token| {

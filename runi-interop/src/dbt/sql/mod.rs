@@ -1,8 +1,8 @@
-//! Translates a query of a warehouse to Runi's SQL.
+//! Translates a query from a warehouse dialect to Runi's SQL.
 //!
-//! The same text often has another result: `7 / 2`, `cast(2.6 as int)`, `order by x desc`. So the
-//! translation asks the engine for the types of operands, and writes what has the same meaning.
-//! Where it is not sure, it leaves a [`TranslationNote`].
+//! Identical SQL often gives different results: `7 / 2`, `cast(2.6 as int)`, `order by x desc`. The
+//! translator therefore looks up operand types in the engine and writes an equivalent expression.
+//! Where equivalence is uncertain, it adds a [`TranslationNote`].
 
 mod dates;
 mod expressions;
@@ -24,12 +24,12 @@ use sqlparser::dialect::{BigQueryDialect, DuckDbDialect, PostgreSqlDialect, Snow
 use sqlparser::parser::{Parser, ParserError};
 use std::collections::BTreeMap;
 
-/// The longest query, in bytes.
+/// The maximum size of a query, in bytes.
 const MAX_BYTES: usize = 256 * 1024;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct TranslationNote {
-    /// A part of the query, by which its line can be found.
+    /// A fragment of the query, used to locate its line in the template.
     pub(super) near: String,
     pub(super) reason: String,
 }
@@ -52,7 +52,8 @@ pub(super) struct TranslatedQuery {
     pub(super) remarks: Vec<TranslationNote>,
 }
 
-/// `relations` are the columns of the resources that the query may read, by id.
+/// Translates a rendered query. `relations` are the columns of the resources that the query may
+/// read, by id.
 pub(super) fn translate(
     sql: &str,
     dialect: DbtDialect,
@@ -83,7 +84,7 @@ pub(super) fn translate(
         TranslationNote::new(
             near,
             format!(
-                "the SQL cannot be read as that of {}: {message}",
+                "the query cannot be parsed as {} SQL: {message}",
                 dialect.name()
             ),
         )

@@ -1,4 +1,4 @@
-//! Walks a query, and knows which tables and columns each part of it can see.
+//! Traverses a query and tracks the tables and columns in scope.
 
 use super::expressions::{RewriteScope, bare, raw};
 use super::layout::is_plain;
@@ -23,11 +23,11 @@ pub(super) struct QueryTranslator<'t> {
     visible: Vec<(String, Option<Schema>)>,
     pub(super) inputs: BTreeMap<String, String>,
     pub(super) remarks: Vec<TranslationNote>,
-    /// How often the engine was asked for the type of an expression.
-    pub(super) questions: usize,
+    /// The number of expression types looked up in the engine so far.
+    pub(super) type_lookups: usize,
 }
 
-/// The deepest expression. The parser does not limit chains such as `a + b + c`.
+/// The maximum expression depth. The parser does not limit chains such as `a + b + c`.
 const MAX_DEPTH: usize = 500;
 
 /// Finds the names of all `with` queries, and stops at an expression that is too deep.
@@ -79,7 +79,7 @@ impl<'t> QueryTranslator<'t> {
             visible: Vec::new(),
             inputs: BTreeMap::new(),
             remarks: Vec::new(),
-            questions: 0,
+            type_lookups: 0,
         })
     }
 
@@ -122,7 +122,7 @@ impl<'t> QueryTranslator<'t> {
         if let Some(order) = &mut query.order_by {
             self.rewrite(order, &scope)?;
             if let OrderByKind::Expressions(keys) = &mut order.kind {
-                self.place_nulls(keys);
+                self.set_null_order(keys);
             }
         }
         self.rewrite(&mut query.limit_clause, &RewriteScope::default())?;
@@ -182,7 +182,7 @@ impl<'t> QueryTranslator<'t> {
         }
 
         self.rewrite(&mut select.selection, &scope)?;
-        // Runi finds the aliases in the other clauses by itself.
+        // Runi resolves aliases in the remaining clauses itself.
         let aliases = std::mem::take(&mut scope.aliases);
         self.rewrite(&mut select.distinct, &scope)?;
         self.rewrite(&mut select.group_by, &scope)?;
@@ -191,7 +191,7 @@ impl<'t> QueryTranslator<'t> {
         self.rewrite(&mut select.named_window, &scope)?;
         for window in &mut select.named_window {
             if let sqlparser::ast::NamedWindowExpr::WindowSpec(window) = &mut window.1 {
-                self.place_nulls(&mut window.order_by);
+                self.set_null_order(&mut window.order_by);
             }
         }
 
@@ -226,7 +226,7 @@ impl<'t> QueryTranslator<'t> {
                 && let (JoinConstraint::Using(shared), Some((_, schema))) =
                     (on, scope.tables.last_mut())
             {
-                // Otherwise, these names would be ambiguous when their type is asked for.
+                // Otherwise, these names would be ambiguous in type lookups.
                 schema
                     .columns
                     .retain(|column| !shared.iter().any(|name| name.to_string() == column.name));

@@ -10,8 +10,8 @@ pub(super) fn timestamp(has_zone: bool) -> DataType {
     }
 }
 
-/// The type with this name in a warehouse. All whole numbers are `int64`, because Runi would not
-/// widen them in calculations.
+/// Maps the name of a warehouse type to a Runi type. All integers become `int64`, because Runi does
+/// not widen them in arithmetic.
 pub(in crate::dbt) fn data_type(written: &str, dialect: DbtDialect) -> Option<DataType> {
     let written = written.to_lowercase();
     let (name, rest) = written.split_once('(').unwrap_or((&written, ")"));

@@ -210,7 +210,7 @@ impl TableDdl<'_> {
             let check = self.check(&rule.sql).ok_or_else(|| {
                 UnsupportedConstraint(format!("@rule \"{}\": {}", rule.title, rule.sql))
             })?;
-            // A title of its own becomes the name of the constraint.
+            // An explicit title becomes the name of the constraint.
             let title = if rule.title == rule.sql {
                 String::new()
             } else {
@@ -227,10 +227,8 @@ impl TableDdl<'_> {
                 )));
             }
             let table = name(&names::snake_case(&reference.contract), self.dialect);
-            let (column, target) = (
-                name(&reference.column, self.dialect),
-                name(&reference.target, self.dialect),
-            );
+            let column = name(&reference.column, self.dialect);
+            let target = name(&reference.target, self.dialect);
             Ok(format!(
                 "FOREIGN KEY ({column}) REFERENCES {table} ({target}){}",
                 self.not_enforced()
@@ -275,7 +273,7 @@ impl TableDdl<'_> {
             .format_type(field)
             .or(type_with_length)
             .or(key_type)
-            .unwrap_or_else(|| types::of(&field.ty, self.dialect));
+            .unwrap_or_else(|| types::column_type(&field.ty, self.dialect));
         // MySQL accepts the default of such a column only as an expression.
         let unbounded = self.dialect == DdlDialect::MySql
             && matches!(ty.as_str(), "LONGTEXT" | "LONGBLOB" | "JSON");

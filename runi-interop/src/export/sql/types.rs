@@ -6,7 +6,7 @@ use runi_model::types::{DataType, TimeUnit};
 
 /// The type of a column. Nested types that the dialect does not have become JSON or text.
 #[expect(clippy::too_many_lines, reason = "one match arm per type")]
-pub(super) fn of(ty: &DataType, dialect: DdlDialect) -> String {
+pub(super) fn column_type(ty: &DataType, dialect: DdlDialect) -> String {
     use DdlDialect::{BigQuery, DuckDb, Generic, MySql, Postgres, Snowflake, Spark, Sqlite};
     let word = |word: &str| word.to_owned();
     if dialect == BigQuery {
@@ -87,28 +87,50 @@ pub(super) fn of(ty: &DataType, dialect: DdlDialect) -> String {
         }),
         DataType::Timestamp { unit, zone } => timestamp(*unit, zone.is_some(), dialect),
         DataType::List(item) if matches!(dialect, Postgres | DuckDb) => {
-            format!("{}[]", of(item, dialect))
+            format!("{}[]", column_type(item, dialect))
         }
-        DataType::List(item) if dialect == Spark => format!("ARRAY<{}>", of(item, dialect)),
+        DataType::List(item) if dialect == Spark => {
+            format!("ARRAY<{}>", column_type(item, dialect))
+        }
         DataType::Struct(parts) if dialect == DuckDb => {
             let parts: Vec<String> = parts
                 .iter()
-                .map(|(name, ty)| format!("{} {}", super::name(name, dialect), of(ty, dialect)))
+                .map(|(name, ty)| {
+                    format!(
+                        "{} {}",
+                        super::name(name, dialect),
+                        column_type(ty, dialect)
+                    )
+                })
                 .collect();
             format!("STRUCT({})", parts.join(", "))
         }
         DataType::Struct(parts) if dialect == Spark => {
             let parts: Vec<String> = parts
                 .iter()
-                .map(|(name, ty)| format!("{}: {}", super::name(name, dialect), of(ty, dialect)))
+                .map(|(name, ty)| {
+                    format!(
+                        "{}: {}",
+                        super::name(name, dialect),
+                        column_type(ty, dialect)
+                    )
+                })
                 .collect();
             format!("STRUCT<{}>", parts.join(", "))
         }
         DataType::Map(key, value) if dialect == DuckDb => {
-            format!("MAP({}, {})", of(key, dialect), of(value, dialect))
+            format!(
+                "MAP({}, {})",
+                column_type(key, dialect),
+                column_type(value, dialect)
+            )
         }
         DataType::Map(key, value) if dialect == Spark => {
-            format!("MAP<{}, {}>", of(key, dialect), of(value, dialect))
+            format!(
+                "MAP<{}, {}>",
+                column_type(key, dialect),
+                column_type(value, dialect)
+            )
         }
         DataType::Json if dialect == Spark => text(dialect),
         DataType::List(_) | DataType::Struct(_) | DataType::Map(..) | DataType::Json => {

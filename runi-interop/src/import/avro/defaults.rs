@@ -113,8 +113,10 @@ fn instant(number: i64, unit: TimeUnit, zoned: bool) -> Option<String> {
         TimeUnit::Microsecond => (1_000_000, 6),
         TimeUnit::Nanosecond => (1_000_000_000, 9),
     };
-    let (seconds, fraction) = (number.div_euclid(per_second), number.rem_euclid(per_second));
-    let (day, clock) = (day(seconds.div_euclid(86_400))?, seconds.rem_euclid(86_400));
+    let seconds = number.div_euclid(per_second);
+    let fraction = number.rem_euclid(per_second);
+    let day = day(seconds.div_euclid(86_400))?;
+    let clock = seconds.rem_euclid(86_400);
     let fraction = if fraction == 0 {
         String::new()
     } else {

@@ -118,12 +118,12 @@ fn text<'v>(object: &'v AvroObject, key: &str) -> Option<&'v str> {
 }
 
 /// The full name of a definition, and the namespace for names inside it.
-fn full_name(object: &AvroObject, around: &str) -> Option<(String, String)> {
+fn full_name(object: &AvroObject, outer_namespace: &str) -> Option<(String, String)> {
     let name = text(object, "name")?;
     if let Some((space, _)) = name.rsplit_once('.') {
         return Some((name.to_owned(), space.to_owned()));
     }
-    let space = text(object, "namespace").unwrap_or(around);
+    let space = text(object, "namespace").unwrap_or(outer_namespace);
     Some((
         if space.is_empty() {
             name.to_owned()
@@ -148,19 +148,19 @@ struct AvroReader<'v> {
 impl<'v> AvroReader<'v> {
     /// Collects all named definitions below a schema. The recursion is bounded, since `serde_json`
     /// accepts at most 128 levels.
-    fn define(&mut self, schema: &'v Value, around: &str) {
+    fn define(&mut self, schema: &'v Value, outer_namespace: &str) {
         match schema {
             Value::Array(branches) => branches
                 .iter()
-                .for_each(|branch| self.define(branch, around)),
+                .for_each(|branch| self.define(branch, outer_namespace)),
             Value::Object(object) => {
                 let named = ["record", "error", "enum", "fixed"]
                     .iter()
                     .any(|kind| has_type(object, kind));
-                let name = full_name(object, around).filter(|_| named);
+                let name = full_name(object, outer_namespace).filter(|_| named);
                 let space = name
                     .as_ref()
-                    .map_or_else(|| around.to_owned(), |(_, space)| space.clone());
+                    .map_or_else(|| outer_namespace.to_owned(), |(_, space)| space.clone());
                 if let Some((name, space)) = name {
                     self.named.entry(name).or_insert((object, space));
                 }

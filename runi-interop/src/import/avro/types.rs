@@ -57,7 +57,7 @@ impl<'v> AvroReader<'v> {
         } else {
             name.to_owned()
         };
-        let Some((object, around)) = self.named.get(&full).cloned() else {
+        let Some((object, outer_namespace)) = self.named.get(&full).cloned() else {
             return Err(ImportError::unreadable(
                 FORMAT,
                 format!("`{at}`: unknown type `{name}`"),
@@ -68,7 +68,7 @@ impl<'v> AvroReader<'v> {
         self.complex_type(
             object,
             text(object, "type").unwrap_or_default(),
-            &around,
+            &outer_namespace,
             at,
         )
     }
@@ -222,10 +222,10 @@ impl<'v> AvroReader<'v> {
     fn record(
         &mut self,
         object: &'v AvroObject,
-        around: &str,
+        outer_namespace: &str,
         at: &str,
     ) -> Result<FieldType, ImportError> {
-        let (full, space) = full_name(object, around).unwrap_or_default();
+        let (full, space) = full_name(object, outer_namespace).unwrap_or_default();
         if self.open.contains(&full) {
             self.add_loss(
                 at,

@@ -41,7 +41,7 @@ pub(in crate::import) enum AnnotationKind {
     Enum(Vec<String>),
     /// A value that is not allowed.
     Not(String),
-    /// A bound for a number, or for the length of a text.
+    /// A bound for a number, or for the length of a string.
     Bound(AnnotationBound),
     /// Something that contracts cannot express, with the message for the loss.
     Loss(String),

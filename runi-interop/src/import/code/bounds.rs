@@ -11,12 +11,14 @@ use runi_model::types::DataType;
 /// Keywords that must be quoted when they are column names.
 #[rustfmt::skip]
 const RESERVED: &[&str] = &[
-    "all", "and", "any", "array", "as", "asc", "between", "by", "case", "cast", "check", "column", "create", "cross", "current", "date",
-    "default", "delete", "desc", "distinct", "else", "end", "except", "exists", "extract", "false", "fetch", "for", "from", "full",
-    "group", "having", "in", "inner", "insert", "intersect", "interval", "into", "is", "join", "key", "left", "like", "limit",
-    "natural", "not", "null", "of", "offset", "on", "or", "order", "outer", "over", "partition", "position", "primary", "references",
-    "right", "row", "rows", "select", "set", "table", "then", "time", "timestamp", "to", "trim", "true", "union", "unique", "update",
-    "user", "using", "values", "view", "when", "where", "window", "with", "year",
+    "all", "and", "any", "array", "as", "asc", "between", "by", "case", "cast", "check", "column",
+    "create", "cross", "current", "date", "default", "delete", "desc", "distinct", "else", "end",
+    "except", "exists", "extract", "false", "fetch", "for", "from", "full", "group", "having", "in",
+    "inner", "insert", "intersect", "interval", "into", "is", "join", "key", "left", "like",
+    "limit", "natural", "not", "null", "of", "offset", "on", "or", "order", "outer", "over",
+    "partition", "position", "primary", "references", "right", "row", "rows", "select", "set",
+    "table", "then", "time", "timestamp", "to", "trim", "true", "union", "unique", "update", "user",
+    "using", "values", "view", "when", "where", "window", "with", "year",
 ];
 
 /// A column name for an expression, with quotes if it needs them.
@@ -112,7 +114,7 @@ fn rule(title: &str, sql: &str) -> AnnotationKind {
     }
 }
 
-/// Whether a text is a valid value of a type. Only numbers and booleans are checked.
+/// Whether a string is a valid value of a type. Only numbers and booleans are checked.
 fn is_valid_value(ty: &DataType, value: &str) -> bool {
     match ty {
         ty if ty.is_integer() => value.parse::<i128>().is_ok(),
@@ -139,7 +141,7 @@ fn merge_bounds(
     annotations: &mut Vec<CodeAnnotation>,
     problems: &mut Vec<Diagnostic>,
 ) {
-    // The bounds of a text limit its length.
+    // Bounds on a string limit its length.
     let is_length = ty.is_textual();
     let bound_type = if is_length { &DataType::UInt64 } else { ty };
     let (mut min, mut max): (Option<AnnotatedLimit>, Option<AnnotatedLimit>) = (None, None);

@@ -353,8 +353,8 @@ fn lost_tags(field: &Field) -> Vec<&'static str> {
         .collect()
 }
 
-/// Adds the sensitivity of a nested field to its column. Masks stay behind, since they fit only the
-/// nested field.
+/// Adds the sensitivity of a nested field to its column. Masks are not propagated, since they apply
+/// only to the nested field.
 fn merge_sensitivity(up: &mut Sensitivity, part: &Sensitivity) {
     if up.pii.is_none() {
         up.pii.clone_from(&part.pii);

@@ -91,7 +91,7 @@ pub(super) struct StructMember {
 pub(super) enum SourceType {
     /// A type that contracts have too.
     Known(DataType),
-    /// A text with a `@format`, such as `uuid`.
+    /// A string with a `@format`, such as `uuid`.
     WithFormat(&'static str),
     /// An integer with a `@unit`, such as `ns`.
     WithUnit(&'static str),
@@ -165,8 +165,8 @@ impl LineEnds {
         )
     }
 
-    /// The line of an offset, from 1.
-    pub(super) fn of(&self, at: TextSize) -> u32 {
+    /// The 1-based line number of an offset.
+    pub(super) fn line_of(&self, at: TextSize) -> u32 {
         let before = self.0.partition_point(|end| *end < u32::from(at));
         u32::try_from(before).unwrap_or(u32::MAX).saturating_add(1)
     }

@@ -100,7 +100,7 @@ type ColumnRanges = BTreeMap<String, (TextRange, Vec<(String, TextRange)>)>;
 impl<'a> TypeResolver<'a> {
     pub(super) fn add_loss(&mut self, at: &str, range: TextRange, message: impl Into<String>) {
         // Members from other files of the package have an empty range.
-        let line = (!range.is_empty()).then(|| self.lines.of(range.start()));
+        let line = (!range.is_empty()).then(|| self.lines.line_of(range.start()));
         self.losses.push(ConversionLoss {
             at: at.to_owned(),
             message: message.into(),
@@ -234,7 +234,12 @@ impl<'a> TypeResolver<'a> {
                         .split('#')
                         .next()
                         .unwrap_or_default();
-                    let same = |annotation: &&CodeAnnotation| matches!(&annotation.meaning, AnnotationKind::Contract(tag) if tag_name(tag) == name);
+                    let same = |annotation: &&CodeAnnotation| {
+                        matches!(
+                            &annotation.meaning,
+                            AnnotationKind::Contract(tag) if tag_name(tag) == name
+                        )
+                    };
                     contract_tags
                         .iter()
                         .find(same)

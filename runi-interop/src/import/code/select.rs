@@ -44,7 +44,7 @@ impl<'a> TypeResolver<'a> {
 
         let known = |decl: &TypeDecl| {
             options
-                .known
+                .existing_contracts
                 .contains(decl.contract.as_ref().unwrap_or(&decl.name))
         };
         let mut chosen: Vec<&TypeDecl> = own

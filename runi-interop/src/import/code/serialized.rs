@@ -1,11 +1,11 @@
-//! Types that code of their own writes, such as a method `MarshalJSON` in Go or an `impl Serialize`
-//! in Rust.
+//! Types with custom serialization, such as a `MarshalJSON` method in Go or an `impl Serialize` in
+//! Rust.
 
 use super::{DeclKind, SourceDeclarations, SourceType};
 use crate::ConversionLoss;
 
-/// Replaces a type whose data does not have its fields. A struct that no other type contains keeps
-/// its fields, with a loss: usually its code only adds or changes some of them.
+/// Replaces a type whose serialized form does not follow its fields. A top-level struct keeps its
+/// fields and gets a loss instead, because custom serializers usually add or change only a few.
 pub(in crate::import) fn replace_serialized_type(
     source: &mut SourceDeclarations,
     name: &str,
@@ -29,7 +29,7 @@ pub(in crate::import) fn replace_serialized_type(
     } else if !decl.is_from_other_file {
         source.losses.push(ConversionLoss::new(
             name,
-            "its own code writes it, so the data may have other fields",
+            "it has a custom serializer, so the data may have other fields",
         ));
     }
 }

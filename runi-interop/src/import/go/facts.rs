@@ -1,4 +1,5 @@
-//! What a package says about its types outside their declarations: constants and marshal methods.
+//! Information about a package's types from outside their declarations: constants and marshal
+//! methods.
 
 use crate::import::code::{DeclKind, SourceDeclarations, SourceType, replace_serialized_type};
 use runi_model::types::DataType;
@@ -42,7 +43,7 @@ impl GoFileFacts {
         }
     }
 
-    /// The types that are not written field by field, with the types that their data has.
+    /// The types with custom marshaling, and the types of their serialized form.
     fn replacements(&self) -> BTreeMap<String, SourceType> {
         let text = |name: &String| {
             SourceType::lossy(

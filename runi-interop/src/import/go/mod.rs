@@ -189,7 +189,8 @@ impl<'t> GoReader<'t> {
             }
         };
 
-        let (range, name) = (Self::range_of(name), self.text_of(name).to_owned());
+        let range = Self::range_of(name);
+        let name = self.text_of(name).to_owned();
         let (names, annotations): (Vec<CodeAnnotation>, Vec<CodeAnnotation>) = annotations
             .into_iter()
             .partition(|annotation| matches!(annotation.meaning, AnnotationKind::Name(_)));
@@ -351,14 +352,15 @@ impl<'t> GoReader<'t> {
         {
             source_type = SourceType::optional(source_type);
         }
-        // Anonymous structs are deeper.
+        // Fields of anonymous structs are at a greater depth.
         if embedded && self.depth == 1 {
             self.embedded_types.push(source_type.clone());
         }
 
         let tag = field.child_by_field_name("tag");
         for name in names {
-            let (range, word) = (Self::range_of(name), self.text_of(name));
+            let range = Self::range_of(name);
+            let word = self.text_of(name);
             // `encoding/json` ignores unexported fields, but not the exported fields of an
             // unexported embedded struct.
             if !embedded && !word.starts_with(char::is_uppercase) {

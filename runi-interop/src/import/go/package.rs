@@ -14,7 +14,7 @@ const MAX_FILES: usize = 500;
 const MAX_BYTES: u64 = 4 << 20;
 
 /// Adds the types from the other files of the package. Files with syntax errors are skipped, since
-/// nobody asked to import them.
+/// they are not the import's target.
 pub(super) fn add_other_files(
     source: &mut SourceDeclarations,
     facts: &mut GoFileFacts,

@@ -1,4 +1,4 @@
-//! Go types and of popular packages.
+//! Maps Go's built-in types and the types of popular packages.
 
 use super::GoReader;
 use crate::import::MAX_DEPTH;
@@ -113,7 +113,7 @@ impl GoReader<'_> {
         match node.kind() {
             "type_identifier" => {
                 let name = self.text_of(node);
-                // A file could redefine a built-in type, but nobody does that.
+                // A file could shadow a built-in type, but this is too rare to handle.
                 builtin_type(name).unwrap_or_else(|| SourceType::Named(name.to_owned()))
             }
             "pointer_type" | "parenthesized_type" => {

@@ -62,11 +62,12 @@ const PATTERNS: &[(&str, &str)] = &[
 /// All other known validators. Some become tags, the rest are reported as losses.
 #[rustfmt::skip]
 const OTHER_VALIDATORS: &[&str] = &[
-    "required", "omitempty", "omitzero", "omitnil", "gt", "gte", "lt", "lte", "min", "max", "len", "eq", "ne", "oneof", "datetime",
-    "dive", "keys", "endkeys", "unique", "startswith", "endswith", "contains", "isdefault", "structonly", "nostructlevel",
-    "required_if", "required_unless", "required_with", "required_without", "excluded_if", "excluded_with", "eqfield", "nefield",
-    "gtfield", "gtefield", "ltfield", "ltefield", "ip", "cidr", "mac", "isbn", "boolean", "base64", "latitude", "longitude", "timezone",
-    "iso3166_1_alpha3", "printascii", "file",
+    "required", "omitempty", "omitzero", "omitnil", "gt", "gte", "lt", "lte", "min", "max", "len",
+    "eq", "ne", "oneof", "datetime", "dive", "keys", "endkeys", "unique", "startswith", "endswith",
+    "contains", "isdefault", "structonly", "nostructlevel", "required_if", "required_unless",
+    "required_with", "required_without", "excluded_if", "excluded_with", "eqfield", "nefield",
+    "gtfield", "gtefield", "ltfield", "ltefield", "ip", "cidr", "mac", "isbn", "boolean", "base64",
+    "latitude", "longitude", "timezone", "iso3166_1_alpha3", "printascii", "file",
 ];
 
 /// Reads the validators of a field.

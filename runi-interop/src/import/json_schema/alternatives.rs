@@ -203,7 +203,7 @@ fn is_condition(node: &DocumentNode) -> bool {
     }
 }
 
-/// Recognizes a number that can also be a text of digits, which some use for exact numbers.
+/// Recognizes a number that may also be a string of digits, a common encoding for exact decimals.
 fn decimal(alternatives: &[SchemaRef<'_>]) -> Option<DataType> {
     let [a, b] = alternatives else { return None };
     let kind = |at: &SchemaRef<'_>| {

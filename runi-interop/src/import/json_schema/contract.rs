@@ -109,7 +109,7 @@ impl<'f> SchemaReader<'_, 'f> {
 
         self.add_fields(&mut merged, &mut contract, at, ty.unwrap_or_default());
         self.additional_properties(&mut merged, &mut contract);
-        rules::own_contract(self.reader, &merged, &mut contract);
+        rules::apply_contract_extensions(self.reader, &merged, &mut contract);
 
         for (key, at) in merged.unread() {
             let message = match key {
@@ -160,7 +160,7 @@ impl<'f> SchemaReader<'_, 'f> {
                 draft.field.rules.required = draft.field.rules.required.or(Some(None));
             }
 
-            let own = rules::own_field(self.reader, &schemas, &mut draft.field, name);
+            let own = rules::apply_field_extensions(self.reader, &schemas, &mut draft.field, name);
             if !own && required.contains(name) && nullable {
                 self.add_loss(
                     at,

@@ -8,15 +8,17 @@ use std::collections::{BTreeSet, HashSet};
 /// Keywords that do not restrict values, or that are resolved before all others.
 #[rustfmt::skip]
 const ANNOTATIONS: &[&str] = &[
-    "$schema", "$id", "id", "$anchor", "$dynamicAnchor", "$recursiveAnchor", "$vocabulary", "$comment", "$defs", "definitions", "$ref",
-    "$dynamicRef", "$recursiveRef", "allOf", "readOnly", "writeOnly", "contentMediaType",
+    "$schema", "$id", "id", "$anchor", "$dynamicAnchor", "$recursiveAnchor", "$vocabulary",
+    "$comment", "$defs", "definitions", "$ref", "$dynamicRef", "$recursiveRef", "allOf", "readOnly",
+    "writeOnly", "contentMediaType",
 ];
 
 /// Keywords that need no report once the whole type is known.
 #[rustfmt::skip]
 const TYPE_KEYWORDS: &[&str] = &[
-    "type", "format", "contentEncoding", "properties", "required", "additionalProperties", "unevaluatedProperties", "patternProperties",
-    "items", "prefixItems", "additionalItems", "enum", "const", "oneOf", "anyOf", "minimum", "maximum",
+    "type", "format", "contentEncoding", "properties", "required", "additionalProperties",
+    "unevaluatedProperties", "patternProperties", "items", "prefixItems", "additionalItems", "enum",
+    "const", "oneOf", "anyOf", "minimum", "maximum",
 ];
 
 /// Several schemas that apply to the same value.

@@ -49,9 +49,9 @@ const MAX_PARTS: usize = 2_000;
 /// The deepest nesting of types, a little below the limit of the contract parser.
 const MAX_DEPTH: usize = 48;
 
-/// The maximum number of schemas around a type. Each level of objects, items or alternatives adds
-/// one or two.
-const MAX_AROUND: usize = 160;
+/// The maximum number of enclosing schemas of a type. Each level of objects, items or alternatives
+/// adds one or two.
+const MAX_ANCESTORS: usize = 160;
 
 /// Imports a schema and the local files that it references.
 ///

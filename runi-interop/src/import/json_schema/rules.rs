@@ -188,10 +188,8 @@ impl<'f> SchemaReader<'_, 'f> {
                 .flatten()
         };
         let (min, max) = (taken(merged, "minimum"), taken(merged, "maximum"));
-        let (above, below) = (
-            taken(merged, "exclusiveMinimum"),
-            taken(merged, "exclusiveMaximum"),
-        );
+        let above = taken(merged, "exclusiveMinimum");
+        let below = taken(merged, "exclusiveMaximum");
 
         // In draft 4, `exclusiveMinimum` and `exclusiveMaximum` are flags for the other two
         // keywords.
@@ -485,7 +483,7 @@ fn default(node: &DocumentNode, ty: &DataType) -> Option<String> {
 
 /// Applies the `x-runi-…` keywords of a property. Returns whether they say if the field is
 /// required.
-pub(super) fn own_field(
+pub(super) fn apply_field_extensions(
     reader: &mut DocumentReader,
     schemas: &[SchemaRef<'_>],
     field: &mut Field,
@@ -493,10 +491,10 @@ pub(super) fn own_field(
 ) -> bool {
     let mut own = own(schemas);
     own.shift_remove("type");
-    if let Err((part, why)) = parts::set_field(field, &own)
+    if let Err(parts::InvalidPart { part, reason }) = parts::set_field(field, &own)
         && let Some(at) = schemas.first()
     {
-        reader.invalid(&format!("{path}.{PREFIX}{part}"), at.node, &why);
+        reader.invalid(&format!("{path}.{PREFIX}{part}"), at.node, &reason);
     }
     own.contains_key("required")
         || own
@@ -506,17 +504,17 @@ pub(super) fn own_field(
 }
 
 /// Applies the `x-runi-…` keywords of the schema.
-pub(super) fn own_contract(
+pub(super) fn apply_contract_extensions(
     reader: &mut DocumentReader,
     merged: &MergedSchema<'_>,
     contract: &mut Contract,
 ) {
     let mut own = own(&merged.layers);
     own.shift_remove("name");
-    if let Err((part, why)) = parts::set_contract(contract, &own)
+    if let Err(parts::InvalidPart { part, reason }) = parts::set_contract(contract, &own)
         && let Some(at) = merged.layers.first()
     {
-        reader.invalid(&format!("{PREFIX}{part}"), at.node, &why);
+        reader.invalid(&format!("{PREFIX}{part}"), at.node, &reason);
     }
 }
 

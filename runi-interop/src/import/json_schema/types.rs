@@ -5,7 +5,7 @@ use super::files::{SchemaFiles, SchemaRef};
 use super::merged::{MergedSchema, add_loss, join};
 use super::nested::lacks_property;
 use super::scalars::{integer, number};
-use super::{MAX_AROUND, PREFIX};
+use super::{MAX_ANCESTORS, PREFIX};
 use crate::document::{DocumentNode, DocumentReader, DocumentValue};
 use runi_model::types::DataType;
 
@@ -23,7 +23,7 @@ pub(super) struct SchemaReader<'r, 'f> {
     pub(super) is_truncated: bool,
 }
 
-/// The position of a type: its path, its depth, and the schemas around it.
+/// The position of a type in a schema: its path, its depth and its enclosing schemas.
 #[derive(Clone, Copy)]
 pub(super) struct SchemaPosition<'s, 'f> {
     pub(super) path: &'s str,
@@ -31,7 +31,7 @@ pub(super) struct SchemaPosition<'s, 'f> {
     pub(super) ancestors: Option<&'s SchemaAncestors<'s, 'f>>,
 }
 
-/// The schemas around a type, the innermost first, to detect recursion.
+/// The enclosing schemas of a type, innermost first, to detect recursion.
 pub(super) struct SchemaAncestors<'s, 'f> {
     pub(super) layers: &'s [SchemaRef<'f>],
     pub(super) outer: Option<&'s SchemaAncestors<'s, 'f>>,
@@ -229,7 +229,7 @@ fn nesting_problem<'f>(
     }
     // Alternatives and items can contain each other many times without being equal to a schema
     // around them.
-    (nested >= MAX_AROUND).then_some(
+    (nested >= MAX_ANCESTORS).then_some(
         "alternatives and items are nested too deeply; they are read as `string`, which \
                  can hold JSON",
     )

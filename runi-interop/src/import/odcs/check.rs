@@ -1,7 +1,7 @@
 //! Reads the quality checks and relationships of ODCS.
 
 use super::document::SharedProperties;
-use super::{own_parts, reference};
+use super::{extension_parts, reference};
 use crate::document::{DocumentNode, DocumentReader, TrackedObject};
 use crate::import::key;
 use crate::{pattern, text};
@@ -25,7 +25,7 @@ pub(super) fn quality(
         return;
     }
 
-    let own = own_parts(reader, quality);
+    let own = extension_parts(reader, quality);
     let Some(sql) = own.get("rule").and_then(Value::as_str) else {
         drop_quality(reader, quality);
         return;
@@ -177,7 +177,7 @@ pub(super) fn relationship(
         _ => None,
     };
 
-    let on_fail = policy(own_parts(reader, relationship).get("on_fail"));
+    let on_fail = policy(extension_parts(reader, relationship).get("on_fail"));
     match found {
         Some(reference) => {
             let reference = ForeignKey {

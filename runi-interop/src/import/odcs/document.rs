@@ -1,6 +1,6 @@
 //! Reads an ODCS document: its kind, version, team, descriptions and service levels.
 
-use super::{FORMAT, PREFIX, check, dataset, own_parts};
+use super::{FORMAT, PREFIX, check, dataset, extension_parts};
 use crate::document::{DocumentNode, DocumentReader, TrackedObject};
 use crate::error::ImportError;
 use crate::text;
@@ -73,7 +73,7 @@ pub(super) fn read(
     }
 
     check::references(reader, schema, &mut contracts, &verbatim);
-    if let Some(part) = own_parts(reader, &mut document).keys().next() {
+    if let Some(part) = extension_parts(reader, &mut document).keys().next() {
         reader.add_loss(
             &format!("customProperties.{PREFIX}{part}"),
             root,

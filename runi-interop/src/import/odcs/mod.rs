@@ -134,9 +134,13 @@ fn dataset(
         check::relationship(reader, &mut relationship, from, &mut contract, shared);
     }
 
-    let own = own_parts(reader, &mut object);
-    if let Err((part, why)) = parts::set_contract(&mut contract, &own) {
-        reader.invalid(&object.path(&format!("{PREFIX}{part}")), object.node, &why);
+    let own = extension_parts(reader, &mut object);
+    if let Err(parts::InvalidPart { part, reason }) = parts::set_contract(&mut contract, &own) {
+        reader.invalid(
+            &object.path(&format!("{PREFIX}{part}")),
+            object.node,
+            &reason,
+        );
     }
     object.finish(reader);
     Some((contract, own.contains_key("references")))
@@ -176,7 +180,10 @@ fn physical_losses(reader: &mut DocumentReader, object: &mut TrackedObject<'_>, 
 }
 
 /// Returns Runi's own custom properties. All others are reported as losses.
-fn own_parts(reader: &mut DocumentReader, object: &mut TrackedObject<'_>) -> Map<String, Value> {
+fn extension_parts(
+    reader: &mut DocumentReader,
+    object: &mut TrackedObject<'_>,
+) -> Map<String, Value> {
     let mut own = Map::new();
     for mut property in object.objects(reader, "customProperties") {
         let (Some(name), value) = (property.text(reader, "property"), property.node("value"))

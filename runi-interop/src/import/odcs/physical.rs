@@ -16,7 +16,7 @@ pub(super) fn data_type(reader: &mut DocumentReader, property: &mut TrackedObjec
         && self::logical(own) == logical.as_str()
     {
         // `physicalType` already contains the nested types. Everything else about them is lost.
-        below(reader, property);
+        report_nested_losses(reader, property);
         return own.clone();
     }
 
@@ -242,7 +242,7 @@ fn nested(reader: &mut DocumentReader, mut property: TrackedObject<'_>) -> DataT
 }
 
 /// Reports the losses below a property whose whole type is already known.
-fn below(reader: &mut DocumentReader, property: &mut TrackedObject<'_>) {
+fn report_nested_losses(reader: &mut DocumentReader, property: &mut TrackedObject<'_>) {
     let mut below = property.objects(reader, "properties");
     below.extend(property.object(reader, "items"));
     if let Some(mut map) = property.object(reader, "map") {
@@ -253,7 +253,7 @@ fn below(reader: &mut DocumentReader, property: &mut TrackedObject<'_>) {
     for mut part in below {
         part.text(reader, "logicalType");
         part.text(reader, "physicalType");
-        self::below(reader, &mut part);
+        self::report_nested_losses(reader, &mut part);
         part_losses(reader, &mut part);
     }
 }

@@ -1,7 +1,7 @@
 //! Converts an ODCS property to a field.
 
 use super::document::SharedProperties;
-use super::{PREFIX, check, own_parts, physical};
+use super::{PREFIX, check, extension_parts, physical};
 use crate::document::{DocumentNode, DocumentReader, DocumentValue, TrackedObject};
 use crate::import;
 use crate::{parts, pattern, text};
@@ -67,12 +67,12 @@ pub(super) fn property(
         check::field_quality(reader, &mut quality, &mut field);
     }
 
-    let own = own_parts(reader, &mut property);
-    if let Err((part, why)) = parts::set_field(&mut field, &own) {
+    let own = extension_parts(reader, &mut property);
+    if let Err(parts::InvalidPart { part, reason }) = parts::set_field(&mut field, &own) {
         reader.invalid(
             &property.path(&format!("{PREFIX}{part}")),
             property.node,
-            &why,
+            &reason,
         );
     }
 
@@ -254,10 +254,8 @@ fn bounds(
     rules: &mut Vec<ContractRule>,
 ) {
     let dates = !field.ty.is_numeric();
-    let (min, max) = (
-        options.bound(reader, "minimum", dates),
-        options.bound(reader, "maximum", dates),
-    );
+    let min = options.bound(reader, "minimum", dates);
+    let max = options.bound(reader, "maximum", dates);
 
     // In ODCS 3.0, the exclusive bounds were flags for the other two.
     let flag = |options: &mut TrackedObject<'_>, key| {
@@ -274,10 +272,8 @@ fn bounds(
         }) => None,
         _ => options.bound(reader, key, dates),
     };
-    let (above, below) = (
-        bound(reader, options, "exclusiveMinimum"),
-        bound(reader, options, "exclusiveMaximum"),
-    );
+    let above = bound(reader, options, "exclusiveMinimum");
+    let below = bound(reader, options, "exclusiveMaximum");
     let (min, above) = if flag(options, "exclusiveMinimum") {
         (None, min)
     } else {

@@ -9,7 +9,7 @@ use std::io;
 use std::path::{Component, Path, PathBuf};
 
 /// The name of the imported text for the compiler.
-pub(super) const GIVEN: &str = "given.proto";
+pub(super) const MAIN_FILE: &str = "given.proto";
 
 /// Finds files by the paths in `import` statements.
 pub(super) struct ProtoFileResolver {
@@ -43,7 +43,7 @@ impl ProtoFileResolver {
 
 impl FileResolver for ProtoFileResolver {
     fn open_file(&self, name: &str) -> Result<File, Error> {
-        if name == GIVEN {
+        if name == MAIN_FILE {
             return File::from_source(name, &self.text);
         }
         if let Ok(file) = GoogleFileResolver::new().open_file(name) {

@@ -17,7 +17,7 @@ use crate::import::{
 use crate::loss::{ConversionLoss, ImportedContracts};
 use crate::names::{self, UniqueNames};
 use crate::text;
-use files::{GIVEN, ProtoFileResolver};
+use files::{MAIN_FILE, ProtoFileResolver};
 use prost_reflect::{
     Cardinality, EnumDescriptor, FieldDescriptor, FileDescriptor, Kind, MessageDescriptor, Syntax,
     Value,
@@ -40,13 +40,13 @@ pub(crate) fn import(input: &ImportInput<'_>) -> Result<ImportedContracts, Impor
     let mut compiler =
         Compiler::with_file_resolver(ProtoFileResolver::new(&text, input.path, input.name));
     compiler.include_source_info(true);
-    if let Err(error) = compiler.open_file(GIVEN) {
+    if let Err(error) = compiler.open_file(MAIN_FILE) {
         let line = line(&error, &text);
         let message = format!("{error:?}")
             .lines()
             .next()
             .unwrap_or_default()
-            .replace(GIVEN, input.name);
+            .replace(MAIN_FILE, input.name);
         return Err(ImportError::unreadable(
             FORMAT,
             if message.is_empty() {
@@ -59,7 +59,7 @@ pub(crate) fn import(input: &ImportInput<'_>) -> Result<ImportedContracts, Impor
     }
 
     let pool = compiler.descriptor_pool();
-    let Some(file) = pool.get_file_by_name(GIVEN) else {
+    let Some(file) = pool.get_file_by_name(MAIN_FILE) else {
         return Err(ImportError::unreadable(
             FORMAT,
             "the compiler returned no file",
@@ -117,7 +117,7 @@ pub(crate) fn import(input: &ImportInput<'_>) -> Result<ImportedContracts, Impor
 fn line(error: &protox::Error, text: &str) -> Option<u32> {
     let shown = format!("{error:?}");
     // The long form begins with `file:line:column: message`.
-    let rest = shown.strip_prefix(GIVEN)?.strip_prefix(':')?;
+    let rest = shown.strip_prefix(MAIN_FILE)?.strip_prefix(':')?;
     let line: u32 = rest.split(':').next()?.parse().ok()?;
     (line as usize <= text.lines().count().max(1)).then_some(line)
 }
@@ -125,7 +125,11 @@ fn line(error: &protox::Error, text: &str) -> Option<u32> {
 /// Chooses the messages that become contracts.
 fn select_messages(
     file: &FileDescriptor,
-    ImportOptions { types, known, .. }: &ImportOptions,
+    ImportOptions {
+        types,
+        existing_contracts,
+        ..
+    }: &ImportOptions,
 ) -> Result<Vec<MessageDescriptor>, ImportError> {
     let mut all = Vec::new();
     file.messages()
@@ -166,8 +170,9 @@ fn select_messages(
         .messages()
         .filter(|message| !is_empty(message, &mut Vec::new()))
         .collect();
-    let has_contract =
-        |message: &MessageDescriptor| known.contains(&names::contract_name(message.name()));
+    let has_contract = |message: &MessageDescriptor| {
+        existing_contracts.contains(&names::contract_name(message.name()))
+    };
     let selected: Vec<MessageDescriptor> = top
         .iter()
         .filter(|message| has_contract(message) || !used.contains(message.full_name()))
@@ -268,8 +273,8 @@ impl ProtobufReader {
                 .fields()
                 .map(|field| field.name().to_owned())
                 .collect();
-            // With a message that is still empty, the rule is there from the start, so that its
-            // first field adds none.
+            // If a message is still empty, the rule is added up front, so that giving it a field
+            // later adds no new rule.
             let is_choice = names.len() > 1;
             names.retain(|name| contract.field(name).is_some());
             names.sort_by_key(|name| contract.fields.iter().position(|field| field.name == *name));
@@ -278,8 +283,7 @@ impl ProtobufReader {
                     .iter()
                     .map(|name| format!("cast(\"{name}\" is not null as int)"))
                     .collect();
-                // The title has no names of fields, so that it stays the same when there is a new
-                // one.
+                // The title omits the field names, so that it stays stable when a field is added.
                 let title = format!("at most one `{}`", choice.name());
                 contract.rules.push(ContractRule {
                     title,

@@ -153,7 +153,7 @@ impl FieldAttributes {
                 ("skip", KeywordValue::None) => out.skip = true,
                 ("name" | "rename", KeywordValue::Text(name)) => out.rename = Some(name),
                 ("default", KeywordValue::Args(args)) => {
-                    // `default(sql = "now()")` is an expression, not a text.
+                    // `default(sql = "now()")` is an expression, not a string.
                     let sql = args.strip_prefix("sql=").unwrap_or(&args);
                     let sql = sql
                         .strip_prefix('"')

@@ -26,7 +26,7 @@ impl RenameRule {
     ];
 
     /// Converts the name of a variant, which is in Pascal case.
-    pub(super) fn of_variant(self, name: &str) -> String {
+    pub(super) fn apply_to_variant(self, name: &str) -> String {
         match self {
             Self::Pascal => name.to_owned(),
             Self::Lower => name.to_ascii_lowercase(),
@@ -42,14 +42,16 @@ impl RenameRule {
                 }
                 out
             }
-            Self::ScreamingSnake => Self::Snake.of_variant(name).to_ascii_uppercase(),
-            Self::Kebab => Self::Snake.of_variant(name).replace('_', "-"),
-            Self::ScreamingKebab => Self::ScreamingSnake.of_variant(name).replace('_', "-"),
+            Self::ScreamingSnake => Self::Snake.apply_to_variant(name).to_ascii_uppercase(),
+            Self::Kebab => Self::Snake.apply_to_variant(name).replace('_', "-"),
+            Self::ScreamingKebab => Self::ScreamingSnake
+                .apply_to_variant(name)
+                .replace('_', "-"),
         }
     }
 
     /// Converts the name of a field, which is in snake case.
-    pub(super) fn of_field(self, name: &str) -> String {
+    pub(super) fn apply_to_field(self, name: &str) -> String {
         match self {
             Self::Lower | Self::Snake => name.to_owned(),
             Self::Upper | Self::ScreamingSnake => name.to_ascii_uppercase(),
@@ -57,7 +59,9 @@ impl RenameRule {
                 .split('_')
                 .map(|word| change_first(word, char::to_ascii_uppercase))
                 .collect(),
-            Self::Camel => change_first(&Self::Pascal.of_field(name), char::to_ascii_lowercase),
+            Self::Camel => {
+                change_first(&Self::Pascal.apply_to_field(name), char::to_ascii_lowercase)
+            }
             Self::Kebab => name.replace('_', "-"),
             Self::ScreamingKebab => name.to_ascii_uppercase().replace('_', "-"),
         }
@@ -84,8 +88,8 @@ mod tests {
                 .map(|(_, case)| of(*case))
                 .collect::<Vec<_>>()
         };
-        let variant = |name: &str| all(&|case| case.of_variant(name));
-        let field = |name: &str| all(&|case| case.of_field(name));
+        let variant = |name: &str| all(&|case| case.apply_to_variant(name));
+        let field = |name: &str| all(&|case| case.apply_to_field(name));
 
         assert_eq!(
             variant("VeryTasty"),

@@ -126,8 +126,12 @@ fn is_test(item: &[TokenTree]) -> bool {
         TokenTree::Group(group) if group.delimiter() == Delimiter::Bracket => {
             let mut inner = group.stream().into_iter();
             let cfg = matches!(inner.next(), Some(TokenTree::Ident(ident)) if ident == "cfg");
-            let of = inner.next();
-            cfg && matches!(&of, Some(TokenTree::Group(group)) if group.stream().into_iter().any(|token| matches!(&token, TokenTree::Ident(ident) if ident == "test")))
+            let is_test_flag =
+                |token: TokenTree| matches!(token, TokenTree::Ident(ident) if ident == "test");
+            match inner.next() {
+                Some(TokenTree::Group(of)) if cfg => of.stream().into_iter().any(is_test_flag),
+                _ => false,
+            }
         }
         _ => false,
     })
@@ -147,7 +151,12 @@ fn parse<T: syn::parse::Parse>(item: Vec<TokenTree>) -> Result<T, SyntaxError> {
 
 /// Removes the inner attributes of the file, which come before its first item.
 fn without_inner(item: Vec<TokenTree>) -> Vec<TokenTree> {
-    let is = |token: Option<&TokenTree>, c: char| matches!(token, Some(TokenTree::Punct(punct)) if punct.as_char() == c);
+    let is = |token: Option<&TokenTree>, c: char| {
+        matches!(
+            token,
+            Some(TokenTree::Punct(punct)) if punct.as_char() == c
+        )
+    };
     let mut out = Vec::with_capacity(item.len());
     let mut at = 0;
     while let Some(token) = item.get(at) {

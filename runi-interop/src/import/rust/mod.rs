@@ -161,7 +161,7 @@ impl RustReader<'_> {
             let name = variant.ident.unraw().to_string();
             let renamed = variant_attributes
                 .rename
-                .or_else(|| attributes.case.map(|case| case.of_variant(&name)));
+                .or_else(|| attributes.case.map(|case| case.apply_to_variant(&name)));
             values.push(renamed.unwrap_or(name));
         }
 
@@ -189,7 +189,7 @@ impl RustReader<'_> {
         let rename = FieldAttributes::read(self.path, "", &field.attrs, &mut Vec::new()).rename;
         let renamed = rename.is_some();
         let column = rename
-            .or_else(|| type_attributes.case.map(|case| case.of_field(&name)))
+            .or_else(|| type_attributes.case.map(|case| case.apply_to_field(&name)))
             .unwrap_or_else(|| name.clone());
 
         let attributes =

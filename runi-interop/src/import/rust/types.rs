@@ -1,4 +1,4 @@
-//! Rust types and of popular crates.
+//! Maps Rust's standard types and the types of popular crates.
 
 use super::RustReader;
 use crate::import::code::SourceType::{self, Known, WithFormat};

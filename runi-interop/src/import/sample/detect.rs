@@ -5,9 +5,10 @@ use super::value::NULL_WORDS;
 use crate::error::ImportError;
 use crate::import::ImportFormat;
 use ::arrow::array::AsArray;
-use runi_connectors::file_connectors;
+use runi_formats::open_files;
 use runi_formats::shapes::{detect_text, notation};
 use runi_formats::sheet::detect_sheet;
+use runi_io::source::local::list_files;
 use runi_io::source::{ReadOptions, SourceSpec};
 use runi_model::diagnostics::quoted_list;
 use runi_model::ir::{self, CellRange, CsvDialect, DataLocation, DateOrder, ValueNotation};
@@ -15,14 +16,14 @@ use std::path::Path;
 
 pub(super) struct DetectedFormat {
     pub(super) location: DataLocation,
-    /// For each column, how its texts become those that the guess of types knows.
+    /// For each column, the function that normalizes its cells for type inference.
     pub(super) rewrites: Vec<Option<CellNormalizer>>,
     pub(super) remarks: Vec<String>,
 }
 
 pub(super) type CellNormalizer = fn(&ValueNotation, &str) -> Option<String>;
 
-/// `path` is absolute.
+/// Detects the format options of a sample. `path` must be absolute.
 pub(super) fn detect(
     format: ImportFormat,
     path: &Path,
@@ -54,7 +55,7 @@ pub(super) fn detect(
             found.location.shape.encoding = text.encoding.map(str::to_owned);
             if text.encoding == Some("windows-1252") {
                 found.remarks.push(
-                    "the text is not UTF-8, and its bytes do not tell its code \
+                    "the text is not UTF-8, and its bytes do not identify its code \
                      page; check its accented letters"
                         .to_owned(),
                 );
@@ -69,7 +70,7 @@ pub(super) fn detect(
                     .and_then(|rest| rest.first().copied());
                 let (skip, delimiter) = stated
                     .map(|stated| (1, stated))
-                    .or_else(|| below_title(&text.start))
+                    .or_else(|| detect_title_lines(&text.start))
                     .unwrap_or_else(|| (0, delimiter(&text.start)));
                 found.location.shape.skip = skip;
                 found.location.format = ir::StorageFormat::Csv(CsvDialect {
@@ -85,14 +86,16 @@ pub(super) fn detect(
 }
 
 impl DetectedFormat {
-    /// Chooses the separators and the order of dates that the first batch of rows proves.
+    /// Infers the number separators and the date order from the first batch of rows.
     fn add_notation(&mut self, path: &Path) -> Result<(), ImportError> {
-        let (plain, columns) = (self.location.notation(), first_texts(&self.location, path)?);
-        // The numbers of a sheet get the stated separator, so only its texts prove one.
+        let plain = self.location.notation();
+        let columns = first_cells(&self.location, path)?;
+        // Numeric cells of a sheet are formatted with the configured separator, so only string
+        // cells are evidence for one.
         let mut other = self.location.clone();
         other.shape.notation.decimal_comma = true;
         let with_comma = if plain.is_sheet {
-            first_texts(&other, path)?
+            first_cells(&other, path)?
         } else {
             columns.clone()
         };
@@ -114,7 +117,7 @@ impl DetectedFormat {
                     column: &[String]| {
             !column.is_empty() && column.iter().all(|text| reads(notation, text))
         };
-        // `1,234` fits both notations, so it proves neither.
+        // `1,234` is valid in both notations, so it is evidence for neither.
         let proves = |reads: &dyn Fn(&ValueNotation, &str) -> bool,
                       one: &ValueNotation,
                       other: &ValueNotation| {
@@ -163,7 +166,7 @@ impl DetectedFormat {
         };
         if found.date_order.is_none() && columns.iter().any(is_open) {
             let remark = "the rows do not show whether dates start with the day or the month, so \
-                 they stay text; change their type to `date`, and write `date_order=dmy` or \
+                 they stay strings; change their type to `date`, and write `date_order=dmy` or \
                  `date_order=mdy` in the source";
             self.remarks.push(remark.to_owned());
         }
@@ -176,7 +179,7 @@ impl DetectedFormat {
             }
             () if !fits(&is_date, &found, column) => None,
             () if column.iter().any(|text| text.contains(':')) => {
-                Some(whole_timestamp as CellNormalizer)
+                Some(complete_timestamp as CellNormalizer)
             }
             () => Some(notation::timestamp as CellNormalizer),
         };
@@ -188,11 +191,11 @@ impl DetectedFormat {
 }
 
 /// The cells of each column in the first batch of rows, without those that may mean null.
-fn first_texts(location: &DataLocation, path: &Path) -> Result<Vec<Vec<String>>, ImportError> {
+fn first_cells(location: &DataLocation, path: &Path) -> Result<Vec<Vec<String>>, ImportError> {
     let root = path.parent().unwrap_or(path);
     let spec = SourceSpec::of("sample", location, None, root);
 
-    let source = file_connectors().read(&spec, &ReadOptions::default())?;
+    let source = open_files(&spec, list_files(&spec)?, &ReadOptions::default())?;
     let Some(decoded) = source
         .reader
         .next()?
@@ -221,9 +224,9 @@ fn first_texts(location: &DataLocation, path: &Path) -> Result<Vec<Vec<String>>,
         .collect())
 }
 
-/// A timestamp with all of its parts. People leave the seconds out, and a sheet has no time at
+/// Completes a partial timestamp. Seconds are often omitted, and a sheet omits the time at
 /// midnight.
-fn whole_timestamp(notation: &ValueNotation, text: &str) -> Option<String> {
+fn complete_timestamp(notation: &ValueNotation, text: &str) -> Option<String> {
     let text = notation::timestamp(notation, text)?;
     let rest = "2026-01-01T00:00:00".get(text.len()..).unwrap_or_default();
     Some(text + rest)
@@ -232,7 +235,7 @@ fn whole_timestamp(notation: &ValueNotation, text: &str) -> Option<String> {
 /// The number of lines above the header, and the delimiter, if the text starts with a title. Those
 /// lines have fewer values than the header, whose cells are all names, and the next line has a
 /// number or a date.
-fn below_title(text: &[u8]) -> Option<(u32, u8)> {
+fn detect_title_lines(text: &[u8]) -> Option<(u32, u8)> {
     let lines: Vec<&[u8]> = text.split(|byte| *byte == b'\n').take(30).collect();
     let is_value = |cell: &&[u8]| {
         cell.iter().any(u8::is_ascii_digit) && !cell.iter().any(u8::is_ascii_alphabetic)

@@ -16,7 +16,7 @@ const MAX_ENUM_VALUES: usize = 12;
 const MIN_ROWS_PER_VALUE: u64 = 20;
 /// … and there are at least this many rows.
 const MIN_ENUM_ROWS: u64 = 200;
-/// The longest text that a key can have, in characters.
+/// The maximum length of a key value, in characters.
 const MAX_KEY_LENGTH: usize = 64;
 
 /// Guesses the contract of a sample.

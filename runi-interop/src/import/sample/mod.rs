@@ -1,10 +1,10 @@
-//! Guesses contracts from samples of data, and tells how certain each guess is.
+//! Infers contracts from data samples, and reports the confidence of each inference.
 //!
-//! The readers of the engine read CSV, Parquet and Arrow; JSON is read line by line. All of them
-//! work in batches, so files can have any size. The guessed contract accepts every row that was
-//! read. Beyond that, guesses are careful: digits with leading zeros stay text, a single value of
-//! another type makes the whole column text, few rows prove nothing, and ranges and personal data
-//! are only suggested.
+//! CSV, Parquet and Arrow are read with the engine's readers; JSON is read line by line. All of
+//! them work in batches, so files can have any size. The inferred contract accepts every row that
+//! was read. Beyond that, inference is conservative: digits with leading zeros stay strings, a
+//! single value of another type makes the whole column a string, small samples yield no
+//! constraints, and ranges and personal data are only suggested.
 
 mod detect;
 mod guess;
@@ -21,8 +21,9 @@ use ::arrow::array::{Array, ArrayRef, AsArray};
 use ::arrow::util::display::{ArrayFormatter, FormatOptions};
 use detect::{CellNormalizer, DetectedFormat};
 use profile::ValueProfile;
-use runi_connectors::file_connectors;
+use runi_formats::open_files;
 use runi_io::StorageError;
+use runi_io::source::local::list_files;
 use runi_io::source::{DecodedBatch, ReadOptions, SourceSpec};
 use runi_io::types::from_arrow;
 use runi_model::contract::{Contract, DriftPolicy, Field, OnFail};
@@ -50,7 +51,7 @@ struct SampleStatistics {
     columns: Vec<SampledColumn>,
     rows: u64,
     malformed: u64,
-    /// Whether some rows were not read.
+    /// Whether only part of the file was read.
     is_partial: bool,
     is_json: bool,
     /// The contract from the schema of the file, if it has one.
@@ -125,7 +126,7 @@ fn read_with_engine(
     let contract = sample.declared.as_ref().map(without_rules);
     let root = full.parent().unwrap_or(full);
     let spec = SourceSpec::of("sample", location, contract.as_ref(), root);
-    let source = file_connectors().read(&spec, &ReadOptions::default())?;
+    let source = open_files(&spec, list_files(&spec)?, &ReadOptions::default())?;
     if source.schema.fields().len() > MAX_FIELDS {
         return Err(ImportError::too_large(
             format.name(),

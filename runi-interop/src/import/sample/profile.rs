@@ -33,11 +33,11 @@ pub(super) struct ValueProfile {
     digits_before: u8,
     /// The minimum and maximum number of digits after the point.
     scale: Option<(u8, u8)>,
-    /// The smallest and the largest whole number.
+    /// The minimum and maximum integer.
     pub(super) range: Option<(i128, i128)>,
     formats: BTreeMap<&'static str, u64>,
     pub(super) max_length: usize,
-    /// The patterns of the first few texts, for remarks.
+    /// The patterns of the first few strings, for remarks.
     text_patterns: Vec<String>,
     /// The hashes of all values, until there are too many or a duplicate is found.
     hashes: HashSet<u64, BuildHasherDefault<DefaultHasher>>,

@@ -29,7 +29,7 @@ struct NumberStatistics {
     /// Whether there is any number.
     found: bool,
     negative: bool,
-    /// Whether a whole number is too large for `int64`.
+    /// Whether an integer is too large for `int64`.
     large: bool,
     fractions: bool,
 }
@@ -104,7 +104,7 @@ impl JsonShape {
             .map(|parts| match parts.shapes.as_slice() {
                 // An object that was always empty becomes a map, which can hold any keys.
                 [] => DataType::Map(Box::new(DataType::String), Box::new(DataType::String)),
-                // The names of a struct would show the values in the contract.
+                // As a struct, the keys would leak data values into the contract.
                 shapes
                     if shapes.len() > MAX_NAMES
                         || shapes.iter().any(|(name, _)| is_value(name)) =>

@@ -10,7 +10,7 @@ pub(super) const NULL_WORDS: &[&str] = &[
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ValueKind {
-    /// A whole number without leading zeros, of 64 bits.
+    /// A 64-bit integer without leading zeros.
     Integer(i128),
     /// Digits that would change as a number: with a leading zero, with a plus sign, or too many of
     /// them.
@@ -30,7 +30,7 @@ pub(super) enum ValueKind {
     Text,
 }
 
-/// Recognizes the type of a text. The engine can read the text as that type.
+/// Classifies a string. The engine can parse the string as the returned type.
 pub(super) fn classify(text: &str) -> ValueKind {
     let bytes = text.as_bytes();
     match bytes.first() {
@@ -179,7 +179,8 @@ fn fraction_digits(text: &str) -> Option<u8> {
     .ok()
 }
 
-/// The format of a text. This is stricter than the engine, so that the engine accepts every value.
+/// Detects the format of a string. This is stricter than the engine, so that the engine accepts
+/// every value.
 pub(super) fn format(text: &str) -> Option<&'static str> {
     let uuid = text.len() == 36
         && text.bytes().enumerate().all(|(at, byte)| {

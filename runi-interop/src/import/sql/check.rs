@@ -259,11 +259,9 @@ fn bounds(contract: &mut Contract, parts: &[&Expr]) -> bool {
     let Some(first) = found.first() else {
         return false;
     };
-    let (name, length, exclusive) = (
-        first.column.clone(),
-        first.length,
-        first.kind.is_exclusive(),
-    );
+    let name = first.column.clone();
+    let length = first.length;
+    let exclusive = first.kind.is_exclusive();
     if found.iter().any(|bound| {
         bound.column != name || bound.length != length || bound.kind.is_exclusive() != exclusive
     }) {

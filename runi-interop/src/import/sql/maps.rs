@@ -21,10 +21,13 @@ pub(super) fn as_structs(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
             token: Token::make_word(name, Some('"')),
             span: token.span,
         };
-        let map = matches!(&token.token, Token::Word(word) if word.quote_style.is_none() && word.value.eq_ignore_ascii_case("map"))
-            && tokens
-                .peek()
-                .is_some_and(|next| next.token == Token::LParen);
+        let map = matches!(
+            &token.token,
+            Token::Word(word)
+                if word.quote_style.is_none() && word.value.eq_ignore_ascii_case("map")
+        ) && tokens
+            .peek()
+            .is_some_and(|next| next.token == Token::LParen);
         if map {
             out.push(TokenWithSpan {
                 token: Token::make_keyword("STRUCT"),

@@ -33,7 +33,7 @@ pub(super) fn import(input: &ImportInput<'_>) -> Result<ImportedContracts, Impor
     let dialect = match input.options.dialect.as_deref() {
         Some(name) => DdlDialect::parse(Some(name))
             .map_err(|error| ImportError::unreadable(FORMAT, error.to_string(), None))?,
-        None => DdlDialect::of_dump(&text),
+        None => DdlDialect::detect_from_dump(&text),
     };
     select_contracts(
         FORMAT,
@@ -173,14 +173,12 @@ impl SqlReader {
 
     /// The name for the contract of a table, which need not be in the source.
     fn contract_name(&self, table: &ObjectName) -> String {
-        let (schema, name) = (
-            table
-                .0
-                .iter()
-                .nth_back(1)
-                .map_or_else(|| "public".to_owned(), part_name),
-            last_part(table),
-        );
+        let schema = table
+            .0
+            .iter()
+            .nth_back(1)
+            .map_or_else(|| "public".to_owned(), part_name);
+        let name = last_part(table);
         let table = TableName { schema, name };
         self.given
             .get(&table)
@@ -275,7 +273,8 @@ impl SqlReader {
                 self.with_table(name, |_, contract| contract.doc = text::comment(comment))
             }
             (CommentObject::Column, [table @ .., column]) if !table.is_empty() => {
-                let (table, column) = (ObjectName(table.to_vec()), part_name(column));
+                let table = ObjectName(table.to_vec());
+                let column = part_name(column);
                 self.with_table(&table, |reader, contract| {
                     match contract
                         .fields

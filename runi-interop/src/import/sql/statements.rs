@@ -197,7 +197,8 @@ fn quote_column_names(tokens: &mut [TokenWithSpan]) {
 
 /// The longest run of tokens at one level of brackets, without a comma between them.
 fn longest_chain(tokens: &[TokenWithSpan]) -> usize {
-    let (mut counts, mut longest_chain) = (vec![0_usize], 0);
+    let mut counts = vec![0_usize];
+    let mut longest_chain = 0;
     for token in tokens {
         match &token.token {
             Token::Whitespace(_) => continue,
@@ -235,7 +236,13 @@ fn deepest_nesting(tokens: &[TokenWithSpan]) -> usize {
             _ => {}
         }
         deepest_nesting = deepest_nesting.max(open.len());
-        nests = matches!(&token.token, Token::Word(word) if ["array", "struct", "map"].iter().any(|name| word.value.eq_ignore_ascii_case(name)));
+        nests = matches!(
+            &token.token,
+            Token::Word(word)
+                if ["array", "struct", "map"]
+                    .iter()
+                    .any(|name| word.value.eq_ignore_ascii_case(name))
+        );
     }
     deepest_nesting
 }

@@ -8,12 +8,12 @@ use sqlparser::dialect::Dialect as Grammar;
 use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 use std::borrow::Cow;
 
-/// After this many statements that cannot be read, the rest of the text is left out, because each
-/// of them needs a new start.
+/// The maximum number of statements that fail to tokenize. Each one restarts the tokenizer, so the
+/// rest of the input is skipped after this many.
 const MAX_ERRORS: usize = 100;
 
-/// The tokens of a text. A statement that cannot be split into tokens is a loss. The error is that
-/// of the first one: it matters only if there is no table.
+/// Tokenizes SQL. A statement that cannot be tokenized is a loss. Also returns the first such
+/// error, which matters only if no table is found.
 pub(super) fn tokens(
     text: &str,
     grammar: &dyn Grammar,
@@ -68,8 +68,8 @@ pub(super) fn tokens(
     (tokens, first_error)
 }
 
-/// Blanks what the client `psql` reads itself: its commands, such as `\restrict`, and
-/// `copy … from stdin;` with the rows after it.
+/// Blanks out input that `psql` handles itself: meta-commands such as `\restrict`, and `copy … from
+/// stdin;` with its rows.
 fn without_client_input(text: &str) -> Cow<'_, str> {
     if !text.lines().any(|line| line.starts_with('\\')) {
         return Cow::Borrowed(text);

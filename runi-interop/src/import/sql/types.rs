@@ -396,7 +396,7 @@ fn timestamp(unit: TimeUnit, zone: Option<&str>) -> ColumnType {
     })
 }
 
-/// `types` are those of the key and of the value.
+/// Builds a map from `types`, which holds the key type and the value type.
 fn map_of(mut types: Vec<DataType>) -> DataType {
     let value = types.remove(1);
     DataType::Map(Box::new(types.remove(0)), Box::new(value))

@@ -37,7 +37,7 @@ fn a_type_is_chosen_by_its_name() {
 }
 
 #[test]
-fn invalid_tags_are_reported_at_their_place() {
+fn invalid_tags_are_reported_with_their_span() {
     test_support::assert_snapshot!(fields(
         "A string `class:\"confidental\"`\n\
          B string `mask:\"hsh\"`\n\
@@ -198,7 +198,7 @@ fn structs_with_marshalers_are_not_read_by_their_fields() {
     );
     let text = go(money);
     assert!(
-        text.contains("Units  int64") && text.contains("its own code writes it"),
+        text.contains("Units  int64") && text.contains("it has a custom serializer"),
         "{text}"
     );
     // A struct also has the method of a type that it embeds.

@@ -215,7 +215,7 @@ const PIECES: &[&str] = &[
 proptest! {
     #![proptest_config(ProptestConfig { cases: 96, ..ProptestConfig::default() })]
 
-    /// Imported contracts can be written, and problems have a place in the text.
+    /// Imported contracts can be written, and problems have a span in the source.
     #[test]
     fn random_code_never_panics(pieces in proptest::collection::vec(proptest::sample::select(PIECES), 0..40)) {
         let text = pieces.concat();

@@ -41,7 +41,7 @@ fn a_type_is_chosen_by_its_name() {
 }
 
 #[test]
-fn invalid_attributes_are_reported_at_their_place() {
+fn invalid_attributes_are_reported_with_their_span() {
     test_support::assert_snapshot!(
         [
             fields(

@@ -48,7 +48,7 @@ pub(crate) fn shown(format: ImportFormat, text: &str) -> String {
     }
 }
 
-/// All problems with the text at their places.
+/// All problems with the source text at their spans.
 pub(crate) fn problems(text: &str, error: &ImportError) -> String {
     let ImportError::Source { diagnostics } = error else {
         return format!("{}: {error}", error.code());

@@ -130,7 +130,7 @@ fn fields_with_a_default_can_be_added() {
         changes.len() == 9 && changes.iter().all(|change| change.rule.id == "F001"),
         "{changes:?}"
     );
-    // The default of an empty list or map is exported as one of Avro, others as `runi:default`.
+    // The default of an empty list or map is an Avro default, others become `runi:default`.
     let exported = write(export::ExportFormat::Avro, &new.contracts);
     let back = read(ImportFormat::Avro, one(&exported).as_bytes()).unwrap();
     assert_eq!(

@@ -207,7 +207,7 @@ fn existing_contracts_are_not_inlined() {
             ImportFormat::Protobuf,
             source.as_bytes(),
             &ImportOptions {
-                known,
+                existing_contracts: known,
                 ..ImportOptions::default()
             },
         )

@@ -72,7 +72,7 @@ fn flat(value: &Value, at: &str, out: &mut Vec<(String, String)>) {
     }
 }
 
-/// The places where two contracts differ: `Contract.field` for a field, `Contract` for everything
+/// The paths where two contracts differ: `Contract.field` for a field, `Contract` for everything
 /// else. This does not use the code under test.
 pub(crate) fn differences(original: &Contract, back: &Contract) -> Vec<String> {
     let head = |contract: &Contract| {
@@ -100,7 +100,7 @@ pub(crate) fn differences(original: &Contract, back: &Contract) -> Vec<String> {
     locations
 }
 
-/// Checks that every difference has a loss at its place.
+/// Checks that every difference has a loss at its path.
 pub(crate) fn assert_losses(original: &Contract, back: &Contract, losses: &[ConversionLoss]) {
     for span in differences(original, back) {
         assert!(

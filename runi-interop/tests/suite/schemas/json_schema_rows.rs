@@ -167,7 +167,7 @@ fn engine_and_validator_agree_row_by_row() {
     let pipelines = workspace.pipelines(engine().as_ref(), &[]).unwrap();
     let outcome = run(
         &pipelines[0],
-        &RunOptions::new(dir.path(), file_connectors()),
+        &RunOptions::new(dir.path(), "test", file_connectors()),
     );
     assert!(outcome.error.is_none(), "{:?}", outcome.error);
     let valid = std::fs::read_to_string(dir.path().join("out/valid.jsonl")).unwrap();

@@ -135,7 +135,7 @@ impl EndpointArguments<'_, '_> {
                     return self.table_of(system);
                 }
                 if let Some((plugin, declared)) = self.plugin_type() {
-                    return self.of_plugin(plugin, declared, ty);
+                    return self.plugin_location(plugin, declared, ty);
                 }
                 if ConnectorType::find(other).is_some() {
                     self.report_unavailable(ty.span, other);
@@ -206,8 +206,8 @@ impl EndpointArguments<'_, '_> {
                 );
                 return None;
             }
-            // As on a disk, a directory has one spelling, so that its readers and its writer find
-            // each other.
+            // Normalize the directory, as on disk, so that its readers and its writer get the same
+            // path.
             Some(_) if is_bucket(&value.text) && !self.is_delta() => {
                 return Some(value.text.trim_end_matches('/').to_owned());
             }
@@ -351,7 +351,7 @@ impl EndpointArguments<'_, '_> {
 
         if runi_model::ir::KafkaUrl::parse(&found.url).is_some() {
             let message = format!(
-                "`{}` is a connection to Kafka, and not to a database",
+                "`{}` is a Kafka connection, not a database connection",
                 connection.text
             );
             self.report(
@@ -429,8 +429,8 @@ impl EndpointArguments<'_, '_> {
         }
     }
 
-    /// A value that the extension of the path also means becomes `Auto`, so that writing it down
-    /// changes nothing.
+    /// Reads `compression=`. A value that the extension implies becomes `Auto`, so that stating it
+    /// is not a change.
     pub(super) fn compression(&mut self, path: &str) -> Compression {
         let Some(value) = self.values.get("compression").cloned() else {
             return Compression::Auto;
@@ -449,16 +449,13 @@ impl EndpointArguments<'_, '_> {
 
     /// `since=` and `lookback=` of a source.
     pub(super) fn since(&mut self, location: Option<&DataLocation>) -> Option<SinceArgument> {
-        const COLUMN: &str =
-            "name the column that tells how new a row is, such as `since=updated_at`";
+        const COLUMN: &str = "name a cursor column, such as `since=updated_at`";
         if self.kind == EndpointKind::Sink {
             return None;
         }
 
-        let (since, lookback) = (
-            self.values.get("since").cloned(),
-            self.values.get("lookback").cloned(),
-        );
+        let since = self.values.get("since").cloned();
+        let lookback = self.values.get("lookback").cloned();
         let is_column = since.as_ref().is_some_and(|since| since.text != "last");
         if let Some(lookback) = lookback.as_ref().filter(|_| !is_column) {
             self.report(
@@ -480,13 +477,13 @@ impl EndpointArguments<'_, '_> {
             return Some(SinceArgument::Last);
         }
 
-        let lookback = lookback.and_then(|lookback| match lookback.text.parse() {
+        let lookback = lookback.and_then(|lookback| match lookback.text.parse::<Duration>() {
             Ok(time) => Some(time),
             Err(why) => {
                 self.report(
                     lookback.span,
                     format!("`lookback=` must be a duration, not `{}`", lookback.text),
-                    why,
+                    &why.to_string(),
                 );
                 None
             }
@@ -508,14 +505,14 @@ impl EndpointArguments<'_, '_> {
             Ok(time) if time.ms >= 60_000 => return Some(time),
             Ok(_) => (
                 "`time_travel=` must be at least `1m`".to_owned(),
-                "choose a time that is longer than any read of the table",
+                "choose a time that is longer than any read of the table".to_owned(),
             ),
             Err(why) => (
                 format!("`time_travel=` must be a duration, not `{}`", value.text),
-                why,
+                why.to_string(),
             ),
         };
-        self.report(value.span, message, help);
+        self.report(value.span, message, &help);
         None
     }
 
@@ -716,7 +713,7 @@ impl EndpointArguments<'_, '_> {
             .map(|(key, value)| (key.clone(), value.span.clone()))
             .collect();
         for (key, span) in unknown {
-            let help = match super::shapes::own_name(&key)
+            let help = match super::shapes::equivalent_argument(&key)
                 .filter(|own| known.contains(own))
                 .or_else(|| nearest(&key, &names))
             {

@@ -2,7 +2,7 @@
 
 use super::arguments::EndpointArguments;
 use super::{EndpointArgument, SinkMode};
-use crate::check::interval::of_any_interval;
+use crate::check::interval::any_interval_glob;
 use runi_model::glob::is_glob;
 use runi_model::ir::{DataLocation, DatabaseSystem, POSTGRES, StorageFormat, scheme};
 
@@ -40,7 +40,7 @@ impl EndpointArguments<'_, '_> {
         if scheme(&path.text).is_some() {
             self.report(
                 path.span,
-                format!("a file of {system} must be on the local disk"),
+                format!("a {system} file must be on the local disk"),
                 "write a path instead of the address",
             );
             return None;
@@ -52,7 +52,7 @@ impl EndpointArguments<'_, '_> {
 
     /// Reports a value that stands for several files or tables.
     fn check_fixed(&mut self, value: &EndpointArgument) -> Option<()> {
-        if !is_glob(&of_any_interval(&value.text)) {
+        if !is_glob(&any_interval_glob(&value.text)) {
             return Some(());
         }
         let help = "remove the pattern or the interval; with `mode=append`, one table has the \
@@ -65,7 +65,7 @@ impl EndpointArguments<'_, '_> {
         None
     }
 
-    /// Reports a connection to another system than `type=` says.
+    /// Reports a connection whose database system differs from `type=`.
     pub(super) fn check_system(&mut self, connection: &EndpointArgument, url: &str) -> Option<()> {
         let found = DatabaseSystem::of_url(url).map_or(POSTGRES, DatabaseSystem::name);
         let ty = self.values.get("type")?.text.clone();
@@ -73,7 +73,7 @@ impl EndpointArguments<'_, '_> {
             return Some(());
         }
         let message = format!(
-            "the connection `{}` does not lead to a `{ty}` database",
+            "the connection `{}` does not point to a `{ty}` database",
             connection.text
         );
         self.report(
@@ -84,7 +84,7 @@ impl EndpointArguments<'_, '_> {
         None
     }
 
-    /// Reports a mode that the system cannot hold.
+    /// Reports a write mode that the database system does not support.
     pub(super) fn check_database_mode(&mut self, format: &StorageFormat, mode: SinkMode) {
         if let (StorageFormat::Database { system, .. }, SinkMode::History, Some(value)) =
             (format, mode, self.values.get("mode"))

@@ -1,4 +1,4 @@
-//! The arguments of a source or sink whose `type=` is a format or a connector of a plugin.
+//! The arguments of sources and sinks that use a plugin's format or connector.
 
 use super::arguments::EndpointArguments;
 use super::{EndpointArgument, EndpointKind};
@@ -26,7 +26,7 @@ impl<'a> EndpointArguments<'_, 'a> {
             .find_map(|installed| Some((&installed.plugin, installed.types.get(name)?)))
     }
 
-    pub(super) fn of_plugin(
+    pub(super) fn plugin_location(
         &mut self,
         plugin: &Arc<Plugin>,
         declared: &DeclaredType,
@@ -70,7 +70,7 @@ impl<'a> EndpointArguments<'_, 'a> {
             self.is_valid = false;
         }
 
-        let texts = |all: Vec<(String, EndpointArgument)>| {
+        let into_strings = |all: Vec<(String, EndpointArgument)>| {
             all.into_iter()
                 .map(|(name, value)| (name, value.text))
                 .collect::<BTreeMap<_, _>>()
@@ -85,14 +85,14 @@ impl<'a> EndpointArguments<'_, 'a> {
             plugin: Arc::clone(plugin),
             name: ty.text,
             reads: declared.reads,
-            options: texts(options),
-            secrets: texts(secrets),
+            options: into_strings(options),
+            secrets: into_strings(secrets),
         };
         Some(DataLocation::new(path, StorageFormat::Plugin(used)))
     }
 
-    /// The path becomes part of a local one if an environment has a location of its own for
-    /// outputs.
+    /// Validates a connector's `path=`. It becomes part of a local path if the environment
+    /// redirects outputs.
     fn connector_path(&mut self) -> Option<String> {
         let path = self.required(
             "path",
@@ -116,8 +116,8 @@ impl<'a> EndpointArguments<'_, 'a> {
         Some(path.text)
     }
 
-    /// A plugin only converts rows or passes them on. It does not keep positions, and cannot change
-    /// rows later.
+    /// Rejects the arguments that plugins cannot support: they neither store checkpoints nor update
+    /// rows.
     fn reject_unsupported(&mut self, declared: &DeclaredType, ty: &EndpointArgument) {
         let (names, help): (&[&str], _) = match self.kind {
             EndpointKind::Source if declared.is_connector => (

@@ -22,7 +22,7 @@ const NUMBERS: &[&str] = &["decimal_separator", "thousands"];
 /// What a CSV sink can write.
 const WRITTEN: &[&str] = &["encoding", "decimal_separator"];
 
-/// The most rows that a header can have.
+/// The maximum number of header rows.
 const MAX_HEADER: u8 = 9;
 
 /// The arguments of a type that go into its [`FileOptions`].
@@ -41,7 +41,7 @@ pub(super) fn names(kind: EndpointKind, ty: &str) -> Vec<&'static str> {
 }
 
 /// What to write instead of an argument of pandas, Polars or DuckDB.
-pub(super) fn own_name(foreign: &str) -> Option<&'static str> {
+pub(super) fn equivalent_argument(foreign: &str) -> Option<&'static str> {
     Some(match foreign {
         "decimal" | "decimal_comma" => "decimal_separator",
         "sheet_name" => "sheet",
@@ -175,7 +175,7 @@ impl EndpointArguments<'_, '_> {
         Some(DataLocation::new(path, StorageFormat::FixedWidth(format)))
     }
 
-    /// Adds the shape. Arguments that the type does not have are reported later.
+    /// Adds the file options. Unsupported arguments are reported later.
     pub(super) fn with_shape(&mut self, location: DataLocation) -> DataLocation {
         let own = names(self.kind, location.format.name());
         let all = std::mem::take(&mut self.values);
@@ -386,10 +386,8 @@ fn by_positions(text: &str) -> Option<Vec<FixedColumn>> {
         let (name, positions) = column.trim().rsplit_once([' ', ':'])?;
         let name = name.trim_end_matches([' ', ':']).to_owned();
         let (first, last) = positions.split_once('-').unwrap_or((positions, positions));
-        let (start, end) = (
-            first.parse::<u32>().ok()?.checked_sub(1)?,
-            last.parse().ok()?,
-        );
+        let start = first.parse::<u32>().ok()?.checked_sub(1)?;
+        let end = last.parse().ok()?;
         (start < end && names.insert(name.clone())).then_some(FixedColumn {
             name: Some(name),
             start,

@@ -86,8 +86,8 @@ impl EndpointArguments<'_, '_> {
         {
             self.report(
                 partition.span,
-                "the key of a message chooses its partition".to_owned(),
-                "write `key=` in place of `partition=`",
+                "the message key determines the partition".to_owned(),
+                "write `key=` instead of `partition=`",
             );
         }
 

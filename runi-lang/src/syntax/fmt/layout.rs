@@ -28,16 +28,16 @@ enum UnalignedEntry {
 
 pub(super) fn print(mut entries: Vec<FormatEntry>) -> String {
     sort_step_tags(&mut entries);
-    let texts: Vec<UnalignedEntry> = entries.iter().map(unaligned).collect();
+    let unaligned_entries: Vec<UnalignedEntry> = entries.iter().map(unaligned).collect();
     let mut lines: Vec<String> = Vec::with_capacity(entries.len());
     while lines.len() < entries.len() {
-        let group = lines.len()..group_end(&texts, &entries, lines.len());
-        let (Some(group_texts), Some(group_entries)) =
-            (texts.get(group.clone()), entries.get(group))
+        let group = lines.len()..group_end(&unaligned_entries, &entries, lines.len());
+        let (Some(group_unaligned), Some(group_entries)) =
+            (unaligned_entries.get(group.clone()), entries.get(group))
         else {
             break;
         };
-        align(group_texts, group_entries, &mut lines);
+        align(group_unaligned, group_entries, &mut lines);
     }
     assemble(&entries, &lines)
 }
@@ -185,20 +185,21 @@ fn tag_with_body(tag: &SyntaxNode, entry: &FormatEntry) -> Option<TagWithBody> {
 }
 
 /// The end of the group of entries whose columns are aligned with each other.
-fn group_end(texts: &[UnalignedEntry], entries: &[FormatEntry], start: usize) -> usize {
+fn group_end(unaligned_entries: &[UnalignedEntry], entries: &[FormatEntry], start: usize) -> usize {
     let indent = entries.get(start).map(|entry| entry.indent);
-    let is_similar = |index: usize| match (texts.get(start), texts.get(index)) {
-        (Some(UnalignedEntry::Field(_)), Some(UnalignedEntry::Field(_))) => true,
-        (Some(UnalignedEntry::Tag(first)), Some(UnalignedEntry::Tag(other))) => {
-            is_clause(first) && is_clause(other) || is_rule(first) && first.head == other.head
-        }
-        _ => false,
-    };
+    let is_similar =
+        |index: usize| match (unaligned_entries.get(start), unaligned_entries.get(index)) {
+            (Some(UnalignedEntry::Field(_)), Some(UnalignedEntry::Field(_))) => true,
+            (Some(UnalignedEntry::Tag(first)), Some(UnalignedEntry::Tag(other))) => {
+                is_clause(first) && is_clause(other) || is_rule(first) && first.head == other.head
+            }
+            _ => false,
+        };
     let is_in_group =
         |index: usize| is_similar(index) && entries.get(index).map(|entry| entry.indent) == indent;
-    (start + 1..texts.len())
+    (start + 1..unaligned_entries.len())
         .find(|index| !is_in_group(*index))
-        .unwrap_or(texts.len())
+        .unwrap_or(unaligned_entries.len())
 }
 
 /// Whether a tag is aligned with the others of its step.
@@ -215,9 +216,9 @@ fn width(text: &str) -> usize {
 }
 
 /// Appends the text of each entry of a group.
-fn align(texts: &[UnalignedEntry], entries: &[FormatEntry], out: &mut Vec<String>) {
+fn align(unaligned_entries: &[UnalignedEntry], entries: &[FormatEntry], out: &mut Vec<String>) {
     let fields = || {
-        texts.iter().filter_map(|text| {
+        unaligned_entries.iter().filter_map(|text| {
             if let UnalignedEntry::Field(parts) = text {
                 Some(parts)
             } else {
@@ -226,7 +227,7 @@ fn align(texts: &[UnalignedEntry], entries: &[FormatEntry], out: &mut Vec<String
         })
     };
     let tags = || {
-        texts.iter().filter_map(|text| {
+        unaligned_entries.iter().filter_map(|text| {
             if let UnalignedEntry::Tag(parts) = text {
                 Some(parts)
             } else {
@@ -248,7 +249,7 @@ fn align(texts: &[UnalignedEntry], entries: &[FormatEntry], out: &mut Vec<String
         .unwrap_or(0);
     let titles = tags().map(|tag| width(&tag.title)).max().unwrap_or(0);
 
-    for (text, entry) in texts.iter().zip(entries) {
+    for (text, entry) in unaligned_entries.iter().zip(entries) {
         out.push(match text {
             UnalignedEntry::Lines(text) => text.clone(),
             UnalignedEntry::Field([name, ty, tags, description]) => {

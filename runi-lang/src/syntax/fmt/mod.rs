@@ -14,7 +14,7 @@ mod print;
 use super::{FileKind, SyntaxKind, SyntaxNode, parse};
 use rowan::NodeOrToken;
 
-/// Formats a text. Formatting the result again changes nothing.
+/// Formats a file. Formatting is idempotent.
 #[must_use]
 pub fn format(text: &str, kind: FileKind) -> String {
     let parsed = parse(text, kind);

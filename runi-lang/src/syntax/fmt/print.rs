@@ -43,7 +43,7 @@ pub(super) fn has_body(tag: &SyntaxNode) -> bool {
         .any(|node| node.kind() == SyntaxKind::Body)
 }
 
-/// Whether two texts differ in whitespace only.
+/// Whether two strings differ only in whitespace.
 pub(super) fn is_same_text(a: &str, b: &str) -> bool {
     let solid = |text: &str| {
         text.chars()

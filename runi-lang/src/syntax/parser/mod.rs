@@ -194,7 +194,7 @@ impl<'a> Parser<'a> {
             .copied()
     }
 
-    /// Whether the current logical line goes on with text that is no item, tag or table.
+    /// Whether the current logical line continues with text that is not an item, tag or table.
     fn has_text_here(&self) -> bool {
         self.next_here()
             .is_some_and(|token| !Self::ends_body(Some(token)))

@@ -175,10 +175,8 @@ fn evolution_tags(
             .as_ref()
             .map(|on| Ok(format!("on={}", value(at, on)?)))
             .transpose()?;
-        let (because, by) = (
-            format!("because={}", quoted(at, because)?),
-            format!("by={}", quoted(at, by)?),
-        );
+        let because = format!("because={}", quoted(at, because)?);
+        let by = format!("by={}", quoted(at, by)?);
         tags.push(tag(
             "accept",
             [
@@ -414,7 +412,7 @@ fn mask_tag(at: &str, mask: &Mask) -> Result<String, UnwritablePart> {
     Ok(tag("mask", [Some(mask.name().to_owned()), detail]))
 }
 
-/// A default: an SQL string is written in double quotes, as people do; other SQL stays unchanged.
+/// Writes a default: an SQL string in double quotes, and other SQL unchanged.
 fn default_value(at: &str, sql: &str) -> Result<String, UnwritablePart> {
     if let Some(inner) = sql
         .strip_prefix('\'')

@@ -25,7 +25,7 @@ pub fn prose(text: &str) -> String {
         .join("\n")
 }
 
-/// Puts a text on one line, for a description: runs of whitespace become one space.
+/// Puts a description on one line: runs of whitespace become one space.
 #[must_use]
 pub fn words(text: &str) -> String {
     text.split(|c: char| c.is_whitespace() || c.is_control())
@@ -34,7 +34,8 @@ pub fn words(text: &str) -> String {
         .join(" ")
 }
 
-/// Quotes a text. `None` when it contains a line end or a zero byte, for which there is no escape.
+/// Quotes a string. `None` when it contains a line end or a zero byte, for which there is no
+/// escape.
 #[must_use]
 pub fn text(text: &str) -> Option<String> {
     (!text.contains(['\n', '\r', '\0'])).then(|| quote(text))
@@ -69,7 +70,7 @@ pub(super) fn name(at: &str, text: &str) -> Result<String, UnwritablePart> {
     }
 }
 
-/// Whether a text has only letters, digits and `_`, and does not begin with a digit.
+/// Whether a string has only letters, digits and `_`, and does not begin with a digit.
 pub(super) fn is_ident(text: &str) -> bool {
     text.starts_with(|c: char| c.is_alphabetic() || c == '_')
         && text.chars().all(|c| c.is_alphanumeric() || c == '_')

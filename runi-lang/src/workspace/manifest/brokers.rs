@@ -1,4 +1,4 @@
-//! A connection to the Kafka brokers, and to their schema registry.
+//! Kafka connections: the brokers and their schema registry.
 
 use super::ConnectionConfig;
 use super::read::read_reference;
@@ -22,9 +22,9 @@ pub(super) fn read(
     settings: &DeTable<'_>,
     url: &TomlValue<'_>,
 ) -> Option<ConnectionConfig> {
-    reader.only(
+    reader.deny_unknown_keys(
         settings,
-        "a connection to Kafka",
+        "a Kafka connection",
         &["url", "password", "registry", "registry_password"],
     );
 
@@ -32,7 +32,7 @@ pub(super) fn read(
     let brokers = KafkaUrl::parse(text);
     match &brokers {
         Some(brokers) => check_login(reader, settings, url, brokers.user.is_some(), "password"),
-        None => reader.wrong(url, "url", WANTED),
+        None => reader.report_invalid(url, "url", WANTED),
     }
 
     let registry = reader
@@ -48,7 +48,7 @@ pub(super) fn read(
                 "registry_password",
             );
         } else {
-            reader.wrong(
+            reader.report_invalid(
                 value,
                 "registry",
                 "an address such as `https://user@host:8081`",
@@ -88,7 +88,7 @@ fn check_login(
             .problems
             .push(problems::missing_key(span, key, "a connection with a user"));
     } else if !has_user && settings.contains_key(key) {
-        reader.wrong(
+        reader.report_invalid(
             url,
             if key == "password" { "url" } else { "registry" },
             &format!("an address with `user@`, because there is a `{key}`"),

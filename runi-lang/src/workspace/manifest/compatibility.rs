@@ -69,7 +69,7 @@ fn accepted(reader: &mut TomlReader<'_>, table: &DeTable<'_>) -> Vec<AcceptedCha
         return Vec::new();
     };
     let DeValue::Array(entries) = value.get_ref() else {
-        reader.wrong(
+        reader.report_invalid(
             value,
             "accept",
             "a list of tables, each `[[compatibility.accept]]`",
@@ -82,7 +82,7 @@ fn accepted(reader: &mut TomlReader<'_>, table: &DeTable<'_>) -> Vec<AcceptedCha
         let Some(table) = reader.as_table(entry, "accept") else {
             continue;
         };
-        reader.only(
+        reader.deny_unknown_keys(
             table,
             "`[[compatibility.accept]]`",
             &["rule", "on", "until", "because", "by"],
@@ -91,7 +91,7 @@ fn accepted(reader: &mut TomlReader<'_>, table: &DeTable<'_>) -> Vec<AcceptedCha
         let on = reader.string(table, "on").map(toml::Spanned::into_inner);
         let texts = ["rule", "until", "because", "by"].map(|key| reader.string(table, key));
         let [Some(rule), Some(until), Some(because), Some(by)] = texts else {
-            reader.wrong(
+            reader.report_invalid(
                 entry,
                 "accept",
                 "a table with the keys `rule`, `until`, `because` and `by`",
@@ -101,8 +101,9 @@ fn accepted(reader: &mut TomlReader<'_>, table: &DeTable<'_>) -> Vec<AcceptedCha
 
         match until.get_ref().parse() {
             Ok(day) => {
-                let (rule, because, by) =
-                    (rule.into_inner(), because.into_inner(), by.into_inner());
+                let rule = rule.into_inner();
+                let because = because.into_inner();
+                let by = by.into_inner();
                 accepted.push(AcceptedChange {
                     rule,
                     on,
@@ -111,7 +112,7 @@ fn accepted(reader: &mut TomlReader<'_>, table: &DeTable<'_>) -> Vec<AcceptedCha
                     by,
                 });
             }
-            Err(_) => reader.wrong(&until, "until", "a date, such as `\"2027-01-31\"`"),
+            Err(_) => reader.report_invalid(&until, "until", "a date, such as `\"2027-01-31\"`"),
         }
     }
 

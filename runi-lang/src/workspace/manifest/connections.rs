@@ -8,17 +8,17 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use toml::de::DeTable;
 
-/// A database and how to log in.
+/// A database or Kafka connection.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ConnectionConfig {
     /// Such as `postgres://user@host:5432/database?sslmode=require`, without a password.
     pub url: String,
-    /// The reference of the secret that is the password.
+    /// The secret reference of the password.
     pub password: Option<String>,
     /// For Kafka, the URL of the schema registry, without a password.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub registry: Option<String>,
-    /// The reference of the secret that is the password for the registry.
+    /// The secret reference of the registry password.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub registry_password: Option<String>,
 }
@@ -37,7 +37,7 @@ const WANTED_FOR_SNOWFLAKE: &str = "an address such as \
      `snowflake://user@myorg-myaccount/database?warehouse=small&role=loader`; its other settings \
      are `sslrootcert`, and `authenticator=programmatic_access_token` or `oauth`";
 
-/// Adds the connections of a table to those that are known.
+/// Adds the connections in `table` to `known`.
 pub(super) fn read(
     reader: &mut TomlReader<'_>,
     table: &DeTable<'_>,
@@ -55,7 +55,7 @@ pub(super) fn read(
             continue;
         }
 
-        reader.only(settings, "a connection", &["url", "password"]);
+        reader.deny_unknown_keys(settings, "a connection", &["url", "password"]);
         let password = read_reference(reader, settings, "password");
         let Some(url) = reader.string(settings, "url") else {
             if !settings.contains_key("url") {
@@ -82,7 +82,7 @@ pub(super) fn read(
         }
         if database(&connection.url).is_none() {
             let is_snowflake = scheme(&connection.url) == Some(DatabaseSystem::Snowflake.name());
-            reader.wrong(
+            reader.report_invalid(
                 &url,
                 "url",
                 if is_snowflake {

@@ -14,13 +14,13 @@ mod trust;
 mod variables;
 
 pub use connections::ConnectionConfig;
-pub use packages::{PACKAGES, PackageSource, is_package_name};
+pub use packages::{InvalidGitSource, PACKAGES, PackageSource, is_package_name};
 pub use plugins::{PLUGINS, PluginSettings};
 pub use read::{ParsedManifest, is_secret_reference, read};
 pub(super) use read::{read_inference, read_keys};
 pub use trust::{
     KeyOwner, KeylessIdentity, SignaturePurpose, SigstoreSettings, TrustRequirement, TrustSettings,
-    TrustedKey,
+    TrustedKey, UnknownSignaturePurpose,
 };
 pub use variables::{WorkspaceVariable, WorkspaceVariables};
 
@@ -43,6 +43,7 @@ pub const DEFAULT_ENCRYPTION_KEY: &str = "secret://workspace/encryption-key";
 /// The supported editions. The first one is the default, so that a new one changes no workspace.
 pub const EDITIONS: &[&str] = &["2026"];
 
+/// The settings in `Runi.toml`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WorkspaceManifest {
     pub name: String,
@@ -68,7 +69,7 @@ pub struct WorkspaceManifest {
     /// `[privacy] inference = "deny"`: the rows of an output must not depend on sensitive values
     /// that it does not contain.
     pub denies_inference: bool,
-    /// What only people know about the processing of personal data.
+    /// The manually maintained part of the record of processing activities.
     pub processing: ProcessingDetails,
     pub packages: BTreeMap<String, PackageSource>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -76,7 +77,7 @@ pub struct WorkspaceManifest {
     /// The keys and identities that may sign artifacts, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub keys: BTreeMap<String, TrustedKey>,
-    /// What must be signed about an artifact.
+    /// The attestations that an artifact must have.
     #[serde(default)]
     pub policy: TrustSettings,
     #[serde(default)]
@@ -150,25 +151,26 @@ pub struct Environment {
     pub name: String,
     /// The environment whose settings it inherits.
     pub base: Option<String>,
-    /// A directory or an address for all outputs. Sources read there what exists.
+    /// A directory or URL to which all outputs are redirected. Sources prefer the data that exists
+    /// there.
     pub outputs: Option<String>,
     pub vars: WorkspaceVariables,
-    /// Changed arguments of sources, by view name or `<scenario-slug>.<view name>`.
+    /// Source argument overrides, by view name or `<scenario-slug>.<view name>`.
     pub sources: BTreeMap<String, EndpointOverride>,
-    /// Changed arguments of sinks, by sink name or `<scenario-slug>.<sink name>`.
+    /// Sink argument overrides, by sink name or `<scenario-slug>.<sink name>`.
     pub sinks: BTreeMap<String, EndpointOverride>,
     /// Alert targets by name. A target is a path or an http(s) address.
     pub alerts: BTreeMap<String, String>,
-    /// Databases by name.
+    /// Database and Kafka connections by name.
     pub connections: BTreeMap<String, ConnectionConfig>,
     /// Variables such as `AWS_REGION`, which configure object stores. Some values are `secret://`
     /// references.
     pub stores: BTreeMap<String, String>,
     /// By `secret://` reference.
     pub secrets: BTreeMap<String, SecretSource>,
-    /// The reference of the secret that is the key for hashes and tokens.
+    /// The secret reference of the key for hashes and tokens.
     pub mask_key: String,
-    /// The reference of the secret that is the key for `encrypt`.
+    /// The secret reference of the key for `encrypt`.
     pub encryption_key: String,
     /// The plugins of the workspace. Only [`Workspace::environment`](super::Workspace::environment)
     /// has them, because it has read their files.
@@ -234,8 +236,7 @@ impl Environment {
             .filter(|value| is_secret_reference(value))
     }
 
-    /// `None` when the environment does not configure the secret. In `dev`, such secrets are
-    /// generated.
+    /// Looks up a secret. Unconfigured secrets are generated in `dev`, and `None` elsewhere.
     #[must_use]
     pub fn secret(&self, reference: &str) -> Option<SecretSource> {
         self.secrets
@@ -244,7 +245,7 @@ impl Environment {
             .or_else(|| self.is_dev().then_some(SecretSource::Generate))
     }
 
-    /// The changed arguments of a source. Those for the scenario `slug` take precedence.
+    /// The overrides for a source. An entry for the scenario `slug` takes precedence.
     #[must_use]
     pub fn source(&self, slug: &str, name: &str) -> Option<&EndpointOverride> {
         self.sources
@@ -252,7 +253,7 @@ impl Environment {
             .or_else(|| self.sources.get(name))
     }
 
-    /// The changed arguments of a sink. Those for the scenario `slug` take precedence.
+    /// The overrides for a sink. An entry for the scenario `slug` takes precedence.
     #[must_use]
     pub fn sink(&self, slug: &str, name: &str) -> Option<&EndpointOverride> {
         self.sinks

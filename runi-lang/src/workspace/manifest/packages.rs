@@ -20,7 +20,7 @@ const BRANCHES: &str = "refs/heads/";
 #[serde(rename_all = "lowercase")]
 pub enum PackageSource {
     Git {
-        /// A URL, or a path that starts at the workspace.
+        /// A URL, or a path relative to the workspace.
         address: String,
         /// `refs/tags/NAME`, `refs/heads/NAME`, a revision in hex digits, or `HEAD`.
         reference: String,
@@ -60,6 +60,19 @@ impl fmt::Display for PackageSource {
     }
 }
 
+/// Why [`PackageSource::git`] rejects its arguments. Each message names what is expected instead.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidGitSource {
+    #[error("a `rev` with at least four hex digits; for other names, use `tag` or `branch`")]
+    Revision,
+    #[error("only one of `rev`, `tag` and `branch`")]
+    SeveralReferences,
+    #[error("an address without a password, because git manages credentials")]
+    Password,
+    #[error("a `directory` inside of the repository")]
+    Directory,
+}
+
 impl PackageSource {
     /// A workspace in a git repository. Without a reference, it is the default branch.
     ///
@@ -71,7 +84,7 @@ impl PackageSource {
         branch: Option<String>,
         rev: Option<String>,
         directory: Option<String>,
-    ) -> Result<Self, &'static str> {
+    ) -> Result<Self, InvalidGitSource> {
         let reference = match (tag, branch, rev) {
             (None, None, None) => "HEAD".to_owned(),
             (Some(tag), None, None) => format!("{TAGS}{tag}"),
@@ -82,15 +95,13 @@ impl PackageSource {
                 rev.to_lowercase()
             }
             (None, None, Some(_)) => {
-                return Err(
-                    "a `rev` with at least four hex digits; for other names, use `tag` or `branch`",
-                );
+                return Err(InvalidGitSource::Revision);
             }
-            _ => return Err("only one of `rev`, `tag` and `branch`"),
+            _ => return Err(InvalidGitSource::SeveralReferences),
         };
 
         if has_password(&address) {
-            return Err("an address without a password, because git knows your logins");
+            return Err(InvalidGitSource::Password);
         }
 
         let directory = directory.unwrap_or_default();
@@ -99,7 +110,7 @@ impl PackageSource {
             .filter(|part| !part.is_empty() && *part != ".")
             .collect();
         if parts.contains(&"..") {
-            return Err("a `directory` inside of the repository");
+            return Err(InvalidGitSource::Directory);
         }
 
         Ok(Self::Git {
@@ -109,9 +120,9 @@ impl PackageSource {
         })
     }
 
-    /// Whether the same source should always give the same files.
+    /// Whether the source is pinned, and so should always give the same files.
     #[must_use]
-    pub fn is_fixed(&self) -> bool {
+    pub fn is_pinned(&self) -> bool {
         match self {
             Self::Git { reference, .. } => reference != "HEAD" && !reference.starts_with(BRANCHES),
             // Without a version, it is the newest one.
@@ -138,14 +149,14 @@ pub(super) fn read(
         let Some(package) = reader.as_table(value, name.get_ref()) else {
             continue;
         };
-        reader.only(
+        reader.deny_unknown_keys(
             package,
             "a package",
             &["git", "rev", "tag", "branch", "directory", "artifact"],
         );
 
         if !is_package_name(name.get_ref()) {
-            reader.wrong(
+            reader.report_invalid(
                 name,
                 name.get_ref(),
                 "a name that begins with a lower-case letter, and has only such letters, digits, \
@@ -164,7 +175,7 @@ pub(super) fn read(
             {
                 Ok(source) => source,
                 Err(wanted) => {
-                    reader.wrong(value, name.get_ref(), wanted);
+                    reader.report_invalid(value, name.get_ref(), &wanted.to_string());
                     continue;
                 }
             },
@@ -182,7 +193,7 @@ pub(super) fn read(
                 continue;
             }
             _ => {
-                reader.wrong(
+                reader.report_invalid(
                     value,
                     name.get_ref(),
                     "`git` with one of `rev`, `tag` and `branch`, or only `artifact`",
@@ -197,7 +208,7 @@ pub(super) fn read(
     packages
 }
 
-/// Whether a package can have this name, which is also that of its directory.
+/// Whether `name` is a valid package name, which is also its directory name.
 #[must_use]
 pub fn is_package_name(name: &str) -> bool {
     name.starts_with(|first: char| first.is_ascii_lowercase())

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use toml::de::DeTable;
 
-/// The default directory of the directories of plugins.
+/// The default parent directory of plugins.
 pub const PLUGINS: &str = "plugins";
 
 /// A table `[plugins.NAME]`.
@@ -37,14 +37,14 @@ pub(super) fn read(
         let Some(table) = reader.as_table(value, name) else {
             continue;
         };
-        reader.only(
+        reader.deny_unknown_keys(
             table,
             "a plugin",
             &["path", "memory", "fuel", "timeout", "hosts"],
         );
 
         if !is_package_name(name) {
-            reader.wrong(
+            reader.report_invalid(
                 key,
                 name,
                 "a name that begins with a lower-case letter, and has only \
@@ -55,7 +55,7 @@ pub(super) fn read(
 
         let path = match reader.string(table, "path") {
             Some(path) if !is_plain_path(path.get_ref()) => {
-                reader.wrong(
+                reader.report_invalid(
                     &path,
                     "path",
                     "a directory inside the workspace, such as `plugins/geo`",
@@ -79,7 +79,7 @@ pub(super) fn read(
             {
                 hosts.push(host.into_inner());
             } else {
-                reader.wrong(
+                reader.report_invalid(
                     &host,
                     "hosts",
                     "a server without a path, such as `https://api.example.com`",
@@ -133,7 +133,9 @@ fn limits(reader: &mut TomlReader<'_>, table: &DeTable<'_>) -> PluginLimits {
             .and_then(|number| u64::from_str_radix(number.as_str(), number.radix()).ok());
         match number.filter(|number| *number > 0) {
             Some(number) => limits.fuel = number,
-            None => reader.wrong(fuel, "fuel", "a positive number, such as `5_000_000_000`"),
+            None => {
+                reader.report_invalid(fuel, "fuel", "a positive number, such as `5_000_000_000`")
+            }
         }
     }
 

@@ -28,7 +28,7 @@ pub struct ParsedManifest {
     pub rebinds: BTreeMap<(String, String), TextRange>,
 }
 
-/// `path` is used in diagnostics.
+/// Parses a manifest. `path` is used in diagnostics.
 #[must_use]
 pub fn read(path: &str, text: &str) -> ParsedManifest {
     let mut reader = TomlReader::new(path);
@@ -51,7 +51,7 @@ pub fn read(path: &str, text: &str) -> ParsedManifest {
         "sigstore",
         "publish",
     ];
-    reader.only(&root, "the manifest", &tables);
+    reader.deny_unknown_keys(&root, "the manifest", &tables);
 
     read_workspace(&mut reader, &root, &mut manifest);
     read_paths(&mut reader, &root, &mut manifest);
@@ -151,9 +151,9 @@ fn read_paths(reader: &mut TomlReader<'_>, root: &DeTable<'_>, manifest: &mut Wo
         target.clear();
         for value in values {
             if key != "exclude" && leaves_workspace(value.get_ref()) {
-                reader.wrong(&value, key, "a path inside the workspace");
+                reader.report_invalid(&value, key, "a path inside the workspace");
             } else if key == "exclude" && globset::Glob::new(value.get_ref()).is_err() {
-                reader.wrong(&value, key, "a glob, such as `drafts/**`");
+                reader.report_invalid(&value, key, "a glob, such as `drafts/**`");
             } else {
                 target.push(value.into_inner().trim_end_matches('/').to_owned());
             }
@@ -210,7 +210,7 @@ fn read_environments(
         let base = reader.string(table, "base");
         let wanted = "the name of an environment that exists and is not based on this one";
         let known = base.as_ref().and_then(|base| {
-            reader.or_wrong(environments.get(base.get_ref()), base, "base", wanted)
+            reader.ok_or_report(environments.get(base.get_ref()), base, "base", wanted)
         });
         let start = Environment {
             name: name.to_owned(),
@@ -225,7 +225,7 @@ fn read_environments(
     }
 }
 
-/// Reads the settings of an environment. They replace those of its base, which `environment` has.
+/// Applies an environment's settings on top of `environment`, which holds those of its base.
 fn read_environment(
     reader: &mut TomlReader<'_>,
     mut environment: Environment,
@@ -246,12 +246,12 @@ fn read_environment(
         "mask_key",
         "encryption_key",
     ];
-    reader.only(table, &format!("`[env.{name}]`"), &known);
+    reader.deny_unknown_keys(table, &format!("`[env.{name}]`"), &known);
 
     if let Some(outputs) = reader.string(table, "outputs") {
-        let is_valid = is_place(outputs.get_ref());
+        let is_valid = is_output_location(outputs.get_ref());
         if !is_valid {
-            reader.wrong(
+            reader.report_invalid(
                 &outputs,
                 "outputs",
                 "a directory inside the workspace, such as \
@@ -298,7 +298,7 @@ fn read_environment(
     if let Some(secrets) = reader.table(table, "secrets") {
         for (key, value) in secrets.iter() {
             if !is_secret_reference(key.get_ref()) {
-                reader.wrong(
+                reader.report_invalid(
                     key,
                     key.get_ref(),
                     "a reference such as `secret://finance/warehouse#password`",
@@ -319,8 +319,8 @@ fn read_environment(
     environment
 }
 
-/// Whether all outputs of an environment can be written here.
-fn is_place(text: &str) -> bool {
+/// Whether `text` is a valid value for `outputs`.
+fn is_output_location(text: &str) -> bool {
     match scheme(text) {
         Some(_) => is_bucket(text),
         None => {
@@ -332,7 +332,7 @@ fn is_place(text: &str) -> bool {
     }
 }
 
-/// The references of the keys for hashes, which is under `hash_key`, and for `encrypt`.
+/// Reads the secret references of the hash key (under `hash_key`) and the encryption key.
 pub(crate) fn read_keys(
     reader: &mut TomlReader<'_>,
     table: &DeTable<'_>,
@@ -346,11 +346,11 @@ pub(crate) fn read_keys(
         .get("encryption_key")
         .filter(|_| keys.0.is_some() && keys.0 == keys.1)
     {
-        // Who may compute hashes, to join them with other data, must not be able to decrypt.
-        reader.wrong(
+        // Permission to compute hashes for joins must not imply permission to decrypt.
+        reader.report_invalid(
             value,
             "encryption_key",
-            &format!("another secret than that of `{hash_key}`"),
+            &format!("a different secret from `{hash_key}`"),
         );
     }
     keys
@@ -372,7 +372,7 @@ pub(super) fn read_reference(
     None
 }
 
-/// Whether a text has the form `secret://scope/name` or `secret://scope/name#part`.
+/// Whether a string has the form `secret://scope/name` or `secret://scope/name#part`.
 #[must_use]
 pub fn is_secret_reference(text: &str) -> bool {
     text.strip_prefix("secret://").is_some_and(|rest| {
@@ -405,7 +405,7 @@ fn read_secret(
         return None;
     };
 
-    reader.only(table, "a secret", &["env", "file", "generate"]);
+    reader.deny_unknown_keys(table, "a secret", &["env", "file", "generate"]);
     let env = reader
         .string(table, "env")
         .map(|v| SecretSource::Env(v.into_inner()));
@@ -419,7 +419,7 @@ fn read_secret(
 
     let mut sources = [env, file, generate].into_iter().flatten();
     let only = sources.next().filter(|_| sources.next().is_none());
-    reader.or_wrong(only, value, reference, WANTED)
+    reader.ok_or_report(only, value, reference, WANTED)
 }
 
 fn read_lints(reader: &mut TomlReader<'_>, root: &DeTable<'_>, manifest: &mut WorkspaceManifest) {
@@ -452,7 +452,7 @@ fn read_lints(reader: &mut TomlReader<'_>, root: &DeTable<'_>, manifest: &mut Wo
         };
 
         if code.severity == Severity::Error && level != LintLevel::Deny {
-            reader.wrong(
+            reader.report_invalid(
                 value,
                 name,
                 "`\"deny\"`, because errors cannot be turned off",
@@ -473,7 +473,7 @@ pub(crate) fn read_inference(reader: &mut TomlReader<'_>, root: &DeTable<'_>) ->
         return false;
     };
     if !["warn", "deny"].contains(&inference.get_ref().as_str()) {
-        reader.wrong(&inference, "inference", "`\"warn\"` or `\"deny\"`");
+        reader.report_invalid(&inference, "inference", "`\"warn\"` or `\"deny\"`");
     }
     inference.get_ref() == "deny"
 }
@@ -543,7 +543,7 @@ base = { git = "https://example.com/base.git", tag = "v1" }
     }
 
     #[test]
-    fn a_wrong_key_has_its_exact_place_and_a_suggestion() {
+    fn an_unknown_key_has_its_exact_span_and_a_suggestion() {
         let text = "[workspace]\nnmae = \"x\"\n";
         let problems = read(FILE, text).diagnostics;
         let [problem] = problems.as_slice() else {
@@ -556,7 +556,7 @@ base = { git = "https://example.com/base.git", tag = "v1" }
     }
 
     #[test]
-    fn a_literal_secret_is_refused() {
+    fn a_literal_secret_is_rejected() {
         let problems =
             read(FILE, "[env.prod.secrets]\n\"secret://a/b\" = \"hunter2\"\n").diagnostics;
         assert_eq!(problems.len(), 1);
@@ -565,7 +565,7 @@ base = { git = "https://example.com/base.git", tag = "v1" }
     }
 
     #[test]
-    fn the_key_of_hashes_does_not_encrypt() {
+    fn the_hash_key_cannot_be_the_encryption_key() {
         let text = "[env.prod]\nmask_key = \"secret://a/b\"\nencryption_key = \"secret://a/b\"\n";
         let problems = read(FILE, text).diagnostics;
         let [problem] = problems.as_slice() else {
@@ -573,7 +573,7 @@ base = { git = "https://example.com/base.git", tag = "v1" }
         };
         assert_eq!(
             (problem.code.as_str(), problem.label.as_str()),
-            ("E0603", "expected another secret than that of `mask_key`")
+            ("E0603", "expected a different secret from `mask_key`")
         );
     }
 

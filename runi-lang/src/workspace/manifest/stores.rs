@@ -1,4 +1,4 @@
-//! `[env.<name>.stores]`: how object stores are reached, as the variables that other tools use.
+//! `[env.<name>.stores]`: object store settings, named after the usual environment variables.
 
 use super::read::is_secret_reference;
 use crate::workspace::toml_reader::TomlReader;
@@ -6,12 +6,12 @@ use runi_model::diagnostics::workspace as problems;
 use std::collections::BTreeMap;
 use toml::de::DeTable;
 
-/// How the names of the variables start.
-const STARTS: [&str; 3] = ["AWS_", "GOOGLE_", "AZURE_"];
-/// These look like secrets, but are only names.
-const NAMES_OF_KEYS: [&str; 2] = ["AWS_ACCESS_KEY_ID", "AWS_SSE_KMS_KEY_ID"];
+/// The allowed prefixes of variable names.
+const PREFIXES: [&str; 3] = ["AWS_", "GOOGLE_", "AZURE_"];
+/// Key identifiers, which look like secrets but are not.
+const KEY_ID_VARIABLES: [&str; 2] = ["AWS_ACCESS_KEY_ID", "AWS_SSE_KMS_KEY_ID"];
 
-/// Adds the settings of a table to those that are known.
+/// Adds the settings in `table` to `known`.
 pub(super) fn read(
     reader: &mut TomlReader<'_>,
     table: &DeTable<'_>,
@@ -27,10 +27,10 @@ pub(super) fn read(
         let is_secret = ["SECRET", "TOKEN", "KEY"]
             .iter()
             .any(|part| name.contains(part))
-            && !NAMES_OF_KEYS.contains(&&**name)
+            && !KEY_ID_VARIABLES.contains(&&**name)
             && !name.ends_with("_FILE");
-        if !STARTS.iter().any(|start| name.starts_with(start)) {
-            reader.wrong(
+        if !PREFIXES.iter().any(|start| name.starts_with(start)) {
+            reader.report_invalid(
                 value,
                 name,
                 "a variable that starts with `AWS_`, `GOOGLE_` or `AZURE_`, such as `AWS_REGION`",

@@ -1,5 +1,5 @@
-//! `[keys]`, `[policy]` and `[sigstore]`: whose signatures count, and what must be signed about an
-//! artifact.
+//! `[keys]`, `[policy]` and `[sigstore]`: the trusted signers, and the attestations that artifacts
+//! need.
 
 use crate::workspace::toml_reader::{TomlReader, TomlValue};
 use runi_model::diagnostics::workspace as problems;
@@ -13,21 +13,21 @@ use toml::de::{DeTable, DeValue};
 pub struct TrustedKey {
     #[serde(flatten)]
     pub owner: KeyOwner,
-    /// The last day on which its signatures count.
+    /// The last day on which its signatures are valid.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<Date>,
-    /// The day since which none of its signatures count, not even earlier ones.
+    /// The revocation date. Revocation also invalidates earlier signatures.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revoked: Option<Date>,
     /// Whether `runi artifact keys rotate` has replaced it. It is then not used for new signatures.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub replaced: bool,
-    /// What its signatures count for.
+    /// What it is trusted to sign.
     pub signs: BTreeSet<SignaturePurpose>,
 }
 
-/// What a signature is for. A key on a machine that runs pipelines should not be able to sign what
-/// runs there.
+/// The purpose of a signature. A key on a node that runs pipelines should not be able to sign the
+/// artifacts that run there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SignaturePurpose {
@@ -53,18 +53,23 @@ impl SignaturePurpose {
     }
 }
 
+/// A string that is not the name of a [`SignaturePurpose`].
+#[derive(Debug, thiserror::Error)]
+#[error("use {}", SignaturePurpose::EXPECTED)]
+pub struct UnknownSignaturePurpose;
+
 impl std::str::FromStr for SignaturePurpose {
-    type Err = String;
+    type Err = UnknownSignaturePurpose;
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         Self::ALL
             .into_iter()
             .find(|purpose| purpose.as_str() == text)
-            .ok_or_else(|| format!("use {}", Self::EXPECTED))
+            .ok_or(UnknownSignaturePurpose)
     }
 }
 
 impl TrustedKey {
-    /// It has no end, and may sign everything.
+    /// A key that never expires and is trusted for all purposes.
     #[must_use]
     pub fn new(owner: KeyOwner) -> Self {
         Self {
@@ -83,9 +88,9 @@ impl TrustedKey {
             .then(|| self.signs.iter().map(|purpose| purpose.as_str()).collect())
     }
 
-    /// Why its signatures do not count, such as `expired on 2026-01-01`. `None` if they do.
+    /// Why its signatures are rejected, such as `expired on 2026-01-01`. `None` if they are valid.
     #[must_use]
-    pub fn objection(&self, purpose: SignaturePurpose, today: Date) -> Option<String> {
+    pub fn rejection_reason(&self, purpose: SignaturePurpose, today: Date) -> Option<String> {
         match (self.revoked, self.until) {
             (Some(revoked), _) => Some(format!("was revoked on {revoked}")),
             (None, Some(until)) if until < today => Some(format!("expired on {until}")),
@@ -112,7 +117,7 @@ impl TrustedKey {
     }
 }
 
-/// What a signature is recognised by.
+/// How a signer is identified.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum KeyOwner {
@@ -123,26 +128,24 @@ pub enum KeyOwner {
     Identity(KeylessIdentity),
 }
 
-/// Somebody without a key of their own, such as a workflow on GitHub. Sigstore certifies their
-/// signatures.
+/// An identity for keyless signing with Sigstore, such as a GitHub Actions workflow.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeylessIdentity {
-    /// The address of a workflow with its branch or tag, or an email address. A `*` at the end
-    /// stands for any branch or tag.
+    /// A workflow URL with its branch or tag, or an email address. A trailing `*` matches any
+    /// branch or tag.
     pub identity: String,
-    /// The address of the server that has confirmed the identity.
+    /// The URL of the OIDC issuer.
     pub issuer: String,
-    /// The address of the repository that runs the workflow, if this is not the repository that
-    /// contains it.
+    /// The URL of the repository that runs the workflow, if another repository defines it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repository: Option<String>,
 }
 
 impl KeylessIdentity {
-    /// The server that confirms the identities of workflows on GitHub.
+    /// The OIDC issuer of GitHub Actions.
     pub const GITHUB: &str = "https://token.actions.githubusercontent.com";
 
-    /// What an identity must look like. `None` if it does.
+    /// Validates the identity. Returns a description of the expected form if it is invalid.
     #[must_use]
     pub fn problem(&self) -> Option<&'static str> {
         const WORKFLOW: &str = "the address of a workflow with its branch or tag, such as \
@@ -191,28 +194,28 @@ impl KeylessIdentity {
     }
 }
 
-/// Where a repository on GitHub has its workflows.
+/// The workflow directory of a GitHub repository.
 const WORKFLOWS: &str = "/.github/workflows/";
 
-/// The documents of a private Sigstore: paths, relative to this file. Without them, the public one
-/// certifies identities.
+/// The configuration of a private Sigstore instance, as paths relative to `Runi.toml`. The public
+/// instance is the default.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct SigstoreSettings {
-    /// Whose certificates, logs and timestamps count.
+    /// The trusted root: the certificate authorities, transparency logs and timestamp authorities.
     pub trusted_root: Option<String>,
-    /// The addresses of the services.
+    /// The signing configuration, with the service URLs.
     pub signing_config: Option<String>,
 }
 
-/// A statement that a trusted key must have signed.
+/// An attestation that a trusted key must have signed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum TrustRequirement {
-    /// From which commit the artifact was built.
+    /// The commit from which the artifact was built.
     Provenance,
-    /// That its tests passed.
+    /// The artifact's tests passed.
     Tests,
-    /// What has changed since an earlier version.
+    /// The changes since an earlier version.
     Changes,
 }
 
@@ -236,7 +239,7 @@ impl Default for TrustSettings {
     }
 }
 
-/// How each public key for ECDSA P-256 begins in Base64, and its length.
+/// The Base64 prefix and length of every ECDSA P-256 public key.
 const KEY_START: &str = "MFkwEwYHKoZIzj0CAQYIKoZIzj0DAQcDQgAE";
 const KEY_LENGTH: usize = 124;
 
@@ -263,7 +266,7 @@ pub(super) fn read_keys(
         let signs = read_signs(reader, settings);
 
         let owner = if settings.contains_key("identity") {
-            reader.only(
+            reader.deny_unknown_keys(
                 settings,
                 "an identity",
                 &[
@@ -277,7 +280,7 @@ pub(super) fn read_keys(
             );
             read_identity(reader, settings)
         } else {
-            reader.only(
+            reader.deny_unknown_keys(
                 settings,
                 "a key",
                 &["public", "until", "revoked", "replaced", "signs"],
@@ -302,7 +305,7 @@ pub(super) fn read_keys(
     keys
 }
 
-/// A mistake never gives a key more rights.
+/// Reads `signs`. Invalid values never widen a key's purposes.
 fn read_signs(reader: &mut TomlReader<'_>, settings: &DeTable<'_>) -> BTreeSet<SignaturePurpose> {
     if !settings.contains_key("signs") {
         return SignaturePurpose::ALL.into();
@@ -311,7 +314,7 @@ fn read_signs(reader: &mut TomlReader<'_>, settings: &DeTable<'_>) -> BTreeSet<S
     for value in reader.strings(settings, "signs").into_iter().flatten() {
         match value.get_ref().parse::<SignaturePurpose>() {
             Ok(purpose) => signs.extend([purpose]),
-            Err(_) => reader.wrong(&value, "signs", SignaturePurpose::EXPECTED),
+            Err(_) => reader.report_invalid(&value, "signs", SignaturePurpose::EXPECTED),
         }
     }
     signs
@@ -332,7 +335,7 @@ fn read_public(
     };
 
     if public.get_ref().len() != KEY_LENGTH || !public.get_ref().starts_with(KEY_START) {
-        reader.wrong(
+        reader.report_invalid(
             &public,
             "public",
             "a public key for ECDSA P-256 in Base64, as `runi artifact keys generate` writes it",
@@ -360,7 +363,7 @@ fn read_identity(reader: &mut TomlReader<'_>, settings: &DeTable<'_>) -> Option<
         repository,
     };
     if let Some(wanted) = new.problem() {
-        reader.wrong(&identity, "identity", wanted);
+        reader.report_invalid(&identity, "identity", wanted);
         return None;
     }
     Some(KeyOwner::Identity(new))
@@ -385,7 +388,7 @@ fn read_date(reader: &mut TomlReader<'_>, key: &str, value: &TomlValue<'_>) -> O
         DeValue::Datetime(date) => date.to_string(),
         _ => String::new(),
     };
-    reader.or_wrong(
+    reader.ok_or_report(
         text.parse().ok(),
         value,
         key,
@@ -410,7 +413,7 @@ pub(super) fn read_policy(reader: &mut TomlReader<'_>, root: &DeTable<'_>) -> Tr
                 "provenance" => policy.require.extend([TrustRequirement::Provenance]),
                 "tests" => policy.require.extend([TrustRequirement::Tests]),
                 "changes" => policy.require.extend([TrustRequirement::Changes]),
-                _ => reader.wrong(&value, "require", "`provenance`, `tests` or `changes`"),
+                _ => reader.report_invalid(&value, "require", "`provenance`, `tests` or `changes`"),
             }
         }
     }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use toml::de::{DeTable, DeValue};
 
-/// `${name}` in paths, and `$name` in SQL.
+/// A workspace variable: `${name}` in paths, and `$name` in SQL.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct WorkspaceVariable {
     pub ty: DataType,
@@ -26,7 +26,7 @@ impl WorkspaceVariable {
     /// The variable with another value of its type.
     ///
     /// # Errors
-    /// A phrase that says which texts are valid.
+    /// When `text` is not a valid literal of the variable's type.
     pub fn with_text(&self, text: &str) -> Result<Self, LiteralError> {
         Ok(Self {
             ty: self.ty.clone(),
@@ -43,7 +43,7 @@ impl WorkspaceVariable {
     }
 }
 
-/// Adds the variables of a table to those that are known. A known variable keeps its type.
+/// Adds the variables in `table` to `known`. An existing variable keeps its type.
 pub(super) fn read(
     reader: &mut TomlReader<'_>,
     table: &DeTable<'_>,
@@ -56,7 +56,7 @@ pub(super) fn read(
             .enumerate()
             .all(|(at, b)| b == b'_' || b.is_ascii_alphabetic() || at > 0 && b.is_ascii_digit())
         {
-            reader.wrong(key, name, "a name of letters, digits and `_`");
+            reader.report_invalid(key, name, "a name of letters, digits and `_`");
             continue;
         }
 
@@ -73,7 +73,7 @@ pub(super) fn read(
 
         match result {
             Ok(variable) => drop(known.insert(name.to_owned(), variable)),
-            Err(wanted) => reader.wrong(value, name, &wanted),
+            Err(wanted) => reader.report_invalid(value, name, &wanted),
         }
     }
 }
@@ -85,7 +85,7 @@ fn variable(
 ) -> Option<WorkspaceVariable> {
     let (ty, text) = match value.get_ref() {
         DeValue::String(text) if text.len() > MAX_PATH => {
-            reader.wrong(value, name, &format!("at most {MAX_PATH} bytes"));
+            reader.report_invalid(value, name, &format!("at most {MAX_PATH} bytes"));
             return None;
         }
         DeValue::String(text) => (DataType::String, text.to_string()),
@@ -105,10 +105,10 @@ fn variable(
             (ty, time.to_string())
         }
         DeValue::Table(table) => {
-            reader.only(table, "a variable", &["type", "value"]);
+            reader.deny_unknown_keys(table, "a variable", &["type", "value"]);
             let (ty, text) = (reader.string(table, "type"), reader.string(table, "value"));
             let (Some(ty), Some(text)) = (ty, text) else {
-                reader.wrong(
+                reader.report_invalid(
                     value,
                     name,
                     "a table such as `{ type = \"decimal(10, 2)\", value = \"0.25\" }`",
@@ -116,7 +116,7 @@ fn variable(
                 return None;
             };
             let Some(known) = parse_type(ty.get_ref()) else {
-                reader.wrong(
+                reader.report_invalid(
                     &ty,
                     "type",
                     "the type of a contract's field, such as `date`",
@@ -126,13 +126,15 @@ fn variable(
             (known, text.into_inner())
         }
         DeValue::Array(_) => {
-            reader.wrong(value, name, "a string, a number, a boolean or a date");
+            reader.report_invalid(value, name, "a string, a number, a boolean or a date");
             return None;
         }
     };
 
     let text = parse_literal(&text, &ty)
-        .inspect_err(|why| reader.wrong(value, name, &format!("a value of type `{ty}`: {why}")))
+        .inspect_err(|why| {
+            reader.report_invalid(value, name, &format!("a value of type `{ty}`: {why}"))
+        })
         .ok()?;
     Some(WorkspaceVariable { ty, text })
 }

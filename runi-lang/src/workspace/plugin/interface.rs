@@ -1,4 +1,4 @@
-//! `Plugin.toml`: how a plugin runs, and the signatures of what it adds.
+//! `Plugin.toml`: how a plugin runs, and the signatures of its exports.
 
 use super::{DeclaredType, is_plain_path};
 use crate::lower::parse_type;
@@ -46,7 +46,7 @@ pub(super) struct PluginInterface {
     pub(super) types: BTreeMap<String, DeclaredType>,
 }
 
-/// What has errors is left out.
+/// Parses `Plugin.toml`, skipping invalid entries.
 pub(super) fn read(path: &str, text: &str, problems: &mut Vec<Diagnostic>) -> PluginInterface {
     let mut reader = TomlReader::new(path);
     let root = reader.parse(text);
@@ -61,20 +61,18 @@ pub(super) fn read(path: &str, text: &str, problems: &mut Vec<Diagnostic>) -> Pl
         "formats",
         "connectors",
     ];
-    reader.only(&root, "a plugin", &keys);
+    reader.deny_unknown_keys(&root, "a plugin", &keys);
 
     let version = reader.string(&root, "version");
     if let Some(version) = version
         .as_ref()
         .filter(|version| version.get_ref().parse::<SemanticVersion>().is_err())
     {
-        reader.wrong(version, "version", "three numbers, such as `\"1.2.0\"`");
+        reader.report_invalid(version, "version", "three numbers, such as `\"1.2.0\"`");
     }
 
-    let (component, command) = (
-        reader.string(&root, "component"),
-        reader.strings(&root, "command").unwrap_or_default(),
-    );
+    let component = reader.string(&root, "component");
+    let command = reader.strings(&root, "command").unwrap_or_default();
     if component.is_some() != command.is_empty() {
         let help = "write `component = \"plugin.wasm\"`, or `command = [\"python3\", \"main.py\"]`";
         reader.problems.push(invalid_plugin(
@@ -94,7 +92,7 @@ pub(super) fn read(path: &str, text: &str, problems: &mut Vec<Diagnostic>) -> Pl
         if is_plain_path(file.get_ref()) && FileRole::of(file.get_ref()).is_none() {
             files.insert(file.get_ref().clone(), reader.span(&file));
         } else {
-            reader.wrong(
+            reader.report_invalid(
                 &file,
                 "files",
                 "the path of a file with code or data in the directory \
@@ -107,10 +105,8 @@ pub(super) fn read(path: &str, text: &str, problems: &mut Vec<Diagnostic>) -> Pl
         Some(file) => PluginProgram::Component(file.into_inner()),
         None => PluginProgram::Command(command.into_iter().map(Spanned::into_inner).collect()),
     };
-    let (version, license) = (
-        version.map(Spanned::into_inner),
-        reader.string(&root, "license").map(Spanned::into_inner),
-    );
+    let version = version.map(Spanned::into_inner);
+    let license = reader.string(&root, "license").map(Spanned::into_inner);
     let mut interface = PluginInterface {
         program,
         files,
@@ -130,16 +126,14 @@ fn read_exports(reader: &mut TomlReader<'_>, root: &DeTable<'_>, interface: &mut
     let mut names = BTreeSet::new();
     for kind in ["functions", "steps", "formats", "connectors"] {
         for (key, value) in reader.table(root, kind).into_iter().flat_map(DeTable::iter) {
-            let (name, is_type) = (
-                key.get_ref().to_string(),
-                matches!(kind, "formats" | "connectors"),
-            );
+            let name = key.get_ref().to_string();
+            let is_type = matches!(kind, "formats" | "connectors");
             if !is_name(&name) {
-                reader.wrong(key, &name, NAME);
+                reader.report_invalid(key, &name, NAME);
             } else if !names.insert(name.clone())
                 || is_type && ConnectorType::find(&name).is_some_and(|ty| ty.is_available)
             {
-                reader.wrong(
+                reader.report_invalid(
                     key,
                     &name,
                     "a name that nothing else has, in this plugin or in Runi",
@@ -172,15 +166,13 @@ fn signature(
     is_step: bool,
 ) -> Option<(TypedNames, PluginReturn)> {
     let of = if is_step { "a step" } else { "a function" };
-    let (table, required): (_, &[&str]) = (
-        reader.as_table(value, of)?,
-        if is_step {
-            &["needs", "gives"]
-        } else {
-            &["takes", "gives"]
-        },
-    );
-    reader.only(
+    let table = reader.as_table(value, of)?;
+    let required: &[&str] = if is_step {
+        &["needs", "gives"]
+    } else {
+        &["takes", "gives"]
+    };
+    reader.deny_unknown_keys(
         table,
         of,
         if is_step {
@@ -241,7 +233,7 @@ fn typed(reader: &mut TomlReader<'_>, table: &DeTable<'_>, key: &str) -> Option<
             Some((name, ty)) if all.iter().all(|(known, _)| known != name) => {
                 all.extend(data_type(reader, item, ty.trim(), key).map(|ty| (name.to_owned(), ty)));
             }
-            _ => reader.wrong(
+            _ => reader.report_invalid(
                 item,
                 key,
                 "a name that is not used yet and a type, such as `\"amount float64\"`",
@@ -251,7 +243,7 @@ fn typed(reader: &mut TomlReader<'_>, table: &DeTable<'_>, key: &str) -> Option<
     (all.len() == items.len()).then_some(all)
 }
 
-/// Nothing would check the values of an enum or of `json` that a plugin returns.
+/// Parses a type. Enums and `json` are rejected, because nothing would validate a plugin's results.
 fn data_type(
     reader: &mut TomlReader<'_>,
     at: &Spanned<String>,
@@ -260,7 +252,7 @@ fn data_type(
 ) -> Option<DataType> {
     let ty = parse_type(text).filter(|ty| !ty.has_enum() && !ty.has_json());
     if ty.is_none() {
-        reader.wrong(
+        reader.report_invalid(
             at,
             key,
             "a type of a contract, such as `float64`; use `string` for enums and JSON",
@@ -280,7 +272,7 @@ fn declared_type(
         "a format"
     };
     let table = reader.as_table(value, of)?;
-    reader.only(
+    reader.deny_unknown_keys(
         table,
         of,
         if is_connector {
@@ -306,7 +298,7 @@ fn declared_type(
         names.retain(|name| {
             let is_valid = is_name(name.get_ref()) && known.insert(name.get_ref().clone());
             if !is_valid {
-                reader.wrong(
+                reader.report_invalid(
                     name,
                     key,
                     "a name in lower case that neither Runi nor this plugin \

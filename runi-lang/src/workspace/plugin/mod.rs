@@ -59,18 +59,16 @@ impl InstalledPlugin {
             .map(|(path, bytes)| (format!("{}/{path}", self.path), bytes.as_slice()))
     }
 
-    /// The table of `Runi.toml` with which another workspace can call its functions, if it has the
-    /// same files.
+    /// The `Runi.toml` table with which another workspace that has the same files can use the
+    /// plugin.
     #[must_use]
     pub fn settings(&self) -> String {
-        let (
-            PluginLimits {
-                memory,
-                fuel,
-                timeout,
-            },
-            path,
-        ) = (self.plugin.limits, toml::Value::from(self.path.as_str()));
+        let PluginLimits {
+            memory,
+            fuel,
+            timeout,
+        } = self.plugin.limits;
+        let path = toml::Value::from(self.path.as_str());
         format!(
             "[plugins.{}]\npath = {path}\nmemory = \"{}KiB\"\nfuel = {fuel}\ntimeout = \"{timeout}\"\n",
             self.plugin.name,
@@ -88,7 +86,7 @@ impl InstalledPlugin {
             .next()
     }
 
-    /// The names of all that it adds.
+    /// The names of its functions, steps, formats and connectors.
     pub fn names(&self) -> impl Iterator<Item = &String> {
         self.functions
             .iter()
@@ -98,7 +96,7 @@ impl InstalledPlugin {
 }
 
 impl Workspace {
-    /// The paths of the files of its plugins, and of those that its packages bring.
+    /// The file paths of the workspace's plugins, including those from packages.
     #[must_use]
     pub fn plugin_paths(&self) -> BTreeSet<String> {
         let used = self
@@ -118,8 +116,8 @@ fn locked_paths(package: &lock::LockedPackage) -> impl Iterator<Item = String> {
         .map(|path| format!("{PACKAGES}/{}/{path}", package.name))
 }
 
-/// Whether a path stays below its directory, has only one spelling, and is not hidden like the
-/// secrets of git and of Runi.
+/// Whether a path is normalized, stays inside its directory, and has no hidden part such as `.git`
+/// or `.runi`.
 pub(super) fn is_plain_path(path: &str) -> bool {
     !leaves_workspace(path)
         && !has_unsafe_characters(path)
@@ -128,8 +126,8 @@ pub(super) fn is_plain_path(path: &str) -> bool {
             .all(|part| !part.is_empty() && !part.starts_with('.'))
 }
 
-/// Reads the plugins of a manifest, and finds their problems. With a lock, a plugin in a package
-/// must be one that the package has brought.
+/// Loads and validates the plugins of a manifest. With a lock, the files of a plugin in a package
+/// must be listed in it.
 #[must_use]
 pub fn load(
     tree: &dyn FileTree,
@@ -179,7 +177,7 @@ pub fn load(
     (plugins, problems)
 }
 
-/// `None` if it is not known what the plugin adds.
+/// Loads one plugin. Returns `None` if its `Plugin.toml` cannot be read.
 fn read(
     tree: &dyn FileTree,
     name: &str,
@@ -253,7 +251,8 @@ fn read(
         }
     }
 
-    let (digest, files) = (lock::content_of(&files), PluginFiles(Arc::new(files)));
+    let digest = lock::content_of(&files);
+    let files = PluginFiles(Arc::new(files));
     let plugin = Arc::new(Plugin {
         name: name.to_owned(),
         digest,

@@ -1,4 +1,4 @@
-//! The examples in the reference of the language.
+//! The examples in the language reference.
 
 use crate::docs::support::{Fence, Findings, Section, check_fences, codes, sections};
 use crate::support::{engine, repository_path, shown};
@@ -146,7 +146,7 @@ fn valid_examples_run() {
             .into_iter()
             .filter(|pipeline| !needs_database(pipeline));
         for pipeline in pipelines {
-            let mut options = RunOptions::new(dir.path(), file_connectors());
+            let mut options = RunOptions::new(dir.path(), "test", file_connectors());
             options.workers = Some(1);
             options.secrets = pipeline
                 .secrets()

@@ -18,12 +18,14 @@ family! {
 
     /// Rows without the field could be read with the default; now they break the contract, as if a
     /// new required field had been added. Write the value into old rows first, or keep the default.
-    D003 "required-default-removed": Compatible, Breaking, "the `@default` of a required field was removed",
+    D003 "required-default-removed": Compatible, Breaking,
+        "the `@default` of a required field was removed",
         other_tools: "Avro and Confluent BACKWARD reject it for data without the field.";
 
     /// Consumers that assumed the default now see null. Old rows and producers are not affected,
     /// because null was allowed. Say in the description of the field what null means now.
-    D004 "optional-default-removed": Review, Compatible, "the `@default` of an optional field was removed",
+    D004 "optional-default-removed": Review, Compatible,
+        "the `@default` of an optional field was removed",
         group: Semantics,
         other_tools: "Avro: a nullable field without a default makes data without the field \
              unreadable, so BACKWARD rejects it; in Runi an absent optional column is null.";

@@ -29,24 +29,28 @@ family! {
     /// Some rows that used to go to this sink now go to another sink of the same step, or the other
     /// way round. Sinks with a condition are tried in order, so their order matters. The message
     /// says whether the new condition is narrower or wider, if Runi can prove it.
-    R005 "route-changed": Review, Compatible, "the condition of a sink was added, removed or changed";
+    R005 "route-changed": Review, Compatible,
+        "the condition of a sink was added, removed or changed";
 
     /// Consumers expect the rows of one contract and get those of another, with other columns,
     /// types, rules or masks. Compare the two contracts, and tell the consumers of that location.
-    R006 "sink-contract-exchanged": Breaking, Compatible, "a sink has another contract, or no longer has one",
+    R006 "sink-contract-exchanged": Breaking, Compatible,
+        "a sink has another contract, or no longer has one",
         level: Warn,
         when "the sink had no contract": Review, Compatible;
 
     /// If a sink replaces its data, consumers see the current state; if it appends, they see a
     /// history with repeated rows. Either way, the next run changes the existing data in a way that
     /// consumers do not expect.
-    R007 "write-mode-changed": Breaking, Compatible, "a sink now keeps, replaces or merges the rows of \
+    R007 "write-mode-changed": Breaking, Compatible,
+        "a sink now keeps, replaces or merges the rows of \
          its target in another way",
         level: Warn;
 
     /// The rows are the same, but their bytes are not. Consumers whose options are set by hand, as
     /// is usual for CSV, need the new options too.
-    R008 "sink-options-changed": Review, Compatible, "options of a sink changed, such as delimiter, header or compression";
+    R008 "sink-options-changed": Review, Compatible,
+        "options of a sink changed, such as delimiter, header or compression";
 
     /// The sink is now below another step, so its rows pass through more or fewer steps, which may
     /// change them, and must pass more or fewer checks.

@@ -25,7 +25,8 @@ family! {
     /// Runi compares with the consumers' contracts in the new version: if you remove the field
     /// there in the same pull request, nothing breaks. It is better to give the sink a contract,
     /// which also protects consumers outside this workspace.
-    P002 "output-column-lost": Breaking, Compatible, "a sink no longer writes a column that another \
+    P002 "output-column-lost": Breaking, Compatible,
+        "a sink no longer writes a column that another \
          scenario reads under a contract",
         when "the consumer's field is optional and its contract says `@drift(missing=warn)`": Review, Compatible,
         other_tools: "SQLMesh grades every change of a query as breaking, except added columns; \
@@ -51,7 +52,8 @@ family! {
     /// environment, other limits of a plugin, other roles, approvals, isolation, quotas, budgets
     /// and secrets of a herd, and other trusted keys or another policy for artifacts. The change
     /// that caused this may be compatible by itself, so a person has to look at both.
-    P004 "context-changed": Review, Compatible, "a scenario runs differently because of a change elsewhere",
+    P004 "context-changed": Review, Compatible,
+        "a scenario runs differently because of a change elsewhere",
         other_tools: "SQLMesh compares the rendered query, and so notices other definitions of \
              macros.";
 
@@ -68,7 +70,8 @@ family! {
     /// values, without an error. The order follows from the steps: new columns are added in the
     /// order of their assignments. Give the sink a contract, which sets the order, or write a
     /// header. Other sinks are not reported, because their consumers find columns by name.
-    P006 "column-order-changed": Review, Compatible, "a sink without a header writes its columns in another order";
+    P006 "column-order-changed": Review, Compatible,
+        "a sink without a header writes its columns in another order";
 
     /// The contract of a reader says `@drift(extra=fail)` or `@drift(reordered=fail)`, so the next
     /// run of that scenario stops with `E0804`, although every file still compiles. Runi compares

@@ -14,7 +14,8 @@ family! {
 
     /// The old contract counted unlisted values but kept their rows (`@enum_policy(on_fail=warn)`),
     /// so consumers already had to expect them. Listing one more value does not break anything.
-    E002 "open-enum-value-added": Compatible, Compatible, "a value was added to an enum that allows other values",
+    E002 "open-enum-value-added": Compatible, Compatible,
+        "a value was added to an enum that allows other values",
         other_tools: "Avro 1.9 and later: an enum with a default; proto3 enums are open, and buf \
              lets them grow.";
 
@@ -31,7 +32,8 @@ family! {
     /// case differs: consumers get a value that they do not know, and old rows contain one that is
     /// no longer listed. Add the new spelling, convert the rows, then remove the old one; or
     /// translate in a step and keep the contract.
-    E004 "enum-value-renamed": Breaking, Breaking, "a value of an enum was replaced by another one at the same position",
+    E004 "enum-value-renamed": Breaking, Breaking,
+        "a value of an enum was replaced by another one at the same position",
         when "the old enum allowed other values": Compatible, Breaking,
         when "the new enum allows other values": Breaking, Compatible,
         when "both enums allow other values": Compatible, Compatible,

@@ -12,7 +12,8 @@ family! {
     /// a new part falls under this rule too, and is null where a file lacks it. If a source already
     /// has the column, its values were ignored so far. Now they are read, and those that do not fit
     /// break their rows.
-    F001 "optional-field-added": Compatible, Review, "a field was added that is optional or has a default",
+    F001 "optional-field-added": Compatible, Review,
+        "a field was added that is optional or has a default",
         when "scenarios write all data that is read under the contract, and it fits, or the old \
              contract rejected additional columns":
             Compatible, Compatible,
@@ -24,7 +25,8 @@ family! {
     /// send one. All of these rows break the new contract. Consumers are not affected. Add the
     /// field as optional, let every producer fill it, then make it required (`N001`).
     /// `runi diff --with-data` shows whether that is safe.
-    F002 "required-field-added": Compatible, Breaking, "a required field without a default was added",
+    F002 "required-field-added": Compatible, Breaking,
+        "a required field without a default was added",
         other_tools: "Avro and Confluent BACKWARD reject it; Iceberg rejects it; buf: \
              MESSAGE_SAME_REQUIRED_FIELDS (proto2); datacontract-cli: breaking for producers.";
 
@@ -34,7 +36,8 @@ family! {
     /// but Runi cannot tell whether all consumers do so. Keep the field and mark it
     /// `@deprecated(until=…)`. You may remove it after that date. Then add `@reserved`, so that the
     /// name cannot come back with another meaning.
-    F003 "optional-field-removed": Breaking, Compatible, "a field was removed that is optional or has a default",
+    F003 "optional-field-removed": Breaking, Compatible,
+        "a field was removed that is optional or has a default",
         when "the removed field had a default": Review, Compatible,
         when "it had a default, and the contract says `@drift(extra=fail)`": Review, Breaking,
         when "the contract says `@drift(extra=fail)`, so a source that still sends it stops the \
@@ -58,7 +61,8 @@ family! {
     /// Old rows and existing consumers use the name with its old meaning, and a file does not show
     /// which meaning applies: values of one kind are silently read as the other. This is worse than
     /// an error, so it breaks both sides, even if the types are equal. Choose another name.
-    F005 "reserved-name-reused": Breaking, Breaking, "a field has a reserved name, or the former name of another field",
+    F005 "reserved-name-reused": Breaking, Breaking,
+        "a field has a reserved name, or the former name of another field",
         other_tools: "buf: RESERVED_MESSAGE_NO_DELETE guards the reservation; Iceberg never \
              reuses a field id. Avro and datacontract-cli have no reservations.";
 
@@ -67,7 +71,8 @@ family! {
     /// all values silently become null. Runi does not guess that a rename was meant; it only
     /// reports that type, rules and position match. If it is a rename, declare
     /// `@renamed_from(old, to=new, until=…)`.
-    F006 "undeclared-rename": Breaking, Breaking, "a field was replaced by another one with the same type and rules",
+    F006 "undeclared-rename": Breaking, Breaking,
+        "a field was replaced by another one with the same type and rules",
         other_tools: "A removal and an addition for Avro, dbt and datacontract-cli (which has \
              `physicalName` but grades it the same); buf tells fields apart by number: \
              FIELD_SAME_NAME, for JSON only.";
@@ -96,7 +101,8 @@ family! {
     /// The contract promised producers that the old name is accepted until a certain date. Without
     /// the alias, their column is extra and the field is missing. Keep the tag until that date.
     /// Afterwards it has no effect, and you can remove it.
-    F009 "alias-removed": Compatible, Breaking, "a `@renamed_from` was removed, or its date moved closer",
+    F009 "alias-removed": Compatible, Breaking,
+        "a `@renamed_from` was removed, or its date moved closer",
         when "its date has passed": Compatible, Compatible,
         when "its date moved closer": Compatible, Review,
         other_tools: "Avro: removing an alias makes old data unreadable; Confluent BACKWARD \
@@ -117,11 +123,13 @@ family! {
     /// Consumers rely on the date in the contract. If anybody could move it closer, it would not
     /// protect consumers: two pull requests would be enough to remove any field. Keep the date, or
     /// accept the change with an `@accept`.
-    F012 "deprecation-shortened": Review, Compatible, "the date in `@deprecated(until=…)` moved closer";
+    F012 "deprecation-shortened": Review, Compatible,
+        "the date in `@deprecated(until=…)` moved closer";
 
     /// The field stays longer than announced. Consumers that prepared for its removal are not
     /// affected, and the others do not have to do anything.
-    F013 "deprecation-withdrawn": Compatible, Compatible, "`@deprecated` was removed, or its date moved further away",
+    F013 "deprecation-withdrawn": Compatible, Compatible,
+        "`@deprecated` was removed, or its date moved further away",
         bump: Patch;
 
     /// Rows that have the column under this name used to have no value in the field, or were

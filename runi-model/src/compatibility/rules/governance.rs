@@ -7,7 +7,8 @@ family! {
     /// may be added, so consumers need a review. Existing rows stay unprotected. A `@mask` or
     /// `@access` on the field protects it from now on. Without one, every sink with this contract
     /// would still pass the value on, and the compiler rejects that until you declare one.
-    G001 "sensitivity-raised": Review, Breaking, "`@pii` was added, or a `@classification` was raised",
+    G001 "sensitivity-raised": Review, Breaking,
+        "`@pii` was added, or a `@classification` was raised",
         when "the field declares a mask or roles, or only a classification was raised": Review, Review,
         other_tools: "None compares it: datacontract-cli reports INFO, buf leaves options out \
              (buf#2064).";
@@ -17,20 +18,23 @@ family! {
     /// compatibility mode until a person accepts it:
     /// `@accept(G002, on=field, until=…, because="…", by="@who")`. CODEOWNERS defines who may do
     /// so.
-    G002 "sensitivity-lowered": Breaking, Compatible, "`@pii` was removed, or a `@classification` was lowered or removed",
+    G002 "sensitivity-lowered": Breaking, Compatible,
+        "`@pii` was removed, or a `@classification` was lowered or removed",
         other_tools: "datacontract-cli grades `classification: confidential` to `public` as \
              INFO. The others do not compare it.";
 
     /// Consumers in that role no longer get the value. That may be intended, but tell them before
     /// they get an error. Producers are not affected.
-    G003 "access-narrowed": Breaking, Compatible, "a role was removed from `@access`, or `@access` was added",
+    G003 "access-narrowed": Breaking, Compatible,
+        "a role was removed from `@access`, or `@access` was added",
         scope: Compatibility,
         other_tools: "None compares it; ODCS has `roles`.";
 
     /// More people can see a sensitive value. No consumer breaks, but such a change is easy to
     /// overlook in a review: Runi denies it under every compatibility mode until a person accepts
     /// it with an `@accept`.
-    G004 "access-widened": Breaking, Compatible, "a role was added to `@access`, or `@access` was removed";
+    G004 "access-widened": Breaking, Compatible,
+        "a role was added to `@access`, or `@access` was removed";
 
     /// From strongest to weakest: `null` and `redact` leave nothing; `hash` and `tokenise` still
     /// show which values are equal; `partial` and `generalise` leave a part of the value, more with
@@ -46,7 +50,8 @@ family! {
     /// This is safer, but it breaks consumers: the column contains other values, and usually
     /// becomes text. Joins and filters on the old values find nothing. Producers are not affected,
     /// because masks are applied at the sinks. Rows that were written before do not change.
-    G006 "mask-strengthened": Breaking, Compatible, "a `@mask` was added, or shows less of the value than before",
+    G006 "mask-strengthened": Breaking, Compatible,
+        "a `@mask` was added, or shows less of the value than before",
         scope: Compatibility,
         other_tools: "None has masks in the contract.";
 
@@ -57,10 +62,11 @@ family! {
         other_tools: "None has masks in the contract.";
 
     /// `hash` and `tokenise` both show which values are equal, but they replace a value by
-    /// different texts, so joins between old and new rows find nothing. `null` and `redact` both
+    /// different strings, so joins between old and new rows find nothing. `null` and `redact` both
     /// leave nothing, but null and `***` are counted differently. Rewrite the old rows, or add a
     /// new field.
-    G008 "mask-replaced": Breaking, Compatible, "a `@mask` was replaced by another one that is as strong",
+    G008 "mask-replaced": Breaking, Compatible,
+        "a `@mask` was replaced by another one that is as strong",
         scope: Compatibility,
         other_tools: "None has masks in the contract.";
 

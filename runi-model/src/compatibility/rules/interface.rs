@@ -21,7 +21,8 @@ family! {
 
     /// Every use that does not set it stops compiling. Give it a default that keeps the old
     /// behavior, or publish a new version of the step.
-    I004 "required-parameter-added": Compatible, Breaking, "a parameter without a default was added",
+    I004 "required-parameter-added": Compatible, Breaking,
+        "a parameter without a default was added",
         other_tools: "cargo-semver-checks `function_parameter_count_changed`.";
 
     /// Every use that sets it stops compiling. Renaming a parameter is a removal and an addition,
@@ -36,7 +37,8 @@ family! {
 
     /// Uses that do not set the parameter still compile, but silently compute something else. If
     /// the default was removed, they stop compiling, which is a break.
-    I007 "parameter-default-changed": Review, Review, "the default of a parameter was changed or removed",
+    I007 "parameter-default-changed": Review, Review,
+        "the default of a parameter was changed or removed",
         when "the default was removed": Compatible, Breaking,
         other_tools: "Iceberg fixes initial defaults for this reason.";
 
@@ -71,7 +73,8 @@ family! {
     /// A row-level step keeps all rows and columns that it does not mention; a `select` returns
     /// only the columns in its signature. So users lose columns, or get back columns that they had
     /// dropped, and row counts no longer match.
-    I014 "shape-changed": Breaking, Breaking, "a row-level step became a `select`, or the other way round";
+    I014 "shape-changed": Breaking, Breaking,
+        "a row-level step became a `select`, or the other way round";
 
     /// Uses that name the old domain, and uses in that domain that name none, no longer find the
     /// step. Runi looks for a step in the same file, then in the same domain, then in the domain

@@ -23,7 +23,8 @@ family! {
     /// With a reference, consumers can join without losing rows. Removing it breaks consumers,
     /// because their joins may now lose rows. Adding one breaks producers, because rows are
     /// quarantined if the other contract does not have their value. Changing the target does both.
-    K003 "reference-changed": Breaking, Breaking, "a `@references` was added, removed or now has another target",
+    K003 "reference-changed": Breaking, Breaking,
+        "a `@references` was added, removed or now has another target",
         when "the reference was added": Compatible, Breaking,
         when "it was added with `on_fail=warn`": Compatible, Compatible,
         when "the reference was removed": Breaking, Compatible,

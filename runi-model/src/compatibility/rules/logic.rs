@@ -49,7 +49,8 @@ family! {
     /// Other rows are filtered out, so sinks get more or fewer rows. Counts in `@assert` and
     /// thresholds may no longer hold. The message says whether the new condition is narrower or
     /// wider, if Runi can prove it.
-    W008 "filter-changed": Review, Compatible, "a `drop where` or `keep where` was added, removed or changed",
+    W008 "filter-changed": Review, Compatible,
+        "a `drop where` or `keep where` was added, removed or changed",
         other_tools: "SQLMesh grades a changed filter as breaking.";
 
     /// The names of aliases, CTEs and subqueries have no effect and are not reported, nor is the
@@ -81,7 +82,8 @@ family! {
     /// later. Replaying a recorded stream gives another result, so the goldens have to be generated
     /// again. With another interval, a table keeps the rows of the old intervals, and gets those of
     /// the new ones too.
-    W014 "window-changed": Review, Compatible, "`@window` or `@interval` was added, removed or changed";
+    W014 "window-changed": Review, Compatible,
+        "`@window` or `@interval` was added, removed or changed";
 
     /// The step is still in the same location, but it is computed from the rows of another step or
     /// source, because its `from=` changed or because another source is now the first one.
@@ -96,7 +98,8 @@ family! {
     /// `b <> 0 and a / b > 1` never divides by zero; in the other order it does, and the row goes
     /// to quarantine. The conditions are the same, so rows in which nothing fails are not affected.
     /// Put the condition that protects before the one that can fail.
-    W017 "evaluation-order-changed": Review, Compatible, "conditions were reordered, and one of them can fail";
+    W017 "evaluation-order-changed": Review, Compatible,
+        "conditions were reordered, and one of them can fail";
 
     /// Run records, the quarantine and alerts contain the names of steps and sources and the titles
     /// of checks, so counts start again under the new name. No row changes. If the step has also
@@ -106,7 +109,8 @@ family! {
 
     /// Selectors such as `tag:nightly` or `layer:silver` now select other scenarios, so a schedule
     /// may run this one at another time or not at all. Its result stays the same.
-    W019 "scenario-regrouped": Compatible, Compatible, "the layer, the domain or the tags of a scenario changed",
+    W019 "scenario-regrouped": Compatible, Compatible,
+        "the layer, the domain or the tags of a scenario changed",
         bump: Patch;
 
     /// The same rows arrive earlier, later or not by themselves any more, so tell those who wait

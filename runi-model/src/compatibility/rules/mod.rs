@@ -7,6 +7,7 @@ use crate::compatibility::{
     CompatibilityRule, CompatibilityVerdict, RuleCase, RuleGroup, RuleLevel, RuleScope, VersionBump,
 };
 
+/// A group of related rules whose ids start with the same letter.
 #[derive(Debug, Clone, Copy)]
 pub struct RuleFamily {
     /// The first letter of its ids.
@@ -32,7 +33,8 @@ macro_rules! family {
         $(
             $(#[doc = $explanation:literal])+
             $id:ident $name:literal: $consumer:ident, $producer:ident, $summary:literal
-            $(, group: $own_group:ident)? $(, scope: $own_scope:ident)? $(, bump: $bump:ident)? $(, level: $level:ident)?
+            $(, group: $own_group:ident)? $(, scope: $own_scope:ident)?
+            $(, bump: $bump:ident)? $(, level: $level:ident)?
             $(, when $case:literal: $case_consumer:ident, $case_producer:ident)*
             $(, other_tools: $other_tools:literal)?;
         )+
@@ -51,9 +53,19 @@ macro_rules! family {
                 explanation: concat!($($explanation),+).trim_ascii_start(),
                 consumer: CompatibilityVerdict::$consumer,
                 producer: CompatibilityVerdict::$producer,
-                cases: &[$(RuleCase { when: $case, consumer: CompatibilityVerdict::$case_consumer, producer: CompatibilityVerdict::$case_producer }),*],
-                bump: first!($(VersionBump::$bump,)? default_bump(CompatibilityVerdict::$consumer, CompatibilityVerdict::$producer)),
-                level: first!($(RuleLevel::$level,)? default_level(CompatibilityVerdict::$consumer, CompatibilityVerdict::$producer)),
+                cases: &[$(RuleCase {
+                    when: $case,
+                    consumer: CompatibilityVerdict::$case_consumer,
+                    producer: CompatibilityVerdict::$case_producer,
+                }),*],
+                bump: first!(
+                    $(VersionBump::$bump,)?
+                    default_bump(CompatibilityVerdict::$consumer, CompatibilityVerdict::$producer)
+                ),
+                level: first!(
+                    $(RuleLevel::$level,)?
+                    default_level(CompatibilityVerdict::$consumer, CompatibilityVerdict::$producer)
+                ),
                 scope: first!($(RuleScope::$own_scope,)? RuleScope::$scope),
                 other_tools: first!($($other_tools,)? "None compares it."),
             };

@@ -15,17 +15,20 @@ family! {
     /// The contract of the sink declares the label of the column and who may read it, so the
     /// compiler accepts it, but a person has to approve that it is new. Runi follows columns
     /// through every expression and join, so it finds renamed and computed columns as well.
-    M002 "label-reaches-sink": Review, Compatible, "a sensitive column now reaches a sink without a mask",
+    M002 "label-reaches-sink": Review, Compatible,
+        "a sensitive column now reaches a sink without a mask",
         level: Deny;
 
     /// Keyed hashes and tokens can be joined across outputs that use the same key, and a partial or
     /// coarser value may be enough to identify somebody. `null` and `redact` leave nothing and are
     /// not reported.
-    M003 "masked-label-reaches-sink": Review, Compatible, "a sensitive column now reaches a sink with a mask";
+    M003 "masked-label-reaches-sink": Review, Compatible,
+        "a sensitive column now reaches a sink with a mask";
 
     /// The quarantine masks sensitive cells, but it contains whole rows with their positions in the
     /// source, and keeps them as long as its files exist. Check who may read that location.
-    M004 "label-reaches-quarantine": Review, Compatible, "rows with a sensitive column now reach a quarantine sink";
+    M004 "label-reaches-quarantine": Review, Compatible,
+        "rows with a sensitive column now reach a quarantine sink";
 
     /// The herd lets the quarantine keep rows as they were read, without any mask. It contains
     /// every sensitive value of every invalid row in plain text.

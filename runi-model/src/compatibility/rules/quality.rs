@@ -24,13 +24,15 @@ family! {
     /// Rows that were counted and kept now go to quarantine, or a run that quarantined rows now
     /// fails. Producers that ignored the warnings lose their rows. Consumers only benefit. The run
     /// records show how many rows broke the rule recently.
-    Q003 "policy-tightened": Compatible, Breaking, "an `on_fail` became stricter: `warn` < `quarantine` < `fail`",
+    Q003 "policy-tightened": Compatible, Breaking,
+        "an `on_fail` became stricter: `warn` < `quarantine` < `fail`",
         other_tools: "None compares it; in ODCS `severity` is free text.";
 
     /// With `warn`, rows that break the rule reach consumers, so the rule no longer guarantees
     /// anything. From `fail` to `quarantine`, consumers still get valid rows only, but a dataset
     /// that used to be complete or absent may now be partial, which needs a review.
-    Q004 "policy-loosened": Breaking, Compatible, "an `on_fail` became weaker: `fail` > `quarantine` > `warn`",
+    Q004 "policy-loosened": Breaking, Compatible,
+        "an `on_fail` became weaker: `fail` > `quarantine` > `warn`",
         when "from `fail` to `quarantine`": Review, Compatible;
 
     /// Neither condition is clearly stricter, so both sides need a review. `runi diff --with-data`
@@ -44,17 +46,20 @@ family! {
     /// Sources whose columns did not quite match the contract were read with a warning; now the run
     /// stops before any rows are processed. Consumers only benefit. Check recent runs for drift
     /// warnings before you merge.
-    Q006 "drift-tightened": Compatible, Breaking, "a kind of `@drift` that was allowed now fails the run",
+    Q006 "drift-tightened": Compatible, Breaking,
+        "a kind of `@drift` that was allowed now fails the run",
         other_tools: "None has policies for drift in the contract (asked for in bruin#2625).";
 
     /// Runs that would have stopped now continue: a missing optional column is null in every row,
     /// and a column with another type is cast. The output still satisfies the contract, but
     /// consumers may wonder why values are missing.
-    Q007 "drift-loosened": Review, Compatible, "a kind of `@drift` that failed the run is now allowed",
+    Q007 "drift-loosened": Review, Compatible,
+        "a kind of `@drift` that failed the run is now allowed",
         other_tools: "None has policies for drift in the contract.";
 
     /// The same rows pass. The quarantine, the run record and alerts refer to a rule by its title,
     /// so dashboards that filter by the old title no longer find new entries.
-    Q008 "rule-retitled": Compatible, Compatible, "a `@rule` has another title and the same condition",
+    Q008 "rule-retitled": Compatible, Compatible,
+        "a `@rule` has another title and the same condition",
         bump: Patch;
 }

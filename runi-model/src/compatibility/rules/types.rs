@@ -17,7 +17,8 @@ family! {
     /// change. Old values fit, but a float holds whole numbers exactly only up to 2^24 (`float32`)
     /// or 2^53 (`float64`); beyond that, different keys become equal. Prefer a `decimal` with
     /// enough digits, and add it as a new field.
-    T002 "integer-to-fraction": Widening, Compatible, "an integer type became a float or decimal that holds its values",
+    T002 "integer-to-fraction": Widening, Compatible,
+        "an integer type became a float or decimal that holds its values",
         when "the float cannot hold every value of the integer exactly": Widening, Review,
         other_tools: "Avro promotes int and long to float and double, precision or not; Delta 4 \
              only int to double and decimal; Iceberg rejects; buf and datacontract-cli: \
@@ -27,7 +28,8 @@ family! {
     /// in generated code, get values that are too long for them; consumers that take the precision
     /// from the file keep working. A larger scale also changes how values are printed, which
     /// matters if somebody compares them as text.
-    T003 "decimal-widened": Widening, Compatible, "a decimal has more digits, and no fewer on either side of the point",
+    T003 "decimal-widened": Widening, Compatible,
+        "a decimal has more digits, and no fewer on either side of the point",
         other_tools: "Iceberg allows more precision with the same scale; Delta allows k1 >= k2 \
              >= 0 (precision grows at least as the scale); Avro: a decimal of other precision or \
              scale is another type.";
@@ -48,7 +50,8 @@ family! {
     /// `runi diff --with-data` checks. Text in CSV and JSON is not accepted as bytes, so every row
     /// of such a source is rejected; a typed source that still has text stops the run unless the
     /// contract says `@drift(retyped=warn)`.
-    T005 "text-and-bytes": Review, Breaking, "`string` became `binary`, or `binary` became `string`",
+    T005 "text-and-bytes": Review, Breaking,
+        "`string` became `binary`, or `binary` became `string`",
         level: Warn,
         when "`binary` became `string`": Review, Review,
         when "the contract says `@drift(retyped=warn)`": Review, Review,
@@ -86,7 +89,8 @@ family! {
     /// Consumers of a single value cannot handle a list, and consumers of a list cannot handle a
     /// single value. Old rows have the wrong shape too. Add a second field with the new shape, fill
     /// both, and deprecate the old one.
-    T009 "cardinality-changed": Breaking, Breaking, "a single value became a list, or a list became a single value",
+    T009 "cardinality-changed": Breaking, Breaking,
+        "a single value became a list, or a list became a single value",
         other_tools: "buf: FIELD_SAME_CARDINALITY (on the wire alone it would pass: \
              FIELD_WIRE_COMPATIBLE_CARDINALITY); all others grade it as another type.";
 

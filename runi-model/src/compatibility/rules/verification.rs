@@ -57,7 +57,8 @@ family! {
 
     /// Runs that used to fail now publish their output. If the assertion was wrong, replace it with
     /// a correct one. Without an assertion, nobody notices when the counts drift.
-    V012 "assertion-removed": Review, Compatible, "an assertion about the counts of a run was removed";
+    V012 "assertion-removed": Review, Compatible,
+        "an assertion about the counts of a run was removed";
 
     /// Runs that used to publish their output may now fail, and the other way round. Runi compares
     /// assertions only as text and does not know which one is stricter, so a person has to review
@@ -66,12 +67,14 @@ family! {
 
     /// Runs that used to publish their output may now fail. The records of recent runs
     /// (`runi runs`) show how close each of them came to the threshold.
-    V014 "threshold-tightened": Compatible, Review, "a `@quality` threshold was added or became stricter",
+    V014 "threshold-tightened": Compatible, Review,
+        "a `@quality` threshold was added or became stricter",
         other_tools: "datacontract-cli `QualityConstraintRule`, for contracts.";
 
     /// A run with more invalid rows, or fewer valid ones, now publishes its output, without an
     /// alert. Consumers get data that used to be held back.
-    V015 "threshold-loosened": Review, Compatible, "a `@quality` threshold was removed or became weaker",
+    V015 "threshold-loosened": Review, Compatible,
+        "a `@quality` threshold was removed or became weaker",
         other_tools: "datacontract-cli `QualityConstraintRule`, for contracts.";
 
     /// Rows that used to fail the run go to quarantine, or rows that used to go to quarantine are
@@ -90,13 +93,15 @@ family! {
     /// No test checks that output any more, so nobody notices when it changes. If the golden was
     /// outdated, generate it again from the new result instead. A removed `@synthetic` is reported
     /// in the same way.
-    V019 "golden-removed": Review, Compatible, "a golden was removed, or its file is missing or empty",
+    V019 "golden-removed": Review, Compatible,
+        "a golden was removed, or its file is missing or empty",
         bump: Patch;
 
     /// The test now checks something else. Runi cannot tell whether the old case is still covered,
     /// so compare the old and the new files. Other arguments of `@synthetic` are reported in the
     /// same way.
-    V020 "golden-changed": Review, Compatible, "a golden has another input, output, sink or mode, or other rows",
+    V020 "golden-changed": Review, Compatible,
+        "a golden has another input, output, sink or mode, or other rows",
         bump: Patch;
 
     /// One more case is documented and tested. The rows of a run do not change. Examples show
@@ -134,5 +139,6 @@ family! {
 
     /// Other rows are quarantined at that step. Runi does not check which of the two contracts is
     /// stricter, so compare them yourself.
-    V028 "stage-contract-exchanged": Review, Review, "the `@contract` of a step was replaced by another one";
+    V028 "stage-contract-exchanged": Review, Review,
+        "the `@contract` of a step was replaced by another one";
 }

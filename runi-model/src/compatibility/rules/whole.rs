@@ -50,7 +50,8 @@ family! {
     /// 1.0.0, a break requires a minor version and everything else a patch, as in semantic
     /// versioning. `runi contract bump` writes the right version. By default this is only a
     /// warning, because several changes on a branch may share one version.
-    X006 "version-bump-too-small": Review, Review, "`@version` was raised by less than the change requires",
+    X006 "version-bump-too-small": Review, Review,
+        "`@version` was raised by less than the change requires",
         bump: Patch,
         other_tools: "cargo-semver-checks requires bumps in the same way, for Rust interfaces.";
 

@@ -30,7 +30,7 @@ fn object(diagnostic: &Diagnostic, positions: &mut LineIndexCache<'_>) -> Value 
     let labels: Vec<Value> = diagnostic
         .labels
         .iter()
-        .map(|label| value!({ "message": label.message, "place": span(&label.span, positions) }))
+        .map(|label| value!({ "message": label.message, "span": span(&label.span, positions) }))
         .collect();
     let fixes: Vec<Value> = diagnostic
         .fixes
@@ -42,7 +42,7 @@ fn object(diagnostic: &Diagnostic, positions: &mut LineIndexCache<'_>) -> Value 
         "name": find(&diagnostic.code).map(|code| code.name),
         "severity": diagnostic.severity,
         "message": diagnostic.message,
-        "place": span(&diagnostic.span, positions),
+        "span": span(&diagnostic.span, positions),
         "label": diagnostic.label,
         "labels": labels,
         "notes": diagnostic.notes,
@@ -55,7 +55,12 @@ fn fix_object(fix: &Fix, positions: &mut LineIndexCache<'_>) -> Value {
     let edits: Vec<Value> = fix
         .edits
         .iter()
-        .map(|edit| value!({ "place": span(&DiagnosticSpan::range(edit.path.clone(), edit.range), positions), "text": edit.text }))
+        .map(|edit| {
+            value!({
+                "span": span(&DiagnosticSpan::range(edit.path.clone(), edit.range), positions),
+                "text": edit.text,
+            })
+        })
         .collect();
     value!({ "title": fix.title, "applicability": fix.applicability, "edits": edits })
 }
@@ -82,20 +87,20 @@ mod tests {
         let (diagnostics, sources) = samples();
         let parsed: Value = serde_json::from_str(&json(&diagnostics, &sources)).unwrap();
         assert_eq!(
-            parsed[0]["place"]["start"],
+            parsed[0]["span"]["start"],
             value!({ "line": 2, "column": 10 })
         );
         assert_eq!(
-            parsed[0]["place"]["end"],
+            parsed[0]["span"]["end"],
             value!({ "line": 2, "column": 14 })
         );
-        assert_eq!(parsed[0]["labels"][0]["place"]["end"]["column"], 12);
+        assert_eq!(parsed[0]["labels"][0]["span"]["end"]["column"], 12);
         assert_eq!(parsed[0]["fixes"][0]["edits"][0]["text"], "name");
         assert_eq!(parsed[0]["fixes"][0]["applicability"], "safe");
         assert_eq!(
             (&parsed[0]["name"], &parsed[0]["help"]),
             (&value!("unknown-key"), &value!("write `name`"))
         );
-        assert_eq!(parsed[1]["place"], value!({ "path": "gone.dsl" }));
+        assert_eq!(parsed[1]["span"], value!({ "path": "gone.dsl" }));
     }
 }

@@ -1,7 +1,7 @@
 //! One renderer per output format; each turns resolved diagnostics into text.
 //!
-//! Renderers are pure functions of the diagnostics and the texts of their files. The output for
-//! terminals is in `runi-cli`, which knows colors and widths.
+//! Renderers are pure functions of the diagnostics and their source files. Terminal output is in
+//! `runi-cli`, which handles colors and widths.
 
 mod concise;
 mod github;
@@ -19,7 +19,7 @@ use position::LineIndexCache;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The texts of files, by path. Spans in other files are shown without line numbers.
+/// Source file contents by path. Spans in files that are missing here have no line numbers.
 pub type SourceTexts = BTreeMap<String, Arc<str>>;
 
 /// Converts a path relative to the workspace to one relative to the repository. `prefix` is the

@@ -4,13 +4,14 @@ use super::SourceTexts;
 use crate::diagnostic::{DiagnosticSpan, TextSize};
 use std::collections::BTreeMap;
 
-/// Line and column start at 1; columns count characters, not bytes.
+/// A 1-based line and column. Columns count characters, not bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LineColumn {
     pub line: usize,
     pub column: usize,
 }
 
+/// Maps the byte offsets of a text to lines and columns.
 #[derive(Debug, Clone)]
 pub struct LineIndex<'t> {
     text: &'t str,
@@ -27,7 +28,8 @@ impl<'t> LineIndex<'t> {
         }
     }
 
-    /// An offset behind the end of the text, or inside a character, is rounded down.
+    /// Converts a byte offset. An offset past the end of the text or inside a character is rounded
+    /// down.
     #[must_use]
     pub fn position(&self, offset: TextSize) -> LineColumn {
         let offset = usize::from(offset).min(self.text.len());

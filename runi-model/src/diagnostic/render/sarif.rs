@@ -188,9 +188,18 @@ fn fix_object(fix: &Fix, positions: &mut LineIndexCache<'_>) -> Value {
         .edits
         .iter()
         .map(|edit| {
-            let deleted = region(&DiagnosticSpan::range(edit.path.clone(), edit.range), positions);
-            let replacement = value!({ "deletedRegion": deleted, "insertedContent": { "text": edit.text } });
-            value!({ "artifactLocation": artifact_location(&edit.path), "replacements": [replacement] })
+            let deleted = region(
+                &DiagnosticSpan::range(edit.path.clone(), edit.range),
+                positions,
+            );
+            let replacement = value!({
+                "deletedRegion": deleted,
+                "insertedContent": { "text": edit.text },
+            });
+            value!({
+                "artifactLocation": artifact_location(&edit.path),
+                "replacements": [replacement],
+            })
         })
         .collect();
     value!({ "description": { "text": fix.title }, "artifactChanges": changes })
@@ -202,7 +211,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn results_refer_to_their_rules_and_places() {
+    fn results_refer_to_their_rules_and_locations() {
         let (diagnostics, sources) = samples();
         let log: Value = serde_json::from_str(&sarif(&diagnostics, &sources, "a b/")).unwrap();
         let run = &log["runs"][0];

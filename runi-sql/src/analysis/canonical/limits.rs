@@ -1,4 +1,4 @@
-//! Extracts the limits in a condition, such as the 10 in `x < 10`, so that one condition can be
+//! Extracts the bounds in a condition, such as the 10 in `x < 10`, so that one condition can be
 //! recognized as stricter than another.
 
 use super::value::{literal, ty};

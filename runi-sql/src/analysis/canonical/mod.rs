@@ -1,21 +1,20 @@
-//! The normal form of expressions and `select`s. Texts with the same form have the same meaning.
+//! Normal forms of expressions and `select`s. SQL with equal forms is semantically equivalent.
 //!
-//! The planner has already resolved names and coerced types. This module then removes other
+//! The planner has already resolved names and coerced types. This module removes further
 //! differences:
 //!
-//! * `not` moves inwards, all comparisons point in the same direction, and `between` becomes two
-//!   comparisons;
-//! * the sides of `=`, `<>`, `+`, `*` and the parts of `and`, `or` and `in (…)` are sorted;
-//! * casts to the type that a value already has are removed, and constants are folded as in a run;
-//! * `a > 0` becomes `a >= 1` if `a` is a whole number;
-//! * aliases and the names of CTEs and subqueries are removed, because each column is replaced by
-//!   its definition.
+//! - `not` moves inwards, all comparisons point the same way, and `between` becomes two
+//!   comparisons.
+//! - The operands of `=`, `<>`, `+`, `*`, `and`, `or` and `in (…)` are sorted.
+//! - Redundant casts are removed, and constants are folded as in a run.
+//! - `a > 0` becomes `a >= 1` if `a` is an integer.
+//! - Aliases and the names of CTEs and subqueries disappear, because each column is replaced by its
+//!   definition.
 //!
-//! `and` and `or` evaluate their parts from left to right. A part that can fail (`a / b > 1`) is
-//! not evaluated in rows where an earlier part decides. So a part that can fail keeps its position,
-//! and only the parts between are sorted.
+//! `and` and `or` short-circuit from left to right, so a fallible operand (`a / b > 1`) keeps its
+//! position, and only the operands in between are sorted.
 //!
-//! Expressions that this module does not support have no normal form.
+//! Unsupported expressions have no normal form.
 //!
 //! ```text
 //! and_or   chains of `and` and `or`
@@ -98,7 +97,7 @@ pub(crate) fn canonical_expr(
     })
 }
 
-/// A name or a text in quotes, with escapes.
+/// Quotes and escapes a name or a string.
 pub(crate) fn quoted(text: &str) -> String {
     format!("{text:?}")
 }

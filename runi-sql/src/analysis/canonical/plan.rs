@@ -250,7 +250,7 @@ impl PlanForm {
             .map(|input| Self::new(engine, input, unordered))
             .collect::<Option<_>>()?;
 
-        // It matters which columns are below each other, but not in which order.
+        // Which columns are unioned with each other matters, but their order does not.
         let below = |at: usize| {
             call(
                 "below",
@@ -323,10 +323,8 @@ impl PlanForm {
     }
 
     fn join(engine: &DataFusionEngine, join: &Join, unordered: bool) -> Option<Self> {
-        let (left, right) = (
-            Self::new(engine, &join.left, unordered)?,
-            Self::new(engine, &join.right, unordered)?,
-        );
+        let left = Self::new(engine, &join.left, unordered)?;
+        let right = Self::new(engine, &join.right, unordered)?;
 
         let mark = |side: &str, columns: &[String]| -> Option<Vec<String>> {
             columns

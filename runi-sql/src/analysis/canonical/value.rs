@@ -60,8 +60,8 @@ impl FormWriter<'_> {
         (exact && value.cast_to(&to).ok()? == *limit).then_some((inner, value))
     }
 
-    /// Replaces a limit that a whole number or a date never reaches by the next one: `a > 0`
-    /// becomes `a >= 1`.
+    /// Turns an exclusive bound on an integer or a date into an inclusive one: `a > 0` becomes `a
+    /// >= 1`.
     pub(super) fn with_reachable_limit(
         &self,
         left: &Expr,
@@ -98,7 +98,8 @@ impl FormWriter<'_> {
     pub(super) fn widened<'e>(&self, expr: &'e Expr) -> Option<(&'e Expr, ArrowType)> {
         let Expr::Cast(cast) = expr else { return None };
         let from = cast.expr.get_type(self.schema).ok()?;
-        let (source, target) = (from_arrow(&from)?, from_arrow(cast.field.data_type())?);
+        let source = from_arrow(&from)?;
+        let target = from_arrow(cast.field.data_type())?;
         let numbers = source.is_numeric() && target.is_numeric();
         (numbers && (target == DataType::Float64 || widens(&source, &target)))
             .then_some((&*cast.expr, from))
@@ -135,8 +136,7 @@ impl FormWriter<'_> {
     }
 }
 
-/// The whole number or date before or after this one. `None` for other values, and at the end of
-/// the type.
+/// The adjacent integer or date. `None` for other types, and on overflow.
 fn neighbor(value: &ScalarValue, step: i8) -> Option<ScalarValue> {
     use ScalarValue::{Date32, Int8, Int16, Int32, Int64, UInt8, UInt16, UInt32, UInt64};
     Some(match value {

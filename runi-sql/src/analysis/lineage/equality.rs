@@ -15,8 +15,8 @@ use datafusion::logical_expr::{BinaryExpr, Expr, Operator};
 use runi_model::sql::Influence;
 use std::collections::BTreeSet;
 
-/// Functions that combine several columns without comparing them. Any other one may tell whether
-/// they are equal, or whether one is a part of another.
+/// Functions that combine columns without comparing them. Any other function may reveal whether
+/// they are equal, or whether one contains another.
 const COMBINING: &[&str] = &[
     "btrim",
     "ceil",
@@ -60,7 +60,7 @@ pub(crate) enum Equality<'e> {
     Exprs(&'e Expr, &'e Expr),
     /// An expression, and the columns of a subquery.
     Subquery(&'e Expr, Vec<PlanColumn>),
-    /// A column, which a subquery compares with this.
+    /// An outer column, and the value that a correlated subquery compares it with.
     Correlated(Column, PlanColumn),
 }
 
@@ -81,8 +81,8 @@ impl PlanLineage {
         found
     }
 
-    /// The equalities that an aggregate can tell, as in `bool_or(a = b)`. A condition on it may
-    /// choose the groups in which they hold.
+    /// The equalities that an aggregate can reveal, as in `bool_or(a = b)`. A condition on the
+    /// aggregate may select the groups in which they hold.
     pub(crate) fn equalities_in_aggregates<'e>(
         &mut self,
         aggregates: &'e [Expr],
@@ -137,6 +137,11 @@ impl PlanLineage {
             std::iter::once(Equality::Exprs(left, right))
                 .chain(whole.map(|(side, _)| Equality::Exprs(side, side)))
         };
+        let correlated = |pairs: Vec<_>| {
+            pairs
+                .into_iter()
+                .map(|(column, other)| Equality::Correlated(column, other))
+        };
 
         let mut inner = None;
         match expr {
@@ -160,11 +165,15 @@ impl PlanLineage {
                     found.push(Equality::Exprs(left, right))
                 }
                 Operator::Lt | Operator::LtEq | Operator::Gt | Operator::GtEq => {
-                    found.extend(mixed(left, false).into_iter().chain(mixed(right, false)));
+                    found.extend(
+                        mixed_column_equalities(left, false)
+                            .into_iter()
+                            .chain(mixed_column_equalities(right, false)),
+                    );
                 }
                 _ => {}
             },
-            Expr::Between(between) => found.extend(mixed(&between.expr, true)),
+            Expr::Between(between) => found.extend(mixed_column_equalities(&between.expr, true)),
             Expr::Like(like) if may_be(!like.negated) => {
                 found.push(Equality::Exprs(&like.expr, &like.pattern))
             }
@@ -195,12 +204,7 @@ impl PlanLineage {
             Expr::InSubquery(within) if may_be(!within.negated) => {
                 let traced = self.subquery(&within.subquery, scopes);
                 found.push(Equality::Subquery(&within.expr, traced.columns));
-                found.extend(
-                    traced
-                        .equals
-                        .into_iter()
-                        .map(|(column, other)| Equality::Correlated(column, other)),
-                );
+                found.extend(correlated(traced.equals));
             }
             Expr::SetComparison(comparison) if comparison.op == Operator::Eq => {
                 found.push(Equality::Subquery(
@@ -208,22 +212,12 @@ impl PlanLineage {
                     self.subquery(&comparison.subquery, scopes).columns,
                 ));
             }
-            // Whether it has a value tells whether there is an equal one.
+            // A non-null result reveals that an equal value exists.
             Expr::ScalarSubquery(subquery) => {
-                let equals = self.subquery(subquery, scopes).equals;
-                found.extend(
-                    equals
-                        .into_iter()
-                        .map(|(column, other)| Equality::Correlated(column, other)),
-                );
+                found.extend(correlated(self.subquery(subquery, scopes).equals));
             }
             Expr::Exists(exists) if may_be(!exists.negated) => {
-                let equals = self.subquery(&exists.subquery, scopes).equals;
-                found.extend(
-                    equals
-                        .into_iter()
-                        .map(|(column, other)| Equality::Correlated(column, other)),
-                );
+                found.extend(correlated(self.subquery(&exists.subquery, scopes).equals));
             }
             _ => {}
         }
@@ -271,8 +265,8 @@ impl PlanLineage {
         self.lineage_of(expr, &scopes, Influence::Transformation)
     }
 
-    /// Records that the columns of `expr`, and their copies, have the values of `other`. Those of
-    /// an outer query are kept until it is traced.
+    /// Records that the columns of `expr`, and their copies, equal `other`. Outer columns are
+    /// deferred until the outer query is traced.
     fn record(
         &mut self,
         expr: &Expr,
@@ -285,19 +279,20 @@ impl PlanLineage {
                 let find = |(at, (schema, _)): (usize, &(&DFSchema, _))| {
                     Some((at, schema.maybe_index_of_column(column)?))
                 };
-                let place = inputs
+                let position = inputs
                     .iter()
                     .enumerate()
                     .filter(|_| matches!(part, Expr::Column(_)))
                     .find_map(find);
-                let own = place.and_then(|(input, index)| inputs.get(input)?.1.get(index).cloned());
+                let own =
+                    position.and_then(|(input, index)| inputs.get(input)?.1.get(index).cloned());
 
                 match own {
                     Some(own) => {
                         for (input, (_, columns)) in inputs.iter_mut().enumerate() {
                             let copies = columns.iter_mut().enumerate();
                             let copies = copies.filter(|(index, column)| {
-                                place == Some((input, *index)) || column.shares_values(&own)
+                                position == Some((input, *index)) || column.shares_values(&own)
                             });
                             copies.for_each(|(_, column)| column.equate(other));
                         }
@@ -311,10 +306,9 @@ impl PlanLineage {
     }
 }
 
-/// The parts of a compared value in which several columns are combined so that a limit can tell
-/// whether they are equal, as in `(a - b) * (a - b) < 1`. One limit of `a / b` only tells which is
-/// larger, but two can enclose 1.
-fn mixed(value: &Expr, has_two_limits: bool) -> Vec<Equality<'_>> {
+/// Finds subexpressions that combine columns such that a bound can reveal equality, as in `(a - b)
+/// * (a - b) < 1`. One bound on `a / b` only reveals which is larger, but two can enclose 1.
+fn mixed_column_equalities(value: &Expr, has_two_limits: bool) -> Vec<Equality<'_>> {
     use Operator::{BitwiseAnd, BitwiseOr, Divide, Modulo, Multiply};
     let mut found = Vec::new();
     // The closure never returns an error.

@@ -1,5 +1,5 @@
-//! Finds columns that a condition encloses between two limits, such as `a >= b and a <= b`. They
-//! are about equal.
+//! Finds columns that a condition bounds on both sides, such as `a >= b and a <= b`, which makes
+//! them approximately equal.
 
 use super::column::LineageScopes;
 use super::operators::without_wrappers;
@@ -28,7 +28,7 @@ enum LimitOffset {
 /// The length of the shortest month in days.
 const MONTH: i64 = 28;
 
-/// The pairs of columns with two limits, so that one column tells the value of the other.
+/// The column pairs that are bounded on both sides, so that one reveals the other.
 pub(super) fn enclosed<'e>(
     condition: &'e Expr,
     scopes: LineageScopes<'_>,
@@ -131,7 +131,7 @@ fn limit<'e>(
     Some(ColumnLimit { columns, offset })
 }
 
-/// The column in `column + 1` and in `lower(column)`. `added` gets what changes it.
+/// Extracts the column from `column + 1` or `lower(column)`, and appends the modifiers to `added`.
 fn without_constants<'e>(expr: &'e Expr, added: &mut Vec<&'e Expr>) -> &'e Expr {
     use Operator::{Minus, Plus, StringConcat};
     match without_wrappers(expr) {
@@ -166,7 +166,7 @@ fn without_constants<'e>(expr: &'e Expr, added: &mut Vec<&'e Expr>) -> &'e Expr 
     }
 }
 
-/// The difference of two dates is a number of days.
+/// Classifies a constant offset. For dates, a plain number counts as days.
 fn offset(constant: &Expr, is_date: bool) -> LimitOffset {
     let Expr::Literal(value, _) = without_wrappers(constant) else {
         return LimitOffset::Near;

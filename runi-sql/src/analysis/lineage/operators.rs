@@ -1,4 +1,5 @@
-//! Finds the [`OperatorKind`] of an expression. Its rule says how the result depends on the parts.
+//! Classifies expressions by [`OperatorKind`], which determines how a result depends on its
+//! operands.
 
 use crate::analysis::nulls::is_not_null_literal;
 use crate::functions::bounded::CONCAT;
@@ -87,15 +88,19 @@ pub(super) fn operator(expr: &Expr) -> OperatorKind {
 
 /// Whether it is `nullif(text, '')`: see [`runi_model::sql::Dependence::blank`].
 pub(super) fn makes_blank_null(expr: &Expr) -> bool {
-    matches!(expr, Expr::ScalarFunction(function) if function.name() == "nullif" && function.args.get(1).is_some_and(is_empty_text))
+    matches!(
+        expr,
+        Expr::ScalarFunction(function)
+            if function.name() == "nullif" && function.args.get(1).is_some_and(is_empty_string)
+    )
 }
 
-/// The text of which an expression only tells whether it is empty, such as `name` in `name <> ''`
-/// and in `length(name) > 0`.
+/// The string that an expression only tests for emptiness, such as `name` in `name <> ''` or
+/// `length(name) > 0`.
 pub(super) fn compared_with_blank(expr: &Expr) -> Option<&Expr> {
     use SqlOperator::{Eq, Gt, GtEq, IsDistinctFrom, IsNotDistinctFrom, Lt, LtEq, NotEq};
     let (left, op, right) = match expr {
-        Expr::InList(list) if list.list.iter().all(is_empty_text) => return Some(&list.expr),
+        Expr::InList(list) if list.list.iter().all(is_empty_string) => return Some(&list.expr),
         Expr::BinaryExpr(binary) => (binary.left.as_ref(), binary.op, binary.right.as_ref()),
         _ => return None,
     };
@@ -106,11 +111,11 @@ pub(super) fn compared_with_blank(expr: &Expr) -> Option<&Expr> {
         return None;
     }
 
-    // No text is before the empty one.
-    if is_empty_text(right) {
+    // The empty string sorts before all others.
+    if is_empty_string(right) {
         return Some(left);
     }
-    if is_empty_text(left) {
+    if is_empty_string(left) {
         return Some(right);
     }
 
@@ -142,7 +147,7 @@ pub(super) fn compared_with_blank(expr: &Expr) -> Option<&Expr> {
     }
 }
 
-/// The expression inside of casts, and of the alias of a function that was called by another name.
+/// Strips casts, and the alias that the planner adds to a function called by another name.
 pub(super) fn without_wrappers(expr: &Expr) -> &Expr {
     match expr {
         Expr::Alias(alias) => without_wrappers(&alias.expr),
@@ -151,7 +156,7 @@ pub(super) fn without_wrappers(expr: &Expr) -> &Expr {
     }
 }
 
-/// Also without a constant for null, as in `coalesce(x, 0)`.
+/// Like [`without_wrappers`], but also strips a constant default, as in `coalesce(x, 0)`.
 fn without_default(expr: &Expr) -> &Expr {
     match without_wrappers(expr) {
         Expr::ScalarFunction(function) if ["coalesce", "nvl"].contains(&function.name()) => {
@@ -192,9 +197,9 @@ pub(super) fn masks_after(expr: &Expr) -> MaskSet {
             .or(is_value)
             .or(MaskSet::EVERY),
         Expr::BinaryExpr(binary) => match binary.op {
-            // The length of an encrypted text is visible, so no other text may be added to it.
+            // A ciphertext reveals its length, so concatenation does not preserve `encrypt`.
             SqlOperator::StringConcat => {
-                joined([binary.left.as_ref(), binary.right.as_ref()].into_iter())
+                masks_after_concat([binary.left.as_ref(), binary.right.as_ref()].into_iter())
             }
             SqlOperator::Divide if drops_digits(&binary.right) => MaskSet::ENCRYPT,
             // All numbers and dates have the same length. After an operation with a constant, the
@@ -222,19 +227,21 @@ pub(super) fn masks_after(expr: &Expr) -> MaskSet {
         Expr::ScalarFunction(function) => match (function.name(), function.args.as_slice()) {
             ("lower" | "upper" | "initcap" | "btrim" | "ltrim" | "rtrim", [_])
             | ("coalesce" | "nvl", _) => same_text,
-            ("nullif", [_, other]) if is_empty_text(other) => same_text,
+            ("nullif", [_, other]) if is_empty_string(other) => same_text,
             // These compare the value with another one.
             ("greatest" | "least" | "nullif", _) => is_value,
-            (CONCAT, args) => joined(args.iter()),
+            (CONCAT, args) => masks_after_concat(args.iter()),
             // These skip nulls, so one of the arguments can remain.
             ("concat" | "concat_ws" | "make_array", _) => MaskSet::HASH.or(is_value),
             ("struct" | "named_struct", _) => is_value,
-            // Of a map, the trace knows better.
+            // `trace_expr` handles maps separately.
             ("get_field", _) => MaskSet::ALL,
             // Without `g`, it would only remove the first character. The result can be empty
             // because of the value.
             ("regexp_replace", [_, pattern, to, flags])
-                if cleans(pattern) && is_separator(to) && is_text(flags, &["g", "gi", "ig"]) =>
+                if matches_only_insignificant(pattern)
+                    && is_separator(to)
+                    && is_text(flags, &["g", "gi", "ig"]) =>
             {
                 MaskSet::KEYED.or(MaskSet::PARTIAL).or(MaskSet::ALONE)
             }
@@ -272,8 +279,8 @@ fn drops_digits(divisor: &Expr) -> bool {
     matches!(number, Some(Ok(ScalarValue::Int64(Some(number)))) if number.unsigned_abs() >= 10)
 }
 
-/// For texts that are joined. Beside constants, a column is still alone.
-fn joined<'e>(parts: impl Iterator<Item = &'e Expr>) -> MaskSet {
+/// The masks that survive a concatenation. A column joined only with constants counts as alone.
+fn masks_after_concat<'e>(parts: impl Iterator<Item = &'e Expr>) -> MaskSet {
     let is_alone = parts.filter(|part| part.any_column_refs()).count() < 2;
     let masks = MaskSet::HASH.or(MaskSet::VALUE).or(MaskSet::EVERY);
     if is_alone {
@@ -283,7 +290,7 @@ fn joined<'e>(parts: impl Iterator<Item = &'e Expr>) -> MaskSet {
     }
 }
 
-/// Whether it is a text of at most one character that is no letter and no digit.
+/// Whether the expression is an empty string or a single non-alphanumeric character.
 fn is_separator(expr: &Expr) -> bool {
     literal_text(expr).is_some_and(|text| text.len() < 2 && !text.contains(char::is_alphanumeric))
 }
@@ -296,7 +303,7 @@ fn literal_text(expr: &Expr) -> Option<&str> {
     }
 }
 
-fn is_empty_text(expr: &Expr) -> bool {
+fn is_empty_string(expr: &Expr) -> bool {
     literal_text(expr) == Some("")
 }
 
@@ -305,9 +312,9 @@ fn is_text(expr: &Expr, texts: &[&str]) -> bool {
         .is_some_and(|text| texts.iter().any(|known| known.eq_ignore_ascii_case(text)))
 }
 
-/// Whether a pattern finds characters that do not tell texts apart: no digits, and no letters or
-/// all of them, as `[^0-9+]` does.
-fn cleans(pattern: &Expr) -> bool {
+/// Whether a pattern only matches insignificant characters: no digits, and either no letters or all
+/// of them, as in `[^0-9+]`.
+fn matches_only_insignificant(pattern: &Expr) -> bool {
     let Some(Ok(hir)) = literal_text(pattern).map(regex_syntax::parse) else {
         return false;
     };
@@ -339,8 +346,8 @@ fn cleans(pattern: &Expr) -> bool {
     !('0'..='9').any(finds) && (has_all_letters() || !found.any(char::is_alphanumeric))
 }
 
-/// Whether both are texts without letters and digits, and `to` is not longer. Otherwise, the length
-/// would show how often `from` was replaced.
+/// Whether both are string literals without letters or digits, and `to` is no longer than `from`.
+/// Otherwise, the result's length would reveal the number of replacements.
 fn is_shorter_punctuation(from: &Expr, to: &Expr) -> bool {
     let (Some(from), Some(to)) = (literal_text(from), literal_text(to)) else {
         return false;
@@ -355,7 +362,7 @@ fn is_shorter_punctuation(from: &Expr, to: &Expr) -> bool {
 pub(super) fn masks_after_aggregate(name: &str) -> MaskSet {
     match name {
         "first_value" | "last_value" | "nth_value" | "lag" | "lead" => MaskSet::ALL,
-        // Equal hashes would tell which of two values is greater.
+        // Equal hashes would reveal which of two values is greater.
         "min" | "max" => MaskSet::GENERALISE
             .or(MaskSet::ENCRYPT)
             .or(MaskSet::VALUE)

@@ -145,8 +145,8 @@ impl PlanLineage {
                     )
                 });
             }
-            // Dates and texts become numbers whose last digits say more than the coarsest step for
-            // their own type.
+            // Casting a date or a string to a number exposes digits that are finer than the
+            // coarsest generalization of the original type.
             Expr::Cast(cast) if !is_same_kind(&cast.expr, cast.field.data_type(), scopes) => {
                 let masks = MaskSet::KEYED
                     .or(MaskSet::PARTIAL)
@@ -161,7 +161,7 @@ impl PlanLineage {
                     into,
                 );
             }
-            // Whether a text is empty is as public as whether it is null.
+            // Whether a string is empty is as public as whether it is null.
             Expr::BinaryExpr(_) | Expr::InList(_) if let Some(text) = compared_with_blank(expr) => {
                 self.read(
                     (OperatorKind::Presence, MaskSet::NONE),
@@ -171,8 +171,8 @@ impl PlanLineage {
                     into,
                 );
             }
-            // So is whether a float is NaN. But this can be computed so that it depends on the
-            // value.
+            // So is whether a float is NaN, unless the float is computed, because then NaN can
+            // depend on the value.
             Expr::ScalarFunction(function)
                 if function.name() == "isnan"
                     && function
@@ -305,7 +305,7 @@ impl PlanLineage {
 
         let params = &function.params;
         for (at, arg) in params.args.iter().enumerate() {
-            // The second one says which row has the value.
+            // The second argument selects the row, such as the offset of `lag`.
             self.read(
                 if at == 1 {
                     (OperatorKind::Condition, MaskSet::NONE)
@@ -401,7 +401,7 @@ fn is_same_kind(from: &Expr, to: &DataType, scopes: LineageScopes<'_>) -> bool {
     from.is_some_and(|from| from.is_numeric() && to.is_numeric() || is_time(&from) && is_time(to))
 }
 
-/// Whether it is a column that has the values of a source's column.
+/// Whether the expression is an unmodified source column.
 fn is_unchanged(expr: &Expr, scopes: LineageScopes<'_>) -> bool {
     let Expr::Column(column) = without_wrappers(expr) else {
         return false;

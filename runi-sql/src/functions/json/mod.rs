@@ -29,7 +29,7 @@ use std::sync::Arc;
 /// Why a function fails for a row. The message has no values.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum JsonError {
-    #[error("a text is not valid JSON, or nests deeper than 128 levels")]
+    #[error("a string is not valid JSON, or nests deeper than 128 levels")]
     Text,
     #[error("invalid JSON path: {0}")]
     Path(path::JsonPathError),
@@ -60,7 +60,7 @@ pub(crate) enum JsonOperation {
 }
 
 impl JsonOperation {
-    /// Those that SQL can call by their names.
+    /// The operations that SQL can call by name.
     const NAMED: [Self; 10] = [
         Self::Extract,
         Self::ExtractString,
@@ -196,7 +196,7 @@ impl JsonOperation {
         let each = || found.iter().copied();
 
         Ok(match self {
-            Self::Extract => json::from_texts(each().map(|value| Some(value?.0)).collect()),
+            Self::Extract => json::from_strings(each().map(|value| Some(value?.0)).collect()),
             Self::Text => Arc::new(texts.clone()),
             Self::ExtractString => {
                 let strings = each().map(|value| {
@@ -235,7 +235,7 @@ impl JsonOperation {
                         .map(|item| item.0.into())
                         .collect()
                 },
-                json::from_texts,
+                json::from_strings,
             )?,
             Self::Keys => lists(
                 &found,

@@ -3,7 +3,7 @@
 
 use runi_io::json::JsonText;
 
-/// Why a text is not a supported JSON path.
+/// Why a string is not a supported JSON path.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum JsonPathError {
     #[error(
@@ -27,7 +27,7 @@ enum JsonPathStep {
     Key(String),
     /// From 0. A negative one counts from the end.
     Index(i64),
-    /// A part of a pointer, which is an index if it meets an array.
+    /// A JSON Pointer token (RFC 6901): an index in an array, and a key otherwise.
     Either(String),
 }
 
@@ -39,8 +39,12 @@ impl JsonPath {
         Self(vec![JsonPathStep::Index(index)])
     }
 
+    /// Parses a path.
+    ///
     /// # Errors
-    /// The error does not repeat the path, because a path from a column may be sensitive.
+    ///
+    /// If the syntax is invalid. The error omits the path, because a path from a column may be
+    /// sensitive.
     pub(super) fn parse(text: &str) -> Result<Self, JsonPathError> {
         if let Some(pointer) = text.strip_prefix('/') {
             return Ok(Self(
@@ -77,7 +81,7 @@ impl JsonPath {
         Ok(Self(steps))
     }
 
-    /// If an object has a key twice, the first value counts.
+    /// Looks up the path in `value`. For duplicate keys, the first value wins.
     pub(super) fn find<'a>(&self, value: JsonText<'a>) -> Option<JsonText<'a>> {
         self.0.iter().try_fold(value, |value, step| match step {
             JsonPathStep::Either(text) if value.0.starts_with('[') => {
@@ -93,8 +97,8 @@ impl JsonPath {
                 .find(|(own, _)| own == key)
                 .map(|(_, value)| value),
             JsonPathStep::Index(index) => {
-                let (items, distance) =
-                    (value.items(), usize::try_from(index.unsigned_abs()).ok()?);
+                let items = value.items();
+                let distance = usize::try_from(index.unsigned_abs()).ok()?;
                 items
                     .get(if *index < 0 {
                         items.len().checked_sub(distance)?

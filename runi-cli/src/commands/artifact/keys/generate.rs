@@ -61,7 +61,7 @@ pub(super) fn exec(
         &format!(
             "the key `{}` in `{}`",
             args.name,
-            keys::path(key)?.display()
+            runi_sbom::private_key_path(key)?.display()
         ),
     );
     shell

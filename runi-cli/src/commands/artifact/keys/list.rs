@@ -3,7 +3,6 @@
 use crate::cli::{DataFormat, GlobalArgs};
 use crate::comparison::today;
 use crate::error::{CommandError, Exit};
-use crate::keys;
 use crate::render::text::table;
 use crate::shell::Shell;
 use clap::Args;
@@ -56,7 +55,7 @@ pub(super) fn exec(
         vec![
             name.clone(),
             state(key),
-            if keys::own(key).is_some() {
+            if runi_sbom::find_private_key(key).is_some() {
                 "yes"
             } else {
                 "no"

@@ -1,5 +1,5 @@
-//! `runi artifact keys …`: one file per subcommand. Private keys belong to the user, public ones
-//! are in `Runi.toml`.
+//! `runi artifact keys`: manages signing keys. Private keys stay with the user, and public keys are
+//! in `Runi.toml`.
 
 mod generate;
 mod list;
@@ -61,7 +61,7 @@ fn trust(name: &str, key: &TrustedKey, global: &GlobalArgs) -> Result<(), Comman
     )
 }
 
-/// Whether a new key can have this name.
+/// Checks that `name` is a valid and unused key name.
 fn check_new(name: &str, global: &GlobalArgs) -> Result<(), CommandError> {
     let is_part_of_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
     if name.is_empty() || !name.chars().all(is_part_of_name) {
@@ -91,7 +91,7 @@ fn find(name: &str, keys: &BTreeMap<String, TrustedKey>) -> Result<TrustedKey, C
     })
 }
 
-/// Without `--signs`, a key may sign everything.
+/// Creates a trusted key entry. An empty `signs` allows all purposes.
 fn new_key(owner: KeyOwner, signs: &[SignaturePurpose]) -> TrustedKey {
     let key = TrustedKey::new(owner);
     if signs.is_empty() {

@@ -46,7 +46,7 @@ pub(super) fn exec(
         ),
     );
 
-    // Whoever has the new key may also have the old one.
+    // If the new key is compromised, its predecessors may be too.
     let earlier = format!("{}-until-", args.name);
     for (name, _) in trusted
         .iter()

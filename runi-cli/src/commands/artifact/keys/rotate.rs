@@ -48,7 +48,7 @@ pub(super) fn exec(
             args.name
         ))
         .hint(format!(
-            "`runi artifact keys revoke {}` ends the trust in it",
+            "`runi artifact keys revoke {}` stops trusting it",
             args.name
         )));
     }
@@ -76,7 +76,7 @@ pub(super) fn exec(
         })
     };
 
-    // At once, so that no key has two names if this is interrupted.
+    // Write both entries atomically, so that an interruption cannot leave a key with two names.
     let change = |text: &str| with_key(&with_key(text, &kept, &old)?, &args.name, &new);
     files::change_manifest(&workspace::root(global)?, change, || Ok(()))?;
 

@@ -1,4 +1,4 @@
-//! `runi cluster auth`: accounts of the cluster, and what they may do.
+//! `runi cluster auth`: manages accounts, tokens and identity providers.
 
 pub(crate) mod token;
 
@@ -73,7 +73,10 @@ pub(crate) struct TrustArgs {
     #[arg(long, value_name = "CLAIM=VALUE", value_parser = key_value)]
     pub require: Vec<(String, String)>,
     /// Stop trusting the provider and remove its accounts
-    #[arg(long, conflicts_with_all = ["client_id", "client_secret", "name_claim", "groups_claim", "groups", "require"])]
+    #[arg(
+        long,
+        conflicts_with_all = ["client_id", "client_secret", "name_claim", "groups_claim", "groups", "require"]
+    )]
     pub undo: bool,
 }
 
@@ -110,7 +113,12 @@ pub(crate) struct AccountAddArgs {
     #[arg(long)]
     pub admin: bool,
     /// Token lifetime
-    #[arg(long, value_name = "DAYS", default_value = "90", value_parser = clap::value_parser!(u32).range(1..=3650))]
+    #[arg(
+        long,
+        value_name = "DAYS",
+        default_value = "90",
+        value_parser = clap::value_parser!(u32).range(1..=3650)
+    )]
     pub days: u32,
     /// File for the credentials
     #[arg(long, value_name = "FILE")]
@@ -193,7 +201,7 @@ fn add_account(
     let created = cluster.call(async |client| client.create_account(request.clone()).await)?;
     cluster
         .login()
-        .of_account(created.token, &key)?
+        .for_account(created.token, &key)?
         .write_to(&out)?;
 
     shell.status(

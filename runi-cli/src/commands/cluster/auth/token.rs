@@ -8,7 +8,7 @@ use crate::render::text::table;
 use crate::shell::{Shell, StatusTone};
 use clap::Args;
 use runi_api::v1::{CreateTokenRequest, ListTokensRequest, RevokeTokenRequest, Token};
-use runi_model::scalar::Duration;
+use runi_model::scalar::{Duration, InvalidDuration};
 use runi_sbom::SigningKey;
 use std::path::PathBuf;
 
@@ -45,10 +45,18 @@ pub(crate) struct RevokeArgs {
     pub id: String,
 }
 
-pub(crate) fn seconds(text: &str) -> Result<u32, &'static str> {
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum InvalidSeconds {
+    #[error(transparent)]
+    Duration(#[from] InvalidDuration),
+    #[error("write at least `1s`")]
+    TooShort,
+}
+
+pub(crate) fn seconds(text: &str) -> Result<u32, InvalidSeconds> {
     let seconds = u32::try_from(text.parse::<Duration>()?.ms / 1000).unwrap_or(u32::MAX);
     if seconds == 0 {
-        Err("write at least `1s`")
+        Err(InvalidSeconds::TooShort)
     } else {
         Ok(seconds)
     }
@@ -71,7 +79,7 @@ pub(crate) fn create(
         );
     }
 
-    // The new token ends with this login, which may have only seconds left.
+    // The new token cannot outlive this login, which may have only seconds left.
     if let Err(error) = cluster.renew() {
         tracing::debug!(message = error.message, "the login cannot be renewed");
     }
@@ -93,7 +101,7 @@ pub(crate) fn create(
     match out {
         Some((out, key)) => cluster
             .login()
-            .of_account(created.token, &key)?
+            .for_account(created.token, &key)?
             .write_to(&out)?,
         None => shell.print(&created.token),
     }

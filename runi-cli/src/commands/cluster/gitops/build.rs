@@ -1,8 +1,8 @@
-//! `runi cluster gitops build`, which only servers start, in a slice: makes a signed artifact of a
-//! commit.
+//! `runi cluster gitops build`: builds a signed artifact from a commit. Only servers start it, in a
+//! slice.
 //!
-//! It reads the objects of git in `repository`, and never checks them out. It prints a new public
-//! key, a line break, and the archive.
+//! It reads git objects from `repository` without checking them out, and prints a new public key, a
+//! line break and the archive.
 
 use crate::cli::{DiagnosticFormat, GlobalArgs};
 use crate::commands::artifact::inspect::compare;
@@ -99,7 +99,7 @@ pub(super) fn exec(
     let artifact = Artifact::open(&ArtifactReference::newest(layout.path()))?;
     if artifact.name() != args.workspace {
         let message = format!(
-            "the commit has the workspace `{}`, but the branch is followed for `{}`",
+            "the commit has the workspace `{}`, but the branch is tracked for `{}`",
             artifact.name(),
             args.workspace
         );
@@ -128,7 +128,8 @@ pub(super) fn exec(
     }
 
     let key = SigningKey::generate();
-    let (public, signer) = (key.public().to_base64(), ArtifactSigner::Key(key));
+    let public = key.public().to_base64();
+    let signer = ArtifactSigner::Key(key);
     test_and_sign(&artifact, &signer, global, shell)?;
     artifact.attach(
         &Provenance {
@@ -139,10 +140,8 @@ pub(super) fn exec(
         &signer,
     )?;
 
-    let (output, mut stdout) = (
-        [public.as_bytes(), b"\n", &artifact.pack()?].concat(),
-        std::io::stdout().lock(),
-    );
+    let output = [public.as_bytes(), b"\n", &artifact.pack()?].concat();
+    let mut stdout = std::io::stdout().lock();
     stdout
         .write_all(&output)
         .and_then(|()| stdout.flush())
@@ -150,8 +149,8 @@ pub(super) fn exec(
     Ok(Exit::Ok)
 }
 
-/// Refuses what `runi diff` denies, if the policy of one of these versions demands this. So a
-/// commit cannot switch it off for itself.
+/// Rejects the changes that `runi diff` denies, if the policy of any of these versions requires it.
+/// A commit therefore cannot disable the check for itself.
 fn check_changes(
     running: &Artifact,
     accepted: Option<&Artifact>,

@@ -1,4 +1,4 @@
-//! `runi cluster gitops`: lets the cluster follow a branch.
+//! `runi cluster gitops`: deploys continuously from a Git branch.
 
 mod build;
 
@@ -76,7 +76,7 @@ pub(crate) struct GitopsAddArgs {
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = seconds)]
     pub every: u32,
     #[command(flatten)]
-    pub of: WorkspaceArgs,
+    pub deployment: WorkspaceArgs,
 }
 
 #[derive(Debug, Args)]
@@ -95,7 +95,7 @@ pub(crate) struct SyncArgs {
     #[arg(long, value_name = "COMMIT")]
     pub remove: Option<String>,
     #[command(flatten)]
-    pub of: WorkspaceArgs,
+    pub deployment: WorkspaceArgs,
 }
 
 impl GitopsCommand {
@@ -104,8 +104,8 @@ impl GitopsCommand {
             Self::Add(args) => add(args, global, shell),
             Self::List { format } => list(*format, shell),
             Self::Sync(args) => sync(args, global, shell),
-            Self::Remove(of) => {
-                let (workspace, environment) = target(of.workspace.as_ref(), global)?;
+            Self::Remove(deployment) => {
+                let (workspace, environment) = target(deployment.workspace.as_ref(), global)?;
                 let request = RemoveRepositoryRequest {
                     workspace,
                     environment,
@@ -129,7 +129,7 @@ impl GitopsCommand {
 }
 
 fn add(args: &GitopsAddArgs, global: &GlobalArgs, shell: &Shell) -> Result<Exit, CommandError> {
-    let (workspace, environment) = target(args.of.workspace.as_ref(), global)?;
+    let (workspace, environment) = target(args.deployment.workspace.as_ref(), global)?;
     let directory = args
         .subdirectory
         .trim_start_matches("./")
@@ -192,7 +192,7 @@ fn short(commit: &str) -> String {
     }
 }
 
-/// One word, and what people have to know about it.
+/// The sync state as one word, and its reason.
 fn state(progress: &Progress) -> (String, &str) {
     match progress.state() {
         _ if !progress.unreachable.is_empty() => ("unreachable".to_owned(), &progress.unreachable),
@@ -256,20 +256,16 @@ fn list(format: DataFormat, shell: &Shell) -> Result<Exit, CommandError> {
 }
 
 fn sync(args: &SyncArgs, global: &GlobalArgs, shell: &Shell) -> Result<Exit, CommandError> {
-    let (workspace, environment) = target(args.of.workspace.as_ref(), global)?;
-    let (force, remove) = (
-        args.force.clone().unwrap_or_default(),
-        args.remove.clone().unwrap_or_default(),
-    );
-    let (cluster, request) = (
-        ClusterSession::connect()?,
-        SyncRepositoryRequest {
-            workspace,
-            environment,
-            force,
-            remove,
-        },
-    );
+    let (workspace, environment) = target(args.deployment.workspace.as_ref(), global)?;
+    let force = args.force.clone().unwrap_or_default();
+    let remove = args.remove.clone().unwrap_or_default();
+    let cluster = ClusterSession::connect()?;
+    let request = SyncRepositoryRequest {
+        workspace,
+        environment,
+        force,
+        remove,
+    };
 
     let asked = cluster.call(async |client| client.sync_repository(request.clone()).await)?;
     shell.status(

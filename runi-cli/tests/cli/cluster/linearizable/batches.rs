@@ -101,7 +101,10 @@ fn load(space: &Space, caller: &Caller, table: usize, progress: &Progress) -> Ve
         if run.state() != State::Succeeded {
             // The cluster gives up a run that loses its agent again and again. The next one reads
             // its batch.
-            assert!(run.reason.ends_with("for the 5th time"), "{run:?}");
+            assert!(
+                run.reason.ends_with("giving up after 5 attempts"),
+                "{run:?}"
+            );
             continue;
         }
         assert_rows(space, table, batch);

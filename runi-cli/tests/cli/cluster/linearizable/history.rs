@@ -155,7 +155,7 @@ async fn record(client: Client, kind: Call, seen: Arc<Mutex<Seen>>) {
     let mut seen = seen.lock().unwrap();
     let is_store = matches!(kind, Call::Store(_));
     // Nobody has got the call, or the cluster says that it has not made the change.
-    let is_refused = |error: &Status| {
+    let is_rejected = |error: &Status| {
         error.code() == Code::Aborted
             || ["tcp connect error", "E1301"]
                 .iter()
@@ -166,7 +166,7 @@ async fn record(client: Client, kind: Call, seen: Arc<Mutex<Seen>>) {
             seen.secrets[secret].answer(number, answer);
             seen.writes.extend(is_store.then_some(begun));
         }
-        Err(error) if !is_store || is_refused(&error) => seen.secrets[secret].forget(number),
+        Err(error) if !is_store || is_rejected(&error) => seen.secrets[secret].forget(number),
         Err(_) => {}
     }
 }

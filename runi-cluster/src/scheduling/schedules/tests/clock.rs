@@ -1,5 +1,4 @@
-//! Schedules with a cron pattern. `tests/oracles/cluster/test_schedules.py` has written the
-//! expected times.
+//! Cron schedules. `tests/oracles/cluster/test_schedules.py` generates the expected times.
 
 use super::{DAY, HOUR, MINUTE, Replay, Scenario, at, cron, deployment};
 use crate::scheduling::schedules::timestamp;
@@ -22,7 +21,7 @@ fn cases() -> Vec<Case> {
 }
 
 #[test]
-fn each_time_of_a_month_with_a_change_of_summer_time_gets_one_run() {
+fn each_tick_fires_once_across_a_dst_change() {
     let mut wrong = Vec::new();
     for case in cases() {
         let mut replay = Replay::new(
@@ -151,7 +150,7 @@ fn catching_up_has_limits() {
     assert!(
         runs[0]
             .reason
-            .starts_with("2026-01-01T00 to 2026-11-20T13 are left out")
+            .starts_with("skipped 2026-01-01T00 to 2026-11-20T13")
             && runs.len() == 1001,
         "{}",
         runs[0].reason
@@ -177,7 +176,7 @@ fn a_clock_that_was_far_off_silences_nothing() {
 }
 
 #[test]
-fn a_time_waits_for_the_run_before_or_is_skipped_or_cancels_it() {
+fn an_overlapping_tick_waits_skips_or_cancels() {
     let start = at("2026-01-01T00");
     for (overlap, second, after_the_end) in [
         (OverlapPolicy::Wait, "", "a"),
@@ -204,7 +203,7 @@ fn a_time_waits_for_the_run_before_or_is_skipped_or_cancels_it() {
         assert_eq!((replay.active.len(), replay.late("a")), (1, HOUR));
         assert_eq!(replay.publish("a"), after_the_end);
 
-        // What somebody has started is never cancelled.
+        // Manual runs are never cancelled.
         replay.active.clear();
         replay.trigger("a", "", &[]);
         assert_eq!(replay.tick(start + 4 * HOUR), "");
@@ -294,7 +293,7 @@ fn a_reader_with_a_pattern_does_not_overtake_its_writer() {
     );
     assert_eq!(
         replay.states["reader"].waits,
-        "waits for `writer`, which is paused or behind its schedule"
+        "waiting for `writer`, which is paused or behind schedule"
     );
     assert_eq!(
         ["writer", "writer"].map(|name| replay.publish(name)),

@@ -1,16 +1,16 @@
 //! Schedules with `after=inputs`.
 
-use super::{HOUR, MINUTE, Replay, Scenario, at, cron, deployment, follower};
+use super::{HOUR, MINUTE, Replay, Scenario, after_inputs, at, cron, deployment};
 use runi_api::v1::run;
 
 /// `end` reads `top` through `short`, and through `long` and `longer`.
 fn diamond(pattern: &str) -> Replay {
     let scenarios: [Scenario<'_>; 5] = [
         ("top", cron(pattern, "UTC"), "", &[]),
-        ("short", follower(), "", &["top"]),
-        ("long", follower(), "", &["top"]),
-        ("longer", follower(), "", &["long"]),
-        ("end", follower(), "", &["short", "longer"]),
+        ("short", after_inputs(), "", &["top"]),
+        ("long", after_inputs(), "", &["top"]),
+        ("longer", after_inputs(), "", &["long"]),
+        ("end", after_inputs(), "", &["short", "longer"]),
     ];
     Replay::new(at("2026-01-05"), &scenarios)
 }
@@ -40,7 +40,7 @@ fn the_end_of_a_diamond_runs_once_and_not_after_a_failure() {
     );
     assert_eq!(
         replay.states["end"].waits,
-        "waits for `longer`, which has failed"
+        "waiting for `longer`, which failed"
     );
     replay.trigger("longer", "", &[]);
     assert_eq!(
@@ -51,7 +51,7 @@ fn the_end_of_a_diamond_runs_once_and_not_after_a_failure() {
 }
 
 #[test]
-fn a_writer_that_never_rests_does_not_keep_its_readers_waiting() {
+fn a_busy_upstream_does_not_starve_its_readers() {
     let mut replay = diamond("* * * * *");
     replay.tick(replay.now + MINUTE);
     let mut ends = 0;
@@ -69,7 +69,7 @@ fn a_reader_that_was_started_with_its_writer_does_not_run_twice() {
         at("2026-01-05"),
         &[
             ("a", cron("0 6 * * *", "UTC"), "", &[]),
-            ("b", follower(), "", &["a"]),
+            ("b", after_inputs(), "", &["a"]),
         ],
     );
     replay.trigger("a", "", &[]);
@@ -88,7 +88,7 @@ fn a_publish_is_served_only_by_a_run_that_reads_it() {
             at("2026-01-05"),
             &[
                 ("a", cron("0 6 * * *", "UTC"), "", &[]),
-                ("b", follower(), "", &["a"]),
+                ("b", after_inputs(), "", &["a"]),
             ],
         );
         replay.trigger("a", "", &[]);
@@ -110,7 +110,7 @@ fn a_trigger_ends_the_lateness_of_a_reader_that_is_held() {
         &[
             ("a", daily(), "", &[]),
             ("b", daily(), "", &[]),
-            ("c", follower(), "", &["a", "b"]),
+            ("c", after_inputs(), "", &["a", "b"]),
         ],
     );
     replay.tick(at("2026-01-05T06"));
@@ -129,7 +129,7 @@ fn a_failure_is_forgotten_when_its_writer_has_another_unit() {
     let scenarios = |unit| -> [Scenario<'_>; 2] {
         [
             ("a", cron("0 6 * * *", "UTC"), unit, &[]),
-            ("b", follower(), "day", &["a"]),
+            ("b", after_inputs(), "day", &["a"]),
         ]
     };
     let mut replay = Replay::new(at("2026-01-05"), &scenarios(""));
@@ -148,8 +148,8 @@ fn a_failure_is_forgotten_when_its_writer_has_another_unit() {
 fn the_end_of_a_chain_runs_once_after_a_backfill() {
     let scenarios: [Scenario<'_>; 3] = [
         ("load", cron("0 6 * * *", "UTC"), "day", &[]),
-        ("copy", follower(), "day", &["load"]),
-        ("sum", follower(), "", &["copy"]),
+        ("copy", after_inputs(), "day", &["load"]),
+        ("sum", after_inputs(), "", &["copy"]),
     ];
     let mut replay = Replay::new(at("2026-01-05"), &scenarios);
 
@@ -180,7 +180,7 @@ fn a_day_follows_when_all_writers_have_completed_it() {
     let scenarios: [Scenario<'_>; 3] = [
         ("hours", cron("0 * * * *", "UTC"), "hour", &[]),
         ("days", cron("30 0 * * *", "UTC"), "day", &[]),
-        ("both", follower(), "day", &["hours", "days"]),
+        ("both", after_inputs(), "day", &["hours", "days"]),
     ];
     let mut replay = Replay::new(at("2026-01-05T22"), &scenarios);
 
@@ -194,7 +194,7 @@ fn a_day_follows_when_all_writers_have_completed_it() {
     );
     assert_eq!(
         (replay.states["both"].waits.as_str(), replay.late("both")),
-        ("waits until `days` has completed 2026-01-05", 0)
+        ("waiting for `days` to complete 2026-01-05", 0)
     );
     assert_eq!(
         [
@@ -212,5 +212,5 @@ fn a_day_follows_when_all_writers_have_completed_it() {
         ["days", "both", "days"].map(|name| replay.publish(name)),
         ["both 2026-01-01", "", "both 2026-01-02"]
     );
-    assert!(replay.active[0].again);
+    assert!(replay.active[0].rerun);
 }

@@ -1,4 +1,4 @@
-//! Two servers that both believe that they lead.
+//! Two servers that both believe they are the leader.
 
 use super::{at, cron, deployment};
 use crate::deploy::deployment::deployment_key;
@@ -10,7 +10,7 @@ use crate::store::tests::{open, runtime};
 use runi_model::schedule::{OverlapPolicy, Schedule};
 
 #[test]
-fn of_two_schedulers_that_decide_at_once_only_one_starts_the_run() {
+fn only_one_of_two_concurrent_schedulers_starts_the_run() {
     let directory = tempfile::tempdir().unwrap();
     runtime().block_on(async {
         let barn = open(directory.path()).await;
@@ -31,7 +31,7 @@ fn of_two_schedulers_that_decide_at_once_only_one_starts_the_run() {
         .await
         .unwrap();
 
-        // A state that nobody can read stops only its own workspace.
+        // A corrupt state affects only its own workspace.
         let mut broken = deployment(&[]);
         "other".clone_into(&mut broken.workspace);
         let other = Transaction::default()
@@ -59,7 +59,7 @@ fn of_two_schedulers_that_decide_at_once_only_one_starts_the_run() {
                 "{time}"
             );
 
-            // This takes note of the run that was cancelled, or finds nothing to do.
+            // This processes the cancelled run, or finds nothing to do.
             for prepared in prepare(&barn, &mut schedulers[0].1, at(time)).unwrap() {
                 assert!(barn.commit(prepared.transaction).await.unwrap().committed);
             }

@@ -1,0 +1,107 @@
+//! Recovers from killed runs before a command writes outputs.
+
+use crate::error::{CommandError, Exit};
+use crate::render::text::plural;
+use crate::shell::{Shell, StatusTone};
+use runi_io::StorageError;
+use runi_io::commit::{RecoveredCommits, SweepReport, sweep};
+use runi_io::connector::Connectors;
+use runi_model::diagnostics::run::OUTPUT_CONFLICT;
+use runi_model::record::NotWritten;
+use std::path::Path;
+
+/// Which result of a recovery stops the command. The others are only reported.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RecoveryPolicy {
+    /// For commands that replace outputs, and would overwrite another writer's change before it is
+    /// reviewed. The engine rejects the scenarios that an unfinished commit affects.
+    StopOnConflict,
+    /// For commands that edit existing rows, and would miss the rows of an unfinished commit.
+    StopOnUnfinished,
+}
+
+/// Completes the commits of killed runs, removes their temporary files, and reports both.
+pub(crate) fn recover(
+    root: &Path,
+    connectors: &Connectors,
+    policy: RecoveryPolicy,
+    shell: &Shell,
+) -> Result<RecoveredCommits, CommandError> {
+    let mut report = sweep(root, connectors)?;
+    let error = match policy {
+        RecoveryPolicy::StopOnConflict => has_conflict(&report.commits).then(|| {
+            CommandError::new(
+                Exit::Conflict,
+                "another writer changed the outputs of a killed run",
+            )
+            .hint("review them; the next run overwrites them")
+        }),
+        RecoveryPolicy::StopOnUnfinished => {
+            let unfinished = report.commits.unfinished.pop();
+            unfinished.map(|commit| CommandError::from(StorageError::Unfinished(commit)))
+        }
+    };
+
+    print_report(&report, shell);
+    match error {
+        Some(error) => Err(error),
+        None => Ok(report.commits),
+    }
+}
+
+/// The exit code of a command that otherwise succeeded. An output that a killed run lost does not
+/// stop the command, but still fails it.
+pub(crate) fn exit_code(recovered: &RecoveredCommits) -> Exit {
+    if recovered.conflicts.is_empty() {
+        Exit::Ok
+    } else {
+        Exit::Conflict
+    }
+}
+
+fn has_conflict(recovered: &RecoveredCommits) -> bool {
+    recovered
+        .conflicts
+        .iter()
+        .any(|(_, output)| matches!(output.reason, NotWritten::Conflict { .. }))
+}
+
+fn print_report(report: &SweepReport, shell: &Shell) {
+    if !report.commits.completed.is_empty() {
+        shell.status(
+            StatusTone::Note,
+            "Completed",
+            "the outputs of a run that ended while it published them; `runi runs` lists it",
+        );
+    }
+
+    for unfinished in &report.commits.unfinished {
+        // The scenarios that use these outputs report this as their error.
+        shell.warn(&format!(
+            "an earlier run has not published all of its outputs: {}",
+            unfinished.message
+        ));
+    }
+
+    for (slug, output) in &report.commits.conflicts {
+        if let Some(message) = output.reason.message() {
+            let error = CommandError::new(Exit::Conflict, format!("`{}` {message}", output.path))
+                .hint(format!("`runi run {slug}` writes it again"));
+            shell.error(&CommandError {
+                code: Some(OUTPUT_CONFLICT.id.to_owned()),
+                ..error
+            });
+        }
+    }
+
+    if report.files > 0 {
+        shell.status(
+            StatusTone::Note,
+            "Removed",
+            &format!(
+                "{} of runs that were killed",
+                plural(report.files as u64, "unfinished file")
+            ),
+        );
+    }
+}

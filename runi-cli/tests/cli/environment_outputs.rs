@@ -1,0 +1,321 @@
+//! Environments that redirect their outputs to a location of their own.
+
+use crate::support::Space;
+
+const FEATURE: &str = r#"Feature: Sales
+
+Scenario: Clean
+  @source(type=csv, path="in/sales.csv", contract=Sale) as sales
+  @step(name=Positive)
+    @do  keep where amount > 0
+  @sink(type=delta, path="out/clean", contract=Sale)
+
+Scenario: Report
+  @source(type=delta, path="out/clean", contract=Sale) as clean
+  @step(name=Sum)
+    @do  select sum(amount) as total from clean
+  @sink(type=csv, path="out/report.csv")
+
+Scenario: Other
+  @source(type=csv, path="in/sales.csv", contract=Sale) as sales
+  @sink(type=csv, path="out/other.csv", contract=Sale)
+"#;
+
+fn space() -> Space {
+    let space = Space::empty();
+    space.write("Runi.toml", "[workspace]\nname = \"shop\"\n\n[env.prod]\n\n[env.alice]\nbase = \"prod\"\noutputs = \"dev/alice\"\n");
+    space.write(
+        "contracts/sale.contract",
+        "Contract: Sale\n  @version(1.0.0)\n  @owner(shop)\n\n  id      int64  @required\n  amount  int64  @required\n",
+    );
+    space.write("features/sales.dsl", FEATURE);
+    space.write("in/sales.csv", "id,amount\n1,10\n2,-5\n3,20\n");
+    space.write(".gitignore", ".runi/\nout/\ndev/\n");
+    space
+}
+
+#[test]
+fn outputs_have_their_own_location_and_the_rest_comes_from_production() {
+    let space = space();
+    space.runi(&["run", "--env", "prod"]).exits(0);
+    let published = space.contents("out");
+    assert_eq!(space.text("out/report.csv"), "total\n30\n");
+
+    space.replace(
+        "features/sales.dsl",
+        "sum(amount) as total",
+        "max(amount) as total",
+    );
+    space.runi(&["run", "report", "--env", "alice"]).exits(0);
+    assert_eq!(space.text("dev/alice/out/report.csv"), "total\n20\n");
+    assert!(!space.exists("dev/alice/out/clean"));
+    // What was rebuilt here is read from here.
+    space.replace("features/sales.dsl", "amount > 0", "amount < 15");
+    space
+        .runi(&["run", "clean", "report", "--env", "alice"])
+        .exits(0);
+    assert_eq!(space.text("dev/alice/out/report.csv"), "total\n10\n");
+    let shown = space.runi(&["show", "Sum", "--env", "alice", "--format", "json"]);
+    assert!(shown.stdout.contains("10"), "{}", shown.stdout);
+    assert_eq!(space.contents("out"), published);
+}
+
+#[test]
+fn only_changed_scenarios_and_those_that_read_from_them_run() {
+    let space = space().committed();
+    let nothing = space.runi(&["run", "--changed=HEAD", "--env", "alice"]);
+    assert!(nothing.exits(0).stderr.contains("no scenario has changed"));
+    // Another layout is not a change.
+    space.replace(
+        "features/sales.dsl",
+        "Scenario: Other",
+        "# A comment.\nScenario: Other",
+    );
+    space.replace("features/sales.dsl", "amount > 0", "amount > 10");
+    let done = space.runi(&[
+        "run",
+        "--changed=HEAD",
+        "--env",
+        "alice",
+        "--format",
+        "json",
+    ]);
+    let runs: serde_json::Value = serde_json::from_str(&done.exits(0).stdout).unwrap();
+    let slugs: Vec<&str> = runs["runs"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|run| run["slug"].as_str().unwrap())
+        .collect();
+    assert_eq!(slugs, ["clean", "report"]);
+}
+
+#[test]
+fn table_maintenance_stays_in_its_environment() {
+    let space = space();
+    space.runi(&["run", "--env", "prod"]).exits(0);
+    space
+        .runi(&[
+            "table",
+            "restore",
+            "out/clean",
+            "--to",
+            "0",
+            "--env",
+            "alice",
+            "--yes",
+        ])
+        .exits(2);
+    space.runi(&["run", "clean", "--env", "alice"]).exits(0);
+    space.replace("features/sales.dsl", "amount > 0", "amount > 10");
+    space.runi(&["run", "clean", "--env", "alice"]).exits(0);
+    let published = space.contents("out");
+    space
+        .runi(&[
+            "table",
+            "restore",
+            "out/clean",
+            "--to",
+            "0",
+            "--env",
+            "alice",
+            "--yes",
+        ])
+        .exits(0);
+    assert_eq!(space.contents("out"), published);
+    let history = space
+        .runi(&["table", "history", "dev/alice/out/clean", "--env", "alice"])
+        .exits(0);
+    assert!(history.stdout.contains("restore"), "{}", history.stdout);
+    // The place of somebody else has a name that begins in the same way.
+    for (path, bytes) in space.contents("dev/alice/out/clean") {
+        space.write(&path.replace("alice", "alice2"), bytes);
+    }
+    space
+        .runi(&[
+            "table",
+            "restore",
+            "dev/alice2/out/clean",
+            "--to",
+            "0",
+            "--env",
+            "alice",
+            "--yes",
+        ])
+        .exits(2);
+}
+
+#[test]
+fn other_values_of_variables_are_changes() {
+    let space = space();
+    space.replace("features/sales.dsl", "amount > 0", "amount > $least");
+    let manifest = space.text("Runi.toml");
+    space.write("Runi.toml", format!("{manifest}\n[vars]\nleast = 0\n"));
+    let space = space.committed();
+    space.write("Runi.toml", format!("{manifest}\n[vars]\nleast = 15\n"));
+    let done = space.runi(&["run", "--changed=HEAD"]).exits(0);
+    assert!(done.stdout.contains("Clean succeeded"), "{}", done.stdout);
+}
+
+#[test]
+fn a_location_outside_the_workspace_is_rejected() {
+    let space = space();
+    for location in [
+        "../elsewhere",
+        "/tmp/x",
+        ".git",
+        "https://example.com/x",
+        "",
+    ] {
+        space.write(
+            "Runi.toml",
+            format!("[workspace]\nname = \"shop\"\n\n[env.dev]\noutputs = \"{location}\"\n"),
+        );
+        let failed = space.runi(&["check"]);
+        assert_eq!(failed.code, Some(1), "{location}");
+        assert!(
+            failed.stderr.contains("a directory inside the workspace"),
+            "{location}: {}{}",
+            failed.stdout,
+            failed.stderr
+        );
+    }
+}
+
+#[test]
+fn promoting_publishes_what_was_computed_beside_production() {
+    let space = space();
+    space.runi(&["run", "--env", "prod"]).exits(0);
+    space.replace(
+        "features/sales.dsl",
+        "sum(amount) as total",
+        "max(amount) as total",
+    );
+    space.replace("features/sales.dsl", "amount > 0", "amount < 15");
+    space
+        .runi(&["run", "clean", "report", "--env", "alice"])
+        .exits(0);
+    let published = space.contents("out");
+    let shown = space
+        .runi(&["promote", "report", "--env", "alice"])
+        .exits(0);
+    assert!(
+        shown.stdout.contains("dev/alice/out/clean") && shown.stderr.contains("--yes"),
+        "{}{}",
+        shown.stdout,
+        shown.stderr
+    );
+    assert_eq!(space.contents("out"), published);
+
+    // What the scenario has read in `alice` goes along.
+    space
+        .runi(&["promote", "report", "--env", "alice", "--yes"])
+        .exits(0);
+    assert_eq!(
+        space.bytes("out/report.csv"),
+        space.bytes("dev/alice/out/report.csv")
+    );
+    assert_eq!(space.table("out/report.csv").len(), 1);
+    let promoted: Vec<_> = space
+        .records()
+        .into_iter()
+        .filter(|record| record["promoted"].is_string())
+        .collect();
+    assert_eq!(promoted.len(), 2);
+    assert!(
+        promoted
+            .iter()
+            .all(|record| record["environment"] == "prod" && record["status"] == "succeeded")
+    );
+    let again = space.runi(&["promote", "--env", "alice", "--yes"]).exits(0);
+    assert!(
+        again.stderr.contains("has no outputs that `prod` lacks"),
+        "{}",
+        again.stderr
+    );
+    // Production computes the same.
+    let promoted = space.text("out/report.csv");
+    space.runi(&["run", "--env", "prod"]).exits(0);
+    assert_eq!(space.text("out/report.csv"), promoted);
+}
+
+#[test]
+fn only_what_is_up_to_date_is_promoted() {
+    let space = space();
+    space.replace("features/sales.dsl", "amount > 0", "amount < 15");
+    space.runi(&["run", "clean", "--env", "alice"]).exits(0);
+    let promote = ["promote", "--env", "alice", "--yes"];
+    // The code has changed since the run.
+    space.replace("features/sales.dsl", "amount < 15", "amount < 12");
+    space.runi(&promote).exits(1).stderr_has(&[
+        "`clean`, or what it has read, has changed since its run in `alice`",
+        "runi run clean --env alice",
+    ]);
+    space.replace("features/sales.dsl", "amount < 12", "amount < 15");
+    // Somebody has changed the output.
+    space.runi(&["run", "other", "--env", "alice"]).exits(0);
+    space.write("dev/alice/out/other.csv", "id,amount\n1,11\n");
+    space
+        .runi(&["promote", "other", "--env", "alice", "--yes"])
+        .exits(1)
+        .stderr_has(&["`dev/alice/out/other.csv` has changed since run"]);
+    assert!(!space.exists("out/other.csv"));
+    // Of several outputs, all are published or none.
+    space
+        .runi(&["promote", "--env", "alice", "--yes"])
+        .exits(1)
+        .stderr_has(&["has changed since run"]);
+    assert!(space.files("out").is_empty(), "{:?}", space.files("out"));
+    std::fs::remove_file(space.path("dev/alice/out/other.csv")).unwrap();
+    // Production has run other code since.
+    space.replace("features/sales.dsl", "amount < 15", "amount > 0");
+    space.runi(&["run", "clean", "--env", "prod"]).exits(0);
+    space.replace("features/sales.dsl", "amount > 0", "amount < 15");
+    space
+        .runi(&["promote", "clean", "--env", "alice", "--yes"])
+        .exits(1)
+        .stderr_has(&["`prod` has newer rows of `clean` than `alice`"]);
+    // Tables that keep their rows get them where they run.
+    space.replace(
+        "features/sales.dsl",
+        "path=\"out/clean\", contract=Sale)\n\nScenario: Report",
+        "path=\"out/clean\", contract=Sale, mode=append)\n\nScenario: Report",
+    );
+    space.runi(&["run", "clean", "--env", "alice"]).exits(0);
+    space
+        .runi(&["promote", "clean", "--env", "alice", "--yes"])
+        .exits(1)
+        .stderr_has(&["it must run in `prod`"]);
+    // Masks have another key.
+    let keys = "[env.alice]\nmask_key = \"secret://alice/key\"\n";
+    space.replace("Runi.toml", "[env.alice]\n", keys);
+    space.replace(
+        "contracts/sale.contract",
+        "  amount  int64  @required\n",
+        "  amount  int64  @required\n  name  string  @pii(name) @mask(hash)\n",
+    );
+    space
+        .runi(&["promote", "clean", "--env", "alice", "--yes"])
+        .exits(1)
+        .stderr_has(&["uses different keys than `prod`"]);
+    space
+        .runi(&["promote", "--env", "prod"])
+        .exits(2)
+        .stderr_has(&["the environment `prod` has no outputs of its own"]);
+}
+
+#[test]
+fn what_production_has_computed_again_is_not_mixed_with_older_rows() {
+    let space = space();
+    space
+        .runi(&["run", "clean", "report", "--env", "alice"])
+        .exits(0);
+    space.write("in/sales.csv", "id,amount\n1,10\n2,-5\n3,20\n4,40\n");
+    space.runi(&["run", "clean", "--env", "prod"]).exits(0);
+    let rejected = space.runi(&["promote", "--env", "alice", "--yes"]).exits(1);
+    rejected.stderr_has(&[
+        "`report` has read `clean` in `alice`, but `prod` has newer rows of it",
+        "runi run +report --env alice",
+    ]);
+    assert!(!space.exists("out/report.csv"));
+}

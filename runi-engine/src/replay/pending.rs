@@ -1,0 +1,279 @@
+//! Finds the quarantined records that have not reached a scenario's outputs.
+//!
+//! A replay never deletes from the quarantine. Instead, its run record lists the replayed records,
+//! and is committed atomically with the rows.
+
+use super::input::{ADDRESS, json_fields};
+use crate::error::EngineError;
+use crate::quarantine;
+use crate::run::RunOptions;
+use arrow::array::RecordBatch;
+use runi_formats::plain::{JsonRecord, json_records_with};
+use runi_io::canonical::{self, json_value};
+use runi_io::connector::{contract_of, read_all};
+use runi_io::redaction::HIDDEN;
+use runi_io::source::SourceSpec;
+use runi_model::diagnostics::run::{INCOMPLETE_COMMIT, OUTPUT_CONFLICT};
+use runi_model::glob::is_glob;
+use runi_model::ir::{DataLocation, Pipeline, RowEncoding, RowRoute};
+use runi_model::record::{ReplayedRecord, RunRecord, RunStatus};
+use serde::{Serialize, Serializer};
+use serde_json::Value;
+use std::collections::{BTreeMap, HashMap};
+
+/// A quarantined record, with the reasons of its last attempt.
+#[derive(Debug, Clone, Serialize)]
+pub struct PendingRecord {
+    /// A stable ID, which survives being quarantined again by a replay.
+    pub id: String,
+    pub source: String,
+    pub file: String,
+    pub row: u64,
+    pub stage: String,
+    pub errors: Vec<String>,
+    /// The record's cells, as strings.
+    #[serde(serialize_with = "as_object")]
+    pub record: JsonRecord,
+    /// The run that originally read the record.
+    #[serde(skip)]
+    pub(super) run_id: String,
+    #[serde(skip)]
+    pub(super) rules: Vec<String>,
+}
+
+fn as_object<S: Serializer>(record: &JsonRecord, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_map(record.iter().map(|(name, text)| (name, text)))
+}
+
+/// Whether a run reached its commit decision. If not, the next run reads its rows again.
+pub(super) fn has_committed(run: &RunRecord) -> bool {
+    let is_late = run.error.as_ref().is_some_and(|error| {
+        [INCOMPLETE_COMMIT.id, OUTPUT_CONFLICT.id].contains(&error.code.as_str())
+    });
+    run.status == RunStatus::Succeeded || is_late && !run.has_failed_checks()
+}
+
+/// Lists the pending records by run, file and row. `log` holds all runs of the workspace.
+pub(super) fn pending_records(
+    pipeline: &Pipeline,
+    log: &[RunRecord],
+    options: &RunOptions,
+) -> Result<Vec<PendingRecord>, EngineError> {
+    let runs: HashMap<&str, &RunRecord> =
+        log.iter().map(|run| (run.run_id.as_str(), run)).collect();
+    let counts = |run: &RunRecord| {
+        run.slug == pipeline.slug && run.environment == pipeline.environment && has_committed(run)
+    };
+    let replays = log.iter().filter(|run| counts(run));
+    let last_replay: HashMap<&str, &str> = replays
+        .flat_map(|run| {
+            run.replayed
+                .iter()
+                .map(|record| (record.id.as_str(), run.run_id.as_str()))
+        })
+        .collect();
+
+    let mut found: BTreeMap<String, PendingRecord> = BTreeMap::new();
+    for mut entry in entries(pipeline, options)? {
+        let run = runs.get(entry.run_id.as_str());
+        if run.is_some_and(|run| !counts(run)) {
+            continue;
+        }
+
+        let quarantined_by = entry.run_id.clone();
+        match run.filter(|run| !run.replayed.is_empty()) {
+            Some(replay) => {
+                let at = usize::try_from(entry.row)
+                    .ok()
+                    .and_then(|row| row.checked_sub(1))
+                    .filter(|_| entry.file == ADDRESS);
+                let Some(ReplayedRecord {
+                    id,
+                    run_id,
+                    file,
+                    row,
+                }) = at.and_then(|at| replay.replayed.get(at)).cloned()
+                else {
+                    continue;
+                };
+                entry = PendingRecord {
+                    id,
+                    run_id,
+                    file,
+                    row,
+                    ..entry
+                };
+            }
+            None => {
+                // Several runs can read the same file, but the record must get the same ID.
+                let content = run
+                    .and_then(|run| input_digests(run, &entry).first().copied())
+                    .unwrap_or(&entry.run_id);
+                // The offset of a message is enough to identify it.
+                let content = if runi_model::ir::scheme(&entry.file) == Some(runi_model::ir::KAFKA)
+                {
+                    ""
+                } else {
+                    content.as_str()
+                };
+                let during = run
+                    .and_then(|run| run.interval.as_deref())
+                    .unwrap_or_default();
+                let id = blake3::hash(
+                    format!(
+                        "{}\0{}\0{content}\0{during}\0{}",
+                        entry.source, entry.file, entry.row
+                    )
+                    .as_bytes(),
+                );
+                entry.id = id.to_hex().chars().take(16).collect();
+            }
+        }
+
+        let is_open = last_replay
+            .get(entry.id.as_str())
+            .is_none_or(|replay| *replay == quarantined_by);
+        if is_open
+            && found
+                .get(&entry.id)
+                .is_none_or(|other| other.run_id < entry.run_id)
+        {
+            found.insert(entry.id.clone(), entry);
+        }
+    }
+
+    let mut all: Vec<PendingRecord> = found.into_values().collect();
+    all.sort_by(|a, b| (&a.run_id, &a.file, a.row).cmp(&(&b.run_id, &b.file, b.row)));
+    Ok(all)
+}
+
+/// The digest that the file of a record had in a run. There can be several, because the log hides
+/// sensitive parts of paths.
+pub(super) fn input_digests<'a>(run: &'a RunRecord, record: &PendingRecord) -> Vec<&'a String> {
+    run.inputs
+        .iter()
+        .filter(|input| input.name == record.source && input.path == record.file)
+        .map(|input| &input.digest)
+        .collect()
+}
+
+/// All rows that the scenario has quarantined, without their IDs.
+fn entries(pipeline: &Pipeline, options: &RunOptions) -> Result<Vec<PendingRecord>, EngineError> {
+    let declared = pipeline
+        .sinks
+        .iter()
+        .filter(|sink| sink.route == RowRoute::Invalid);
+    let declared = declared.map(|sink| {
+        options
+            .connectors
+            .written(&sink.location.of_all_intervals())
+    });
+
+    let mut found = Vec::new();
+    for pattern in declared.chain([quarantine::default_location(&pipeline.slug, "*")]) {
+        let contract = contract_of("quarantine", &*quarantine::schema_for(&pattern.format)?);
+        let paths = match is_glob(&pattern.path) && !pattern.format.is_table() {
+            true => options.connectors.file_names(&pattern, &options.root)?,
+            false => vec![pattern.path.clone()],
+        };
+        for path in paths {
+            let location = DataLocation {
+                path,
+                ..pattern.clone()
+            };
+            read_all::<EngineError>(
+                &options.connectors,
+                &SourceSpec::of(&contract.name, &location, Some(&contract), &options.root),
+                &mut |decoded| {
+                    for row in 0..decoded.rows.len() {
+                        found.extend(entry(&decoded.rows.batch, row, pipeline)?);
+                    }
+                    Ok(())
+                },
+            )?;
+        }
+    }
+
+    Ok(found)
+}
+
+/// Converts a record to the cells it would have in a CSV file. Only records from JSON sources hold
+/// `json` fields as nested values.
+fn cells(record: &str, pipeline: &Pipeline, source: &str, file: &str) -> JsonRecord {
+    let source = pipeline
+        .sources()
+        .find(|(node, _)| node.name == source)
+        .map(|(.., source)| source);
+    let source = source.filter(|source| {
+        file != ADDRESS && source.location.format.capabilities().encoding == RowEncoding::Json
+    });
+    let json = source
+        .and_then(|source| Some(json_fields(&source.contract.as_ref()?.contract)))
+        .unwrap_or_default();
+
+    let mut cells = json_records_with(record, &json)
+        .ok()
+        .and_then(|records| records.into_iter().next())
+        .unwrap_or_default();
+    for (name, text) in &mut cells {
+        if json.contains(&name.as_str()) && *text == Some(format!("\"{HIDDEN}\"")) {
+            *text = Some(HIDDEN.to_owned());
+        }
+    }
+    cells
+}
+
+/// Parses a quarantine row. Returns `None` if it belongs to another scenario, or was computed by a
+/// `select`.
+fn entry(
+    batch: &RecordBatch,
+    row: usize,
+    pipeline: &Pipeline,
+) -> Result<Option<PendingRecord>, EngineError> {
+    let text = |name: &str| {
+        batch
+            .column_by_name(name)
+            .map_or(Ok(None), |column| canonical::text(column, row))
+    };
+    let string_list = |name: &str| {
+        let list = match batch
+            .column_by_name(name)
+            .map(|column| json_value(column, row))
+            .transpose()?
+        {
+            // CSV has no lists.
+            Some(Value::String(json)) => serde_json::from_str(&json),
+            list => serde_json::from_value(list.unwrap_or_default()),
+        };
+        Ok::<Vec<String>, EngineError>(list.unwrap_or_default())
+    };
+
+    let (Some(source), Some(file), Some(Ok(number))) = (
+        text("source")?,
+        text("file")?,
+        text("row")?.map(|row| row.parse()),
+    ) else {
+        return Ok(None);
+    };
+    if text("scenario")?.as_deref() != Some(pipeline.scenario.as_str()) {
+        return Ok(None);
+    }
+
+    let record = cells(
+        &text("record")?.unwrap_or_default(),
+        pipeline,
+        &source,
+        &file,
+    );
+    Ok(Some(PendingRecord {
+        id: String::new(),
+        source,
+        file,
+        row: number,
+        stage: text("stage")?.unwrap_or_default(),
+        errors: string_list("errors")?,
+        record,
+        run_id: text("run_id")?.unwrap_or_default(),
+        rules: string_list("rules")?,
+    }))
+}

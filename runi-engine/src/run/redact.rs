@@ -1,0 +1,132 @@
+//! Redacts sensitive values in paths, such as `name=Ann/part-0.parquet`, before a run reports or
+//! records them. Also decides whether an error may quote a plugin's message.
+
+use crate::error::EngineError;
+use runi_io::StorageError;
+use runi_io::redaction::SourcePrivacy;
+use runi_model::record::RunRecord;
+
+pub(super) fn record(record: &mut RunRecord, privacy: &SourcePrivacy) {
+    for drift in &mut record.drift {
+        drift.message = privacy
+            .shown_path(&drift.source, &drift.message)
+            .into_owned();
+    }
+    for input in &mut record.inputs {
+        input.path = privacy.shown_path(&input.name, &input.path).into_owned();
+    }
+}
+
+pub(super) fn error(error: EngineError, privacy: &SourcePrivacy) -> EngineError {
+    match error {
+        EngineError::Storage(_) | EngineError::Other { .. } => {
+            storage_error(error.into(), privacy).into()
+        }
+        other => other,
+    }
+}
+
+fn storage_error(error: StorageError, privacy: &SourcePrivacy) -> StorageError {
+    let redact = |source: &str, text: &str| privacy.shown_path(source, text).into_owned();
+
+    match error {
+        StorageError::BadInput {
+            source_name,
+            file,
+            message,
+        } => {
+            let (file, message) = (redact(&source_name, &file), redact(&source_name, &message));
+            StorageError::BadInput {
+                source_name,
+                file,
+                message,
+            }
+        }
+        StorageError::BadShape {
+            code,
+            source_name,
+            file,
+            message,
+        } => StorageError::BadShape {
+            code,
+            file: redact(&source_name, &file),
+            source_name,
+            message,
+        },
+        StorageError::Plugin { reading, error } => StorageError::Plugin {
+            reading: reading.map(|(source, file)| (source.clone(), redact(&source, &file))),
+            error: if privacy.has_any_sensitive() {
+                error
+            } else {
+                Box::new(error.revealed())
+            },
+        },
+        StorageError::Changed { source_name, file } => StorageError::Changed {
+            file: redact(&source_name, &file),
+            source_name,
+        },
+        StorageError::Drift {
+            source_name,
+            contract,
+            details,
+        } => StorageError::Drift {
+            details: redact(&source_name, &details),
+            source_name,
+            contract,
+        },
+        StorageError::NoInput {
+            source_name,
+            pattern,
+            nearest,
+        } => {
+            // The name can be that of a directory.
+            let is_open =
+                |name: &String| redact(&source_name, &format!("{name}/")) == format!("{name}/");
+            StorageError::NoInput {
+                nearest: nearest.filter(is_open),
+                source_name,
+                pattern,
+            }
+        }
+        StorageError::Io {
+            action,
+            path,
+            source,
+        } => {
+            // The last name can be that of a directory, too.
+            let path = path
+                .to_str()
+                .and_then(|path| {
+                    Some(
+                        privacy
+                            .shown_text(&format!("{path}/"))
+                            .strip_suffix('/')?
+                            .into(),
+                    )
+                })
+                .unwrap_or(path);
+            StorageError::Io {
+                action,
+                path,
+                source,
+            }
+        }
+        StorageError::SinkRejected { sink, message } => StorageError::SinkRejected {
+            sink: privacy.shown_text(&sink).into_owned(),
+            message: privacy.shown_text(&message).into_owned(),
+        },
+        StorageError::System { context, message } => StorageError::System {
+            context: privacy.shown_text(&context).into_owned(),
+            message: privacy.shown_text(&message).into_owned(),
+        },
+        StorageError::Other { context, message } => StorageError::Other {
+            context: privacy.shown_text(&context).into_owned(),
+            message: privacy.shown_text(&message).into_owned(),
+        },
+        StorageError::Incomplete { paths, error } => StorageError::Incomplete {
+            paths,
+            error: Box::new(storage_error(*error, privacy)),
+        },
+        other => other,
+    }
+}

@@ -1,0 +1,242 @@
+//! Decides which runs of one environment are promoted to another, and commits their outputs.
+
+use super::BackfillPlanner;
+use crate::error::EngineError;
+use crate::run::{Promotion, RunOptions};
+use runi_io::connector::OutputRedirect;
+use runi_io::secret::SecretOrigins;
+use runi_model::graph::ScenarioGraph;
+use runi_model::interval::Interval;
+use runi_model::ir::Pipeline;
+use runi_model::record::{RunRecord, RunStatus};
+use std::collections::BTreeSet;
+use std::path::Path;
+
+/// What to promote, and from where.
+#[derive(Debug)]
+pub struct PromotionRequest<'a> {
+    /// Compiled for the target environment, in dependency order.
+    pub pipelines: &'a [Pipeline],
+    /// The run log, oldest first.
+    pub records: &'a [RunRecord],
+    /// Where the source environment writes its outputs.
+    pub source: &'a OutputRedirect,
+    pub source_keys: EnvironmentKeys,
+    pub target_keys: EnvironmentKeys,
+}
+
+/// The keys with which an environment masks and encrypts outputs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct EnvironmentKeys {
+    /// The secret reference of the default masking key.
+    pub mask_key: String,
+    /// The secret reference of the default encryption key.
+    pub encryption_key: String,
+    /// The origins of these two secrets, and of those that the pipelines use.
+    pub origins: SecretOrigins,
+}
+
+/// Why outputs cannot be promoted.
+#[derive(Debug, thiserror::Error)]
+pub enum PromotionError {
+    /// The target could neither join the masked values nor decrypt the encrypted ones.
+    #[error(
+        "`{source_environment}` uses different keys than `{target_environment}`, so its outputs \
+         cannot be published there"
+    )]
+    DifferentKeys {
+        source_environment: String,
+        target_environment: String,
+    },
+    /// One explanation for each run that is out of date or must be repeated in the target.
+    #[error("{}", .0.join("; "))]
+    Conflicts(Vec<String>),
+    #[error(transparent)]
+    Engine(#[from] EngineError),
+}
+
+/// The runs of a source environment whose outputs the target environment does not have yet.
+#[derive(Debug)]
+pub struct PromotionPlan<'a> {
+    pipelines: &'a [Pipeline],
+    promotions: Vec<Promotion<'a>>,
+}
+
+impl<'a> PromotionPlan<'a> {
+    /// Plans the promotion of the last successful run of each pipeline and interval. `root` is the
+    /// workspace root.
+    ///
+    /// # Errors
+    /// If the environments use different keys, or any of the runs cannot be promoted.
+    pub fn new(request: &PromotionRequest<'a>, root: &Path) -> Result<Self, PromotionError> {
+        request.check_keys()?;
+
+        let (promotions, mut conflicts) = request.candidates();
+        for promotion in &promotions {
+            conflicts.extend(promotion.conflict(root)?);
+        }
+        conflicts.dedup();
+        if !conflicts.is_empty() {
+            return Err(PromotionError::Conflicts(conflicts));
+        }
+
+        Ok(Self {
+            pipelines: request.pipelines,
+            promotions,
+        })
+    }
+
+    /// The promotions, in the order of the pipelines.
+    #[must_use]
+    pub fn promotions(&self) -> &[Promotion<'a>] {
+        &self.promotions
+    }
+
+    /// Commits the outputs, marks their intervals as complete, and returns the new run records.
+    ///
+    /// # Errors
+    /// If an output cannot be staged, in which case nothing is committed. If a commit or a marker
+    /// fails, the scenarios before it stay committed.
+    pub fn execute(&self, options: &RunOptions) -> Result<Vec<RunRecord>, EngineError> {
+        let staged = self
+            .promotions
+            .iter()
+            .map(|promotion| promotion.stage(options))
+            .collect::<Result<Vec<_>, _>>()?;
+
+        let planner = BackfillPlanner::new(self.pipelines, options);
+        let mut records = Vec::new();
+        for (promotion, staged) in self.promotions.iter().zip(staged) {
+            let record = promotion.commit(staged, options)?;
+            planner.mark_complete(&record)?;
+            records.push(record);
+        }
+        Ok(records)
+    }
+}
+
+impl<'a> PromotionRequest<'a> {
+    /// Requires equal keys, unless no pipeline uses one.
+    fn check_keys(&self) -> Result<(), PromotionError> {
+        let keyed = self
+            .pipelines
+            .iter()
+            .find(|pipeline| pipeline.secrets().next().is_some());
+        match keyed {
+            Some(pipeline) if self.source_keys != self.target_keys => {
+                Err(PromotionError::DifferentKeys {
+                    source_environment: self.source.environment.clone(),
+                    target_environment: pipeline.environment.clone(),
+                })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The runs that the target lacks, and an explanation for each one that was computed from an
+    /// upstream output of which the target has a newer version.
+    fn candidates(&self) -> (Vec<Promotion<'a>>, Vec<String>) {
+        let source_environment = &self.source.environment;
+        let pipelines = self.expand_intervals();
+        let graph = ScenarioGraph::new(
+            pipelines
+                .iter()
+                .map(|pipeline| (pipeline.inputs(), pipeline.outputs())),
+        );
+
+        let mut promotions = Vec::new();
+        let mut conflicts = Vec::new();
+        let mut newer_in_target = BTreeSet::new();
+        for (index, pipeline) in pipelines.iter().enumerate() {
+            let Some(run) = last_successful_run(self.records, pipeline, source_environment) else {
+                continue;
+            };
+            let current = last_successful_run(self.records, pipeline, &pipeline.environment);
+
+            if let Some(current) = current
+                && is_up_to_date(current, run)
+            {
+                if current.batch != run.batch {
+                    newer_in_target.insert(index);
+                }
+                continue;
+            }
+
+            let stale_upstream = graph
+                .upstream(index)
+                .iter()
+                .find(|upstream| newer_in_target.contains(*upstream))
+                .and_then(|upstream| pipelines.get(*upstream));
+            if let Some(upstream) = stale_upstream {
+                let slug = &pipeline.slug;
+                conflicts.push(format!(
+                    "`{slug}` has read `{}` in `{source_environment}`, but `{}` has newer rows of \
+                     it; run both again: `runi run +{slug} --env {source_environment}`",
+                    upstream.slug, pipeline.environment
+                ));
+            }
+
+            promotions.push(Promotion {
+                pipeline: pipeline.clone(),
+                run,
+                current,
+                redirect: self.source,
+            });
+        }
+
+        (promotions, conflicts)
+    }
+
+    /// Replaces each pipeline that runs per interval with one pipeline for every interval that has
+    /// run in the source environment.
+    fn expand_intervals(&self) -> Vec<Pipeline> {
+        let mut expanded = Vec::new();
+        for pipeline in self.pipelines {
+            if pipeline.interval.is_none() {
+                expanded.push(pipeline.clone());
+                continue;
+            }
+
+            let intervals: BTreeSet<Interval> = self
+                .records
+                .iter()
+                .filter(|record| {
+                    record.slug == pipeline.slug && record.environment == self.source.environment
+                })
+                .filter_map(|record| record.interval.as_ref()?.parse().ok())
+                .collect();
+            expanded.extend(
+                intervals
+                    .into_iter()
+                    .map(|interval| pipeline.during(interval)),
+            );
+        }
+        expanded
+    }
+}
+
+/// The last run of `pipeline` in `environment` that succeeded and has outputs.
+fn last_successful_run<'a>(
+    records: &'a [RunRecord],
+    pipeline: &Pipeline,
+    environment: &str,
+) -> Option<&'a RunRecord> {
+    records.iter().rev().find(|record| {
+        record.slug == pipeline.slug
+            && record.environment == environment
+            && record.interval == pipeline.during
+            && record.status == RunStatus::Succeeded
+            && !record.outputs.is_empty()
+    })
+}
+
+/// Whether the target's `current` run has the same batch as `candidate`, or newer rows from the
+/// same version of the scenario. Newer rows must not be replaced by older ones.
+fn is_up_to_date(current: &RunRecord, candidate: &RunRecord) -> bool {
+    let (Some(current_batch), Some(candidate_batch)) = (&current.batch, &candidate.batch) else {
+        return false;
+    };
+    let is_newer = current_batch.scenario == candidate_batch.scenario
+        && current.started_at > candidate.started_at;
+    current_batch == candidate_batch || is_newer
+}

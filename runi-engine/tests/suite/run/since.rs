@@ -1,0 +1,248 @@
+//! Sources with `since=`: each run reads only what is new.
+
+use super::support::Fixture;
+use runi_connectors::delta::MaintenanceTask;
+
+fn fixture(source: &str, sink: &str) -> Fixture {
+    let fixture = Fixture::new(&[]);
+    fixture.write(
+        "contracts/order.contract",
+        "Contract: Order\n  @version(1.0.0)\n  @owner(shop)\n  @key(id)\n\n  id  int64  @required\n  at  timestamp\n  amount  int64\n",
+    );
+    fixture.write(
+        "features/orders.dsl",
+        format!(
+            "Feature: Orders\n\nScenario: Load\n  @source({source}, contract=Order) as orders\n  \
+             @sink(type=delta, path=\"out/orders\", contract=Order, {sink})\n\n\
+             Scenario: List\n  @source(type=delta, path=\"out/orders\", contract=Order) as orders\n  \
+             @step(name=Sorted)\n    @do  select id, amount from orders order by id, amount\n  @sink(type=csv, path=\"out/list.csv\")\n"
+        ),
+    );
+    fixture
+}
+
+#[track_caller]
+fn load(fixture: &Fixture, rows: &str) -> String {
+    fixture.write("in/orders.csv", format!("id,at,amount\n{rows}"));
+    fixture.run_all().succeeds();
+    fixture.text("out/list.csv").replace("id,amount\n", "")
+}
+
+const FIRST: &str = "1,2026-01-01T10:00:00,10\n2,2026-01-02T10:00:00,20\n";
+
+#[test]
+fn a_column_tells_which_rows_are_new() {
+    let fixture = fixture("type=csv, path=\"in/orders.csv\", since=at", "mode=append");
+    assert_eq!(load(&fixture, FIRST), "1,10\n2,20\n");
+    // The first row has changed, but its time has not.
+    let grown = FIRST.replace(",10\n", ",11\n") + "3,2026-01-02T10:00:01,30\n";
+    assert_eq!(load(&fixture, &grown), "1,10\n2,20\n3,30\n");
+    assert_eq!(load(&fixture, &grown), "1,10\n2,20\n3,30\n");
+    let records = fixture.records();
+    let last = records
+        .iter()
+        .rev()
+        .find(|record| record.slug == "load")
+        .unwrap();
+    assert_eq!(last.checkpoints["orders.at"], "2026-01-02T10:00:01");
+    // Another scenario would replace its last batch, but it has only new rows.
+    fixture.replace(
+        "features/orders.dsl",
+        "contract=Order, mode=append",
+        "contract=Order, mode=append, metadata=false",
+    );
+    fixture.replace(
+        "features/orders.dsl",
+        "as orders\n  @sink",
+        "as orders\n  @step(name=Doubled)\n    @do amount = amount * 2\n  @sink",
+    );
+    assert_eq!(load(&fixture, &grown), "1,10\n2,20\n3,30\n");
+    assert_eq!(
+        load(&fixture, &(grown + "4,2026-01-03T10:00:00,40\n")),
+        "1,10\n2,20\n3,30\n4,80\n"
+    );
+}
+
+/// Rows without a value are read by the first run only.
+#[test]
+fn rows_without_a_value_are_read_once() {
+    let fixture = fixture("type=csv, path=\"in/orders.csv\", since=at", "mode=append");
+    assert_eq!(load(&fixture, "1,,10\n"), "1,10\n");
+    assert_eq!(
+        load(&fixture, "1,,10\n2,2026-01-02T10:00:00,20\n"),
+        "1,10\n2,20\n"
+    );
+    assert_eq!(
+        load(&fixture, "1,,10\n2,2026-01-02T10:00:00,20\n3,,30\n"),
+        "1,10\n2,20\n"
+    );
+}
+
+/// The checkpoint of one column says nothing about another one.
+#[test]
+fn another_column_or_name_does_not_add_rows_again() {
+    let fixture = fixture("type=csv, path=\"in/orders.csv\", since=at", "mode=append");
+    assert_eq!(load(&fixture, FIRST), "1,10\n2,20\n");
+    for (from, to) in [
+        ("since=at", "since=id"),
+        (
+            "contract=Order) as orders\n  @sink(type=delta",
+            "contract=Order) as rows\n  @sink(type=delta",
+        ),
+    ] {
+        fixture.replace("features/orders.dsl", from, to);
+        fixture
+            .run_scenario("load")
+            .fails()
+            .errors_contain(&["was read differently by earlier runs", "--rerun"]);
+        fixture.replace("features/orders.dsl", to, from);
+    }
+    assert_eq!(load(&fixture, FIRST), "1,10\n2,20\n");
+}
+
+#[test]
+fn late_rows_are_found_by_looking_back() {
+    let fixture = fixture(
+        "type=csv, path=\"in/orders.csv\", since=at, lookback=1d",
+        "mode=merge",
+    );
+    assert_eq!(load(&fixture, FIRST), "1,10\n2,20\n");
+    let late = "1,2026-01-01T10:00:00,99\n2,2026-01-02T10:00:00,25\n3,2026-01-01T12:00:00,30\n4,2026-01-01T09:00:00,40\n";
+    assert_eq!(load(&fixture, late), "1,10\n2,25\n3,30\n");
+    fixture.request().select("load").rerun().run().succeeds();
+    fixture.run_scenario("list").succeeds();
+    assert_eq!(
+        fixture.text("out/list.csv"),
+        "id,amount\n1,99\n2,25\n3,30\n4,40\n"
+    );
+}
+
+#[test]
+fn a_row_from_the_future_does_not_hide_later_ones() {
+    let fixture = fixture("type=csv, path=\"in/orders.csv\", since=at", "mode=append");
+    fixture.write(
+        "in/orders.csv",
+        format!("id,at,amount\n{FIRST}3,9999-01-01T00:00:00,30\n"),
+    );
+    fixture
+        .run_scenario("load")
+        .fails()
+        .errors_contain(&["has a row from the future: 9999-01-01T00:00:00"]);
+    fixture.replace(
+        "contracts/order.contract",
+        "at  timestamp",
+        "at  timestamp  @range(max=2100-01-01)",
+    );
+    assert_eq!(
+        load(&fixture, &format!("{FIRST}3,9999-01-01T00:00:00,30\n")),
+        "1,10\n2,20\n"
+    );
+}
+
+#[test]
+fn new_versions_of_a_table_are_read() {
+    let fixture = fixture("type=delta, path=\"in/table\", since=last", "mode=append");
+    let fill = "Feature: Fill\n\nScenario: Fill\n  @source(type=csv, path=\"in/day.csv\", contract=Order) as day\n  \
+                @sink(type=delta, path=\"in/table\", contract=Order, mode=append)\n";
+    fixture.write("features/fill.dsl", fill);
+    let load = |rows: &str| {
+        fixture.write("in/day.csv", format!("id,at,amount\n{rows}"));
+        fixture.run_all().succeeds();
+        fixture.text("out/list.csv").replace("id,amount\n", "")
+    };
+    assert_eq!(load("1,,10\n"), "1,10\n");
+    assert_eq!(load("2,,20\n"), "1,10\n2,20\n");
+    assert_eq!(load("2,,20\n"), "1,10\n2,20\n");
+    // A compaction adds a file, but no rows.
+    fixture.maintain("in/table", MaintenanceTask::Compact);
+    assert_eq!(load("3,,30\n"), "1,10\n2,20\n3,30\n");
+    fixture.maintain("in/table", MaintenanceTask::Restore(0));
+    fixture
+        .run_scenario("load")
+        .fails()
+        .errors_contain(&["has changed or deleted rows in version"]);
+    // A new table has other rows, even if it has as many versions.
+    std::fs::remove_dir_all(fixture.path("in/table")).unwrap();
+    for id in 4..10 {
+        fixture.write("in/day.csv", format!("id,at,amount\n{id},,{id}0\n"));
+        fixture.request().select("fill").rerun().run().succeeds();
+    }
+    fixture
+        .run_scenario("load")
+        .fails()
+        .errors_contain(&["was created again after an earlier run has read it"]);
+}
+
+#[test]
+fn mistakes_have_a_way_out() {
+    for (source, sink, expected) in [
+        (
+            "since=at",
+            "mode=overwrite",
+            "each run would replace the rows of earlier ones",
+        ),
+        (
+            "since=at",
+            "mode=replace, by=at",
+            "each run would replace the rows of earlier ones",
+        ),
+        (
+            "since=at, lookback=1d",
+            "mode=append",
+            "this sink would add them twice",
+        ),
+        (
+            "lookback=1d",
+            "mode=append",
+            "`lookback=` needs `since=` with a column",
+        ),
+        ("since=when", "mode=append", "`when`"),
+        (
+            "since=id, lookback=1d",
+            "mode=merge",
+            "`lookback=` is a time, but `id` is `int64`",
+        ),
+        (
+            "since=at, lookback=1",
+            "mode=merge",
+            "a duration is a whole number and a unit",
+        ),
+    ] {
+        let fixture = fixture(&format!("type=csv, path=\"in/orders.csv\", {source}"), sink);
+        fixture.write("in/orders.csv", "id,at,amount\n");
+        fixture.assert_rejected(&[expected]);
+    }
+}
+
+#[test]
+fn intervals_that_replace_the_rows_of_each_other_get_a_warning() {
+    let step = "as orders\n  @step(name=Times)\n    @do keep where at is not null\n    @do day = cast(at as date)\n    \
+                @do text = cast(at as string)\n    @do dt = id\n  @sink";
+    let cases = [
+        ("hour", "day", 1),
+        ("day", "id", 1),
+        ("day", "day", 0),
+        ("hour", "at", 0),
+        ("hour", "\"id, text\"", 0),
+    ];
+    // The name of a column can tell that it has the day.
+    for (unit, by, warnings) in cases
+        .into_iter()
+        .chain([("day", "dt", 0), ("hour", "dt", 1)])
+    {
+        let fixture = fixture(
+            "type=csv, path=\"in/orders.csv\"",
+            &format!("mode=replace, by={by})\n  @interval({unit}"),
+        );
+        fixture.write("in/orders.csv", "id,at,amount\n");
+        fixture.replace("features/orders.dsl", "as orders\n  @sink", step);
+        fixture.replace("features/orders.dsl", "contract=Order, mode", "mode");
+        fixture.assert_accepted();
+        let codes = fixture.codes();
+        assert_eq!(
+            codes.iter().filter(|code| *code == "W0409").count(),
+            warnings,
+            "{unit} by {by}: {codes:?}"
+        );
+    }
+}

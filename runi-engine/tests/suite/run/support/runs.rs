@@ -1,0 +1,194 @@
+//! Runs the scenarios of a workspace in dependency order, like `runi run`.
+
+use super::{Fixture, STACK_SIZE, assert_contains, describe};
+use runi_connectors::file_connectors;
+use runi_engine::run::{RerunMode, RunOptions, StreamOptions};
+use runi_engine::runner::{BackfillPlanner, IntervalRange, RunnerSummary};
+use runi_io::ErrorCategory;
+use runi_io::secret::SecretOrigin;
+use runi_lang::workspace::MissingRequirements;
+use runi_model::ir::Pipeline;
+use runi_model::record::RunRecord;
+use runi_sql::DataFusionEngine;
+
+/// Selects scenarios and options. By default, all scenarios run.
+#[must_use]
+pub(crate) struct RunRequest<'a> {
+    fixture: &'a Fixture,
+    selectors: Vec<String>,
+    intervals: IntervalRange,
+    rerun: RerunScope<'a>,
+    stream: StreamOptions,
+}
+
+#[derive(Clone, Copy)]
+enum RerunScope<'a> {
+    Nothing,
+    Sink(&'a str),
+    Everything,
+}
+
+impl<'a> RunRequest<'a> {
+    pub(super) fn new(fixture: &'a Fixture) -> Self {
+        Self {
+            fixture,
+            selectors: Vec::new(),
+            intervals: IntervalRange::default(),
+            rerun: RerunScope::Nothing,
+            stream: StreamOptions::default(),
+        }
+    }
+
+    /// Adds a scenario to the selection.
+    pub(crate) fn select(mut self, selector: &str) -> Self {
+        self.selectors.push(selector.to_owned());
+        self
+    }
+
+    /// Backfills an inclusive range of intervals, such as `2026-01-05`.
+    pub(crate) fn backfill(mut self, start: &str, end: &str) -> Self {
+        self.intervals = IntervalRange {
+            start: Some(start.parse().unwrap()),
+            end: Some(end.parse().unwrap()),
+        };
+        self
+    }
+
+    pub(crate) fn rerun(mut self) -> Self {
+        self.rerun = RerunScope::Everything;
+        self
+    }
+
+    pub(crate) fn rerun_sink(mut self, sink: &'a str) -> Self {
+        self.rerun = RerunScope::Sink(sink);
+        self
+    }
+
+    pub(crate) fn accept_gaps(mut self) -> Self {
+        self.stream.accepts_gaps = true;
+        self
+    }
+
+    /// Flushes the open windows of streams.
+    pub(crate) fn close(mut self) -> Self {
+        self.stream.closes = true;
+        self
+    }
+
+    /// Compiles the workspace and, unless the selection has errors, runs it.
+    pub(crate) fn run(self) -> RunReport {
+        std::thread::scope(|scope| {
+            std::thread::Builder::new()
+                .stack_size(STACK_SIZE)
+                .spawn_scoped(scope, || self.compile_and_run())
+                .unwrap()
+                .join()
+                .unwrap()
+        })
+    }
+
+    fn compile_and_run(&self) -> RunReport {
+        let (workspace, report) = self.fixture.checked_workspace();
+        let engine = &**DataFusionEngine::shared();
+        let selected = workspace
+            .runnable(
+                engine,
+                &report,
+                &self.selectors,
+                MissingRequirements::Reject,
+            )
+            .unwrap();
+        if !selected.is_ready() {
+            return RunReport {
+                records: Vec::new(),
+                failure: Some(ErrorCategory::Data),
+                errors: describe(&selected.errors),
+            };
+        }
+
+        let options = self.options(&workspace.manifest().name, &selected.pipelines);
+        let mut planner = BackfillPlanner::new(&selected.pipelines, &options);
+        let now = chrono::Utc::now().timestamp();
+        let planned = planner.plan(self.intervals, now, &mut |_, _| {}).unwrap();
+        let summary = planner.run(&planned, &options, false, &mut |_| {}).unwrap();
+
+        assert_eq!(planner.failure(), None, "interval markers are unusable");
+        RunReport::new(summary)
+    }
+
+    /// The options of the `dev` environment, which generates all secrets.
+    fn options(&self, project: &str, pipelines: &[Pipeline]) -> RunOptions {
+        let root = self.fixture.root();
+        let connectors = file_connectors().with_secrets(root, |_| Some(SecretOrigin::Generated));
+        let secrets = pipelines
+            .iter()
+            .flat_map(Pipeline::secrets)
+            .map(|reference| (reference.clone(), SecretOrigin::Generated))
+            .collect();
+        let rerun = match self.rerun {
+            RerunScope::Nothing => RerunMode::No,
+            RerunScope::Sink(sink) => RerunMode::plan(Some(sink), pipelines, &[]).unwrap(),
+            RerunScope::Everything => RerunMode::plan(None, pipelines, &[]).unwrap(),
+        };
+
+        RunOptions {
+            secrets,
+            rerun,
+            stream: self.stream.clone(),
+            ..RunOptions::new(root, project, connectors)
+        }
+    }
+}
+
+/// The result of a [`RunRequest`].
+pub(crate) struct RunReport {
+    /// In the order of execution. A stream has one for each batch.
+    pub(crate) records: Vec<RunRecord>,
+    /// `None` if everything succeeded.
+    pub(crate) failure: Option<ErrorCategory>,
+    /// The errors of the compiler or the runs, each starting with `error[CODE]`.
+    pub(crate) errors: String,
+}
+
+impl RunReport {
+    fn new(summary: RunnerSummary) -> Self {
+        let failure = summary.category();
+        let errors: Vec<String> = summary
+            .runs
+            .iter()
+            .flat_map(|outcome| outcome.error.iter().chain(&outcome.log_error))
+            .map(|error| format!("error[{}]: {error}", error.code()))
+            .collect();
+
+        Self {
+            records: summary.runs.into_iter().map(|run| run.record).collect(),
+            failure,
+            errors: errors.join("\n"),
+        }
+    }
+
+    #[track_caller]
+    pub(crate) fn succeeds(self) -> Self {
+        assert_eq!(self.failure, None, "{}", self.errors);
+        self
+    }
+
+    /// Asserts a failure that is caused by the data or the workspace.
+    #[track_caller]
+    pub(crate) fn fails(self) -> Self {
+        self.fails_with(ErrorCategory::Data)
+    }
+
+    #[track_caller]
+    pub(crate) fn fails_with(self, category: ErrorCategory) -> Self {
+        assert_eq!(self.failure, Some(category), "{}", self.errors);
+        self
+    }
+
+    /// Asserts that the errors contain each part.
+    #[track_caller]
+    pub(crate) fn errors_contain(self, parts: &[&str]) -> Self {
+        assert_contains(&self.errors, parts);
+        self
+    }
+}
