@@ -55,7 +55,8 @@ def run(
         scenarios: Selectors such as `clean-orders+` or `layer:silver`. Without any, all scenarios run.
         start: The first hour, day or month of scenarios with `@interval`. The default is the last that has ended.
         end: The last one.
-        rerun: Also runs intervals that are done, and adds rows that an earlier run has added.
+        rerun: Repeats completed work: intervals replace their rows, and other append sinks get the rows again.
+            With `start`, only intervals are repeated.
         keep_going: After a failure, runs the scenarios that do not depend on it.
 
     Raises:

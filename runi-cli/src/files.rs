@@ -2,10 +2,23 @@
 
 use crate::error::CommandError;
 use crate::shell::Shell;
+use runi_model::ir::scheme;
 use runi_model::name::MANIFEST;
 use similar::TextDiff;
 use std::io::ErrorKind;
 use std::path::Path;
+
+/// Rejects a URL in an argument that only accepts local paths. The message omits the URL, which may
+/// contain a password.
+pub(crate) fn require_local(argument: &str) -> Result<(), CommandError> {
+    match scheme(argument) {
+        Some(scheme) => Err(CommandError::usage(format!(
+            "this command does not support `{scheme}://` URLs"
+        ))
+        .hint("download the data, and pass its local path")),
+        None => Ok(()),
+    }
+}
 
 pub(crate) fn read(path: &Path) -> Result<String, CommandError> {
     std::fs::read_to_string(path).map_err(CommandError::io("read", path))

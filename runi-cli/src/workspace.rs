@@ -263,6 +263,12 @@ pub(crate) fn connector_settings(
     }
 }
 
+/// The absolute path of a local data file or table directory that an argument names.
+pub(crate) fn data_path(global: &GlobalArgs, data: &str) -> Result<PathBuf, CommandError> {
+    crate::files::require_local(data)?;
+    std::path::absolute(global.directory().join(data)).map_err(CommandError::io("use", data))
+}
+
 /// Detects the location and format of a data file or table directory. `key` references the secret
 /// that encrypts the file.
 pub(crate) fn data_location(
@@ -270,8 +276,7 @@ pub(crate) fn data_location(
     data: &str,
     key: Option<&String>,
 ) -> Result<DataLocation, CommandError> {
-    let path = std::path::absolute(global.directory().join(data))
-        .map_err(CommandError::io("use", data))?;
+    let path = data_path(global, data)?;
     let text = path.to_string_lossy().replace('\\', "/");
     let location = match crate::database_tables::table_in_file(&text)
         .or_else(|| DataLocation::from_path(&*text))

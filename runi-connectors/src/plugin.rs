@@ -186,7 +186,7 @@ impl PluginConnector {
         let receipt = runi_state::path_without_links(&self.root, &plan.file)
             .map_err(unreadable())?
             .with_extension("delivered");
-        if receipt.exists() {
+        if runi_io::path::exists(&receipt)? {
             return Ok(CommitOutcome::Committed);
         }
 

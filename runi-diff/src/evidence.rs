@@ -1,6 +1,7 @@
 //! Checks the findings of a comparison against current data.
 
 use super::finding::{DataEvidence, DiffFinding};
+use super::judge::remove_data_advice;
 use super::report::{LiveDrift, WorkspaceDiff};
 use runi_model::compatibility::RuleLevel;
 use runi_model::contract::Contract;
@@ -33,6 +34,10 @@ pub fn add_evidence(
 ) {
     let mut unchecked = BTreeSet::new();
     for item in &mut diff.items {
+        for finding in &mut item.findings {
+            remove_data_advice(&mut finding.help);
+        }
+
         let Some(after) = &item.contract_after else {
             continue;
         };

@@ -11,6 +11,8 @@ mod accept;
 mod expiry;
 mod help;
 
+pub(crate) use help::remove_data_advice;
+
 use super::change::{ChangedItem, ItemChange, ItemKind};
 use super::contract::{LocatedContract, MakeEngine, compare_located};
 use super::finding::{DiffFinding, FindingDecision};

@@ -7,6 +7,7 @@ use arrow::json::WriterBuilder;
 use arrow::json::writer::LineDelimited;
 use runi_io::StorageError;
 use runi_io::connector::Connectors;
+use runi_io::display::check_range;
 use runi_io::rows::RowBatch;
 use runi_io::source::{
     DecodedBatch, OpenSource, ReadOptions, SchemaDrift, SourcePiece, SourceSpec,
@@ -112,7 +113,12 @@ impl<'a> Decryption<'a> {
                 _ => Ok(Arc::clone(column)),
             },
         );
-        let batch = RecordBatch::try_new(rows.batch.schema(), columns.collect::<Result<_, _>>()?);
+        let columns: Vec<ArrayRef> = columns.collect::<Result<_, _>>()?;
+        for (field, column) in self.contract.fields.iter().zip(&columns) {
+            check_range(Some(field.name.as_str()), column)
+                .map_err(EngineError::context("cannot write rows as JSON"))?;
+        }
+        let batch = RecordBatch::try_new(rows.batch.schema(), columns);
 
         let mut lines = Vec::new();
         let mut writer = WriterBuilder::new()

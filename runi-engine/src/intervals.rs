@@ -83,7 +83,7 @@ impl<'a> IntervalMarkers<'a> {
                 return Ok(BTreeMap::new());
             };
             let markers = store.markers(&target)?;
-            if !markers.is_empty() && !self.options.rerun.is_requested() {
+            if !markers.is_empty() && !self.options.rerun.repeats_intervals() {
                 store.verify_markers(&target)?;
             }
 

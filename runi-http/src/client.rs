@@ -1,6 +1,7 @@
 //! Builds HTTP clients with one policy for trusted CAs, proxies and redirects.
 
 use reqwest::redirect::Policy;
+use reqwest::{NoProxy, Proxy};
 use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
 use std::sync::LazyLock;
@@ -53,14 +54,37 @@ pub fn is_loopback(url: &Url) -> bool {
     }
 }
 
+/// The proxies of the environment, with exceptions for loopback servers.
+fn proxies() -> Vec<Proxy> {
+    let read = |name: &str| {
+        std::env::var(name)
+            .or_else(|_| std::env::var(name.to_ascii_lowercase()))
+            .ok()
+    };
+    let excluded = format!(
+        "localhost,127.0.0.0/8,::1,{}",
+        read("NO_PROXY").unwrap_or_default()
+    );
+
+    [
+        read("HTTP_PROXY").map(Proxy::http),
+        read("HTTPS_PROXY").map(Proxy::https),
+        read("ALL_PROXY").map(Proxy::all),
+    ]
+    .into_iter()
+    .filter_map(|proxy| proxy?.ok())
+    .map(|proxy| proxy.no_proxy(NoProxy::from_string(excluded.trim_end_matches(','))))
+    .collect()
+}
+
 /// Configures an HTTP client. By default, the client:
 ///
 /// - trusts [`root_certificates`];
-/// - honors `HTTPS_PROXY`, `HTTP_PROXY`, `ALL_PROXY` and `NO_PROXY`;
+/// - honors `HTTPS_PROXY`, `HTTP_PROXY`, `ALL_PROXY` and `NO_PROXY`, except for loopback servers;
 /// - does not follow redirects, which could send credentials to another host;
 /// - returns 4xx and 5xx responses instead of turning them into errors;
 /// - has no timeout.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 #[must_use]
 pub struct ClientBuilder {
     roots: Option<Vec<CertificateDer<'static>>>,
@@ -71,20 +95,34 @@ pub struct ClientBuilder {
 }
 
 impl ClientBuilder {
+    /// Private, because a blocking client needs its URL to decide whether to use a proxy.
+    const REMOTE: Self = Self {
+        roots: None,
+        timeout: None,
+        connect_timeout: None,
+        max_redirects: 0,
+        bypass_proxy: false,
+    };
+
     /// A client for the server at `url`.
     ///
     /// Loopback servers are reached directly: a proxy would connect to its own loopback
     /// interface, and could read credentials that are sent without TLS.
     pub fn for_url(url: &str) -> Self {
         let Some(url) = Url::parse(url).ok().filter(is_loopback) else {
-            return Self::default();
+            return Self::REMOTE;
         };
         Self {
             // Loading the trust store takes longer than a local request.
             roots: (url.scheme() == "http").then(Vec::new),
             bypass_proxy: true,
-            ..Self::default()
+            ..Self::REMOTE
         }
+    }
+
+    /// The configuration of an async client for several servers. It chooses the proxy per request.
+    pub fn async_config_for_any_url() -> reqwest::ClientBuilder {
+        Self::REMOTE.async_config()
     }
 
     /// Trusts these CAs instead of [`root_certificates`].
@@ -152,7 +190,8 @@ impl ClientBuilder {
         let mut config = reqwest::Client::builder()
             .user_agent(USER_AGENT)
             .tls_certs_only(roots)
-            .redirect(redirects);
+            .redirect(redirects)
+            .no_proxy();
 
         if let Some(timeout) = self.timeout {
             config = config.timeout(timeout);
@@ -160,8 +199,10 @@ impl ClientBuilder {
         if let Some(timeout) = self.connect_timeout {
             config = config.connect_timeout(timeout);
         }
-        if self.bypass_proxy {
-            config = config.no_proxy();
+        if !self.bypass_proxy {
+            config = proxies()
+                .into_iter()
+                .fold(config, reqwest::ClientBuilder::proxy);
         }
         config
     }

@@ -344,6 +344,53 @@ pub fn without_nulls(rows: BooleanBuffer, array: &dyn Array) -> BooleanBuffer {
     }
 }
 
+/// The rows that are or contain a value that `select` picks. `select` returns `None` for a type
+/// that it does not apply to, and the search continues in the parts of that type. `None` if it
+/// applies to none of them.
+pub fn rows_containing(
+    array: &dyn Array,
+    select: &dyn Fn(&dyn Array) -> Option<BooleanBuffer>,
+) -> Option<BooleanBuffer> {
+    if let Some(rows) = select(array) {
+        return Some(without_nulls(rows, array));
+    }
+
+    let in_items = |items: &dyn Array, offsets: &[i32]| {
+        let items = rows_containing(items, select)?;
+        Some(BooleanBuffer::collect_bool(array.len(), |row| {
+            matches!(
+                offsets.get(row..row + 2),
+                Some([start, end]) if (*start..*end).any(|item| items.value(item as usize))
+            )
+        }))
+    };
+    let after_cast = |ty: &DataType| rows_containing(&cast(array, ty).ok()?, select);
+
+    let rows = match array.data_type() {
+        DataType::Struct(_) => array
+            .as_struct()
+            .columns()
+            .iter()
+            .filter_map(|part| rows_containing(part, select))
+            .reduce(|all, part| &all | &part)?,
+        DataType::List(_) => {
+            let list = array.as_list::<i32>();
+            in_items(list.values(), list.value_offsets())?
+        }
+        DataType::Map(..) => {
+            let map = array.as_map();
+            in_items(map.entries(), map.value_offsets())?
+        }
+        DataType::LargeList(item) | DataType::ListView(item) | DataType::FixedSizeList(item, _) => {
+            after_cast(&DataType::List(Arc::clone(item)))?
+        }
+        DataType::Dictionary(_, values) => after_cast(values)?,
+        _ => return None,
+    };
+
+    Some(without_nulls(rows, array))
+}
+
 /// The total size of the values in bytes. Views can share buffers, so the size of the buffers would
 /// be misleading.
 pub fn total_size(values: &ArrayRef) -> u64 {

@@ -1,6 +1,7 @@
 //! Storage errors, with stable codes.
 
 use crate::cause::system_cause;
+use crate::sink::BatchConflict;
 use runi_model::error::MissingFeature;
 use runi_model::ir::{DataLocation, DatabaseSystem, POSTGRES, scheme};
 use runi_model::text::quoted;
@@ -123,6 +124,10 @@ pub enum StorageError {
     #[error("`{}` is being written by another run, or by another sink of this one through a \
          link; wait until it ends, or write to another path", path.display())]
     Busy { path: PathBuf },
+
+    /// Another run has advanced the checkpoint of a sink. A retry continues from the new one.
+    #[error("cannot write to sink `{sink}`: {}", BatchConflict::ConcurrentRun)]
+    ConcurrentRun { sink: String },
 
     /// The commit of an earlier run cannot be completed.
     #[error(
@@ -270,7 +275,7 @@ impl StorageError {
             Self::NotEncodable { .. } => "E2105",
             Self::Drift { .. } => "E0804",
             Self::Secret { .. } => "E0808",
-            Self::Busy { .. } => "E0809",
+            Self::Busy { .. } | Self::ConcurrentRun { .. } => "E0809",
             Self::Interrupted => "E0810",
             Self::Other { .. } => "E0811",
             Self::Unfinished(_) => "E0812",
@@ -294,6 +299,7 @@ impl StorageError {
             | Self::Changed { .. }
             | Self::Secret { .. }
             | Self::Busy { .. }
+            | Self::ConcurrentRun { .. }
             | Self::Untrusted { .. }
             | Self::NotLogged { .. }
             | Self::Incomplete { .. }

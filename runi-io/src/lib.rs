@@ -53,6 +53,7 @@ pub mod cell;
 pub mod commit;
 pub mod connector;
 pub mod digests;
+pub mod display;
 mod error;
 pub mod hive;
 pub mod json;

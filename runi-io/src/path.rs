@@ -13,6 +13,33 @@ use std::time::UNIX_EPOCH;
 /// More links than this are probably a loop.
 const MAX_LINKS: usize = 40;
 
+/// The metadata of `path`, following links. `None` if it does not exist.
+///
+/// # Errors
+/// When the operating system cannot tell. [`Path::exists`] and its relatives return `false` then,
+/// so they must not decide which rows exist.
+pub fn stat(path: &Path) -> Result<Option<std::fs::Metadata>, StorageError> {
+    use io::ErrorKind::{InvalidFilename, NotADirectory, NotFound};
+
+    match std::fs::metadata(path) {
+        Ok(found) => Ok(Some(found)),
+        Err(error) if matches!(error.kind(), NotFound | NotADirectory | InvalidFilename) => {
+            Ok(None)
+        }
+        Err(error) => Err(StorageError::io("read", path)(error)),
+    }
+}
+
+/// Like [`Path::exists`], but with the errors of [`stat`].
+pub fn exists(path: &Path) -> Result<bool, StorageError> {
+    Ok(stat(path)?.is_some())
+}
+
+/// Like [`Path::is_dir`], but with the errors of [`stat`].
+pub fn is_directory(path: &Path) -> Result<bool, StorageError> {
+    Ok(stat(path)?.is_some_and(|found| found.is_dir()))
+}
+
 /// Resolves the path of an output file and creates its parent directory.
 ///
 /// # Errors

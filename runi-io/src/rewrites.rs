@@ -33,7 +33,8 @@ pub struct InputRewrites {
 impl InputRewrites {
     /// Loads the rewrites of a workspace. Blocks while an output is being rewritten.
     pub fn load(root: &Path) -> Result<Self, StorageError> {
-        if !runi_state::readable_path(root, &format!("{REWRITES}/{LOCK}"))?.exists() {
+        let lock_file = runi_state::readable_path(root, &format!("{REWRITES}/{LOCK}"))?;
+        if !crate::path::exists(&lock_file)? {
             return Ok(Self::default());
         }
         let _lock = lock(root, "")?;

@@ -3,15 +3,18 @@
 use crate::component::bindings::runi::plugin::host::{Request, Response};
 use runi_http::ClientBuilder;
 use runi_model::ir::Plugin;
-use std::sync::LazyLock;
+use runi_model::lock;
+use std::collections::BTreeMap;
+use std::sync::Mutex;
 use std::time::Duration;
 use ureq::Agent;
 
 /// Headers that would allow domain fronting or request smuggling.
 const RESERVED: [&str; 3] = ["host", "content-length", "transfer-encoding"];
 
-/// A redirect could lead to any host, so the plugin has to follow it itself.
-static AGENT: LazyLock<Agent> = LazyLock::new(|| ClientBuilder::default().blocking());
+/// The client of each allowed host. A redirect could lead to any host, so the plugin has to follow
+/// it itself.
+static AGENTS: Mutex<BTreeMap<String, Agent>> = Mutex::new(BTreeMap::new());
 
 /// Why a request got no response.
 #[derive(Debug, thiserror::Error)]
@@ -27,19 +30,23 @@ pub(crate) fn fetch(
     request: Request,
     timeout: Duration,
 ) -> Result<Response, FetchError> {
-    let is_at = |host: &String| {
+    let is_at = |host: &&String| {
         request
             .url
-            .strip_prefix(host)
+            .strip_prefix(host.as_str())
             .is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', '?']))
     };
-    if !plugin.hosts.iter().any(is_at) {
+    let Some(host) = plugin.hosts.iter().find(is_at) else {
         let host: Vec<&str> = request.url.split(['/', '?']).take(3).collect();
         return Err(FetchError::HostNotAllowed {
             host: host.join("/"),
             plugin: plugin.name.clone(),
         });
-    }
+    };
+    let agent = lock(&AGENTS)
+        .entry(host.clone())
+        .or_insert_with(|| ClientBuilder::for_url(host).blocking())
+        .clone();
 
     let mut builder = ureq::http::Request::builder()
         .method(request.method.as_str())
@@ -52,9 +59,9 @@ pub(crate) fn fetch(
         builder = builder.header(name, value);
     }
     let sent = if request.body.is_empty() {
-        send(builder.body(()), timeout)
+        send(&agent, builder.body(()), timeout)
     } else {
-        send(builder.body(request.body), timeout)
+        send(&agent, builder.body(request.body), timeout)
     };
 
     let (head, body) = sent?.into_parts();
@@ -76,11 +83,12 @@ pub(crate) fn fetch(
 }
 
 fn send(
+    agent: &Agent,
     request: Result<ureq::http::Request<impl ureq::AsSendBody>, ureq::http::Error>,
     timeout: Duration,
 ) -> Result<ureq::http::Response<ureq::Body>, ureq::Error> {
-    AGENT.run(
-        AGENT
+    agent.run(
+        agent
             .configure_request(request?)
             .timeout_global(Some(timeout))
             .build(),

@@ -59,10 +59,9 @@ impl IdentitySigner {
             }
             None => SigningServices::from_embedded(SigstoreInstance::PublicGood),
         };
-        let client = runi_http::ClientBuilder::default()
+        let client = runi_http::ClientBuilder::async_config_for_any_url()
             .timeout(TIMEOUT)
-            .follow_redirects()
-            .async_config()
+            .redirect(reqwest::redirect::Policy::default())
             .build()
             .map_err(failed)?;
 

@@ -406,11 +406,14 @@ pub(crate) fn extension(path: &str) -> Option<&str> {
 pub(crate) fn texts(column: &ArrayRef) -> Result<TestRow, TestError> {
     plain::texts(column).or_else(|_| {
         // Types that Runi does not have, such as durations, use Arrow's format.
-        let options = arrow::util::display::FormatOptions::default();
-        let formatter = arrow::util::display::ArrayFormatter::try_new(column, &options)?;
+        let text = |row: usize| {
+            (!column.is_null(row))
+                .then(|| runi_io::display::value_to_string(column, row))
+                .transpose()
+        };
         Ok((0..column.len())
-            .map(|row| (!column.is_null(row)).then(|| formatter.value(row).to_string()))
-            .collect())
+            .map(text)
+            .collect::<Result<TestRow, _>>()?)
     })
 }
 

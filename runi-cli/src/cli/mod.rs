@@ -4,6 +4,7 @@
 mod applicability;
 #[cfg(test)]
 mod tests;
+mod tips;
 pub(crate) mod values;
 
 use crate::commands::{Command, HEADINGS};
@@ -72,7 +73,9 @@ impl Cli {
             "{help}\n{header}Options:{header:#}\n{{options}}{{after-help}}"
         ));
 
-        let matches = command.try_get_matches_from_mut(&arguments)?;
+        let matches = command
+            .try_get_matches_from_mut(&arguments)
+            .map_err(|error| tips::suggest_group(error, &command, &arguments))?;
         applicability::check(&command, &matches, &arguments).map_err(|error| {
             clap::Error::raw(ErrorKind::ArgumentConflict, format!("{error}\n")).with_cmd(&command)
         })?;

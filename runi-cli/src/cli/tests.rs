@@ -27,6 +27,30 @@ fn the_top_level_stays_small() {
     }
 }
 
+#[test]
+fn a_subcommand_without_its_group_gets_a_tip() {
+    let error = |line: &str| {
+        let arguments = line.split(' ').map(Into::into).collect();
+        Cli::read(arguments).unwrap_err().to_string()
+    };
+
+    for (line, tip) in [
+        ("runi ps", "'runi runs ps'"),
+        ("runi -C shop trigger load", "'runi runs trigger'"),
+        ("runi secret set a/b", "'runi cluster secret'"),
+        ("runi help sign", "'runi artifact sign'"),
+        ("runi logs", "'runi runs logs'"),
+        ("runi chekc", "'check'"),
+    ] {
+        let message = error(line);
+        assert!(
+            message.contains(tip) && !message.contains("'login'"),
+            "{message}"
+        );
+    }
+    assert!(!error("runi cluster secret add").contains("gitops"));
+}
+
 /// Collects source and documentation files. Tests are skipped, since they quote invalid commands
 /// on purpose.
 fn collect_files(directory: &Path, files: &mut Vec<PathBuf>) {

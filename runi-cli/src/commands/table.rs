@@ -175,24 +175,18 @@ fn open(path: &str, global: &GlobalArgs) -> Result<ExistingTable, CommandError> 
         (root, stores, table)
     };
 
+    let not_a_table = || {
+        let shown = table.strip_prefix(global.directory()).unwrap_or(&table);
+        CommandError::usage(format!("`{}` is not a Delta table", shown.display()))
+            .hint("name the directory that a sink with `type=delta` has as its `path`")
+    };
     let is_address = scheme(&table.to_string_lossy()).is_some();
     if !is_address && !table.join("_delta_log").is_dir() {
-        return Err(CommandError::usage(format!(
-            "`{}` is not a Delta table",
-            table
-                .strip_prefix(global.directory())
-                .unwrap_or(&table)
-                .display()
-        ))
-        .hint("name the directory that a sink with `type=delta` has as its `path`"));
+        return Err(not_a_table());
     }
 
-    Ok(ExistingTable::open(
-        &stores,
-        &root,
-        &table,
-        super::run::interrupt_flag(),
-    )?)
+    ExistingTable::try_open(&stores, &root, &table, super::run::interrupt_flag())?
+        .ok_or_else(not_a_table)
 }
 
 /// Redirects a table into an environment's output location, unless it is already there.

@@ -84,19 +84,7 @@ pub(crate) fn to_text(record: &RunRecord) -> String {
         .iter()
         .filter(|output| output.reason == NotWritten::Unchanged)
     {
-        // With `since=`, the last run had other inputs, and `--rerun` would read all of them.
-        let is_repeated = record.stream.is_none()
-            && record.checkpoints.is_empty()
-            && record
-                .stages
-                .iter()
-                .all(|stage| stage.kind != StageKind::Source || stage.rows_in > 0);
-        let why = if is_repeated {
-            ": the last run had the same inputs and the same scenario; `--rerun` writes its rows \
-             once more"
-        } else {
-            ""
-        };
+        let why = unchanged_reason(record);
         let _ = writeln!(out, "  nothing new for {}{why}", output.path);
     }
 
@@ -126,6 +114,28 @@ pub(crate) fn to_text(record: &RunRecord) -> String {
         };
     }
     out
+}
+
+/// Explains an unchanged output if the run repeated the last one, and is empty otherwise.
+fn unchanged_reason(record: &RunRecord) -> String {
+    // With `since=`, the last run had other inputs, and `--rerun` would read all of them.
+    let is_repeated = record.stream.is_none()
+        && record.checkpoints.is_empty()
+        && record
+            .stages
+            .iter()
+            .all(|stage| stage.kind != StageKind::Source || stage.rows_in > 0);
+    if !is_repeated {
+        return String::new();
+    }
+
+    let flag = match record.interval {
+        Some(_) => "`--rerun`",
+        None => "`--rerun` without `--start`",
+    };
+    format!(
+        ": the last run had the same inputs and the same scenario; {flag} writes its rows once more"
+    )
 }
 
 /// A line for each drift record, and for each note of a CDC stream.

@@ -218,6 +218,23 @@ fn a_workspace_with_errors_in_any_environment_is_not_built() {
 }
 
 #[test]
+fn an_environment_with_an_unused_override_is_neither_built_nor_run() {
+    let user = User::new();
+    let space = Space::rows("id,name\n1,a\n");
+    space.write(
+        "Runi.toml",
+        "[workspace]\nname = \"rows\"\n[env.prod.sources.\"load.rows\"]\npath = \"prod.csv\"\n",
+    );
+
+    for command in [&["build"][..], &["run", "--env", "prod"]] {
+        user.runi(&space, command)
+            .exits(1)
+            .stderr_has(&["W0612", "`load.rows`"]);
+    }
+    assert!(!space.exists(".runi/artifact/index.json") && !space.exists("out"));
+}
+
+#[test]
 fn without_git_an_artifact_has_only_the_data_that_goldens_name() {
     let (user, feature, named) = (
         User::new(),

@@ -246,10 +246,11 @@ fn rows_that_would_fail_the_run_are_counted() {
         ),
         (&0.into(), &2.into(), &"2 rows fail the run".into())
     );
-    space
+    let report = space
         .runi(&["diff", "--with-data"])
         .exits(1)
         .stdout_has(&["2 were already rejected"]);
+    assert!(!report.stdout.contains("--with-data"), "{}", report.stdout);
     space.runi(&["run"]).exits(1).stderr_has(&["E0805"]);
 
     let space = self::space("parquet", "  v  int64\n");

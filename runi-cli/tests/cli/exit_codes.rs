@@ -86,6 +86,20 @@ fn invalid_arguments_exit_with_2_and_a_hint() {
             &["contract", "validate", "OrderRaw", "--data", "Runi.toml"],
             "Runi.toml` cannot be detected",
         ),
+        (
+            &[
+                "contract",
+                "validate",
+                "OrderRaw",
+                "--data",
+                "s3://lake/a.csv",
+            ],
+            "does not support `s3://` URLs",
+        ),
+        (
+            &["contract", "gen", "s3://lake/a.csv"],
+            "does not support `s3://` URLs",
+        ),
         (&["fmt", "nothing.dsl"], "does not exist"),
         (&["fmt", "Runi.toml"], "neither a .contract nor a .dsl"),
         (&["init", "."], "already contains"),

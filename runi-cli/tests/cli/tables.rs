@@ -456,10 +456,15 @@ fn files_that_cannot_have_the_wanted_rows_are_not_read() {
 
 /// Starts an S3 endpoint that denies every request with this message, and returns its URL.
 fn denying_store(message: &str) -> String {
+    fake_store(format!(
+        "HTTP/1.0 403 Forbidden\r\n\r\n<Error><Message>{message}</Message></Error>"
+    ))
+}
+
+/// Starts an S3 endpoint that gives the same response to every request, and returns its URL.
+fn fake_store(response: String) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let endpoint = format!("http://{}", listener.local_addr().unwrap());
-    let response =
-        format!("HTTP/1.0 403 Forbidden\r\n\r\n<Error><Message>{message}</Message></Error>");
 
     std::thread::spawn(move || {
         for mut stream in listener.incoming().map(Result::unwrap) {
@@ -472,13 +477,34 @@ fn denying_store(message: &str) -> String {
 }
 
 #[test]
+fn a_url_without_a_table_is_a_usage_error() {
+    let endpoint =
+        fake_store("HTTP/1.0 200 OK\r\n\r\n<ListBucketResult></ListBucketResult>".to_owned());
+    let space = Space::empty();
+    space.write(
+        "Runi.toml",
+        format!(
+            "[env.dev.stores]\nAWS_ENDPOINT_URL = \"{endpoint}\"\nAWS_ALLOW_HTTP = true\nAWS_SKIP_SIGNATURE = true\n"
+        ),
+    );
+
+    space
+        .runi(&["table", "history", "s3://lake/none"])
+        .exits(2)
+        .stderr_has(&["`s3://lake/none` is not a Delta table"]);
+}
+
+#[test]
 fn commands_use_the_object_stores_of_the_selected_environment() {
     let space = Space::empty();
     let history = |args: &[&str]| {
         let args = [&["table", "history", "s3://lake/t"][..], args].concat();
         let mut command = space.command(&args);
         command.envs([
-            ("AWS_ENDPOINT_URL", denying_store("from-process").as_str()),
+            (
+                "AWS_ENDPOINT_URL_S3",
+                denying_store("from-process").as_str(),
+            ),
             ("AWS_ALLOW_HTTP", "true"),
             ("AWS_SKIP_SIGNATURE", "true"),
         ]);

@@ -4,6 +4,7 @@ use arrow::array::{Array, ArrayRef, AsArray, StringArray};
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, FieldRef};
 use arrow::error::ArrowError;
+use runi_io::display::check_range;
 use runi_io::hive;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -59,7 +60,10 @@ pub(crate) fn partitions(
         .iter()
         .filter_map(|at| Some((fields.get(*at)?.name(), columns.get(*at)?)));
     let texts = chosen
-        .map(|(name, column)| Ok((name, cast(column, &DataType::Utf8)?)))
+        .map(|(name, column)| {
+            check_range(Some(name.as_str()), column)?;
+            Ok((name, cast(column, &DataType::Utf8)?))
+        })
         .collect::<Result<Vec<_>, ArrowError>>()?;
 
     let mut indices: BTreeMap<Vec<Option<&str>>, Vec<u32>> = BTreeMap::new();

@@ -31,6 +31,7 @@ use runi_io::{StorageError, temp};
 use runi_model::ir::WriteMode;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use std::num::NonZeroU64;
 use uuid::Uuid;
 
 /// The rows that a commit adds, and those that it replaces.
@@ -79,7 +80,7 @@ pub(super) struct DeltaLogEntry {
     pub(super) version: u64,
     pub(super) text: Vec<u8>,
     /// The table needs a checkpoint after this number of versions.
-    pub(super) checkpoint_interval: u64,
+    pub(super) checkpoint_interval: NonZeroU64,
 }
 
 pub(super) enum CommitError {
@@ -232,7 +233,7 @@ impl DeltaChange {
         }
 
         let decided = batch.decide(&self.table.sink, &self.table.mode, self.table.rerun, state);
-        match decided.map_err(|why| CommitError::Rejected(why.to_string()))? {
+        match decided.map_err(|conflict| conflict.into_error(&self.table.sink))? {
             BatchDecision::Skip => {
                 if let (Some(found), Some((_, commit))) = (&found, last)
                     && is_undone(found, &self.marks, commit).await?
@@ -434,7 +435,7 @@ impl DeltaChange {
         Ok(DeltaLogEntry {
             version: state.version() + 1,
             text,
-            checkpoint_interval: state.table_config().checkpoint_interval().get(),
+            checkpoint_interval: state.table_config().checkpoint_interval(),
         })
     }
 
@@ -480,7 +481,7 @@ impl DeltaChange {
         Ok(DeltaLogEntry {
             version: 0,
             text,
-            checkpoint_interval: state.table_config().checkpoint_interval().get(),
+            checkpoint_interval: state.table_config().checkpoint_interval(),
         })
     }
 

@@ -120,11 +120,7 @@ impl TransactionalSink for DeltaConnector {
 
     fn local_effects(&self, prepared: &DeltaCommit) -> Option<Vec<LocalEffect>> {
         Some(match prepared {
-            DeltaCommit::Table(step) => vec![LocalEffect {
-                target: step.table().to_owned(),
-                partition_files: Vec::new(),
-                staged: step.staged(),
-            }],
+            DeltaCommit::Table(step) => vec![step.local_effect()],
             DeltaCommit::Unchanged => Vec::new(),
         })
     }

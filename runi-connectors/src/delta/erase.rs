@@ -4,13 +4,13 @@
 use super::checkpoint::create_full;
 use super::commit::{CommitPurpose, DeltaChange};
 use super::data_file::NewFile;
-use super::log::{actions, load, wrapped};
+use super::log::{actions, wrapped};
 use super::maintenance::ExistingTable;
 use super::old_files::{ListedFile, OldFile, RowSubset, list};
 use super::parts::{parts_metadata, parts_without};
 use super::references::is_canonical;
 use super::replace::write_rows;
-use super::{ACCESS, vacuum};
+use super::vacuum;
 use crate::common::staging::StagingArea;
 use crate::object::ObjectStores;
 use arrow::array::{ArrayRef, BooleanBufferBuilder, RecordBatch, StringArray};
@@ -21,7 +21,6 @@ use futures::TryStreamExt;
 use object_store::{ObjectMeta, ObjectStoreExt};
 use runi_io::connector::{ErasureFilter, ErasureMatches};
 use runi_io::path::remote_address;
-use runi_io::runtime::block_on;
 use runi_io::{StorageError, hive};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -50,18 +49,17 @@ impl ExistingTable {
         table: &Path,
         interrupt: Arc<AtomicBool>,
     ) -> Result<Option<Self>, StorageError> {
-        let is_missing = match remote_address(table) {
-            Some(_) => matches!(block_on(ACCESS, load(stores, table))?, Ok(None)),
-            None => !table
-                .join(LOG)
-                .try_exists()
-                .map_err(StorageError::io("read", table))?,
-        };
-        if is_missing {
-            Ok(None)
-        } else {
-            Self::open(stores, root, table, interrupt).map(Some)
+        if remote_address(table).is_some() {
+            return Self::try_open(stores, root, table, interrupt);
         }
+
+        let has_log = table
+            .join(LOG)
+            .try_exists()
+            .map_err(StorageError::io("read", table))?;
+        has_log
+            .then(|| Self::open(stores, root, table, interrupt))
+            .transpose()
     }
 
     pub(crate) fn search(

@@ -3,12 +3,11 @@
 use super::commit::{CommitPurpose, DeltaChange};
 use super::compact::groups;
 use super::connector::DeltaCommit;
-use super::log::{io_error, load, message};
+use super::log::{io_error, load, message, unloaded};
 use super::old_files::ListedFile;
 use super::restore::RestoreActions;
 use super::widen::WidenedTable;
 use super::{ACCESS, DeltaSinkTable, sink_checkpoint, vacuum};
-use crate::common::ChangeMode;
 use crate::common::staging::StagingArea;
 use crate::object::ObjectStores;
 use crate::registration::file_connectors_with;
@@ -103,6 +102,22 @@ impl ExistingTable {
         table: &Path,
         interrupt: Arc<AtomicBool>,
     ) -> Result<Self, StorageError> {
+        Self::try_open(stores, root, table, interrupt)?.ok_or_else(|| {
+            let context = format!("cannot read the table `{}`", display_path(root, table));
+            StorageError::context(context)("there is no Delta table")
+        })
+    }
+
+    /// As [`Self::open`], but `None` if the directory or URL has no table.
+    ///
+    /// # Errors
+    /// When a local directory does not exist, or the log cannot be read.
+    pub fn try_open(
+        stores: &ObjectStores,
+        root: &Path,
+        table: &Path,
+        interrupt: Arc<AtomicBool>,
+    ) -> Result<Option<Self>, StorageError> {
         let root = root
             .canonicalize()
             .map_err(StorageError::io("read", root))?;
@@ -117,7 +132,7 @@ impl ExistingTable {
 
         let found = match block_on(ACCESS, load(stores, &path))? {
             Ok(Some(found)) => found,
-            Ok(None) => return Err(failed("there is no Delta table".to_owned())),
+            Ok(None) => return Ok(None),
             Err(error) => {
                 return Err(io_error(&error)
                     .map_or_else(|| failed(message(&error)), StorageError::io("read", &path)));
@@ -139,11 +154,11 @@ impl ExistingTable {
             schema: state.schema().as_ref().clone(),
             notes: Default::default(),
         };
-        Ok(Self {
+        Ok(Some(Self {
             root,
             table,
             interrupt,
-        })
+        }))
     }
 
     /// The newest versions, newest first. The log may not have the oldest ones any more.
@@ -170,12 +185,18 @@ impl ExistingTable {
     /// # Errors
     /// When the table does not allow the task.
     pub fn preview(&self, task: MaintenanceTask<'_>) -> Result<TableChange, StorageError> {
+        self.plan(task).map(|(change, _)| change)
+    }
+
+    /// What a task changes, and the files that a vacuum deletes for it.
+    fn plan(&self, task: MaintenanceTask<'_>) -> Result<(TableChange, Vec<String>), StorageError> {
         let planned = block_on(ACCESS, async {
             let table = self.load().await?;
             let state = table.snapshot()?;
             self.table.check(state)?;
 
-            Ok(match task {
+            let mut outdated = Vec::new();
+            let change = match task {
                 MaintenanceTask::Compact => compaction(state, &groups(state)),
                 MaintenanceTask::Widen(contract) => {
                     let WidenedTable {
@@ -187,7 +208,9 @@ impl ExistingTable {
                     }
                 }
                 MaintenanceTask::Vacuum(keep) => {
-                    self.vacuum(&table, keep, ChangeMode::Preview).await?
+                    let keep = keep.map(|keep| std::time::Duration::from_millis(keep.ms));
+                    outdated = vacuum::outdated(&table, keep).await?;
+                    self.deletion(state, &outdated)
                 }
                 MaintenanceTask::Restore(version) => {
                     let undo = RestoreActions::plan(&table, version).await?;
@@ -205,7 +228,8 @@ impl ExistingTable {
                         ..TableChange::default()
                     }
                 }
-            })
+            };
+            Ok((change, outdated))
         })?;
 
         planned.map_err(|error| self.failed(self.table.cannot_commit(error)))
@@ -248,21 +272,19 @@ impl ExistingTable {
 
     fn write(&self, task: MaintenanceTask<'_>) -> Result<TableChange, StorageError> {
         let mut staging = self.output_lock()?;
-        let change = self.preview(task)?;
+        let (change, outdated) = self.plan(task)?;
         let load = || self.table.wait(self.load());
 
         let planned = match task {
             MaintenanceTask::Compact | MaintenanceTask::Widen(_) if change.is_empty() => {
                 return Ok(change);
             }
-            MaintenanceTask::Vacuum(keep) => {
-                return self
-                    .table
-                    .wait(async {
-                        self.vacuum(&self.load().await?, keep, ChangeMode::Apply)
-                            .await
-                    })
-                    .map(|_| change);
+            MaintenanceTask::Vacuum(_) => {
+                self.table.wait(async {
+                    let table = unloaded(&self.table.stores, &self.table.path)?;
+                    vacuum::delete(&table, outdated).await
+                })?;
+                return Ok(change);
             }
             MaintenanceTask::Compact => {
                 let found = load()?;
@@ -339,37 +361,21 @@ impl ExistingTable {
             })
     }
 
-    /// Returns the deleted files, or those that would be deleted.
-    async fn vacuum(
-        &self,
-        table: &DeltaTable,
-        keep: Option<Duration>,
-        mode: ChangeMode,
-    ) -> DeltaResult<TableChange> {
-        let version = table.snapshot()?.version();
-        let files = vacuum::outdated(
-            table,
-            keep.map(|keep| std::time::Duration::from_millis(keep.ms)),
-        )
-        .await?;
-
+    /// The change that deletes these files.
+    fn deletion(&self, state: &DeltaTableState, files: &[String]) -> TableChange {
         let size = |file: &String| {
             std::fs::metadata(self.table.path.join(file)).map_or(0, |found| found.len())
         };
         let bytes = remote_address(&self.table.path)
             .is_none()
             .then(|| files.iter().map(size).sum());
-        let change = TableChange {
-            version,
+
+        TableChange {
+            version: state.version(),
             files_removed: files.len() as u64,
             bytes_removed: bytes,
             ..TableChange::default()
-        };
-
-        if mode == ChangeMode::Apply {
-            vacuum::delete(table, files).await?;
         }
-        Ok(change)
     }
 
     /// Attributes an error to the table instead of a sink.

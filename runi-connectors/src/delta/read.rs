@@ -15,6 +15,7 @@ use runi_formats::parquet::{
 };
 use runi_formats::typed::{BatchLayout, SourceFields};
 use runi_io::StorageError;
+use runi_io::path::is_directory;
 use runi_io::runtime::block_on;
 use runi_io::source::local::{check_inside, display_path, no_input, resolve};
 use runi_io::source::{DataFile, OpenSource, ReadOptions, SourceSpec, drift};
@@ -219,11 +220,11 @@ fn table(stores: &ObjectStores, spec: &SourceSpec<'_>) -> Result<DeltaSourceTabl
 /// The directory of a table, without links.
 fn local_table(spec: &SourceSpec<'_>) -> Result<PathBuf, StorageError> {
     let root = resolve(spec)?;
-    if !root.is_dir() {
+    if !is_directory(&root)? {
         return Err(no_input(spec));
     }
     check_inside(spec, &root)?;
-    if !root.join("_delta_log").is_dir() {
+    if !is_directory(&root.join("_delta_log"))? {
         let display_name = display_path(spec.root, &root);
         return Err(spec.bad_input(
             &display_name,

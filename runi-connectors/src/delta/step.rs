@@ -5,7 +5,7 @@ use super::checkpoint::LogCheckpointPolicy;
 use super::commit::{CommitError, DeltaChange, DeltaLogEntry};
 use super::connector::DeltaCommit;
 use super::data_file::NewFile;
-use super::log::{load, wrapped};
+use super::log::{entry_name, load, wrapped};
 use super::storage::{EntryId, FilePlacement, TableStorage, UploadedFiles, storage};
 use super::{ACCESS, DeltaSinkTable};
 use crate::common::new_keys::NewKeys;
@@ -13,14 +13,15 @@ use crate::common::staging::StagingArea;
 use crate::object::ObjectStores;
 use deltalake_core::{DeltaResult, DeltaTable};
 use runi_io::StorageError;
-use runi_io::path::relocate;
+use runi_io::path::{exists, relocate};
 use runi_io::runtime::block_on;
-use runi_io::sink::{BatchIdentity, CommitOutcome};
+use runi_io::sink::{BatchIdentity, CommitOutcome, LocalEffect};
 use runi_io::temp::{self, MAX_ATTEMPTS, create_in};
 use runi_model::record::NotWritten;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
+use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 
 /// A commit whose files are complete, and only have to be moved.
@@ -29,12 +30,18 @@ pub(crate) struct TableStep {
     change: DeltaChange,
     /// The staged entry for the log.
     entry: PathBuf,
+    #[serde(deserialize_with = "deserialize_version")]
     version: u64,
     /// The entry of the version before.
     previous: Option<EntryId>,
-    checkpoint_interval: u64,
+    checkpoint_interval: NonZeroU64,
     /// The last commit of this sink before this one.
     before: Option<i64>,
+}
+
+/// The Delta protocol limits versions to the range of `i64`, so the next one cannot overflow.
+fn deserialize_version<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
+    u64::try_from(i64::deserialize(deserializer)?).map_err(serde::de::Error::custom)
 }
 
 const CHANGED: &str = "was not written: another writer changed it while the run published";
@@ -152,14 +159,21 @@ impl TableStep {
         &self.change.table.path
     }
 
-    /// The staged files.
-    pub(crate) fn staged(&self) -> Vec<PathBuf> {
-        self.change
+    /// The staged files, including the log entry, and their destinations.
+    pub(crate) fn local_effect(&self) -> LocalEffect {
+        let (staged, table_files) = self
+            .change
             .placements()
             .into_iter()
-            .map(|(staged, _)| staged)
-            .chain([self.entry.clone()])
-            .collect()
+            .chain([(self.entry.clone(), entry_name(self.version))])
+            .map(|(staged, name)| (staged, self.table().join(name)))
+            .unzip();
+        LocalEffect {
+            target: self.table().to_owned(),
+            partition_files: Vec::new(),
+            table_files,
+            staged,
+        }
     }
 
     /// Updates the paths after the workspace was moved. Across file systems, its files are copies.
@@ -269,7 +283,7 @@ impl TableStep {
     ) -> Result<CommitOutcome, StorageError> {
         storage.sync(version)?;
         let checkpoints = LogCheckpointPolicy {
-            interval: self.checkpoint_interval,
+            interval: self.checkpoint_interval.get(),
             is_stream: self.change.is_stream,
         };
         if checkpoints.is_due(version) {
@@ -305,8 +319,9 @@ impl TableStep {
         }
 
         let storage = storage(&table.stores, &table.path);
-        let is_lost =
-            |(staged, name): &FilePlacement| !staged.exists() && !storage.has(name).unwrap_or(true);
+        let is_lost = |(staged, name): &FilePlacement| {
+            !exists(staged).unwrap_or(true) && !storage.has(name).unwrap_or(true)
+        };
         let is_unchanged =
             next == self.version && self.is_log_unchanged(&*storage).unwrap_or(false);
         Ok(if files.iter().any(is_lost) {

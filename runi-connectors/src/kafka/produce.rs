@@ -58,7 +58,7 @@ pub(super) fn commit(
     // A journal is replayed by every run until all of its outputs succeed, so skip messages that
     // were already produced.
     let receipt = path.with_extension("produced");
-    if receipt.exists() {
+    if runi_io::path::exists(&receipt)? {
         return Ok(CommitOutcome::Committed);
     }
 

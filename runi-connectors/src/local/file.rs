@@ -2,7 +2,7 @@
 
 use super::permissions::check_replace;
 use runi_io::StorageError;
-use runi_io::path::{FileId, relocate};
+use runi_io::path::{FileId, exists, relocate};
 use runi_io::sink::CommitOutcome;
 use runi_model::record::NotWritten;
 use serde::{Deserialize, Serialize};
@@ -51,7 +51,7 @@ impl FileStep {
     /// Whether another writer has changed the target while the staged file is still pending.
     pub(crate) fn has_conflict(&self) -> Result<bool, StorageError> {
         let now = FileId::of(&self.target)?;
-        Ok(now != self.before && now != Some(self.new) && self.staged.exists())
+        Ok(now != self.before && now != Some(self.new) && exists(&self.staged)?)
     }
 
     /// Replaces the target, unless this has already been done, or the target was changed since

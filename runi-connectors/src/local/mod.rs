@@ -154,6 +154,7 @@ impl TransactionalSink for LocalConnector {
             LocalStep::File(file) => LocalEffect {
                 target: file.target.clone(),
                 partition_files: Vec::new(),
+                table_files: Vec::new(),
                 staged: vec![file.staged.clone()],
             },
             LocalStep::Directory(DirectoryStep {
@@ -166,6 +167,7 @@ impl TransactionalSink for LocalConnector {
                 LocalEffect {
                     target: directory.clone(),
                     partition_files: replaced.chain(deleted).collect(),
+                    table_files: Vec::new(),
                     staged: files.iter().map(|file| file.staged.clone()).collect(),
                 }
             }

@@ -9,18 +9,78 @@ const LOGIN: &str = "check that its credentials, such as `AWS_ACCESS_KEY_ID`, ha
 
 pub(super) fn to_io_error(error: object_store::Error) -> io::Error {
     let text = with_causes(&error);
+    let explained = failed_request(&text).unwrap_or_else(|| io::Error::other(text));
+    let message = explained.to_string();
     match error {
-        object_store::Error::NotFound { .. } => io::Error::new(ErrorKind::NotFound, text),
-        object_store::Error::AlreadyExists { .. } => io::Error::new(ErrorKind::AlreadyExists, text),
-        _ => {
-            let explained = failed_request(&text).unwrap_or_else(|| io::Error::other(text));
-            io::Error::new(explained.kind(), ServiceFailure(explained.to_string()))
+        object_store::Error::NotFound { .. } => io::Error::new(ErrorKind::NotFound, message),
+        object_store::Error::AlreadyExists { .. } => {
+            io::Error::new(ErrorKind::AlreadyExists, message)
         }
+        _ => io::Error::new(explained.kind(), ServiceFailure(message)),
     }
 }
 
-/// Turns the message of a failed request into an actionable error.
+/// Explains why a client cannot be built. The library quotes the settings that it rejects, which
+/// may be secrets in any escaped form, so its message only selects a fixed text.
+pub(super) fn invalid_settings(error: &object_store::Error) -> &'static str {
+    const REASONS: [(&str, &str); 9] = [
+        ("Missing AccessKeyId", "`AWS_ACCESS_KEY_ID` is not set"),
+        (
+            "Missing SecretAccessKey",
+            "`AWS_SECRET_ACCESS_KEY` is not set",
+        ),
+        (
+            "Account must be specified",
+            "`AZURE_STORAGE_ACCOUNT_NAME` is not set",
+        ),
+        ("SAS", "the shared access signature is not valid"),
+        (
+            "Invalid encryption",
+            "the settings for server-side encryption are not valid",
+        ),
+        (
+            "as boolean",
+            "a setting of the store must be `true` or `false`",
+        ),
+        (
+            "URL did not match",
+            "the address does not name a bucket or a container",
+        ),
+        (
+            "Unable to open service account file",
+            "the credentials file cannot be opened; `GOOGLE_SERVICE_ACCOUNT` and \
+             `GOOGLE_APPLICATION_CREDENTIALS` take a path, and `GOOGLE_SERVICE_ACCOUNT_KEY` takes \
+             the content",
+        ),
+        (
+            "Generic GCS error",
+            "the `GOOGLE_` settings are not valid; set one service account key, as a JSON object \
+             with a PEM `private_key`",
+        ),
+    ];
+
+    let text = with_causes(error);
+    REASONS
+        .into_iter()
+        .find(|(pattern, _)| text.contains(pattern))
+        .map_or(
+            "a setting of the store is not valid; check `[env.NAME.stores]`, and the variables \
+             that begin with `AWS_`, `GOOGLE_` or `AZURE_`",
+            |(_, reason)| reason,
+        )
+}
+
+/// Turns the message of a failed request into an actionable error. Of a response body, which may
+/// echo credentials, only the code and the first line of the message are kept.
 pub(crate) fn failed_request(text: &str) -> Option<io::Error> {
+    // The library quotes the path, which is the token itself if the two were confused.
+    if text.contains("Failed to read") && text.contains(" token file ") {
+        return Some(io::Error::new(
+            ErrorKind::PermissionDenied,
+            "the token file cannot be read; a setting that ends in `_TOKEN_FILE` takes a path",
+        ));
+    }
+
     let between = |start: &str, end: &str| Some(text.split_once(start)?.1.split_once(end)?.0);
     let (_, request) = text.split_once("Error performing ")?;
     if request.contains("URL scheme is not allowed") {
@@ -31,7 +91,13 @@ pub(crate) fn failed_request(text: &str) -> Option<io::Error> {
         ));
     }
 
-    let Some(status) = between("status code: ", ":") else {
+    // S3 can report an error in the body of a successful response.
+    let status = if request.contains("Server returned error response") {
+        Some("200 OK")
+    } else {
+        between("status code: ", ":")
+    };
+    let Some(status) = status else {
         let (kind, why) = match request.contains("169.254.169.254")
             || request.contains("metadata.google.internal")
         {
@@ -85,4 +151,28 @@ pub(crate) fn failed_request(text: &str) -> Option<io::Error> {
              store"
         )),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn response_bodies_are_filtered() {
+        for response in ["non-2xx status code: 404 Not Found", "error response"] {
+            let source = format!(
+                "Error performing PUT http://store/b/a in 1ms - Server returned {response}: \
+                 <Error><Code>NoSuchBucket</Code><Token>hunter2</Token></Error>"
+            );
+            let error = to_io_error(object_store::Error::NotFound {
+                path: "a".to_owned(),
+                source: source.into(),
+            });
+
+            let message = error.to_string();
+            assert_eq!(error.kind(), ErrorKind::NotFound);
+            assert!(message.contains("NoSuchBucket"), "{message}");
+            assert!(!message.contains("hunter2"), "{message}");
+        }
+    }
 }

@@ -4,8 +4,10 @@
 mod errors;
 mod partitions;
 mod parts;
+mod precedence;
 mod read;
 mod stores;
+mod transport;
 mod write;
 
 pub(crate) use errors::failed_request;

@@ -1,9 +1,11 @@
 //! Creates and caches the clients of object stores.
 
+use super::errors::invalid_settings;
 use super::key;
+use super::precedence::{Setting, merge};
+use super::transport::StoreConnector;
 use object_store::aws::AmazonS3Builder;
 use object_store::azure::MicrosoftAzureBuilder;
-use object_store::client::SpawnedReqwestConnector;
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::http::HttpBuilder;
 use object_store::path::Path;
@@ -31,7 +33,7 @@ pub struct StoreSettings {
 impl StoreSettings {
     /// The settings with their secrets resolved. An undefined secret is skipped, so that the
     /// environment variable applies.
-    fn resolved(&self) -> Result<Vec<(String, String)>, StorageError> {
+    fn resolved(&self) -> Result<Vec<Setting>, StorageError> {
         let mut found = Vec::new();
         for (name, value) in &self.values {
             let value = match value.starts_with("secret://") {
@@ -46,7 +48,7 @@ impl StoreSettings {
                 true => String::from_utf8_lossy(&password(value, &self.secrets, &self.root)?)
                     .into_owned(),
             };
-            found.push((name.clone(), value));
+            found.push((name.to_ascii_lowercase(), value));
         }
         Ok(found)
     }
@@ -111,13 +113,12 @@ impl ObjectStores {
                 .iter()
                 .any(|start| name.starts_with(start))
         };
-        // For duplicate names, the last one wins.
-        let settings = std::env::vars()
+        let inherited = std::env::vars_os()
+            .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
             .filter(|(name, _)| is_setting(name))
-            .chain(self.settings.resolved()?);
-        let mut settings: Vec<(String, String)> = settings
             .map(|(name, value)| (name.to_ascii_lowercase(), value))
             .collect();
+        let settings = merge(inherited, self.settings.resolved()?);
 
         if let Some((name, _)) = settings
             .iter()
@@ -129,13 +130,6 @@ impl ObjectStores {
              missing `https://`"
             )));
         }
-        // The library prefers the token of the run, which every run in a cluster has.
-        if settings
-            .iter()
-            .any(|(name, _)| name == "azure_client_secret")
-        {
-            settings.retain(|(name, _)| name != "azure_federated_token_file");
-        }
 
         // An explicit `http://` URL allows plain HTTP. Object stores need `AWS_ALLOW_HTTP=true`.
         let plain = (url.scheme() == "http").then(|| ("allow_http".to_owned(), "true".to_owned()));
@@ -144,7 +138,7 @@ impl ObjectStores {
             .handle()
             .clone();
         let (store, found) = connect(&url, settings.into_iter().chain(plain), requests)
-            .map_err(|error| failed(error.to_string()))?;
+            .map_err(|error| failed(invalid_settings(&error).to_owned()))?;
 
         if let Some(bucket) = bucket {
             buckets.insert(bucket, Arc::clone(&store));
@@ -184,14 +178,14 @@ fn is_sendable(name: &str, value: &str) -> bool {
 /// would stall until it times out.
 fn connect(
     url: &Url,
-    settings: impl Iterator<Item = (String, String)>,
+    settings: impl Iterator<Item = Setting>,
     requests: tokio::runtime::Handle,
 ) -> object_store::Result<(Arc<dyn ObjectStore>, Path)> {
     macro_rules! build {
         ($builder:ty, $url:expr) => {{
             let builder = <$builder>::new()
                 .with_url($url)
-                .with_http_connector(SpawnedReqwestConnector::new(requests));
+                .with_http_connector(StoreConnector(requests));
             let known = settings.filter_map(|(name, value)| Some((name.parse().ok()?, value)));
             Arc::new(
                 known
@@ -211,4 +205,33 @@ fn connect(
         _ => build!(HttpBuilder, &url[..Position::BeforePath]),
     };
     Ok((store, path))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_do_not_quote_settings() {
+        for (address, name, value) in [
+            (
+                "gs://b/a",
+                "GOOGLE_SERVICE_ACCOUNT",
+                r#"{"private_key": "hunter2"}"#,
+            ),
+            (
+                "gs://b/a",
+                "GOOGLE_SERVICE_ACCOUNT_KEY",
+                r#""{\"private_key\": \"hunter2\"}""#,
+            ),
+            ("s3://b/a", "AWS_ALLOW_HTTP", "hunter2"),
+        ] {
+            let stores = ObjectStores::new(StoreSettings {
+                values: BTreeMap::from([(name.to_owned(), value.to_owned())]),
+                ..StoreSettings::default()
+            });
+            let message = stores.get(address).unwrap_err().to_string();
+            assert!(!message.contains("hunter2"), "{message}");
+        }
+    }
 }

@@ -4,9 +4,9 @@ use super::PgTableName;
 use super::session::PgSession;
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, TimeUnit};
-use arrow::util::display::array_value_to_string;
 use runi_formats::pgcopy::CopyEncoding;
 use runi_io::StorageError;
+use runi_io::display::value_to_string;
 use runi_io::source::{ColumnComparison, Comparator, SourceSpec};
 use runi_model::ir::DELETED_FIELD;
 use runi_model::sql::{literal, quote_name};
@@ -201,7 +201,7 @@ impl TableColumn {
             .ok()?,
             _ => Arc::clone(&comparison.value),
         };
-        let value = array_value_to_string(&value, 0).ok()?;
+        let value = value_to_string(&value, 0).ok()?;
         // PostgreSQL writes years before 1 and after 9999 in another way.
         if comparison.value.data_type().is_temporal()
             && !value.starts_with(|c: char| c.is_ascii_digit())

@@ -187,7 +187,7 @@ impl PgLoad {
         };
 
         let decided = batch.decide(&self.sink, &self.mode, self.rerun, found);
-        match decided.map_err(|why| StorageError::sink(&self.sink, why.to_string()))? {
+        match decided.map_err(|conflict| conflict.into_error(&self.sink))? {
             BatchDecision::Skip => self.is_unchanged = true,
             BatchDecision::ReplaceLast => {
                 if let Some((_, earlier)) = last {

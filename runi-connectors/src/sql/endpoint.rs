@@ -9,7 +9,7 @@ use super::snowflake::SnowflakeSession;
 use super::sqlite::SqliteSession;
 use super::{SqlConnectorState, read};
 use crate::common::connections::DatabaseLogin;
-use runi_io::path::output_file;
+use runi_io::path::{exists, output_file};
 use runi_io::source::SourceSpec;
 use runi_io::source::local::{check_inside, resolve};
 use runi_io::{RETRY_HINT, StorageError};
@@ -202,7 +202,7 @@ impl SqlConnectorState {
         let file = DataLocation::new(&address.database, StorageFormat::Arrow);
         let spec = SourceSpec::of(&address.table.name, &file, None, &self.root);
         let path = resolve(&spec)?;
-        if !path.exists() {
+        if !exists(&path)? {
             return Ok(None);
         }
         check_inside(&spec, &path)?;

@@ -233,7 +233,7 @@ impl SqlLoad {
         };
         let decision = batch
             .decide(sink, &self.changes.mode, self.rerun, stored)
-            .map_err(|conflict| rejected(conflict.to_string()))?;
+            .map_err(|conflict| io::Error::new(ErrorKind::InvalidData, conflict))?;
         (found.is_unchanged, found.replaces) = (
             decision == BatchDecision::Skip,
             decision == BatchDecision::ReplaceLast,

@@ -8,6 +8,7 @@ use arrow::datatypes::{DataType, FieldRef, Float64Type, Int64Type};
 use arrow::error::ArrowError;
 use arrow::util::display::{ArrayFormatter, FormatOptions};
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
+use runi_io::display::check_range;
 use runi_io::json;
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -51,15 +52,18 @@ pub(super) fn each_row(
         if rows.interrupt.load(Relaxed) {
             return Err(ErrorKind::Interrupted.into());
         }
-        let columns = batch
-            .schema_ref()
-            .fields()
-            .iter()
-            .zip(batch.columns())
-            .map(|(field, column)| to_bindable(field, column, utc));
-        let columns = columns
-            .collect::<Result<Vec<_>, _>>()
-            .map_err(io::Error::other)?;
+        let columns =
+            batch
+                .schema_ref()
+                .fields()
+                .iter()
+                .zip(batch.columns())
+                .map(|(field, column)| {
+                    check_range(Some(field.name().as_str()), column)
+                        .map_err(|error| io::Error::new(ErrorKind::InvalidData, error))?;
+                    to_bindable(field, column, utc).map_err(|_| unconvertible(field))
+                });
+        let columns = columns.collect::<io::Result<Vec<_>>>()?;
 
         let mut values = Vec::with_capacity(columns.len());
         (0..batch.num_rows()).try_for_each(|row| {
@@ -68,6 +72,15 @@ pub(super) fn each_row(
             each(&values)
         })
     })
+}
+
+/// Omits Arrow's error, which can contain the value.
+fn unconvertible(field: &FieldRef) -> io::Error {
+    let message = format!(
+        "column `{}` contains a value that cannot be converted for the database",
+        field.name()
+    );
+    io::Error::new(ErrorKind::InvalidData, message)
 }
 
 /// `column` is a result of [`to_bindable`].
@@ -131,4 +144,37 @@ pub(super) fn first_text(column: &dyn Array) -> Option<String> {
         .iter()
         .next()?
         .map(str::to_owned)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use arrow::array::Date32Array;
+    use parquet::arrow::ArrowWriter;
+    use std::sync::atomic::AtomicBool;
+
+    #[test]
+    fn an_infinite_date_is_invalid_data_that_names_only_its_column() {
+        let days: ArrayRef = Arc::new(Date32Array::from(vec![i32::MAX]));
+        let batch = RecordBatch::try_from_iter([("day", days)]).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("rows.parquet");
+        let mut writer =
+            ArrowWriter::try_new(File::create(&path).unwrap(), batch.schema(), None).unwrap();
+        writer.write(&batch).unwrap();
+        writer.close().unwrap();
+
+        let rows = StagedRows {
+            path: &path,
+            interrupt: &AtomicBool::new(false),
+        };
+        let error = each_row(&rows, "", |_| Ok(())).unwrap_err();
+
+        assert_eq!(error.kind(), ErrorKind::InvalidData);
+        let message = error.to_string();
+        assert!(
+            message.contains("`day`") && !message.contains("2147483647"),
+            "{message}"
+        );
+    }
 }

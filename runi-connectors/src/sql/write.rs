@@ -11,7 +11,7 @@ use crate::common::staged;
 use crate::common::transaction::{RunTransaction, TransactionDriver};
 use arrow::datatypes::FieldRef;
 use runi_io::StorageError;
-use runi_io::sink::{BatchIdentity, OutputSummary, SinkSpec, SinkWriter};
+use runi_io::sink::{BatchConflict, BatchIdentity, OutputSummary, SinkSpec, SinkWriter};
 use runi_io::types::from_arrow;
 use runi_model::ir::WriteMode;
 use runi_model::schema::Column;
@@ -128,12 +128,12 @@ fn failed<'a>(
     sink: &'a str,
     address: &'a TableAddress,
 ) -> impl FnOnce(io::Error) -> StorageError + 'a {
-    move |error| {
-        if error.kind() == ErrorKind::InvalidData {
+    move |error| match error.downcast::<BatchConflict>() {
+        Ok(conflict) => conflict.into_error(sink),
+        Err(error) if error.kind() == ErrorKind::InvalidData => {
             StorageError::sink(sink, error.to_string())
-        } else {
-            address.failed("write")(error)
         }
+        Err(error) => address.failed("write")(error),
     }
 }
 

@@ -3,6 +3,20 @@
 use crate::change::{ItemChange, ItemKind};
 use runi_model::contract::{Contract, Field, OnFail};
 
+// Endings of help texts that recommend `--with-data`.
+const CHECK_VALUES: &str = ", or run `runi diff --with-data` to check that all values fit";
+const COUNT_NULLS: &str = "; `runi diff --with-data` counts the rows without it";
+const COUNT_VIOLATIONS: &str = ", or run `runi diff --with-data` to count violating rows";
+
+/// Removes the advice to check the data, for a comparison that has done so.
+pub(crate) fn remove_data_advice(help: &mut String) {
+    for advice in [CHECK_VALUES, COUNT_NULLS, COUNT_VIOLATIONS] {
+        if help.ends_with(advice) {
+            help.truncate(help.len() - advice.len());
+        }
+    }
+}
+
 /// Help for a new field, which existing sources may lack.
 pub(super) fn new_field(change: &ItemChange, after: Option<&Contract>) -> String {
     let field = &change.part;
@@ -89,26 +103,18 @@ fn rule_help(change: &ItemChange) -> Option<String> {
         "F008" => "keep the order of the existing fields, or make sure that consumers read \
              fields by name"
             .to_owned(),
-        "T004" => format!(
-            "keep the wider type of `{part}`, or run `runi diff --with-data` to \
-             check that all values fit"
-        ),
+        "T004" => format!("keep the wider type of `{part}`{CHECK_VALUES}"),
         "T001" | "T002" | "T003" | "T005" | "T006" | "T007" | "T008" | "T009" => {
             format!("add a field with the new type, and deprecate `{part}`")
         }
-        "N001" => format!(
-            "fill `{part}` in all rows first; `runi diff --with-data` counts the \
-             rows without it"
-        ),
+        "N001" => format!("fill `{part}` in all rows first{COUNT_NULLS}"),
         "N002" => format!("keep `{part}` required, or add an optional field beside it"),
         "E001" => "tell consumers about the new value first; only enums with \
              `@enum_policy(on_fail=warn)` may gain values"
             .to_owned(),
         "E003" | "E004" => "keep the old value until no row contains it".to_owned(),
         "C001" | "Q001" | "Q003" => {
-            "start with `on_fail=warn` and watch the counts, or run `runi diff --with-data` to \
-             count violating rows"
-                .to_owned()
+            format!("start with `on_fail=warn` and watch the counts{COUNT_VIOLATIONS}")
         }
         "C002" | "Q002" | "Q004" => "ask the affected consumers whether they rely on it".to_owned(),
         "K001" => "publish rows with a different key under a new contract".to_owned(),

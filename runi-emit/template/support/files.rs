@@ -152,6 +152,9 @@ pub(crate) fn read_arrow(path: &str) -> Result<Vec<RecordBatch>> {
 
 /// Writes a temporary file in the directory of `target`, to which `path` leads.
 pub(crate) fn write_beside(path: &str, target: &Path, format: &Format, batch: &RecordBatch) -> Result<NamedTempFile> {
+    if matches!(format, Format::Csv(_) | Format::Json(_)) {
+        check_dates(batch)?;
+    }
     let mut data = Vec::new();
     match format {
         Format::Csv(options) => data = options.compression.compress(path, csv(batch, options)?)?,
@@ -185,6 +188,19 @@ pub(crate) fn write_beside(path: &str, target: &Path, format: &Format, batch: &R
     file.write_all(&data)?;
     file.as_file().sync_all()?;
     Ok(file)
+}
+
+/// Arrow's JSON writer would store an error message for a date or time that is out of range.
+fn check_dates(batch: &RecordBatch) -> Result<()> {
+    let options = FormatOptions::new().with_display_error(false);
+    for (field, values) in batch.schema_ref().fields().iter().zip(batch.columns()) {
+        if values.data_type().is_temporal() || values.data_type().is_nested() {
+            let formatter = ArrayFormatter::try_new(values, &options)?;
+            let is_in_range = (0..batch.num_rows()).all(|row| formatter.value(row).try_to_string().is_ok());
+            ensure!(is_in_range, "column `{}` contains a date or time that is out of range", field.name());
+        }
+    }
+    Ok(())
 }
 
 /// A cell only gets quotes if it needs them, for example because it would be read as null. Lists and structs are JSON.

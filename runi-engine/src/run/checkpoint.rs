@@ -155,10 +155,11 @@ impl ResumePoint {
             return Ok(None);
         }
 
+        let reads_all = options.rerun.mode_for(pipeline).ignores_checkpoints();
         let tables = pipeline
             .sinks
             .iter()
-            .filter(|sink| sink.location.format.is_table() && !options.rerun.ignores_checkpoints());
+            .filter(|sink| sink.location.format.is_table() && !reads_all);
         let mut tables = tables
             .map(|sink| Ok((sink, load_checkpoint(pipeline, sink, options)?)))
             .collect::<Result<Vec<CheckpointedSink<'_>>, EngineError>>()?;
@@ -224,7 +225,7 @@ impl ResumePoint {
             found,
             searched,
             ahead,
-            reads_all: options.rerun.ignores_checkpoints(),
+            reads_all,
             accepts_gaps,
         }))
     }

@@ -50,7 +50,7 @@ pub use identity::scenario_digest;
 pub(crate) use identity::writer_id;
 pub use progress::InputProgress;
 pub use promote::Promotion;
-pub use rerun::{ForcedSinks, RerunMode, UnknownSinkError};
+pub use rerun::{ForcedSinks, RerunMode, RerunPlan, RerunScope, UnknownSinkError};
 pub use slices::{SliceConnection, StepSlice, serve_step};
 pub(crate) use stream::drive::catch_up;
 pub use stream::drive::{follow, follow_watched};
@@ -98,7 +98,7 @@ pub struct RunOptions {
     /// The digest of the artifact that runs, for the run log.
     pub artifact: Option<String>,
     /// Which completed work to repeat.
-    pub rerun: RerunMode,
+    pub rerun: RerunPlan,
     /// The records that a [replay](crate::replay) reads in place of a source. They are written
     /// regardless of what earlier runs have read.
     pub replayed: Vec<ReplayedRecord>,
@@ -147,7 +147,7 @@ impl RunOptions {
             root: root.into(),
             project: project.to_owned(),
             artifact: None,
-            rerun: RerunMode::No,
+            rerun: RerunPlan::default(),
             replayed: Vec::new(),
             stream: StreamOptions::default(),
             connectors,
@@ -330,6 +330,7 @@ fn attempt(
     let connectors = options.connectors.for_run(sources);
     let plugins = PluginCalls::new(!privacy.has_any_sensitive());
     let evaluation = EvaluationContext::new(clock, options.memory_limit).with_plugins(plugins);
+    let rerun = options.rerun.mode_for(pipeline);
 
     let context = Arc::new(RunContext {
         needed_rows: needed_rows(pipeline, &evaluation),
@@ -341,8 +342,8 @@ fn attempt(
         run_id: record.run_id.clone(),
         scenario: pipeline.scenario.clone(),
         project: options.project.clone(),
-        is_rerun: options.rerun.is_requested(),
-        forced_sinks: options.rerun.forced_sinks(&pipeline.slug),
+        is_rerun: rerun.is_requested(),
+        forced_sinks: rerun.forced_sinks(&pipeline.slug),
         start,
         stream,
         output_locks: options.output_locks.clone(),

@@ -23,31 +23,67 @@ pub enum RerunMode {
     All(ForcedSinks),
 }
 
-/// A rerun names a sink that is not an incremental sink of any selected scenario.
+/// The scenarios that a rerun applies to. The others run as usual.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum RerunScope {
+    #[default]
+    AllScenarios,
+    /// Only scenarios with `@interval`.
+    IntervalScenarios,
+}
+
+impl RerunScope {
+    #[must_use]
+    pub fn includes(self, pipeline: &Pipeline) -> bool {
+        self == Self::AllScenarios || pipeline.interval.is_some()
+    }
+}
+
+/// Which completed work to repeat, and in which scenarios. The default repeats nothing.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct RerunPlan {
+    mode: RerunMode,
+    scope: RerunScope,
+}
+
+/// Applies the mode to all scenarios.
+impl From<RerunMode> for RerunPlan {
+    fn from(mode: RerunMode) -> Self {
+        Self {
+            mode,
+            scope: RerunScope::AllScenarios,
+        }
+    }
+}
+
+/// A rerun names a sink that is not an incremental sink of any scenario in its scope.
 #[derive(Debug, thiserror::Error)]
-#[error("no selected scenario has an incremental sink `{name}`")]
+#[error("no scenario to rerun has an incremental sink `{name}`")]
 pub struct UnknownSinkError {
     pub name: String,
     /// The sinks that could have been named.
     pub candidates: Vec<String>,
 }
 
-impl RerunMode {
-    /// Plans a rerun of `pipelines`, either for the named `sink` or for all incremental sinks.
+impl RerunPlan {
+    /// Plans a rerun of the `pipelines` in `scope`, either for the named `sink` or for all
+    /// incremental sinks.
     ///
     /// `recovered` lists the scenarios whose interrupted commit has just been completed. Their
     /// sinks are not forced: retrying a rerun that was killed must not append its rows twice.
     ///
     /// # Errors
-    /// If no pipeline has an incremental sink named `sink`.
-    pub fn plan(
+    /// If no pipeline in `scope` has an incremental sink named `sink`.
+    pub fn new(
         sink: Option<&str>,
+        scope: RerunScope,
         pipelines: &[Pipeline],
         recovered: &[String],
     ) -> Result<Self, UnknownSinkError> {
         // An interval replaces its own rows, so its sinks are only forced by name.
         let incremental = pipelines
             .iter()
+            .filter(|pipeline| scope.includes(pipeline))
             .filter(|pipeline| pipeline.interval.is_none() || sink.is_some())
             .flat_map(|pipeline| {
                 let sinks = pipeline
@@ -60,7 +96,8 @@ impl RerunMode {
             .clone()
             .filter(|(slug, _)| !recovered.contains(slug));
         let Some(wanted) = sink else {
-            return Ok(Self::All(forced.collect()));
+            let mode = RerunMode::All(forced.collect());
+            return Ok(Self { mode, scope });
         };
 
         let candidates: Vec<String> = incremental.map(|(_, name)| name).collect();
@@ -71,14 +108,28 @@ impl RerunMode {
             });
         }
 
-        Ok(Self::Sinks(
-            forced.filter(|(_, name)| name == wanted).collect(),
-        ))
+        let mode = RerunMode::Sinks(forced.filter(|(_, name)| name == wanted).collect());
+        Ok(Self { mode, scope })
+    }
+
+    /// What a run of `pipeline` repeats.
+    pub(crate) fn mode_for(&self, pipeline: &Pipeline) -> &RerunMode {
+        if self.scope.includes(pipeline) {
+            &self.mode
+        } else {
+            &RerunMode::No
+        }
     }
 
     /// Whether completed intervals run again.
-    #[must_use]
-    pub fn is_requested(&self) -> bool {
+    pub(crate) fn repeats_intervals(&self) -> bool {
+        self.mode.is_requested()
+    }
+}
+
+impl RerunMode {
+    /// Whether any completed work is repeated.
+    pub(crate) fn is_requested(&self) -> bool {
         *self != Self::No
     }
 

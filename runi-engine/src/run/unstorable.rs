@@ -7,7 +7,8 @@ use arrow::buffer::BooleanBuffer;
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, Float16Type, Float32Type, Float64Type, SchemaRef};
 use memchr::memchr;
-use runi_io::batches::without_nulls;
+use runi_io::batches::rows_containing;
+use runi_io::display::out_of_range;
 use runi_model::contract::Mask;
 use runi_model::ir::{DataLocation, NonFiniteFloats, SinkColumn, StorageFormat};
 
@@ -19,16 +20,19 @@ pub(crate) enum UnstorableReason {
     NotFinite,
     /// PostgreSQL strings cannot contain NUL.
     ZeroByte,
+    /// A date or time that has no text form, such as DuckDB's `infinity`.
+    OutOfRange,
 }
 
 impl UnstorableReason {
-    pub(crate) const ALL: [Self; 2] = [Self::NotFinite, Self::ZeroByte];
+    pub(crate) const ALL: [Self; 3] = [Self::NotFinite, Self::ZeroByte, Self::OutOfRange];
 
     /// The ID and the title of the rule that such a value breaks.
     pub(crate) fn rule(self) -> (&'static str, &'static str) {
         match self {
             Self::NotFinite => ("finite", "all floats are finite"),
             Self::ZeroByte => ("zero_byte", "no string has a zero byte"),
+            Self::OutOfRange => ("date_range", "all dates and times are in range"),
         }
     }
 
@@ -41,6 +45,10 @@ impl UnstorableReason {
             Self::ZeroByte => (
                 "has no zero byte",
                 "a zero byte, which PostgreSQL cannot store".to_owned(),
+            ),
+            Self::OutOfRange => (
+                "is in the range of dates and times",
+                "a date or time that is out of range, such as `infinity`".to_owned(),
             ),
         };
         QuarantineReason {
@@ -59,6 +67,12 @@ impl UnstorableReason {
             NonFiniteFloats::Nowhere => true,
         };
 
+        // Formats that restrict floats do so because their values are sent as text or JSON.
+        let is_written_as_text = match format {
+            StorageFormat::Postgres { .. } => ty.is_nested(),
+            _ => capabilities.non_finite_floats != NonFiniteFloats::Anywhere,
+        };
+
         match self {
             Self::NotFinite => {
                 lacks_floats
@@ -67,6 +81,9 @@ impl UnstorableReason {
             }
             // A missing row must not reveal what a mask hides.
             Self::ZeroByte => !capabilities.stores_nul && contains(ty, is_text) && mask.is_none(),
+            Self::OutOfRange => {
+                is_written_as_text && contains(ty, DataType::is_temporal) && mask.is_none()
+            }
         }
     }
 }
@@ -169,12 +186,12 @@ fn contains(ty: &DataType, is_wanted: fn(&DataType) -> bool) -> bool {
 /// The values that are unstorable or contain an unstorable value. `None` if the type has no such
 /// values.
 fn unstorable_values(array: &ArrayRef, problem: UnstorableReason) -> Option<BooleanBuffer> {
-    let of_part = |part: &ArrayRef| unstorable_values(part, problem);
-    let any = |child: &BooleanBuffer, from: i32, to: i32| {
-        (from..to).any(|at| usize::try_from(at).is_ok_and(|at| child.value(at)))
-    };
+    rows_containing(array, &|part| unstorable_leaves(part, problem))
+}
 
-    let broken = match array.data_type() {
+/// Like [`unstorable_values`], but does not look inside lists, structs and maps.
+fn unstorable_leaves(array: &dyn Array, problem: UnstorableReason) -> Option<BooleanBuffer> {
+    Some(match array.data_type() {
         DataType::Float16 if problem == UnstorableReason::NotFinite => {
             let values = array.as_primitive::<Float16Type>().values();
             BooleanBuffer::collect_bool(array.len(), |row| {
@@ -211,37 +228,7 @@ fn unstorable_values(array: &ArrayRef, problem: UnstorableReason) -> Option<Bool
                 .map(|text| text.is_some_and(has_zero))
                 .collect()
         }
-        DataType::Struct(_) => array
-            .as_struct()
-            .columns()
-            .iter()
-            .filter_map(of_part)
-            .reduce(|all, part| &all | &part)?,
-        DataType::List(_) => {
-            let list = array.as_list::<i32>();
-            let child = of_part(list.values())?;
-            let offsets = list.value_offsets();
-            BooleanBuffer::collect_bool(
-                array.len(),
-                |row| matches!(offsets.get(row..row + 2), Some([from, to]) if any(&child, *from, *to)),
-            )
-        }
-        DataType::Map(_, _) => {
-            let map = array.as_map();
-            let child = map
-                .entries()
-                .columns()
-                .iter()
-                .filter_map(of_part)
-                .reduce(|all, part| &all | &part)?;
-            let offsets = map.value_offsets();
-            BooleanBuffer::collect_bool(
-                array.len(),
-                |row| matches!(offsets.get(row..row + 2), Some([from, to]) if any(&child, *from, *to)),
-            )
-        }
+        _ if problem == UnstorableReason::OutOfRange => out_of_range(array)?,
         _ => return None,
-    };
-
-    Some(without_nulls(broken, array))
+    })
 }

@@ -3,7 +3,7 @@
 use super::{RunnerEvent, RunnerSummary, run_all};
 use crate::EngineError;
 use crate::intervals::IntervalMarkers;
-use crate::run::RunOptions;
+use crate::run::{RerunScope, RunOptions};
 use runi_io::ErrorCategory;
 use runi_io::connector::IntervalCompletion;
 use runi_io::run_log::RunLog;
@@ -47,6 +47,16 @@ pub enum BackfillError {
 }
 
 impl IntervalRange {
+    /// The scenarios that a rerun of this range repeats. An explicit range says nothing about
+    /// scenarios without intervals, and repeating them would append their rows twice.
+    #[must_use]
+    pub fn rerun_scope(self) -> RerunScope {
+        match self.start {
+            Some(_) => RerunScope::IntervalScenarios,
+            None => RerunScope::AllScenarios,
+        }
+    }
+
     /// Expands the range into intervals of `unit`. `now` is a Unix timestamp in seconds.
     ///
     /// # Errors
@@ -210,7 +220,8 @@ impl<'a> BackfillPlanner<'a> {
             let (missing, skipped): (Vec<Interval>, Vec<Interval>) =
                 wanted.into_iter().partition(|interval| {
                     done.get(interval).is_none_or(|last| {
-                        self.options.rerun.is_requested() || is_stale(*interval, last, &upstream)
+                        self.options.rerun.repeats_intervals()
+                            || is_stale(*interval, last, &upstream)
                     })
                 });
 

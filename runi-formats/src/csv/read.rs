@@ -10,12 +10,14 @@ use runi_io::source::{
     DataFile, NameIndex, OpenSource, ReadOptions, SchemaDrift, SourceSpec, contract_schema,
 };
 use runi_model::ir::CsvDialect;
+use std::collections::HashSet;
 use std::fmt::Display;
 
 /// Reads the header of each file and matches the columns by name.
 ///
 /// # Errors
-/// When a header is invalid or has a duplicate column, or the contract does not allow the drift.
+/// When a header is invalid or repeats a column that is read, or the contract does not allow the
+/// drift.
 pub(crate) fn open(
     spec: &SourceSpec<'_>,
     format: &CsvDialect,
@@ -72,7 +74,6 @@ pub(crate) fn open(
             (Some(cells), false) => (1..=cells.len()).map(|i| format!("column_{i}")).collect(),
         };
 
-        check_unique_columns(spec, &file, &columns)?;
         let in_path = path_columns::values(spec, &file, |name| {
             columns.iter().any(|column| column == name)
         });
@@ -85,6 +86,9 @@ pub(crate) fn open(
             }
             Some(contract) => {
                 let matched = ColumnMatch::by_name(contract, &columns);
+                let is_read = |column: usize| matches!(matched.fields.get(column), Some(Some(_)));
+                check_unique_columns(&columns, is_read, bad)?;
+
                 names_are_data = matched.names_are_data;
                 let targets = matched.read_fields(contract);
                 let drift = matched
@@ -95,6 +99,7 @@ pub(crate) fn open(
                 targets
             }
             None => {
+                check_unique_columns(&columns, |_| true, bad)?;
                 if names.is_empty() {
                     names.clone_from(&columns);
                 }
@@ -110,6 +115,7 @@ pub(crate) fn open(
 
         let has_one_column = columns.len() == 1;
         if spec.needs(&in_path) {
+            let columns = number_repeated(columns);
             let format = format.with_columns(columns, targets, names_are_data, names.len());
             opened.push(TextFile {
                 file,
@@ -161,29 +167,32 @@ fn check_header(
     Ok(())
 }
 
+/// Rejects a repeated name if its first column is read, because either column could be the right
+/// one.
 fn check_unique_columns(
-    spec: &SourceSpec<'_>,
-    file: &DataFile,
     columns: &[String],
+    is_read: impl Fn(usize) -> bool,
+    bad: impl Fn(String) -> StorageError,
 ) -> Result<(), StorageError> {
-    if let Some(duplicate) = columns
-        .iter()
-        .map(String::as_str)
-        .collect::<NameIndex>()
-        .duplicate()
-    {
-        // If the header is missing, this may be a value instead of a name.
-        let shown = spec.contract.is_none_or(|contract| {
-            contract.field(duplicate).is_some() || contract.sensitive_fields().is_empty()
-        });
-        return Err(spec.bad_input(
-            &file.name,
-            if shown {
-                format!("has the column `{duplicate}` twice")
-            } else {
-                "has a duplicate column name".to_owned()
-            },
-        ));
+    let names: NameIndex = columns.iter().map(String::as_str).collect();
+
+    for (position, name) in columns.iter().enumerate() {
+        let first = names.find(name.as_bytes(), 0);
+        if first.is_some_and(|first| first != position && is_read(first)) {
+            return Err(bad(format!("has the column `{name}` twice")));
+        }
     }
     Ok(())
+}
+
+/// Appends its column number to each repetition of a name, so that the keys of a quarantined record
+/// are unique.
+fn number_repeated(mut columns: Vec<String>) -> Vec<String> {
+    let mut seen = HashSet::new();
+    for (name, number) in columns.iter_mut().zip(1_usize..) {
+        if !seen.insert(name.clone()) {
+            *name = format!("{name}#{number}");
+        }
+    }
+    columns
 }

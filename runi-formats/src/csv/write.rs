@@ -7,7 +7,7 @@
 use super::charset::Charset;
 use crate::encode::cell_text::{ColumnFormatter, PLAIN};
 use crate::encode::output::CompressedOutput;
-use crate::encode::{EncodeError, EncodedFile, FileEncoder, for_text};
+use crate::encode::{EncodeError, EncodedFile, FileEncoder, text_columns};
 use arrow::array::{Array, ArrayRef};
 use arrow::datatypes::FieldRef;
 use arrow::util::display::FormatOptions;
@@ -150,10 +150,7 @@ impl FileEncoder for CsvEncoder {
         let format_options = FormatOptions::new().with_display_error(false);
         let json = runi_io::json::encoder_options();
         let fields = self.fields.clone();
-        let columns = columns
-            .into_iter()
-            .map(for_text)
-            .collect::<Result<Vec<_>, _>>()?;
+        let columns = text_columns(&fields, columns)?;
 
         let mut cells = fields
             .iter()

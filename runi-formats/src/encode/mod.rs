@@ -6,13 +6,14 @@ pub mod columns;
 mod offsets;
 pub(crate) mod output;
 
-pub use offsets::for_text;
 pub use output::{EncodedFile, HashingOutput};
 
 use arrow::array::ArrayRef;
+use arrow::datatypes::FieldRef;
 use arrow::error::ArrowError;
 use parquet::errors::ParquetError;
 use runi_io::StorageError;
+use runi_io::display::{OutOfRange, check_range};
 use std::error::Error;
 use std::io;
 use std::path::Path;
@@ -29,6 +30,21 @@ pub trait FileEncoder: Send {
 
     /// Completes the file and syncs it to the disk.
     fn finish(self: Box<Self>) -> Result<EncodedFile, EncodeError>;
+}
+
+/// Prepares columns for a format that writes dates and times as text.
+///
+/// # Errors
+/// When a date or time is out of range.
+pub fn text_columns(
+    fields: &[FieldRef],
+    columns: Vec<ArrayRef>,
+) -> Result<Vec<ArrayRef>, EncodeError> {
+    let prepare = |(field, column): (&FieldRef, ArrayRef)| -> Result<ArrayRef, EncodeError> {
+        check_range(Some(field.name().as_str()), &column)?;
+        Ok(offsets::for_text(column)?)
+    };
+    fields.iter().zip(columns).map(prepare).collect()
 }
 
 /// An encoding error. [`EncodeError::at`] adds the name and the path of the sink.
@@ -75,6 +91,12 @@ impl EncodeError {
 impl From<io::Error> for EncodeError {
     fn from(error: io::Error) -> Self {
         Self::Io(error)
+    }
+}
+
+impl From<OutOfRange> for EncodeError {
+    fn from(error: OutOfRange) -> Self {
+        Self::Unsupported(error.to_string())
     }
 }
 

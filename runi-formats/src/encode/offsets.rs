@@ -17,7 +17,7 @@ const WHOLE_MINUTES: i64 = 94_694_400;
 
 /// Shifts historical timestamps so that their text, with a rounded offset, denotes the original
 /// instant.
-pub fn for_text(column: ArrayRef) -> Result<ArrayRef, ArrowError> {
+pub(super) fn for_text(column: ArrayRef) -> Result<ArrayRef, ArrowError> {
     let DataType::Timestamp(unit, Some(zone)) = column.data_type() else {
         return Ok(column);
     };

@@ -2,7 +2,7 @@
 
 use crate::encode::columns::schema_of;
 use crate::encode::output::CompressedOutput;
-use crate::encode::{EncodeError, EncodedFile, FileEncoder, for_text};
+use crate::encode::{EncodeError, EncodedFile, FileEncoder, text_columns};
 use arrow::array::{ArrayRef, RecordBatch};
 use arrow::datatypes::{FieldRef, SchemaRef};
 use arrow::json::WriterBuilder;
@@ -28,10 +28,7 @@ impl JsonEncoder {
 
 impl FileEncoder for JsonEncoder {
     fn write(&mut self, columns: Vec<ArrayRef>, _rows: usize) -> Result<(), EncodeError> {
-        let columns = columns
-            .into_iter()
-            .map(for_text)
-            .collect::<Result<_, _>>()?;
+        let columns = text_columns(self.schema.fields(), columns)?;
         Ok(self.writer.write(&RecordBatch::try_new(
             SchemaRef::clone(&self.schema),
             columns,

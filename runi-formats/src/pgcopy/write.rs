@@ -10,6 +10,7 @@ use arrow::compute::cast;
 use arrow::datatypes::{DataType, Decimal128Type, FieldRef};
 use arrow::json::writer::{EncoderOptions, NullableEncoder, make_encoder};
 use memchr::memchr;
+use runi_io::display::check_range;
 use std::io::Write as _;
 
 /// A value that PostgreSQL cannot store.
@@ -164,7 +165,10 @@ impl<'a> CopyValues<'a> {
             DataType::Timestamp(..) => {
                 Self::Timestamp(cast(column, &DataType::Int64)?.as_primitive().clone())
             }
-            ty if ty.is_nested() => Self::Json(make_encoder(field, column.as_ref(), json)?),
+            ty if ty.is_nested() => {
+                check_range(Some(field.name().as_str()), column)?;
+                Self::Json(make_encoder(field, column.as_ref(), json)?)
+            }
             other => {
                 return Err(EncodeError::Unsupported(format!(
                     "PostgreSQL has no type for {other}"

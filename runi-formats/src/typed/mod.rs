@@ -15,9 +15,10 @@ use arrow::array::{Array, RecordBatch};
 use arrow::buffer::Buffer;
 use arrow::compute::can_cast_types;
 use arrow::datatypes::{Field, Schema, SchemaRef};
-use arrow::util::display::{ArrayFormatter, FormatOptions};
 use runi_io::StorageError;
 use runi_io::batches::{buffers, divide};
+use runi_io::canonical;
+use runi_io::display::value_to_string;
 use runi_io::rows::{RawCell, RawRecords, RowBatch, SourceChunk};
 use runi_io::source::drift::{self, ColumnMatch};
 use runi_io::source::{
@@ -409,13 +410,12 @@ struct TypedRecords {
 
 impl RawRecords for TypedRecords {
     fn cells(&self, row: usize) -> Vec<RawCell> {
-        let options = FormatOptions::default().with_display_error(true);
         let schema = self.batch.schema();
         let cell = |(field, column): (&Arc<Field>, &Arc<dyn Array>)| {
             let text = column.is_valid(row).then(|| {
-                ArrayFormatter::try_new(column, &options)
+                value_to_string(column, row)
                     .ok()
-                    .map(|f| f.value(row).to_string())
+                    .or_else(|| canonical::text(column, row).ok().flatten())
             });
             RawCell {
                 column: field.name().clone(),

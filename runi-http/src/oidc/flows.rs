@@ -260,7 +260,7 @@ impl OidcClient {
 }
 
 fn send(request: HttpRequest) -> Result<HttpResponse, ureq::Error> {
-    let mut response = http().run(request)?;
+    let mut response = http(&request.uri().to_string()).run(request)?;
     let body = response
         .body_mut()
         .with_config()
@@ -354,7 +354,7 @@ pub fn github_job_token(audience: &str) -> Result<Option<ProviderTokens>, OidcFl
 
     let mut url = Url::parse(&address)?;
     url.query_pairs_mut().append_pair("audience", audience);
-    let mut response = http()
+    let mut response = http(url.as_str())
         .get(url.as_str())
         .header("authorization", &format!("Bearer {token}"))
         .call()?;

@@ -96,9 +96,11 @@ impl OidcEndpoints {
     }
 }
 
-/// The HTTP client for identity providers.
-fn http() -> ureq::Agent {
-    crate::ClientBuilder::default().timeout(TIMEOUT).blocking()
+/// The HTTP client for an endpoint of an identity provider.
+fn http(url: &str) -> ureq::Agent {
+    crate::ClientBuilder::for_url(url)
+        .timeout(TIMEOUT)
+        .blocking()
 }
 
 fn document<T: DeserializeOwned>(address: &str) -> Result<T, DiscoveryError> {
@@ -109,7 +111,7 @@ fn document<T: DeserializeOwned>(address: &str) -> Result<T, DiscoveryError> {
     if !is_secure(address) {
         return Err(failed("the address must begin with `https://`".to_owned()));
     }
-    let mut response = http()
+    let mut response = http(address)
         .get(address)
         .call()
         .map_err(|error| failed(error.to_string()))?;

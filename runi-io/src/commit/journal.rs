@@ -12,7 +12,7 @@
 //! Each journal is signed with the user's key. One without a valid signature may have come with the
 //! workspace, for example from a repository, so it is only replayed if a sink would be allowed to
 //! write to the same paths. The same applies to a copied workspace. A moved workspace keeps its
-//! journals.
+//! journals. An untrusted journal of another workspace is never replayed.
 
 use super::trust::forbidden_step;
 use super::{CommitReport, JournalStep, PendingRunRecord};
@@ -68,6 +68,15 @@ pub struct RecoveredCommits {
     /// The commits that cannot be completed now. They only block scenarios that use their
     /// outputs.
     pub unfinished: Vec<UnfinishedCommit>,
+}
+
+/// Whose journals are recovered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum RecoveryScope {
+    /// The workspace that the user runs.
+    OwnWorkspace,
+    /// A workspace that a lock file names.
+    OtherWorkspace,
 }
 
 /// Signs a journal with the user's key; the signature is its second line. `None` if there is no
@@ -152,7 +161,12 @@ impl CommitJournal {
 /// [`StorageError::Untrusted`] when a journal has no valid seal and would write where no sink may
 /// write, and [`StorageError::Io`] when `.runi` cannot be read.
 pub fn recover(root: &Path, connectors: &Connectors) -> Result<RecoveredCommits, StorageError> {
-    recover_all(root, connectors, Duration::ZERO)
+    recover_all(
+        root,
+        RecoveryScope::OwnWorkspace,
+        connectors,
+        Duration::ZERO,
+    )
 }
 
 /// Like [`recover`], for the workspace `home` of a killed run that wrote to `target`, which a run
@@ -165,8 +179,13 @@ pub(crate) fn recover_abandoned(
     connectors: &Connectors,
 ) -> Result<bool, StorageError> {
     let target = crate::source::local::display_path(home, target);
+    let scope = if home == root {
+        RecoveryScope::OwnWorkspace
+    } else {
+        RecoveryScope::OtherWorkspace
+    };
 
-    let recovered = recover_all(home, connectors, RECOVERY_TIMEOUT).and_then(|recovered| {
+    let recovered = recover_all(home, scope, connectors, RECOVERY_TIMEOUT).and_then(|recovered| {
         let unfinished = recovered
             .unfinished
             .into_iter()
@@ -195,6 +214,7 @@ pub(crate) fn recover_abandoned(
 
 fn recover_all(
     root: &Path,
+    scope: RecoveryScope,
     connectors: &Connectors,
     timeout: Duration,
 ) -> Result<RecoveredCommits, StorageError> {
@@ -208,13 +228,15 @@ fn recover_all(
 
         loop {
             match file.try_lock() {
-                Ok(()) => match recover_journal(root, connectors, &path, &mut file, &mut recovered)
-                {
-                    Err(StorageError::Unfinished(unfinished)) => {
-                        break recovered.unfinished.push(unfinished);
+                Ok(()) => {
+                    match recover_journal(root, scope, connectors, &path, &mut file, &mut recovered)
+                    {
+                        Err(StorageError::Unfinished(unfinished)) => {
+                            break recovered.unfinished.push(unfinished);
+                        }
+                        ended => break ended?,
                     }
-                    ended => break ended?,
-                },
+                }
                 // Its run is still running, or another process is recovering it.
                 Err(TryLockError::WouldBlock) if timeout.is_zero() => break,
                 Err(TryLockError::WouldBlock) if start.elapsed() >= timeout => {
@@ -269,6 +291,8 @@ fn read_journal(
     let mut text = Vec::new();
     file.read_to_end(&mut text)
         .map_err(StorageError::io("read", path))?;
+    // The first line break follows the decision, so a torn decision has none.
+    let is_complete = text.contains(&b'\n');
     let mut lines = text.split(|byte| *byte == b'\n');
     let text = lines.next().unwrap_or_default();
     let given = lines.next().unwrap_or_default();
@@ -276,13 +300,20 @@ fn read_journal(
         blake3::Hash::from_hex(given).is_ok_and(|given| seal(root, text) == Some(given));
     let mut decision = match serde_json::from_slice::<CommitDecision>(text) {
         Ok(decision) => decision,
-        // A torn write has no seal and invalid syntax. This journal is complete, so some of its
-        // outputs may be committed.
-        Err(error) if is_sealed || error.is_data() => {
-            let why = format!(
-                "another version of Runi wrote this commit journal ({error}); run that version \
-                 once to complete the commit, or delete the journal to keep the outputs as they are"
-            );
+        // Some outputs of a complete journal may be committed.
+        Err(error) if is_complete || error.is_data() => {
+            let why = if is_sealed || error.is_data() {
+                format!(
+                    "another version of Runi wrote this commit journal ({error}); run that \
+                     version once to complete the commit, or delete the journal to keep the \
+                     outputs as they are"
+                )
+            } else {
+                format!(
+                    "this commit journal is damaged ({error}), so some outputs of its run may \
+                     not be published; delete the journal to keep the outputs as they are"
+                )
+            };
             return Err(StorageError::io("read", path)(io::Error::new(
                 io::ErrorKind::InvalidData,
                 why,
@@ -323,17 +354,28 @@ fn read_journal(
 /// Replays a journal. The caller must hold its lock.
 fn recover_journal(
     root: &Path,
+    scope: RecoveryScope,
     connectors: &Connectors,
     path: &Path,
     file: &mut File,
     recovered: &mut RecoveredCommits,
 ) -> Result<(), StorageError> {
     // Another process has already recovered it.
-    if !path.exists() {
+    if !crate::path::exists(path)? {
         return Ok(());
     }
 
     if let Some((decision, distrust_reason)) = read_journal(root, connectors, path, file)? {
+        if scope == RecoveryScope::OtherWorkspace
+            && let Some(reason) = &distrust_reason
+        {
+            return Err(StorageError::Untrusted {
+                path: path.to_owned(),
+                step: "change another workspace".to_owned(),
+                reason: reason.clone(),
+            });
+        }
+
         let is_trusted = distrust_reason.is_none();
         let record = match logged_record(root, decision.run.as_ref())? {
             Some(record) => Some(record),
@@ -475,6 +517,20 @@ pub fn sweep(root: &Path, connectors: &Connectors) -> Result<SweepReport, Storag
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_damaged_journal_is_reported_and_kept() {
+        let root = tempfile::tempdir().unwrap();
+        let path = state::create_directory(root.path(), DIRECTORY)
+            .unwrap()
+            .join("journal");
+        let signature = "0".repeat(64);
+        std::fs::write(&path, format!("x\"steps\":[]}}\n{signature}\n")).unwrap();
+
+        let error = recover(root.path(), &Connectors::default()).unwrap_err();
+        assert!(error.to_string().contains("is damaged"), "{error}");
+        assert!(path.exists());
+    }
 
     #[test]
     fn a_torn_journal_is_discarded_but_one_in_an_unknown_format_is_kept() {

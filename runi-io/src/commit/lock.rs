@@ -4,7 +4,8 @@
 //! to the same location, on one machine or on a shared disk. The operating system releases the lock
 //! when a process exits, so an unlocked file belongs to a killed run. If that run was committing,
 //! the lock file names the workspace with its journal, and the next run completes that commit
-//! first.
+//! first. Anyone who can write to the output's directory can forge a lock file, so another
+//! workspace is only recovered if the lock file is signed with the user's key.
 
 use super::journal;
 use crate::connector::Connectors;
@@ -225,8 +226,20 @@ fn recover_stale_lock(
 ) -> Result<(), StorageError> {
     let is_abandoned =
         match LockOwner::read(root, path, output_lock).map_err(StorageError::io("read", path))? {
-            Some(home) => {
+            Some(home) if home.is_here || home.path == root => {
                 journal::recover_abandoned(root, &home.path, target, recovery)? && home.is_here
+            }
+            // Its staged files are kept. When that workspace recovers, it detects that the output
+            // has changed, and does not overwrite it.
+            Some(home) => {
+                if journal::is_committing(&home.path, "").unwrap_or(true) {
+                    tracing::warn!(
+                        workspace = %home.path.display(),
+                        "cannot complete the commit of a killed run in another workspace, because \
+                         its lock file is not signed with your key"
+                    );
+                }
+                false
             }
             None => true,
         };
@@ -252,8 +265,8 @@ fn recover_stale_lock(
 /// The workspace in a lock file.
 struct LockOwner {
     path: PathBuf,
-    /// Whether it is on this machine. On a shared disk, other machines can have another workspace
-    /// with the same path.
+    /// Whether this user wrote the lock file on this machine, and the workspace still exists. On a
+    /// shared disk, other machines can have another workspace with the same path.
     is_here: bool,
 }
 

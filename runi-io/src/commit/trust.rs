@@ -45,15 +45,17 @@ fn forbidden_effect(root: &Path, effect: &LocalEffect) -> Option<String> {
     let LocalEffect {
         target,
         partition_files,
+        table_files,
         staged,
     } = effect;
 
     let is_own =
-        |path: &Path| path.starts_with(target) && is_partition_file(&display_path(target, path));
-    if let Some(other) = partition_files
+        |path: &Path| path.starts_with(target) && may_write(root, path) && is_file_or_missing(path);
+    let other_partition_file = partition_files
         .iter()
-        .find(|path| !is_own(path) || !may_write(root, path))
-    {
+        .find(|path| !is_own(path) || !is_partition_file(&display_path(target, path)));
+    let other_table_file = table_files.iter().find(|path| !is_own(path));
+    if let Some(other) = other_partition_file.or(other_table_file) {
         return Some(format!("write `{}`", other.display()));
     }
     if !may_write(root, target) || linked_log(target).is_some() {
@@ -65,14 +67,17 @@ fn forbidden_effect(root: &Path, effect: &LocalEffect) -> Option<String> {
         // directory.
         let target_dir = path.ancestors().nth(2);
         let is_near = target_dir == target.parent() || target_dir == Some(target);
-        temp::is_temporary(path)
-            && is_near
-            && path
-                .symlink_metadata()
-                .map_or(true, |found| found.is_file())
+        temp::is_temporary(path) && is_near && is_file_or_missing(path)
     };
     let other = staged.iter().find(|path| !is_staged(path))?;
     Some(format!("move `{}`", other.display()))
+}
+
+/// A journal must only move regular files. By moving a link, or a directory that contains one, it
+/// could redirect a path of a later step, which has already been checked.
+fn is_file_or_missing(path: &Path) -> bool {
+    path.symlink_metadata()
+        .map_or(true, |found| found.is_file())
 }
 
 /// Whether a sink could write to `target`. The path must be inside the workspace and must not

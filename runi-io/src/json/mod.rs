@@ -5,6 +5,7 @@
 //! Parquet and Arrow files store plain strings, tagged with the [canonical extension
 //! type](https://arrow.apache.org/docs/format/CanonicalExtensions.html#json) `arrow.json`.
 
+mod map;
 mod scan;
 mod text;
 
@@ -12,6 +13,7 @@ pub use scan::{EntryVisitor, JsonScanError, JsonScanner};
 pub use text::JsonText;
 
 use crate::batches::batch_of;
+use crate::display::check_range;
 use arrow::array::{
     Array, ArrayRef, AsArray, RecordBatch, StringViewArray, StructArray, make_array,
 };
@@ -20,6 +22,7 @@ use arrow::compute::{CastOptions, cast, cast_with_options, is_null, nullif};
 use arrow::datatypes::{DataType, Field, FieldRef, Fields, Schema};
 use arrow::error::ArrowError;
 use arrow::json::writer::{Encoder, EncoderFactory, EncoderOptions, NullableEncoder, make_encoder};
+use map::MapEncoder;
 use std::sync::Arc;
 
 /// The name of the field with the text.
@@ -234,7 +237,8 @@ pub fn convert(column: &ArrayRef, to: &DataType) -> Result<(ArrayRef, BooleanBuf
     ))
 }
 
-/// Makes Arrow's JSON writer embed `json` values as they are.
+/// Makes Arrow's JSON writer embed `json` values as they are, and write all map keys as strings.
+/// Encoders cannot fail, so pass each column to [`check_range`] first.
 pub fn encoders() -> Arc<dyn EncoderFactory> {
     Arc::new(JsonEncoderFactory)
 }
@@ -248,6 +252,8 @@ pub fn encoder_options() -> EncoderOptions {
 
 /// Encodes each value of a column as a JSON sink would.
 pub fn encode(column: &dyn Array) -> Result<StringViewArray, ArrowError> {
+    check_range(None, column)?;
+
     let field = Arc::new(Field::new("", column.data_type().clone(), true));
     let options = encoder_options();
     let mut encoder = make_encoder(&field, column, &options)?;
@@ -271,10 +277,17 @@ struct JsonEncoderFactory;
 impl EncoderFactory for JsonEncoderFactory {
     fn make_default_encoder<'a>(
         &self,
-        _: &'a FieldRef,
+        field: &'a FieldRef,
         column: &'a dyn Array,
-        _: &'a EncoderOptions,
+        options: &'a EncoderOptions,
     ) -> Result<Option<NullableEncoder<'a>>, ArrowError> {
+        if let Some(map) = column.as_map_opt()
+            && !map.key_type().is_string()
+        {
+            let encoder = Box::new(MapEncoder::new(field, map, options)?);
+            return Ok(Some(NullableEncoder::new(encoder, map.nulls().cloned())));
+        }
+
         if !is_json(column.data_type()) {
             return Ok(None);
         }

@@ -6,24 +6,28 @@ mod blocking;
 pub use blocking::{block_on, on_own_thread};
 
 use std::io;
-use std::sync::OnceLock;
 use std::sync::mpsc::{self, Receiver};
+use std::sync::{Mutex, OnceLock, PoisonError};
 use tokio::runtime::Runtime;
 
-/// The shared I/O runtime, which is started on first use.
+/// The shared I/O runtime, which is started on first use. After a failure, such as too many open
+/// files, the next call tries again.
 pub fn runtime() -> io::Result<&'static Runtime> {
-    static RUNTIME: OnceLock<io::Result<Runtime>> = OnceLock::new();
-    let new = || {
-        tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(2)
-            .thread_name("requests")
-            .enable_all()
-            .build()
-    };
-    RUNTIME
-        .get_or_init(new)
-        .as_ref()
-        .map_err(|error| io::Error::other(error.to_string()))
+    static RUNTIME: OnceLock<Runtime> = OnceLock::new();
+    // The loser of a race would drop its runtime, which panics in asynchronous code.
+    static STARTING: Mutex<()> = Mutex::new(());
+
+    let _guard = STARTING.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some(runtime) = RUNTIME.get() {
+        return Ok(runtime);
+    }
+
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .thread_name("requests")
+        .enable_all()
+        .build()?;
+    Ok(RUNTIME.get_or_init(|| runtime))
 }
 
 /// Spawns a request. Pass the receiver to [`receive`] to get its result.

@@ -1,5 +1,6 @@
 //! The identity of a batch: what a run has read, and how it has processed it.
 
+use crate::error::StorageError;
 use runi_model::ir::WriteMode;
 use runi_model::record::BatchRecord;
 use std::collections::{BTreeMap, BTreeSet};
@@ -285,4 +286,17 @@ pub enum BatchConflict {
         if *has_intervals { "choose later intervals with `--start`, " } else { "" }
     )]
     RenamedTable { sink: String, has_intervals: bool },
+}
+
+impl BatchConflict {
+    /// The error of the run. Only a concurrent run is transient.
+    #[must_use]
+    pub fn into_error(self, sink: &str) -> StorageError {
+        match self {
+            Self::ConcurrentRun => StorageError::ConcurrentRun {
+                sink: sink.to_owned(),
+            },
+            conflict => StorageError::sink(sink, conflict.to_string()),
+        }
+    }
 }

@@ -55,8 +55,8 @@ pub trait TransactionalSink: Debug + Send + Sync {
         Ok(())
     }
 
-    /// Declares which local files the commit changes. An unsigned journal is only recovered if
-    /// these are inside the workspace, and never if this returns `None`.
+    /// Declares every local path that the commit creates, renames or deletes. An unsigned journal
+    /// is only recovered if these are inside the workspace, and never if this returns `None`.
     fn local_effects(&self, _prepared: &Self::Prepared) -> Option<Vec<LocalEffect>> {
         None
     }
@@ -103,6 +103,8 @@ pub struct LocalEffect {
     pub target: PathBuf,
     /// The partition files below `target` that are replaced or deleted.
     pub partition_files: Vec<PathBuf>,
+    /// The files below `target` that a table gains, or loses again if the commit is rejected.
+    pub table_files: Vec<PathBuf>,
     /// The staged files that are moved into place.
     pub staged: Vec<PathBuf>,
 }

@@ -5,6 +5,7 @@ use super::SourceSpec;
 use super::delta_guard::{DELTA_LOG, reject_delta_files};
 use super::file::{Blob, DataFile, ReadAt};
 use crate::error::StorageError;
+use crate::path::{is_directory, stat};
 use rayon::prelude::*;
 use runi_model::diagnostics;
 use runi_model::glob::{is_glob, matcher};
@@ -167,17 +168,18 @@ pub fn list_files(spec: &SourceSpec<'_>) -> Result<Vec<DataFile>, StorageError> 
     let full = resolve(spec)?;
 
     let mut paths = Vec::new();
-    if full.is_dir() {
+    let kind = stat(&full)?.map(|found| found.file_type());
+    if kind.is_some_and(|kind| kind.is_dir()) {
         walk(&full, false, &mut paths)?;
         // Skip empty completion markers, such as `20260105_DONE`.
         paths.retain(|path| {
-            path.extension().is_some() || path.metadata().is_ok_and(|found| found.len() > 0)
+            path.extension().is_some() || !path.metadata().is_ok_and(|found| found.len() == 0)
         });
         paths = spec.files_of_directory(paths, |path| path.to_string_lossy())?;
         reject_delta_table(spec, &full, &paths)?;
-    } else if full.is_file() {
+    } else if kind.is_some_and(|kind| kind.is_file()) {
         paths.push(full);
-    } else if full.exists() {
+    } else if kind.is_some() {
         let message = "is a pipe, a socket or a device; copy the data to a regular file, because \
              a run may read it twice";
         return Err(spec.bad_input(pattern, message));
@@ -325,11 +327,19 @@ pub fn walk(
         // loop.
         if kind.is_dir() {
             walk(&path, include_hidden, found)?;
-        } else if kind.is_file() || path.is_file() {
+        } else if kind.is_file() || may_be_file(&path) {
             found.push(path);
         }
     }
     Ok(())
+}
+
+/// A link that cannot be followed counts as a file, so that the error surfaces if it is read.
+fn may_be_file(link: &Path) -> bool {
+    match stat(link) {
+        Ok(target) => target.is_some_and(|target| target.is_file()),
+        Err(_) => true,
+    }
 }
 
 fn glob(spec: &SourceSpec<'_>) -> Result<Vec<PathBuf>, StorageError> {
@@ -347,7 +357,7 @@ fn glob(spec: &SourceSpec<'_>) -> Result<Vec<PathBuf>, StorageError> {
 
     let base = spec.root.join(fixed);
     let mut paths = Vec::new();
-    if base.is_dir() {
+    if is_directory(&base)? {
         // A pattern with a name such as `_logs` explicitly asks for hidden files.
         let include_hidden = rest.iter().any(|part| is_hidden(&part.to_string_lossy()));
         walk(&base, include_hidden, &mut paths)?;
@@ -366,7 +376,7 @@ fn reject_delta_table(
     base: &Path,
     files: &[PathBuf],
 ) -> Result<(), StorageError> {
-    let has_log = |directory: &Path| Ok(directory.join(DELTA_LOG).is_dir());
+    let has_log = |directory: &Path| is_directory(&directory.join(DELTA_LOG));
     reject_delta_files(spec, base, files.iter().map(PathBuf::as_path), has_log)
 }
 

@@ -20,6 +20,7 @@ pub mod lock;
 pub mod manifest;
 mod memory_tree;
 mod misplaced;
+mod overrides;
 pub mod package;
 mod permission;
 mod pipelines;

@@ -4,7 +4,7 @@ use super::files::FileRole;
 use super::{CheckReport, Workspace};
 use crate::check::ScenarioFacts;
 use crate::select::SelectError;
-use runi_model::diagnostic::Diagnostic;
+use runi_model::diagnostic::{Diagnostic, Severity};
 use runi_model::diagnostics::contracts::SOURCE_WITHOUT_CONTRACT;
 use runi_model::diagnostics::names::{
     CONNECTOR_ARGUMENT, UNKNOWN_CONNECTOR, UNKNOWN_CONTRACT, UNKNOWN_VARIABLE,
@@ -99,6 +99,7 @@ impl Workspace {
     /// An error in another team's feature does not stop a valid scenario. Only errors in files that
     /// the selection uses count: its features, the contracts and steps that they use directly or
     /// indirectly, and its herds. An error that can hide which data is sensitive always counts.
+    /// So does an unused override of the environment, if it may be meant for a selected scenario.
     ///
     /// # Errors
     /// When a selector matches nothing, or when the selection has a cycle.
@@ -191,6 +192,7 @@ impl Workspace {
         if !is_complete && errors.is_empty() {
             errors.extend(features.iter().filter_map(|path| self.unreadable(path)));
         }
+        errors.extend(self.override_errors(selected, scope));
 
         RunnableScenarios {
             pipelines,
@@ -198,6 +200,30 @@ impl Workspace {
             is_complete,
             drafts,
         }
+    }
+
+    /// The warnings about unused overrides that prevent the selection from running, as errors.
+    fn override_errors(
+        &self,
+        selected: &[(&str, &ScenarioFacts)],
+        scope: ErrorScope,
+    ) -> Vec<Diagnostic> {
+        self.unused_overrides()
+            .into_iter()
+            .filter(|unused| {
+                scope == ErrorScope::Workspace
+                    || selected
+                        .iter()
+                        .any(|(_, facts)| unused.scenarios.contains(&facts.slug))
+            })
+            .filter_map(|unused| self.manifest().apply_lint(&unused.warning))
+            // If the lint is denied, the report already has the error.
+            .filter(|warning| !warning.is_error())
+            .map(|warning| Diagnostic {
+                severity: Severity::Error,
+                ..warning
+            })
+            .collect()
     }
 
     /// Whether a feature other than these could label data as sensitive.

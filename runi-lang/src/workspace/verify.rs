@@ -7,7 +7,6 @@ use super::directory::join;
 use super::files::{FileTree, WorkspaceScope, leaves_workspace};
 use super::index::ExportNamespace;
 use super::links::DiskLinks;
-use super::manifest;
 use super::{Environment, Workspace};
 use crate::check::{
     RequirementKind, RunRequirement, ScenarioFacts, check_across_scenarios, check_expiry,
@@ -56,7 +55,11 @@ impl Workspace {
 
         self.clashes(&mut found);
         self.herd_clashes(&mut found);
-        self.rebinds(&mut found);
+        found.extend(
+            self.unused_overrides()
+                .into_iter()
+                .map(|unused| unused.warning),
+        );
 
         let scenarios: Vec<(&str, &ScenarioFacts)> = self.scenarios().collect();
         dependencies(&scenarios, &mut found);
@@ -120,57 +123,6 @@ impl Workspace {
                 None => {
                     first.insert(&herd.name, span);
                 }
-            }
-        }
-    }
-
-    /// Reports rebindings of the environment that match no source and no sink.
-    fn rebinds(&self, found: &mut Vec<Diagnostic>) {
-        let environment = self.environment();
-        if environment.sources.is_empty() && environment.sinks.is_empty() {
-            return;
-        }
-
-        let (mut sources, mut sinks) = (BTreeSet::new(), BTreeSet::new());
-        for file in self.files.values().filter(|file| {
-            file.exports
-                .iter()
-                .any(|export| export.space == ExportNamespace::Scenario)
-        }) {
-            for scenario in &file.summary.get().scenarios {
-                for (names, all) in [
-                    (&scenario.sources, &mut sources),
-                    (&scenario.sinks, &mut sinks),
-                ] {
-                    all.extend(
-                        names
-                            .iter()
-                            .flat_map(|name| [name.clone(), format!("{}.{name}", scenario.slug)]),
-                    );
-                }
-            }
-        }
-
-        for (section, what, keys, known) in [
-            ("sources", "source", environment.sources.keys(), &sources),
-            ("sinks", "sink", environment.sinks.keys(), &sinks),
-        ] {
-            for key in keys {
-                if known.contains(key) {
-                    continue;
-                }
-                let at = (environment.name.clone(), format!("{section}/{key}"));
-                let range = self.settings.reading.rebinds.get(&at);
-                let span = range.map_or_else(
-                    || DiagnosticSpan::file(manifest::FILE),
-                    |range| DiagnosticSpan::range(manifest::FILE, *range),
-                );
-                found.push(problems::unused_rebind(
-                    span,
-                    what,
-                    key,
-                    nearest(key, known),
-                ));
             }
         }
     }

@@ -206,16 +206,14 @@ pub fn unused_rebind(
         span,
         format!("there is no {what} named `{name}`"),
     );
-    match similar {
-        Some(similar) => problem
-            .with_label(format!("did you mean `{similar}`?"))
-            .with_help(format!("write `{similar}`")),
-        None => problem
-            .with_label("this entry has no effect")
-            .with_help(format!(
-                "use the name of a {what} of a scenario, or remove this entry"
-            )),
-    }
+    let label = match similar {
+        Some(similar) => format!("did you mean `{similar}`?"),
+        None => "this entry matches nothing".to_owned(),
+    };
+    problem.with_label(label).with_help(format!(
+        "use the name of a {what} of a scenario, or remove this entry; it stops runs, tests and \
+         builds"
+    ))
 }
 
 /// Builds [`SCENARIO_CYCLE`]. `names` are the scenarios of the cycle, in order; `others` are the
@@ -317,7 +315,8 @@ pub fn invalid_lock(reason: &str) -> Diagnostic {
     .with_help("delete it, and run `runi update`")
 }
 
-/// Builds [`LITERAL_SECRET`]. The message never repeats the text, which may be a secret.
+/// Builds [`LITERAL_SECRET`] for a value that must be a `secret://` reference. The message never
+/// repeats the text, which may be a secret.
 #[must_use]
 pub fn literal_secret(span: DiagnosticSpan, key: &str) -> Diagnostic {
     Diagnostic::new(
@@ -326,7 +325,18 @@ pub fn literal_secret(span: DiagnosticSpan, key: &str) -> Diagnostic {
         format!("`{key}` must name the source of a secret, not contain the secret"),
     )
     .with_label("everyone who can read the repository can read this")
-    .with_help("write `{ env = \"VARIABLE\" }`, or a reference such as `secret://finance/key`")
+    .with_help(
+        "write a reference such as `\"secret://finance/key\"`, and add \
+         `\"secret://finance/key\" = { env = \"VARIABLE\" }` under `[env.NAME.secrets]` in \
+         `Runi.toml`",
+    )
+}
+
+/// Builds [`LITERAL_SECRET`] for an entry of `[env.NAME.secrets]`.
+#[must_use]
+pub fn literal_secret_source(span: DiagnosticSpan, reference: &str) -> Diagnostic {
+    literal_secret(span, reference)
+        .with_help("write `{ env = \"VARIABLE\" }` or `{ file = \"path\" }`")
 }
 
 /// A connection URL contains a password.

@@ -264,10 +264,22 @@ pub fn database(url: &str) -> Option<String> {
 /// Whether a database URL embeds a password, which belongs in a secret.
 #[must_use]
 pub fn has_password(url: &str) -> bool {
-    let user = url
-        .split_once("://")
-        .and_then(|(_, rest)| rest.split(['/', '?']).next()?.rsplit_once('@'));
-    user.is_some_and(|(user, _)| user.contains(':')) || url.contains("password=")
+    userinfo(url).is_some_and(|user| user.contains(':')) || url.contains("password=")
+}
+
+/// The `user` or `user:password` before the host of a URL.
+#[must_use]
+pub fn userinfo(url: &str) -> Option<&str> {
+    let (_, rest) = url.split_once("://")?;
+    let authority = rest.split(['/', '?']).next()?;
+
+    // An unescaped `/` or `?` in a password ends the authority early, at an invalid port.
+    let is_cut_short = !authority.contains(['@', '['])
+        && authority
+            .rsplit_once(':')
+            .is_some_and(|(_, port)| !port.bytes().all(|byte| byte.is_ascii_digit()));
+    let searched = if is_cut_short { rest } else { authority };
+    searched.rsplit_once('@').map(|(user, _)| user)
 }
 
 /// The subdirectory for outputs with absolute paths or URLs, which keeps them from colliding with

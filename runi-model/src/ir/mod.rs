@@ -30,7 +30,7 @@ pub use golden::{GoldenMode, GoldenNode, InvalidTolerance, METRICS, SyntheticNod
 pub use kafka::{KAFKA, KafkaUrl, MessageFormat, TopicOptions};
 pub use location::{
     Compression, CsvDialect, DataLocation, OBJECT_SCHEMES, POSTGRES, RecordFormat, StorageFormat,
-    database, has_password, is_bucket, path_in_location, scheme,
+    database, has_password, is_bucket, path_in_location, scheme, userinfo,
 };
 pub use partitions::is_partition_file;
 pub use plugin::{

@@ -7,6 +7,7 @@
 use super::bounded::concatenation;
 use super::decimal_exponents::accept_exponents;
 use super::local_time::cast_to_local;
+use super::nested_text::check_nested_text;
 use super::shared::strict_field;
 use crate::planner::rewrite_expressions;
 use arrow::array::{ArrayRef, AsArray, Datum};
@@ -63,9 +64,9 @@ pub(crate) fn check_arithmetic(expr: Expr, schema: &DFSchema) -> Result<Transfor
                 Transformed::no(expr)
             })
         }
-        Expr::Cast(_) | Expr::TryCast(_) => {
-            cast_to_local(expr, schema)?.transform_data(|expr| accept_exponents(expr, schema))
-        }
+        Expr::Cast(_) | Expr::TryCast(_) => cast_to_local(expr, schema)?
+            .transform_data(|expr| accept_exponents(expr, schema))?
+            .transform_data(|expr| check_nested_text(expr, schema)),
         other => Ok(Transformed::no(other)),
     })
 }

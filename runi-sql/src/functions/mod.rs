@@ -9,6 +9,7 @@ pub(crate) mod interval_length;
 pub(crate) mod json;
 mod list_items;
 pub(crate) mod local_time;
+mod nested_text;
 mod patterns;
 pub(crate) mod registry;
 mod result_sizes;

@@ -12,13 +12,13 @@ use arrow::buffer::OffsetBuffer;
 use arrow::compute::take_record_batch;
 use arrow::datatypes::{DataType as ArrowType, Field, Fields};
 use arrow::row::{RowConverter, SortField};
-use arrow::util::display::array_value_to_string;
 use datafusion::common::{DataFusionError, Result, internal_err, plan_err};
 use datafusion::logical_expr::{
     ColumnarValue, DocSection, Documentation, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl,
     Signature, Volatility,
 };
 use runi_formats::plugin::rows::{cast, conform, decode, encode, fits, wrong};
+use runi_io::display::value_to_string;
 use runi_io::types::{from_arrow, to_arrow, type_name};
 use runi_model::ir::{PluginFunction, PluginReturn, TypedNames};
 use runi_model::types::DataType;
@@ -181,7 +181,7 @@ impl PluginUdf {
             .zip(arguments.iter().skip(1))
             .filter(|(_, value)| value.is_valid(0));
         let options = parameters
-            .map(|((name, _), value)| Ok((name.clone(), array_value_to_string(value, 0)?)))
+            .map(|((name, _), value)| Ok((name.clone(), value_to_string(value, 0)?)))
             .collect::<Result<Vec<_>>>()?;
 
         let output = self.call(calls, &input, &options, |output| {

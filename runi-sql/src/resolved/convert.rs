@@ -13,7 +13,6 @@ use crate::parser::nesting::with_stack;
 use crate::rewrite::guarded::can_fail;
 use crate::rewrite::small_groups::suppress_small_groups;
 use arrow::datatypes::DataType as ArrowType;
-use arrow::util::display::array_value_to_string;
 use datafusion::common::{DFSchema, NullEquality, ScalarValue};
 use datafusion::logical_expr::expr::{AggregateFunction, Case, WindowFunction};
 use datafusion::logical_expr::utils::merge_schema;
@@ -22,6 +21,7 @@ use datafusion::logical_expr::{
     SortExpr, WindowFrameBound, binary_expr,
 };
 use datafusion::sql::sqlparser::ast;
+use runi_io::display::value_to_string;
 use runi_io::types::{canonical_layout, from_arrow, to_typed_schema};
 use runi_model::ir::QueryNode;
 use runi_model::schema::{Column, Schema};
@@ -494,7 +494,7 @@ fn literal(value: &ScalarValue) -> ResolveResult<ScalarKind> {
         _ if plain_type(&value.data_type()) == DataType::Interval => {
             return Err(Unsupported::new("this interval"));
         }
-        _ => Some(array_value_to_string(&value.to_array().map_err(failed)?, 0).map_err(failed)?),
+        _ => Some(value_to_string(&value.to_array().map_err(failed)?, 0).map_err(failed)?),
     }))
 }
 

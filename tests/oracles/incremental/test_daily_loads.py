@@ -165,7 +165,10 @@ def date(day):
 
 
 def has_vectors(location, mode):
-    return (location == "vectors" and mode != "append") or (location, mode) == ("s3", "merge")
+    return (location == "vectors" and mode != "append") or (location, mode) == (
+        "s3",
+        "merge",
+    )
 
 
 def csv(rows):

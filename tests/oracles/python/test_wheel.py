@@ -236,7 +236,10 @@ def test_exceptions_have_codes_and_places(package, workspace):
         fails(package.CheckError, *call)
         for call in [(package.check,), (package.run,), (package.rows, "rows")]
     ):
-        assert (error.code[:3], str(error.location)) == ("E01", "features/rows.dsl:6:41")
+        assert (error.code[:3], str(error.location)) == (
+            "E01",
+            "features/rows.dsl:6:41",
+        )
     html = package.check(raises=False)._repr_html_()
     assert "&lt;i&gt;" in html and "<i>" not in html
 

@@ -293,7 +293,9 @@ def test_partitions(runi, bucket, tmp_path):
         ("out", f"{tmp_path}/out", None),
         ("s3://bucket/hive", "bucket/hive", store),
     ):
-        workspace = BucketWorkspace(runi, bucket, tmp_path, partitioned(location, formats))
+        workspace = BucketWorkspace(
+            runi, bucket, tmp_path, partitioned(location, formats)
+        )
         for values in (
             ["Rome", "São Paulo", "a/b%20", "x=y+z?#", "..", None, "Rome"],
             ["Oslo", "Rome"],

@@ -300,6 +300,8 @@ fn import_source(
     global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Option<ImportedContracts>, CommandError> {
+    files::require_local(name)?;
+
     let is_stdin = source == Path::new("-");
     let path = global.directory().join(source);
     if let Some(system) = database_tables::detect_system(&path) {

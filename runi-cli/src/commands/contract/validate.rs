@@ -112,8 +112,7 @@ pub(super) fn exec(
             .filter(|_| args.file_key.is_none())
         {
             Some(source) => {
-                let path = std::path::absolute(global.directory().join(data))
-                    .map_err(CommandError::io("use", data))?;
+                let path = workspace::data_path(global, data)?;
                 DataLocation {
                     path: path.to_string_lossy().replace('\\', "/"),
                     ..source

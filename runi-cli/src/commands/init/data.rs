@@ -33,10 +33,11 @@ pub(super) fn infer(
 ) -> Result<InferredWorkspace, CommandError> {
     let mut datasets: BTreeMap<String, SampledDataset> = BTreeMap::new();
     for path in data {
-        if path.to_str().and_then(scheme).is_some() {
+        if let Some(scheme) = path.to_str().and_then(scheme) {
+            // The rest of the address may contain credentials.
             let message = format!(
-                "`{}` is an address, but `--from` reads files on this machine, or one database",
-                path.display()
+                "`{scheme}://…` is an address, but `--from` reads files on this machine, or one \
+                 database"
             );
             return Err(CommandError::usage(message).hint(
                 "download one of the files, and write the address \

@@ -32,7 +32,8 @@ pub(crate) fn check_flags(
     }
 
     let stream = pipelines.iter().find(|pipeline| pipeline.stream.is_some());
-    if let Some(stream) = stream.filter(|_| args.rerun.is_some()) {
+    let scope = args.intervals.range().rerun_scope();
+    if let Some(stream) = stream.filter(|stream| args.rerun.is_some() && scope.includes(stream)) {
         let error = CommandError::usage(format!(
             "`{}` is a stream, so `--rerun` cannot repeat it",
             stream.slug

@@ -15,7 +15,7 @@ use crate::telemetry::TelemetryExporter;
 use crate::{artifact, comparison, keys, workspace};
 use clap::Args;
 use runi_diff::DiffRequest;
-use runi_engine::run::{RerunMode, RunOptions, RunOutcome};
+use runi_engine::run::{RerunPlan, RunOptions, RunOutcome};
 use runi_engine::runner::{BackfillPlanner, RunnerEvent, RunnerSummary};
 use runi_io::alerts::send_not_started;
 use runi_io::run_log::LastOutputs;
@@ -114,8 +114,9 @@ pub(crate) struct RunArgs {
         default_missing_value = ""
     )]
     pub sign: Option<String>,
-    /// Rerun completed intervals, reread incremental sources and write already committed batches
-    /// again, without truncating tables; with SINK, keep checkpoints and force only that sink
+    /// Repeat completed work: intervals replace their rows, other append sinks get the rows again,
+    /// and `since=` sources are read in full. With `--start`, only intervals are repeated. With
+    /// SINK, write to that sink again and keep checkpoints
     #[arg(long, value_name = "SINK", num_args = 0..=1, require_equals = true)]
     pub rerun: Option<Option<String>>,
 }
@@ -183,8 +184,12 @@ pub(super) fn exec(
     let mut options = workspace::run_options(global, &workspace, &root, &selected.pipelines);
     options.artifact = artifact.map(|artifact| artifact.digest().to_string());
     if let Some(sink) = &args.rerun {
-        options.rerun =
-            RerunMode::plan(sink.as_deref(), &selected.pipelines, &recovered.completed)?;
+        options.rerun = RerunPlan::new(
+            sink.as_deref(),
+            args.intervals.range().rerun_scope(),
+            &selected.pipelines,
+            &recovered.completed,
+        )?;
     }
     configure(&mut options, args, global)?;
 

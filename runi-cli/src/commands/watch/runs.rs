@@ -95,7 +95,7 @@ pub(super) fn run(
             .any(|node| matches!(&node.kind, NodeKind::Source(source) if source.previous))
     };
     if !pipelines.iter().any(reads_itself) {
-        options.rerun = RerunMode::Intervals;
+        options.rerun = RerunMode::Intervals.into();
     }
     // Such a scenario without intervals must not keep the intervals of the others from running.
     let can_rerun = !pipelines
@@ -103,9 +103,9 @@ pub(super) fn run(
         .any(|pipeline| pipeline.interval.is_some() && reads_itself(pipeline));
     let planning = RunOptions {
         rerun: if can_rerun {
-            RerunMode::Intervals
+            RerunMode::Intervals.into()
         } else {
-            RerunMode::No
+            RerunMode::No.into()
         },
         ..options.clone()
     };

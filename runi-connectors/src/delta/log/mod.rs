@@ -1,16 +1,20 @@
 //! Opens Delta tables on the local disk and in object stores.
 
-mod long_log;
+mod listing;
+mod local_store;
 
 use crate::object::{self, ObjectStores};
+use buoyant_kernel::Error as KernelError;
 use deltalake_core::logstore::{StorageConfig, commit_uri_from_version, default_logstore};
 use deltalake_core::{DeltaResult, DeltaTable, DeltaTableBuilder, DeltaTableError};
-use long_log::LocalStore;
+use local_store::LocalStore;
 use object_store::ObjectStoreExt;
 use object_store::prefix::PrefixStore;
 use runi_io::path::remote_address;
-use runi_io::{ErrorCategory, StorageError};
+use runi_io::{ErrorCategory, StorageError, if_found};
 use runi_model::error::with_causes;
+use std::error::Error;
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use url::Url;
@@ -49,26 +53,54 @@ fn escape(path: &str) -> Option<&str> {
 }
 
 /// The newest version of a table. `None` if there is no table at this path or address.
-pub(crate) async fn load(stores: &ObjectStores, table: &Path) -> DeltaResult<Option<DeltaTable>> {
-    let mut table = unloaded(stores, table)?;
+pub(crate) async fn load(stores: &ObjectStores, path: &Path) -> DeltaResult<Option<DeltaTable>> {
+    let mut table = unloaded(stores, path)?;
     if !table.verify_deltatable_existence().await? {
         return Ok(None);
     }
     table.load().await?;
+
+    // Unlike the listing of an object store, that of a directory can miss its newest entries.
+    if remote_address(path).is_none() {
+        let listed = table.snapshot()?.version();
+        let mut newest = listed;
+        while has_local_entry(path, newest + 1).map_err(wrapped)? {
+            newest += 1;
+        }
+        if newest > listed {
+            table.load_version(newest).await?;
+        }
+    }
+
     // delta-rs ignores an empty entry, and with it the change that a writer meant to commit.
     let entry = commit_uri_from_version(Some(table.snapshot()?.version()));
-    if table
-        .log_store()
-        .object_store(None)
-        .head(&entry)
-        .await
-        .is_ok_and(|found| found.size == 0)
-    {
-        return Err(DeltaTableError::generic(format!(
+    let found = table.log_store().object_store(None).head(&entry).await;
+    match found {
+        Ok(found) if found.size == 0 => Err(DeltaTableError::generic(format!(
             "its last log entry `{entry}` is empty; restore it, or delete it to undo its change"
-        )));
+        ))),
+        Ok(_) | Err(object_store::Error::NotFound { .. }) => Ok(Some(table)),
+        Err(error) => Err(error.into()),
     }
-    Ok(Some(table))
+}
+
+/// Whether a local table has this version. Fails if the name of its entry is taken by anything but
+/// a file.
+fn has_local_entry(table: &Path, version: u64) -> Result<bool, StorageError> {
+    let entry = table.join(entry_name(version));
+    let failed = || StorageError::io("read", &entry);
+    if if_found(entry.symlink_metadata())
+        .map_err(failed())?
+        .is_none()
+    {
+        return Ok(false);
+    }
+
+    if !entry.metadata().map_err(failed())?.is_file() {
+        let why = format!("the log entry of version {version} is not a regular file");
+        return Err(failed()(io::Error::other(why)));
+    }
+    Ok(true)
 }
 
 /// A version that has a checkpoint in one file.
@@ -139,7 +171,7 @@ pub(crate) fn message(error: &DeltaTableError) -> String {
 }
 
 /// Passes an error through delta-rs without losing its type, which [`io_error`] needs.
-pub(crate) fn wrapped(error: impl std::error::Error + Send + Sync + 'static) -> DeltaTableError {
+pub(crate) fn wrapped(error: impl Error + Send + Sync + 'static) -> DeltaTableError {
     DeltaTableError::GenericError {
         source: Box::new(error),
     }
@@ -147,16 +179,14 @@ pub(crate) fn wrapped(error: impl std::error::Error + Send + Sync + 'static) -> 
 
 /// The error of the operating system or of a store that has caused `error`. `None` if something is
 /// wrong with the table itself.
-pub(crate) fn io_error(error: &DeltaTableError) -> Option<std::io::Error> {
+pub(crate) fn io_error(error: &DeltaTableError) -> Option<io::Error> {
     if let DeltaTableError::GenericError { source } = error
         && let Some(error) = source.downcast_ref::<StorageError>()
         && error.category() == ErrorCategory::Environment
     {
         return Some(match error {
-            StorageError::Io { source, .. } => {
-                std::io::Error::new(source.kind(), source.to_string())
-            }
-            other => std::io::Error::other(other.to_string()),
+            StorageError::Io { source, .. } => io::Error::new(source.kind(), source.to_string()),
+            other => io::Error::other(other.to_string()),
         });
     }
 
@@ -164,18 +194,60 @@ pub(crate) fn io_error(error: &DeltaTableError) -> Option<std::io::Error> {
 }
 
 /// Finds an error of the operating system among the causes of `error`.
-fn os_error(error: &(dyn std::error::Error + 'static)) -> Option<std::io::Error> {
-    let mut next = Some(error);
-    while let Some(error) = next {
-        let found = error.downcast_ref::<std::io::Error>();
-        if let Some(number) = found.and_then(std::io::Error::raw_os_error) {
-            return Some(std::io::Error::from_raw_os_error(number));
-        }
-        // `source` of an I/O error skips the inner error and returns the source of that error.
-        let inner = found
-            .and_then(std::io::Error::get_ref)
-            .map(|inner| inner as &(dyn std::error::Error + 'static));
-        next = inner.or_else(|| error.source());
+fn os_error(error: &(dyn Error + 'static)) -> Option<io::Error> {
+    std::iter::successors(Some(error), |error| cause(*error))
+        .find_map(|error| error.downcast_ref::<io::Error>()?.raw_os_error())
+        .map(io::Error::from_raw_os_error)
+}
+
+/// Like [`Error::source`], but includes the causes that it skips.
+fn cause<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a (dyn Error + 'static)> {
+    if let Some(error) = error.downcast_ref::<io::Error>() {
+        return error.get_ref().map(|inner| inner as &(dyn Error + 'static));
     }
-    None
+
+    match error.downcast_ref::<KernelError>() {
+        // This variant does not declare its source.
+        Some(KernelError::ObjectStore(inner)) => Some(inner),
+        // These are transparent.
+        Some(KernelError::IOError(inner)) => Some(inner),
+        Some(KernelError::Arrow(inner)) => Some(inner),
+        // Its source has the type of the box.
+        Some(KernelError::Backtraced { source, .. }) => Some(&**source),
+        _ => error.source(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use arrow::error::ArrowError;
+    use parquet::errors::ParquetError;
+    use std::backtrace::Backtrace;
+
+    #[test]
+    fn os_errors_are_found_inside_of_kernel_errors() {
+        let os = || io::Error::from_raw_os_error(5);
+        let store = || object_store::Error::Generic {
+            store: "test",
+            source: Box::new(os()),
+        };
+
+        for error in [
+            KernelError::ObjectStore(store()),
+            KernelError::IOError(os()),
+            KernelError::Arrow(ArrowError::from(os())),
+            KernelError::Parquet(ParquetError::External(Box::new(store()))),
+            KernelError::Backtraced {
+                source: Box::new(KernelError::IOError(os())),
+                backtrace: Box::new(Backtrace::disabled()),
+            },
+        ] {
+            let error = DeltaTableError::from(error);
+            let number = io_error(&error).and_then(|found| found.raw_os_error());
+            assert_eq!(number, Some(5), "{error}");
+        }
+
+        assert!(io_error(&KernelError::generic("x (os error 5)").into()).is_none());
+    }
 }

@@ -3,14 +3,14 @@
 use super::{EntryId, FilePlacement, TableStorage, not_empty};
 use crate::delta::data_file::file_id;
 use runi_io::connector::SINK_STATE_DIRECTORY;
-use runi_io::path::{FileId, sync_directory, sync_parent};
+use runi_io::path::{FileId, exists, sync_directory, sync_parent};
 use runi_io::source::DataFile;
 use runi_io::temp::{self, DIRECTORY};
 use runi_io::{StorageError, if_found};
 use runi_model::ir::Compression;
 use std::collections::BTreeSet;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 #[derive(Debug)]
 pub(super) struct LocalTableStorage<'a>(pub(super) &'a Path);
@@ -22,6 +22,28 @@ impl LocalTableStorage<'_> {
 
     fn log_entry(&self, version: u64) -> PathBuf {
         self.log().join(format!("{version:020}.json"))
+    }
+
+    /// The path of a file that a commit moves. Names come from the commit journal, so this rejects
+    /// any that could lead out of the table.
+    fn confined_path(&self, name: &str) -> Result<PathBuf, StorageError> {
+        let path = self.0.join(name);
+        let is_relative = !name.is_empty()
+            && Path::new(name)
+                .components()
+                .all(|part| matches!(part, Component::Normal(_)));
+        let has_link = path
+            .ancestors()
+            .take_while(|ancestor| *ancestor != self.0)
+            .any(Path::is_symlink);
+        if is_relative && !has_link {
+            return Ok(path);
+        }
+
+        Err(StorageError::io("write", path)(io::Error::new(
+            io::ErrorKind::PermissionDenied,
+            "the files of a Delta table must be inside its directory, without symbolic links",
+        )))
     }
 }
 
@@ -59,7 +81,11 @@ impl TableStorage for LocalTableStorage<'_> {
         std::fs::create_dir_all(self.log()).map_err(StorageError::io("create", self.log()))
     }
 
-    fn prepare(&self, entry: &Path, _: &[FilePlacement]) -> Result<(), StorageError> {
+    fn prepare(&self, entry: &Path, files: &[FilePlacement]) -> Result<(), StorageError> {
+        for (_, name) in files {
+            self.confined_path(name)?;
+        }
+
         self.create_log()?;
         #[cfg(unix)]
         crate::local::permissions::check_create(entry, &self.log())?;
@@ -71,19 +97,19 @@ impl TableStorage for LocalTableStorage<'_> {
     }
 
     fn has(&self, name: &str) -> Result<bool, StorageError> {
-        Ok(self.0.join(name).exists())
+        exists(&self.0.join(name))
     }
 
     fn place_files(&self, files: &[FilePlacement]) -> Result<bool, StorageError> {
         for (staged, name) in files {
-            let data_file = self.0.join(name);
+            let data_file = self.confined_path(name)?;
             let directory = data_file.parent().unwrap_or(&data_file);
             std::fs::create_dir_all(directory).map_err(StorageError::io("create", directory))?;
             match std::fs::rename(staged, &data_file) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
                     return Err(StorageError::io("rename", data_file)(error));
                 }
-                Err(_) if !data_file.exists() => return Ok(false),
+                Err(_) if !exists(&data_file)? => return Ok(false),
                 _ => {}
             }
         }
@@ -92,7 +118,7 @@ impl TableStorage for LocalTableStorage<'_> {
 
     fn withdraw(&self, files: &[FilePlacement]) -> Result<(), StorageError> {
         for (staged, name) in files {
-            if_found(std::fs::rename(self.0.join(name), staged))
+            if_found(std::fs::rename(self.confined_path(name)?, staged))
                 .map_err(StorageError::io("rename", staged))?;
         }
         Ok(())
@@ -107,8 +133,7 @@ impl TableStorage for LocalTableStorage<'_> {
         let mut directories: BTreeSet<PathBuf> = BTreeSet::from([self.0.to_owned()]);
         for (_, name) in files {
             directories.extend(
-                self.0
-                    .join(name)
+                self.confined_path(name)?
                     .ancestors()
                     .skip(1)
                     .take_while(|path| *path != self.0)
@@ -160,5 +185,30 @@ impl TableStorage for LocalTableStorage<'_> {
                 .try_for_each(|part| temp::remove(&part).map(drop))?;
         }
         Ok(())
+    }
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_that_leave_the_table_are_rejected() {
+        let root = tempfile::tempdir().unwrap();
+        let [table, staged, outside] =
+            ["table", "staged", "outside"].map(|name| root.path().join(name));
+        std::fs::create_dir(&table).unwrap();
+        std::fs::write(&staged, "staged").unwrap();
+        std::fs::write(&outside, "outside").unwrap();
+        std::os::unix::fs::symlink(root.path(), table.join("day=1")).unwrap();
+
+        let storage = LocalTableStorage(&table);
+        for name in [outside.to_str().unwrap(), "../outside", "day=1/outside", ""] {
+            let files = [(staged.clone(), name.to_owned())];
+            storage.prepare(&staged, &files).unwrap_err();
+            storage.place_files(&files).unwrap_err();
+            storage.withdraw(&files).unwrap_err();
+            assert_eq!(std::fs::read_to_string(&outside).unwrap(), "outside");
+        }
     }
 }

@@ -17,7 +17,7 @@ use arrow::datatypes::{
 };
 use arrow::json::writer::make_encoder;
 use runi_formats::encode::columns::plain_fields;
-use runi_formats::encode::{EncodeError, EncodedFile, FileEncoder, HashingOutput, for_text};
+use runi_formats::encode::{EncodeError, EncodedFile, FileEncoder, HashingOutput, text_columns};
 use runi_model::ir::{MessageFormat, TopicOptions};
 use std::io::{self, Read, Write as _};
 use std::sync::Arc;
@@ -97,10 +97,7 @@ impl FileEncoder for MessageEncoder {
             .and_then(|(at, _)| columns.get(at)?.as_boolean_opt().cloned());
 
         if format == MessageFormat::Json {
-            columns = columns
-                .into_iter()
-                .map(for_text)
-                .collect::<Result<_, _>>()?;
+            columns = text_columns(&self.fields, columns)?;
         }
         let all = StructArray::try_new_with_length(self.fields.clone(), columns, None, rows)?;
         let field = Arc::new(Field::new("", all.data_type().clone(), false));

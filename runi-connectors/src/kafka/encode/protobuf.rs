@@ -3,9 +3,9 @@
 use super::{UnsupportedColumn, items, map_value, number, unsupported};
 use arrow::array::{Array, AsArray, StructArray};
 use arrow::datatypes::{DataType, Field, Fields, Float32Type, Float64Type};
-use arrow::util::display::array_value_to_string;
 use prost_reflect::prost::encoding::{WireType, double, encode_key, encode_varint, float, int64};
 use runi_io::calendar;
+use runi_io::display::value_to_string;
 
 const TIMESTAMP: &str = "google.protobuf.Timestamp";
 
@@ -161,7 +161,7 @@ fn write_value(
         // The library's error would contain the value.
         _ => delimited(
             tag,
-            array_value_to_string(array, row)
+            value_to_string(array, row)
                 .map_err(|_| UnsupportedValue::OutOfRange)?
                 .as_bytes(),
             to,

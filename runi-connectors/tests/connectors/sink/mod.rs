@@ -8,6 +8,7 @@ mod delta;
 mod delta_integrity;
 mod encrypted;
 mod formats;
+mod io_errors;
 mod locations;
 mod pruned;
 pub(crate) mod recovery;

@@ -550,6 +550,74 @@ fn a_forged_table_path_is_rejected() {
     assert_eq!(std::fs::read_dir(other.path()).unwrap().count(), 0);
 }
 
+/// Changes the first step of the journal, which commits a Delta table, and drops the signature.
+fn forge_table_step(root: &Path, forge: impl FnOnce(&mut serde_json::Value)) {
+    let text = std::fs::read_to_string(journal(root)).unwrap();
+    let mut decision: serde_json::Value =
+        serde_json::from_str(text.lines().next().unwrap()).unwrap();
+    forge(&mut decision["steps"][0]["plan"]["table"]);
+    std::fs::write(journal(root), decision.to_string()).unwrap();
+}
+
+#[test]
+#[cfg(unix)]
+fn a_forged_file_name_cannot_leave_its_table() {
+    let (root, other) = (died_after(1), tempdir().unwrap());
+    let table = root.path().canonicalize().unwrap().join("out/table");
+    let (payload, victim) = (table.join(".runi-tmp/x"), other.path().join("victim"));
+    std::fs::write(&payload, "payload").unwrap();
+    std::fs::write(&victim, "mine").unwrap();
+    std::os::unix::fs::symlink(other.path(), table.join("day=1")).unwrap();
+
+    for name in [
+        victim.to_str().unwrap(),
+        "../a.csv",
+        "day=1/victim",
+        "_delta_log",
+    ] {
+        forge_table_step(root.path(), |step| {
+            step["change"]["vectors"]["file"] = serde_json::json!([payload, name]);
+        });
+        assert_eq!(recover(root.path()).unwrap_err().code(), "E0814", "{name}");
+    }
+    assert_eq!(std::fs::read_to_string(&victim).unwrap(), "mine");
+    assert_eq!(runs(root.path()), [1; 6]);
+}
+
+#[test]
+fn forged_numbers_that_are_out_of_range_are_rejected() {
+    for (field, value) in [("version", u64::MAX), ("checkpoint_interval", 0)] {
+        let root = died_after(1);
+        forge_table_step(root.path(), |step| step[field] = value.into());
+        assert_eq!(recover(root.path()).unwrap_err().code(), "E0814", "{field}");
+    }
+}
+
+#[test]
+fn another_workspace_is_only_recovered_with_a_signed_lock_and_journal() {
+    let unsign_journal: fn(&Path) = |root| forge_table_step(root, |_| {});
+    let unsign_locks: fn(&Path) = |root| {
+        for entry in std::fs::read_dir(root.join("out/.runi-tmp")).unwrap() {
+            let entry = entry.unwrap();
+            if entry.file_name().to_string_lossy().starts_with("lock-") {
+                std::fs::write(entry.path(), root.to_str().unwrap()).unwrap();
+            }
+        }
+    };
+
+    for unsign in [unsign_journal, unsign_locks] {
+        let (root, other) = (died_after(1), tempdir().unwrap());
+        unsign(root.path());
+        let path = root.path().join("out/d.arrow");
+        drop(opened(other.path(), &arrow(path.to_str().unwrap())).unwrap());
+        assert_eq!(runs(root.path()), [1; 6]);
+
+        // Its own workspace can still complete the commit.
+        assert_eq!(recover(root.path()).unwrap(), completed());
+        assert_eq!(runs(root.path()), [2; 6]);
+    }
+}
+
 #[test]
 fn the_journal_of_a_logged_run_changes_nothing() {
     let root = died_after(2);

@@ -312,7 +312,7 @@ fn a_missing_header_does_not_reveal_sensitive_values() {
     )
     .unwrap_err();
     assert!(
-        failed.contains("has a duplicate column name") && !failed.contains("ada@"),
+        failed.contains("field `email` is missing") && !failed.contains("ada@"),
         "{failed}"
     );
 }
@@ -494,6 +494,29 @@ fn duplicate_columns_are_rejected() {
     let home = tempfile::tempdir().unwrap();
     std::fs::write(home.path().join("x.csv"), "a,b,a\n1,2,3\n").unwrap();
     let failed = try_read(home.path(), &csv_at("x.csv"), None, ReadOptions::default()).unwrap_err();
+    assert!(failed.contains("has the column `a` twice"), "{failed}");
+}
+
+#[test]
+fn only_columns_that_the_contract_reads_must_be_unique() {
+    let home = tempfile::tempdir().unwrap();
+    std::fs::write(home.path().join("x.csv"), "a,b,a,,\n1,2,3,,\n").unwrap();
+    let read_column = |name: &str| {
+        let row = contract(vec![field(name, DataType::Int64)]);
+        try_read(
+            home.path(),
+            &csv_at("x.csv"),
+            Some(&row),
+            ReadOptions::default(),
+        )
+    };
+
+    let found = read_column("b").unwrap();
+    assert_eq!(found.rows, [[Some("2".to_owned())]]);
+    let names: Vec<&str> = found.raw[0].iter().map(|(name, _)| name.as_str()).collect();
+    assert_eq!(names, ["a", "b", "a#3", "", "#5"]);
+
+    let failed = read_column("a").unwrap_err();
     assert!(failed.contains("has the column `a` twice"), "{failed}");
 }
 

@@ -21,8 +21,9 @@ use runi_io::StorageError;
 use runi_io::connector::{
     Connector, PendingCompaction, SINK_STATE_DIRECTORY, StateTarget, TableMaintenance,
 };
+use runi_io::path::exists;
 use runi_io::run_log::RunLog;
-use runi_io::sink::{CheckpointChange, NO_CHECKPOINT, NewCheckpoint, SinkSpec};
+use runi_io::sink::{BatchConflict, CheckpointChange, NO_CHECKPOINT, NewCheckpoint, SinkSpec};
 use runi_model::glob::matcher;
 use runi_model::ir::{
     DataLocation, NodeKind, Pipeline, RowRoute, SinkNode, SourceNode, StorageFormat, WriteMode,
@@ -429,7 +430,7 @@ impl BatchFiles {
             // An earlier attempt at this batch may have had rows.
             !self.numbered.contains(sink)
                 || summary.rows > 0
-                || next.is_some() && summary.path.exists()
+                || next.is_some() && exists(&summary.path).unwrap_or(true)
         });
 
         let Some(next) = next else { return Ok(outputs) };
@@ -453,11 +454,7 @@ impl BatchFiles {
             ))?;
             // The file is now locked until this run has committed.
             if read_checkpoint(&file.path, &file.sink)?.id != file.id {
-                return Err(EngineError::sink(
-                    &file.sink,
-                    "another run has written to it since this one started; run again to continue \
-                     from there",
-                ));
+                return Err(BatchConflict::ConcurrentRun.into_error(&file.sink).into());
             }
             output.write(&row)?;
             outputs.push((CHECKPOINT.to_owned(), output.finish()?));

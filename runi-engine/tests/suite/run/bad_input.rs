@@ -359,7 +359,10 @@ fn a_column_for_which_a_format_has_no_type_is_an_error_before_the_run() {
 
 #[test]
 fn data_that_looks_like_a_system_error_is_a_data_error() {
-    Fixture::rows("id,x (os error 2),x (os error 2)\n1,a,b\n")
+    let fixture = Fixture::rows("id,x (os error 2),x (os error 2)\n1,a,b\n");
+    fixture.replace("contracts/row.contract", "name ", "\"x (os error 2)\" ");
+
+    fixture
         .run_all()
         .fails()
         .errors_contain(&["E0803", "(os error 2)"]);

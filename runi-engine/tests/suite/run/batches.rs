@@ -27,7 +27,7 @@ fn run_with(fixture: &Fixture, is_rerun: bool) -> RunRecord {
     let outcome = run(
         pipeline,
         &RunOptions {
-            rerun,
+            rerun: rerun.into(),
             ..RunOptions::new(fixture.root(), "test", file_connectors())
         },
     );
@@ -113,6 +113,42 @@ fn a_changed_scenario_replaces_the_rows_of_the_last_batch() {
     fixture.write("features/c.dsl", &text);
     run_with(&fixture, false);
     assert_eq!(ids(&all), [1, 2, 3, 4]);
+}
+
+#[test]
+fn a_rerun_of_a_range_does_not_repeat_scenarios_without_intervals() {
+    let feature = r#"Feature: Loads
+
+Scenario: Daily
+  @source(type=csv, path="${start}.csv", contract=Row) as rows
+  @interval(day)
+  @sink(type=delta, path="days", mode=append, name=all)
+
+Scenario: Other
+  @source(type=csv, path="in.csv", contract=Row) as rows
+  @sink(type=delta, path="other", mode=append, name=all)
+"#;
+    let fixture = Fixture::new(&[
+        (
+            "contracts/r.contract",
+            "Contract: Row\n  id int64 @required\n",
+        ),
+        ("features/l.dsl", feature),
+        ("2026-01-05.csv", "id\n1\n"),
+        ("in.csv", "id\n7\n"),
+    ]);
+    let day = || fixture.request().backfill("2026-01-05", "2026-01-05");
+    day().run().succeeds();
+    fixture.write("2026-01-05.csv", "id\n2\n");
+
+    for request in [day().rerun(), day().rerun_sink("all")] {
+        request.run().succeeds();
+        assert_eq!(ids(&fixture.root().join("days")), [2]);
+        assert_eq!(ids(&fixture.root().join("other")), [7]);
+    }
+
+    fixture.request().select("other").rerun().run().succeeds();
+    assert_eq!(ids(&fixture.root().join("other")), [7, 7]);
 }
 
 #[test]

@@ -81,6 +81,47 @@ fn an_error_in_a_contract_only_stops_scenarios_that_use_it() {
 }
 
 #[test]
+fn an_unused_override_stops_the_scenarios_that_it_may_be_meant_for() {
+    let fixture = Fixture::new(&[
+        ("contracts/row.contract", ROW),
+        ("features/first.dsl", &copy("First", "out/a.csv")),
+        ("features/other.dsl", &copy("Other", "out/b.csv")),
+        ("rows.csv", "id\n1\n"),
+    ]);
+
+    // Whether it stops the whole workspace, `first` and `other`.
+    for (table, more, expected) in [
+        ("dev.sinks.\"first.a\"", "", [false, false, false]),
+        ("dev.sinks.\"renamed.a\"", "", [true, true, false]),
+        ("dev.sources.\"other.renamed\"", "", [true, false, true]),
+        ("dev.sinks.renamed", "", [true, true, true]),
+        (
+            "dev.sinks.renamed",
+            "[env.dev.sinks.b]\npath = \"b.csv\"",
+            [true, true, false],
+        ),
+        (
+            "dev.sinks.renamed",
+            "[lints]\nW0612 = \"deny\"",
+            [true, true, true],
+        ),
+        (
+            "dev.sinks.renamed",
+            "[lints]\nW0612 = \"allow\"",
+            [false, false, false],
+        ),
+        ("prod.sinks.renamed", "", [false, false, false]),
+    ] {
+        let manifest = format!("[env.{table}]\npath = \"elsewhere.csv\"\n{more}\n");
+        fixture.write("Runi.toml", &manifest);
+
+        let is_stopped = [&[][..], &["first"], &["other"]]
+            .map(|selectors| codes(&runnable(&fixture, selectors)) == ["W0612"]);
+        assert_eq!(is_stopped, expected, "{manifest}");
+    }
+}
+
+#[test]
 fn a_draft_does_not_stop_the_others() {
     let draft = format!(
         "{}\nScenario: Later\n  Given something\n  Then it is nice\n",

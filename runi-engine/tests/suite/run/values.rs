@@ -1,6 +1,10 @@
 //! Tests values that a format or a type does not support, and values that must not change.
 
 use super::support::{Fixture, counts, stage};
+use arrow::array::{ArrayRef, Date32Array, ListArray, RecordBatch};
+use arrow::datatypes::TimestampMicrosecondType;
+use parquet::arrow::ArrowWriter;
+use std::sync::Arc;
 
 const FEATURE: &str = "Feature: V
 
@@ -64,6 +68,48 @@ fn floats_inside_lists_and_structs_must_be_finite() {
         fixture.lines("out.jsonl"),
         [r#"{"id":2,"l":[1.0,null],"s":{"x":1.0},"m":{"k":1.0}}"#]
     );
+}
+
+#[test]
+fn infinite_dates_and_times_are_quarantined_by_text_sinks() {
+    let days: ArrayRef = Arc::new(Date32Array::from(vec![0, i32::MAX, 0]));
+    let times = [0, 0, i64::MAX].map(|micros| Some([Some(micros)]));
+    let times: ArrayRef = Arc::new(ListArray::from_iter_primitive::<
+        TimestampMicrosecondType,
+        _,
+        _,
+    >(times));
+    let batch = RecordBatch::try_from_iter([("day", days), ("times", times)]).unwrap();
+
+    let fixture = fixture("parquet", "  day date\n  times list<timestamp>\n", "");
+    let file = std::fs::File::create(fixture.path("rows")).unwrap();
+    let mut writer = ArrowWriter::try_new(file, batch.schema(), None).unwrap();
+    writer.write(&batch).unwrap();
+    writer.close().unwrap();
+    fixture.run(1);
+
+    assert_eq!(
+        fixture.lines("out.jsonl"),
+        [r#"{"day":"1970-01-01","times":["1970-01-01T00:00:00"]}"#]
+    );
+    assert_eq!(fixture.lines("out.csv").len(), 2);
+    let bad = fixture.lines("bad.jsonl").join("\n");
+    assert_eq!(bad.matches("date_range:day").count(), 2, "{bad}");
+    assert_eq!(bad.matches("date_range:times").count(), 2, "{bad}");
+    assert!(!bad.contains("ERROR"), "{bad}");
+}
+
+#[test]
+fn map_keys_of_any_type_round_trip_as_strings() {
+    let contract = "  m map<int32, string>\n  d list<map<date, int32>>\n";
+    let row = r#"{"m":{"1":"a","-2":null},"d":[{"2020-01-01":1},{},null]}"#;
+    let from_json = fixture("json", contract, row);
+    from_json.run(1);
+    assert_eq!(from_json.lines("out.jsonl"), [row]);
+
+    let from_csv = fixture("csv", contract, &from_json.lines("out.csv").join("\n"));
+    from_csv.run(1);
+    assert_eq!(from_csv.lines("out.jsonl"), [row]);
 }
 
 #[test]

@@ -233,14 +233,10 @@ fn of_two_runners_only_one_commits() {
         assert!(step(&mut first).is_none() && step(&mut second).is_none());
         topic.add(0, at(&[1, 2]));
         assert_eq!(step(&mut first).unwrap().record.rows_written(), 2);
-        assert!(
-            step(&mut second)
-                .unwrap()
-                .error
-                .unwrap()
-                .to_string()
-                .contains("another run has written")
-        );
+        let error = step(&mut second).unwrap().error.unwrap();
+        assert!(error.to_string().contains("another run has written"));
+        assert_eq!(error.code(), "E0809");
+        assert_eq!(error.category(), runi_io::ErrorCategory::Environment);
         assert!(step(&mut second).is_none());
     }
 }

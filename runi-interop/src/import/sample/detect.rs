@@ -1,21 +1,27 @@
 //! Finds the arguments with which a source reads a sample: its encoding, its delimiter, its root,
 //! its sheet, and its notation.
 
+use super::is_row;
 use super::value::NULL_WORDS;
 use crate::error::ImportError;
 use crate::import::ImportFormat;
-use ::arrow::array::AsArray;
+use ::arrow::array::{AsArray, RecordBatch};
 use runi_formats::open_files;
 use runi_formats::shapes::{detect_text, notation};
 use runi_formats::sheet::detect_sheet;
 use runi_io::source::local::list_files;
 use runi_io::source::{ReadOptions, SourceSpec};
+use runi_model::contract::{Contract, Field};
 use runi_model::diagnostics::quoted_list;
 use runi_model::ir::{self, CellRange, CsvDialect, DataLocation, DateOrder, ValueNotation};
+use runi_model::types::DataType;
+use std::collections::HashMap;
 use std::path::Path;
 
 pub(super) struct DetectedFormat {
     pub(super) location: DataLocation,
+    /// The columns to read, as strings. `None` for all columns.
+    pub(super) columns: Option<Contract>,
     /// For each column, the function that normalizes its cells for type inference.
     pub(super) rewrites: Vec<Option<CellNormalizer>>,
     pub(super) remarks: Vec<String>,
@@ -31,6 +37,7 @@ pub(super) fn detect(
 ) -> Result<DetectedFormat, ImportError> {
     let mut found = DetectedFormat {
         location: DataLocation::new(path.to_string_lossy(), ir::StorageFormat::json()),
+        columns: None,
         rewrites: Vec::new(),
         remarks: Vec::new(),
     };
@@ -77,6 +84,7 @@ pub(super) fn detect(
                     delimiter,
                     ..CsvDialect::default()
                 });
+                found.skip_ambiguous_columns(delimiter, path)?;
                 found.add_notation(path)?;
             }
         }
@@ -86,16 +94,66 @@ pub(super) fn detect(
 }
 
 impl DetectedFormat {
+    /// Leaves out the columns of a CSV file that no field can read: those with an empty or a
+    /// repeated name.
+    fn skip_ambiguous_columns(&mut self, delimiter: u8, path: &Path) -> Result<(), ImportError> {
+        let mut headerless = self.location.clone();
+        headerless.format = ir::StorageFormat::Csv(CsvDialect {
+            delimiter,
+            header: false,
+            ..CsvDialect::default()
+        });
+        let Some(batch) = first_batch(&headerless, None, path)? else {
+            return Ok(());
+        };
+
+        let header: Vec<&str> = batch
+            .columns()
+            .iter()
+            .filter_map(|column| column.as_string_view_opt()?.iter().next())
+            .map(Option::unwrap_or_default)
+            .collect();
+        let named: Vec<&str> = header
+            .iter()
+            .copied()
+            .filter(|name| !name.is_empty())
+            .collect();
+        let mut counts: HashMap<&str, usize> = HashMap::new();
+        for name in named.iter().copied() {
+            *counts.entry(name).or_default() += 1;
+        }
+
+        let mut contract = Contract::new("sample");
+        let mut skipped = Vec::new();
+        for (name, number) in header.iter().copied().zip(1_usize..) {
+            if counts.get(name) == Some(&1) {
+                contract.fields.push(Field::new(name, DataType::String));
+            } else {
+                skipped.push(number.to_string());
+            }
+        }
+        if skipped.is_empty() || contract.fields.is_empty() || is_row(&named) {
+            return Ok(());
+        }
+
+        self.remarks.push(format!(
+            "columns with an empty or repeated name are skipped: {}",
+            skipped.join(", ")
+        ));
+        self.columns = Some(contract);
+        Ok(())
+    }
+
     /// Infers the number separators and the date order from the first batch of rows.
     fn add_notation(&mut self, path: &Path) -> Result<(), ImportError> {
         let plain = self.location.notation();
-        let columns = first_cells(&self.location, path)?;
+        let columns = first_cells(&self.location, self.columns.as_ref(), path)?;
         // Numeric cells of a sheet are formatted with the configured separator, so only string
         // cells are evidence for one.
         let mut other = self.location.clone();
         other.shape.notation.decimal_comma = true;
         let with_comma = if plain.is_sheet {
-            first_cells(&other, path)?
+            first_cells(&other, self.columns.as_ref(), path)?
         } else {
             columns.clone()
         };
@@ -190,25 +248,35 @@ impl DetectedFormat {
     }
 }
 
-/// The cells of each column in the first batch of rows, without those that may mean null.
-fn first_cells(location: &DataLocation, path: &Path) -> Result<Vec<Vec<String>>, ImportError> {
+fn first_batch(
+    location: &DataLocation,
+    columns: Option<&Contract>,
+    path: &Path,
+) -> Result<Option<RecordBatch>, ImportError> {
     let root = path.parent().unwrap_or(path);
-    let spec = SourceSpec::of("sample", location, None, root);
+    let spec = SourceSpec::of("sample", location, columns, root);
 
     let source = open_files(&spec, list_files(&spec)?, &ReadOptions::default())?;
-    let Some(decoded) = source
+    let decoded = source
         .reader
         .next()?
         .map(|mut piece| piece.next_batch())
         .transpose()?
-        .flatten()
-    else {
+        .flatten();
+    Ok(decoded.map(|decoded| decoded.rows.batch))
+}
+
+/// The cells of each column in the first batch of rows, without those that may mean null.
+fn first_cells(
+    location: &DataLocation,
+    columns: Option<&Contract>,
+    path: &Path,
+) -> Result<Vec<Vec<String>>, ImportError> {
+    let Some(batch) = first_batch(location, columns, path)? else {
         return Ok(Vec::new());
     };
 
-    let texts = decoded
-        .rows
-        .batch
+    let texts = batch
         .columns()
         .iter()
         .filter_map(|column| column.as_string_view_opt());

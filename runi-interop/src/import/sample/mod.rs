@@ -22,14 +22,13 @@ use ::arrow::util::display::{ArrayFormatter, FormatOptions};
 use detect::{CellNormalizer, DetectedFormat};
 use profile::ValueProfile;
 use runi_formats::open_files;
-use runi_io::StorageError;
 use runi_io::source::local::list_files;
 use runi_io::source::{DecodedBatch, ReadOptions, SourceSpec};
 use runi_io::types::from_arrow;
+use runi_io::{StorageError, canonical};
 use runi_model::contract::{Contract, DriftPolicy, Field, OnFail};
 use runi_model::ir::ValueNotation;
 use runi_model::types::DataType;
-use std::fmt::Write as _;
 use std::path::Path;
 
 /// The statistics of one column.
@@ -125,7 +124,12 @@ fn read_with_engine(
 
     let contract = sample.declared.as_ref().map(without_rules);
     let root = full.parent().unwrap_or(full);
-    let spec = SourceSpec::of("sample", location, contract.as_ref(), root);
+    let spec = SourceSpec::of(
+        "sample",
+        location,
+        contract.as_ref().or(detected.columns.as_ref()),
+        root,
+    );
     let source = open_files(&spec, list_files(&spec)?, &ReadOptions::default())?;
     if source.schema.fields().len() > MAX_FIELDS {
         return Err(ImportError::too_large(
@@ -151,7 +155,12 @@ fn read_with_engine(
             None,
         ));
     }
-    if !has_schema && is_row(&sample.columns) {
+    let header: Vec<&str> = sample
+        .columns
+        .iter()
+        .map(|column| column.name.as_str())
+        .collect();
+    if !has_schema && is_row(&header) {
         let message = "the first line looks like a row, but it must have the names of the \
              columns; add them to the file";
         return Err(ImportError::unreadable(format.name(), message, None));
@@ -193,12 +202,9 @@ fn read_with_engine(
 
 /// Whether the names of the columns are values, which could be personal data. Years can be names,
 /// but not of the first column.
-fn is_row(columns: &[SampledColumn]) -> bool {
-    let is_value = |column: &SampledColumn| value::classify(&column.name) != value::ValueKind::Text;
-    columns.first().is_some_and(is_value)
-        || columns
-            .iter()
-            .any(|column| value::format(&column.name).is_some())
+fn is_row(header: &[&str]) -> bool {
+    let is_value = |name: &&str| value::classify(name) != value::ValueKind::Text;
+    header.first().is_some_and(is_value) || header.iter().any(|name| value::format(name).is_some())
 }
 
 /// Limits the memory of all columns together. The first columns have priority, because keys are
@@ -268,8 +274,10 @@ fn add_values(
     for row in 0..array.len() {
         if array.is_valid(row) {
             text.clear();
-            // Writing to a string cannot fail. A value that cannot be formatted is not counted.
-            let _ = write!(text, "{}", values.value(row));
+            if values.value(row).write(&mut text).is_err() {
+                // A date or time that is out of range is counted by its number.
+                text = canonical::text(array, row)?.unwrap_or_default();
+            }
             column.profile.add(&text);
         }
     }

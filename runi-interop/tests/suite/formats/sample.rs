@@ -227,6 +227,16 @@ fn json_of_every_kind() {
 }
 
 #[test]
+fn columns_with_empty_or_repeated_names_are_skipped() {
+    let imported = infer("a,b,a,,\nx,2,y,,\n", "csv");
+
+    let fields = &imported.contracts[0].fields;
+    let names: Vec<&str> = fields.iter().map(|field| field.name.as_str()).collect();
+    assert_eq!(names, ["b"]);
+    assert!(notes(&imported).contains("are skipped: 1, 3, 4, 5"));
+}
+
+#[test]
 fn invalid_samples_have_a_code() {
     let dir = tempfile::tempdir().unwrap();
     let cases: [(&str, &[u8], ImportFormat, &str); 9] = [

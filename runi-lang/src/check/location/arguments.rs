@@ -4,16 +4,16 @@ use super::{EndpointArgument, EndpointKind, SinkMode, check_writable, normalize_
 use crate::check::ctx::CheckContext;
 use crate::check::since::{SinceArgument, SinceColumn};
 use crate::workspace::manifest::is_secret_reference;
-use runi_model::diagnostic::DiagnosticSpan;
+use runi_model::diagnostic::{Diagnostic, DiagnosticSpan};
 use runi_model::diagnostics::names::{
     connector_argument, connector_not_available, unknown_connector,
 };
-use runi_model::diagnostics::workspace::literal_secret;
+use runi_model::diagnostics::workspace::{LITERAL_SECRET, literal_secret};
 use runi_model::diagnostics::{nearest, quoted_list};
 use runi_model::glob::MAX_PATH;
 use runi_model::ir::{
     CONNECTOR_TYPES, Compression, ConnectorType, CsvDialect, DataLocation, DatabaseSystem,
-    OBJECT_SCHEMES, POSTGRES, StorageFormat, is_bucket, scheme,
+    OBJECT_SCHEMES, POSTGRES, StorageFormat, is_bucket, scheme, userinfo,
 };
 use runi_model::scalar::Duration;
 use std::collections::BTreeMap;
@@ -162,6 +162,20 @@ impl EndpointArguments<'_, '_> {
 
     /// Reports a path that cannot be used, and normalizes any other.
     pub(super) fn check_path(&mut self, value: EndpointArgument) -> Option<String> {
+        // This comes first, because other diagnostics quote the path.
+        if let Some(message) = embedded_credentials(&value.text) {
+            self.ctx.emit(
+                Diagnostic::new(&LITERAL_SECRET, value.span, message)
+                    .with_label("everyone who can read the repository or a run log can read this")
+                    .with_help(
+                        "remove it; object stores take their credentials from \
+                         `[env.NAME.stores]`, and files on web servers must be public",
+                    ),
+            );
+            self.is_valid = false;
+            return None;
+        }
+
         if value.text.trim().is_empty() || value.text.contains('\0') {
             self.report(
                 value.span,
@@ -724,6 +738,52 @@ impl EndpointArguments<'_, '_> {
                 None => format!("`{ty}` takes {}", names.join(", ")),
             };
             self.report(span, format!("`{ty}` has no argument `{key}=`"), &help);
+        }
+    }
+}
+
+/// Describes the part of a URL that can hold credentials, without quoting it. Such a part is never
+/// sent, but would appear in messages and run logs.
+fn embedded_credentials(path: &str) -> Option<&'static str> {
+    let scheme = scheme(path).filter(|scheme| OBJECT_SCHEMES.contains(scheme))?;
+    // Azure writes `abfss://container@account…`.
+    let is_container =
+        |user: &str| matches!(scheme, "az" | "abfs" | "abfss") && !user.contains(':');
+
+    if userinfo(path).is_some_and(|user| !is_container(user)) {
+        Some("the address must not contain a user or a password")
+    } else if !is_bucket(path) && path.contains('?') {
+        Some("the address of a web server must not contain a query, which can hold a token")
+    } else {
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::embedded_credentials;
+
+    #[test]
+    fn credentials_in_addresses_are_found() {
+        for path in [
+            "http://ann:secret@host/a.csv",
+            "http://ann:sec/ret@host/a.csv",
+            "https://token@host/a.csv",
+            "https://host/a.csv?sig=secret",
+            "s3://key:secret@bucket/a.csv",
+            "abfss://container:secret@account.dfs.core.windows.net/a.csv",
+        ] {
+            assert!(embedded_credentials(path).is_some(), "{path}");
+        }
+
+        for path in [
+            "abfss://container@account.dfs.core.windows.net/a.csv",
+            "http://host:8080/@ann/a.csv",
+            "http://[::1]/@ann/a.csv",
+            "s3://bucket/a@b/day-?.csv",
+            "data/a@b.csv",
+        ] {
+            assert_eq!(embedded_credentials(path), None, "{path}");
         }
     }
 }

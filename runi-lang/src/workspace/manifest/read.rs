@@ -399,9 +399,10 @@ fn read_secret(
     const WANTED: &str = "`{ env = \"VARIABLE\" }`, `{ file = \"path\" }` or `{ generate = true }`";
     let DeValue::Table(table) = value.get_ref() else {
         // A plain string is probably the secret itself, and the file is in git.
-        reader
-            .problems
-            .push(problems::literal_secret(reader.span(value), reference));
+        reader.problems.push(problems::literal_secret_source(
+            reader.span(value),
+            reference,
+        ));
         return None;
     };
 

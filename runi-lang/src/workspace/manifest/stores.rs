@@ -84,4 +84,20 @@ mod tests {
         }
         assert_eq!(read("PATH = \"/tmp\"").0, 0);
     }
+
+    #[test]
+    fn the_advice_for_a_literal_secret_is_valid() {
+        let problems = |text: &str| manifest::read(manifest::FILE, text).diagnostics;
+        let setting = "[env.dev.stores]\nAWS_SECRET_ACCESS_KEY";
+        let found = problems(&format!("{setting} = \"hunter2\""));
+
+        let help = found[0].help.as_deref().unwrap();
+        let quoted: Vec<&str> = help.split('`').skip(1).step_by(2).collect();
+        let [reference, entry, table, _] = quoted.as_slice() else {
+            panic!("{help}")
+        };
+        let table = table.replace("NAME", "dev");
+        let advised = format!("{setting} = {reference}\n{table}\n{entry}\n");
+        assert_eq!(problems(&advised), Vec::new(), "{advised}");
+    }
 }

@@ -2,7 +2,7 @@
 
 use super::{Fixture, STACK_SIZE, assert_contains, describe};
 use runi_connectors::file_connectors;
-use runi_engine::run::{RerunMode, RunOptions, StreamOptions};
+use runi_engine::run::{RerunPlan, RunOptions, StreamOptions};
 use runi_engine::runner::{BackfillPlanner, IntervalRange, RunnerSummary};
 use runi_io::ErrorCategory;
 use runi_io::secret::SecretOrigin;
@@ -17,12 +17,12 @@ pub(crate) struct RunRequest<'a> {
     fixture: &'a Fixture,
     selectors: Vec<String>,
     intervals: IntervalRange,
-    rerun: RerunScope<'a>,
+    rerun: RerunTarget<'a>,
     stream: StreamOptions,
 }
 
 #[derive(Clone, Copy)]
-enum RerunScope<'a> {
+enum RerunTarget<'a> {
     Nothing,
     Sink(&'a str),
     Everything,
@@ -34,7 +34,7 @@ impl<'a> RunRequest<'a> {
             fixture,
             selectors: Vec::new(),
             intervals: IntervalRange::default(),
-            rerun: RerunScope::Nothing,
+            rerun: RerunTarget::Nothing,
             stream: StreamOptions::default(),
         }
     }
@@ -55,12 +55,12 @@ impl<'a> RunRequest<'a> {
     }
 
     pub(crate) fn rerun(mut self) -> Self {
-        self.rerun = RerunScope::Everything;
+        self.rerun = RerunTarget::Everything;
         self
     }
 
     pub(crate) fn rerun_sink(mut self, sink: &'a str) -> Self {
-        self.rerun = RerunScope::Sink(sink);
+        self.rerun = RerunTarget::Sink(sink);
         self
     }
 
@@ -125,10 +125,11 @@ impl<'a> RunRequest<'a> {
             .flat_map(Pipeline::secrets)
             .map(|reference| (reference.clone(), SecretOrigin::Generated))
             .collect();
+        let scope = self.intervals.rerun_scope();
         let rerun = match self.rerun {
-            RerunScope::Nothing => RerunMode::No,
-            RerunScope::Sink(sink) => RerunMode::plan(Some(sink), pipelines, &[]).unwrap(),
-            RerunScope::Everything => RerunMode::plan(None, pipelines, &[]).unwrap(),
+            RerunTarget::Nothing => RerunPlan::default(),
+            RerunTarget::Sink(sink) => RerunPlan::new(Some(sink), scope, pipelines, &[]).unwrap(),
+            RerunTarget::Everything => RerunPlan::new(None, scope, pipelines, &[]).unwrap(),
         };
 
         RunOptions {

@@ -1,9 +1,13 @@
-//! Finds the end of a long log on the local disk.
+//! The object store of local tables. It differs from [`LocalFileSystem`] in how it lists files.
+//!
+//! That store omits a file whose `stat` fails. In the log, this would hide a version, and a vacuum
+//! would delete its files. This store reports the error.
 //!
 //! delta-rs lists the log from its last checkpoint on. An object store can start a listing there,
 //! but a directory can only be read as a whole, and a stream adds millions of entries. This store
 //! probes for the names that can follow the checkpoint instead.
 
+use super::listing::Listing;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt};
@@ -33,6 +37,22 @@ impl LocalStore {
         Self {
             files: LocalFileSystem::new(),
             last,
+        }
+    }
+
+    fn list_after(
+        &self,
+        prefix: Option<&Path>,
+        offset: Option<&Path>,
+    ) -> BoxStream<'static, Result<ObjectMeta>> {
+        // Only the paths of files can be converted, so convert a child of the directory.
+        let child = prefix.cloned().unwrap_or_default().join("_");
+        match self.files.path_to_filesystem(&child) {
+            Ok(mut directory) => {
+                directory.pop();
+                stream::iter(Listing::new(directory, offset.cloned())).boxed()
+            }
+            Err(error) => stream::iter([Err(error)]).boxed(),
         }
     }
 
@@ -101,14 +121,15 @@ impl ObjectStore for LocalStore {
     ) -> BoxStream<'static, Result<ObjectMeta>> {
         match prefix.and_then(|log| self.probe(log, offset)) {
             Some(found) => stream::iter(found).map(Ok).boxed(),
-            None => self.files.list_with_offset(prefix, offset),
+            None => self.list_after(prefix, Some(offset)),
         }
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
-        self.files.list(prefix)
+        self.list_after(prefix, None)
     }
 
+    /// Only a vacuum uses this, to find orphans. It merely keeps a file that is omitted.
     async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
         self.files.list_with_delimiter(prefix).await
     }
