@@ -158,7 +158,13 @@ fn dependencies(project: &Project, _: &Options) -> Result<()> {
 
 fn features(project: &Project, _: &Options) -> Result<()> {
     let clippy = "cargo clippy --locked -p runi-cli --no-default-features";
-    for feature in [&String::new()].into_iter().chain(&project.features) {
+    // The check `clippy` covers these two.
+    let single = project
+        .features
+        .iter()
+        .filter(|feature| !["default", "full"].contains(&feature.as_str()));
+
+    for feature in [&String::new()].into_iter().chain(single) {
         project
             .command(&format!("{clippy} --features={feature} -- -D warnings"))
             .run()?;

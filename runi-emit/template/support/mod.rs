@@ -14,7 +14,9 @@ mod cells;
 mod contract;
 mod delta;
 mod files;
+#[rustfmt::skip]
 mod formats;
+#[rustfmt::skip]
 mod iso_codes;
 mod masks;
 mod paths;

@@ -17,11 +17,11 @@
 //! numbers down to a multiple of `to` (or to the type's minimum on overflow), and truncates dates
 //! and timestamps to the year, month, day or hour.
 //!
-//! "As for strings" masks the value's [`canonical`] text and yields a string column. Equal values
-//! of one type have the same text, so columns hashed with the same key can be joined. Each category
-//! of sensitive data has its own derived key, so that hashing public data under the same key
-//! reveals nothing. Tokens use a separate key, so a hash does not reveal the token for the same
-//! value.
+//! "As for strings" masks the value's [canonical](runi_io::canonical) text and yields a string
+//! column. Equal values of one type have the same text, so columns hashed with the same key can be
+//! joined. Each category of sensitive data has its own derived key, so that hashing public data
+//! under the same key reveals nothing. Tokens use a separate key, so a hash does not reveal the
+//! token for the same value.
 
 mod apply;
 mod encrypt;

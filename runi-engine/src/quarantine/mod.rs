@@ -5,9 +5,10 @@
 //! before the stage.
 //!
 //! Sensitive cells are `***`, unless the herd allows raw rows. The labels of the *source* determine
-//! which cells of its records are sensitive ([`SourcePrivacy`]). The labels of the stage are not
-//! enough, because a step may have renamed or dropped the column. All cells of an unknown source
-//! are hidden. Error messages never contain sensitive values, even if raw rows are allowed.
+//! which cells of its records are [sensitive](runi_io::redaction::SourcePrivacy).
+//! The labels of the stage are not enough, because a step may have renamed or dropped the column.
+//! All cells of an unknown source are hidden. Error messages never contain sensitive values, even
+//! if raw rows are allowed.
 
 mod builder;
 mod cause;

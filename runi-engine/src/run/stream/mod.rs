@@ -118,7 +118,8 @@ impl StreamMode {
 /// most this often.
 const HEARTBEAT: Duration = Duration::from_secs(60);
 
-/// Executes a stream one batch at a time. [`follow`] and [`run`](super::run) are loops around it.
+/// Executes a stream one batch at a time. [`follow`](super::follow) and [`run`](super::run) are
+/// loops around it.
 pub struct StreamRunner<'p> {
     pipeline: &'p Pipeline,
     options: RunOptions,

@@ -19,6 +19,10 @@ pub(in crate::import) struct CodeAnnotation {
 }
 
 #[derive(Debug, Clone)]
+#[cfg_attr(
+    not(feature = "import-go"),
+    expect(dead_code, reason = "only Go uses some variants")
+)]
 pub(in crate::import) enum AnnotationKind {
     /// A field's tag, as a contract writes it: `@pii(email)`.
     Tag(String),

@@ -12,7 +12,9 @@ mod resolve;
 mod select;
 mod serialized;
 
-pub(super) use annotations::{AnnotationBound, AnnotationKind, CodeAnnotation};
+#[cfg(feature = "import-go")]
+pub(super) use annotations::AnnotationBound;
+pub(super) use annotations::{AnnotationKind, CodeAnnotation};
 pub(super) use keywords::{KeywordValue, contract_keyword, field_keyword};
 pub(super) use resolve::resolve;
 pub(super) use serialized::replace_serialized_type;
@@ -88,6 +90,10 @@ pub(super) struct StructMember {
 
 /// A type as the source writes it.
 #[derive(Debug, Clone)]
+#[cfg_attr(
+    not(feature = "import-go"),
+    expect(dead_code, reason = "only Go uses some variants")
+)]
 pub(super) enum SourceType {
     /// A type that contracts have too.
     Known(DataType),
