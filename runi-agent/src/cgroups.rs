@@ -219,6 +219,10 @@ fn parent(limit: &CgroupController, own: &str) -> io::Result<(PathBuf, bool)> {
         {
             let path = Path::new(MOUNT).join(limit.controller).join(below(group));
             std::fs::create_dir_all(&path)?;
+            // The cgroup may be left over from an agent that ran as root.
+            #[cfg(unix)]
+            rustix::fs::access(&path, rustix::fs::Access::WRITE_OK)?;
+
             return if path.join(limit.separate).exists() {
                 Ok((path, false))
             } else {
