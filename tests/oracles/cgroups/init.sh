@@ -55,7 +55,7 @@ has memory.max "^419430400$"
 has pids.max "^4096$"
 has io.max "rbps=5242880 wbps=5242880"
 echo 1M | tee $groups/service/runi/*-1-0/memory.max > /dev/null
-eventually shows "its step .Compare. has failed: it needs more memory"
+eventually shows "step .Compare. failed: out of memory"
 test -z "$(find $groups/service/runi -mindepth 1 -type d)"
 kill $service
 wait $service || true
