@@ -77,6 +77,16 @@ pub struct Cluster {
 }
 
 impl Cluster {
+    /// Waits for the agent, and returns whether it can limit the memory of runs.
+    pub(crate) fn limits_memory(&self, root: &Path) -> bool {
+        self.wait_for(root, &["cluster", "status"], |status| {
+            status.contains("all herds")
+        });
+        !self
+            .text(root, &["cluster", "status", "--format", "json"])
+            .contains("`memory` is not enforced")
+    }
+
     /// A cluster with the node `one`.
     fn start(data: &Path) -> Self {
         Self::at("127.0.0.1:0", data)
@@ -333,6 +343,8 @@ fn program(path: &Path, home: &Path) -> Command {
     command
         .env("XDG_STATE_HOME", home)
         .env_remove("RUNI_CLUSTER")
+        // It names the first administrator, and could collide with the accounts of a test.
+        .env_remove("USER")
         .env("NO_COLOR", "1");
     command
 }

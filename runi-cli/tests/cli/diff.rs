@@ -766,6 +766,7 @@ fn every_repository_state_gives_a_result_or_a_code() {
     );
     space.commit("other");
     let merge = std::process::Command::new("git")
+        .args(["-c", "user.name=Tests", "-c", "user.email=t@example.com"])
         .args(["merge", "-q", "main"])
         .current_dir(space.root())
         .output()

@@ -399,6 +399,10 @@ fn a_run_that_needs_too_much_memory_says_so() {
         "memory = \"8MiB\"",
     );
     let cluster = Cluster::start(root);
+    if !cluster.limits_memory(root) {
+        return test_support::skip("this user cannot limit memory");
+    }
+
     let failed = cluster.run(root, &["apply", "--wait"]);
     assert!(
         errors(&failed).contains("exceeded the limit of 8 MiB"),

@@ -88,13 +88,7 @@ fn a_step_without_enough_memory_is_named() {
     );
     let root = space.root();
     let cluster = Cluster::start(root);
-    cluster.wait_for(root, &["cluster", "status"], |status| {
-        status.contains("all herds")
-    });
-    if cluster
-        .text(root, &["cluster", "status"])
-        .contains("`memory` is not enforced")
-    {
+    if !cluster.limits_memory(root) {
         return skip("this user cannot limit memory");
     }
     cluster.text(root, &["apply"]);
