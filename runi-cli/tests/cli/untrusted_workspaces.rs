@@ -249,7 +249,8 @@ fn a_git_file_cannot_lead_to_another_repository() {
     space.runi(&["diff"]).stdout_has(&["Private"]);
 
     let space = repository();
-    git(space.root(), &["config", "core.worktree", "/"]);
+    let elsewhere = private.root().to_str().unwrap();
+    git(space.root(), &["config", "core.worktree", elsewhere]);
     assert_prints(&review(&space), &["E0903"]);
 
     // Git would read `config` there, and print the line that it does not understand.
