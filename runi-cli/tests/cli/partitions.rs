@@ -70,7 +70,7 @@ fn runi(space: &Space, args: &[&str]) -> CommandResult {
     )
 }
 
-/// Runs all scenarios with these rows, and returns those that the reader has got.
+/// Runs all scenarios with these rows, and returns the rows that the reader received.
 fn load(space: &Space, rows: &str) -> String {
     space.write("in.csv", format!("{HEADER}{rows}"));
     runi(space, &["run", "--env", "prod"]).exits(0);

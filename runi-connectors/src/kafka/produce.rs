@@ -102,7 +102,7 @@ pub(super) fn commit(
             | Code::InvalidRecord
             | Code::PolicyViolation),
         ) => Ok(CommitOutcome::conflict(format!(
-            "may have got only some of its messages, because the brokers rejected one: {code}"
+            "may have received only some messages, because the brokers rejected one: {code}"
         ))),
         _ => Err(cluster.failure(Some(&error), producer.context())),
     }

@@ -169,7 +169,7 @@ fn deleted_rows_are_restored_and_removed_for_good() {
     assert_eq!(fixture.table("out/stock").len(), 99);
 }
 
-/// The file has got its vector a month ago, but was part of the table until today.
+/// The file got its vector a month ago, but was part of the table until today.
 #[test]
 fn a_vacuum_keeps_what_was_needed_a_moment_ago() {
     let fixture = fixture(FEATURE);

@@ -48,7 +48,7 @@ fn edit(fixture: &Fixture, from: &str, to: &str) {
     fixture.replace("features/sales.dsl", from, to);
 }
 
-/// Runs all scenarios with these rows, and returns those that the reader has got.
+/// Runs all scenarios with these rows, and returns the rows that the reader received.
 fn load(fixture: &Fixture, rows: &str) -> String {
     fixture.write("in.csv", format!("{HEADER}{rows}"));
     fixture.run_all().succeeds();
