@@ -87,7 +87,7 @@ def main():
         ids = np.sort(np.random.default_rng(number).choice(ROWS, CHANGES, replace=False))
         csv.write_csv(pa.table({"id": ids, "a": np.full(CHANGES, -number - 1), "b": ids * 1.0}), changes)
         for name in SCENARIOS:
-            timed(times[name], lambda: subprocess.run([runi, "run", name], cwd=work, check=True, stdout=subprocess.DEVNULL))
+            timed(times[name], lambda: subprocess.run([runi, "run", name, "--force"], cwd=work, check=True, stdout=subprocess.DEVNULL))
         timed(times["deltalake"], with_deltalake)
         timed(times["duckdb"], with_duckdb)
     expected = database.execute("select count(*), sum(a) from t").fetchone()

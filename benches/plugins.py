@@ -75,7 +75,7 @@ def measure(root, function, batches, expression):
     source = f'@source(type=parquet, path="{function}-{batches}.parquet", contract={function.title()}) as rows'
     (root / "features/sum.dsl").write_text(f'Feature: Sum\n\nScenario: Sum\n  {source}\n  {steps}\n  @sink(type=csv, path="sum.csv")\n')
     before = resource.getrusage(resource.RUSAGE_CHILDREN)
-    runi(root, "run", "--workers", "1")
+    runi(root, "run", "--force", "--workers", "1")
     after = resource.getrusage(resource.RUSAGE_CHILDREN)
     return after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime, (root / "sum.csv").read_text()
 

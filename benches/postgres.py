@@ -95,7 +95,7 @@ def main():
         psql("drop table if exists copied", f"create table copied ({COLUMNS})", f"\\copy copied from '{given}' csv header")
 
     def run(scenario):
-        subprocess.run([runi, "run", scenario, "--rerun"], cwd=work, check=True, capture_output=True, env=os.environ)
+        subprocess.run([runi, "run", scenario, "--force"], cwd=work, check=True, capture_output=True, env=os.environ)
 
     psql(
         "drop table if exists sales, loaded, copied",
@@ -123,7 +123,7 @@ def main():
         ratio = statistics.median(ours / theirs for ours, theirs in zip(*times))
         ours, theirs = map(statistics.median, times)
         print(f"{name}: runi {ours:.2f} s, \\copy {theirs:.2f} s, ratio {ratio:.2f}", flush=True)
-    same = subprocess.run(["psql", "-At", args.url, "-c", "select count(*) from (table loaded except table copied) d"], capture_output=True, text=True)
+    same = subprocess.run(["psql", "-At", args.url, "-c", "select count(*) from (select id, day, at, shop, amount, paid from loaded except table copied) d"], capture_output=True, text=True)
     assert same.stdout.strip() == "0", f"the tables differ: {same.stdout}{same.stderr}"
 
 

@@ -102,7 +102,7 @@ def main():
         kind, setup, forms = WORKLOADS[workload]
         directory = (args.work / workload).resolve()
         peers = [form for form in forms if not args.peers or form in args.peers]
-        contenders = {} if args.no_runi else {"runi": [args.runi.resolve(), "run", SCENARIOS[kind]]}
+        contenders = {} if args.no_runi else {"runi": [args.runi.resolve(), "run", SCENARIOS[kind], "--force"]}
         for form in peers:
             contenders[form] = [sys.executable, HERE / "duckdb_run.py", str(args.threads), *(HERE / "duckdb" / f"{name}.sql" for name in [*setup, forms[form]])]
         runs = {name: [] for name in contenders}

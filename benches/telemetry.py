@@ -59,7 +59,7 @@ def measure(runi, space, variables):
     """The wall time and the CPU time of a run."""
     cpu = lambda: sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
     start = time.perf_counter(), cpu()
-    done = subprocess.run([runi, "run"], cwd=space, env=os.environ | variables, capture_output=True, text=True)
+    done = subprocess.run([runi, "run", "--force"], cwd=space, env=os.environ | variables, capture_output=True, text=True)
     assert done.returncode == 0 and "telemetry:" not in done.stderr, done.stderr
     return time.perf_counter() - start[0], cpu() - start[1]
 

@@ -10,7 +10,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        check: [test, sql, incremental, emit, fuzz]
+        check: [test, sql, incremental, databases, emit, fuzz]
     runs-on: ubuntu-latest
     timeout-minutes: 180
     steps:

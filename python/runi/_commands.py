@@ -45,7 +45,7 @@ def run(
     variables: Mapping[str, object] | None = None,
     start: date | str | None = None,
     end: date | str | None = None,
-    rerun: bool = False,
+    force: bool = False,
     keep_going: bool = False,
     raises: bool = True,
 ) -> RunResult:
@@ -55,8 +55,7 @@ def run(
         scenarios: Selectors such as `clean-orders+` or `layer:silver`. Without any, all scenarios run.
         start: The first hour, day or month of scenarios with `@interval`. The default is the last that has ended.
         end: The last one.
-        rerun: Repeats completed work: intervals replace their rows, and other append sinks get the rows again.
-            With `start`, only intervals are repeated.
+        force: Also runs what is fresh. Intervals and repeated batches replace their own rows.
         keep_going: After a failure, runs the scenarios that do not depend on it.
 
     Raises:
@@ -64,9 +63,10 @@ def run(
         RunError: A scenario has failed, and `raises` is true.
     """
     workspace = Workspace.of(directory, env, variables)
-    document, ended = workspace.json(["run", *options(start=start, end=end, rerun=rerun, keep_going=keep_going)], scenarios)
+    document, ended = workspace.json(["run", *options(start=start, end=end, force=force, keep_going=keep_going)], scenarios)
     runs = [Run(record["slug"], record["status"], record.get("interval"), record, workspace) for record in document["runs"]]
-    result = RunResult(ended.exit_code == 0, runs, document["not_run"], document["quarantined"])
+    fresh = [Run(item["slug"], "fresh", interval, {}, workspace) for item in document["fresh"] for interval in item.get("intervals", [None])]
+    result = RunResult(ended.exit_code == 0, runs, document["not_run"], document["quarantined"], fresh)
     if result.ok or not raises:
         return result
     failed = [run for run in runs if run.status != "succeeded"]

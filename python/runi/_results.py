@@ -35,7 +35,7 @@ class Run:
     slug: str
     """The name of the scenario in selectors, such as `clean-orders`."""
     status: str
-    """`succeeded`, `failed` or `interrupted`."""
+    """`succeeded`, `failed` or `interrupted`; `fresh` if it was skipped, and its record is empty."""
     interval: str | None
     """The hour, day or month that it has processed."""
     record: Mapping[str, Any] = field(repr=False)
@@ -61,10 +61,12 @@ class RunResult:
     """The scenarios that have not started, with `slug` and `reason`."""
     quarantined: Sequence[Mapping[str, Any]] = field(repr=False)
     """Up to 10 examples from the quarantine of each run, without sensitive values."""
+    fresh: Sequence[Run] = ()
+    """The scenarios and intervals that were skipped, because their outputs are up to date."""
 
     def __getitem__(self, slug: str) -> Run:
-        """The last run of a scenario."""
-        return {run.slug: run for run in self.runs}[slug]
+        """The last run of a scenario, which may be a fresh one."""
+        return {run.slug: run for run in (*self.fresh, *self.runs)}[slug]
 
     def output(self, name: str, *, limit: int | None = None) -> Rows:
         """`Run.output` of the only scenario with this sink."""
@@ -76,9 +78,10 @@ class RunResult:
 
     def _run_with(self, name: str, *lists: str) -> Run:
         named = [(item["name"], run) for run in self.runs for key in lists for item in run.record.get(key, ())]
-        found = {run.slug: run for other, run in named if other == name}
+        # A fresh scenario has no record that lists its names.
+        found = {run.slug: run for other, run in named if other == name} or {run.slug: run for run in self.fresh}
         if len(found) > 1:
-            raise UsageError(f"{len(found)} scenarios have `{name}`\n  help: choose one, as in `result[{min(found)!r}]`")
+            raise UsageError(f"{len(found)} scenarios may have `{name}`\n  help: choose one, as in `result[{min(found)!r}]`")
         if not found:
             known = ", ".join(sorted({f"`{other}`" for other, _ in named if ":" not in other}))
             raise UsageError(f"no run has `{name}`\n  help: " + (f"use one of {known}" if known else "`runi.rows` needs no run"))
@@ -87,10 +90,10 @@ class RunResult:
     def _repr_html_(self) -> str:
         def row(run: Run) -> tuple[object, ...]:
             written = ", ".join(f"{output['name']}: {output['rows']:,}" for output in run.record.get("outputs", ()))
-            quarantined = sum(stage.get("quarantined", 0) for stage in run.record["stages"])
+            quarantined = sum(stage.get("quarantined", 0) for stage in run.record.get("stages", ()))
             return run.slug, run.interval, run.status, written, quarantined
 
-        rows = [*map(row, self.runs), *((item["slug"], item.get("interval"), "not run", None, None) for item in self.not_run)]
+        rows = [*map(row, (*self.runs, *self.fresh)), *((item["slug"], item.get("interval"), "not run", None, None) for item in self.not_run)]
         return _html.table("Runs", ("scenario", "interval", "status", "rows written", "quarantined"), rows)
 
 

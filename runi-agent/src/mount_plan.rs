@@ -10,6 +10,9 @@ use runi_model::name::slug;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 
+/// The directory in which outputs keep their state, beside their rows.
+const DATASET_STATE: &str = "_runi";
+
 /// A host directory that scenarios may use, as given by `--data`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DataDirectory {
@@ -104,6 +107,14 @@ impl MountPlan {
         };
 
         visit_local_paths(pipeline, outputs, add)?;
+        for mount in source_states(pipeline, root, &allowed) {
+            if !found
+                .keys()
+                .any(|mounted| mount.target.starts_with(mounted))
+            {
+                found.insert(mount.target.clone(), mount);
+            }
+        }
 
         // Each scenario has its own state. Otherwise it could read the quarantines of others, and
         // would recover their unfinished runs.
@@ -312,6 +323,40 @@ fn normalize(path: &Path) -> Option<PathBuf> {
     Some(normal)
 }
 
+/// Read-only mounts for the state of the datasets that the sources read, which has the labels of
+/// their rows. It lies outside of a source that is a single file, or only part of a dataset.
+fn source_states(pipeline: &Pipeline, root: &Path, allowed: &[&Path]) -> Vec<Mount> {
+    let mut paths: Vec<PathBuf> = Vec::new();
+    for (node, source) in pipeline.sources() {
+        if source.location.scheme().is_some() {
+            continue;
+        }
+
+        let datasets = pipeline.dataset_paths(node.id);
+        paths.extend(
+            datasets
+                .iter()
+                .map(|path| static_prefix(path).join(DATASET_STATE)),
+        );
+
+        let path = &source.location.path;
+        let (directory, name) = path.rsplit_once('/').unwrap_or((".", path));
+        paths.push(format!("{directory}/{DATASET_STATE}/{name}.state").into());
+    }
+
+    let mount = |path: PathBuf| {
+        let target = normalize(&root.join(path)).filter(|target| target.exists())?;
+        let base = allowed.iter().find(|base| target.starts_with(base))?;
+        Some(Mount {
+            path: target.strip_prefix(base).ok()?.to_owned(),
+            base: base.to_path_buf(),
+            target,
+            writable: false,
+        })
+    };
+    paths.into_iter().filter_map(mount).collect()
+}
+
 /// Calls `add` with each local path that a scenario uses, and whether it is written.
 fn visit_local_paths(
     pipeline: &Pipeline,
@@ -396,6 +441,15 @@ mod tests {
         };
 
         assert_eq!(read("data/missing.csv").unwrap().len(), 1);
+
+        std::fs::create_dir_all(own.join("out/_runi")).unwrap();
+        for file in ["out/a.parquet", "out/_runi/a.parquet.state"] {
+            std::fs::write(own.join(file), "").unwrap();
+        }
+        let state = own.join("out/_runi/a.parquet.state");
+        let mounts = read("out/a.parquet").unwrap();
+        assert!(mounts.iter().any(|it| it.target == state && !it.writable));
+
         let cover = Mount {
             target: common.join(".runi"),
             base: own,

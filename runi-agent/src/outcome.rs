@@ -214,12 +214,15 @@ fn failure(
 /// The run's error, such as a timeout, or else its first failed check.
 fn recorded_failure(record: &Value) -> Option<String> {
     if let Some(error) = record.pointer("/error/message").and_then(Value::as_str) {
-        // Rewrite hints about `runi run` options, which do not apply on a cluster.
+        // In a cluster, the options of `runi run` belong to `runi runs trigger`.
         let slug = record["slug"].as_str().unwrap_or_default();
-        let trigger = format!("`runi runs trigger {slug} --accept-gaps`");
+        let trigger = format!("`runi runs trigger {slug} --");
         let error = error
-            .replace(&format!("`runi run {slug} --accept-gaps`"), &trigger)
-            .replace("`runi run --accept-gaps`", &trigger);
+            .replace(&format!("`runi run {slug} --"), &trigger)
+            .replace(
+                "`runi run --accept-gaps`",
+                &format!("{trigger}accept-gaps`"),
+            );
 
         let lack = error
             .split_once("; increase `--memory`")

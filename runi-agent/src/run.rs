@@ -149,7 +149,7 @@ async fn execute(
     steps: &mut StepSlices,
     cancelled: watch::Receiver<bool>,
 ) -> Result<AttemptOutcome, LaunchError> {
-    wait_for_interval_end(run, cancelled.clone()).await;
+    wait_for_interval_end(run, pipelines, cancelled.clone()).await;
     let begin = Instant::now();
     let mount_plan = plan_mounts(agent, run, pipelines, &start.outputs)?;
 
@@ -277,12 +277,17 @@ fn plan_mounts(
 
 /// Waits until the run's interval has ended by the local clock, which may lag the leader's. The run
 /// would otherwise reject it.
-async fn wait_for_interval_end(run: &Run, mut cancelled: watch::Receiver<bool>) {
+async fn wait_for_interval_end(
+    run: &Run,
+    pipelines: &[Pipeline],
+    mut cancelled: watch::Receiver<bool>,
+) {
+    let zone = pipelines.first().map(Pipeline::zone).unwrap_or_default();
     let end = run
         .interval
         .parse::<Interval>()
         .ok()
-        .and_then(|interval| u64::try_from(interval.next().start()).ok());
+        .and_then(|interval| u64::try_from(interval.period(zone).end).ok());
     let left = end.and_then(|end| {
         (UNIX_EPOCH + Duration::from_secs(end))
             .duration_since(SystemTime::now())
@@ -520,8 +525,12 @@ fn command_line(run: &Run, limits: &Resources) -> Vec<String> {
     if !run.interval.is_empty() {
         command.extend(["--start", &run.interval, "--end", &run.interval]);
     }
-    if run.rerun {
-        command.push("--rerun");
+    if run.full_refresh {
+        command.extend(["--full-refresh", "--yes"]);
+    } else if run.adopt {
+        command.push("--adopt");
+    } else if run.force {
+        command.push("--force");
     }
     if run.following.is_some() {
         command.push("--follow");

@@ -3,7 +3,6 @@
 use runi_diff::RequestError;
 use runi_diff::git::GitError;
 use runi_engine::EngineError;
-use runi_engine::run::UnknownSinkError;
 use runi_interop::discovery::DiscoveryError;
 use runi_interop::generate::GenerateError;
 use runi_interop::{ExportError, ImportError};
@@ -202,6 +201,7 @@ impl From<ArtifactError> for CommandError {
         let exit = match error {
             ArtifactError::Damaged { .. }
             | ArtifactError::AlreadyPublished { .. }
+            | ArtifactError::SensitiveData { .. }
             | ArtifactError::Older { .. } => Exit::Problems,
             ArtifactError::WrongTarget(_) => Exit::Usage,
             ArtifactError::Registry { .. }
@@ -324,22 +324,5 @@ impl From<GitError> for CommandError {
 impl From<serde_json::Error> for CommandError {
     fn from(error: serde_json::Error) -> Self {
         Self::environment(format!("cannot write JSON: {error}"))
-    }
-}
-
-impl From<UnknownSinkError> for CommandError {
-    fn from(error: UnknownSinkError) -> Self {
-        let usage = Self::usage(error.to_string());
-        if error.candidates.is_empty() {
-            return usage
-                .hint("`--rerun` needs an incremental sink, such as one with `mode=append`");
-        }
-
-        let flags: Vec<String> = error
-            .candidates
-            .iter()
-            .map(|sink| format!("`--rerun={sink}`"))
-            .collect();
-        usage.hint(format!("use {}", flags.join(" or ")))
     }
 }

@@ -1,15 +1,20 @@
 //! The backfill flags, and messages about a backfill plan.
 
+use crate::cli::GlobalArgs;
 use crate::error::CommandError;
-use crate::render::text::plural;
-use crate::shell::{Shell, StatusTone};
+use crate::render::status::interval_range;
+use crate::render::text::{plural, shell_word};
+use crate::shell::Shell;
 use clap::Args;
 use runi_engine::runner::{BackfillError, BackfillNotice, IntervalRange};
 use runi_lang::select::select;
-use runi_lang::workspace::{DEFAULT_ENVIRONMENT, Workspace};
+use runi_lang::workspace::Workspace;
 use runi_model::diagnostics::quoted_list;
 use runi_model::interval::Interval;
 use runi_model::ir::Pipeline;
+
+/// How many gaps of a scenario are listed. The others are counted.
+const GAPS_SHOWN: usize = 5;
 
 #[derive(Debug, Args)]
 pub(crate) struct IntervalArgs {
@@ -41,53 +46,105 @@ impl From<BackfillError> for CommandError {
                 last_complete.unit.as_str()
             )),
             BackfillError::TooLong { .. } => usage.hint("start later, or set an earlier `--end`"),
-            BackfillError::RunLog(error) => error.into(),
+            BackfillError::SharedDataset { second, .. } => usage.hint(format!(
+                "refresh only `{second}`, and then load the rows of the other writers again"
+            )),
+            BackfillError::Engine(error) => error.into(),
         }
     }
 }
 
-pub(crate) fn print_notice(pipeline: &Pipeline, notice: BackfillNotice, shell: &Shell) {
+/// `runi run` with these arguments, in the environment and with the variables of this command.
+fn run_command(arguments: &str, global: &GlobalArgs) -> String {
+    let mut command = format!("runi run {arguments}");
+    if let Some(environment) = &global.env {
+        command += &format!(" --env {}", shell_word(environment));
+    }
+    for (name, value) in &global.variables {
+        command += &format!(" --var {}", shell_word(&format!("{name}={value}")));
+    }
+    command
+}
+
+pub(crate) fn print_notice(
+    pipeline: &Pipeline,
+    notice: &BackfillNotice,
+    global: &GlobalArgs,
+    shell: &Shell,
+) {
     let slug = &pipeline.slug;
+    let unit = pipeline.interval.map_or("interval", |unit| unit.as_str());
+    let command = |flags: &str| run_command(&format!("{slug} {flags}"), global);
+    let refresh = command("--full-refresh");
 
     match notice {
-        BackfillNotice::UnreadableMarkers { unit, error } => shell.warn(&format!(
-            "cannot tell which {}s of `{slug}` other hosts have processed: {error}",
-            unit.as_str()
+        BackfillNotice::UnreadableState(error) => shell.warn(&format!(
+            "cannot tell which {unit}s of `{slug}` are loaded: {error}"
         )),
-        BackfillNotice::Skipped { unit, count } => {
-            let intervals = plural(count as u64, unit.as_str());
-            let text =
-                format!("{intervals} of `{slug}`, which ran before; use `--rerun` to repeat them");
-            shell.status(StatusTone::Note, "Skipped", &text);
+        BackfillNotice::Gaps(gaps) => print_gaps(slug, gaps, global, shell),
+        BackfillNotice::OlderCode { first, last, count } => {
+            // Such a scenario cannot replace the rows of one interval.
+            let reload = if pipeline.sources().any(|(_, source)| source.previous) {
+                refresh
+            } else {
+                command(&format!("--start {first} --end {last}"))
+            };
+            let intervals = plural(*count as u64, unit);
+            shell.note(&format!(
+                "older code has loaded {intervals} of `{slug}`; reload with `{reload}`"
+            ));
         }
+        BackfillNotice::NotReloaded { interval } => shell.warn(&format!(
+            "{interval} of `{slug}` is stale, but the scenario reads its own output and would \
+             count its rows twice; `{refresh}` loads all {unit}s again"
+        )),
         BackfillNotice::InvalidatesLater { interval } => shell.warn(&format!(
-            "{interval} of `{slug}` runs after later {}s, which were computed without it; \
-             to correct them, delete the outputs, and run all intervals",
-            interval.unit.as_str()
+            "{interval} of `{slug}` runs after later {unit}s, which were computed without it; \
+             `{refresh}` corrects them"
         )),
         BackfillNotice::OverwritesLater {
             interval,
             next,
             last,
-        } => {
-            let mut command = format!("runi run {slug} --start {next} --end {last} --rerun");
-            if pipeline.environment != DEFAULT_ENVIRONMENT {
-                command += &format!(" --env {}", pipeline.environment);
-            }
-            shell.warn(&format!(
-                "{interval} of `{slug}` runs after later {}s, and can replace their newer rows; \
-                 if these have the same keys, `{command}` brings them back",
-                interval.unit.as_str()
-            ));
-        }
+        } => shell.warn(&format!(
+            "{interval} of `{slug}` runs after later {unit}s, and can replace their newer rows; \
+             if these have the same keys, `{}` brings them back",
+            command(&format!("--start {next} --end {last} --force"))
+        )),
     }
 }
 
-/// After `--rerun`, lists the downstream scenarios that are now stale.
+/// Names the missing intervals of a scenario. Each gap is given by its first and its last one.
+pub(crate) fn print_gaps(
+    slug: &str,
+    gaps: &[(Interval, Interval)],
+    global: &GlobalArgs,
+    shell: &Shell,
+) {
+    let (Some((start, _)), Some((_, end))) = (gaps.first(), gaps.last()) else {
+        return;
+    };
+
+    let shown = gaps.iter().take(GAPS_SHOWN);
+    let mut ranges: Vec<String> = shown
+        .map(|(first, last)| interval_range(*first, *last))
+        .collect();
+    if gaps.len() > GAPS_SHOWN {
+        ranges.push(format!("and {} more", gaps.len() - GAPS_SHOWN));
+    }
+
+    let command = run_command(&format!("{slug} --start {start} --end {end}"), global);
+    shell.warn(&format!(
+        "`{slug}` is missing {}; `{command}` backfills the gap",
+        ranges.join(", ")
+    ));
+}
+
+/// After rows were replaced, names the downstream scenarios that were not selected.
 pub(crate) fn suggest_downstream(
     workspace: &Workspace,
     selected: &[Pipeline],
-    args: &IntervalArgs,
+    global: &GlobalArgs,
     shell: &Shell,
 ) {
     let scenarios: Vec<_> = workspace.scenarios().map(|(_, facts)| facts).collect();
@@ -111,26 +168,7 @@ pub(crate) fn suggest_downstream(
         return;
     }
 
-    // The selected intervals are complete, so without `--rerun` only downstream scenarios run.
-    let by_interval = selected.iter().any(|pipeline| pipeline.interval.is_some());
-    let others = readers.join(" ");
-    let mut command = format!(
-        "runi run {}",
-        if by_interval {
-            selectors.join(" ")
-        } else {
-            others
-        }
-    );
-    command.extend(
-        [("start", args.start), ("end", args.end)]
-            .iter()
-            .filter_map(|(name, time)| Some(format!(" --{name} {}", (*time)?))),
-    );
-    if workspace.environment().name != DEFAULT_ENVIRONMENT {
-        command += &format!(" --env {}", workspace.environment().name);
-    }
-
+    let command = run_command(&readers.join(" "), global);
     let names = quoted_list(&readers);
     shell.note(&format!(
         "{names} may have read the earlier rows; `{command}` brings them up to date"

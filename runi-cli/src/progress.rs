@@ -19,8 +19,13 @@ pub(crate) struct ProgressThread {
 }
 
 impl ProgressThread {
-    /// Starts the thread, unless the bar would not be visible.
-    pub(crate) fn start(shell: &Shell, name: &str, progress: &Arc<InputProgress>) -> Self {
+    /// Starts the thread for a run that began at `start`, unless the bar would not be visible.
+    pub(crate) fn start(
+        shell: &Shell,
+        name: &str,
+        progress: &Arc<InputProgress>,
+        start: Instant,
+    ) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         if !shell.shows_progress() {
             return Self { stop, thread: None };
@@ -30,7 +35,7 @@ impl ProgressThread {
         let name = name.to_owned();
         let thread = std::thread::Builder::new()
             .name("progress".to_owned())
-            .spawn(move || draw(&name, &progress, &stopped))
+            .spawn(move || draw(&name, &progress, start, &stopped))
             .ok();
         Self { stop, thread }
     }
@@ -40,17 +45,17 @@ impl Drop for ProgressThread {
     fn drop(&mut self) {
         self.stop.store(true, Relaxed);
         if let Some(thread) = self.thread.take() {
+            thread.thread().unpark();
             let _ = thread.join();
         }
     }
 }
 
-fn draw(name: &str, progress: &InputProgress, stop: &AtomicBool) {
-    let start = Instant::now();
+fn draw(name: &str, progress: &InputProgress, start: Instant, stop: &AtomicBool) {
     let mut bar: Option<ProgressBar> = None;
     while !stop.load(Relaxed) {
-        std::thread::sleep(Duration::from_millis(20));
-        if start.elapsed() < DELAY {
+        std::thread::park_timeout(Duration::from_millis(20));
+        if start.elapsed() < DELAY || stop.load(Relaxed) {
             continue;
         }
 

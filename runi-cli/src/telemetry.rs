@@ -94,7 +94,8 @@ pub(crate) struct TelemetryExporter<'a> {
     declared: BTreeSet<String>,
     /// Whether the totals were stored. `None` until they change.
     stored: Option<io::Result<()>>,
-    open: Option<OpenRun<'a>>,
+    /// By scenario slug.
+    open: BTreeMap<String, OpenRun<'a>>,
 }
 
 /// A run whose end has not been exported yet, because a retry may still follow.
@@ -135,13 +136,13 @@ impl<'a> TelemetryExporter<'a> {
                 .map(|(_, facts)| facts.slug.clone())
                 .collect(),
             stored: None,
-            open: None,
+            open: BTreeMap::new(),
             telemetry: Telemetry::new(settings),
         }
     }
 
     pub(crate) fn started(&mut self, pipeline: &Pipeline, progress: &InputProgress) {
-        match &mut self.open {
+        match self.open.get_mut(&pipeline.slug) {
             Some(OpenRun {
                 attempt: attempt @ None,
                 ..
@@ -150,13 +151,21 @@ impl<'a> TelemetryExporter<'a> {
         }
     }
 
-    pub(crate) fn finished(&mut self, record: &RunRecord) {
-        self.end_attempt(Some(record));
+    /// Exports the end of an attempt, and of its run unless it `is_retried`.
+    pub(crate) fn finished(&mut self, record: &RunRecord, is_retried: bool) {
+        self.end_attempt(&record.slug, Some(record));
+        if is_retried {
+            self.retrying(&record.slug);
+        } else {
+            self.end(&record.slug);
+        }
     }
 
     /// Records that the attempt that just finished will be retried, so the run has not failed.
-    pub(crate) fn retrying(&mut self) {
-        let Some(open) = self.open.take() else { return };
+    fn retrying(&mut self, slug: &str) {
+        let Some(open) = self.open.remove(slug) else {
+            return;
+        };
         self.count(&open.run, |totals| {
             open.run
                 .attempts
@@ -165,15 +174,16 @@ impl<'a> TelemetryExporter<'a> {
                 .for_each(|last| totals.add_attempt(last, &open.run.work))
         });
         self.telemetry.run_retried(&open.run, SystemTime::now());
-        self.open = Some(OpenRun {
+        let waiting = OpenRun {
             attempt: None,
             ..open
-        });
+        };
+        self.open.insert(slug.to_owned(), waiting);
     }
 
-    /// Exports the end of the open run. A run that is waiting for a retry counts as cancelled.
-    pub(crate) fn end(&mut self) {
-        let Some(OpenRun { run, attempt, .. }) = self.open.take() else {
+    /// Exports the end of a scenario's open run. One that is waiting for a retry counts as cancelled.
+    fn end(&mut self, slug: &str) {
+        let Some(OpenRun { run, attempt, .. }) = self.open.remove(slug) else {
             return;
         };
         let last = attempt.and(run.attempts.last());
@@ -192,8 +202,7 @@ impl<'a> TelemetryExporter<'a> {
     /// file.
     pub(crate) fn batch(&mut self, record: &RunRecord) {
         self.begin(&record.slug, record.run_id.parse().unwrap_or_default());
-        self.end_attempt(Some(record));
-        self.end();
+        self.finished(record, false);
         // `drop` retries this, and reports the error.
         let _ = self.write_metrics();
     }
@@ -201,12 +210,12 @@ impl<'a> TelemetryExporter<'a> {
     /// Exports a run that failed before it started, because a file or a secret is missing.
     pub(crate) fn not_started(&mut self, pipeline: &Pipeline) {
         self.begin(&pipeline.slug, Uuid::now_v7());
-        self.end_attempt(None);
-        self.end();
+        self.end_attempt(&pipeline.slug, None);
+        self.end(&pipeline.slug);
     }
 
     fn begin(&mut self, name: &str, id: Uuid) {
-        self.end();
+        self.end(name);
         let is_wanted = self.telemetry.has_receivers() || self.wants_metrics;
         let Some(pipeline) = self
             .pipelines
@@ -238,19 +247,20 @@ impl<'a> TelemetryExporter<'a> {
         };
 
         self.telemetry.run_started(&run, created);
-        self.open = Some(OpenRun {
+        let open = OpenRun {
             run,
             pipeline,
             attempt: Some((created, own_cpu())),
-        });
+        };
+        self.open.insert(name.to_owned(), open);
     }
 
-    fn end_attempt(&mut self, record: Option<&RunRecord>) {
+    fn end_attempt(&mut self, slug: &str, record: Option<&RunRecord>) {
         let Some(OpenRun {
             run,
             pipeline,
             attempt: Some((started, cpu_before)),
-        }) = &mut self.open
+        }) = self.open.get_mut(slug)
         else {
             return;
         };
@@ -330,7 +340,9 @@ impl<'a> TelemetryExporter<'a> {
 
 impl Drop for TelemetryExporter<'_> {
     fn drop(&mut self) {
-        self.end();
+        while let Some(slug) = self.open.keys().next().cloned() {
+            self.end(&slug);
+        }
         if let Some(Err(error)) = self
             .stored
             .take()

@@ -16,7 +16,6 @@ use runi_lang::workspace::{
     WorkingCopy, Workspace,
 };
 use runi_model::diagnostic::{Diagnostic, Severity, render};
-use runi_model::diagnostics::sinks::PARTIAL_ROWS;
 use runi_model::diagnostics::workspace::{MISPLACED_FILE, UNREADABLE_FILE};
 use runi_model::ir::{DataLocation, Pipeline, StorageFormat};
 use runi_model::sql::SqlEngine;
@@ -122,26 +121,6 @@ pub(crate) fn select(
             "before any scenario was run; `runi check` shows all problems",
         );
         return Ok((workspace, selected));
-    }
-
-    // These warnings are about rows that a run would remove, so they cannot wait for the next
-    // `runi check`.
-    let is_selected = |path: &str| {
-        selected
-            .pipelines
-            .iter()
-            .any(|pipeline| pipeline.origin.path == path)
-    };
-    for found in report
-        .diagnostics
-        .iter()
-        .filter(|found| found.code == PARTIAL_ROWS.id && is_selected(&found.span.path))
-    {
-        diagnostic::print(
-            std::slice::from_ref(found),
-            &|path| report.sources.get(path).map(ToString::to_string),
-            shell,
-        );
     }
 
     for draft in &selected.drafts {

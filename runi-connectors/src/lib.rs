@@ -12,10 +12,10 @@
 //!
 //! let connectors = runi_connectors::file_connectors();
 //!
-//! // A Delta table commits a checkpoint with its rows. A Parquet file cannot.
+//! // A Delta table can be compacted. A Parquet file cannot.
 //! let table = connectors.get(&DataLocation::new("s3://lake/orders", StorageFormat::Delta))?;
 //! let file = connectors.get(&DataLocation::new("out/orders.parquet", StorageFormat::parquet()))?;
-//! assert!(table.checkpoints().is_some() && file.checkpoints().is_none());
+//! assert!(table.maintenance().is_some() && file.maintenance().is_none());
 //! # Ok::<(), runi_io::StorageError>(())
 //! ```
 

@@ -311,14 +311,14 @@ impl TransactionalSink for PluginConnector {
             batch: spec.run_id.to_owned(),
         };
 
-        let (sink, rerun) = (spec.name.to_owned(), spec.rerun);
+        let (sink, dataset) = (spec.name.to_owned(), spec.dataset.clone());
         Ok(staged::sink(
             writer,
             directory,
             spec.location.path.clone(),
             move |written, batch| {
                 plan.digest.clone_from(&written.digest);
-                plan.batch = batch.idempotency_key(&sink, rerun, &plan.batch, &plan.digest);
+                plan.batch = batch.idempotency_key(&dataset, &sink, &plan.batch, &plan.digest);
                 Ok(plan.clone())
             },
         ))

@@ -31,9 +31,7 @@ pub fn file_connectors_with(stores: &ObjectStores) -> Connectors {
     let objects = ObjectStoreConnector {
         stores: stores.clone(),
     };
-    let delta = DeltaConnector {
-        stores: stores.clone(),
-    };
+    let delta = DeltaConnector::new(stores.clone());
 
     Connectors::default()
         .with(local.into())

@@ -14,8 +14,10 @@ use super::selection::{SelectedFiles, SelectionSeeds, select_files};
 use super::side::{DiffSide, ParsedFiles};
 use crate::git::GitRepository;
 use runi_lang::workspace::{CheckReport, FileTree, OpenError, Workspace, manifest};
+use runi_model::compatibility::rules::{P002, P003};
 use runi_model::diagnostic::Diagnostic;
 use runi_model::diagnostics::history::not_analyzed;
+use runi_model::diagnostics::names::READER_MISMATCH;
 use runi_model::diagnostics::workspace::MISSING_PATH;
 use runi_model::ir::Pipeline;
 use std::collections::{BTreeMap, BTreeSet};
@@ -113,6 +115,14 @@ pub(super) fn plan_both(
         let mut changes = changed_columns(workspaces, pipelines, readers, &*engine);
         changes.extend(batch_identity_changes(pair, workspaces, pipelines));
         plans.context_changes = context::changes(workspaces, pipelines, &*engine);
+        // These findings describe the same problem, from the side of the writer.
+        let breaks_reader =
+            |found: &ScenarioChange| [P002.id, P003.id].contains(&found.change.rule.id);
+        if changes.iter().any(breaks_reader) {
+            plans
+                .errors
+                .retain(|error| error.code != READER_MISMATCH.id);
+        }
         plans.changes.extend(changes);
     }
 

@@ -2,14 +2,14 @@
 //!
 //! A workspace may have thousands of files, of which a change touches one. So the text of every
 //! feature is searched for the changed names first. Only features that contain one are parsed, then
-//! features that read their outputs, and so on. The selection includes all contracts and steps that
-//! its features use. It may contain too many files, but never too few.
+//! features that read their outputs, and so on. The selection includes all contracts, steps and
+//! sinks that its features use. It may contain too many files, but never too few.
 
 use super::side::DiffSide;
 use crate::git::GitError;
 use rayon::prelude::*;
 use runi_lang::ast::{ParamType, TagArgs};
-use runi_lang::check::paths;
+use runi_lang::check::{DatasetKey, DatasetLinks, paths};
 use runi_lang::lower::{FileItems, read_model};
 use runi_lang::syntax::{FileKind, MAX_BYTES, decode};
 use runi_lang::workspace::Environment;
@@ -104,6 +104,10 @@ struct FeatureLinks {
     reads: BTreeSet<String>,
     /// The slugs of its scenarios, which are unique in a workspace.
     scenarios: BTreeSet<String>,
+    /// The sinks from which its sources get their location or their columns.
+    read_datasets: BTreeSet<DatasetKey>,
+    /// The keys by which such sources refer to its sinks.
+    written_datasets: BTreeSet<DatasetKey>,
 }
 
 /// A side, its features, and those that are selected so far.
@@ -124,8 +128,11 @@ impl<'a> CandidateFeatures<'a> {
         }
 
         let has_bindings = !(environment.sources.is_empty() && environment.sinks.is_empty());
-        let needs_paths =
-            |text: &str| has_bindings || ["//", "/./"].iter().any(|part| text.contains(part));
+        let needs_paths = |text: &str| {
+            has_bindings
+                || ["//", "/./"].iter().any(|part| text.contains(part))
+                || may_use_default_location(text)
+        };
         features
             .par_iter_mut()
             .filter(|(_, text)| needs_paths(text))
@@ -177,15 +184,21 @@ impl<'a> CandidateFeatures<'a> {
         (paths, names)
     }
 
-    /// The selected files, with the contracts, herds and steps that they use. Includes the files of
-    /// these contracts.
+    /// The selected files, with the contracts, herds, steps and sinks that they use. Includes the
+    /// files of these contracts.
     fn into_files(self, changed_contracts: &BTreeSet<String>) -> io::Result<SelectedFiles> {
         let Self {
             side,
             environment,
             features,
-            selected,
+            mut selected,
         } = self;
+
+        // A writer may use steps, and the file of a step may have scenarios with references.
+        add_step_files(&features, &environment, &mut selected);
+        while add_writers(&features, &environment, &mut selected)
+            && add_step_files(&features, &environment, &mut selected)
+        {}
 
         let mut paths: BTreeSet<Arc<str>> = side.paths(FileRole::Herd)?.into_iter().collect();
         let mut contracts: BTreeSet<String> = selected
@@ -194,13 +207,6 @@ impl<'a> CandidateFeatures<'a> {
             .collect();
         contracts.extend(changed_contracts.iter().cloned());
         paths.extend(selected.keys().cloned());
-        add_step_files(
-            &features,
-            &environment,
-            &selected,
-            &mut paths,
-            &mut contracts,
-        );
 
         if !contracts.is_empty() {
             paths.extend(contract_files(
@@ -221,6 +227,17 @@ impl<'a> CandidateFeatures<'a> {
             files,
         })
     }
+}
+
+/// Whether a feature may have a sink whose path is not in its text.
+pub(super) fn may_use_default_location(text: &str) -> bool {
+    let has_location = |line: &str| {
+        ["path=", "table=", "topic="]
+            .iter()
+            .any(|key| line.contains(key))
+    };
+    text.lines()
+        .any(|line| line.contains("@sink") && !has_location(line))
 }
 
 /// Replaces variables by their values.
@@ -262,12 +279,15 @@ pub(super) fn select_files(
         .map(|path| path.as_str().into())
         .collect();
 
+    let mut datasets: BTreeSet<DatasetKey> = BTreeSet::new();
+
     while !names.is_empty() || !paths.is_empty() {
         let is_affected = |path: &str, text: &str| {
             paths.contains(path)
                 || names
                     .iter()
                     .any(|name| mentions(text, name) || has_glob_for(text, name))
+                || refers_by_name(path, text, &datasets)
         };
         let found: Vec<(Vec<Arc<str>>, Vec<String>)> = candidates
             .iter_mut()
@@ -280,6 +300,11 @@ pub(super) fn select_files(
             found_paths.into_iter().flatten().collect(),
             found_names.into_iter().flatten().collect(),
         );
+        datasets = candidates
+            .iter()
+            .flat_map(|side| paths.iter().filter_map(move |path| side.selected.get(path)))
+            .flat_map(|links| links.written_datasets.iter().cloned())
+            .collect();
     }
 
     add_neighbours(&mut candidates, seeds);
@@ -292,6 +317,65 @@ pub(super) fn select_files(
         .into_iter()
         .map(|side| side.into_files(&seeds.contracts))
         .collect()
+}
+
+/// Whether a feature reads one of these datasets by name. Such names are common words, so a match
+/// in the text is not enough.
+fn refers_by_name(path: &str, text: &str, datasets: &BTreeSet<DatasetKey>) -> bool {
+    let is_mentioned = datasets
+        .iter()
+        .any(|key| matches!(key, DatasetKey::Name(name) if mentions(text, name)));
+    is_mentioned && {
+        // Names are the same in all environments.
+        let links = FeatureLinks::read(path, text, &Environment::default());
+        !links.read_datasets.is_disjoint(datasets)
+    }
+}
+
+/// Adds the features whose sinks the selected ones refer to, directly or indirectly. Returns whether
+/// there are any.
+fn add_writers(
+    features: &[FileText],
+    environment: &Environment,
+    selected: &mut BTreeMap<Arc<str>, FeatureLinks>,
+) -> bool {
+    let mut wanted: Vec<DatasetKey> = selected
+        .values()
+        .flat_map(|links| links.read_datasets.iter().cloned())
+        .collect();
+    if wanted.is_empty() {
+        return false;
+    }
+
+    // The name of a sink can be derived from its scenario or contract, so the text may not have it.
+    let mut others: BTreeMap<Arc<str>, FeatureLinks> = features
+        .par_iter()
+        .filter(|(path, _)| !selected.contains_key(path))
+        .map(|(path, text)| {
+            (
+                Arc::clone(path),
+                FeatureLinks::read(path, text, environment),
+            )
+        })
+        .collect();
+    let mut writers: BTreeMap<DatasetKey, Vec<Arc<str>>> = BTreeMap::new();
+    for (path, links) in &others {
+        for key in &links.written_datasets {
+            let paths = writers.entry(key.clone()).or_default();
+            paths.push(Arc::clone(path));
+        }
+    }
+
+    let before = selected.len();
+    while let Some(key) = wanted.pop() {
+        for path in writers.remove(&key).unwrap_or_default() {
+            if let Some(links) = others.remove(&path) {
+                wanted.extend(links.read_datasets.iter().cloned());
+                selected.insert(path, links);
+            }
+        }
+    }
+    selected.len() > before
 }
 
 /// Selects the features that may conflict with a changed one, because they use its inputs or
@@ -344,14 +428,13 @@ fn declared_scenario(line: &str) -> Option<&str> {
 }
 
 /// Adds the files that define the reusable steps of the selected features, including steps that
-/// those steps use.
+/// those steps use. Returns whether there are any.
 fn add_step_files(
     features: &[FileText],
     environment: &Environment,
-    selected: &BTreeMap<Arc<str>, FeatureLinks>,
-    paths: &mut BTreeSet<Arc<str>>,
-    contracts: &mut BTreeSet<String>,
-) {
+    selected: &mut BTreeMap<Arc<str>, FeatureLinks>,
+) -> bool {
+    let before = selected.len();
     let mut wanted: BTreeSet<String> = selected
         .values()
         .flat_map(|links| links.steps.iter().cloned())
@@ -361,7 +444,7 @@ fn add_step_files(
         let found: Vec<(Arc<str>, FeatureLinks)> = features
             .par_iter()
             .filter(|(path, text)| {
-                !paths.contains(path)
+                !selected.contains_key(path)
                     && text.contains("Step:")
                     && wanted.iter().any(|name| mentions(text, name))
             })
@@ -376,11 +459,12 @@ fn add_step_files(
 
         wanted.clear();
         for (path, links) in found {
-            paths.insert(path);
-            wanted.extend(links.steps);
-            contracts.extend(links.contracts);
+            wanted.extend(links.steps.iter().cloned());
+            selected.insert(path, links);
         }
     }
+
+    selected.len() > before
 }
 
 /// The files of these contracts and of all contracts that they reference.
@@ -532,6 +616,12 @@ impl FeatureLinks {
             let paths = paths(scenario, environment);
             links.reads.extend(paths.read);
             links.provides.extend(paths.written);
+            let datasets = DatasetLinks::of(scenario, environment);
+            links.read_datasets.extend(datasets.reads);
+            links
+                .written_datasets
+                .extend(datasets.writes.into_iter().flat_map(|sink| sink.keys));
+
             for source in &scenario.sources {
                 links
                     .contracts

@@ -1,6 +1,7 @@
 //! The errors of a run, with stable codes.
 
 use crate::mask::DecryptError;
+use crate::run::Redelivery;
 use runi_io::{BoxedError, ErrorCategory, StorageError};
 use runi_model::text::quoted;
 use runi_plugin::PluginError;
@@ -24,6 +25,21 @@ pub enum EngineError {
     /// A row violated a rule with the policy `fail`.
     #[error("stage `{stage}`: {message}")]
     RuleFailed { stage: String, message: String },
+
+    /// The scenario's own query produced several rows for a key of a sink.
+    #[error(
+        "stage `{stage}`: the key ({key}) has duplicates for {count} of its values, probably \
+         because of {cause}; nothing was published. Correct the step or the key, or let the \
+         contract choose a row: `@key({key}, duplicates=keep_last)`"
+    )]
+    DuplicateKeys {
+        stage: String,
+        /// The columns, separated by commas.
+        key: String,
+        count: usize,
+        /// The operator, as a noun phrase.
+        cause: String,
+    },
 
     #[error(
         "the slice of step `{stage}` exited before the run finished, so nothing was published; \
@@ -70,11 +86,60 @@ pub enum EngineError {
     },
 
     #[error(
-        "the state of the stream cannot be kept, because {why}; delete its outputs for a full \
-         refresh, or continue even though rows may be missing or repeated: \
+        "the state of the stream cannot be kept, because {why}; reload its outputs with \
+         `runi run {slug} --full-refresh`, or continue even though rows may be missing or repeated: \
          `runi run {slug} --accept-gaps`"
     )]
     StateNotKept { slug: String, why: String },
+
+    #[error(
+        "source `{source_name}` {why}, so its checkpoint would skip or repeat rows; reload \
+         everything with `runi run {slug} --full-refresh`, or continue even though rows may be \
+         missing: `runi run {slug} --accept-gaps`"
+    )]
+    SourceReplaced {
+        slug: String,
+        source_name: String,
+        /// A phrase that continues "the source …".
+        why: &'static str,
+    },
+
+    #[error(
+        "source `{source_name}`: {what}. Reload everything with `runi run {slug} --full-refresh`, \
+         or continue even though rows may be missing or repeated: `runi run {slug} --accept-gaps`"
+    )]
+    RowsAmbiguous {
+        slug: String,
+        source_name: String,
+        /// Describes the rows, as a complete clause.
+        what: String,
+    },
+
+    #[error(
+        "source `{source_name}`: {what}, so nothing was read. Give the field this label, or \
+         {remedy}"
+    )]
+    StoredLabelLost {
+        source_name: String,
+        /// Describes the column and the field, as a complete clause.
+        what: String,
+        /// How the writer can take the label off the rows, as an imperative.
+        remedy: String,
+    },
+
+    #[error("cannot mask the rows of `{path}`: {why}")]
+    NotMaskable {
+        path: String,
+        /// A complete clause, followed by the next step.
+        why: String,
+    },
+
+    /// Ends an attempt of a scenario that appends nothing. The run then starts again.
+    #[error("source `{source_name}`: its checkpoint cannot tell which rows are new")]
+    RowsUnrecognized {
+        source_name: String,
+        redelivery: Redelivery,
+    },
 
     #[error(
         "source `{source_name}` holds more than {limit} rows for open windows; increase \
@@ -112,12 +177,17 @@ impl EngineError {
             Self::Storage(error) => error.code(),
             Self::Sql(error) => error.code(),
             Self::RuleFailed { .. } => "E0805",
+            Self::DuplicateKeys { .. } => "E0852",
             Self::SliceLost { .. } => "E0821",
             Self::RowsLost { .. } => "E0807",
             Self::Unreadable { .. } => "E0818",
             Self::Cycle(_) => "E0613",
             Self::RecordsGone { .. } => "E1801",
             Self::StateNotKept { .. } => "E1802",
+            Self::SourceReplaced { .. } => "E0846",
+            Self::RowsAmbiguous { .. } | Self::RowsUnrecognized { .. } => "E0847",
+            Self::StoredLabelLost { .. } => "E0850",
+            Self::NotMaskable { .. } => "E0851",
             Self::TooManyHeld { .. } => "E1803",
             Self::HeldFilesFull { .. } => "E1804",
             Self::TimedOut { .. } => "E0819",

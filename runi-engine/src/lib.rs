@@ -9,9 +9,11 @@
 //! ```
 //!
 //! - [`mod@run`] executes one pipeline or stream, and accounts for every row.
-//! - [`runner`] executes many pipelines in dependency order, with retries, and plans backfills from
-//!   the completion markers in [`intervals`].
+//! - [`status`] derives whether the outputs of a pipeline are fresh.
+//! - [`runner`] executes the pipelines and intervals that are not, in dependency order and with
+//!   retries.
 //! - [`rules`], [`steps`], [`mask`] and [`quarantine`] implement the stages.
+//! - [`labels`] finds the privacy labels of stored rows.
 //! - [`replay`], [`erase`], [`decrypt`] and [`SourceProbe`] work on existing data.
 //!
 //! ```
@@ -46,7 +48,7 @@
 pub mod decrypt;
 pub mod erase;
 mod error;
-pub mod intervals;
+pub mod labels;
 pub mod mask;
 mod probe;
 pub mod quarantine;
@@ -54,6 +56,7 @@ pub mod replay;
 pub mod rules;
 pub mod run;
 pub mod runner;
+pub mod status;
 pub mod steps;
 
 pub use error::EngineError;

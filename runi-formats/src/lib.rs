@@ -40,6 +40,7 @@ pub mod plugin;
 pub mod shapes;
 #[cfg_attr(not(feature = "xlsx"), path = "sheet/disabled.rs")]
 pub mod sheet;
+mod struct_drift;
 pub mod text;
 pub mod typed;
 mod writer;

@@ -24,7 +24,7 @@ pub fn open_files(
     }
 
     let files = match spec.read_before {
-        Some(before) => before.new_files(spec.name, files)?,
+        Some(before) => before.new_files(spec, files)?,
         None => files,
     };
     if let Some(contract) = spec.contract.filter(|_| files.is_empty()) {

@@ -7,7 +7,9 @@
 use crate::import::ImportInput;
 use crate::{ConversionLoss, ImportError, ImportedContracts};
 use runi_lang::ast::{ItemSpans, StepDef};
-use runi_lang::check::{ContractEntry, StepEntry, StepKey, WorkspaceLookup, check_contract};
+use runi_lang::check::{
+    ContractEntry, DatasetEntry, DatasetKey, StepEntry, StepKey, WorkspaceLookup, check_contract,
+};
 use runi_lang::syntax::write::{self, UnwritablePart};
 use runi_lang::syntax::{FileKind, parse};
 use runi_lang::workspace::{Environment, Herd};
@@ -36,6 +38,12 @@ impl WorkspaceLookup for EmptyWorkspace {
     }
     fn step_body(&self, _: &StepKey) -> Option<Arc<StepDef>> {
         None
+    }
+    fn datasets(&self, _: &DatasetKey) -> Vec<Arc<DatasetEntry>> {
+        Vec::new()
+    }
+    fn dataset_names(&self) -> Vec<String> {
+        Vec::new()
     }
     fn environment(&self) -> &Environment {
         &self.0

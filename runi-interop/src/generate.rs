@@ -209,6 +209,29 @@ pub fn drop_unknown_references(sources: &mut [(String, ImportedContracts)], know
     }
 }
 
+/// Drops the references of each contract whose `existing` version has none.
+///
+/// This is for the tables of a live database. It enforces its foreign keys, and checking them again
+/// would need the other tables, so a workspace may do without them.
+pub fn drop_omitted_references<'a>(
+    sources: &mut [(String, ImportedContracts)],
+    existing: impl IntoIterator<Item = &'a Contract>,
+) {
+    let without_references: Vec<&String> = existing
+        .into_iter()
+        .filter(|contract| contract.references.is_empty())
+        .map(|contract| &contract.name)
+        .collect();
+
+    for (_, imported) in sources {
+        for contract in &mut imported.contracts {
+            if without_references.contains(&&contract.name) {
+                contract.references.clear();
+            }
+        }
+    }
+}
+
 fn defines(text: &str, contracts: &[Contract]) -> bool {
     let (file, problems) = lower::contracts("", &parse(text, FileKind::Contract));
     problems.is_empty() && file.contracts == contracts

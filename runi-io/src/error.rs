@@ -1,7 +1,6 @@
 //! Storage errors, with stable codes.
 
 use crate::cause::system_cause;
-use crate::sink::BatchConflict;
 use runi_model::error::MissingFeature;
 use runi_model::ir::{DataLocation, DatabaseSystem, POSTGRES, scheme};
 use runi_model::text::quoted;
@@ -126,7 +125,10 @@ pub enum StorageError {
     Busy { path: PathBuf },
 
     /// Another run has advanced the checkpoint of a sink. A retry continues from the new one.
-    #[error("cannot write to sink `{sink}`: {}", BatchConflict::ConcurrentRun)]
+    #[error(
+        "cannot write to sink `{sink}`: another run has written to it since this one started; run \
+         again to continue from there"
+    )]
     ConcurrentRun { sink: String },
 
     /// The commit of an earlier run cannot be completed.
@@ -174,13 +176,13 @@ pub enum StorageError {
 
     /// Some outputs were not committed, because another writer changed their targets.
     #[error(
-        "{reasons}; all other outputs are published; run `runi run {rerun_args}` to write all of them \
+        "{reasons}; all other outputs are published; run `runi run {run_args}` to write all of them \
          again"
     )]
     Conflict {
         reasons: String,
         /// The arguments that repeat the run.
-        rerun_args: String,
+        run_args: String,
     },
 
     #[error("interrupted; nothing was published")]

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | [`connector`] | What a connector can do, and the registry that resolves locations |
 //! | [`source`], [`sink`] | The read path and the transactional write path |
+//! | [`dataset`] | The state that is committed with the rows, and the decisions based on it |
 //! | [`commit`], [`temp`], [`path`] | The commit coordinator, its journal, and crash recovery |
 //! | [`run_log`], [`alerts`], [`rewrites`] | What a run, or its recovery, records and reports |
 //! | [`rows`], [`types`], [`batches`], [`json`], [`keys`] | Arrow batches with row provenance |
@@ -52,6 +53,7 @@ mod cause;
 pub mod cell;
 pub mod commit;
 pub mod connector;
+pub mod dataset;
 pub mod digests;
 pub mod display;
 mod error;

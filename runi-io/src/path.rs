@@ -1,7 +1,7 @@
 //! Resolves the paths of outputs: follows symbolic links, creates parent directories, and rejects
 //! relative paths that leave the workspace.
 
-use crate::connector::SINK_STATE_DIRECTORY;
+use crate::connector::STATE_DIRECTORY;
 use crate::error::{StorageError, if_found};
 use runi_model::ir::scheme;
 use serde::{Deserialize, Serialize};
@@ -94,36 +94,26 @@ pub fn table_directory(root: &Path, path: &str) -> Result<PathBuf, StorageError>
 
 /// The table's log or checkpoint directory, if it is a symbolic link.
 pub(crate) fn linked_log(table: &Path) -> Option<PathBuf> {
-    ["_delta_log", SINK_STATE_DIRECTORY]
+    ["_delta_log", STATE_DIRECTORY]
         .into_iter()
         .map(|name| table.join(name))
         .find(|path| path.is_symlink())
 }
 
-/// Creates an empty file in `directory`, which is two levels below the location of an output.
+/// Resolves the [`STATE_DIRECTORY`] in `directory`, which is empty or ends with `/`.
 ///
 /// # Errors
-/// As [`output_file`].
-pub fn create_empty(root: &Path, directory: &str, name: &str) -> Result<(), StorageError> {
-    let (outer, inner) = directory.rsplit_once('/').unwrap_or((".", directory));
-    let outer = resolve(root, outer)?;
-    let inner = outer.join(inner);
-    if inner.is_symlink() {
+/// As [`output_file`], and when it is a symbolic link.
+pub fn state_directory(root: &Path, directory: &str) -> Result<PathBuf, StorageError> {
+    let path = format!("{directory}{STATE_DIRECTORY}");
+    if root.join(&path).is_symlink() {
         return Err(reject(
-            &inner,
+            &root.join(&path),
             io::ErrorKind::PermissionDenied,
             "it must not be a symbolic link",
         ));
     }
-    for directory in [&outer, &inner] {
-        crate::temp::create_shared(directory).map_err(StorageError::io("create", directory))?;
-    }
-    match std::fs::File::create_new(inner.join(name)) {
-        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
-            Err(StorageError::io("write", inner)(error))
-        }
-        _ => Ok(()),
-    }
+    resolve(root, &path)
 }
 
 fn resolve(root: &Path, path: &str) -> Result<PathBuf, StorageError> {
@@ -254,47 +244,34 @@ pub fn sync_directory(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Identifies a version of a file from its metadata, without reading it.
+/// Identifies a version of a file from its metadata, without reading it. It omits the inode, so
+/// that it survives a move to another disk, or a restore from a backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileId {
-    /// 0 on platforms without inodes.
-    inode: u64,
-    bytes: u64,
+    pub bytes: u64,
     /// In nanoseconds since 1970.
-    modified: i64,
+    pub modified: i64,
 }
 
 impl FileId {
     /// The identity of the file at `path`, or `None` if it does not exist.
     pub fn of(path: &Path) -> Result<Option<Self>, StorageError> {
-        let Some(found) =
-            if_found(std::fs::metadata(path)).map_err(StorageError::io("read", path))?
-        else {
-            return Ok(None);
-        };
-        #[cfg(unix)]
-        let inode = std::os::unix::fs::MetadataExt::ino(&found);
-        #[cfg(not(unix))]
-        let inode = 0;
-        let modified = found
+        let found = if_found(std::fs::metadata(path)).map_err(StorageError::io("read", path))?;
+        Ok(found.as_ref().map(Self::from))
+    }
+}
+
+impl From<&std::fs::Metadata> for FileId {
+    fn from(file: &std::fs::Metadata) -> Self {
+        let modified = file
             .modified()
             .map_or(0, |at| match at.duration_since(UNIX_EPOCH) {
                 Ok(after) => after.as_nanos() as i64,
                 Err(before) => -(before.duration().as_nanos() as i64),
             });
-        Ok(Some(Self {
-            inode,
-            bytes: found.len(),
+        Self {
+            bytes: file.len(),
             modified,
-        }))
-    }
-
-    /// Adopts the inode of `found` if it is a copy of this file, with the same size and time.
-    pub fn adopt_copy(&mut self, found: Option<Self>) {
-        if let Some(found) =
-            found.filter(|found| (found.bytes, found.modified) == (self.bytes, self.modified))
-        {
-            *self = found;
         }
     }
 }

@@ -9,12 +9,15 @@ use crate::digests::digest;
 use crate::error::{StorageError, if_found};
 use crate::rewrites::InputRewrites;
 use chrono::{DateTime, SecondsFormat, Utc};
-use runi_model::record::{AlertRecord, BatchRecord, FileRecord, RunRecord, WrittenOutput};
+use runi_model::record::{
+    AlertRecord, BatchRecord, FileRecord, RunRecord, RunStatus, WrittenOutput,
+};
 use runi_state as state;
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fs::{File, OpenOptions};
-use std::io::{Read, Seek, SeekFrom, Write};
+use std::io::{BufRead, BufReader, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard};
 
@@ -47,6 +50,50 @@ pub struct LogContents {
     pub records: Vec<RunRecord>,
     /// The number of lines that this version cannot parse.
     pub unreadable: usize,
+}
+
+/// Identifies the runs that repeat each other.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RunKey {
+    pub slug: String,
+    pub environment: String,
+    pub interval: Option<String>,
+}
+
+/// The parts of a [`RunRecord`] that bear on the status of its outputs.
+#[derive(Debug)]
+pub struct RunSummary {
+    pub key: RunKey,
+    pub status: RunStatus,
+    pub input_versions: BTreeMap<String, String>,
+}
+
+impl RunSummary {
+    /// `None` for a replay, and for a line without a run.
+    fn parse(line: &[u8]) -> Option<Self> {
+        #[derive(Deserialize)]
+        struct Fields {
+            slug: String,
+            environment: String,
+            interval: Option<String>,
+            status: RunStatus,
+            #[serde(default)]
+            input_versions: BTreeMap<String, String>,
+            replayed: Option<IgnoredAny>,
+        }
+
+        let line = RunLogLine::parse(str::from_utf8(line).ok()?.trim_end())?;
+        let fields: Fields = serde_json::from_str(line.record).ok()?;
+        fields.replayed.is_none().then_some(Self {
+            key: RunKey {
+                slug: fields.slug,
+                environment: fields.environment,
+                interval: fields.interval,
+            },
+            status: fields.status,
+            input_versions: fields.input_versions,
+        })
+    }
 }
 
 /// One line, `{"prev":"…","hash":"…","record":{…}}`. The hash covers the exact bytes of the record.
@@ -193,6 +240,31 @@ impl RunLog {
             }
         }
         Ok(contents)
+    }
+
+    /// The runs from the first one with this status on, oldest first and without replays. The lines
+    /// before it are not parsed.
+    ///
+    /// # Errors
+    /// When the log cannot be read.
+    pub fn summaries_from(&self, status: RunStatus) -> Result<Vec<RunSummary>, StorageError> {
+        let failed = |error: std::io::Error| StorageError::io("read", &self.path)(error);
+        let file = File::open(state::readable_path(&self.root, LOG)?);
+        let Some(file) = if_found(file).map_err(failed)? else {
+            return Ok(Vec::new());
+        };
+
+        let field = format!("\"status\":\"{status}\"");
+        let finder = memchr::memmem::Finder::new(&field);
+        let mut reader = BufReader::with_capacity(1 << 16, file);
+        let (mut line, mut summaries) = (Vec::new(), Vec::new());
+        while reader.read_until(b'\n', &mut line).map_err(failed)? > 0 {
+            if !summaries.is_empty() || finder.find(&line).is_some() {
+                summaries.extend(RunSummary::parse(&line));
+            }
+            line.clear();
+        }
+        Ok(summaries)
     }
 
     /// All breaks in the chain; empty if it is intact.
@@ -388,8 +460,6 @@ pub fn rfc3339(at: DateTime<Utc>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use runi_model::record::RunStatus;
-    use std::collections::BTreeMap;
 
     fn record(id: &str) -> RunRecord {
         RunRecord {
@@ -413,16 +483,45 @@ mod tests {
             contracts: BTreeMap::new(),
             lineage: Vec::new(),
             inputs: Vec::new(),
+            input_versions: BTreeMap::new(),
             checkpoints: BTreeMap::new(),
             stream: None,
             batch: None,
             outputs: Vec::new(),
+            changes: BTreeMap::new(),
             unwritten: Vec::new(),
+            notices: Vec::new(),
+            is_first_load: false,
             artifact: None,
             promoted: None,
             replayed: Vec::new(),
             completed_at: None,
         }
+    }
+
+    #[test]
+    fn summaries_begin_at_a_status() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = RunLog::at(dir.path());
+        assert!(log.summaries_from(RunStatus::Failed).unwrap().is_empty());
+
+        let statuses = [
+            RunStatus::Succeeded,
+            RunStatus::Failed,
+            RunStatus::Succeeded,
+        ];
+        for status in statuses {
+            log.append(&RunRecord {
+                status,
+                ..record("a")
+            })
+            .unwrap();
+            log.append_alerts("a", &[]).unwrap();
+        }
+
+        let summaries = log.summaries_from(RunStatus::Failed).unwrap();
+        let found: Vec<RunStatus> = summaries.iter().map(|run| run.status).collect();
+        assert_eq!(found, statuses[1..]);
     }
 
     #[test]

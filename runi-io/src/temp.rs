@@ -31,7 +31,7 @@ pub(crate) fn directory(target_dir: &Path) -> io::Result<PathBuf> {
 }
 
 /// Creates a directory with the permissions of its parent, unless it exists.
-pub(crate) fn create_shared(path: &Path) -> io::Result<()> {
+pub fn create_shared(path: &Path) -> io::Result<()> {
     match std::fs::create_dir(path) {
         Ok(()) => {
             // Anyone who may write to the parent must be able to write here, and to clean up after
@@ -117,6 +117,17 @@ pub(crate) fn create_locked(
         io::ErrorKind::WouldBlock,
         "another process locks each new file",
     )))
+}
+
+/// Opens a lock file without following a link, and returns whether it was newly created.
+pub fn create_or_open(path: &Path) -> io::Result<(File, bool)> {
+    match OpenOptions::new().create_new(true).write(true).open(path) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+            state::check_file(path).map_err(|error| error.source)?;
+            Ok((open_to_lock(path)?, false))
+        }
+        created => Ok((created?, true)),
+    }
 }
 
 /// Opens a file to lock and read it. Some network file systems only lock files that are open for

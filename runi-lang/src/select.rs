@@ -8,6 +8,7 @@
 //! +trades           the scenario and everything upstream of it
 //! trades+           the scenario and everything downstream of it
 //! +trades+          both
+//! !trades+          removes the scenarios of any selector from the selection: `--exclude`
 //! ```
 
 use crate::check::ScenarioFacts;
@@ -15,6 +16,9 @@ use runi_model::diagnostics::nearest;
 use runi_model::glob::{is_glob, matcher};
 use runi_model::graph::{Direction, ScenarioGraph};
 use std::collections::BTreeSet;
+
+/// The prefix of a selector that removes its scenarios from the selection.
+pub const EXCLUDE: char = '!';
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ScenarioSelector {
@@ -108,7 +112,7 @@ impl ScenarioSelector {
 
 /// The selected scenarios as indexes into `scenarios`, upstream first.
 ///
-/// Without selectors, all scenarios are selected.
+/// Unless a selector includes scenarios, all are selected. Exclusions apply last.
 ///
 /// # Errors
 /// When a selector is empty or matches nothing, or when the selection has a cycle.
@@ -122,11 +126,16 @@ pub fn select(
             .map(|scenario| (scenario.inputs(), scenario.outputs())),
     );
     let mut selected: BTreeSet<usize> = BTreeSet::new();
-    if selectors.is_empty() {
+    let mut excluded: BTreeSet<usize> = BTreeSet::new();
+    if selectors.iter().all(|text| text.starts_with(EXCLUDE)) {
         selected.extend(0..scenarios.len());
     }
 
     for text in selectors {
+        let (text, matched) = match text.strip_prefix(EXCLUDE) {
+            Some(rest) => (rest, &mut excluded),
+            None => (text.as_str(), &mut selected),
+        };
         let selector = ScenarioSelector::parse(text)?;
         let found: Vec<usize> = scenarios
             .iter()
@@ -145,20 +154,21 @@ pub fn select(
                 }
             };
             return Err(SelectError::NoMatch {
-                selector: text.clone(),
+                selector: text.to_owned(),
                 near,
             });
         }
 
         if selector.upstream {
-            selected.extend(graph.reachable(&found, Direction::Upstream));
+            matched.extend(graph.reachable(&found, Direction::Upstream));
         }
         if selector.downstream {
-            selected.extend(graph.reachable(&found, Direction::Downstream));
+            matched.extend(graph.reachable(&found, Direction::Downstream));
         }
-        selected.extend(found);
+        matched.extend(found);
     }
 
+    selected.retain(|index| !excluded.contains(index));
     graph.order(&selected).map_err(|cycle| {
         SelectError::Cycle(
             cycle
@@ -233,6 +243,13 @@ mod tests {
         assert_eq!(slugs(&["@nightly", "layer:silver"]), ["clean", "other"]);
         assert_eq!(slugs(&["tag:nightly"]), ["other"]);
         assert_eq!(slugs(&["*e*"]), ["ingest", "clean", "report", "other"]);
+    }
+
+    #[test]
+    fn exclusions_apply_last() {
+        assert_eq!(slugs(&["!clean+"]), ["ingest", "other"]);
+        assert_eq!(slugs(&["!ingest", "+report"]), ["clean", "report"]);
+        assert_eq!(slugs(&["other", "!@nightly"]), [""; 0]);
     }
 
     #[test]

@@ -1,8 +1,12 @@
-//! Data intervals: the hours, days or months that a scenario processes one at a time, in UTC.
+//! Data intervals: the hours, days or months that a scenario processes one at a time.
+//!
+//! An [`Interval`] is a calendar label. The time zone of its scenario makes it a [`Period`] of
+//! instants. Hours are always in UTC.
 
 use crate::scalar::Date;
 use crate::sql::{SqlBinding, SqlBindings};
 use crate::types::{DataType, TimeUnit};
+use crate::zone::Zone;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -32,7 +36,22 @@ impl IntervalUnit {
         }
     }
 
-    /// The interval that contains a Unix timestamp in seconds.
+    /// The interval of the calendar of `zone` that contains a Unix timestamp in seconds.
+    #[must_use]
+    pub fn containing_in(self, time: i64, zone: Zone) -> Interval {
+        match self {
+            Self::Hour => self.containing(time),
+            Self::Day | Self::Month => self.containing(zone.day_of(time).saturating_mul(DAY)),
+        }
+    }
+
+    /// The latest interval that has ended in `zone`. `now` is a Unix timestamp in seconds.
+    #[must_use]
+    pub fn last_complete(self, now: i64, zone: Zone) -> Interval {
+        self.containing_in(now, zone).previous()
+    }
+
+    /// The interval that contains a Unix timestamp in seconds, in UTC.
     #[must_use]
     pub fn containing(self, time: i64) -> Interval {
         let number = match self {
@@ -45,6 +64,29 @@ impl IntervalUnit {
         };
         Interval { unit: self, number }
     }
+}
+
+/// The instants of an interval, as Unix timestamps in seconds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Period {
+    pub start: i64,
+    /// Exclusive.
+    pub end: i64,
+}
+
+impl Period {
+    #[must_use]
+    pub fn overlaps(self, other: Self) -> bool {
+        self.start < other.end && other.start < self.end
+    }
+}
+
+/// Splits the text of a `date` binding such as `2026-01-05[Europe/Paris]`, the notation of RFC 9557.
+/// `None` if it has no zone.
+#[must_use]
+pub fn split_local_date(text: &str) -> Option<(&str, Zone)> {
+    let (date, zone) = text.strip_suffix(']')?.split_once('[')?;
+    Some((date, zone.parse().ok()?))
 }
 
 /// An hour, a day or a month.
@@ -72,13 +114,35 @@ impl Interval {
         }
     }
 
-    /// Whether the intervals overlap.
+    /// The interval that is `count` intervals before this one.
+    #[must_use]
+    pub fn earlier_by(self, count: u16) -> Self {
+        Self {
+            number: self.number - i64::from(count),
+            ..self
+        }
+    }
+
+    /// The instants of this interval in the calendar of `zone`.
+    #[must_use]
+    pub fn period(self, zone: Zone) -> Period {
+        let start = |interval: Self| match self.unit {
+            IntervalUnit::Hour => interval.start(),
+            IntervalUnit::Day | IntervalUnit::Month => zone.start_of_day(interval.start() / DAY),
+        };
+        Period {
+            start: start(self),
+            end: start(self.next()),
+        }
+    }
+
+    /// Whether the intervals overlap if they have the same zone.
     #[must_use]
     pub fn overlaps(self, other: Self) -> bool {
         self.start() < other.next().start() && other.start() < self.next().start()
     }
 
-    /// The inclusive start, as a Unix timestamp in seconds.
+    /// The inclusive start in UTC, as a Unix timestamp in seconds.
     #[must_use]
     pub fn start(self) -> i64 {
         match self.unit {
@@ -109,20 +173,20 @@ impl Interval {
         }
     }
 
-    /// The values of `$start` and `$end`. The end is the start of the next interval.
+    /// The values of `$start` and `$end`. The end is the start of the next interval. Dates include
+    /// the `zone`, see [`split_local_date`].
     #[must_use]
-    pub fn bindings(self) -> SqlBindings {
-        let value = |interval: Self| {
-            let rest = if self.unit == IntervalUnit::Hour {
-                ":00:00Z"
-            } else {
-                ""
-            };
-            SqlBinding::Value {
-                ty: Self::bound_type(self.unit),
-                text: Some(format!("{}{rest}", interval.path_text())),
-            }
+    pub fn bindings(self, zone: Option<Zone>) -> SqlBindings {
+        let suffix = match (self.unit, zone) {
+            (IntervalUnit::Hour, _) => ":00:00Z".to_owned(),
+            (_, Some(zone)) => format!("[{zone}]"),
+            (_, None) => String::new(),
         };
+        let value = |interval: Self| SqlBinding::Value {
+            ty: Self::bound_type(self.unit),
+            text: Some(format!("{}{suffix}", interval.path_text())),
+        };
+
         vec![
             ("start".to_owned(), value(self)),
             ("end".to_owned(), value(self.next())),
@@ -161,6 +225,14 @@ impl fmt::Display for Interval {
 impl Serialize for Interval {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for Interval {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        String::deserialize(deserializer)?
+            .parse()
+            .map_err(serde::de::Error::custom)
     }
 }
 

@@ -61,6 +61,7 @@ pub mod slice_report;
 pub mod sql;
 pub mod text;
 pub mod types;
+pub mod zone;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -44,6 +44,17 @@ pub fn snake_case(name: &str) -> String {
     out
 }
 
+/// The name of the dataset that a scenario writes if its sink has no name: the title if it is a
+/// single identifier, else the title in snake case.
+#[must_use]
+pub fn dataset_name(scenario: &str) -> String {
+    if scenario.chars().all(|c| c.is_alphanumeric() || c == '_') {
+        scenario.to_owned()
+    } else {
+        snake_case(scenario).trim_matches('_').to_owned()
+    }
+}
+
 /// The name of a source, which is also that of its view: `as NAME`, else the contract in snake
 /// case, else `source`.
 #[must_use]
@@ -113,6 +124,12 @@ pub fn sink_name(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_dataset_is_named_after_its_scenario() {
+        assert_eq!(dataset_name("stg_shop__items"), "stg_shop__items");
+        assert_eq!(dataset_name("Clean orders (EU)"), "clean_orders_eu");
+    }
 
     #[test]
     fn sinks_are_named_after_their_most_specific_argument() {

@@ -70,7 +70,7 @@ pub struct UnwrittenRecord {
 }
 
 /// Identifies what a run processed. Two runs with the same batch produce the same rows, possibly in
-/// a different order.
+/// a different order, unless it [is volatile](BatchRecord::is_volatile).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BatchRecord {
     /// The digest of the run's inputs. An input written by another run is represented by that run's
@@ -78,6 +78,26 @@ pub struct BatchRecord {
     pub inputs: String,
     /// The digest of the compiled scenario and of the upstream scenarios that wrote its inputs.
     pub scenario: String,
+}
+
+impl BatchRecord {
+    /// Begins the scenario digest of a volatile batch.
+    const VOLATILE: &str = "volatile:";
+
+    /// Marks the batch of a scenario that reads the clock or is random.
+    #[must_use]
+    pub fn into_volatile(self) -> Self {
+        Self {
+            scenario: format!("{}{}", Self::VOLATILE, self.scenario),
+            ..self
+        }
+    }
+
+    /// Whether another run with the same inputs may produce other rows.
+    #[must_use]
+    pub fn is_volatile(&self) -> bool {
+        self.scenario.starts_with(Self::VOLATILE)
+    }
 }
 
 /// The path and the digest of an output, and the batch of the run that has written it.
@@ -122,8 +142,12 @@ pub struct RunRecord {
     pub contracts: BTreeMap<String, String>,
     pub lineage: Vec<SinkLineage>,
     pub inputs: Vec<FileRecord>,
+    /// A fingerprint of each input before the run read it, by a name such as `source orders`. It
+    /// only serves to explain why the outputs have become stale.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
+    pub input_versions: BTreeMap<String, String>,
     /// The checkpoint of each source with `since=COLUMN`, keyed by `source.column`: the greatest
-    /// value that any run has read. Empty if no row had a value.
+    /// value that any run has read, apart from times in the future. Empty if there is none.
     #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
     pub checkpoints: BTreeMap<String, String>,
     /// The stream's state after this batch. `None` for batch runs and failed batches.
@@ -134,8 +158,17 @@ pub struct RunRecord {
     pub batch: Option<BatchRecord>,
     /// The committed outputs.
     pub outputs: Vec<FileRecord>,
+    /// What each committed output did to its target, by sink name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
+    pub changes: BTreeMap<String, RowChanges>,
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub unwritten: Vec<UnwrittenRecord>,
+    /// Differences from the stored state that the run resolved by itself, as whole sentences.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub notices: Vec<String>,
+    /// Whether the incremental sinks had no rows of this scenario, as after a full refresh.
+    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
+    pub is_first_load: bool,
     /// The digest of the artifact that ran, such as `sha256:3f2a…`. `None` for a run from a working
     /// copy.
     #[serde(skip_serializing_if = "Option::is_none", default)]
@@ -151,6 +184,15 @@ pub struct RunRecord {
     /// UTC. `None` if the run finished by itself.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub completed_at: Option<String>,
+}
+
+/// The effect of a commit on its target. A row is updated if a new row has its key. All other
+/// replaced rows, such as those of an overwrite, count as deleted.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RowChanges {
+    pub inserted: u64,
+    pub updated: u64,
+    pub deleted: u64,
 }
 
 /// The state of a stream after a batch.

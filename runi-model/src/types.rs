@@ -243,3 +243,68 @@ impl fmt::Display for DataType {
         }
     }
 }
+
+/// Whether every value of type `from` can be stored in a column of type `to`, without loss and
+/// without a cast that can fail.
+#[must_use]
+pub fn widens(from: &DataType, to: &DataType) -> bool {
+    use DataType::{
+        Binary, Boolean, Date, Decimal, Enum, Float32, Float64, Interval, Json, List, Map, Null,
+        String, Struct, Time, Timestamp, Unknown,
+    };
+    if let Some((min, max)) = from.integer_bounds() {
+        return match to {
+            Unknown => true,
+            // All integers up to 2^24 have an exact 32-bit float, and all integers up to 2^53 an
+            // exact 64-bit float.
+            Float32 => max < 1 << 24,
+            Float64 => max < 1 << 53,
+            Decimal { precision, scale } => {
+                let digits = max.ilog10() as i16 + 1;
+                *scale >= 0 && i16::from(*precision) - i16::from(*scale) >= digits
+            }
+            to => to
+                .integer_bounds()
+                .is_some_and(|(to_min, to_max)| to_min <= min && max <= to_max),
+        };
+    }
+
+    match (from, to) {
+        (Unknown | Null, _) | (_, Unknown) => true,
+        (Boolean, Boolean)
+        | (Binary, Binary)
+        | (Date, Date)
+        | (Time, Time)
+        | (Interval, Interval)
+        | (String | Enum(_), String) => true,
+        (Json, Json) => true,
+        (Enum(from), Enum(to)) => from.iter().all(|value| to.contains(value)),
+        (Float32, Float32 | Float64) | (Float64, Float64) => true,
+        (
+            Decimal {
+                precision: p1,
+                scale: s1,
+            },
+            Decimal {
+                precision: p2,
+                scale: s2,
+            },
+        ) => s1 <= s2 && i16::from(*p1) - i16::from(*s1) <= i16::from(*p2) - i16::from(*s2),
+        // A 64-bit float keeps 15 decimal digits, and a 32-bit float keeps 6.
+        (Decimal { precision, .. }, Float64) => *precision <= 15,
+        (Decimal { precision, .. }, Float32) => *precision <= 6,
+        (Timestamp { unit: u1, zone: z1 }, Timestamp { unit: u2, zone: z2 }) => {
+            u1 <= u2 && z1 == z2
+        }
+        (List(from), List(to)) => widens(from, to),
+        (Struct(from), Struct(to)) => {
+            from.len() == to.len()
+                && from
+                    .iter()
+                    .zip(to)
+                    .all(|((n1, t1), (n2, t2))| n1 == n2 && widens(t1, t2))
+        }
+        (Map(k1, v1), Map(k2, v2)) => widens(k1, k2) && widens(v1, v2),
+        _ => false,
+    }
+}

@@ -3,6 +3,7 @@
 use crate::tokens::is_word;
 use runi_engine::run::RunOptions;
 use runi_lang::workspace::plugin::InstalledPlugin;
+use runi_lang::workspace::{DeclaredLabels, Workspace};
 use runi_model::contract::{Contract, Field, Sensitivity};
 use runi_model::ir::{
     ContractBinding, NodeId, NodeKind, Pipeline, PipelineNode, RowRoute, SinkNode, SourceNode,
@@ -97,22 +98,31 @@ pub(crate) fn source_contract(node: &PipelineNode) -> Option<&ContractBinding> {
 }
 
 impl ReplCatalog {
-    /// Builds a catalog of a workspace's sources, steps and outputs.
+    /// Builds a catalog of a workspace's sources, steps and outputs. It reads no data: each query
+    /// compares the labels of the stored rows when it runs.
     #[must_use]
     pub fn of_workspace(
+        workspace: &Workspace,
         pipelines: Vec<Pipeline>,
-        plugins: Vec<InstalledPlugin>,
         options: RunOptions,
     ) -> Self {
+        let sinks = pipelines.iter().flat_map(|pipeline| &pipeline.sinks);
+        let locations: Vec<_> = sinks.map(|sink| (&sink.location, None)).collect();
+        let mut labels = workspace.declared_labels(&locations).into_iter();
+
         let mut catalog = Self {
-            plugins,
+            plugins: workspace.environment().plugins.clone(),
             ..Self::new(pipelines, options)
         };
 
         let (mut readers, mut outputs) = (Vec::new(), Vec::new());
         for pipeline in &catalog.pipelines {
             for (at, sink) in pipeline.sinks.iter().enumerate() {
-                let node = output(pipeline, sink);
+                let declared = labels.next().unwrap_or_default();
+                let node = output(pipeline, sink, &declared);
+                let datasets = declared.datasets.into_iter();
+                let upstream_paths = datasets.map(|path| (node.id, path)).collect();
+
                 let entry = CatalogTable {
                     pipeline: catalog.pipelines.len() + readers.len(),
                     node: node.clone(),
@@ -129,6 +139,7 @@ impl ReplCatalog {
                     nodes: vec![node],
                     slug: pipeline.slug.clone(),
                     during: pipeline.during.clone(),
+                    upstream_paths,
                     ..reader
                 });
             }
@@ -288,8 +299,9 @@ fn identifier(text: &str) -> String {
 
 /// A source that reads what a sink has written.
 ///
-/// Masked columns keep their labels, because the output may be older than its masks.
-fn output(pipeline: &Pipeline, sink: &SinkNode) -> PipelineNode {
+/// Masked columns keep their labels, because the output may be older than its masks. Other columns
+/// get the `labels` of the location, because a sink can name any file.
+fn output(pipeline: &Pipeline, sink: &SinkNode, labels: &DeclaredLabels) -> PipelineNode {
     let written = sink.contract.as_ref().map(|bound| &bound.contract);
     let mut contract = Contract {
         classification: written.and_then(|written| written.classification),
@@ -335,10 +347,9 @@ fn output(pipeline: &Pipeline, sink: &SinkNode) -> PipelineNode {
             mask: None,
             ..declared.unwrap_or_default()
         };
-        if sensitivity == Sensitivity::default()
-            && column.mask.is_some()
-            && is_labeled(&column.name)
-        {
+        let is_sensitive = column.mask.is_some() && is_labeled(&column.name)
+            || labels.sensitive.contains(&column.name);
+        if sensitivity == Sensitivity::default() && is_sensitive {
             sensitivity = hidden();
         }
         contract.fields.push(Field {
@@ -358,6 +369,7 @@ fn output(pipeline: &Pipeline, sink: &SinkNode) -> PipelineNode {
         only_new: false,
         since: None,
         previous: false,
+        is_confined_to_interval: false,
     };
 
     PipelineNode {

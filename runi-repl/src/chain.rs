@@ -333,6 +333,8 @@ struct PipelineMerger {
     nodes: Vec<PipelineNode>,
     /// The new ids of the nodes of each pipeline of the catalog.
     ids: BTreeMap<usize, BTreeMap<NodeId, NodeId>>,
+    /// As [`Pipeline::upstream_paths`], with the new ids.
+    upstream_paths: Vec<(NodeId, String)>,
 }
 
 /// The plan of one node, with all unrelated nodes removed.
@@ -371,7 +373,11 @@ impl PipelineMerger {
             .filter_map(|at| pipeline.nodes.get(at))
         {
             if !ids.contains_key(&node.id) {
-                ids.insert(node.id, self.add(node, &ids));
+                let added = self.add(node, &ids);
+                ids.insert(node.id, added);
+
+                let paths = pipeline.dataset_paths(node.id).into_iter();
+                self.upstream_paths.extend(paths.map(|path| (added, path)));
             }
         }
         let id = ids.get(&id).copied().unwrap_or(id);
@@ -439,6 +445,7 @@ impl PipelineMerger {
         Ok(ChainPlan {
             pipeline: Pipeline {
                 nodes: self.nodes,
+                upstream_paths: self.upstream_paths,
                 ..Pipeline::new("Session", SourceOrigin::default(), environment)
             },
             node,

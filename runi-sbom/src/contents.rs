@@ -133,7 +133,8 @@ impl ArtifactContents {
     /// artifact runs elsewhere.
     ///
     /// # Errors
-    /// When the workspace has errors in an environment, or a file cannot be read.
+    /// When the workspace has errors in an environment, a golden reads sensitive data, or a file
+    /// cannot be read.
     pub fn of(
         tree: &Arc<dyn FileTree>,
         make_engine: &dyn Fn() -> Arc<dyn SqlEngine>,
@@ -145,7 +146,7 @@ impl ArtifactContents {
             plans,
             missing_secrets,
             source_hashes,
-        } = CompiledEnvironments::compile(tree, make_engine, now)?;
+        } = CompiledEnvironments::compile(tree, make_engine, origin, now)?;
 
         let tested = plans
             .get(&workspace.environment().name)
@@ -292,6 +293,7 @@ impl CompiledEnvironments {
     fn compile(
         tree: &Arc<dyn FileTree>,
         make_engine: &dyn Fn() -> Arc<dyn SqlEngine>,
+        origin: &BuildOrigin,
         now: i64,
     ) -> Result<Self, ContentsError> {
         let first = Workspace::with_tree(Arc::clone(tree), None)?;
@@ -320,6 +322,8 @@ impl CompiledEnvironments {
                     sources: report.sources,
                 });
             }
+
+            test_data::check_labels(&workspace, &runnable.pipelines, origin.commit.as_ref())?;
 
             source_hashes.extend(
                 workspace

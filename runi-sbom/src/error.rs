@@ -1,9 +1,10 @@
 //! Errors about artifacts.
 
 use runi_model::diagnostic::DiagnosticCode;
-use runi_model::diagnostics::{artifacts, run};
+use runi_model::diagnostics::{artifacts, privacy, run};
 use runi_model::error::MissingFeature;
 use runi_model::scalar::{Date, SemanticVersion};
+use runi_model::text::quoted;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -38,6 +39,16 @@ pub enum ArtifactError {
         found: String,
         known: SemanticVersion,
         name: String,
+    },
+    #[error(
+        "a golden of `{scenario}` reads `{path}`, so the artifact would contain its sensitive \
+         columns ({}); write made-up rows to a file that no source reads, and name it in `@golden`",
+        quoted(columns)
+    )]
+    SensitiveData {
+        scenario: String,
+        path: String,
+        columns: Vec<String>,
     },
     #[error("cannot {action} `{}`: {source}", path.display())]
     Io {
@@ -75,6 +86,7 @@ impl ArtifactError {
             Self::UnusableKey(_) => Some(&artifacts::UNUSABLE_KEY),
             Self::AlreadyPublished { .. } => Some(&artifacts::ALREADY_PUBLISHED),
             Self::Older { .. } => Some(&artifacts::NOT_VERIFIED),
+            Self::SensitiveData { .. } => Some(&privacy::SENSITIVE_ARTIFACT),
             Self::Registry { .. } => Some(&artifacts::REGISTRY_FAILED),
             Self::Io { .. } => Some(&artifacts::FILE_FAILED),
             Self::MissingFeature(_) => Some(&run::MISSING_FEATURE),

@@ -1,10 +1,13 @@
 //! The input data of golden tests. A golden without its own input reads the source's data, so the
 //! artifact must include it.
 //!
-//! Production data must stay out of artifacts, so only committed files count as test data.
+//! Production data must stay out of artifacts, so only committed files count as test data, and only
+//! if they have no sensitive columns.
 
 use crate::contents::SourceCommit;
-use runi_model::ir::{Pipeline, SourceNode};
+use crate::error::ArtifactError;
+use runi_lang::workspace::Workspace;
+use runi_model::ir::{DataLocation, Pipeline, SourceNode};
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -33,6 +36,59 @@ pub(crate) fn committed<'p>(
     sources(pipeline)
         .map(|(_, source)| &source.location.path)
         .filter(|path| commit.tree.stat(path).is_some_and(|stat| !stat.is_dir))
+}
+
+/// Checks that no input of a golden is a file whose columns `workspace` labels. `pipelines` are those
+/// of its environment.
+///
+/// # Errors
+/// If the artifact would contain sensitive rows.
+pub(crate) fn check_labels(
+    workspace: &Workspace,
+    pipelines: &[Pipeline],
+    commit: Option<&SourceCommit>,
+) -> Result<(), ArtifactError> {
+    let mut packed: Vec<(&Pipeline, DataLocation)> = Vec::new();
+    for pipeline in pipelines {
+        let paths: Vec<&String> = commit
+            .into_iter()
+            .flat_map(|commit| committed(pipeline, commit))
+            .collect();
+        let of_sources = sources(pipeline)
+            .map(|(_, source)| source.location.clone())
+            .filter(|location| paths.contains(&&location.path));
+
+        let named = pipeline
+            .goldens
+            .iter()
+            .flat_map(|golden| {
+                golden
+                    .inputs
+                    .iter()
+                    .map(|(_, path)| path)
+                    .chain(&golden.before)
+            })
+            .filter_map(|path| DataLocation::from_path(path.as_str()));
+        packed.extend(of_sources.chain(named).map(|location| (pipeline, location)));
+    }
+    if packed.is_empty() {
+        return Ok(());
+    }
+
+    let readers: Vec<_> = packed
+        .iter()
+        .map(|(_, location)| (location, None))
+        .collect();
+    for ((pipeline, location), labels) in packed.iter().zip(workspace.declared_labels(&readers)) {
+        if !labels.sensitive.is_empty() {
+            return Err(ArtifactError::SensitiveData {
+                scenario: pipeline.slug.clone(),
+                path: location.path.clone(),
+                columns: labels.sensitive.into_iter().collect(),
+            });
+        }
+    }
+    Ok(())
 }
 
 /// Explains which golden tests will lack data in the artifact, and how to fix them.

@@ -4,6 +4,8 @@
 //! are cached, because a check asks for the same SQL at every use of a reusable step.
 
 use crate::analysis::canonical::{canonical_expr, canonical_query, canonical_rows};
+use crate::analysis::outline::{outline_expr, outline_query};
+use crate::analysis::properties::calls_volatile_function;
 use crate::check::assertion::type_assertion;
 use crate::check::expr::{RowInput, type_expr};
 use crate::check::query::{plan_query, type_query};
@@ -20,11 +22,11 @@ use datafusion::common::config::ConfigOptions;
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::logical_expr::logical_plan::builder::LogicalTableSource;
 use runi_io::types;
-use runi_model::ir::{MinGroup, PluginFunction, QueryNode, WindowKind};
+use runi_model::ir::{MinGroup, PluginFunction};
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::{
-    CanonicalSql, ColumnRef, MinGroupError, QueryFlow, SqlBindings, SqlEngine, SqlError,
-    SqlErrorKind, StreamFlow, TypedExpr, TypedQuery, UnboundedReason, future_columns,
+    CanonicalSql, ColumnRef, MinGroupError, QueryOutline, SqlBindings, SqlEngine, SqlError,
+    SqlErrorKind, Term, TypedExpr, TypedQuery, future_columns,
 };
 use runi_model::types::DataType;
 use rustc_hash::FxHashMap;
@@ -82,6 +84,13 @@ impl DataFusionEngine {
         names
             .map(|name| (name.clone(), self.functions.usage(name)))
             .collect()
+    }
+
+    /// Whether an expression or a query can give another result for the same rows, because it reads
+    /// the clock or is random.
+    #[must_use]
+    pub fn is_volatile(&self, sql: &str) -> bool {
+        calls_volatile_function(sql, &self.functions)
     }
 
     /// Tokenizes `sql` and calls `work` with an engine that includes the plugin functions in
@@ -310,13 +319,24 @@ impl SqlEngine for DataFusionEngine {
             })
     }
 
-    fn flow(
+    fn outline(
         &self,
-        query: &QueryNode,
-        views: &[(String, Schema, StreamFlow)],
-        window: Option<&WindowKind>,
-    ) -> Result<QueryFlow, UnboundedReason> {
-        with_stack(|| crate::analysis::flow::flow(query, views, window))
+        sql: &str,
+        views: &[(String, Schema)],
+        bindings: &SqlBindings,
+        has_interval: bool,
+    ) -> Option<QueryOutline> {
+        outline_query(self, sql, views, bindings, has_interval)
+    }
+
+    fn outline_expr(
+        &self,
+        sql: &str,
+        input: &Schema,
+        bindings: &SqlBindings,
+        has_interval: bool,
+    ) -> Option<Term> {
+        outline_expr(self, sql, input, bindings, has_interval)
     }
 
     fn assertion(

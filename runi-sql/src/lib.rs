@@ -27,7 +27,7 @@
 //! |---|---|
 //! | `parser` | Parses SQL, binds parameters, and normalizes syntax that DataFusion misreads |
 //! | `check` | Checks types and reports errors with their spans |
-//! | `analysis` | Derives nullability, fallibility, lineage and canonical forms |
+//! | `analysis` | Derives nullability, fallibility, lineage, outlines and canonical forms |
 //! | `rewrite` | Corrects logical plans that DataFusion would reject or evaluate incorrectly |
 //! | `functions` | Scalar functions, their memory limits, and the function registry |
 //! | `aggregates` | Corrected aggregate and window functions |

@@ -202,6 +202,7 @@ pub fn capture(pipeline: &Pipeline, inputs: &TestInputs) -> Result<CapturedRun, 
     for (number, sink) in pipeline.sinks.iter_mut().enumerate() {
         sink.location =
             pipelines::location(dir.path(), &format!("{number}.arrow"), StorageFormat::Arrow);
+        sink.path_template = None;
         sink.metadata = false;
         sink.partition.clear();
         sink.mode = WriteMode::Replace {

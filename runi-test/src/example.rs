@@ -17,7 +17,8 @@ use runi_lang::ast::{
     SinkTag, Spanned, StepBody, StepDef, StepUse, TagArg, TagArgs,
 };
 use runi_lang::check::{
-    ContractEntry, StepEntry, StepKey, WorkspaceLookup, build_pipelines, check_feature,
+    ContractEntry, DatasetEntry, DatasetKey, StepEntry, StepKey, WorkspaceLookup, build_pipelines,
+    check_feature,
 };
 use runi_lang::workspace::{Environment, Herd};
 use runi_model::contract::{Contract, Field, Sensitivity};
@@ -476,6 +477,7 @@ fn feature_with_step(
     let word = |name: &str, value: &str| argument(name, value, range);
     let source = |input: &StepInput| ast::SourceTag {
         name: Some(Spanned::new(input.name.clone(), range)),
+        dataset: None,
         args: TagArgs {
             items: vec![
                 word("type", "csv"),
@@ -562,6 +564,14 @@ impl WorkspaceLookup for LookupWithInputs<'_> {
 
     fn step_body(&self, key: &StepKey) -> Option<Arc<StepDef>> {
         self.lookup.step_body(key)
+    }
+
+    fn datasets(&self, key: &DatasetKey) -> Vec<Arc<DatasetEntry>> {
+        self.lookup.datasets(key)
+    }
+
+    fn dataset_names(&self) -> Vec<String> {
+        self.lookup.dataset_names()
     }
 
     fn environment(&self) -> &Environment {

@@ -28,6 +28,7 @@
 //! |---|---|
 //! | [`suite`], [`case`], [`runs`], [`partition`] | test discovery, execution and sharding |
 //! | [`capture`], [`view`] | runs a pipeline or one step in isolation |
+//! | [`labels`] | the sensitive columns of a location |
 //! | [`table`], [`diff`], [`report`] | expected rows, their comparison, and the results |
 //! | [`synth`], [`fill`] | generates rows and cells that satisfy a contract |
 //! | [`properties`], [`coverage`], [`mutants`] | property tests, coverage and mutation testing |
@@ -42,6 +43,7 @@ mod example;
 pub mod fill;
 pub mod fingerprint;
 mod golden;
+pub mod labels;
 mod limits;
 pub mod mutants;
 mod parallel;

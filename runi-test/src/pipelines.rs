@@ -37,6 +37,7 @@ pub(crate) fn source(
         only_new: false,
         since: None,
         previous: false,
+        is_confined_to_interval: false,
     });
     PipelineNode {
         id: NodeId(0),
@@ -61,7 +62,13 @@ pub(crate) fn sink(
         input,
         route: RowRoute::All,
         location,
+        path_template: None,
         mode: WriteMode::OVERWRITE,
+        allow_empty: false,
+        allow_overlap: false,
+        allow_late: false,
+        retractions: Vec::new(),
+        duplicates_from: None,
         partition: Vec::new(),
         deletion_vectors: false,
         time_travel: None,

@@ -9,7 +9,7 @@ use crate::runs::RepeatPolicy;
 use crate::{example, golden, synthetic};
 use runi_lang::ast::{ExamplesBlock, StepDef};
 use runi_lang::check::{ScenarioFacts, WorkspaceLookup};
-use runi_lang::select::{SelectError, select};
+use runi_lang::select::{EXCLUDE, SelectError, select};
 use runi_lang::workspace::Workspace;
 use runi_model::diagnostic::render::LineIndex;
 use runi_model::diagnostics::nearest;
@@ -24,6 +24,7 @@ use std::path::Path;
 pub struct TestSelection {
     /// The scenarios and steps whose tests run. `None` for all.
     selected: Option<SelectedSlugs>,
+    excluded: SelectedSlugs,
     /// `None` if the properties of the scenarios are not checked.
     properties: Option<PropertySettings>,
 }
@@ -35,13 +36,8 @@ struct SelectedSlugs {
     steps: BTreeSet<String>,
 }
 
-impl TestSelection {
-    /// Selects the tests of steps with these names (or slugs), and of scenarios that match them as
-    /// selectors. Without names, selects all.
-    ///
-    /// # Errors
-    /// A name matches neither a step nor a scenario.
-    pub fn select(workspace: &Workspace, names: &[String]) -> Result<Self, SelectError> {
+impl SelectedSlugs {
+    fn matching(workspace: &Workspace, names: &[String]) -> Result<Self, SelectError> {
         if names.is_empty() {
             return Ok(Self::default());
         }
@@ -52,7 +48,7 @@ impl TestSelection {
             .collect();
         let steps: Vec<String> = workspace.lookup().step_names();
 
-        let mut selected = SelectedSlugs::default();
+        let mut selected = Self::default();
         for name in names {
             let matching_steps: Vec<String> = steps
                 .iter()
@@ -78,8 +74,29 @@ impl TestSelection {
             selected.steps.extend(matching_steps);
         }
 
+        Ok(selected)
+    }
+}
+
+impl TestSelection {
+    /// Selects the tests of steps with these names (or slugs), and of scenarios that match them as
+    /// selectors. Without names, selects all. A name with the prefix [`EXCLUDE`] removes its tests.
+    ///
+    /// # Errors
+    /// A name matches neither a step nor a scenario.
+    pub fn select(workspace: &Workspace, names: &[String]) -> Result<Self, SelectError> {
+        let (mut included, mut excluded) = (Vec::new(), Vec::new());
+        for name in names {
+            match name.strip_prefix(EXCLUDE) {
+                Some(rest) => excluded.push(rest.to_owned()),
+                None => included.push(name.clone()),
+            }
+        }
+
+        let selected = SelectedSlugs::matching(workspace, &included)?;
         Ok(Self {
-            selected: Some(selected),
+            selected: (!included.is_empty()).then_some(selected),
+            excluded: SelectedSlugs::matching(workspace, &excluded)?,
             properties: None,
         })
     }
@@ -90,7 +107,7 @@ impl TestSelection {
                 scenarios: BTreeSet::from([slug.to_owned()]),
                 steps: BTreeSet::new(),
             }),
-            properties: None,
+            ..Self::default()
         }
     }
 
@@ -105,6 +122,7 @@ impl TestSelection {
         self.selected
             .as_ref()
             .is_none_or(|selected| selected.steps.contains(&slug(name)))
+            && !self.excluded.steps.contains(&slug(name))
     }
 
     #[must_use]
@@ -112,6 +130,7 @@ impl TestSelection {
         self.selected
             .as_ref()
             .is_none_or(|selected| selected.scenarios.contains(&slug(name)))
+            && !self.excluded.scenarios.contains(&slug(name))
     }
 }
 

@@ -18,10 +18,11 @@ use runi_lang::workspace::Workspace;
 use runi_model::contract::{Contract, OnFail};
 use runi_model::diagnostic::render::LineIndex;
 use runi_model::diagnostics::synth::TOO_FEW_VALUES;
-use runi_model::ir::{DataLocation, Pipeline, StorageFormat, SyntheticNode};
+use runi_model::ir::{ContractBinding, DataLocation, Pipeline, StorageFormat, SyntheticNode};
 use runi_model::record::StageRecord;
 use runi_sql::RunClock;
 use serde_json::{Value, json};
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::Path;
@@ -76,8 +77,9 @@ pub(crate) fn generate(
         let (before, mut rejected) = (options.rows_of.clone(), ExpectedRejections::new());
         for (at, (name, contract)) in sources(pipeline).enumerate() {
             let file = format!("synthetic-{at}.arrow");
+            let contracts = with_contract(contracts, contract, pipeline);
             let (valid, violations) =
-                write(contract, contracts, &options, &inputs.root.join(&file))?;
+                write(contract, &contracts, &options, &inputs.root.join(&file))?;
             options.rows_of.insert(contract.name.clone(), valid);
             inputs
                 .locations
@@ -91,11 +93,39 @@ pub(crate) fn generate(
     }
 }
 
+/// The contracts, with that of a source in place of any other of its name. A reference has a
+/// contract that the compiler derived from its writer.
+fn with_contract<'c>(
+    contracts: &'c [ContractEntry],
+    contract: &Contract,
+    pipeline: &Pipeline,
+) -> Cow<'c, [ContractEntry]> {
+    let is_namesake = |entry: &&ContractEntry| entry.binding.contract.name == contract.name;
+    let declared = contracts.iter().find(is_namesake);
+    if declared.is_some_and(|entry| entry.binding.contract == *contract) {
+        return Cow::Borrowed(contracts);
+    }
+
+    let derived = ContractEntry {
+        binding: Arc::new(ContractBinding {
+            contract: contract.clone(),
+            hash: contract.hash(),
+        }),
+        path: declared.map_or_else(
+            || pipeline.origin.path.as_str().into(),
+            |entry| Arc::clone(&entry.path),
+        ),
+    };
+    let others = contracts.iter().filter(|entry| !is_namesake(entry));
+    Cow::Owned(others.cloned().chain([derived]).collect())
+}
+
 /// A located error message if a source's contract is unsatisfiable even for one row.
 pub(crate) fn unsatisfiable_contract(pipeline: &Pipeline, workspace: &Workspace) -> Option<String> {
     let contracts = workspace.contracts();
     let options = SynthOptions::new(1, 0);
     let error = sources(pipeline).find_map(|(_, contract)| {
+        let contracts = with_contract(&contracts, contract, pipeline);
         RowGenerator::new(&contract.name, &contracts, &options)
             .and_then(|rows| rows.batch(0..1))
             .err()

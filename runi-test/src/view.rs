@@ -1,6 +1,7 @@
 //! Previews rows by running a pipeline up to one of its steps, or by reading one of its outputs.
 
 use crate::capture::CaptureError;
+use crate::labels::sensitive_columns;
 use crate::limits::read_output;
 use crate::pipelines;
 use crate::table::TestTable;
@@ -13,7 +14,7 @@ use runi_io::StorageError;
 use runi_lang::workspace::Workspace;
 use runi_model::contract::{Contract, Field, OnFail};
 use runi_model::ir::{
-    DataLocation, NodeId, NodeKind, Pipeline, PipelineNode, QueryNode, StorageFormat,
+    DataLocation, NodeId, NodeKind, Pipeline, PipelineNode, QueryNode, SinkNode, StorageFormat,
 };
 use runi_model::sql::{SqlBindings, quote_name};
 use runi_model::types::DataType;
@@ -91,14 +92,19 @@ pub fn write_arrow(
     }
 }
 
-/// A pipeline whose only node reads the output of the sink at index `at`. Returns `None` if the
-/// sink does not exist.
+/// A pipeline whose only node reads the output of a sink of `pipeline`.
 ///
 /// Masked columns count as sensitive, because the output may predate the mask. So do columns that
 /// another scenario labels, because a sink can name any file, such as a source with personal data.
-#[must_use]
-pub fn reader_of(workspace: &Workspace, pipeline: &Pipeline, at: usize) -> Option<Pipeline> {
-    let sink = pipeline.sinks.get(at)?;
+///
+/// # Errors
+/// If the labels of the stored rows cannot be read.
+pub fn reader_of(
+    workspace: &Workspace,
+    pipeline: &Pipeline,
+    sink: &SinkNode,
+    options: &RunOptions,
+) -> Result<Pipeline, EngineError> {
     let fields = sink
         .columns
         .iter()
@@ -127,7 +133,12 @@ pub fn reader_of(workspace: &Workspace, pipeline: &Pipeline, at: usize) -> Optio
             .filter(|column| column.mask.is_some())
             .map(|column| column.name.clone()),
     );
-    sensitive.extend(workspace.sensitive_in_output(&pipeline.slug, at, &contract)?);
+    sensitive.extend(sensitive_columns(
+        workspace,
+        &sink.location,
+        Some(&contract),
+        options,
+    )?);
 
     // Labels stop source errors from quoting the header, which may be a data row.
     for field in contract
@@ -148,7 +159,7 @@ pub fn reader_of(workspace: &Workspace, pipeline: &Pipeline, at: usize) -> Optio
         )
     }];
     let labels = vec![READS_OUTPUT.to_owned()];
-    Some(Pipeline {
+    Ok(Pipeline {
         nodes,
         labels,
         ..Pipeline::new(
@@ -269,11 +280,18 @@ pub fn masked(
         ..node.clone()
     });
 
+    // The run compares the labels of these datasets with those of its sources.
+    let upstream_paths = pipeline.sources().flat_map(|(source, _)| {
+        let paths = pipeline.dataset_paths(source.id).into_iter();
+        paths.map(move |path| (source.id, path))
+    });
+
     let sink = pipelines::sink("rows", last, location, written);
     Pipeline {
         nodes,
         sinks: vec![sink],
         variables: pipeline.variables.clone(),
+        upstream_paths: upstream_paths.collect(),
         ..Pipeline::new(
             pipeline.scenario.clone(),
             pipeline.origin.clone(),

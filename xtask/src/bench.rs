@@ -21,6 +21,7 @@ const BENCHMARKS: &[(&str, &str)] = &[
     ("postgres", "--runi {runi} --work {work}"),
     ("merge", "--runi {runi} --work {work} --rounds 5"),
     ("daily", "--runi {runi} --work {work} --days 500"),
+    ("fresh", "--runi {runi} --work {work}"),
     ("streams", "--runi {runi} --work {work} --seconds 40"),
     ("nexmark", "--runi {runi} --work {work}"),
     ("artifacts", "--runi {runi}"),

@@ -126,6 +126,8 @@ fn test(project: &Project, options: &Options) -> Result<()> {
             ("PROPTEST_MAX_GLOBAL_REJECTS", 1_000_000),
             ("RUNI_FAULT_MINUTES", 20),
             ("RUNI_FAULT_SEED", seed),
+            ("RUNI_HISTORY_STEPS", 4000),
+            ("RUNI_HISTORY_SEED", seed),
         ]);
     }
     for (name, value) in defaults {

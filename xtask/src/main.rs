@@ -30,7 +30,7 @@ enum Task {
     /// Run the randomized tests for much longer, with a new seed
     Soak {
         /// The checks to run
-        #[arg(default_values = ["test", "sql", "incremental", "emit", "fuzz"])]
+        #[arg(default_values = ["test", "sql", "incremental", "databases", "emit", "fuzz"])]
         checks: Vec<String>,
         /// Repeat an earlier run
         #[arg(long)]

@@ -11,6 +11,7 @@ use crate::commands::{Command, HEADINGS};
 use crate::slice::SliceRequest;
 use clap::error::ErrorKind;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, ValueEnum};
+use runi_lang::select::EXCLUDE;
 use runi_lang::workspace::FileTree;
 use std::ffi::OsString;
 use std::fmt::Write;
@@ -151,6 +152,22 @@ pub(crate) enum DiagnosticFormat {
 pub(crate) enum DataFormat {
     Human,
     Json,
+}
+
+/// The companion of a list of selectors.
+#[derive(Debug, Args)]
+pub(crate) struct ExcludeArgs {
+    /// Leave out the scenarios of this selector (repeatable)
+    #[arg(long, value_name = "SELECTOR")]
+    exclude: Vec<String>,
+}
+
+impl ExcludeArgs {
+    /// Appends the exclusions to `selectors`.
+    pub(crate) fn apply(&self, selectors: &[String]) -> Vec<String> {
+        let exclusions = self.exclude.iter().map(|text| format!("{EXCLUDE}{text}"));
+        selectors.iter().cloned().chain(exclusions).collect()
+    }
 }
 
 /// The arguments of a command that only prints something.

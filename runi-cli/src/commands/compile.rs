@@ -1,7 +1,7 @@
 //! `runi compile`: shows the pipeline of a scenario without running it, or writes it as SQL or
 //! Rust.
 
-use crate::cli::{DataFormat, GlobalArgs};
+use crate::cli::{DataFormat, ExcludeArgs, GlobalArgs};
 use crate::comparison;
 use crate::emitted_crate;
 use crate::error::{CommandError, Exit};
@@ -26,6 +26,8 @@ pub(crate) struct CompileArgs {
     /// Scenarios to show (default: all)
     #[arg(value_name = "SCENARIO")]
     pub scenarios: Vec<String>,
+    #[command(flatten)]
+    pub exclusions: ExcludeArgs,
     /// Output format
     #[arg(long, value_enum, default_value_t = EmitFormat::Plan, value_name = "WHAT")]
     pub emit: EmitFormat,
@@ -69,7 +71,8 @@ pub(super) fn exec(
         EmitFormat::Json => DataFormat::Json,
         _ => DataFormat::Human,
     };
-    let (_, pipelines) = workspace::select_pipelines(global, &args.scenarios, error_format, shell)?;
+    let selectors = args.exclusions.apply(&args.scenarios);
+    let (_, pipelines) = workspace::select_pipelines(global, &selectors, error_format, shell)?;
     let graphs = || {
         pipelines
             .iter()
@@ -111,7 +114,7 @@ fn translate(
         };
         let interval = args
             .interval
-            .unwrap_or_else(|| unit.containing(comparison::now()).previous());
+            .unwrap_or_else(|| unit.last_complete(comparison::now(), pipeline.zone()));
         if unit.containing(interval.start()) != interval {
             let message = format!(
                 "`{}` runs per {}, but `--interval` is {interval}",

@@ -1,6 +1,6 @@
 //! `runi lineage`: shows where output columns come from, or what uses a column.
 
-use crate::cli::{DataFormat, GlobalArgs};
+use crate::cli::{DataFormat, ExcludeArgs, GlobalArgs};
 use crate::error::{CommandError, Exit};
 use crate::render::lineage;
 use crate::shell::Shell;
@@ -22,12 +22,14 @@ pub(crate) struct LineageArgs {
     /// Scenarios to show (default: all)
     #[arg(value_name = "SCENARIO")]
     pub scenarios: Vec<String>,
+    #[command(flatten)]
+    pub exclusions: ExcludeArgs,
     /// Show only this output column
     #[arg(long, value_name = "NAME")]
     pub column: Option<String>,
     /// Show everything downstream of a column, optionally qualified by contract, source or sink, as
     /// in Order.amount
-    #[arg(long, value_name = "COLUMN", conflicts_with_all = ["column", "scenarios"])]
+    #[arg(long, value_name = "COLUMN", conflicts_with_all = ["column", "scenarios", "exclude"])]
     pub impact: Option<String>,
     /// Output format
     #[arg(long, value_enum, default_value_t = LineageFormat::Human, value_name = "FORMAT")]
@@ -51,8 +53,8 @@ pub(super) fn exec(
         LineageFormat::Json => DataFormat::Json,
         _ => DataFormat::Human,
     };
-    let (_, mut pipelines) =
-        workspace::select_pipelines(global, &args.scenarios, error_format, shell)?;
+    let selectors = args.exclusions.apply(&args.scenarios);
+    let (_, mut pipelines) = workspace::select_pipelines(global, &selectors, error_format, shell)?;
     if let Some(name) = &args.impact {
         return impact(name, &pipelines, args.format, shell);
     }

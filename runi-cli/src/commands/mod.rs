@@ -5,7 +5,6 @@ mod add;
 mod apply;
 mod artifact;
 mod build;
-mod changelog;
 mod check;
 mod ci;
 pub(crate) mod cluster;
@@ -23,6 +22,7 @@ mod init;
 mod job;
 mod lineage;
 mod login;
+mod ls;
 mod lsp;
 mod plan;
 mod plugin;
@@ -100,13 +100,15 @@ pub(crate) enum Command {
     Plugin(plugin::PluginCommand),
     /// Start the language server
     Lsp(lsp::LspArgs),
-    /// Run scenarios
+    /// Run the scenarios whose outputs are out of date
     Run(run::RunArgs),
+    /// List datasets and their status
+    Ls(ls::LsArgs),
     /// List past runs, and monitor or control cluster runs
     Runs(runs::RunsArgs),
     /// Promote outputs from one environment to another
     Promote(promote::PromoteArgs),
-    /// Inspect and maintain Delta tables
+    /// Maintain Delta tables, and mask stored rows
     #[command(subcommand)]
     Table(table::TableCommand),
     /// Reprocess quarantined records
@@ -115,8 +117,6 @@ pub(crate) enum Command {
     Diff(diff::DiffArgs),
     /// Check, test and diff a pull request
     Ci(ci::CiArgs),
-    /// Generate a changelog
-    Changelog(changelog::ChangelogArgs),
     /// Show column-level lineage
     Lineage(lineage::LineageArgs),
     /// Report on, decrypt or erase personal data
@@ -156,6 +156,7 @@ impl Command {
             Self::Fix(args) => fix::exec(args, global, shell),
             Self::Explain(args) => explain::exec(args, shell),
             Self::Run(args) => run::exec(args, global, shell),
+            Self::Ls(args) => ls::exec(args, global, shell),
             Self::Promote(args) => promote::exec(args, global, shell),
             Self::Show(args) => show::exec(args, global, shell),
             Self::Repl(args) => repl::exec(args, global, shell),
@@ -165,7 +166,6 @@ impl Command {
             Self::Compile(args) => compile::exec(args, global, shell),
             Self::Diff(args) => diff::exec(args, global, shell),
             Self::Ci(args) => ci::exec(args, global, shell),
-            Self::Changelog(args) => changelog::exec(args, global, shell),
             Self::Contract(command) => command.exec(global, shell),
             Self::Plugin(command) => command.exec(global, shell),
             Self::Add(args) => add::exec(args, global, shell),

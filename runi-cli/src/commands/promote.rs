@@ -1,6 +1,6 @@
 //! `runi promote`: publishes the outputs of one environment in another one.
 
-use crate::cli::{DataFormat, GlobalArgs};
+use crate::cli::{DataFormat, ExcludeArgs, GlobalArgs};
 use crate::error::{CommandError, Exit};
 use crate::recovery::{self, RecoveryPolicy};
 use crate::render::text::{number, table};
@@ -27,6 +27,8 @@ pub(crate) struct PromoteArgs {
     /// Scenarios to promote (default: all that have run in the environment)
     #[arg(value_name = "SCENARIO")]
     pub scenarios: Vec<String>,
+    #[command(flatten)]
+    pub exclusions: ExcludeArgs,
     /// Target environment (default: the source environment's `base`)
     #[arg(long, value_name = "NAME")]
     pub to: Option<String>,
@@ -70,7 +72,7 @@ pub(super) fn exec(
         .collect();
     let (workspace, selected) = workspace::select(
         &target,
-        &selectors,
+        &args.exclusions.apply(&selectors),
         MissingRequirements::Allow,
         args.format,
         shell,

@@ -253,11 +253,11 @@ fn not_replayable(pipeline: &Pipeline, why: &str, cluster_flags: Option<&str>) -
     let is_incremental = pipeline
         .sources()
         .any(|(_, source)| source.reads_only_new());
-    let rerun_flags = if pipeline.interval.is_some() {
-        " --start INTERVAL --end INTERVAL --rerun"
-    } else if is_incremental && cluster_flags.is_none() {
-        // Without `--rerun`, an incremental source would find nothing new.
-        " --rerun"
+    let flags = if pipeline.interval.is_some() {
+        " --start INTERVAL --end INTERVAL --force"
+    } else if is_incremental {
+        // Otherwise, an incremental source would find nothing new.
+        " --full-refresh"
     } else {
         ""
     };
@@ -267,7 +267,7 @@ fn not_replayable(pipeline: &Pipeline, why: &str, cluster_flags: Option<&str>) -
         |cluster_flags| format!("runi runs trigger {slug} {cluster_flags}"),
     );
     CommandError::problems(format!("`{slug}` cannot replay records: {why}")).hint(format!(
-        "correct the source or the contract, and run `{command}{rerun_flags}`"
+        "correct the source or the contract, and run `{command}{flags}`"
     ))
 }
 

@@ -8,6 +8,7 @@ use crate::render::text::{data_table, plural};
 use crate::shell::Shell;
 use crate::workspace;
 use clap::{Args, ValueEnum};
+use runi_engine::run::RunOptions;
 use runi_engine::runner::{BackfillError, IntervalRange};
 use runi_lang::workspace::Workspace;
 use runi_model::diagnostics::nearest;
@@ -81,7 +82,7 @@ pub(super) fn exec(
     };
     let intervals = pipeline
         .interval
-        .map(|unit| interval.intervals(unit, comparison::now()))
+        .map(|unit| interval.intervals(unit, pipeline.zone(), comparison::now()))
         .transpose()?;
     if intervals.is_none() && args.start.is_some() {
         return Err(BackfillError::NoIntervals.into());
@@ -94,16 +95,16 @@ pub(super) fn exec(
         ));
     }
 
+    let mut options = workspace::run_options(global, &workspace, &workspace::root(global)?, &[]);
     let reader = args
         .output
-        .then(|| output_reader(&workspace, pipeline, at, step))
+        .then(|| output_reader(&workspace, pipeline, at, step, &options))
         .transpose()?;
     let (pipeline, at) = reader.as_ref().map_or((pipeline, at), |reader| (reader, 0));
     let Some(node) = pipeline.nodes.get(at) else {
         return Ok(Exit::Usage);
     };
 
-    let mut options = workspace::run_options(global, &workspace, &workspace::root(global)?, &[]);
     let limit = (!args.all).then_some(args.limit as usize);
     // Handle signals, so that the temporary file with the rows is removed.
     options.interrupt = interrupt_flag();
@@ -224,6 +225,7 @@ fn output_reader(
     pipeline: &Pipeline,
     at: usize,
     step: &str,
+    options: &RunOptions,
 ) -> Result<Pipeline, CommandError> {
     match pipeline.sinks.get(at) {
         // A herd may allow a quarantine without masks.
@@ -244,10 +246,7 @@ fn output_reader(
                 pipeline.node_name(sink.input)
             )))
         }
-        _ => view::reader_of(workspace, pipeline, at).ok_or_else(|| {
-            CommandError::problems(format!(
-                "cannot tell which columns of `{step}` are sensitive"
-            ))
-        }),
+        Some(sink) => Ok(view::reader_of(workspace, pipeline, sink, options)?),
+        None => Err(CommandError::usage(format!("`{step}` is not a sink"))),
     }
 }

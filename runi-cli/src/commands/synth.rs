@@ -11,11 +11,13 @@ use crate::workspace;
 use clap::Args;
 use runi_formats::FormatWriter;
 use runi_io::commit::OutputLocks;
+use runi_io::dataset::DatasetSpec;
 use runi_io::sink::SinkSpec;
 use runi_io::source::SourceSpec;
 use runi_lang::workspace::Workspace;
 use runi_model::glob;
 use runi_model::ir::{DataLocation, WriteMode};
+use runi_test::labels::sensitive_columns;
 use runi_test::synth::{
     DataProfile, LOCALES, Locale, RowGenerator, SynthError, SynthOptions, ViolatingRows,
     referenced_contracts,
@@ -114,6 +116,7 @@ pub(crate) fn exec(
         })?;
     let contracts = workspace.contracts();
     let root = workspace::root(global)?;
+    let run = workspace::run_options(global, &workspace, &root, &[]);
 
     let referenced = referenced_contracts(&contracts, &args.contract);
     let require_referenced = |flag: &str, name: &str| {
@@ -159,12 +162,10 @@ pub(crate) fn exec(
         }
         let source = SourceSpec::of(file, &location, None, &root);
         for entry in contract::select(&workspace, &report, Some(name))? {
-            let profile = DataProfile::learn(
-                &entry.binding.contract,
-                &contracts,
-                &workspace::connectors(global, &workspace, &root),
-                &source,
-            );
+            let contract = &entry.binding.contract;
+            let labeled = sensitive_columns(&workspace, &location, Some(contract), &run)?;
+            let profile =
+                DataProfile::learn(contract, &contracts, &labeled, &run.connectors, &source);
             options
                 .like
                 .insert(name.to_owned(), profile.map_err(failed)?);
@@ -288,7 +289,8 @@ fn write(
         partition: &[],
         deletion_vectors: false,
         time_travel: None,
-        rerun: false,
+        dataset: DatasetSpec::anonymous(WriteMode::Append),
+        path_template: None,
         query_engine: None,
         root: folder,
         schema: generator.schema(),

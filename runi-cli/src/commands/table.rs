@@ -1,4 +1,6 @@
-//! `runi table`: inspects and maintains Delta tables.
+//! `runi table`: inspects and maintains Delta tables, and masks stored rows.
+
+mod mask;
 
 use super::contract;
 use crate::cli::{DataFormat, GlobalArgs};
@@ -26,6 +28,8 @@ pub(crate) enum TableCommand {
     Compact(CompactArgs),
     /// Widen column types to match a contract
     Widen(WidenArgs),
+    /// Apply the new masks of a scenario to its stored rows
+    Mask(mask::TableMaskArgs),
     /// Delete the files of old versions
     Vacuum(VacuumArgs),
     /// Restore an earlier version
@@ -134,6 +138,7 @@ impl TableCommand {
                     shell,
                 )
             }
+            Self::Mask(args) => mask::exec(args, global, shell),
             Self::Vacuum(args) => change(
                 &args.task,
                 MaintenanceTask::Vacuum(args.keep),

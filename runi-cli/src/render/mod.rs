@@ -15,4 +15,5 @@ pub(crate) mod mermaid;
 pub(crate) mod plan;
 pub(crate) mod privacy;
 pub(crate) mod run;
+pub(crate) mod status;
 pub(crate) mod text;

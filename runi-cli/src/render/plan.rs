@@ -1,6 +1,6 @@
 //! Renders a pipeline as an indented list of stages.
 
-use runi_model::ir::{DataLocation, NodeKind, Pipeline, RowAction, RowRoute};
+use runi_model::ir::{DataLocation, NodeKind, Pipeline, RowAction, RowRoute, SourceNode};
 use runi_model::schema::Schema;
 use std::fmt::Write;
 
@@ -32,13 +32,7 @@ pub(crate) fn render(pipeline: &Pipeline) -> String {
                     node.name,
                     location(&source.location)
                 );
-                if let Some(binding) = &source.contract {
-                    let _ = writeln!(
-                        out,
-                        "    contract {} {}",
-                        binding.contract.name, binding.hash
-                    );
-                }
+                write_source(&mut out, pipeline, source);
             }
             NodeKind::Rows(rows) => {
                 let uses = rows
@@ -91,6 +85,36 @@ pub(crate) fn render(pipeline: &Pipeline) -> String {
 
     write_sinks(&mut out, pipeline);
     out
+}
+
+/// The contract of a source, and what incremental runs cannot see of it.
+fn write_source(out: &mut String, pipeline: &Pipeline, source: &SourceNode) {
+    if let Some(binding) = &source.contract {
+        let _ = writeln!(
+            out,
+            "    contract {} {}",
+            binding.contract.name, binding.hash
+        );
+    }
+
+    let is_lookup = if pipeline.has_checkpoints() {
+        !source.reads_only_new()
+    } else {
+        let mut sources = pipeline.sources();
+        !source.is_confined_to_interval && sources.any(|(_, other)| other.is_confined_to_interval)
+    };
+    if let Some(cursor) = &source.since {
+        let _ = writeln!(
+            out,
+            "    note `since={}` cannot see hard deletes, so their rows stay in the sinks",
+            cursor.column
+        );
+    } else if is_lookup && !source.previous {
+        let _ = writeln!(
+            out,
+            "    note read as of load time: later changes do not update the rows already loaded"
+        );
+    }
 }
 
 fn write_condition(out: &mut String, word: &str, title: &str, sql: &str) {
@@ -166,6 +190,13 @@ fn write_sinks(out: &mut String, pipeline: &Pipeline) {
             sink.name,
             location(&sink.location)
         );
+        for input in &sink.retractions {
+            let _ = writeln!(
+                out,
+                "    retract the keys of {} that do not reach it",
+                input.node
+            );
+        }
         for column in sink.columns.iter().filter(|column| column.mask.is_some()) {
             let _ = writeln!(
                 out,

@@ -1,9 +1,13 @@
 //! The report of a run: row counts, violated rules, checks and outputs.
 
+use crate::render::status::run_name;
 use crate::render::text::{bytes, duration, indent, number, plural, table};
+use crate::shell::{StatusTone, status_line};
 use runi_model::diagnostics::changes::SLOT_GROWS;
+use runi_model::ir::{Pipeline, RowRoute};
 use runi_model::record::{
-    DriftRecord, NotWritten, RuleCount, RunRecord, RunStatus, StageKind, StageRecord, StreamRecord,
+    AlertRecord, DriftRecord, NotWritten, RowChanges, RuleCount, RunRecord, RunStatus, StageKind,
+    StageRecord, StreamRecord, VerdictRecord,
 };
 use std::cmp::Reverse;
 use std::fmt::Write;
@@ -17,6 +21,58 @@ pub(crate) fn undelivered_alert(record: &RunRecord) -> Option<&'static str> {
         .then_some("an alert could not be sent")
 }
 
+/// One line with the outcome of a run of `pipeline`, and what it did to its targets.
+pub(crate) fn run_line(pipeline: &Pipeline, record: &RunRecord) -> String {
+    let mut total = RowChanges::default();
+    let data_sinks = pipeline
+        .sinks
+        .iter()
+        .filter(|sink| sink.route != RowRoute::Invalid);
+    for changes in data_sinks.filter_map(|sink| record.changes.get(&sink.name)) {
+        total.inserted += changes.inserted;
+        total.updated += changes.updated;
+        total.deleted += changes.deleted;
+    }
+
+    let counts: Vec<String> = [
+        (total.inserted, "inserted"),
+        (total.updated, "updated"),
+        (total.deleted, "deleted"),
+        (record.rows_quarantined(), "quarantined"),
+    ]
+    .into_iter()
+    .filter(|(count, _)| *count > 0)
+    .map(|(count, word)| format!("{} {word}", number(count)))
+    .collect();
+    let counts = if counts.is_empty() {
+        "no changes".to_owned()
+    } else {
+        counts.join(", ")
+    };
+
+    let (tone, word) = match record.status {
+        RunStatus::Succeeded => (StatusTone::Good, "Ran"),
+        RunStatus::Failed => (StatusTone::Bad, "Failed"),
+        RunStatus::Interrupted => (StatusTone::Warn, "Interrupted"),
+    };
+    let name = run_name(&record.slug, record.interval.as_ref());
+    let took = duration(record.duration_ms);
+    status_line(tone, word, &format!("{name}: {counts} in {took}"))
+}
+
+/// The parts of [`to_text`] that need attention, aligned with the name in [`run_line`].
+pub(crate) fn problems(record: &RunRecord) -> String {
+    let failed_checks = record.verdicts.iter().filter(|verdict| !verdict.holds);
+    let lost_alerts = record.alerts.iter().filter(|alert| alert.error.is_some());
+
+    let mut out = notes(record) + &violated_rules(record);
+    out.extend(failed_checks.map(verdict_line));
+    out.push_str(&unpublished(record));
+    out.extend(lost_alerts.map(alert_line));
+    indent(&out, 11)
+}
+
+/// The full report of a run.
 pub(crate) fn to_text(record: &RunRecord) -> String {
     let mut out = String::new();
     let status = match record.status {
@@ -47,19 +103,7 @@ pub(crate) fn to_text(record: &RunRecord) -> String {
     out.push_str(&notes(record));
     out.push_str(&stages(record));
     out.push_str(&violated_rules(record));
-
-    for verdict in &record.verdicts {
-        let mark = match (verdict.holds, verdict.kind.as_str()) {
-            (true, _) => "\x1b[32mok\x1b[0m  ",
-            (false, "freshness") => "\x1b[33mWARN\x1b[0m",
-            (false, _) => "\x1b[31mFAIL\x1b[0m",
-        };
-        let _ = writeln!(
-            out,
-            "  {mark} {}: {} ({})",
-            verdict.kind, verdict.title, verdict.observed
-        );
-    }
+    out.extend(record.verdicts.iter().map(verdict_line));
 
     for output in &record.outputs {
         let guarantee = if matches!(
@@ -79,6 +123,34 @@ pub(crate) fn to_text(record: &RunRecord) -> String {
         );
     }
 
+    out.push_str(&unpublished(record));
+    out.extend(record.alerts.iter().map(alert_line));
+    out
+}
+
+fn verdict_line(verdict: &VerdictRecord) -> String {
+    let mark = match (verdict.holds, verdict.kind.as_str()) {
+        (true, _) => "\x1b[32mok\x1b[0m  ",
+        (false, "freshness") => "\x1b[33mWARN\x1b[0m",
+        (false, _) => "\x1b[31mFAIL\x1b[0m",
+    };
+    format!(
+        "  {mark} {}: {} ({})\n",
+        verdict.kind, verdict.title, verdict.observed
+    )
+}
+
+fn alert_line(alert: &AlertRecord) -> String {
+    let AlertRecord { on, target, error } = alert;
+    match error {
+        None => format!("  alert on {on} sent to {target}\n"),
+        Some(error) => format!("  alert on {on} could not be sent to {target}: {error}\n"),
+    }
+}
+
+/// Explains the outputs that a run did not write, and the rows that a stream holds back.
+fn unpublished(record: &RunRecord) -> String {
+    let mut out = String::new();
     for output in record
         .unwritten
         .iter()
@@ -102,43 +174,26 @@ pub(crate) fn to_text(record: &RunRecord) -> String {
              outputs are unchanged\n",
         );
     }
-
-    for alert in &record.alerts {
-        let _ = match &alert.error {
-            None => writeln!(out, "  alert on {} sent to {}", alert.on, alert.target),
-            Some(error) => writeln!(
-                out,
-                "  alert on {} could not be sent to {}: {error}",
-                alert.on, alert.target
-            ),
-        };
-    }
     out
 }
 
 /// Explains an unchanged output if the run repeated the last one, and is empty otherwise.
-fn unchanged_reason(record: &RunRecord) -> String {
-    // With `since=`, the last run had other inputs, and `--rerun` would read all of them.
+fn unchanged_reason(record: &RunRecord) -> &'static str {
+    // With `since=`, the last run had other inputs.
     let is_repeated = record.stream.is_none()
         && record.checkpoints.is_empty()
         && record
             .stages
             .iter()
             .all(|stage| stage.kind != StageKind::Source || stage.rows_in > 0);
-    if !is_repeated {
-        return String::new();
+    if is_repeated {
+        ": the last run had the same inputs and the same scenario"
+    } else {
+        ""
     }
-
-    let flag = match record.interval {
-        Some(_) => "`--rerun`",
-        None => "`--rerun` without `--start`",
-    };
-    format!(
-        ": the last run had the same inputs and the same scenario; {flag} writes its rows once more"
-    )
 }
 
-/// A line for each drift record, and for each note of a CDC stream.
+/// A line for each notice, each drift record, and each note of a CDC stream.
 fn notes(record: &RunRecord) -> String {
     let line = |DriftRecord { source, message }: &DriftRecord| match (
         source.strip_suffix("#stream"),
@@ -150,7 +205,12 @@ fn notes(record: &RunRecord) -> String {
         }
         (Some(source), _) => format!("  note on `{source}`: {message}\n"),
     };
-    record.drift.iter().map(line).collect()
+
+    let notices = record
+        .notices
+        .iter()
+        .map(|notice| format!("  note: {notice}\n"));
+    notices.chain(record.drift.iter().map(line)).collect()
 }
 
 /// One line for a batch of a stream. Empty if it has failed.

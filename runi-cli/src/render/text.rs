@@ -43,6 +43,15 @@ pub(crate) fn indent(text: &str, spaces: usize) -> String {
         .collect()
 }
 
+/// Quotes an argument for a POSIX shell, if it needs that.
+pub(crate) fn shell_word(text: &str) -> String {
+    let is_plain = |c: char| c.is_alphanumeric() || "-_+=:,./@".contains(c);
+    if !text.is_empty() && text.chars().all(is_plain) {
+        return text.to_owned();
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
 /// The [`duration`] since `start`.
 pub(crate) fn elapsed(start: Instant) -> String {
     duration(u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX))
@@ -51,6 +60,13 @@ pub(crate) fn elapsed(start: Instant) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn arguments_are_quoted_only_if_necessary() {
+        assert_eq!(shell_word("+layer:silver"), "+layer:silver");
+        assert_eq!(shell_word("*-orders"), "'*-orders'");
+        assert_eq!(shell_word("a=it's $x"), r"'a=it'\''s $x'");
+    }
 
     #[test]
     fn numbers_and_durations_are_readable() {

@@ -86,7 +86,7 @@ fn what_was_signed_runs_elsewhere() {
         &["run", "--artifact", "orders", "--policy", "trusted.toml"],
     )
     .exits(0)
-    .stdout_has(&["Clean orders succeeded"]);
+    .stdout_has(&["Ran clean-orders"]);
     user.runi(&space, &["run"]).exits(0);
     assert_eq!(
         production.text("out/sizes.csv"),

@@ -74,6 +74,11 @@ fn what_would_differ_from_the_table_does_not_compile() {
     );
     for (from, to, message) in [
         (
+            "  _deleted ",
+            "  _committed_at  timestamp(UTC)\n  _deleted ",
+            "only `mode=history` can store",
+        ),
+        (
             "keep_last)\n",
             "keep_last)\n  @unique(at)\n",
             "whether `at` is unique",

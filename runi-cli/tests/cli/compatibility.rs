@@ -176,7 +176,7 @@ fn compatible_changes_do_not_fail_a_run() {
     }
 }
 
-/// Fields that the file lacks are null.
+/// With `missing=warn`, fields that the file lacks are null.
 #[test]
 fn struct_fields_are_matched_by_name() {
     let space = space("parquet", "  v  list<struct<a: int32, b: string>>\n");
@@ -188,6 +188,19 @@ fn struct_fields_are_matched_by_name() {
     space.write(
         "contracts/row.contract",
         contract("Row", "", "  v  list<struct<c: date, a: int64>>\n"),
+    );
+    space
+        .runi(&["run", "Read"])
+        .exits(1)
+        .stderr_has(&["E0804", "`v.c`"]);
+
+    space.write(
+        "contracts/row.contract",
+        contract(
+            "Row",
+            "  @drift(missing=warn)\n",
+            "  v  list<struct<c: date, a: int64>>\n",
+        ),
     );
     space.runi(&["run", "Read"]).exits(0);
     let rows = space.json_lines("out/read.jsonl");

@@ -245,7 +245,13 @@ fn the_workspace_version_follows_its_contracts() {
 fn the_changelog_lists_changes_by_kind() {
     let space = workspace_with_versions();
     let done = space
-        .runi(&["changelog", "v1.0.0..HEAD", "--release", "2.0.0"])
+        .runi(&[
+            "contract",
+            "changelog",
+            "v1.0.0..HEAD",
+            "--release",
+            "2.0.0",
+        ])
         .exits(0);
     let today = done.stdout.lines().next().unwrap().to_owned();
     assert!(today.starts_with("## [2.0.0] - 20"), "{today}");
@@ -259,14 +265,14 @@ fn the_changelog_lists_changes_by_kind() {
         "CHANGELOG.md",
         "# Changelog\n\n## [1.0.0] - 2026-01-01\n\n- first\n",
     );
-    space.runi(&["changelog", "--write"]).exits(0);
-    space.runi(&["changelog", "--write"]).exits(0);
+    space.runi(&["contract", "changelog", "--write"]).exits(0);
+    space.runi(&["contract", "changelog", "--write"]).exits(0);
     let text = space.text("CHANGELOG.md");
     assert_eq!(text.matches("## [Unreleased]").count(), 1, "{text}");
     assert!(text.find("Unreleased") < text.find("## [1.0.0]"), "{text}");
     Space::rows("id\n1\n")
         .committed()
-        .runi(&["changelog"])
+        .runi(&["contract", "changelog"])
         .exits(2)
         .stderr_has(&["there is no version tag before HEAD"]);
 }
@@ -450,7 +456,9 @@ fn only_ancestors_of_the_base_are_history() {
         .runi(&["diff", "HEAD~1..HEAD"])
         .exits(1)
         .stdout_has(&["v1.1.0", "`a` was replaced by `b`"]);
-    let log = space.runi(&["changelog", "HEAD~1..HEAD"]).exits(0);
+    let log = space
+        .runi(&["contract", "changelog", "HEAD~1..HEAD"])
+        .exits(0);
     assert!(
         log.stdout.contains("`Row.b`") && !log.stdout.contains("Row.a`"),
         "{}",
@@ -513,7 +521,13 @@ fn a_changelog_section_covers_one_version() {
     );
     space.commit("more");
     let section = space
-        .runi(&["changelog", "v2.0.0..HEAD", "--release", "2.1.0"])
+        .runi(&[
+            "contract",
+            "changelog",
+            "v2.0.0..HEAD",
+            "--release",
+            "2.1.0",
+        ])
         .exits(0)
         .stdout;
     assert!(

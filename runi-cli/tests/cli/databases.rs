@@ -23,6 +23,7 @@ fn scenarios_pass_rows_through_the_tables_of_one_file() {
     let space = Space::rows_with(ROWS, &[(FILE, &format!("{TABLE}, mode=append"))]);
     space.write("features/a_read.dsl", READ);
     space.runi(&["run"]).exits(0);
+    space.touch("data/rows.csv");
     space.runi(&["run"]).exits(0);
     assert_eq!(space.text("out/shown.csv"), ROWS);
     space.write("data/rows.csv", "id,name\n3,Cy\n");
@@ -116,7 +117,7 @@ fn check_rejects_what_a_database_cannot_hold() {
             "write the name without a schema",
         ),
         (
-            r#"type=duckdb, path="a.db", table=RUNI_loads"#,
+            r#"type=duckdb, path="a.db", table=RUNI_datasets"#,
             "is not a valid table name",
         ),
         (

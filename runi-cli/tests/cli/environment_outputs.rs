@@ -154,7 +154,7 @@ fn other_values_of_variables_are_changes() {
     let space = space.committed();
     space.write("Runi.toml", format!("{manifest}\n[vars]\nleast = 15\n"));
     let done = space.runi(&["run", "--changed=HEAD"]).exits(0);
-    assert!(done.stdout.contains("Clean succeeded"), "{}", done.stdout);
+    assert!(done.stdout.contains("Ran clean:"), "{}", done.stdout);
 }
 
 #[test]
@@ -235,7 +235,7 @@ fn promoting_publishes_what_was_computed_beside_production() {
     );
     // Production computes the same.
     let promoted = space.text("out/report.csv");
-    space.runi(&["run", "--env", "prod"]).exits(0);
+    space.runi(&["run", "--env", "prod", "--force"]).exits(0);
     assert_eq!(space.text("out/report.csv"), promoted);
 }
 

@@ -143,7 +143,7 @@ fn files_with(space: &Space, directory: &str, text: &str) -> Vec<String> {
 fn only_the_data_subject_is_removed_under_masks_and_through_keys() {
     let space = shop("");
     // The table gets an old version.
-    space.runi(&["run", "customers"]).exits(0);
+    space.runi(&["run", "customers", "--force"]).exits(0);
     let before = space.contents("out");
     let preview = space
         .runi(&["privacy", "erase", ANN])
@@ -234,7 +234,7 @@ fn only_the_data_subject_is_removed_under_masks_and_through_keys() {
             "2026-01-01",
             "--end",
             "2026-01-02",
-            "--rerun",
+            "--force",
         ])
         .exits(0);
     assert_eq!(column(&space, "out/orders", "amount"), ["21", "90"]);
@@ -246,7 +246,7 @@ fn a_checkpoint_that_a_killed_erasure_has_left_is_deleted_and_later_ones_stay() 
     let checkpoint =
         |version: u64| format!("out/customers/_delta_log/{version:020}.checkpoint.parquet");
     while !space.exists(&checkpoint(9)) {
-        space.runi(&["run", "customers"]).exits(0);
+        space.runi(&["run", "customers", "--force"]).exits(0);
     }
     let with_ann = space.bytes(&checkpoint(9));
     space.runi(&["privacy", "erase", ANN, "--yes"]).exits(1);
@@ -260,7 +260,7 @@ fn a_checkpoint_that_a_killed_erasure_has_left_is_deleted_and_later_ones_stay() 
     space.runi(&["privacy", "erase", ANN, "--yes"]).exits(1);
     assert!(!space.exists(&checkpoint(9)));
 
-    space.runi(&["run", "customers"]).exits(0);
+    space.runi(&["run", "customers", "--force"]).exits(0);
     space.runi(&[
         "privacy",
         "erase",
@@ -547,7 +547,7 @@ fn a_key_shared_with_another_subject_removes_nothing() {
             "2026-01-01",
             "--end",
             "2026-01-01",
-            "--rerun",
+            "--force",
         ])
         .exits(0);
     space.runi(&["run", "lines"]).exits(0);
@@ -762,7 +762,7 @@ fn a_damaged_input_of_a_reader_that_overwrites_does_not_stop_an_erasure() {
 fn a_partition_of_the_person_is_reported_when_only_the_log_has_it() {
     let space =
         table_of("@sink(type=delta, path=\"out/customers\", contract=Readable, partition=email)");
-    space.runi(&["run"]).exits(0);
+    space.runi(&["run", "--force"]).exits(0);
     space
         .runi(&["table", "vacuum", "out/customers", "--keep", "0s", "--yes"])
         .exits(0);

@@ -412,7 +412,7 @@ fn a_false_assertion_exits_with_1() {
     assert!(!space.exists("out/rows.csv"));
     space.write("data/rows.csv", "id,name\n1,a\n2,b\n3,c\n");
     space
-        .runi(&["run"])
+        .runi(&["run", "-v"])
         .exits(0)
         .stdout_has(&["ok   assert: three"]);
 }
@@ -430,7 +430,7 @@ fn a_rule_that_fails_the_run_exits_with_1_and_names_the_row() {
     let before = space.bytes("out/rows.csv");
     space.write("data/rows.csv", "id,name\n1,Ada\n9,Grace\n");
     space
-        .runi(&["run"])
+        .runi(&["run", "-v"])
         .exits(1)
         .stdout_has(&["stopped"])
         .stderr_has(&["E0805", "id is at most 5", "data/rows.csv row 2"]);

@@ -102,7 +102,7 @@ fn an_interrupted_run_exits_with_130_and_is_logged() {
         finish(child)
             .exits(130)
             .stderr_has(&["E0810", "nothing was published"])
-            .stdout_has(&["interrupted"]);
+            .stdout_has(&["Interrupted copy-rows"]);
         assert_eq!(space.text("out/rows.csv"), EARLIER);
         assert_eq!(
             space.files("out").into_iter().collect::<Vec<_>>(),
@@ -211,7 +211,7 @@ fn a_recovered_publish_is_logged() {
         "a killed run writes no record"
     );
     space
-        .runi(&["run"])
+        .runi(&["run", "--force"])
         .exits(0)
         .stderr_has(&["Completed", "a run that ended while it published"]);
     let records = space.records();
@@ -298,13 +298,10 @@ fn a_repeated_command_adds_the_rows_of_its_killed_run_once() {
         "  @sink(type=delta, path=\"out/table\", mode=append, name=table)\n",
     );
     space
-        .runi(&["run", "--rerun"])
+        .runi(&["run", "--force"])
         .exits(0)
-        .stderr_has(&["Completed"])
-        .stdout_has(&["nothing new for out/table"]);
+        .stderr_has(&["Completed"]);
     assert_eq!(space.table("out/table").len(), 2);
-    space.runi(&["run", "--rerun"]).exits(0);
-    assert_eq!(space.table("out/table").len(), 4);
 }
 
 #[test]
@@ -378,7 +375,7 @@ fn two_runs_cannot_write_one_output() {
 #[test]
 fn concurrent_runs_succeed_or_report_the_lock() {
     let space = Space::rows("id,name\n1,a\n");
-    let children: Vec<Child> = (0..6).map(|_| start(&space, &["run"])).collect();
+    let children: Vec<Child> = (0..6).map(|_| start(&space, &["run", "--force"])).collect();
     let mut succeeded = 0;
     for child in children {
         let done = finish(child);
@@ -463,7 +460,7 @@ fn a_full_disk_leaves_no_half_line_in_the_log() {
     let Some(_small) = SmallDisk::mount(&log, "size=4k") else {
         return skip("only root can mount a small file system");
     };
-    let mut codes = (0..4).map(|_| space.runi(&["run"]).code);
+    let mut codes = (0..4).map(|_| space.runi(&["run", "--force"]).code);
     assert!(codes.any(|code| code == Some(4)), "the disk is not full");
     space.runi(&["runs", "--verify"]).exits(0);
     assert_eq!(
@@ -528,7 +525,7 @@ fn a_run_killed_during_an_alert_is_logged() {
     );
     assert_eq!(space.text("out/rows.csv"), "id,name\n1,a\n");
     drop(listener);
-    space.runi(&["run"]).exits(0);
+    space.runi(&["run", "--force"]).exits(0);
     let records = space.records();
     let alerts = |run: usize| records[run]["alerts"].as_array().unwrap().len();
     assert_eq!((records.len(), alerts(0), alerts(1)), (2, 1, 1));
@@ -543,7 +540,7 @@ fn too_many_open_files_are_an_environment_error() {
     let space = Space::rows("id,name\n1,a\n");
     for limit in 8..24 {
         let script = format!(
-            "ulimit -n {limit}; exec {:?} run",
+            "ulimit -n {limit}; exec {:?} run --force",
             env!("CARGO_BIN_EXE_runi")
         );
         let done = std::process::Command::new("sh")
@@ -565,7 +562,7 @@ fn too_little_memory_is_an_environment_error() {
     let space = slow();
     for kilobytes in (500_000..1_400_000).step_by(150_000) {
         let script = format!(
-            "ulimit -v {kilobytes}; exec {:?} run",
+            "ulimit -v {kilobytes}; exec {:?} run --force",
             env!("CARGO_BIN_EXE_runi")
         );
         let done = std::process::Command::new("sh")
@@ -714,42 +711,11 @@ fn a_run_that_is_tried_again_adds_no_rows() {
         "@sink(type=delta, path=\"out/table\", mode=append)",
     )];
     let space = Space::rows_with("id,name\n1,a\n", &table);
-    space
-        .runi(&["run"])
-        .exits(0)
-        .stdout_has(&["wrote out/table: 1 row"]);
-    space
-        .runi(&["run"])
-        .exits(0)
-        .stdout_has(&["nothing new for out/table", "--rerun"]);
-    assert_eq!(space.table("out/table").len(), 1);
-    space
-        .runi(&["run", "--rerun"])
-        .exits(0)
-        .stdout_has(&["wrote out/table: 1 row"]);
-    assert_eq!(space.table("out/table").len(), 2);
-}
-
-#[test]
-fn rows_can_be_added_again_to_one_table() {
-    let tables = "@sink(type=delta, path=\"out/a\", mode=append)\n  @sink(type=delta, path=\"out/b\", mode=append)";
-    let space = Space::rows_with(
-        "id,name\n1,a\n",
-        &[("@sink(type=csv, path=\"out/rows.csv\")", tables)],
-    );
-    space.runi(&["run"]).exits(0);
-    space
-        .runi(&["run", "--rerun=b"])
-        .exits(0)
-        .stdout_has(&["nothing new for out/a", "wrote out/b"]);
-    assert_eq!(
-        (space.table("out/a").len(), space.table("out/b").len()),
-        (1, 2)
-    );
-    space
-        .runi(&["run", "--rerun=c"])
-        .exits(2)
-        .stderr_has(&["`--rerun=a` or `--rerun=b`"]);
+    for command in [&["run"][..], &["run"], &["run", "--force"]] {
+        space.touch("data/rows.csv");
+        space.runi(command).exits(0);
+        assert_eq!(space.table("out/table").len(), 1, "{command:?}");
+    }
 }
 
 #[test]

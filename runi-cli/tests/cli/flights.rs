@@ -208,7 +208,10 @@ fn the_dashboard_shows_the_expected_days() {
 fn the_same_input_gives_the_same_bytes() {
     let space = Space::fixture("flights");
     let first = space.runi(&["run", "--format", "json"]).exits(0).runs();
-    let second = space.runi(&["run", "--format", "json"]).exits(0).runs();
+    let second = space
+        .runi(&["run", "--force", "--format", "json"])
+        .exits(0)
+        .runs();
     assert_eq!(first.len(), second.len());
     for (first, second) in first.iter().zip(&second) {
         let (mut first, mut second) = (digests(first), digests(second));

@@ -211,7 +211,7 @@ fn runs_are_listed_newest_first_and_a_changed_log_is_detected() {
         0
     );
     for _ in 0..3 {
-        space.runi(&["run"]).exits(0);
+        space.runi(&["run", "--force"]).exits(0);
     }
     let ids = |args: &[&str]| -> Vec<String> {
         space
@@ -433,7 +433,7 @@ fn the_output_in_the_readme_is_current() {
     let mut compared = 0;
     for block in readme
         .split("```\n")
-        .filter(|block| block.starts_with("Clean orders") || block.starts_with("E0501"))
+        .filter(|block| block.trim_start().starts_with("Ran ") || block.starts_with("E0501"))
     {
         for line in shown(&stable(block))
             .iter()
@@ -447,7 +447,7 @@ fn the_output_in_the_readme_is_current() {
             compared += 1;
         }
     }
-    assert!(compared > 15, "{compared} lines");
+    assert!(compared > 10, "{compared} lines");
     let scenarios: Vec<&str> = readme
         .split("```\n")
         .filter(|block| block.starts_with("Scenario: ") && !block.contains('…'))

@@ -1,6 +1,8 @@
 //! `@interval`: a scenario that works day by day.
 
 use crate::support::Space;
+use runi_model::interval::IntervalUnit;
+use std::time::UNIX_EPOCH;
 
 const FEATURE: &str = r#"Feature: Sales
 
@@ -64,24 +66,45 @@ fn days_are_filled_in_and_corrected() {
         runs.stderr
     );
     let shown = run(&space, &["--start", "2026-01-01", "--end", "2026-01-04"]);
-    assert!(
-        shown.contains("3 days of `load-sales`, which ran before"),
-        "{shown}"
-    );
+    assert!(shown.contains("Fresh load-sales: 3 days"), "{shown}");
     // A corrected day replaces its rows, and no others.
     space.write("in/2026-01-02.csv", "id,day,amount\n2,2026-01-02,25\n");
     run(
         &space,
-        &["--start", "2026-01-02", "--end", "2026-01-02", "--rerun"],
+        &["--start", "2026-01-02", "--end", "2026-01-02", "--force"],
     );
     run(
         &space,
-        &["--start", "2026-01-01", "--end", "2026-01-01", "--rerun"],
+        &["--start", "2026-01-01", "--end", "2026-01-01", "--force"],
     );
     assert_eq!(
         space.text("out/total.csv"),
         "day,amount\n2026-01-01,10\n2026-01-02,25\n2026-01-03,30\n2026-01-04,40\n"
     );
+}
+
+#[test]
+fn a_daily_run_names_the_days_that_were_left_out() {
+    let space = space();
+    let yesterday = IntervalUnit::Day
+        .containing(UNIX_EPOCH.elapsed().unwrap().as_secs().cast_signed())
+        .previous();
+    // Midnight may pass during the test.
+    for day in [yesterday.earlier_by(2), yesterday, yesterday.next()] {
+        space.write(
+            &format!("in/{day}.csv"),
+            format!("id,day,amount\n1,{day},1\n"),
+        );
+    }
+
+    let first = yesterday.earlier_by(2).to_string();
+    run(&space, &["--start", &first, "--end", &first]);
+    let shown = run(&space, &[]);
+    let command = format!(
+        "`runi run load-sales --start {} --end",
+        yesterday.previous()
+    );
+    assert!(shown.contains(&command), "{shown}");
 }
 
 #[test]
@@ -141,13 +164,12 @@ fn a_corrected_day_makes_later_results_outdated() {
             "2026-01-01",
             "--end",
             "2026-01-01",
-            "--rerun",
+            "--force",
         ],
     );
     let shown = run(&space, &days);
     assert!(
-        shown.contains("1 day of `count`, which ran before")
-            && shown.contains("2 days of `load-sales`, which ran before"),
+        shown.contains("Ran count 2026-01-01") && shown.contains("Fresh load-sales: 2 days"),
         "{shown}"
     );
     assert_eq!(space.text("out/n-2026-01-01.csv"), "n\n2\n");
@@ -160,29 +182,29 @@ fn a_day_can_be_added_again_after_its_rows_are_gone() {
     let day = ["load-sales", "--start", "2026-01-01", "--end", "2026-01-01"];
     run(&space, &day);
     std::fs::remove_dir_all(space.path("out/sales")).unwrap();
-    run(&space, &[&day[..], &["--rerun"]].concat());
+    run(&space, &[&day[..], &["--force"]].concat());
     assert_eq!(space.table("out/sales").len(), 1);
-    run(&space, &[&day[..], &["--rerun"]].concat());
-    assert_eq!(space.table("out/sales").len(), 1);
-    run(&space, &[&day[..], &["--rerun=sale"]].concat());
+    run(&space, &[&day[..], &["--force"]].concat());
     assert_eq!(space.table("out/sales").len(), 1);
 }
 
 #[test]
-fn a_failed_attempt_makes_a_day_missing_again() {
+fn a_day_runs_again_after_a_failed_attempt() {
     let space = space();
     let day = ["load-sales", "--start", "2026-01-01", "--end", "2026-01-01"];
     run(&space, &day);
-    let rows = space.text("in/2026-01-01.csv");
-    std::fs::remove_file(space.path("in/2026-01-01.csv")).unwrap();
+    // Renaming the directory leaves the version of the file the same.
+    std::fs::rename(space.path("in"), space.path("away")).unwrap();
+    space.write("in/2026-01-02.csv", "id,day,amount\n");
     assert_eq!(
         space
-            .runi(&[&["run"], &day[..], &["--rerun"]].concat())
+            .runi(&[&["run"], &day[..], &["--force"]].concat())
             .code,
         Some(4)
     );
-    space.write("in/2026-01-01.csv", rows);
-    assert!(run(&space, &day).contains("for 2026-01-01 succeeded"));
+    std::fs::remove_dir_all(space.path("in")).unwrap();
+    std::fs::rename(space.path("away"), space.path("in")).unwrap();
+    assert!(run(&space, &day).contains("Ran load-sales 2026-01-01"));
 }
 
 /// A job in a container starts without `.runi` each time.
@@ -225,6 +247,11 @@ fn the_outputs_know_their_days() {
         "done with other code",
         "missing",
     ]);
+    space
+        .runi(&["ls", "load-sales"])
+        .exits(0)
+        .stdout_has(&["2026-01-01 to 2026-01-04, 1 gap", "has rows of older code"])
+        .stderr_has(&["`runi run load-sales --start 2026-01-01 --end 2026-01-02`"]);
     let all = [
         "run",
         "load-sales",
@@ -244,7 +271,10 @@ fn the_outputs_know_their_days() {
             .map(|run| run["interval"].to_string())
             .collect::<Vec<_>>()
     };
-    assert_eq!(ran(), [r#""2026-01-03""#]);
+    assert_eq!(
+        ran(),
+        [r#""2026-01-01""#, r#""2026-01-02""#, r#""2026-01-03""#]
+    );
     // The days of a deleted table are missing, whatever the log says.
     std::fs::remove_dir_all(space.path("out/sales")).unwrap();
     assert_eq!(
@@ -253,9 +283,8 @@ fn the_outputs_know_their_days() {
     );
 }
 
-/// The other machine cannot know how far the failed run came.
 #[test]
-fn a_day_is_missing_while_it_runs_again_and_for_a_new_output() {
+fn a_day_is_missing_for_a_new_output() {
     let space = space();
     let day = [
         "run",
@@ -268,11 +297,6 @@ fn a_day_is_missing_while_it_runs_again_and_for_a_new_output() {
         "json",
     ];
     let runs = || space.runi(&day).exits(0).runs().len();
-    assert_eq!((runs(), runs()), (1, 0));
-    std::fs::rename(space.path("in/2026-01-01.csv"), space.path("away")).unwrap();
-    space.runi(&[&day[..], &["--rerun"]].concat()).exits(4);
-    std::fs::rename(space.path("away"), space.path("in/2026-01-01.csv")).unwrap();
-    std::fs::remove_dir_all(space.path(".runi")).unwrap();
     assert_eq!((runs(), runs()), (1, 0));
     space.replace(
         "features/sales.dsl",
@@ -290,7 +314,7 @@ fn the_days_that_a_restore_undoes_are_missing() {
     space
         .runi(&["table", "restore", "out/sales", "--to", "0", "--yes"])
         .exits(0);
-    assert!(run(&space, &days).contains("1 day of `load-sales`, which ran before"));
+    assert!(run(&space, &days).contains("Fresh load-sales 2026-01-01"));
     assert_eq!(space.table("out/sales").len(), 4);
 }
 
@@ -342,7 +366,7 @@ fn a_day_that_runs_again_offers_its_readers() {
             "2026-01-01",
             "--end",
             "2026-01-01",
-            "--rerun",
+            "--force",
         ],
     );
     let command = shown
@@ -393,10 +417,7 @@ fn days_are_promoted() {
             "2026-01-03",
         ],
     );
-    assert!(
-        shown.contains("2 days of `load-sales`, which ran before"),
-        "{shown}"
-    );
+    assert!(shown.contains("Fresh load-sales: 2 days"), "{shown}");
 }
 
 /// Tests use the first interval of 2026.

@@ -1,4 +1,4 @@
-//! `--jobs`: runs compute their rows at the same time, and publish in order.
+//! `--jobs`: runs compute their rows at the same time, and each scenario publishes in order.
 
 use crate::support::Space;
 
@@ -68,7 +68,10 @@ fn outcome(space: &Space, more: &[&str], exit: i32) -> impl PartialEq + std::fmt
         .into_iter()
         .map(|(name, bytes)| (name, blake3::hash(&bytes)))
         .collect();
-    let logged: Vec<String> = space.records().iter().map(run).collect();
+    // Independent scenarios end in any order.
+    let mut records = space.records();
+    records.sort_by_key(|record| record["slug"].to_string());
+    let logged: Vec<String> = records.iter().map(run).collect();
     (
         done.runs().iter().map(run).collect::<Vec<_>>(),
         done.json()["not_run"].clone(),

@@ -215,7 +215,10 @@ fn windows_of_a_topic_are_written_once_over_several_runs() {
         (0, "oo:ps"),
         (0, "02:10"),
     ]);
-    space.runi(&["run"]).exits(0).stdout_has(&["at least once"]);
+    space
+        .runi(&["run", "-v"])
+        .exits(0)
+        .stdout_has(&["at least once"]);
     assert_eq!(lines(&space, "out/counts", &["minute", "events"]), ["0 2"]);
     send(&[(1, "01:30"), (1, "00:59"), (1, "02:20")]);
     space.runi(&["run"]).exits(0);
@@ -428,7 +431,10 @@ fn the_next_run_produces_what_the_brokers_have_rejected() {
     broker.0.clear_request_errors(RDKafkaApiKey::Produce);
     // Only the journal has the rows now.
     space.write("in.csv", "id,name\n4,d\n");
-    space.runi(&["run"]).exits(0).stdout_has(&["at least once"]);
+    space
+        .runi(&["run", "-v"])
+        .exits(0)
+        .stdout_has(&["at least once"]);
     assert_eq!(space.leftovers(), [""; 0]);
 
     let reader = broker.workspace(&load("contract=Message"));

@@ -82,7 +82,6 @@ fn names(space: &Space) -> Vec<String> {
     space
         .files("out/sales")
         .iter()
-        .filter(|path| !path.contains("/_runi/"))
         .map(|path| path.replace("out/sales/", ""))
         .collect()
 }
@@ -184,11 +183,13 @@ fn partitions_are_promoted_unless_they_were_modified() {
     runi(&space, &["promote", "--env", "alice", "--yes"]).stderr_has(&["has changed since run"]);
     std::fs::rename(&renamed, &written).unwrap();
     runi(&space, &["promote", "--env", "alice", "--yes"]).exits(0);
-    let own = space
-        .contents("dev/alice/out")
-        .into_iter()
-        .map(|(path, bytes)| (path.replace("dev/alice/", ""), bytes));
-    assert_eq!(space.contents("out"), own.collect());
+    let partitions = |directory: &str| {
+        let files = space.files(directory).into_iter();
+        files
+            .map(|path| (path.replace("dev/alice/", ""), space.bytes(&path)))
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(partitions("out"), partitions("dev/alice/out"));
 }
 
 /// The number of partitions in [`killed`]: enough to kill a run between the first and the last

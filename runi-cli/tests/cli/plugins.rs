@@ -449,7 +449,7 @@ fn an_environment_with_its_own_outputs_does_not_use_a_connector() {
         .stderr_has(&["E0815", "nowhere.write"]);
     space.write(CODE, component("", &[]));
     space
-        .runi(&["run"])
+        .runi(&["run", "-v"])
         .exits(0)
         .stdout_has(&["plugin://nowhere/v1/rows", "at least once"]);
 }

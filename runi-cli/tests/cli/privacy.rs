@@ -172,7 +172,7 @@ fn a_workspace_without_sensitive_fields_has_an_empty_report() {
 
 /// No value of `people.csv` may be in a message or in the run log.
 fn assert_silent(space: &Space, code: i32) {
-    let done = space.runi(&["run"]).exits(code);
+    let done = space.runi(&["run", "-v"]).exits(code);
     let log = space.text(".runi/runs/log.jsonl");
     for value in ["Xanthe", "Bo,", "1988", "9999", "1961", "s old)"] {
         for (location, text) in [
@@ -239,7 +239,7 @@ fn paths_have_no_sensitive_values() {
         );
     };
     let rows = || {
-        let done = space.runi(&["run", "--format", "json"]).exits(0);
+        let done = space.runi(&["run", "--force", "--format", "json"]).exits(0);
         let (log, runs) = (
             space.text(".runi/runs/log.jsonl"),
             space.runi(&["runs", "--format", "json"]).exits(0).stdout,

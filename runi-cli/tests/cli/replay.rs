@@ -257,7 +257,7 @@ fn a_day_stays_done_and_keeps_its_quarantine() {
     space
         .runi(&["replay", "load", "--unchanged"])
         .exits(1)
-        .stderr_has(&["would get them twice", "--rerun"]);
+        .stderr_has(&["would get them twice", "--force"]);
 }
 
 #[test]
@@ -305,14 +305,14 @@ fn a_record_whose_file_was_read_again_is_rejected() {
     space.write("in/2026-01-01.csv", "id,email,amount\n1,,300\n");
     space.write("in/2026-01-02.csv", "id,email,amount\n2,,300\n");
     space.runi(&["run"]).exits(0);
-    space.replace("in/2026-01-02.csv", "300", "30");
+    space.replace("in/2026-01-02.csv", "300\n", "300\n3,,30\n");
     space.runi(&["run"]).exits(0);
     space.replace("contracts/order.contract", "max=100", "max=1000");
     space
         .runi(&["replay", "load", "--unchanged"])
         .exits(1)
         .stderr_has(&["has read `in/2026-01-02.csv` again"]);
-    assert_eq!(orders(&space), ["1  300", "2  30"]);
+    assert_eq!(orders(&space), ["1  300", "3  30"]);
 }
 
 #[test]

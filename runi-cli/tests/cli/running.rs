@@ -100,7 +100,7 @@ fn verbose_prints_the_counts_of_each_stage() {
     let space = Space::rows("id,name\n1,a\nx,b\n");
     let quiet = space.runi(&["run"]).exits(0);
     assert_eq!(quiet.stderr, "");
-    let done = space.runi(&["-v", "run"]).exits(0);
+    let done = space.runi(&["-v", "run", "--force"]).exits(0);
     let line = |start: &str| {
         let found = done
             .stderr

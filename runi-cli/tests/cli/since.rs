@@ -68,31 +68,53 @@ fn a_new_field_reaches_the_table_on_a_day_without_rows() {
         );
         assert_eq!(load(&space, FIRST), "1,10\n2,20\n", "{since} {location}");
         space
-            .runi(&["run", "load"])
+            .runi(&["run", "load", "--force"])
             .exits(0)
             .stdout_has(&["nothing new"]);
         assert_eq!(
-            load(&space, "3,2026-01-03T10:00:00,30\n"),
+            load(&space, &format!("{FIRST}3,2026-01-03T10:00:00,30\n")),
             "1,10\n2,20\n3,30\n"
         );
     }
 }
 
 #[test]
-fn a_sum_of_the_new_rows_gets_a_warning_and_a_lookback_can_have_a_quarantine() {
+fn a_sum_of_the_new_rows_is_rejected_and_a_lookback_can_have_a_quarantine() {
     let space = space(
         "type=csv, path=\"in/orders.csv\", since=at, lookback=1d",
         "mode=merge)\n  @sink(type=delta, path=\"out/bad\", on=invalid, mode=append",
     );
     assert_eq!(load(&space, FIRST), "1,10\n2,20\n");
     space.runi(&["check", "--deny-warnings"]).exits(0);
-    let sum = "as orders\n  @step(name=Sum)\n    @do select id, max(at) as at, sum(amount) as amount from orders group by id\n  @sink";
+    let sum = "as orders\n  @step(name=Sum)\n    @do select 0 as id, max(at) as at, sum(amount) as amount from orders\n  @sink";
     space.replace("features/orders.dsl", "as orders\n  @sink", sum);
     space
         .runi(&["check", "--format", "concise"])
+        .exits(1)
+        .stdout_has(&["E0420", "would see only the new rows of each run"]);
+    space.runi(&["run"]).exits(1).stderr_has(&["E0420"]);
+}
+
+#[test]
+fn the_plan_shows_what_incremental_runs_cannot_see() {
+    let space = space("type=csv, path=\"in/orders.csv\", since=at", "mode=merge");
+    space.replace(
+        "features/orders.dsl",
+        "as orders\n  @sink",
+        "as orders\n  @source(type=csv, path=\"in/known.csv\", contract=Order) as known\n  \
+         @step(name=Known)\n    @do select o.* from orders o join known k on k.id = o.id\n  @sink",
+    );
+    space.write("in/orders.csv", "id,at,amount\n");
+    space.write("in/known.csv", "id,at,amount\n");
+
+    space
+        .runi(&["compile", "--emit", "plan"])
         .exits(0)
-        .stdout_has(&["W0409", "`at` is computed from only the new rows"]);
-    space.runi(&["run"]).exits(0).stderr_has(&["W0409"]);
+        .stdout_has(&[
+            "note `since=at` cannot see hard deletes",
+            "note read as of load time",
+            "retract the keys of orders that do not reach it",
+        ]);
 }
 
 #[test]
@@ -110,7 +132,29 @@ fn an_earlier_day_that_is_merged_after_a_later_one_says_how_to_correct_it() {
     };
     assert!(!run("2026-01-02", &[]).stderr.contains("warning:"));
     run("2026-01-01", &[])
-        .stderr_has(&["`runi run load --start 2026-01-02 --end 2026-01-02 --rerun`"]);
-    run("2026-01-02", &["--rerun"]);
+        .stderr_has(&["`runi run load --start 2026-01-02 --end 2026-01-02 --force`"]);
+    run("2026-01-02", &["--force"]);
     assert_eq!(space.text("out/list.csv"), "id,amount\n1,20\n");
+}
+
+#[test]
+#[cfg_attr(not(feature = "sqlite"), ignore = "needs the sqlite feature")]
+fn a_database_delivers_rows_at_the_boundary_and_without_a_value() {
+    let table = "type=sqlite, path=\"shop.db\", table=orders";
+    let space = space(&format!("{table}, since=at"), "mode=append");
+    space.write(
+        "features/fill.dsl",
+        format!(
+            "Feature: Fill\n\nScenario: Fill\n  \
+             @source(type=csv, path=\"in/orders.csv\", contract=Order) as given\n  \
+             @sink({table}, contract=Order, mode=merge, name=shop)\n"
+        ),
+    );
+
+    assert_eq!(load(&space, FIRST), "1,10\n2,20\n");
+    assert_eq!(
+        load(&space, "3,2026-01-02T10:00:00,30\n4,,40\n"),
+        "1,10\n2,20\n3,30\n4,40\n"
+    );
+    assert_eq!(load(&space, "5,,50\n"), "1,10\n2,20\n3,30\n4,40\n5,50\n");
 }

@@ -58,7 +58,7 @@ fn runi(space: &Space, args: &[&str]) -> CommandResult {
 
 #[track_caller]
 fn total(space: &Space) -> String {
-    runi(space, &["run", "total", "--rerun"]);
+    runi(space, &["run", "total", "--force"]);
     space.text("out/total.csv")
 }
 
@@ -109,7 +109,7 @@ fn small_files_are_combined_and_a_day_can_still_be_corrected() {
             "2026-01-02",
             "--end",
             "2026-01-02",
-            "--rerun",
+            "--force",
         ],
     );
     assert_eq!(total(&space), TOTAL.replace("21", "25"));
@@ -124,7 +124,7 @@ fn small_files_are_combined_and_a_day_can_still_be_corrected() {
             "2026-01-03",
             "--end",
             "2026-01-03",
-            "--rerun",
+            "--force",
         ],
     );
     assert_eq!(total(&space), TOTAL.replace("21", "25").replace("31", "35"));
@@ -147,7 +147,7 @@ fn an_earlier_version_is_restored_and_the_undone_days_can_be_loaded_again() {
     for day in ["2026-01-03", "2026-01-04"] {
         runi(
             &space,
-            &["run", "load-sales", "--start", day, "--end", day, "--rerun"],
+            &["run", "load-sales", "--start", day, "--end", day, "--force"],
         );
     }
     assert_eq!(total(&space), TOTAL);
@@ -161,7 +161,7 @@ fn an_earlier_version_is_restored_and_the_undone_days_can_be_loaded_again() {
             "2026-01-01",
             "--end",
             "2026-01-01",
-            "--rerun",
+            "--force",
         ],
     );
     assert_eq!(total(&space), TOTAL);
@@ -206,31 +206,22 @@ fn days_that_another_program_has_undone_are_not_taken_for_done() {
         "--end",
         "2026-01-04",
     ];
-    space
-        .runi(&days)
-        .exits(1)
-        .stderr_has(&["`runi table restore out/sales --to 2 --yes`"]);
-    // The commit of a new day would hide the restore.
+
+    // The commit of a new day must not hide the restore.
     space.write("in/2026-01-05.csv", "id,day,amount\n5,2026-01-05,50\n");
-    let versions = space.files("out/sales/_delta_log").len();
-    space
-        .runi(&[
+    runi(
+        &space,
+        &[
             "run",
             "load-sales",
             "--start",
             "2026-01-05",
             "--end",
             "2026-01-05",
-        ])
-        .exits(1)
-        .stderr_has(&["error[E0822]"]);
-    assert_eq!(space.files("out/sales/_delta_log").len(), versions);
-    runi(
-        &space,
-        &["table", "restore", "out/sales", "--to", "2", "--yes"],
+        ],
     );
     runi(&space, &days);
-    assert_eq!(total(&space), TOTAL);
+    assert_eq!(total(&space), format!("{TOTAL}2026-01-05,50\n"));
 }
 
 #[test]
@@ -272,17 +263,7 @@ fn a_run_that_another_program_has_undone_is_not_taken_for_done() {
         "--end",
         "2026-01-04",
     ];
-    // Without the notes, only the log of the table knows what was done.
-    std::fs::remove_dir_all(space.path("out/sales/_runi")).unwrap();
-    let rejected = space.runi(&day);
-    assert!(
-        rejected
-            .stderr
-            .contains("another program has restored an earlier version of the table"),
-        "{}",
-        rejected.stderr
-    );
-    runi(&space, &[&day[..], &["--rerun=sale"]].concat());
+    runi(&space, &day);
     assert_eq!(total(&space), TOTAL);
 }
 
@@ -293,7 +274,8 @@ fn a_vacuum_deletes_only_what_old_versions_need() {
     let shown = runi(&space, &["table", "vacuum", "out/sales", "--yes"]).stderr;
     assert!(shown.contains("no files"), "{shown}");
     let shown = runi(&space, &["table", "vacuum", "out/sales", "--keep", "0s"]).stderr;
-    assert!(shown.contains("delete 4 files"), "{shown}");
+    // Four data files, and the three states before the last one.
+    assert!(shown.contains("delete 7 files"), "{shown}");
     runi(
         &space,
         &["table", "vacuum", "out/sales", "--keep", "0s", "--yes"],
@@ -449,9 +431,9 @@ fn files_that_cannot_have_the_wanted_rows_are_not_read() {
         }
     }
     assert_eq!(damaged, 3);
-    runi(&space, &["run", "day", "--rerun"]);
+    runi(&space, &["run", "day", "--force"]);
     assert_eq!(space.text("out/day.csv"), expected);
-    assert_eq!(space.runi(&["run", "total", "--rerun"]).code, Some(1));
+    assert_eq!(space.runi(&["run", "total", "--force"]).code, Some(1));
 }
 
 /// Starts an S3 endpoint that denies every request with this message, and returns its URL.

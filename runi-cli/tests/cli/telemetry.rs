@@ -120,7 +120,7 @@ fn answer(mut stream: &TcpStream, requests: &Requests, first: FirstAnswers) -> O
 }
 
 fn run(space: &Space, variables: &[(&str, &str)]) -> CommandResult {
-    let arguments = ["run", "--format", "json"];
+    let arguments = ["run", "--force", "--format", "json"];
     CommandResult::new(
         space
             .command(&arguments)
@@ -314,9 +314,9 @@ fn the_file_with_metrics_has_the_scenarios_that_exist() {
                 && line.ends_with(" 0.5")),
         "{first}"
     );
-    assert!(after(&["run", "copy-rows"]).contains("scenario=\"other\""));
+    assert!(after(&["run", "copy-rows", "--force"]).contains("scenario=\"other\""));
     std::fs::remove_file(space.path("features/other.dsl")).unwrap();
-    assert!(!after(&["run"]).contains("scenario=\"other\""));
+    assert!(!after(&["run", "--force"]).contains("scenario=\"other\""));
 }
 
 #[test]

@@ -142,7 +142,7 @@ fn hashes_are_equal_within_a_herd_and_need_its_key() {
 
     // The same key gives the same hashes.
     let before = hashes(&space);
-    space.runi(&["run"]).exits(0);
+    space.runi(&["run", "--force"]).exits(0);
     assert_eq!(hashes(&space), before);
 }
 
@@ -158,7 +158,7 @@ fn plain_blake3(text: &str) -> String {
 #[test]
 fn personal_data_is_only_in_the_support_output() {
     let (space, _) = run_trades();
-    let shown = space.runi(&["run", "-vv"]).exits(0);
+    let shown = space.runi(&["run", "-vv", "--force"]).exits(0);
     let mut people: BTreeSet<String> = BTreeSet::new();
     for row in space
         .text("data/trades.jsonl")

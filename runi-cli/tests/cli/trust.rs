@@ -13,12 +13,12 @@ fn forge_journal(space: &Space, staged: &Path, target: &Path) {
     let id = |path: &Path| {
         let found = path.metadata().ok()?;
         Some(
-            serde_json::json!({ "inode": found.ino(), "bytes": found.len(), "modified": found.mtime() * 1_000_000_000 + found.mtime_nsec() }),
+            serde_json::json!({ "bytes": found.len(), "modified": found.mtime() * 1_000_000_000 + found.mtime_nsec() }),
         )
     };
     let file = serde_json::json!({ "staged": staged, "target": target, "new": id(staged), "before": id(target) });
     let output = serde_json::json!({ "name": "x", "path": target, "bytes": 1, "digest": "blake3:0", "rows": 1 });
-    let journal = serde_json::json!({ "steps": [{ "output": output, "connector": "local", "plan": { "file": file } }], "record": null });
+    let journal = serde_json::json!({ "steps": [{ "output": output, "connector": "local", "plan": { "rows": { "file": file } } }], "record": null });
     space.write(".runi/commits/0", journal.to_string());
 }
 
@@ -162,7 +162,7 @@ fn a_mask_key_of_another_user_is_rejected() {
         fs::metadata(space.path(key)).unwrap().permissions().mode() & 0o777,
         0o600
     );
-    space.runi(&["run"]).exits(0);
+    space.runi(&["run", "--force"]).exits(0);
     let made = space.text(key);
     // The old format, and a seal of another key.
     let other = format!("{}\n{}\n", "a".repeat(64), made.lines().nth(1).unwrap());

@@ -122,6 +122,7 @@ fn the_value_of_a_variable_is_part_of_the_batch() {
         .replace("    @then \"paid\": amount >= $least\n", "");
     space.write("features/shop.dsl", format!("{feature}{sinks}"));
     let rows = |args: &[&str]| {
+        space.touch("data/orders.csv");
         let done = space.runi(&[&["run", "--format", "json"], args].concat());
         assert_eq!(done.code, Some(0), "{}", done.stderr);
         done.json()["runs"][0]["outputs"][0]["rows"]

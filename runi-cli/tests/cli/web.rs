@@ -127,7 +127,7 @@ fn an_object_is_read_once_with_since_last() {
         .exits(0)
         .stderr_has(&["rows_in=1 written=1"]);
     space
-        .runi(&["-v", "run"])
+        .runi(&["-v", "run", "--force"])
         .exits(0)
         .stderr_has(&["rows_in=0 written=0"]);
 }

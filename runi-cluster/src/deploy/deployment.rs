@@ -12,11 +12,12 @@ use runi_lang::workspace::herd::{self, Herd};
 use runi_lang::workspace::manifest::{self, Environment, SecretSource, WorkspaceManifest};
 use runi_model::document::DocumentVersion;
 use runi_model::graph::ScenarioGraph;
-use runi_model::interval::IntervalUnit;
+use runi_model::interval::{Interval, IntervalUnit, Period};
 use runi_model::ir::{
     AlertEvent, DEFAULT_MEMORY, Pipeline, ResourceRequest as Needed, SinkNode, is_bucket,
 };
 use runi_model::schedule::{Schedule, ScheduleTrigger};
+use runi_model::zone::Zone;
 use runi_sbom::{Artifact, ArtifactError};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -77,6 +78,10 @@ pub(crate) struct DeployedScenario {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interval: Option<IntervalUnit>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    interval_zone: Option<Zone>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lookback: Option<std::num::NonZeroU16>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<Schedule>,
     /// With `after=inputs`, the names of the sinks that it reads, by upstream scenario.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -91,6 +96,11 @@ pub(crate) struct DeployedScenario {
 }
 
 impl DeployedScenario {
+    /// The time zone of its days or months.
+    pub(crate) fn zone(&self) -> Zone {
+        self.interval_zone.unwrap_or_default()
+    }
+
     /// Whether this is a continuous stream, which the cluster keeps running.
     pub(crate) fn is_service(&self) -> bool {
         self.is_stream && self.schedule.is_none()
@@ -223,6 +233,8 @@ impl DeclaredState {
                 resources: pipeline.resources,
                 step_resources: pipeline.step_resources.clone(),
                 interval: pipeline.interval,
+                interval_zone: pipeline.interval_zone,
+                lookback: pipeline.lookback,
                 schedule: pipeline.schedule.clone(),
                 follows: followed.remove(&index).unwrap_or_default(),
                 is_stream: pipeline.stream.is_some(),
@@ -271,6 +283,19 @@ impl DeclaredState {
 }
 
 impl Deployment {
+    /// The time zone of a scenario's days or months.
+    pub(crate) fn zone(&self, scenario: &str) -> Zone {
+        self.scenarios
+            .get(scenario)
+            .map(DeployedScenario::zone)
+            .unwrap_or_default()
+    }
+
+    /// The instants of an interval of a scenario.
+    pub(crate) fn period(&self, scenario: &str, interval: Option<Interval>) -> Option<Period> {
+        interval.map(|interval| interval.period(self.zone(scenario)))
+    }
+
     /// The scenarios that a plan runs: new, changed and drifted ones, and everything downstream.
     fn affected(&self, before: Option<&Self>, drifted: &BTreeSet<String>) -> BTreeSet<String> {
         let is_same = |name: &str, deployed: &DeployedScenario| {

@@ -6,7 +6,8 @@ use crate::deploy::deployment::{DeployedScenario, Deployment};
 use crate::store::runs::RUNS;
 use crate::store::{Barn, BarnError};
 use runi_api::v1::Run;
-use runi_model::interval::{Interval, IntervalUnit};
+use runi_model::interval::{Interval, IntervalUnit, Period};
+use runi_model::zone::Zone;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -22,7 +23,7 @@ pub(crate) enum BackfillError {
         field: &'static str,
         expected: String,
     },
-    #[error("`end` and `rerun` require `start`")]
+    #[error("`end` requires `start`")]
     MissingStart,
     #[error("`{requested}` is not complete yet; the last complete {} is {complete}", complete.unit.as_str())]
     Incomplete {
@@ -43,16 +44,11 @@ pub(crate) enum BackfillError {
 pub(crate) struct Backfill {
     start: Interval,
     end: Option<Interval>,
-    rerun: bool,
 }
 
 impl Backfill {
     /// Parses a request. `None` if it names no intervals.
-    pub(crate) fn parse(
-        start: &str,
-        end: &str,
-        rerun: bool,
-    ) -> Result<Option<Self>, BackfillError> {
+    pub(crate) fn parse(start: &str, end: &str) -> Result<Option<Self>, BackfillError> {
         let read = |field: &'static str, text: &str| {
             (!text.is_empty())
                 .then(|| {
@@ -65,8 +61,8 @@ impl Backfill {
                 .transpose()
         };
         match (read("start", start)?, read("end", end)?) {
-            (Some(start), end) => Ok(Some(Self { start, end, rerun })),
-            (None, None) if !rerun => Ok(None),
+            (Some(start), end) => Ok(Some(Self { start, end })),
+            (None, None) => Ok(None),
             (None, _) => Err(BackfillError::MissingStart),
         }
     }
@@ -74,9 +70,10 @@ impl Backfill {
     fn intervals(
         &self,
         unit: IntervalUnit,
+        zone: Zone,
         now: i64,
     ) -> Result<impl Iterator<Item = Interval>, BackfillError> {
-        let complete = unit.containing(now).previous();
+        let complete = unit.last_complete(now, zone);
         let first = unit.containing(self.start.start());
         let last = self
             .end
@@ -111,7 +108,7 @@ impl Backfill {
         {
             match deployed.interval {
                 Some(unit) => planned.extend(
-                    self.intervals(unit, now)?
+                    self.intervals(unit, deployed.zone(), now)?
                         .take(MAX_RUNS + 1)
                         .map(|one| (Some(one), name, deployed)),
                 ),
@@ -125,17 +122,19 @@ impl Backfill {
             return Err(BackfillError::NoIntervals);
         }
 
-        planned.sort_by_key(|(interval, ..)| {
-            interval.map_or(i64::MAX, |interval| interval.next().start())
+        planned.sort_by_key(|(interval, _, deployed)| {
+            interval.map_or(i64::MAX, |interval| interval.period(deployed.zone()).end)
         });
         let planned: Vec<_> = planned.into_iter().zip(ids).collect();
 
-        let mut by_scenario: BTreeMap<&String, Vec<(Option<Interval>, &String)>> = BTreeMap::new();
+        let mut by_scenario: BTreeMap<&String, Vec<(Option<Period>, &String)>> = BTreeMap::new();
         for ((interval, name, _), id) in &planned {
-            by_scenario.entry(name).or_default().push((*interval, id));
+            let period = deployment.period(name, *interval);
+            by_scenario.entry(name).or_default().push((period, id));
         }
 
         let runs = planned.iter().map(|((interval, name, deployed), id)| {
+            let period = deployment.period(name, *interval);
             let writers = deployed
                 .after
                 .iter()
@@ -143,11 +142,10 @@ impl Backfill {
                 .flatten();
             Run {
                 after: writers
-                    .filter(|(written, _)| overlap(*written, *interval))
+                    .filter(|(written, _)| overlap(*written, period))
                     .map(|(_, id)| (*id).clone())
                     .collect(),
                 interval: text(*interval),
-                rerun: self.rerun && interval.is_some(),
                 ..new_run(id.clone(), deployment, name, deployed, started_by, None)
             }
         });
@@ -159,12 +157,7 @@ impl Backfill {
 impl fmt::Display for Backfill {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let end = self.end.map(|end| format!(" to {end}")).unwrap_or_default();
-        write!(
-            f,
-            "from {}{end}{}",
-            self.start,
-            if self.rerun { " again" } else { "" }
-        )
+        write!(f, "from {}{end}", self.start)
     }
 }
 
@@ -174,8 +167,8 @@ pub(crate) fn between(first: Interval, last: Interval) -> impl Iterator<Item = I
         .take_while(move |interval| *interval <= last)
 }
 
-/// Whether two intervals overlap. `None` overlaps everything.
-pub(crate) fn overlap(one: Option<Interval>, other: Option<Interval>) -> bool {
+/// Whether two periods overlap. `None` overlaps everything.
+pub(crate) fn overlap(one: Option<Period>, other: Option<Period>) -> bool {
     one.zip(other)
         .is_none_or(|(one, other)| one.overlaps(other))
 }

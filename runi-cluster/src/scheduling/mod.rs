@@ -12,6 +12,7 @@ pub(crate) mod gc;
 pub(crate) mod jobs;
 pub(crate) mod placement;
 pub(crate) mod round;
+pub(crate) mod run_flags;
 pub(crate) mod run_manager;
 pub(crate) mod runs;
 pub(crate) mod schedules;

@@ -358,7 +358,7 @@ impl<'c> SchedulingRound<'c> {
         }
         if uses_latest_version(&run) {
             run.artifact.clone_from(&deployment.artifact);
-            run.rerun |= backfill::has_reprocessed_upstream(barn, &run)?;
+            run.force |= backfill::has_reprocessed_upstream(barn, &run)?;
         }
 
         if !run.job().is_preview() {

@@ -368,8 +368,8 @@ impl RunManager {
         (following.backlog, following.reported) = (progress.backlog, now());
         following.caught_up |= progress.caught_up;
         run.record.clone_from(&progress.record);
-        // Accepting gaps does not extend to those that a later attempt finds.
-        run.accept_gaps = false;
+        // A repair does not extend to the gaps and differences that a later attempt finds.
+        (run.accept_gaps, run.full_refresh, run.adopt) = (false, false, false);
 
         // The queue is unchanged, so this does not trigger a scheduling round.
         let mut transaction = Transaction::default()

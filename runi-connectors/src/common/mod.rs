@@ -2,11 +2,14 @@
 
 pub(crate) mod connections;
 pub(crate) mod data_files;
+pub(crate) mod horizon;
 pub(crate) mod new_keys;
 pub(crate) mod partition;
 pub(crate) mod partitioned;
 pub(crate) mod staged;
 pub(crate) mod staging;
+pub(crate) mod state_file;
+pub(crate) mod table_load;
 pub(crate) mod tls;
 pub(crate) mod transaction;
 pub(crate) mod versions;

@@ -1,12 +1,15 @@
 //! Files in a directory for each partition, such as `sales/day=2026-01-05/part-runi.parquet`.
 //!
 //! All partitions form one output, with one lock and one step in the commit journal. That step
-//! replaces the files one by one, and then removes the outdated ones.
+//! replaces the files one by one, then removes the outdated ones, and then records the state.
 
-use super::data_files::DataFiles;
+use super::data_files::{DataFiles, WrittenFile};
 use super::staging::StagingArea;
+use super::state_file::{FileCommit, FileLoad, FileTarget, NewFile, list_directory};
+use crate::object::ObjectStores;
 use arrow::array::RecordBatch;
 use runi_formats::FileEncoding;
+use runi_io::dataset::Resolution;
 use runi_io::digests::digest_of;
 use runi_io::sink::{
     BatchIdentity, BoxedStagedOutput, CommitOutcome, OutputSummary, SinkSpec, SinkWriter,
@@ -14,16 +17,13 @@ use runi_io::sink::{
 };
 use runi_io::{StorageError, hive};
 use runi_model::ir::{WriteMode, is_partition_file};
-use runi_model::record::NotWritten;
+use runi_model::record::{NotWritten, RowChanges};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::path::{Path, PathBuf};
 
 /// Stores the files of a partitioned dataset. File names are relative to it, and use `/`.
 pub(crate) trait PartitionStore<P>: Debug + Send {
-    /// The names of all files, or at least of those that a sink may have written.
-    fn list(&self) -> Result<Vec<String>, StorageError>;
-
     /// As [`StagedOutput::prepare`]. `files` has the staged file on the local disk for each name.
     fn prepare(
         &mut self,
@@ -40,6 +40,8 @@ struct PartitionedTarget<P> {
     sink: String,
     path: PathBuf,
     columns: Vec<String>,
+    /// The name of the file in each partition.
+    file_name: String,
     /// Whether partitions without new rows are kept.
     keeps_others: bool,
     store: Box<dyn PartitionStore<P>>,
@@ -49,48 +51,59 @@ struct PartitionedTarget<P> {
 #[derive(Debug)]
 struct OpenPartitions<P> {
     files: DataFiles,
-    /// The name of the file in each partition.
-    name: String,
+    dataset: FileTarget,
     target: PartitionedTarget<P>,
 }
 
 #[derive(Debug)]
 struct StagedPartitions<P> {
     summary: OutputSummary,
-    files: BTreeMap<String, PathBuf>,
+    changes: RowChanges,
+    files: Vec<WrittenFile>,
+    /// The writer, if it has no rows and no file. The directory may still need an empty one.
+    unused: Option<DataFiles>,
+    dataset: FileTarget,
     target: PartitionedTarget<P>,
+}
+
+/// Whether a sink keeps the partitions for which it has no rows.
+pub(crate) fn keeps_other_partitions(spec: &SinkSpec<'_>) -> bool {
+    spec.mode.is_incremental() && spec.dataset.resolution != Resolution::FullRefresh
 }
 
 /// Opens the directory `path`, which `staging` has locked.
 pub(crate) fn open<P: Debug + 'static>(
+    stores: &ObjectStores,
     spec: &SinkSpec<'_>,
     path: &Path,
     store: Box<dyn PartitionStore<P>>,
     staging: StagingArea,
-) -> Result<Box<dyn SinkWriter<P>>, StorageError> {
+) -> Result<Box<dyn SinkWriter<FileCommit<P>>>, StorageError> {
     let is_supported = matches!(
         spec.mode,
         WriteMode::Replace { by, delete: None, order: None }
             if by.is_empty() || by == spec.partition
     );
-    let Some(name) = spec.location.partition_file().filter(|_| is_supported) else {
+    let Some(file_name) = spec.location.partition_file().filter(|_| is_supported) else {
         return Err(StorageError::sink(
             spec.name,
             "files can only replace whole partitions; write to a Delta table",
         ));
     };
 
-    let (sink, columns) = (spec.name.to_owned(), spec.partition.to_vec());
     let target = PartitionedTarget {
-        sink,
+        sink: spec.name.to_owned(),
         path: path.to_owned(),
-        columns,
-        keeps_others: spec.mode.is_incremental(),
+        columns: spec.partition.to_vec(),
+        file_name,
+        keeps_others: keeps_other_partitions(spec),
         store,
         staging,
     };
     // Fail on a wrong URL or different partition columns before any row is read.
-    target.existing()?;
+    let listed = list_directory(stores, path)?;
+    let names = listed.iter().map(|file| file.name.as_str());
+    target.check_columns(names.filter(|name| is_partition_file(name)))?;
 
     let encoding = FileEncoding::of(spec);
     let files = DataFiles::new(
@@ -102,25 +115,26 @@ pub(crate) fn open<P: Debug + 'static>(
     );
     Ok(Box::new(OpenPartitions {
         files,
-        name,
+        dataset: FileTarget::open(stores, spec, path)?,
         target,
     }))
 }
 
-impl<P: Debug + 'static> PartitionedTarget<P> {
-    /// The files that earlier runs have written.
-    fn existing(&self) -> Result<Vec<String>, StorageError> {
-        let mut names = self.store.list()?;
-        names.retain(|name| is_partition_file(name));
-        let columns = |name: &String| {
+impl<P> PartitionedTarget<P> {
+    /// Checks that the files of earlier runs are partitioned like the new ones.
+    fn check_columns<'a>(
+        &self,
+        existing: impl Iterator<Item = &'a str>,
+    ) -> Result<(), StorageError> {
+        let columns = |name: &str| {
             hive::values(name)
                 .map(|(column, _)| column)
                 .collect::<Vec<_>>()
         };
-        let other = names
-            .iter()
+        let other = existing
             .map(columns)
             .find(|columns| !columns.is_empty() && *columns != self.columns);
+
         // New partitions would not replace these, so their rows would be duplicated.
         if let Some(other) = other.filter(|_| self.keeps_others) {
             let other = other.join(", ");
@@ -130,7 +144,28 @@ impl<P: Debug + 'static> PartitionedTarget<P> {
             );
             return Err(StorageError::sink(&self.sink, why));
         }
-        Ok(names)
+        Ok(())
+    }
+
+    fn name_of(&self, file: &WrittenFile) -> String {
+        file.partition.directory() + &self.file_name
+    }
+
+    /// The existing files to remove when `files` are committed.
+    fn outdated(&self, load: &FileLoad<'_>, files: &BTreeMap<String, PathBuf>) -> Vec<String> {
+        let written: BTreeSet<&str> = files.keys().map(|name| partition_of(name)).collect();
+        // A partition can have a file with another name, for example with another compression.
+        let is_replaced = |partition: &str| {
+            written.contains(partition) || partition.is_empty() && !written.is_empty()
+        };
+
+        load.existing()
+            .filter(|name| !files.contains_key(*name))
+            .filter(|name| {
+                !self.keeps_others || is_replaced(partition_of(name)) || load.deletes(name)
+            })
+            .map(str::to_owned)
+            .collect()
     }
 }
 
@@ -140,25 +175,26 @@ fn partition_of(name: &str) -> &str {
         .map_or("", |(directories, _)| directories)
 }
 
-impl<P: Debug + 'static> SinkWriter<P> for OpenPartitions<P> {
+impl<P: Debug + 'static> SinkWriter<FileCommit<P>> for OpenPartitions<P> {
     fn write(&mut self, batch: &RecordBatch) -> Result<(), StorageError> {
         self.files.write(batch, &mut self.target.staging)
     }
 
-    fn finish(self: Box<Self>) -> Result<BoxedStagedOutput<P>, StorageError> {
+    fn finish(self: Box<Self>) -> Result<BoxedStagedOutput<FileCommit<P>>, StorageError> {
         let Self {
             files,
-            name,
+            dataset,
             mut target,
         } = *self;
         // Without any file, readers would fail instead of finding no rows.
-        let stays_empty =
-            files.is_empty() && (!target.keeps_others || target.existing()?.is_empty());
-        let files = if stays_empty {
-            files.empty_file(&mut target.staging)?
+        let (mut files, unused) = if !files.is_empty() {
+            (files.finish(&mut target.staging)?, None)
+        } else if target.keeps_others {
+            (Vec::new(), Some(files))
         } else {
-            files.finish(&mut target.staging)?
+            (files.empty_file(&mut target.staging)?, None)
         };
+        files.sort_by_cached_key(|file| target.name_of(file));
 
         let mut values = files.iter().flat_map(|file| &file.partition.0);
         if let Some((column, _)) = values.find(|(_, value)| value.as_deref() == Some(hive::NULL)) {
@@ -171,54 +207,65 @@ impl<P: Debug + 'static> SinkWriter<P> for OpenPartitions<P> {
             return Err(StorageError::sink(&target.sink, why));
         }
 
-        let rows = files.iter().map(|file| file.rows).sum();
-        let bytes = files.iter().map(|file| file.bytes).sum();
-        let files: Vec<_> = files
-            .into_iter()
-            .map(|file| (file.partition.directory() + &name, file))
-            .collect();
-        let digest = digest_of(
-            files
-                .iter()
-                .map(|(name, file)| (name.as_str(), file.digest.as_str())),
-        );
+        let names: Vec<String> = files.iter().map(|file| target.name_of(file)).collect();
+        let digests = files.iter().map(|file| file.digest.as_str());
         let summary = OutputSummary {
             path: target.path.clone(),
-            bytes,
-            digest,
-            rows,
+            bytes: files.iter().map(|file| file.bytes).sum(),
+            digest: digest_of(names.iter().map(String::as_str).zip(digests)),
+            rows: files.iter().map(|file| file.rows).sum(),
         };
 
-        let files = files
-            .into_iter()
-            .map(|(name, file)| (name, file.staged))
-            .collect();
         Ok(Box::new(StagedPartitions {
             summary,
+            changes: RowChanges::default(),
             files,
+            unused,
+            dataset,
             target,
         }))
     }
 }
 
-impl<P: Debug + 'static> StagedOutput<P> for StagedPartitions<P> {
+impl<P: Debug + 'static> StagedOutput<FileCommit<P>> for StagedPartitions<P> {
     fn summary(&self) -> OutputSummary {
         self.summary.clone()
     }
 
-    fn prepare(&mut self, _: &BatchIdentity) -> Result<P, StorageError> {
-        self.target.staging.prepare()?;
-        let written: BTreeSet<&str> = self.files.keys().map(|name| partition_of(name)).collect();
-        // A partition can have a file with another name, for example with another compression.
-        let is_replaced = |partition: &str| {
-            written.contains(partition) || partition.is_empty() && !written.is_empty()
-        };
-        let mut outdated = self.target.existing()?;
-        outdated.retain(|name| {
-            !self.files.contains_key(name)
-                && (!self.target.keeps_others || is_replaced(partition_of(name)))
-        });
-        self.target.store.prepare(&self.files, &outdated)
+    fn prepare(&mut self, batch: &BatchIdentity) -> Result<FileCommit<P>, StorageError> {
+        let target = &mut self.target;
+        target.staging.prepare()?;
+        let load = self.dataset.plan(batch, &self.summary)?;
+        target.check_columns(load.existing())?;
+
+        if let Some(unused) = self.unused.take()
+            && load.existing().all(|name| load.deletes(name))
+        {
+            self.files = unused.empty_file(&mut target.staging)?;
+        }
+
+        let (mut written, mut staged) = (Vec::new(), BTreeMap::new());
+        for file in &self.files {
+            let name = target.name_of(file);
+            staged.insert(name.clone(), file.staged.clone());
+            written.push(NewFile {
+                name,
+                bytes: file.bytes,
+                digest: file.digest.clone(),
+                rows: file.rows,
+            });
+        }
+        let outdated = target.outdated(&load, &staged);
+
+        let (commit, changes) = load.finish(&written, &outdated, || {
+            target.store.prepare(&staged, &outdated)
+        })?;
+        self.changes = changes;
+        Ok(commit)
+    }
+
+    fn changes(&self) -> RowChanges {
+        self.changes
     }
 
     fn keep(&mut self, is_needed: bool) {

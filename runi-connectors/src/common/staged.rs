@@ -11,14 +11,18 @@ use runi_io::sink::{
 use runi_io::source::local::display_path;
 use runi_io::temp::TempDirectory;
 use runi_io::{StorageError, if_found};
+use runi_model::record::RowChanges;
 use std::fmt::{self, Debug};
 use std::fs::{File, OpenOptions};
 use std::io::{self, Seek};
 use std::path::Path;
 use std::sync::Arc;
 
+/// The results of [`StagedOutput::prepare`] and of [`StagedOutput::changes`].
+type Measured<P> = Result<(P, RowChanges), StorageError>;
+
 /// As [`StagedOutput::prepare`]. It also gets the description of the complete file.
-type PrepareCommit<P> = dyn FnMut(&OutputSummary, &BatchIdentity) -> Result<P, StorageError> + Send;
+type PrepareCommit<P> = dyn FnMut(&OutputSummary, &BatchIdentity) -> Measured<P> + Send;
 
 /// An uncommitted output. Dropping it removes the staged rows, unless a commit journal needs them.
 struct StagedFiles<P> {
@@ -40,7 +44,23 @@ pub(crate) fn sink<P: Debug + 'static>(
     writer: FormatWriter,
     directory: TempDirectory,
     address: String,
-    prepare: impl FnMut(&OutputSummary, &BatchIdentity) -> Result<P, StorageError> + Send + 'static,
+    mut prepare: impl FnMut(&OutputSummary, &BatchIdentity) -> Result<P, StorageError> + Send + 'static,
+) -> Box<dyn SinkWriter<P>> {
+    measuring_sink(writer, directory, address, move |output, batch| {
+        let changes = RowChanges {
+            inserted: output.rows,
+            ..RowChanges::default()
+        };
+        Ok((prepare(output, batch)?, changes))
+    })
+}
+
+/// As [`sink`], for a target in which a commit may also update or delete rows.
+pub(crate) fn measuring_sink<P: Debug + 'static>(
+    writer: FormatWriter,
+    directory: TempDirectory,
+    address: String,
+    prepare: impl FnMut(&OutputSummary, &BatchIdentity) -> Measured<P> + Send + 'static,
 ) -> Box<dyn SinkWriter<P>> {
     Box::new(OpenRows {
         writer,
@@ -75,6 +95,7 @@ impl<P: Debug + 'static> SinkWriter<P> for OpenRows<P> {
                 path: address.into(),
                 ..writer.finish()?
             },
+            changes: RowChanges::default(),
             stage,
         }))
     }
@@ -83,6 +104,7 @@ impl<P: Debug + 'static> SinkWriter<P> for OpenRows<P> {
 #[derive(Debug)]
 struct FinishedRows<P> {
     summary: OutputSummary,
+    changes: RowChanges,
     stage: StagedFiles<P>,
 }
 
@@ -92,7 +114,13 @@ impl<P: Debug + 'static> StagedOutput<P> for FinishedRows<P> {
     }
 
     fn prepare(&mut self, batch: &BatchIdentity) -> Result<P, StorageError> {
-        (self.stage.prepare)(&self.summary, batch)
+        let (prepared, changes) = (self.stage.prepare)(&self.summary, batch)?;
+        self.changes = changes;
+        Ok(prepared)
+    }
+
+    fn changes(&self) -> RowChanges {
+        self.changes
     }
 
     fn keep(&mut self, is_needed: bool) {

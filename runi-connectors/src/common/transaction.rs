@@ -260,12 +260,3 @@ pub(crate) fn rejection_reason(error: StorageError) -> Result<String, StorageErr
         other => Err(other),
     }
 }
-
-/// Explains why a sink cannot replace rows that the table `referencing` has a cascading key to.
-pub(crate) fn cascade_rejection(referencing: &str) -> String {
-    format!(
-        "this run deletes rows and inserts them again, so a foreign key with `on delete` would \
-         delete or change rows of the table `{referencing}`; write `mode=merge`, with a unique \
-         key of the table as the `@key` of the contract"
-    )
-}

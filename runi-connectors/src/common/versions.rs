@@ -7,6 +7,9 @@ use runi_model::sql::quote_name;
 /// Builds the query that computes all row versions from the tables `old` and `new`. `columns` are
 /// the target's columns.
 ///
+/// `new` may have [markers](runi_model::ir::WriteMode::History). Each is a low-ranking end, which
+/// the stored version at its time overrides if the marker is a confirmation.
+///
 /// Its own columns begin with `$`, so that a field can have a name such as `rank`.
 pub(crate) fn versions_query(
     columns: &[&str],
@@ -56,9 +59,21 @@ pub(crate) fn versions_query(
         VALID_TO => format!("\"$until\" as {VALID_TO}"),
         name => quote_name(name),
     }));
+
+    let stored = list(&mut columns.iter().map(|name| format!("o.{}", quote_name(name))));
+    let same_key: String = key
+        .iter()
+        .map(|name| format!("n.{0} = o.{0} and ", quote_name(name)))
+        .collect();
     format!(
         "with events as (
-  select {all}, {VALID_FROM} as \"$at\", coalesce(\"{DELETED}\", false) as \"$ends\", 2 as \"$rank\" from new
+  select {all}, {VALID_FROM} as \"$at\",
+    case when {VALID_TO} = {VALID_FROM} then true else coalesce(\"{DELETED}\", false) end as \"$ends\",
+    case when {VALID_TO} = {VALID_FROM} then 0 else 2 end as \"$rank\" from new
+  union all select {stored}, n.{VALID_FROM} as \"$at\", false as \"$ends\", 1 as \"$rank\"
+    from new n join old o on {same_key}o.{VALID_FROM} < n.{VALID_FROM}
+      and (o.{VALID_TO} is null or o.{VALID_TO} > n.{VALID_FROM})
+    where n.{VALID_TO} = n.{VALID_FROM} and not coalesce(n.\"{DELETED}\", false)
   union all select {all}, {VALID_FROM}, false, 1 from old
   union all select {all}, {VALID_TO}, true, 0 from old where {VALID_TO} is not null
 ), ranked as (

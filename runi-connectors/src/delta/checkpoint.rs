@@ -1,10 +1,12 @@
 //! Writes the log checkpoints of a table.
 
+use super::DeltaSinkTable;
 use super::data_file::file_id;
 use super::deletion_vector::id_of;
-use super::log::{checkpoint_name, entry_name, load, wrapped};
+use super::expire::oldest_version;
+use super::log::{checkpoint_name, entry_name, wrapped};
+use super::state::superseded_states;
 use super::vacuum::{check_retention, delete};
-use crate::object::ObjectStores;
 use arrow::array::{Array, AsArray, BooleanArray, RecordBatch};
 use arrow::compute::filter_record_batch;
 use arrow::datatypes::Int64Type;
@@ -46,29 +48,25 @@ impl LogCheckpointPolicy {
     }
 
     /// Writes the checkpoint that is due after `version`, and deletes what it replaces.
-    pub(super) async fn create(
-        &self,
-        stores: &ObjectStores,
-        path: &Path,
-        version: u64,
-    ) -> DeltaResult<()> {
-        let Some(table) = load(stores, path).await? else {
+    pub(super) async fn create(&self, sink: &DeltaSinkTable, version: u64) -> DeltaResult<()> {
+        let path = &sink.path;
+        let Some(found) = sink.cache.load(&sink.stores, path).await? else {
             return Ok(());
         };
+        let table = &found.table;
 
         if self.is_stream {
-            create_small(&table, version).await?;
+            create_small(table, version).await?;
             sync(path, version)?;
         } else {
-            create_full(&table, path).await?;
+            create_full(table, path).await?;
             if self.is_on_table_interval(version)
                 && table
                     .snapshot()?
                     .table_config()
                     .enable_expired_log_cleanup()
             {
-                check_retention(&table)?;
-                checkpoints::cleanup_metadata(&table, None).await?;
+                clean_up_log(table).await?;
             }
         }
 
@@ -90,10 +88,21 @@ impl LogCheckpointPolicy {
             .await
             .is_ok()
         {
-            delete(&table, vec![checkpoint_name(old)]).await?;
+            delete(table, vec![checkpoint_name(old)]).await?;
         }
         Ok(())
     }
+}
+
+/// Deletes the expired entries of the log, and the states that only they need.
+async fn clean_up_log(table: &DeltaTable) -> DeltaResult<()> {
+    check_retention(table)?;
+    if checkpoints::cleanup_metadata(table, None).await? == 0 {
+        return Ok(());
+    }
+
+    let first_kept = oldest_version(table).await?;
+    delete(table, superseded_states(table, first_kept).await?).await
 }
 
 /// Writes a checkpoint of the version that `table` has loaded.
@@ -177,23 +186,6 @@ fn state(table: &DeltaTable, version: u64) -> DeltaResult<(CheckpointWriter, Vec
         .map(|data| data?.apply_selection_vector().try_into_record_batch());
     let batches = batches.collect::<Result<_, _>>()?;
     Ok((writer, batches))
-}
-
-/// The versions of all [marks](super::idempotency) in a table. delta-rs can only look them up by
-/// name.
-pub(super) fn marks(table: &DeltaTable) -> DeltaResult<Vec<i64>> {
-    let (_, batches) = state(table, table.snapshot()?.version())?;
-    let numbers = batches.iter().filter_map(|batch| {
-        batch
-            .column_by_name("txn")?
-            .as_struct_opt()?
-            .column_by_name("version")
-    });
-    Ok(numbers
-        .filter_map(|numbers| numbers.as_primitive_opt::<Int64Type>())
-        .flatten()
-        .flatten()
-        .collect())
 }
 
 /// The path of a file without its partition, which a checkpoint encodes.

@@ -4,68 +4,70 @@
 //! so an overwrite could keep rows that another writer added in the meantime.
 
 use super::DeltaSinkTable;
-use super::data_file::{NewFile, file_id, with_original_paths};
+use super::cache::TableSnapshot;
+use super::data_file::{NewFile, with_original_paths};
 use super::error::IncompatibleTable;
 use super::expire::{STREAM_TIME_TRAVEL, with_time_travel};
-use super::idempotency::{CommitMarks, MASK_KEY, PreviousCommit};
-use super::log::{load, url};
+use super::log::url;
 use super::protocol::{self, WithoutInvariants};
-use super::replace::ReplacedFiles;
-use super::restore::{RestoreActions, foreign_restore, is_undone};
-use super::sink_checkpoint::{SinkCheckpoints, StagedCheckpoint};
-use super::step::write_synced;
+use super::restore::RestoreActions;
+use super::state::{StateNumber, Witness, mark_restored};
 use super::storage::FilePlacement;
 use super::vectors::{self, DeletionVectors};
-use crate::common::new_keys::NewKeys;
-use crate::common::staging::StagingArea;
 use deltalake_core::kernel::transaction::{CommitBuilder, CommitProperties, TableReference};
-use deltalake_core::kernel::{Action, Add, LogicalFileView, MetadataExt, Remove, Transaction};
+use deltalake_core::kernel::{Action, Add, DeletionVectorDescriptor, MetadataExt};
 use deltalake_core::logstore::CommitOrBytes;
 use deltalake_core::operations::create::CreateBuilder;
 use deltalake_core::protocol::{DeltaOperation, SaveMode};
 use deltalake_core::table::config::TablePropertiesExt;
 use deltalake_core::table::state::DeltaTableState;
 use deltalake_core::{DeltaResult, DeltaTable, DeltaTableError};
-use runi_io::sink::{BatchDecision, BatchIdentity, NO_CHECKPOINT, TableState};
-use runi_io::{StorageError, temp};
+use runi_io::StorageError;
+use runi_io::dataset::{RowIntegrity, StateUpdate, StoredDataset, TargetChanges, UpdateError};
 use runi_model::ir::WriteMode;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 use uuid::Uuid;
+
+/// The key of [`DeltaChange::id`] in the `commitInfo` action.
+pub(super) const COMMIT_ID: &str = "runi.commit";
+
+/// Files by their path in the table, with the deletion vectors that they had when they were read.
+pub(super) type RemovedFiles = BTreeMap<String, Option<DeletionVectorDescriptor>>;
 
 /// The rows that a commit adds, and those that it replaces.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct DeltaChange {
+    /// Lets recovery find the commit in the log.
+    pub(super) id: Uuid,
     pub(super) table: DeltaSinkTable,
-    #[serde(default)]
     purpose: CommitPurpose,
     pub(super) files: Vec<NewFile>,
-    pub(super) marks: CommitMarks,
-    /// The earlier commit whose rows are replaced, even though the sink appends.
-    replaces: Option<PreviousCommit>,
     /// The files that lose rows. They get a deletion vector, or their remaining rows are rewritten.
-    replaced: BTreeSet<String>,
-    #[serde(default)]
+    pub(super) removed: RemovedFiles,
     pub(super) vectors: DeletionVectors,
-    /// How many files of the replaced commit were found inside compacted files.
-    #[serde(default)]
-    found_parts: usize,
-    #[serde(default)]
-    pub(super) checkpoint: Option<StagedCheckpoint>,
-    /// See [`BatchIdentity::mask_keys`].
-    #[serde(default)]
-    mask_key: Option<i64>,
+    /// `None` for maintenance, and for the table of one interval.
+    pub(super) state: Option<PendingState>,
     /// Whether a stream makes the commit. Its table gets smaller checkpoints.
-    #[serde(default)]
     pub(super) is_stream: bool,
 }
 
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// What a load records in the state of its table.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct PendingState {
+    pub(super) update: StateUpdate,
+    pub(super) changes: TargetChanges,
+    /// The integrity of the table for which the update was planned.
+    pub(super) integrity: RowIntegrity,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum CommitPurpose {
     /// A sink writes rows.
-    #[default]
     Write,
+    /// A sink changes only the state.
+    Record,
     /// Small files are compacted into larger ones.
     Compact,
     /// Files are rewritten without the rows of a data subject. The entry has `dataChange: false`,
@@ -79,21 +81,27 @@ pub(super) enum CommitPurpose {
 pub(super) struct DeltaLogEntry {
     pub(super) version: u64,
     pub(super) text: Vec<u8>,
+    /// The state to which the entry refers.
+    pub(super) state: Option<NewState>,
     /// The table needs a checkpoint after this number of versions.
     pub(super) checkpoint_interval: NonZeroU64,
+}
+
+/// A state file that must exist before its commit.
+pub(super) struct NewState {
+    pub(super) number: StateNumber,
+    pub(super) text: String,
+    /// See [`Witness::retire_batch`].
+    pub(super) retired: Option<StateNumber>,
 }
 
 pub(super) enum CommitError {
     /// The table rejects the change, for this reason.
     Rejected(String),
+    /// Another commit does not commute with this load.
+    Superseded,
     Library(DeltaTableError),
     Engine(StorageError),
-}
-
-impl From<StorageError> for CommitError {
-    fn from(error: StorageError) -> Self {
-        Self::Engine(error)
-    }
 }
 
 impl From<IncompatibleTable> for CommitError {
@@ -109,341 +117,118 @@ impl From<DeltaTableError> for CommitError {
 }
 
 impl DeltaChange {
-    pub(super) fn new(table: &DeltaSinkTable, batch: &BatchIdentity, files: Vec<NewFile>) -> Self {
-        let id = files.first().map_or_else(Uuid::now_v7, |file| file.id);
-        let marks = CommitMarks::new(batch, &table.sink, id, files.len());
+    /// A change without any files.
+    pub(super) fn new(table: &DeltaSinkTable, purpose: CommitPurpose) -> Self {
         Self {
-            table: table.clone(),
-            purpose: CommitPurpose::Write,
-            files,
-            marks,
-            replaces: None,
-            replaced: BTreeSet::new(),
-            vectors: DeletionVectors::default(),
-            found_parts: 0,
-            checkpoint: None,
-            mask_key: None,
-            is_stream: batch
-                .checkpoint
-                .as_ref()
-                .is_some_and(|checkpoint| checkpoint.is_stream),
-        }
-    }
-
-    /// A change that belongs to no sink, such as a compaction.
-    pub(super) fn maintenance(
-        table: &DeltaSinkTable,
-        purpose: CommitPurpose,
-        files: Vec<NewFile>,
-        replaced: BTreeSet<String>,
-    ) -> Self {
-        Self {
+            id: Uuid::now_v7(),
             table: table.clone(),
             purpose,
-            files,
-            marks: CommitMarks::of_maintenance(),
-            replaces: None,
-            replaced,
+            files: Vec::new(),
+            removed: RemovedFiles::new(),
             vectors: DeletionVectors::default(),
-            found_parts: 0,
-            checkpoint: None,
-            mask_key: None,
+            state: None,
             is_stream: false,
         }
     }
 
-    /// The new files, with their names in the table.
+    /// The new data files and deletion vectors, with their names in the table.
     pub(super) fn placements(&self) -> Vec<FilePlacement> {
-        let checkpoint = self
-            .checkpoint
-            .iter()
-            .map(|checkpoint| (checkpoint.staged.clone(), checkpoint.name()));
         self.files
             .iter()
             .map(|file| (file.staged.clone(), file.name()))
-            .chain(checkpoint)
             .chain(self.vectors.file.clone())
             .collect()
     }
 
-    /// Whether the commit replaces the rows of an earlier one, even though the sink appends.
-    pub(super) fn replaces_rows(&self) -> bool {
-        self.replaces.is_some()
+    pub(super) fn is_record_only(&self) -> bool {
+        self.purpose == CommitPurpose::Record
     }
 
-    /// Whether the commit is only valid for the version of the table for which it was planned.
+    /// Whether the commit is only valid for the version of the table for which it was planned. An
+    /// append only needs the files that it removes to be unchanged.
     pub(super) fn needs_same_version(&self) -> bool {
-        self.table.mode != WriteMode::Append
-            || !self.replaced.is_empty()
-            || self.purpose != CommitPurpose::Write
+        match self.purpose {
+            CommitPurpose::Write => self.table.mode != WriteMode::Append || !self.table.keeps_rows,
+            CommitPurpose::Record => false,
+            CommitPurpose::Compact | CommitPurpose::Erase | CommitPurpose::Restore(_) => true,
+        }
     }
 
-    /// Plans the next log entry, and returns it with this sink's last commit. Returns `None` if the
-    /// table already has the rows. `keys` are the keys of the new rows, for an upsert.
-    pub(super) async fn plan(
-        &mut self,
-        batch: &BatchIdentity,
-        keys: Option<&mut NewKeys>,
-        staging: &mut StagingArea,
-    ) -> Result<Option<(DeltaLogEntry, Option<i64>)>, CommitError> {
-        let found = load(&self.table.stores, &self.table.path).await?;
-        if found.is_none() && self.is_stream {
-            self.table.time_travel.get_or_insert(STREAM_TIME_TRAVEL);
-        }
-
-        let last = match &found {
-            Some(found) => self.marks.last_batch(found).await?,
-            None => None,
-        };
-
-        self.mask_key = batch.mask_keys.get(&self.table.sink).copied();
-        if let Some(found) = found.as_ref().filter(|_| self.mask_key.is_some()) {
-            self.check_mask_key(found, batch).await?;
-        }
-
-        let checkpoints = SinkCheckpoints::of(&batch.writer_id);
-        let checkpoint = match found.as_ref().filter(|_| batch.checkpoint.is_some()) {
-            Some(found) => checkpoints.current(found).await?,
-            None => NO_CHECKPOINT,
-        };
-        let (has_rows, lacks_columns) = self.inspect(found.as_ref());
-        let state = TableState {
-            last: last.map(|(last, _)| last),
-            checkpoint,
-            has_rows,
-            lacks_columns,
-        };
-
-        if checkpoint != NO_CHECKPOINT
-            && !self.table.rerun
-            && let (Some(found), Some((_, commit))) = (&found, last)
-            && is_undone(found, &self.marks, commit).await?
-        {
-            let why = "another program has restored an earlier version of the table, but not its \
-                 checkpoint; restore the same version again with `runi table restore`";
-            return Err(CommitError::Rejected(why.to_owned()));
-        }
-        // This commit would hide the restore from later checks.
-        if let Some(found) = found
-            .as_ref()
-            .filter(|_| batch.is_interval && !batch.is_forced)
-            && let Some(why) = foreign_restore(found, &self.table.path.to_string_lossy()).await?
-        {
-            return Err(CommitError::Rejected(why));
-        }
-
-        let decided = batch.decide(&self.table.sink, &self.table.mode, self.table.rerun, state);
-        match decided.map_err(|conflict| conflict.into_error(&self.table.sink))? {
-            BatchDecision::Skip => {
-                if let (Some(found), Some((_, commit))) = (&found, last)
-                    && is_undone(found, &self.marks, commit).await?
-                {
-                    return Err(CommitError::Rejected(format!(
-                        "another program has restored an earlier version of the table, without \
-                         the rows of this run; add them with `--rerun={}`",
-                        self.table.sink
-                    )));
-                }
-                return Ok(None);
-            }
-            BatchDecision::ReplaceLast => {
-                self.replaces = last.map(|(_, commit)| commit);
-                if let (Some(found), Some(commit)) = (&found, self.replaces) {
-                    let reduced = self
-                        .table
-                        .without_parts(found.snapshot()?, commit, staging)?;
-                    (self.found_parts, self.replaced) = (reduced.parts, reduced.names);
-                    self.files.extend(reduced.rest);
-                }
-            }
-            BatchDecision::Write => {}
-        }
-
-        if let Some(new) = batch.new_checkpoint() {
-            let (staged, file) = staging.create()?;
-            write_synced(file, &new.bytes).map_err(StorageError::io("write", &self.table.path))?;
-            self.checkpoint = Some(StagedCheckpoint {
-                of: checkpoints,
-                id: new.id,
-                staged,
-            });
-        }
-
-        if let Some(keys) = keys {
-            self.plan_upsert(found.as_ref(), keys, staging)?;
-        }
-
-        Ok(Some((
-            self.entry(found.as_ref()).await?,
-            last.map(|(_, commit)| commit.number),
-        )))
-    }
-
-    /// Rejects rows that were masked with another key than those in the table.
-    async fn check_mask_key(
-        &self,
-        found: &DeltaTable,
-        batch: &BatchIdentity,
-    ) -> Result<(), CommitError> {
-        let stored = found
-            .snapshot()?
-            .transaction_version(&found.log_store(), MASK_KEY)
-            .await?;
-        batch
-            .check_mask_key(&self.table.sink, stored)
-            .map_err(|why| CommitError::Rejected(why.to_string()))?;
-        Ok(())
-    }
-
-    /// Whether an existing table has rows, and whether it lacks any of the sink's columns.
-    fn inspect(&self, found: Option<&DeltaTable>) -> (bool, bool) {
-        let Some(state) = found.and_then(|found| found.snapshot().ok()) else {
-            return (false, false);
-        };
-
-        let columns = state.schema();
-        let has_rows = state.log_data().iter().next().is_some();
-        let lacks_columns = self
-            .table
-            .schema
-            .fields()
-            .any(|field| columns.field(field.name()).is_none());
-        (has_rows, lacks_columns)
-    }
-
-    /// Replaces the rows that have the same keys as new ones, or versions them in a history table.
-    fn plan_upsert(
-        &mut self,
-        found: Option<&DeltaTable>,
-        keys: &mut NewKeys,
-        staging: &mut StagingArea,
-    ) -> Result<(), CommitError> {
-        let ReplacedFiles { old, vectors, rest } = match found {
-            Some(found) => self
-                .table
-                .replace(found.snapshot()?, keys, &mut self.files, staging)?,
-            None => ReplacedFiles::default(),
-        };
-
-        if let WriteMode::History { by, .. } = &self.table.mode {
-            let columns = self.table.schema_after(found)?;
-            let mut versions = Vec::new();
-            for new in std::mem::take(&mut self.files) {
-                versions.extend(
-                    self.table
-                        .versions(&columns, &old, &new.staged, by, staging)?,
-                );
-                temp::remove(&new.staged)?;
-            }
-            self.files = versions;
-        }
-
-        self.replaced = old.into_iter().map(|file| file.name).collect();
-        self.vectors = vectors;
-        self.files.extend(rest);
-        Ok(())
-    }
-
-    /// The next entry for the log of a table, or the first one of a new table.
+    /// The next entry for the log of a table, or the first one of a new table. `stored` is the
+    /// state of `found`.
     pub(super) async fn entry(
         &self,
-        found: Option<&DeltaTable>,
+        found: Option<&TableSnapshot>,
+        stored: &StoredDataset,
     ) -> Result<DeltaLogEntry, CommitError> {
-        let properties = CommitProperties::default().with_metadata(self.table.notes.clone());
         let Some(found) = found else {
-            return self.first_entry(properties).await;
+            return self.first_entry(stored).await;
         };
 
-        let state = found.snapshot()?;
+        let state = found.table.snapshot()?;
+        let version = state.version() + 1;
         self.table.check(state)?;
 
-        let adds = self.files.iter().map(NewFile::action);
-        let (actions, operation, marks) = match self.purpose {
+        let (actions, operation, restored) = match self.purpose {
             CommitPurpose::Write => {
-                let (actions, operation) = self.write(state, adds.map(Action::Add).collect())?;
-                (actions, operation, Vec::new())
+                let (actions, operation) = self.write(state)?;
+                (actions, operation, None)
             }
+            CommitPurpose::Record => (Vec::new(), write_operation(SaveMode::Append), None),
             CommitPurpose::Compact | CommitPurpose::Erase => {
-                let mut actions = self.removals(state, false);
-                let is_replaced = |file: &LogicalFileView| self.replaced.contains(&*file.path());
-                if actions.len() != self.replaced.len()
-                    || state.log_data().iter().filter(is_replaced).count() != self.replaced.len()
-                {
-                    return Err(CommitError::Rejected(
-                        "another writer has changed the table in the meantime; try again"
-                            .to_owned(),
-                    ));
-                }
-
-                actions.extend(self.settings(state)?);
-                let added = adds.map(|add| {
-                    Action::Add(Add {
-                        data_change: false,
-                        ..add
-                    })
-                });
-                let target_size = i64::try_from(state.table_config().target_file_size().get())
-                    .unwrap_or(i64::MAX);
-                let operation = match self.purpose {
-                    CommitPurpose::Erase => DeltaOperation::Delete { predicate: None },
-                    _ => DeltaOperation::Optimize {
-                        predicate: None,
-                        target_size,
-                    },
-                };
-                (
-                    actions.into_iter().chain(added).collect(),
-                    operation,
-                    Vec::new(),
-                )
+                let (actions, operation) = self.rewrite(state)?;
+                (actions, operation, None)
             }
-            CommitPurpose::Restore(version) => {
-                let RestoreActions {
-                    removed,
-                    added,
-                    metadata,
-                    marks,
-                    ..
-                } = RestoreActions::plan(found, version).await?;
-                let actions = removed
-                    .into_iter()
-                    .map(Action::Remove)
-                    .chain(added.into_iter().map(Action::Add));
+            CommitPurpose::Restore(target) => {
+                let undo = RestoreActions::plan(&found.table, target).await?;
+                let mut actions: Vec<_> = undo.removed.into_iter().map(Action::Remove).collect();
+                actions.extend(undo.added.into_iter().map(Action::Add));
+                actions.extend(undo.metadata.map(Action::Metadata));
+
                 let operation = DeltaOperation::Restore {
-                    version: Some(version),
+                    version: Some(target),
                     datetime: None,
                 };
-                (
-                    actions.chain(metadata.map(Action::Metadata)).collect(),
-                    operation,
-                    marks,
-                )
+                (actions, operation, undo.state)
             }
         };
 
-        let properties =
-            properties.with_application_transactions(self.transactions().chain(marks).collect());
+        let new_state = match restored {
+            Some(mut restored) => {
+                let witness = Witness::after(Some(found), &actions);
+                mark_restored(&mut restored, version);
+                restored.witness = Some(witness.encode());
+                Some(NewState {
+                    number: witness.number,
+                    text: restored.encode(),
+                    retired: None,
+                })
+            }
+            None => self.next_state(Some(found), stored, &actions)?,
+        };
+
         let text = text(
-            found,
+            &found.table,
             Some(&WithoutInvariants::new(state)?),
-            properties,
+            self.properties(new_state.as_ref()),
             actions,
             operation,
         )
         .await?;
-        let text = with_original_paths(text, state)?;
         Ok(DeltaLogEntry {
-            version: state.version() + 1,
-            text,
+            version,
+            text: with_original_paths(text, state)?,
+            state: new_state,
             checkpoint_interval: state.table_config().checkpoint_interval(),
         })
     }
 
     /// The log entry that creates the table.
-    async fn first_entry(
-        &self,
-        properties: CommitProperties,
-    ) -> Result<DeltaLogEntry, CommitError> {
+    async fn first_entry(&self, stored: &StoredDataset) -> Result<DeltaLogEntry, CommitError> {
+        if !self.removed.is_empty() {
+            return Err(self.table_changed());
+        }
+
         // delta-rs knows which protocol these columns need, so let it create the table in memory.
         let new = CreateBuilder::new().with_log_store(DeltaTable::new_in_memory().log_store());
         let new = new.with_partition_columns(&self.table.partitioned_by);
@@ -452,95 +237,128 @@ impl DeltaChange {
             .await?;
         let state = new.snapshot()?;
 
-        let adds = self.files.iter().map(|file| Action::Add(file.action()));
-        let properties = properties.with_application_transactions(self.transactions().collect());
+        let default_time_travel = self.is_stream.then_some(STREAM_TIME_TRAVEL);
+        let time_travel = self.table.time_travel.or(default_time_travel);
         let protocol = state.protocol().clone();
-        let metadata = with_time_travel(state.metadata().clone(), self.table.time_travel)?;
+        let metadata = with_time_travel(state.metadata().clone(), time_travel)?;
         let (protocol, metadata) = if self.table.deletion_vectors {
             vectors::enable(&protocol, metadata)?
         } else {
             (protocol, metadata)
         };
 
-        let actions = [
+        let mut actions = vec![
             Action::Protocol(protocol.clone()),
             Action::Metadata(metadata.clone()),
-        ]
-        .into_iter()
-        .chain(adds)
-        .collect();
-        let location = url(&self.table.path)?;
+        ];
+        actions.extend(self.files.iter().map(NewFile::action).map(Action::Add));
         let operation = DeltaOperation::Create {
             mode: SaveMode::ErrorIfExists,
-            location,
+            location: url(&self.table.path)?,
             protocol,
             metadata,
         };
 
+        let new_state = self.next_state(None, stored, &actions)?;
+        let properties = self.properties(new_state.as_ref());
         let text = text(&new, None, properties, actions, operation).await?;
         Ok(DeltaLogEntry {
             version: 0,
             text,
+            state: new_state,
             checkpoint_interval: state.table_config().checkpoint_interval(),
         })
     }
 
-    fn transactions(&self) -> impl Iterator<Item = Transaction> {
-        let more = [
-            self.checkpoint.as_ref().map(StagedCheckpoint::transaction),
-            self.mask_key.map(|key| Transaction::new(MASK_KEY, key)),
-        ];
-        self.marks
-            .transactions()
-            .into_iter()
-            .chain(more.into_iter().flatten())
+    /// The state that a load commits with these actions.
+    fn next_state(
+        &self,
+        found: Option<&TableSnapshot>,
+        stored: &StoredDataset,
+        actions: &[Action],
+    ) -> Result<Option<NewState>, CommitError> {
+        let Some(pending) = &self.state else {
+            return Ok(None);
+        };
+
+        // The new state would hide that another tool has undone loads since the plan was made.
+        let has_lost_loads = matches!(
+            stored.integrity,
+            RowIntegrity::Emptied | RowIntegrity::Diverged
+        );
+        if has_lost_loads && stored.integrity != pending.integrity {
+            return Err(CommitError::Superseded);
+        }
+
+        let current = stored.state.as_ref();
+        let mut witness = Witness::after(found, actions);
+        let retired = witness.retire_batch(current.and_then(Witness::of), self.is_stream);
+        let changes = TargetChanges {
+            witness: Some(witness.encode()),
+            ..pending.changes.clone()
+        };
+
+        match pending.update.apply(current, &changes) {
+            Ok(state) => Ok(Some(NewState {
+                number: witness.number,
+                text: state.encode(),
+                retired,
+            })),
+            Err(UpdateError::Superseded) => Err(CommitError::Superseded),
+            Err(UpdateError::Rejected(conflict)) => Err(CommitError::Engine(
+                conflict.into_error(&self.table.sink, pending.update.spec()),
+            )),
+        }
+    }
+
+    fn properties(&self, state: Option<&NewState>) -> CommitProperties {
+        let mut notes = self.table.notes.clone();
+        notes.insert(COMMIT_ID.to_owned(), self.id.to_string().into());
+
+        let transaction = state.map(|state| state.number.transaction());
+        CommitProperties::default()
+            .with_metadata(notes)
+            .with_application_transactions(transaction.into_iter().collect())
     }
 
     /// The actions and the operation of a sink's write.
-    fn write(
-        &self,
-        state: &DeltaTableState,
-        adds: Vec<Action>,
-    ) -> Result<(Vec<Action>, DeltaOperation), CommitError> {
-        let mut actions = self.removals(state, true);
-        let replaces_rows = !actions.is_empty();
-
-        let is_whole =
-            |file: &Remove| file.deletion_vector.is_none() && !self.replaced.contains(&file.path);
-        let found = actions
-            .iter()
-            .filter(|action| matches!(action, Action::Remove(file) if is_whole(file)))
-            .count()
-            + self.found_parts;
-        if self.replaces.is_some_and(|earlier| found < earlier.files) && !self.table.rerun {
-            return Err(CommitError::Rejected(format!(
-                "the rows that the last run has added cannot be replaced, because another writer \
-                 has rewritten the table; remove these rows and run with `--rerun={}`",
-                self.table.sink
-            )));
-        }
-
-        actions.extend(self.settings(state)?);
-        let mode = if self.table.mode.is_incremental() && !replaces_rows {
+    fn write(&self, state: &DeltaTableState) -> Result<(Vec<Action>, DeltaOperation), CommitError> {
+        let mut actions = self.removals(state, true)?;
+        let mode = if self.table.keeps_rows && actions.is_empty() {
             SaveMode::Append
         } else {
             SaveMode::Overwrite
         };
-        actions.extend(
-            self.vectors
-                .actions(state)
-                .into_iter()
-                .map(Action::Add)
-                .chain(adds),
-        );
-        Ok((
-            actions,
-            DeltaOperation::Write {
-                mode,
-                partition_by: None,
+
+        actions.extend(self.settings(state)?);
+        actions.extend(self.vectors.actions(state).into_iter().map(Action::Add));
+        actions.extend(self.files.iter().map(NewFile::action).map(Action::Add));
+        Ok((actions, write_operation(mode)))
+    }
+
+    /// The actions and the operation of a compaction or an erasure.
+    fn rewrite(
+        &self,
+        state: &DeltaTableState,
+    ) -> Result<(Vec<Action>, DeltaOperation), CommitError> {
+        let mut actions = self.removals(state, false)?;
+        actions.extend(self.settings(state)?);
+        actions.extend(self.files.iter().map(|file| {
+            Action::Add(Add {
+                data_change: false,
+                ..file.action()
+            })
+        }));
+
+        let target_size = state.table_config().target_file_size().get();
+        let operation = match self.purpose {
+            CommitPurpose::Erase => DeltaOperation::Delete { predicate: None },
+            _ => DeltaOperation::Optimize {
                 predicate: None,
+                target_size: i64::try_from(target_size).unwrap_or(i64::MAX),
             },
-        ))
+        };
+        Ok((actions, operation))
     }
 
     /// The protocol and metadata actions, if the table's features or schema change.
@@ -568,19 +386,44 @@ impl DeltaChange {
         Ok(actions)
     }
 
-    /// Removes the files with the rows that this commit replaces.
-    fn removals(&self, state: &DeltaTableState, data_change: bool) -> Vec<Action> {
-        let is_replaced = |path: &str| match self.replaces {
-            Some(commit) => {
-                file_id(path).is_some_and(|id| commit.has_file(id)) || self.replaced.contains(path)
+    /// Removes the files with the rows that this commit replaces. Fails if another writer has
+    /// changed one of them, or added one that an overwrite would keep.
+    fn removals(
+        &self,
+        state: &DeltaTableState,
+        data_change: bool,
+    ) -> Result<Vec<Action>, CommitError> {
+        let mut actions = Vec::new();
+        for file in state.log_data().iter() {
+            match self.removed.get(&*file.path()) {
+                Some(vector) if *vector == file.deletion_vector_descriptor() => {
+                    actions.push(Action::Remove(file.remove_action(data_change)));
+                }
+                None if self.table.keeps_rows => {}
+                _ => return Err(self.table_changed()),
             }
-            None => !self.table.mode.is_incremental() || self.replaced.contains(path),
-        };
-        let files = state.log_data();
-        let replaced = files.iter().filter(|file| is_replaced(&file.path()));
-        replaced
-            .map(|file| Action::Remove(file.remove_action(data_change)))
-            .collect()
+        }
+
+        if actions.len() < self.removed.len() {
+            return Err(self.table_changed());
+        }
+        Ok(actions)
+    }
+
+    fn table_changed(&self) -> CommitError {
+        if self.purpose == CommitPurpose::Write {
+            return CommitError::Superseded;
+        }
+        let why = "another writer has changed the table in the meantime; try again";
+        CommitError::Rejected(why.to_owned())
+    }
+}
+
+fn write_operation(mode: SaveMode) -> DeltaOperation {
+    DeltaOperation::Write {
+        mode,
+        partition_by: None,
+        predicate: None,
     }
 }
 

@@ -2,10 +2,9 @@
 
 use super::commit::{CommitPurpose, DeltaChange};
 use super::data_file::NewFile;
-use super::idempotency::LastCommits;
 use super::maintenance::ExistingTable;
-use super::old_files::{ListedFile, OldFile, RowSubset, list};
-use super::parts::{join_final, parts, parts_metadata};
+use super::old_files::{ListedFile, OldFile, RowSubset, list, removed};
+use super::parts::{join_final, last_loads, parts, parts_metadata};
 use super::replace::write_rows;
 use super::{ACCESS, DeltaSinkTable};
 use crate::common::staging::StagingArea;
@@ -13,10 +12,10 @@ use arrow::datatypes::Schema;
 use deltalake_core::kernel::engine::arrow_conversion::TryIntoArrow;
 use deltalake_core::table::config::TablePropertiesExt;
 use deltalake_core::table::state::DeltaTableState;
-use deltalake_core::{DeltaResult, DeltaTable};
 use runi_io::StorageError;
 use runi_io::connector::PendingCompaction;
-use std::collections::BTreeMap;
+use runi_io::dataset::LoadId;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -72,19 +71,18 @@ fn newest_groups(state: &DeltaTableState) -> Vec<Vec<ListedFile>> {
 }
 
 impl DeltaSinkTable {
-    /// Writes the rows of a group to one file, with this table's schema. With `last`, only the
-    /// parts of these commits keep their IDs.
+    /// Writes the rows of a group to one file, with this table's schema. It can have millions of
+    /// parts, so it only records those of the `last` loads.
     pub(super) fn combine(
         &self,
         group: &[ListedFile],
         id: Uuid,
-        last: Option<&LastCommits>,
+        last: &BTreeSet<LoadId>,
         staging: &mut StagingArea,
     ) -> Result<NewFile, StorageError> {
         let files = self.old_files(group.to_vec())?;
         let mut parts: Vec<_> = files.iter().flat_map(parts).collect();
-        last.into_iter()
-            .for_each(|last| join_final(&mut parts, last));
+        join_final(&mut parts, last);
 
         let rows = files
             .iter()
@@ -120,9 +118,12 @@ type CompactedFiles = (Vec<NewFile>, StagingArea);
 
 impl Compaction {
     pub(crate) fn start(table: ExistingTable) -> Result<Self, StorageError> {
-        // A file can have millions of parts, so only track the ones that a run can still replace.
-        let (groups, last) =
-            table.read(|found| Ok((newest_groups(found.snapshot()?), LastCommits::of(found)?)))?;
+        let (groups, last) = table.table.wait(async {
+            let found = table.load().await?;
+            let last = last_loads(&found).await?;
+            Ok((newest_groups(found.snapshot()?), last))
+        })?;
+
         let stop = Arc::new(AtomicBool::new(false));
         // Leave the table itself unlocked for the stream's batches.
         let mut staging = table.staging(&table.table.path.join("compaction"), Arc::clone(&stop))?;
@@ -138,7 +139,7 @@ impl Compaction {
             .spawn(move || {
                 let files = work
                     .iter()
-                    .map(|(group, id)| writer.combine(group, *id, Some(&last), &mut staging))
+                    .map(|(group, id)| writer.combine(group, *id, &last, &mut staging))
                     .collect::<Result<_, _>>()?;
                 Ok((files, staging))
             });
@@ -166,15 +167,13 @@ impl PendingCompaction for Compaction {
 
         let mut staging = self.table.output_lock()?;
         let table = &self.table.table;
-        let is_unchanged = self.table.read(|found| {
+        let (existing, groups) = (&self.table, &self.groups);
+        let is_unchanged = table.wait(async {
+            let found = existing.load().await?;
             let state = found.snapshot()?;
-            let vectors: BTreeMap<_, _> = list(state)
-                .into_iter()
-                .map(|file| (file.name, file.vector))
-                .collect();
+            let vectors = removed(&list(state));
             Ok(*state.schema() == table.schema
-                && self
-                    .groups
+                && groups
                     .iter()
                     .flatten()
                     .all(|file| vectors.get(&file.name) == Some(&file.vector)))
@@ -190,13 +189,9 @@ impl PendingCompaction for Compaction {
             file.staged = staged;
         }
 
-        let replaced = self
-            .groups
-            .iter()
-            .flatten()
-            .map(|file| file.name.clone())
-            .collect();
-        let mut change = DeltaChange::maintenance(table, CommitPurpose::Compact, files, replaced);
+        let mut change = DeltaChange::new(table, CommitPurpose::Compact);
+        change.files = files;
+        change.removed = removed(self.groups.iter().flatten());
         change.is_stream = true;
         self.table.commit(change, staging, || Ok(()))
     }
@@ -207,14 +202,5 @@ impl Drop for Compaction {
     fn drop(&mut self) {
         self.stop.store(true, Relaxed);
         self.thread.take().map(JoinHandle::join);
-    }
-}
-
-impl ExistingTable {
-    fn read<T: Send>(
-        &self,
-        read: impl FnOnce(&DeltaTable) -> DeltaResult<T> + Send,
-    ) -> Result<T, StorageError> {
-        self.table.wait(async { read(&self.load().await?) })
     }
 }

@@ -1,22 +1,27 @@
 //! The connector traits for Delta tables, on the local disk and in object stores.
 
+use super::cache::TableCache;
 use super::compact::Compaction;
-use super::log::load;
+use super::log::{io_error, load, message};
 use super::maintenance::ExistingTable;
+use super::old_files::list;
 use super::step::TableStep;
-use super::{restore, sink, sink_checkpoint};
+use super::{ACCESS, sink};
 use crate::common::staging::{StagingArea, remote_staging};
-use crate::local::LocalConnector;
-use crate::object::{ObjectStoreConnector, ObjectStores};
+use crate::common::state_file::{StateCommit, count_interval_rows, is_template, load_intervals};
+use crate::object::ObjectStores;
 use runi_io::StorageError;
 use runi_io::connector::{
-    CheckpointStore, Connector, DeliveryGuarantee, Eraser, ErasureFilter, ErasureMatches,
-    ErasureSpec, MarkerStore, PendingCompaction, StateTarget, TableMaintenance,
+    ColumnRewrite, Connector, DeliveryGuarantee, Eraser, ErasureFilter, ErasureMatches,
+    ErasureSpec, PendingCompaction, StateStore, StateTarget, TableMaintenance,
 };
-use runi_io::path::table_directory;
+use runi_io::dataset::{DatasetSpec, StoredDataset};
+use runi_io::path::{is_directory, table_directory};
 use runi_io::runtime::block_on;
 use runi_io::sink::{CommitOutcome, LocalEffect, SinkSpec, SinkWriter, TransactionalSink};
-use runi_io::source::{DataFile, OpenSource, ReadOptions, Source, SourceSpec};
+use runi_io::source::{
+    CursorColumn, DataFile, OpenSource, ReadOptions, Source, SourceSpec, SourceStatus,
+};
 use runi_model::ir::{DataLocation, OBJECT_SCHEMES, StorageFormat};
 use runi_model::record::NotWritten;
 use serde::{Deserialize, Serialize};
@@ -28,7 +33,8 @@ pub(super) const NAME: &str = "delta";
 
 #[derive(Debug)]
 pub(crate) struct DeltaConnector {
-    pub(crate) stores: ObjectStores,
+    stores: ObjectStores,
+    cache: TableCache,
 }
 
 /// A prepared commit to a Delta table.
@@ -36,6 +42,12 @@ pub(crate) struct DeltaConnector {
 #[serde(rename_all = "snake_case")]
 pub(crate) enum DeltaCommit {
     Table(Box<TableStep>),
+    /// The load of an interval that has its own table.
+    Interval {
+        state: Box<StateCommit>,
+        /// `None` if only the state changes.
+        table: Option<Box<TableStep>>,
+    },
     /// The table already has these rows.
     Unchanged,
 }
@@ -50,8 +62,7 @@ impl From<DeltaConnector> for Connector {
                     .is_none_or(|scheme| OBJECT_SCHEMES.contains(&scheme))
         })
         .with_source(inner.clone())
-        .with_checkpoints(inner.clone())
-        .with_markers(inner.clone())
+        .with_state(inner.clone())
         .with_eraser(inner.clone())
         .with_maintenance(inner.clone())
         .with_sink(inner, DeliveryGuarantee::ExactlyOnce)
@@ -65,6 +76,14 @@ impl Source for DeltaConnector {
         options: &ReadOptions,
     ) -> Result<OpenSource, StorageError> {
         super::read::open(&self.stores, spec, options)
+    }
+
+    fn status(
+        &self,
+        spec: &SourceSpec<'_>,
+        _: Option<CursorColumn<'_>>,
+    ) -> Result<SourceStatus, StorageError> {
+        super::read::status(&self.stores, spec)
     }
 
     fn files(&self, spec: &SourceSpec<'_>) -> Result<Option<Vec<DataFile>>, StorageError> {
@@ -88,20 +107,23 @@ impl TransactionalSink for DeltaConnector {
         if spec.location.scheme().is_some() {
             let target = Path::new(&spec.location.path);
             let staging = remote_staging(&self.stores, spec, target)?;
-            return sink::open(&self.stores, spec, target, staging);
+            return sink::open(&self.stores, &self.cache, spec, target, staging);
         }
 
         let target = table_directory(spec.root, &spec.location.path)?;
         let staging = StagingArea::of(&self.stores, spec, &target, &target)?;
-        sink::open(&self.stores, spec, &target, staging)
+        sink::open(&self.stores, &self.cache, spec, &target, staging)
     }
 
     fn commit(&self, prepared: Vec<DeltaCommit>) -> Vec<Result<CommitOutcome, StorageError>> {
         prepared
             .into_iter()
             .map(|commit| match commit {
-                DeltaCommit::Table(step) => step.commit(&self.stores),
-                DeltaCommit::Unchanged => Ok(CommitOutcome::NotWritten(NotWritten::Unchanged)),
+                DeltaCommit::Table(step) => self.commit_table(Some(step)),
+                DeltaCommit::Interval { state, table } => {
+                    state.commit(&self.stores, || self.commit_table(table))
+                }
+                DeltaCommit::Unchanged => self.commit_table(None),
             })
             .collect()
     }
@@ -113,40 +135,66 @@ impl TransactionalSink for DeltaConnector {
         to: &Path,
     ) -> Result<(), StorageError> {
         match prepared {
-            DeltaCommit::Table(step) => step.relocate(&self.stores, from, to),
-            DeltaCommit::Unchanged => Ok(()),
+            DeltaCommit::Table(step) => step.relocate(from, to),
+            DeltaCommit::Interval { state, table } => {
+                state.relocate(from, to);
+                if let Some(step) = table {
+                    step.relocate(from, to);
+                }
+            }
+            DeltaCommit::Unchanged => {}
         }
+        Ok(())
     }
 
     fn local_effects(&self, prepared: &DeltaCommit) -> Option<Vec<LocalEffect>> {
         Some(match prepared {
             DeltaCommit::Table(step) => vec![step.local_effect()],
+            DeltaCommit::Interval { state, table } => {
+                let mut effects = state.local_effects();
+                effects.extend(table.as_deref().map(TableStep::local_effect));
+                effects
+            }
             DeltaCommit::Unchanged => Vec::new(),
         })
     }
 }
 
-impl CheckpointStore for DeltaConnector {
-    fn checkpoint(
-        &self,
-        target: &StateTarget<'_>,
-        sink: &str,
-    ) -> Result<Option<Vec<u8>>, StorageError> {
-        sink_checkpoint::stored_checkpoint(&self.stores, target, sink)
-    }
-}
+impl StateStore for DeltaConnector {
+    fn load(&self, target: &StateTarget<'_>) -> Result<StoredDataset, StorageError> {
+        if is_template(&target.location.path) {
+            return load_intervals(&self.stores, target);
+        }
+        let Some(path) = existing_path(target)? else {
+            return Ok(StoredDataset::default());
+        };
 
-impl MarkerStore for DeltaConnector {
-    fn markers(&self, target: &StateTarget<'_>) -> Result<Vec<String>, StorageError> {
-        self.marker_files(target).markers(target)
+        match block_on(ACCESS, self.cache.load_with_state(&self.stores, &path))? {
+            Ok((_, stored)) => Ok(stored),
+            Err(error) => Err(match io_error(&error) {
+                Some(source) => StorageError::io("read", &path)(source),
+                None => StorageError::sink(&target.location.path, message(&error)),
+            }),
+        }
     }
 
-    fn add_marker(&self, target: &StateTarget<'_>, marker: &str) -> Result<(), StorageError> {
-        self.marker_files(target).add_marker(target, marker)
-    }
+    fn count_rows(&self, target: &StateTarget<'_>) -> Result<u64, StorageError> {
+        if is_template(&target.location.path) {
+            return count_interval_rows(&self.stores, target);
+        }
+        let Some(path) = existing_path(target)? else {
+            return Ok(0);
+        };
+        let Some(existing) =
+            ExistingTable::try_open(&self.stores, target.root, &path, Arc::default())?
+        else {
+            return Ok(0);
+        };
 
-    fn verify_markers(&self, target: &StateTarget<'_>) -> Result<(), StorageError> {
-        restore::check_restores(&self.stores, target)
+        let table = &existing.table;
+        let found = table.wait(existing.load())?;
+        let state = found.snapshot().map_err(|error| table.failed(error))?;
+        table.count_rows(list(state))
     }
 }
 
@@ -175,15 +223,6 @@ impl Eraser for DeltaConnector {
 }
 
 impl TableMaintenance for DeltaConnector {
-    fn delete_checkpoint(&self, target: &StateTarget<'_>, id: i64) -> Result<(), StorageError> {
-        sink_checkpoint::delete_checkpoint(
-            &self.stores,
-            &table_path(target.root, target.location),
-            target.writer_id,
-            id,
-        )
-    }
-
     fn start_compaction(
         &self,
         target: &StateTarget<'_>,
@@ -201,15 +240,32 @@ impl TableMaintenance for DeltaConnector {
     ) -> Result<(), StorageError> {
         self.open_table(target, interrupt)?.expire()
     }
+
+    fn rewrite_columns(
+        &self,
+        target: &StateTarget<'_>,
+        dataset: &DatasetSpec,
+        columns: &[ColumnRewrite],
+        interrupt: &Arc<AtomicBool>,
+    ) -> Result<(), StorageError> {
+        let table = self.open_table(target, interrupt)?;
+        let rewritten = table.rewrite_columns(dataset, columns);
+        rewritten.map_err(|error| table.failed(error))
+    }
 }
 
 impl DeltaConnector {
-    /// Markers are empty files in the table's directory, as they are for plain files.
-    fn marker_files(&self, target: &StateTarget<'_>) -> Box<dyn MarkerStore> {
-        let stores = self.stores.clone();
-        match target.location.scheme() {
-            Some(_) => Box::new(ObjectStoreConnector { stores }),
-            None => Box::new(LocalConnector { stores }),
+    pub(crate) fn new(stores: ObjectStores) -> Self {
+        Self {
+            stores,
+            cache: TableCache::default(),
+        }
+    }
+
+    fn commit_table(&self, step: Option<Box<TableStep>>) -> Result<CommitOutcome, StorageError> {
+        match step {
+            Some(step) => step.commit(&self.stores, &self.cache),
+            None => Ok(CommitOutcome::NotWritten(NotWritten::Unchanged)),
         }
     }
 
@@ -226,6 +282,20 @@ impl DeltaConnector {
         let path = table_path(target.root, target.location);
         ExistingTable::open(&self.stores, target.root, &path, Arc::clone(interrupt))
     }
+}
+
+/// The resolved directory or the URL of a table. `None` if there is no such directory.
+fn existing_path(target: &StateTarget<'_>) -> Result<Option<PathBuf>, StorageError> {
+    let path = table_path(target.root, target.location);
+    if target.location.scheme().is_some() {
+        return Ok(Some(path));
+    }
+    if !is_directory(&path)? {
+        return Ok(None);
+    }
+
+    let resolved = path.canonicalize();
+    resolved.map(Some).map_err(StorageError::io("read", &path))
 }
 
 fn table_path(root: &Path, location: &DataLocation) -> PathBuf {

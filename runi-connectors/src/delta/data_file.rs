@@ -7,8 +7,9 @@ use arrow::array::AsArray;
 use arrow::compute::cast;
 use arrow::datatypes::DataType;
 use deltalake_core::DeltaResult;
-use deltalake_core::kernel::{Add, LogicalFileView, Remove};
+use deltalake_core::kernel::{Add, DeletionVectorDescriptor, LogicalFileView, Remove};
 use deltalake_core::table::state::DeltaTableState;
+use runi_io::dataset::LoadId;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::HashMap;
@@ -28,7 +29,6 @@ pub(super) struct NewFile {
     /// The path of the file before the commit.
     pub(super) staged: PathBuf,
     /// The `stats` of the `add` action, as JSON.
-    #[serde(default)]
     pub(super) statistics: Option<String>,
 }
 
@@ -77,6 +77,11 @@ impl NewFile {
             clustering_provider: None,
         }
     }
+}
+
+/// The number of a file's `stored` rows that its deletion vector leaves.
+pub(super) fn live_rows(stored: u64, vector: Option<&DeletionVectorDescriptor>) -> u64 {
+    stored.saturating_sub(vector.map_or(0, |vector| vector.cardinality.unsigned_abs()))
 }
 
 /// The `add` action that re-adds a file from the log.
@@ -141,6 +146,22 @@ pub(super) fn with_original_paths(entry: Vec<u8>, state: &DeltaTableState) -> De
 
 const FILE_START: &str = "part-";
 const FILE_END: &str = "-c000.snappy.parquet";
+
+/// The variant of a UUID, in its lower half. The other 62 bits are free.
+const UUID_VARIANT: u64 = 1 << 63;
+
+/// A new file ID that sorts by time, and from which [`load_of`] recovers `load`.
+pub(super) fn id_for_load(load: LoadId) -> Uuid {
+    let (time, _) = Uuid::now_v7().as_u64_pair();
+    Uuid::from_u64_pair(time, UUID_VARIANT | load.0.cast_unsigned())
+}
+
+/// The load that has written a file. For an ID that is not from [`id_for_load`], this is a random
+/// number, which matches no load.
+pub(super) fn load_of(path: &str) -> Option<LoadId> {
+    let (_, lower) = file_id(path)?.as_u64_pair();
+    Some(LoadId((lower & !UUID_VARIANT).cast_signed()))
+}
 
 /// The ID in the name of a data file of this writer.
 pub(super) fn file_id(path: &str) -> Option<Uuid> {

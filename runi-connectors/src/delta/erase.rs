@@ -20,6 +20,7 @@ use deltalake_core::{DeltaResult, DeltaTable, DeltaTableError};
 use futures::TryStreamExt;
 use object_store::{ObjectMeta, ObjectStoreExt};
 use runi_io::connector::{ErasureFilter, ErasureMatches};
+use runi_io::dataset::LOAD_COLUMN;
 use runi_io::path::remote_address;
 use runi_io::{StorageError, hive};
 use serde_json::{Value, json};
@@ -84,22 +85,18 @@ impl ExistingTable {
             check()?;
         }
         let name = |hit: &MatchedFile| hit.file.name.clone();
-        let current: BTreeSet<String> =
-            hits.iter().filter(|hit| hit.is_current).map(name).collect();
         let purge = || self.table.wait(self.purge(hits.iter().map(name).collect()));
-        if current.is_empty() {
+        if !hits.iter().any(|hit| hit.is_current) {
             return purge().map(|()| found);
         }
-        let mut files = Vec::new();
+
+        let mut change = DeltaChange::new(&self.table, CommitPurpose::Erase);
         for hit in hits.iter().filter(|hit| hit.is_current) {
-            files.extend(self.rewrite_remaining_rows(&table, hit, &mut staging)?);
+            let rest = self.rewrite_remaining_rows(&table, hit, &mut staging)?;
+            change.files.extend(rest);
+            change.removed.insert(name(hit), hit.file.vector.clone());
         }
-        self.commit(
-            DeltaChange::maintenance(&self.table, CommitPurpose::Erase, files, current),
-            staging,
-            purge,
-        )
-        .map(|()| found)
+        self.commit(change, staging, purge).map(|()| found)
     }
 
     /// Searches all data files in the directory, whichever version they belong to.
@@ -128,6 +125,7 @@ impl ExistingTable {
             values: hive::values(&name).collect(),
             name,
             bytes,
+            rows: None,
             vector: None,
         }));
         let columns = state.snapshot().arrow_schema();
@@ -143,6 +141,7 @@ impl ExistingTable {
                 .fields()
                 .iter()
                 .chain(of_partition)
+                .filter(|field| field.name() != LOAD_COLUMN)
                 .filter(|field| filter.needs(field.name()) || filter.suspects(field.name()))
                 .cloned()
                 .collect();
@@ -199,8 +198,8 @@ impl ExistingTable {
         Ok((hits, found))
     }
 
-    /// Rewrites the remaining rows of a file. The new file records their commits even if it is
-    /// empty, so that an interval can still be rerun.
+    /// Rewrites the remaining rows of a file. The new file records their loads even if it is
+    /// empty, so that a run can still replace them.
     fn rewrite_remaining_rows(
         &self,
         table: &DeltaTable,

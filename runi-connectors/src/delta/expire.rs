@@ -8,7 +8,7 @@ use super::deletion_vector::file_of;
 use super::log::{actions, checkpoint_name, entry_name, load_version};
 use super::maintenance::ExistingTable;
 use super::references::{ReferencedFiles, is_canonical};
-use super::sink_checkpoint::SinkCheckpoints;
+use super::state::StateNumber;
 use super::vacuum::{RETENTION, check_retention, delete};
 use chrono::{DateTime, TimeDelta, Utc};
 use deltalake_core::kernel::{Metadata, MetadataExt, Remove, Transaction};
@@ -18,7 +18,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use object_store::ObjectStoreExt;
 use runi_io::StorageError;
 use runi_model::scalar::Duration;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 /// The default `time_travel=` of a table that a stream creates. It matches Delta's default deleted
@@ -86,6 +86,20 @@ async fn modified_at(table: &DeltaTable, name: String) -> DeltaResult<Option<Dat
     }
 }
 
+/// The first version whose entry is still in the log.
+pub(super) async fn oldest_version(table: &DeltaTable) -> DeltaResult<u64> {
+    let (mut oldest, mut found) = (0, table.snapshot()?.version());
+    while oldest < found {
+        let middle = u64::midpoint(oldest, found);
+        if modified_at(table, entry_name(middle)).await?.is_some() {
+            found = middle;
+        } else {
+            oldest = middle + 1;
+        }
+    }
+    Ok(oldest)
+}
+
 /// The oldest expired versions. The version after them has a checkpoint, and is itself older than
 /// the retention period.
 async fn expired(table: &DeltaTable) -> DeltaResult<Option<Range<u64>>> {
@@ -103,16 +117,7 @@ async fn expired(table: &DeltaTable) -> DeltaResult<Option<Range<u64>>> {
         return Ok(None);
     };
 
-    let (mut oldest, mut found) = (0, newest);
-    while oldest < found {
-        let middle = oldest.midpoint(found);
-        if modified_at(table, entry_name(middle)).await?.is_some() {
-            found = middle
-        } else {
-            oldest = middle + 1
-        }
-    }
-
+    let oldest = oldest_version(table).await?;
     let mut end = None;
     let interval = config.checkpoint_interval().get();
     for version in (oldest + 1..newest).filter(|version| (version + 1).is_multiple_of(interval)) {
@@ -145,20 +150,16 @@ async fn unused(versions: Range<u64>, kept: [&DeltaTable; 2]) -> DeltaResult<Vec
         }
     };
     let mut entries = stream::iter(versions).map(read).buffered(16);
-    let (mut files, mut checkpoints_by_app_id) = (BTreeSet::new(), BTreeMap::new());
+    let mut files = BTreeSet::new();
     while let Some(entry) = entries.try_next().await? {
         for mut action in entry {
             if let Some(removal) = action.get_mut("remove") {
                 let removal: Remove = serde_json::from_value(removal.take())?;
                 files.extend(removal.deletion_vector.as_ref().and_then(file_of));
                 files.extend(Some(removal.path).filter(|path| file_id(path).is_some()));
-            } else if let Some(mark) = action.get_mut("txn") {
-                let mark: Transaction = serde_json::from_value(mark.take())?;
-                let Some(checkpoints) = SinkCheckpoints::of_mark(&mark.app_id) else {
-                    continue;
-                };
-                files.insert(checkpoints.file(mark.version));
-                checkpoints_by_app_id.insert(mark.app_id, checkpoints);
+            } else if let Some(transaction) = action.get_mut("txn") {
+                let transaction: Transaction = serde_json::from_value(transaction.take())?;
+                files.extend(StateNumber::of_transaction(&transaction).map(StateNumber::file));
             }
         }
     }
@@ -166,8 +167,8 @@ async fn unused(versions: Range<u64>, kept: [&DeltaTable; 2]) -> DeltaResult<Vec
     let mut needed = ReferencedFiles::default();
     for table in kept {
         needed.insert_version(table.snapshot()?);
-        for checkpoints in checkpoints_by_app_id.values() {
-            files.remove(&checkpoints.file(checkpoints.current(table).await?));
+        if let Some(state) = StateNumber::of(table).await? {
+            files.remove(&state.file());
         }
     }
     files.retain(|file| is_canonical(file) && !needed.contains(file));

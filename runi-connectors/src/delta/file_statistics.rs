@@ -39,10 +39,18 @@ impl FileStatistics {
             .unwrap_or_default()
     }
 
+    /// The number of rows, including deleted ones.
+    pub(crate) fn rows(&self) -> Option<u64> {
+        self.num_records
+    }
+
     /// Whether the comparison may be true for a row of the file. `name` and `ty` describe the
     /// table's column.
     pub(crate) fn allow(&self, comparison: &ColumnComparison, name: &str, ty: &DataType) -> bool {
         let nulls = self.null_count.get(name).and_then(Value::as_u64);
+        if comparison.or_null && nulls != Some(0) {
+            return true;
+        }
         if nulls.is_some() && nulls == self.num_records {
             return false;
         }

@@ -1,13 +1,15 @@
 //! Table maintenance: history, compaction, type widening, vacuum and restore.
 
+use super::cache::TableCache;
 use super::commit::{CommitPurpose, DeltaChange};
 use super::compact::groups;
 use super::connector::DeltaCommit;
 use super::log::{io_error, load, message, unloaded};
-use super::old_files::ListedFile;
+use super::old_files::{ListedFile, removed};
+use super::parts::last_loads;
 use super::restore::RestoreActions;
 use super::widen::WidenedTable;
-use super::{ACCESS, DeltaSinkTable, sink_checkpoint, vacuum};
+use super::{ACCESS, DeltaSinkTable, vacuum};
 use crate::common::staging::StagingArea;
 use crate::object::ObjectStores;
 use crate::registration::file_connectors_with;
@@ -15,7 +17,9 @@ use deltalake_core::table::state::DeltaTableState;
 use deltalake_core::{DeltaResult, DeltaTable};
 use runi_io::StorageError;
 use runi_io::commit::{OutputLocks, commit_outputs};
+use runi_io::dataset::StoredDataset;
 use runi_io::path::remote_address;
+use runi_io::redaction::without_partition_values;
 use runi_io::run_log::rfc3339;
 use runi_io::runtime::block_on;
 use runi_io::sink::{BatchIdentity, OutputSummary, StagedOutput, journaled};
@@ -144,12 +148,14 @@ impl ExistingTable {
             sink: display_name,
             path,
             stores: stores.clone(),
+            cache: TableCache::default(),
             // The task keeps all rows that it does not name.
             mode: WriteMode::Append,
+            keeps_rows: true,
+            counts_updates: false,
             partitioned_by: state.metadata().partition_columns().to_vec(),
             deletion_vectors: false,
             time_travel: None,
-            rerun: false,
             query_engine: None,
             schema: state.schema().as_ref().clone(),
             notes: Default::default(),
@@ -289,7 +295,7 @@ impl ExistingTable {
             MaintenanceTask::Compact => {
                 let found = load()?;
                 let groups = groups(found.snapshot().map_err(|error| self.table.failed(error))?);
-                rewritten(&self.table, groups, &mut staging)?
+                rewritten(&self.table, &found, &groups, &mut staging)?
             }
             MaintenanceTask::Widen(contract) => {
                 let found = load()?;
@@ -298,20 +304,10 @@ impl ExistingTable {
                     .table
                     .widened(state, contract)
                     .map_err(|error| self.table.cannot_commit(error))?;
-                rewritten(&table, groups, &mut staging)?
+                rewritten(&table, &found, &groups, &mut staging)?
             }
             MaintenanceTask::Restore(version) => {
-                // If the restore then fails, these intervals are merely rerun.
-                if let Some(first) = change.undone_runs.iter().min() {
-                    self.table
-                        .wait(sink_checkpoint::remove_markers(&load()?, first))?;
-                }
-                DeltaChange::maintenance(
-                    &self.table,
-                    CommitPurpose::Restore(version),
-                    Vec::new(),
-                    Default::default(),
-                )
+                DeltaChange::new(&self.table, CommitPurpose::Restore(version))
             }
         };
 
@@ -323,7 +319,6 @@ impl ExistingTable {
         &self,
         change: DeltaChange,
         staging: StagingArea,
-
         then: impl FnOnce() -> Result<T, StorageError>,
     ) -> Result<T, StorageError> {
         let staged = StagedMaintenance {
@@ -378,20 +373,32 @@ impl ExistingTable {
         }
     }
 
-    /// Attributes an error to the table instead of a sink.
-    fn failed(&self, error: StorageError) -> StorageError {
+    /// Attributes an error to the table instead of a sink. The files of earlier versions may have
+    /// other labels than the current ones, so no message shows the value of a partition.
+    pub(super) fn failed(&self, error: StorageError) -> StorageError {
         let context = format!("cannot change the table `{}`", self.table.sink);
-        match &error {
+        let (code, category) = (error.code(), error.category());
+
+        match error {
             StorageError::SinkRejected { message, .. } => StorageError::External {
-                code: error.code(),
-                category: error.category(),
-                message: format!("{context}: {message}"),
+                code,
+                category,
+                message: format!("{context}: {}", without_partition_values(&message)),
             },
             StorageError::Other { message, .. } => StorageError::Other {
                 context,
-                message: message.clone(),
+                message: without_partition_values(&message),
             },
-            _ => error,
+            StorageError::Io {
+                action,
+                path,
+                source,
+            } => StorageError::Io {
+                action,
+                path: without_partition_values(&path.to_string_lossy()).into(),
+                source,
+            },
+            other => other,
         }
     }
 }
@@ -440,22 +447,22 @@ impl TableVersion {
     }
 }
 
-/// The change that replaces each group with one file.
+/// The change that replaces each group of files from `found` with one file.
 fn rewritten(
     table: &DeltaSinkTable,
-    groups: Vec<Vec<ListedFile>>,
+    found: &DeltaTable,
+    groups: &[Vec<ListedFile>],
     staging: &mut StagingArea,
 ) -> Result<DeltaChange, StorageError> {
-    let files = groups
-        .iter()
-        .map(|group| table.combine(group, Uuid::now_v7(), None, staging))
-        .collect::<Result<_, _>>()?;
-    Ok(DeltaChange::maintenance(
-        table,
-        CommitPurpose::Compact,
-        files,
-        groups.into_iter().flatten().map(|file| file.name).collect(),
-    ))
+    let last = table.wait(last_loads(found))?;
+    let mut change = DeltaChange::new(table, CommitPurpose::Compact);
+    change.removed = removed(groups.iter().flatten());
+
+    for group in groups {
+        let file = table.combine(group, Uuid::now_v7(), &last, staging)?;
+        change.files.push(file);
+    }
+    Ok(change)
 }
 
 fn compaction(state: &DeltaTableState, groups: &[Vec<ListedFile>]) -> TableChange {
@@ -496,7 +503,17 @@ impl StagedOutput<DeltaCommit> for StagedMaintenance {
         let change = self.change.take().ok_or_else(|| {
             StorageError::bug("cannot change a table", "the change was already planned")
         })?;
-        self.table.plan_maintenance(change, &mut self.staging)
+
+        let table = &self.table;
+        // Other maintenance than a rewrite does not build on the current state.
+        let (found, stored) = if change.state.is_some() {
+            table.wait(table.load_with_state())?
+        } else {
+            let found = table.wait(table.cache.load(&table.stores, &table.path))?;
+            (found, StoredDataset::default())
+        };
+        let step = change.stage(found.as_deref(), &stored, &mut self.staging)?;
+        Ok(DeltaCommit::Table(step))
     }
 
     fn keep(&mut self, is_needed: bool) {

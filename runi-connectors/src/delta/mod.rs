@@ -1,6 +1,7 @@
 //! Reads, writes and maintains Delta tables, following the
 //! [Delta transaction log protocol](https://github.com/delta-io/delta/blob/master/PROTOCOL.md).
 
+mod cache;
 mod checkpoint;
 mod commit;
 mod compact;
@@ -12,19 +13,20 @@ mod error;
 mod expire;
 mod file_statistics;
 mod history;
-mod idempotency;
 mod log;
 mod maintenance;
 mod old_files;
 mod parts;
+mod plan;
 mod protocol;
 mod read;
 mod references;
 mod replace;
 mod restore;
+mod rewrite;
 mod schema;
 mod sink;
-mod sink_checkpoint;
+mod state;
 mod statistics;
 mod step;
 mod storage;
@@ -36,16 +38,18 @@ pub use maintenance::{ExistingTable, MaintenanceTask, TableChange, TableVersion}
 
 use crate::object::ObjectStores;
 use arrow::datatypes::FieldRef;
+use cache::{TableCache, TableSnapshot};
 use deltalake_core::kernel::engine::arrow_conversion::TryIntoKernel;
 use deltalake_core::kernel::transaction::PROTOCOL;
 use deltalake_core::kernel::{DataType, StructField, StructType};
 use deltalake_core::table::state::DeltaTableState;
-use deltalake_core::{DeltaResult, DeltaTable, DeltaTableError};
+use deltalake_core::{DeltaResult, DeltaTableError};
 use error::IncompatibleTable;
-use log::{io_error, load, message};
+use log::{io_error, message};
 use protocol::WithoutInvariants;
 use runi_formats::encode::columns::schema_of;
 use runi_io::StorageError;
+use runi_io::dataset::{Resolution, StoredDataset};
 use runi_io::runtime::block_on;
 use runi_io::sink::{SinkQueryEngine, SinkSpec};
 use runi_model::ir::WriteMode;
@@ -69,17 +73,19 @@ pub struct DeltaSinkTable {
     /// The journal must not contain credentials, so phase two sets this again.
     #[serde(skip)]
     stores: ObjectStores,
+    #[serde(skip)]
+    cache: TableCache,
     mode: WriteMode,
+    /// Whether existing rows survive the commit. If not, it also replaces the schema.
+    keeps_rows: bool,
+    /// Whether the key of the write mode identifies a row, so that a match counts as an update.
+    #[serde(skip)]
+    counts_updates: bool,
     partitioned_by: Vec<String>,
     /// Whether the commit enables deletion vectors.
-    #[serde(default)]
     deletion_vectors: bool,
     /// The retention period that the commit sets for old versions.
-    #[serde(default)]
     time_travel: Option<Duration>,
-    /// Whether to append rows that the table already has.
-    #[serde(skip)]
-    rerun: bool,
     #[serde(skip)]
     query_engine: Option<Arc<dyn SinkQueryEngine>>,
     schema: StructType,
@@ -89,8 +95,9 @@ pub struct DeltaSinkTable {
 
 impl DeltaSinkTable {
     /// Compares the columns with an existing table.
-    pub(crate) fn open(
+    fn open(
         stores: &ObjectStores,
+        cache: &TableCache,
         spec: &SinkSpec<'_>,
         target: &Path,
         fields: &[FieldRef],
@@ -117,21 +124,28 @@ impl DeltaSinkTable {
             .map(|(key, value)| (key.clone(), value.clone().into()))
             .collect();
         notes.insert("runi.run".to_owned(), spec.run_id.into());
+
+        // A repeated append replaces the table of its interval. Phase one checks the final choice.
+        let appends_own_table = spec.path_template.is_some() && *spec.mode == WriteMode::Append;
+        let is_replaced = appends_own_table || spec.dataset.resolution == Resolution::FullRefresh;
+        let is_upsert = matches!(spec.mode, WriteMode::Replace { .. });
         let table = Self {
             sink: spec.name.to_owned(),
             path: target.to_owned(),
             stores: stores.clone(),
+            cache: cache.clone(),
             mode: spec.mode.clone(),
+            keeps_rows: spec.mode.is_incremental() && !is_replaced,
+            counts_updates: is_upsert && spec.key_is_unique,
             partitioned_by: spec.partition.to_vec(),
             deletion_vectors: spec.deletion_vectors,
             time_travel: spec.time_travel,
-            rerun: spec.rerun,
             query_engine: spec.query_engine.clone(),
             schema,
             notes,
         };
 
-        let find = || table.wait(load(stores, &table.path));
+        let find = || table.wait(cache.load(stores, &table.path));
         let found = match find()? {
             Some(found) => found,
             None => match storage::storage(stores, target).check_empty() {
@@ -141,12 +155,22 @@ impl DeltaSinkTable {
             },
         };
 
-        let state = found.snapshot().map_err(|error| table.failed(error))?;
-        check_names(spec, &state.schema())
-            .and_then(|()| check_types(spec, fields, &state.snapshot().arrow_schema()))
-            .and_then(|()| table.check(state))
-            .map_err(|error| rejected(error.to_string()))?;
+        let incompatible = |error: IncompatibleTable| rejected(error.to_string());
+        let state = found
+            .table
+            .snapshot()
+            .map_err(|error| table.failed(error))?;
+        if table.keeps_rows {
+            check_names(spec, &state.schema()).map_err(incompatible)?;
+            check_types(spec, fields, &state.snapshot().arrow_schema()).map_err(incompatible)?;
+        }
+        table.check(state).map_err(incompatible)?;
         Ok(table)
+    }
+
+    /// The newest version of the table, and its state.
+    async fn load_with_state(&self) -> DeltaResult<(Option<Arc<TableSnapshot>>, StoredDataset)> {
+        self.cache.load_with_state(&self.stores, &self.path).await
     }
 
     /// Fails if the rows cannot be written to the table.
@@ -157,8 +181,11 @@ impl DeltaSinkTable {
     }
 
     /// The columns of the table after a commit.
-    fn schema_after(&self, found: Option<&DeltaTable>) -> Result<StructType, IncompatibleTable> {
-        let Some(state) = found.and_then(|found| found.snapshot().ok()) else {
+    fn schema_after(
+        &self,
+        state: Option<&DeltaTableState>,
+    ) -> Result<StructType, IncompatibleTable> {
+        let Some(state) = state else {
             return Ok(self.schema.clone());
         };
         Ok(self
@@ -171,7 +198,7 @@ impl DeltaSinkTable {
         schema::changed(
             &self.schema,
             &state.schema(),
-            self.mode.is_incremental(),
+            self.keeps_rows,
             self.notes.contains_key(runi_io::sink::CONTRACT),
         )
     }
@@ -251,12 +278,7 @@ fn has_metadata(field: &StructField, key: &str) -> bool {
 fn check_names(spec: &SinkSpec<'_>, table: &StructType) -> Result<(), IncompatibleTable> {
     let is_old =
         |(from, to): &&(String, String)| table.field(from).is_some() && table.field(to).is_none();
-    let Some((from, to)) = spec
-        .renamed
-        .iter()
-        .find(is_old)
-        .filter(|_| spec.mode.is_incremental())
-    else {
+    let Some((from, to)) = spec.renamed.iter().find(is_old) else {
         return Ok(());
     };
     Err(IncompatibleTable::RenamedColumn {

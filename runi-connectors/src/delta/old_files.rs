@@ -1,17 +1,21 @@
 //! Reads the existing data files of a table, and matches their rows against new keys.
 
 use super::DeltaSinkTable;
-use super::data_file::NewFile;
+use super::commit::RemovedFiles;
+use super::data_file::{NewFile, live_rows};
 use super::deletion_vector::{ReadError, read_vector};
+use super::sink::load_field;
 use super::storage::storage;
 use crate::common::new_keys::{KeyMatch, NewKeys, RankedKeySet, WantedKeys};
 use crate::common::partition::PartitionValues;
-use arrow::array::{ArrayRef, BooleanArray, BooleanBufferBuilder, RecordBatch, new_null_array};
+use arrow::array::{
+    ArrayRef, AsArray, BooleanArray, BooleanBufferBuilder, RecordBatch, new_null_array,
+};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::{CastOptions, cast_with_options, filter_record_batch};
-use arrow::datatypes::{FieldRef, SchemaRef};
+use arrow::datatypes::{FieldRef, Int64Type, SchemaRef};
 use arrow::error::ArrowError;
-use deltalake_core::kernel::DeletionVectorDescriptor;
+use deltalake_core::kernel::{DeletionVectorDescriptor, LogicalFileView};
 use deltalake_core::table::state::DeltaTableState;
 use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::{
@@ -21,12 +25,13 @@ use parquet::file::metadata::{ColumnChunkMetaData, FileMetaData};
 use rayon::prelude::*;
 use runi_formats::encode::EncodeError;
 use runi_formats::parquet::DeletedRows;
+use runi_formats::typed::aligned;
 use runi_io::StorageError;
 use runi_io::batches::batch_of;
+use runi_io::dataset::{LOAD_COLUMN, LoadId};
 use runi_io::source::DataFile;
 use runi_model::ir::Compression;
-use std::collections::HashMap;
-use std::path::Path;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 /// The number of rows that are read at the same time.
@@ -38,7 +43,7 @@ const SEARCHED_ROWS: usize = 4096;
 /// Selects rows of an [`OldFile`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RowSubset {
-    /// The rows that match a new key.
+    /// The rows that match a new key, or belong to a replaced load.
     Matched,
     /// The rows that are neither matched nor deleted.
     Remaining,
@@ -51,7 +56,29 @@ pub(super) struct ListedFile {
     pub(super) name: String,
     pub(super) values: HashMap<String, Option<String>>,
     pub(super) bytes: u64,
+    /// The number of rows, including deleted ones. `None` without statistics.
+    pub(super) rows: Option<u64>,
     pub(super) vector: Option<DeletionVectorDescriptor>,
+}
+
+impl ListedFile {
+    pub(super) fn of(file: &LogicalFileView) -> Self {
+        Self {
+            name: file.path().into_owned(),
+            values: file.partition_values_map(),
+            bytes: u64::try_from(file.size()).unwrap_or(0),
+            rows: file.num_records().map(|rows| rows as u64),
+            vector: file.deletion_vector_descriptor(),
+        }
+    }
+}
+
+/// Describes files for the commit that removes them.
+pub(super) fn removed<'a>(files: impl IntoIterator<Item = &'a ListedFile>) -> RemovedFiles {
+    let files = files.into_iter();
+    files
+        .map(|file| (file.name.clone(), file.vector.clone()))
+        .collect()
 }
 
 /// An existing data file, and the rows in it that a commit replaces.
@@ -62,33 +89,30 @@ pub(super) struct OldFile {
     pub(super) file: DataFile,
     pub(super) partition: PartitionValues,
     metadata: ArrowReaderMetadata,
-    /// The rows masked by a deletion vector. They never match.
+    pub(super) vector: Option<DeletionVectorDescriptor>,
+    /// The rows masked by the deletion vector. They never match.
     pub(super) deleted: Arc<DeletedRows>,
-    /// The rows that match a new key. `None` if there are none.
+    /// The rows that the commit replaces. `None` if there are none.
     found: Option<BooleanBuffer>,
     /// The keys of rows that are kept, because they are newer than their replacement.
-    newer: RankedKeySet,
+    pub(super) newer: RankedKeySet,
 }
 
 impl DeltaSinkTable {
-    /// Returns the files that contain these keys, and the keys for which the table has a newer row.
-    pub(super) fn files_with(
-        &self,
-        state: &DeltaTableState,
-        keys: &mut NewKeys,
-    ) -> Result<(Vec<OldFile>, RankedKeySet), StorageError> {
-        let mut files = self.old_files(list(state))?;
-        while let Some(new) = keys.next_keys()? {
-            files
-                .par_iter_mut()
-                .try_for_each(|file| file.search(&self.sink, keys, &new))?;
+    /// The number of rows in these files. Only those without statistics are opened.
+    pub(super) fn count_rows(&self, files: Vec<ListedFile>) -> Result<u64, StorageError> {
+        let (mut count, mut unknown) = (0_u64, Vec::new());
+        for file in files {
+            match file.rows {
+                Some(rows) => count = count.saturating_add(live_rows(rows, file.vector.as_ref())),
+                None => unknown.push(file),
+            }
         }
-        let newer = files
-            .iter_mut()
-            .flat_map(|file| std::mem::take(&mut file.newer))
-            .collect();
-        files.retain(|file| file.found.is_some());
-        Ok((files, newer))
+
+        for file in self.old_files(unknown)? {
+            count = count.saturating_add(file.count(RowSubset::Remaining) as u64);
+        }
+        Ok(count)
     }
 
     /// Opens files of the table.
@@ -98,6 +122,7 @@ impl DeltaSinkTable {
                         values,
                         bytes,
                         vector,
+                        ..
                     }: ListedFile| {
             let partition = PartitionValues(
                 self.partitioned_by
@@ -114,10 +139,12 @@ impl DeltaSinkTable {
             let Some(vector) = vector else {
                 return Ok(file);
             };
-            match read_vector(&vector, file.metadata().num_rows(), |name, bytes| {
+            let read = read_vector(&vector, file.metadata().num_rows(), |name, bytes| {
                 storage(&self.stores, &self.path).open(name, bytes)
-            }) {
+            });
+            match read {
                 Ok(deleted) => Ok(OldFile {
+                    vector: Some(vector),
                     deleted: Arc::new(deleted),
                     ..file
                 }),
@@ -136,12 +163,7 @@ impl DeltaSinkTable {
 /// The files of the newest version.
 pub(super) fn list(state: &DeltaTableState) -> Vec<ListedFile> {
     let log = state.log_data();
-    let listed = log.iter().map(|file| ListedFile {
-        name: file.path().into_owned(),
-        values: file.partition_values_map(),
-        bytes: u64::try_from(file.size()).unwrap_or(0),
-        vector: file.deletion_vector_descriptor(),
-    });
+    let listed = log.iter().map(|file| ListedFile::of(&file));
     listed.collect()
 }
 
@@ -157,6 +179,7 @@ impl OldFile {
             file,
             partition: PartitionValues::default(),
             metadata,
+            vector: None,
             deleted: Arc::default(),
             found: None,
             newer: RankedKeySet::default(),
@@ -214,8 +237,8 @@ impl OldFile {
     }
 
     /// A staged file in which all rows count as matched.
-    pub(super) fn of_new_rows(sink: &str, path: &Path) -> Result<Self, StorageError> {
-        let file = Self::new(sink, String::new(), DataFile::at(path, Compression::None)?)?;
+    pub(super) fn of_new_rows(sink: &str, file: &NewFile) -> Result<Self, StorageError> {
+        let file = Self::staged(sink, file)?;
         Ok(Self {
             found: Some(BooleanBuffer::new_set(file.stored_rows())),
             ..file
@@ -243,12 +266,13 @@ impl OldFile {
         }))
     }
 
-    /// Marks the rows that have one of the `new` keys.
+    /// Marks the rows that have one of the `new` keys, and adds their keys to `matched`.
     pub(super) fn search(
         &mut self,
         sink: &str,
         keys: &NewKeys,
         new: &WantedKeys,
+        mut matched: Option<&mut Vec<u128>>,
     ) -> Result<(), StorageError> {
         let path = self.file.path().to_owned();
         let failed = |error: EncodeError| error.at(sink, &path);
@@ -288,20 +312,71 @@ impl OldFile {
                 match (self.deleted.contains(first + row), is_newer) {
                     (true, _) => {}
                     (false, true) => _ = self.newer.insert(key, u64::MAX),
-                    (false, false) => found.set_bit(first + row, true),
+                    (false, false) => {
+                        found.set_bit(first + row, true);
+                        if let Some(matched) = &mut matched {
+                            matched.push(key);
+                        }
+                    }
                 }
             }
         }
 
-        let found = found.finish();
-        if found.count_set_bits() > 0 {
-            self.found = Some(
-                self.found
-                    .take()
-                    .map_or(found.clone(), |earlier| &earlier | &found),
-            );
+        self.add_found(found.finish());
+        Ok(())
+    }
+
+    /// Marks the rows that have this load ID.
+    pub(super) fn search_load(&mut self, sink: &str, load: LoadId) -> Result<(), StorageError> {
+        let mut found = BooleanBufferBuilder::new(self.stored_rows());
+        found.append_n(self.stored_rows(), false);
+        self.visit_loads(|row, stored| found.set_bit(row, stored == load))
+            .map_err(|error| error.at(sink, self.file.path()))?;
+
+        let kept = self.deleted.kept(0..self.stored_rows());
+        self.add_found(&found.finish() & &kept);
+        Ok(())
+    }
+
+    /// The load IDs of the matched rows.
+    pub(super) fn matched_loads(&self, sink: &str) -> Result<BTreeSet<LoadId>, StorageError> {
+        let mut loads = BTreeSet::new();
+        self.visit_loads(|row, load| {
+            if self.found.as_ref().is_some_and(|found| found.value(row)) {
+                loads.insert(load);
+            }
+        })
+        .map_err(|error| error.at(sink, self.file.path()))?;
+        Ok(loads)
+    }
+
+    /// Calls `visit` with the index and the load ID of each row that has one.
+    fn visit_loads(&self, mut visit: impl FnMut(usize, LoadId)) -> Result<(), EncodeError> {
+        let Ok(index) = self.metadata.schema().index_of(LOAD_COLUMN) else {
+            return Ok(());
+        };
+        let mask = ProjectionMask::roots(self.metadata.parquet_schema(), [index]);
+
+        let mut first = 0;
+        for batch in self.read(mask, BATCH_ROWS)? {
+            let column = self.column(&batch?, &load_field())?;
+            for (row, load) in column.as_primitive::<Int64Type>().iter().enumerate() {
+                if let Some(load) = load {
+                    visit(first + row, LoadId(load));
+                }
+            }
+            first += column.len();
         }
         Ok(())
+    }
+
+    fn add_found(&mut self, found: BooleanBuffer) {
+        if found.count_set_bits() > 0 {
+            self.found = Some(match &self.found {
+                Some(earlier) => earlier | &found,
+                None => found,
+            });
+        }
     }
 
     /// The number of rows in `subset`.
@@ -348,12 +423,13 @@ impl OldFile {
         }))
     }
 
-    /// A column in the type of the table. It is null if the file is older than the column.
+    /// A column in the type of the table. A column or a struct field that is newer than the file is
+    /// null.
     fn column(&self, batch: &RecordBatch, field: &FieldRef) -> Result<ArrayRef, ArrowError> {
         match batch.column_by_name(field.name()) {
             Some(column) if column.data_type() == field.data_type() => Ok(Arc::clone(column)),
             Some(column) => cast_with_options(
-                column,
+                &aligned(column, field.data_type())?,
                 field.data_type(),
                 &CastOptions {
                     safe: false,

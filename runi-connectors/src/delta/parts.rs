@@ -1,32 +1,34 @@
-//! Tracks the original files inside a compacted file.
+//! Finds the rows of a load without an interval, even inside a compacted file.
 //!
-//! A run can replace the rows that an earlier run appended, because their file names contain the
-//! commit ID. A compacted file therefore records which of its rows came from which commit.
+//! The name of an appended file contains its [`LoadId`]. A compacted file therefore records which
+//! of its rows came from which load.
 
 use super::DeltaSinkTable;
-use super::data_file::{NewFile, file_id};
-use super::idempotency::{LastCommits, PreviousCommit};
-use super::old_files::{ListedFile, OldFile, list};
+use super::data_file::load_of;
+use super::old_files::{ListedFile, OldFile, RowSubset, list};
+use super::replace::ReplacedFiles;
+use super::state::state_of;
 use crate::common::staging::StagingArea;
 use arrow::buffer::BooleanBuffer;
 use deltalake_core::table::state::DeltaTableState;
+use deltalake_core::{DeltaResult, DeltaTable};
 use parquet::file::metadata::FileMetaData;
 use runi_io::StorageError;
+use runi_io::dataset::LoadId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use uuid::Uuid;
 
 /// The key in the metadata of a Parquet file.
 const KEY: &str = "runi.parts";
 
-/// The rows of one earlier file: its ID, if a sink has written it, and the number of its rows.
+/// Consecutive rows of a compacted file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct CompactedPart(Option<Uuid>, usize);
-
-impl CompactedPart {
-    fn is_of(self, commit: PreviousCommit) -> bool {
-        self.0.is_some_and(|id| commit.has_file(id))
-    }
+pub(super) struct CompactedPart {
+    /// `None` if the rows cannot be replaced.
+    load: Option<LoadId>,
+    rows: usize,
+    /// The number of further rows that the load had written, and that were erased since.
+    erased: usize,
 }
 
 /// The parts of a file in row order, excluding deleted rows. A file that was never compacted has
@@ -38,29 +40,49 @@ pub(super) fn parts(file: &OldFile) -> Vec<CompactedPart> {
 /// As [`parts`], also without the `erased` rows. These have no newer versions, so their parts can
 /// still be replaced.
 pub(super) fn parts_without(file: &OldFile, erased: &BooleanBuffer) -> Vec<CompactedPart> {
-    let stored = recorded_parts(file.metadata())
-        .unwrap_or_else(|| vec![CompactedPart(file_id(&file.name), file.stored_rows())]);
+    let whole = CompactedPart {
+        load: load_of(&file.name),
+        rows: file.stored_rows(),
+        erased: 0,
+    };
+    let stored = recorded_parts(file.metadata()).unwrap_or_else(|| vec![whole]);
+
     let mut start = 0;
-    let remaining = stored.into_iter().map(|CompactedPart(id, rows)| {
-        let deleted = file.deleted.count_in(start..start + rows);
-        let erased = erased.slice(start, rows).count_set_bits();
-        start += rows;
-        // A part that has lost rows cannot be replaced, because newer versions of these rows may be
-        // in other files.
-        CompactedPart(id.filter(|_| deleted == 0), rows - deleted - erased)
+    let remaining = stored.into_iter().map(|part| {
+        let deleted = file.deleted.count_in(start..start + part.rows);
+        let erased = erased.slice(start, part.rows).count_set_bits();
+        start += part.rows;
+        CompactedPart {
+            // Newer versions of deleted rows may be in other files.
+            load: part.load.filter(|_| deleted == 0),
+            rows: part.rows - deleted - erased,
+            erased: part.erased.saturating_add(erased),
+        }
     });
     remaining.collect()
 }
 
-/// Merges adjacent parts that can no longer be replaced, because their commit is not their sink's
-/// last.
-pub(super) fn join_final(parts: &mut Vec<CompactedPart>, last: &LastCommits) {
-    parts
-        .iter_mut()
-        .for_each(|part| part.0 = part.0.filter(|id| last.have_file(*id)));
+/// The loads that a run can still replace: the last one of each writer.
+pub(super) async fn last_loads(table: &DeltaTable) -> DeltaResult<BTreeSet<LoadId>> {
+    let Some(state) = state_of(table).await?.state else {
+        return Ok(BTreeSet::new());
+    };
+
+    let loads = state.writers.values().filter_map(|writer| writer.last);
+    Ok(loads.map(|(load, _)| load).collect())
+}
+
+/// Merges the adjacent parts that belong to none of the `last` loads.
+pub(super) fn join_final(parts: &mut Vec<CompactedPart>, last: &BTreeSet<LoadId>) {
+    for part in parts.iter_mut() {
+        part.load = part.load.filter(|load| last.contains(load));
+    }
+
     parts.dedup_by(|next, part| {
-        let are_final = part.0.is_none() && next.0.is_none();
-        part.1 += if are_final { next.1 } else { 0 };
+        let are_final = part.load.is_none() && next.load.is_none();
+        if are_final {
+            part.rows += next.rows;
+        }
         are_final
     });
 }
@@ -72,7 +94,7 @@ fn recorded_parts(file: &FileMetaData) -> Option<Vec<CompactedPart>> {
     let parts: Vec<CompactedPart> = serde_json::from_str(text).ok()?;
     let rows = parts
         .iter()
-        .try_fold(0_usize, |sum, part| sum.checked_add(part.1))?;
+        .try_fold(0_usize, |sum, part| sum.checked_add(part.rows))?;
     (i64::try_from(rows) == Ok(file.num_rows())).then_some(parts)
 }
 
@@ -85,57 +107,55 @@ pub(super) fn parts_metadata(
     Ok(vec![(KEY.to_owned(), text)])
 }
 
-/// The compacted files that contain rows of an earlier commit.
-#[derive(Debug, Default)]
-pub(super) struct ReducedFiles {
-    pub(super) names: BTreeSet<String>,
-    /// The number of their parts that belong to the commit.
-    pub(super) parts: usize,
-    /// New files with their other rows.
-    pub(super) rest: Vec<NewFile>,
-}
-
 impl DeltaSinkTable {
-    /// Finds the rows of an earlier commit in compacted files, and rewrites those files without
-    /// them.
-    pub(super) fn without_parts(
+    /// Removes a load that has appended this number of `rows`, and rewrites the compacted files
+    /// that contain some of them. Returns `None` unless it finds them all.
+    pub(super) fn remove_load(
         &self,
         state: &DeltaTableState,
-        commit: PreviousCommit,
+        load: LoadId,
+        rows: u64,
         staging: &mut StagingArea,
-    ) -> Result<ReducedFiles, StorageError> {
-        let is_own = |file: &ListedFile| file_id(&file.name).is_some_and(|id| commit.has_file(id));
-        let (own, others): (Vec<_>, Vec<_>) = list(state).into_iter().partition(is_own);
-        if own.len() >= commit.files {
-            return Ok(ReducedFiles::default());
+    ) -> Result<Option<ReplacedFiles>, StorageError> {
+        let is_whole =
+            |file: &ListedFile| load_of(&file.name) == Some(load) && file.vector.is_none();
+        let (whole, others): (Vec<_>, Vec<_>) = list(state).into_iter().partition(is_whole);
+        let mut removal = self.remove_files(whole)?;
+        if removal.rows == rows {
+            return Ok(Some(removal));
         }
 
-        let search = |file: OldFile| {
-            let stored = recorded_parts(file.metadata())?;
-            let parts = parts(&file);
-            let count = parts.iter().filter(|part| part.is_of(commit)).count();
-            let found = parts
+        let mut erased = 0_u64;
+        for file in self.old_files(others)? {
+            let Some(stored) = recorded_parts(file.metadata()) else {
+                continue;
+            };
+            let current = parts(&file);
+            let (own, rest): (Vec<CompactedPart>, Vec<CompactedPart>) =
+                current.iter().partition(|part| part.load == Some(load));
+            if own.is_empty() {
+                continue;
+            }
+
+            let found: BooleanBuffer = current
                 .iter()
                 .zip(stored)
-                .flat_map(|(part, stored)| std::iter::repeat_n(part.is_of(commit), stored.1));
-            let found: BooleanBuffer = found.collect();
-            (count > 0).then(|| (file.with_found(found), parts, count))
-        };
-        let found = self.old_files(others)?.into_iter().filter_map(search);
+                .flat_map(|(part, stored)| {
+                    std::iter::repeat_n(part.load == Some(load), stored.rows)
+                })
+                .collect();
+            let file = file.with_found(found);
+            let schema = state.snapshot().arrow_schema();
+            let rewritten = self.write_rest([&file], &schema, &parts_metadata(&rest)?, staging)?;
 
-        let mut reduced = ReducedFiles::default();
-        for (file, mut parts, count) in found {
-            parts.retain(|part| !part.is_of(commit));
-            let rest = self.write_rest(
-                [&file],
-                &state.snapshot().arrow_schema(),
-                &parts_metadata(&parts)?,
-                staging,
-            )?;
-            reduced.rest.extend(rest);
-            reduced.parts += count;
-            reduced.names.insert(file.name);
+            for part in own {
+                erased = erased.saturating_add(part.erased as u64);
+            }
+            removal.rows += file.count(RowSubset::Matched) as u64;
+            removal.rest.extend(rewritten);
+            removal.removed.insert(file.name, file.vector);
         }
-        Ok(reduced)
+
+        Ok((removal.rows.saturating_add(erased) == rows).then_some(removal))
     }
 }

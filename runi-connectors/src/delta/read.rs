@@ -15,17 +15,23 @@ use runi_formats::parquet::{
 };
 use runi_formats::typed::{BatchLayout, SourceFields};
 use runi_io::StorageError;
+use runi_io::dataset::LOAD_COLUMN;
 use runi_io::path::is_directory;
 use runi_io::runtime::block_on;
 use runi_io::source::local::{check_inside, display_path, no_input, resolve};
-use runi_io::source::{DataFile, OpenSource, ReadOptions, SourceSpec, drift};
+use runi_io::source::{
+    DataFile, OpenSource, ReadOptions, SourceIdentity, SourceSpec, SourceStatus, drift,
+};
 use runi_model::ir::scheme;
 use std::collections::HashMap;
 use std::path::{Component, Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 /// The newest version of a table.
 struct DeltaLogSnapshot {
+    /// The ID that the table got when it was created.
+    id: String,
     version: u64,
     schema: SchemaRef,
     /// The files of this version, sorted by path.
@@ -129,6 +135,24 @@ pub(crate) fn open(
     })
 }
 
+/// Identifies a table by its ID, which survives a move.
+///
+/// # Errors
+/// As [`open`], except for drift.
+pub(crate) fn status(
+    stores: &ObjectStores,
+    spec: &SourceSpec<'_>,
+) -> Result<SourceStatus, StorageError> {
+    let identity = SourceIdentity {
+        server: None,
+        table: table(stores, spec)?.log.id,
+    };
+    Ok(SourceStatus {
+        identity: Some(identity),
+        ..SourceStatus::default()
+    })
+}
+
 /// The data files of the newest version. `None` if some of their rows are deleted.
 ///
 /// # Errors
@@ -172,7 +196,7 @@ fn table(stores: &ObjectStores, spec: &SourceSpec<'_>) -> Result<DeltaSourceTabl
 
     let since = spec
         .read_before
-        .and_then(|before| before.version(&display_name));
+        .and_then(|before| before.version(spec.name));
     let log = match block_on(
         "cannot access a Delta table",
         read_log(stores, &root, since, !spec.needed.is_empty()),
@@ -200,8 +224,7 @@ fn table(stores: &ObjectStores, spec: &SourceSpec<'_>) -> Result<DeltaSourceTabl
     if let Some(why) = log.history_gap {
         return Err(bad(format!(
             "{why}, so its new rows cannot be told apart; name a column that tells how new a row \
-             is, such as `since=updated_at`, or empty the target and read everything with \
-             `--rerun`"
+             is, such as `since=updated_at`, or reload everything with `--full-refresh`"
         )));
     }
     if log.column_mapping {
@@ -365,6 +388,13 @@ async fn new_files(
     Ok(Ok(files))
 }
 
+/// Hides the column in which a sink stores the load of each row.
+fn without_load_column(schema: &Schema) -> SchemaRef {
+    let mut fields = schema.fields().to_vec();
+    fields.retain(|field| field.name() != LOAD_COLUMN);
+    Arc::new(Schema::new(fields))
+}
+
 /// Reads the log of a table, and returns `None` if there is none. With `since`, the log only has
 /// the files that were added after this version.
 async fn read_log(
@@ -407,8 +437,9 @@ async fn read_log(
         .configuration()
         .get("delta.columnMapping.mode");
     Ok(Some(DeltaLogSnapshot {
+        id: state.metadata().id().to_owned(),
         version: state.version(),
-        schema: state.snapshot().arrow_schema(),
+        schema: without_load_column(&state.snapshot().arrow_schema()),
         files,
         column_mapping: mapping.is_some_and(|mode| mode != "none"),
         history_gap,

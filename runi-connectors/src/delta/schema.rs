@@ -1,11 +1,11 @@
 //! Schema evolution: the columns of a table after a commit.
 
 use super::error::IncompatibleTable;
-use deltalake_core::kernel::{StructField, StructType};
+use deltalake_core::kernel::{ArrayType, DataType, MapType, StructField, StructType};
 
 /// The table's new schema, if a sink with the columns `ours` changes it. An overwrite replaces the
-/// schema. Other modes can add or omit nullable columns. Without a contract, all added columns are
-/// nullable.
+/// schema. Other modes can add or omit nullable columns and struct fields. Without a contract, all
+/// added columns are nullable.
 ///
 /// # Errors
 /// When the rows that the table keeps do not fit.
@@ -41,25 +41,27 @@ fn combined(
     let mut fields = Vec::new();
     for column in table.fields() {
         let name = column.name();
-        match ours.field(name) {
-            Some(field) if field.data_type() != column.data_type() => {
+        let Some(field) = ours.field(name) else {
+            if !column.is_nullable() {
                 differences.push(format!(
-                    "`{name}` is {} in the table, but {} in the sink",
-                    column.data_type(),
-                    field.data_type()
+                    "the sink does not have the column `{name}`, which must not be null"
                 ));
             }
-            None if !column.is_nullable() => differences.push(format!(
-                "the sink does not have the column `{name}`, which must not be null"
+            fields.push(column.clone());
+            continue;
+        };
+
+        match combined_type(field.data_type(), column.data_type()) {
+            Some(data_type) => fields.push(StructField {
+                data_type,
+                nullable: column.is_nullable() || field.is_nullable(),
+                ..column.clone()
+            }),
+            None => differences.push(format!(
+                "`{name}` is {} in the table, but {} in the sink",
+                column.data_type(),
+                field.data_type()
             )),
-            found => {
-                let is_nullable =
-                    column.is_nullable() || found.is_none_or(StructField::is_nullable);
-                fields.push(StructField {
-                    nullable: is_nullable,
-                    ..column.clone()
-                });
-            }
         }
     }
 
@@ -83,4 +85,58 @@ fn combined(
         return Ok(fields);
     }
     Err(IncompatibleTable::Columns { differences })
+}
+
+/// The type that can hold the values of both the sink and the table, if they only differ in the
+/// nullable fields of their structs.
+fn combined_type(ours: &DataType, table: &DataType) -> Option<DataType> {
+    match (ours, table) {
+        _ if ours == table => Some(table.clone()),
+        (DataType::Struct(ours), DataType::Struct(table)) => {
+            combined_struct(ours, table).map(DataType::from)
+        }
+        (DataType::Array(ours), DataType::Array(table))
+            if table.contains_null() || !ours.contains_null() =>
+        {
+            let element = combined_type(ours.element_type(), table.element_type())?;
+            Some(ArrayType::new(element, table.contains_null()).into())
+        }
+        (DataType::Map(ours), DataType::Map(table))
+            if table.value_contains_null() || !ours.value_contains_null() =>
+        {
+            let key = combined_type(ours.key_type(), table.key_type())?;
+            let value = combined_type(ours.value_type(), table.value_type())?;
+            Some(MapType::new(key, value, table.value_contains_null()).into())
+        }
+        _ => None,
+    }
+}
+
+fn combined_struct(ours: &StructType, table: &StructType) -> Option<StructType> {
+    let is_new = |field: &&StructField| table.field(field.name()).is_none();
+    // Parquet stores whether a struct is null in its fields, so each file needs one of them.
+    if ours.fields().all(|field| is_new(&field)) {
+        return None;
+    }
+
+    let mut fields = Vec::new();
+    for stored in table.fields() {
+        let data_type = match ours.field(stored.name()) {
+            Some(field) if stored.is_nullable() || !field.is_nullable() => {
+                combined_type(field.data_type(), stored.data_type())?
+            }
+            None if stored.is_nullable() => stored.data_type().clone(),
+            _ => return None,
+        };
+        fields.push(StructField {
+            data_type,
+            ..stored.clone()
+        });
+    }
+
+    fields.extend(ours.fields().filter(is_new).map(|field| StructField {
+        nullable: true,
+        ..field.clone()
+    }));
+    StructType::try_new(fields).ok()
 }

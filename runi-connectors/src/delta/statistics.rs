@@ -7,6 +7,7 @@ use arrow::util::display::{ArrayFormatter, FormatOptions};
 use chrono::DateTime;
 use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions};
 use runi_formats::parquet::column_statistics;
+use runi_io::dataset::LOAD_COLUMN;
 use std::fs::File;
 use std::path::Path;
 
@@ -28,13 +29,11 @@ pub(super) fn statistics(file: &Path, rows: u64) -> String {
     let [mut lowest, mut highest, mut nulls] = [const { Vec::new() }; 3];
 
     if let Some(footer) = &footer {
-        for name in footer
-            .schema()
-            .fields()
-            .iter()
-            .map(|field| field.name())
-            .take(COLUMNS)
-        {
+        for (index, field) in footer.schema().fields().iter().enumerate() {
+            let name = field.name();
+            if index >= COLUMNS && name != LOAD_COLUMN {
+                continue;
+            }
             let Some(found) = column_statistics(footer, name) else {
                 continue;
             };

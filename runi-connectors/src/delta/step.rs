@@ -1,25 +1,25 @@
 //! Phase two for a Delta table: moves the staged files into place, and creates the next log entry
 //! unless it exists.
 
+use super::cache::{TableCache, TableSnapshot};
 use super::checkpoint::LogCheckpointPolicy;
 use super::commit::{CommitError, DeltaChange, DeltaLogEntry};
-use super::connector::DeltaCommit;
-use super::data_file::NewFile;
-use super::log::{entry_name, load, wrapped};
+use super::log::{entry_name, wrapped};
+use super::state::StateNumber;
 use super::storage::{EntryId, FilePlacement, TableStorage, UploadedFiles, storage};
 use super::{ACCESS, DeltaSinkTable};
-use crate::common::new_keys::NewKeys;
 use crate::common::staging::StagingArea;
 use crate::object::ObjectStores;
 use deltalake_core::{DeltaResult, DeltaTable};
 use runi_io::StorageError;
-use runi_io::path::{exists, relocate};
+use runi_io::dataset::StoredDataset;
+use runi_io::path::{exists, relocate, remote_address};
 use runi_io::runtime::block_on;
-use runi_io::sink::{BatchIdentity, CommitOutcome, LocalEffect};
+use runi_io::sink::{CommitOutcome, LocalEffect};
 use runi_io::temp::{self, MAX_ATTEMPTS, create_in};
 use runi_model::record::NotWritten;
 use serde::{Deserialize, Deserializer, Serialize};
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{self, Write};
 use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
@@ -30,13 +30,27 @@ pub(crate) struct TableStep {
     change: DeltaChange,
     /// The staged entry for the log.
     entry: PathBuf,
+    /// The state to which the staged entry refers.
+    state: Option<StagedState>,
     #[serde(deserialize_with = "deserialize_version")]
     version: u64,
     /// The entry of the version before.
     previous: Option<EntryId>,
     checkpoint_interval: NonZeroU64,
-    /// The last commit of this sink before this one.
-    before: Option<i64>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct StagedState {
+    staged: PathBuf,
+    number: StateNumber,
+    /// The state to delete after the commit.
+    retired: Option<StateNumber>,
+}
+
+impl StagedState {
+    fn placement(&self) -> FilePlacement {
+        (self.staged.clone(), self.number.file())
+    }
 }
 
 /// The Delta protocol limits versions to the range of `i64`, so the next one cannot overflow.
@@ -46,10 +60,14 @@ fn deserialize_version<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64
 
 const CHANGED: &str = "was not written: another writer changed it while the run published";
 
+const UNKNOWN: &str = "may not have been written: its log has expired since the run published";
+
 /// The state of a table whose next log entry already exists, possibly from this very commit.
 enum ConflictState {
     /// With the version of the commit.
     Committed(u64),
+    /// The commit is older than the log, and the state does not remember it.
+    Unknown,
     /// A phrase that continues the sentence after the path of the table.
     Conflict(String),
     /// The staged files were deleted.
@@ -58,88 +76,62 @@ enum ConflictState {
 }
 
 impl DeltaSinkTable {
-    /// Plans a commit of new files, and stages its entry for the log.
-    pub(super) fn plan(
-        &self,
-        files: Vec<NewFile>,
-        batch: &BatchIdentity,
-        keys: Option<&mut NewKeys>,
-        staging: &mut StagingArea,
-    ) -> Result<DeltaCommit, StorageError> {
-        if files.iter().any(|file| !file.staged.exists()) {
-            return Err(StorageError::io("write", &self.path)(
-                io::ErrorKind::NotFound.into(),
-            ));
-        }
-        let mut change = DeltaChange::new(self, batch, files);
-        let planned = block_on(ACCESS, change.plan(batch, keys, staging))?;
-        match planned.map_err(|error| self.cannot_commit(error))? {
-            Some((entry, before)) => self.stage(change, entry, before, staging),
-            None => Ok(DeltaCommit::Unchanged),
-        }
-    }
-
-    /// Plans a maintenance commit.
-    pub(super) fn plan_maintenance(
-        &self,
-        change: DeltaChange,
-        staging: &mut StagingArea,
-    ) -> Result<DeltaCommit, StorageError> {
-        let planned = block_on(ACCESS, async {
-            let found = load(&self.stores, &self.path).await?;
-            let before = match &found {
-                Some(found) => change.marks.last_commit(found).await?,
-                None => None,
-            };
-            Ok((change.entry(found.as_ref()).await?, before))
-        })?;
-        let (entry, before) = planned.map_err(|error| self.cannot_commit(error))?;
-        self.stage(change, entry, before, staging)
-    }
-
     pub(super) fn cannot_commit(&self, error: CommitError) -> StorageError {
         match error {
             CommitError::Rejected(why) => StorageError::sink(&self.sink, why),
+            CommitError::Superseded => StorageError::ConcurrentRun {
+                sink: self.sink.clone(),
+            },
             CommitError::Library(error) => self.failed(error),
             CommitError::Engine(error) => error,
         }
     }
+}
 
-    fn stage(
-        &self,
-        change: DeltaChange,
-        entry: DeltaLogEntry,
-        before: Option<i64>,
+impl DeltaChange {
+    /// Stages the log entry and the state that follow `found`, whose state is `stored`.
+    pub(super) fn stage(
+        self,
+        found: Option<&TableSnapshot>,
+        stored: &StoredDataset,
         staging: &mut StagingArea,
-    ) -> Result<DeltaCommit, StorageError> {
-        let (path, file) = staging.create()?;
-        write_synced(file, &entry.text).map_err(StorageError::io("write", &self.path))?;
+    ) -> Result<Box<TableStep>, StorageError> {
+        let table = self.table.clone();
+        let entry = block_on(ACCESS, self.entry(found, stored))?;
+        let entry = entry.map_err(|error| table.cannot_commit(error))?;
 
-        let storage = storage(&self.stores, &self.path);
-        let files = change.placements();
-        if runi_io::path::remote_address(&self.path).is_some() {
+        let mut write = |text: &[u8]| -> Result<PathBuf, StorageError> {
+            let (path, file) = staging.create()?;
+            write_synced(file, text).map_err(StorageError::io("write", &table.path))?;
+            Ok(path)
+        };
+        let state = match &entry.state {
+            Some(state) => Some(StagedState {
+                staged: write(state.text.as_bytes())?,
+                number: state.number,
+                retired: state.retired,
+            }),
+            None => None,
+        };
+        let step = TableStep {
+            change: self,
+            entry: write(&entry.text)?,
+            state,
+            version: entry.version,
+            previous: found.and_then(|found| found.entry.clone()),
+            checkpoint_interval: entry.checkpoint_interval,
+        };
+
+        let files = step.placements();
+        if remote_address(&table.path).is_some() {
             staging.uploaded(Box::new(UploadedFiles {
-                stores: self.stores.clone(),
-                table: self.path.clone(),
+                stores: table.stores.clone(),
+                table: table.path.clone(),
                 files: files.clone(),
             }));
         }
-        storage.prepare(&path, &files)?;
-
-        let DeltaLogEntry {
-            version,
-            checkpoint_interval,
-            ..
-        } = entry;
-        let previous = entry_before(&*storage, version)?;
-        Ok(DeltaCommit::Table(Box::new(TableStep {
-            change,
-            entry: path,
-            version,
-            previous,
-            checkpoint_interval,
-            before,
-        })))
+        storage(&table.stores, &table.path).prepare(&step.entry, &files)?;
+        Ok(Box::new(step))
     }
 }
 
@@ -154,74 +146,86 @@ pub(super) fn write_synced(mut file: File, text: &[u8]) -> io::Result<()> {
     file.sync_all()
 }
 
+/// Replaces the content of a staged file, which may be missing.
+fn restage(table: &Path, staged: &Path, text: &[u8]) -> Result<(), StorageError> {
+    temp::remove(staged)?;
+
+    // Staged files are in a hidden subdirectory of their target directory.
+    let target_dir = staged.ancestors().nth(2).unwrap_or(table);
+    create_in(target_dir, |_| File::create_new(staged))
+        .and_then(|file| write_synced(file, text))
+        .map_err(StorageError::io("write", table))
+}
+
 impl TableStep {
-    pub(crate) fn table(&self) -> &Path {
+    fn table(&self) -> &Path {
         &self.change.table.path
     }
 
+    /// All files that must be in the table before the log entry.
+    fn placements(&self) -> Vec<FilePlacement> {
+        let mut files = self.change.placements();
+        files.extend(self.state.as_ref().map(StagedState::placement));
+        files
+    }
+
+    fn retired_state(&self) -> Option<String> {
+        self.state.as_ref()?.retired.map(StateNumber::file)
+    }
+
     /// The staged files, including the log entry, and their destinations.
-    pub(crate) fn local_effect(&self) -> LocalEffect {
-        let (staged, table_files) = self
-            .change
+    pub(super) fn local_effect(&self) -> LocalEffect {
+        let (staged, mut names): (Vec<PathBuf>, Vec<String>) = self
             .placements()
             .into_iter()
             .chain([(self.entry.clone(), entry_name(self.version))])
-            .map(|(staged, name)| (staged, self.table().join(name)))
             .unzip();
+        names.extend(self.retired_state());
+
         LocalEffect {
             target: self.table().to_owned(),
             partition_files: Vec::new(),
-            table_files,
+            table_files: names.iter().map(|name| self.table().join(name)).collect(),
             staged,
         }
     }
 
-    /// Updates the paths after the workspace was moved. Across file systems, its files are copies.
-    pub(crate) fn relocate(
-        &mut self,
-        stores: &ObjectStores,
-        from: &Path,
-        to: &Path,
-    ) -> Result<(), StorageError> {
+    /// Updates the paths after the workspace was moved.
+    pub(super) fn relocate(&mut self, from: &Path, to: &Path) {
         let DeltaChange {
             files,
             table,
-            checkpoint,
             vectors,
             ..
         } = &mut self.change;
-        let checkpoint = checkpoint
-            .iter_mut()
-            .map(|checkpoint| &mut checkpoint.staged);
+        let state = self.state.iter_mut().map(|state| &mut state.staged);
         let vectors = vectors.file.iter_mut().map(|(staged, _)| staged);
         for path in files
             .iter_mut()
             .map(|file| &mut file.staged)
-            .chain(checkpoint)
+            .chain(state)
             .chain(vectors)
             .chain([&mut self.entry, &mut table.path])
         {
             relocate(path, from, to);
         }
-
-        if let Some(EntryId::File(previous)) = &mut self.previous
-            && let Some(EntryId::File(found)) =
-                entry_before(&*storage(stores, &table.path), self.version)?
-        {
-            previous.adopt_copy(Some(found));
-        }
-        Ok(())
     }
 
     /// Adds the commit to the log, unless it is already there or conflicts with another writer.
-    pub(crate) fn commit(mut self, stores: &ObjectStores) -> Result<CommitOutcome, StorageError> {
+    pub(super) fn commit(
+        mut self,
+        stores: &ObjectStores,
+        cache: &TableCache,
+    ) -> Result<CommitOutcome, StorageError> {
         self.change.table.stores = stores.clone();
+        self.change.table.cache = cache.clone();
 
-        let storage = storage(stores, self.table());
-        let files = self.change.placements();
+        let path = self.table().to_owned();
+        let storage = storage(stores, &path);
         let mut version = self.version;
         let mut is_next = self.is_log_unchanged(&*storage)?;
         for _ in 0..MAX_ATTEMPTS {
+            let files = self.placements();
             if is_next
                 && storage.place_files(&files)?
                 && storage.commit(version, &self.entry, &files)?
@@ -229,9 +233,10 @@ impl TableStep {
                 return self.complete(&*storage, version);
             }
 
-            let state = block_on(ACCESS, self.inspect_conflict(&files))?;
-            match state.map_err(|error| self.change.table.failed(error))? {
+            match self.change.table.wait(self.inspect_conflict())? {
                 ConflictState::Committed(version) => return self.complete(&*storage, version),
+                // The files may be part of the table. If not, a vacuum deletes them.
+                ConflictState::Unknown => return Ok(CommitOutcome::conflict(UNKNOWN)),
                 ConflictState::Conflict(why) => {
                     storage.withdraw(&files)?;
                     return Ok(CommitOutcome::conflict(why));
@@ -241,18 +246,7 @@ impl TableStep {
                     return Ok(CommitOutcome::NotWritten(NotWritten::Deleted));
                 }
                 ConflictState::Next(entry) => {
-                    storage.create_log()?;
-                    temp::remove(&self.entry)?;
-                    // Staged files are in a hidden subdirectory of their target directory.
-                    let target_dir = self.entry.ancestors().nth(2).unwrap_or(self.table());
-                    create_in(target_dir, |_| {
-                        OpenOptions::new()
-                            .create_new(true)
-                            .write(true)
-                            .open(&self.entry)
-                    })
-                    .and_then(|file| write_synced(file, &entry.text))
-                    .map_err(StorageError::io("write", self.table()))?;
+                    self.replace_entry(&*storage, &entry)?;
                     (version, is_next) = (entry.version, true);
                 }
             }
@@ -262,7 +256,36 @@ impl TableStep {
             io::ErrorKind::ResourceBusy,
             "too many concurrent commits to the table",
         );
-        Err(StorageError::io("write", self.table())(busy))
+        Err(StorageError::io("write", &path)(busy))
+    }
+
+    /// Stages another entry and its state. The journal does not know the new state's name, so the
+    /// entry is only staged once that file is in place: recovery must not commit one without the
+    /// other.
+    fn replace_entry(
+        &mut self,
+        storage: &dyn TableStorage,
+        entry: &DeltaLogEntry,
+    ) -> Result<(), StorageError> {
+        let table = &self.change.table.path;
+        storage.create_log()?;
+        temp::remove(&self.entry)?;
+
+        if let Some(old) = self.state.take() {
+            storage.remove(&old.number.file())?;
+            if let Some(new) = &entry.state {
+                restage(table, &old.staged, new.text.as_bytes())?;
+                let state = StagedState {
+                    staged: old.staged,
+                    number: new.number,
+                    retired: new.retired,
+                };
+                storage.place_files(&[state.placement()])?;
+                self.state = Some(state);
+            }
+        }
+
+        restage(table, &self.entry, &entry.text)
     }
 
     /// Whether the table is as it was when the commit was planned.
@@ -275,86 +298,103 @@ impl TableStep {
     }
 
     /// Syncs the commit with this version, and creates a checkpoint if it is time for one. The
-    /// commit is valid without a checkpoint, so errors of the checkpoint are only logged.
+    /// commit is valid without the steps after the sync, so their errors are only logged.
     fn complete(
         &self,
         storage: &dyn TableStorage,
         version: u64,
     ) -> Result<CommitOutcome, StorageError> {
         storage.sync(version)?;
+
+        if let Some(retired) = self.retired_state()
+            && let Err(error) = storage.remove(&retired)
+        {
+            tracing::warn!(table = %self.table().display(), %error, "cannot delete an old state");
+        }
+
+        let table = &self.change.table;
         let checkpoints = LogCheckpointPolicy {
             interval: self.checkpoint_interval.get(),
             is_stream: self.change.is_stream,
         };
         if checkpoints.is_due(version) {
-            let stores = &self.change.table.stores;
-            let created = block_on(ACCESS, checkpoints.create(stores, self.table(), version));
-            let created = created
-                .and_then(|created| created.map_err(|error| self.change.table.failed(error)));
+            let created = table.wait(checkpoints.create(table, version));
             if let Err(error) = created.and_then(|()| storage.remove_parts(version)) {
                 tracing::warn!(table = %self.table().display(), %error, "cannot write a checkpoint");
             }
         }
-        Ok(CommitOutcome::Committed)
+
+        Ok(if self.change.is_record_only() {
+            CommitOutcome::NotWritten(NotWritten::Unchanged)
+        } else {
+            CommitOutcome::Committed
+        })
     }
 
-    async fn inspect_conflict(&self, files: &[FilePlacement]) -> DeltaResult<ConflictState> {
-        let DeltaChange { table, marks, .. } = &self.change;
-        let found = load(&table.stores, &table.path).await?;
-        let last = match &found {
-            Some(found) => marks.last_commit(found).await?,
-            None => None,
-        };
+    async fn inspect_conflict(&self) -> DeltaResult<ConflictState> {
+        let table = &self.change.table;
+        let (found, stored) = table.load_with_state().await?;
+        let found = found.as_deref();
         let next = found
-            .as_ref()
-            .and_then(DeltaTable::version)
-            .map_or(0, |version| version + 1);
+            .and_then(TableSnapshot::state)
+            .map_or(0, |state| state.version() + 1);
 
-        if let Some(version) = self
-            .committed(found.as_ref(), next)
-            .await?
-            .or(marks.are_of(last).then_some(self.version))
+        if let Some(found) = found
+            && let Some(outcome) = self.find_commit(&found.table, &stored, next).await?
         {
-            return Ok(ConflictState::Committed(version));
+            return Ok(outcome);
         }
 
+        // The state is left out, because it can be computed again.
         let storage = storage(&table.stores, &table.path);
         let is_lost = |(staged, name): &FilePlacement| {
             !exists(staged).unwrap_or(true) && !storage.has(name).unwrap_or(true)
         };
+        if self.change.placements().iter().any(is_lost) {
+            return Ok(ConflictState::Deleted);
+        }
+
         let is_unchanged =
             next == self.version && self.is_log_unchanged(&*storage).unwrap_or(false);
-        Ok(if files.iter().any(is_lost) {
-            ConflictState::Deleted
-        } else if last != self.before || (self.change.needs_same_version() && !is_unchanged) {
-            ConflictState::Conflict(CHANGED.to_owned())
-        } else {
-            match self.change.entry(found.as_ref()).await {
-                Ok(entry) => ConflictState::Next(entry),
-                // Report a concurrent change, rather than an earlier rewrite of the table.
-                Err(CommitError::Rejected(_)) if self.change.replaces_rows() => {
-                    ConflictState::Conflict(CHANGED.to_owned())
-                }
-                Err(CommitError::Rejected(why)) => {
-                    ConflictState::Conflict(format!("was not written: {why}"))
-                }
-                Err(CommitError::Library(error)) => return Err(error),
-                Err(CommitError::Engine(error)) => return Err(wrapped(error)),
+        if self.change.needs_same_version() && !is_unchanged {
+            return Ok(ConflictState::Conflict(CHANGED.to_owned()));
+        }
+
+        match self.change.entry(found, &stored).await {
+            Ok(entry) => Ok(ConflictState::Next(entry)),
+            Err(CommitError::Superseded) => Ok(ConflictState::Conflict(CHANGED.to_owned())),
+            Err(CommitError::Rejected(why)) => {
+                Ok(ConflictState::Conflict(format!("was not written: {why}")))
             }
-        })
+            Err(CommitError::Library(error)) => Err(error),
+            Err(CommitError::Engine(error)) => Err(wrapped(error)),
+        }
     }
 
-    /// The version of this commit, if its entry is still in the log. Other writers may have added
-    /// entries since.
-    async fn committed(&self, found: Option<&DeltaTable>, next: u64) -> DeltaResult<Option<u64>> {
-        let Some(found) = found else { return Ok(None) };
+    /// Looks for this commit in the versions before `next`. Returns `None` if it has certainly not
+    /// happened. The log comes first, because the state forgets old commits and restored ones.
+    async fn find_commit(
+        &self,
+        table: &DeltaTable,
+        stored: &StoredDataset,
+        next: u64,
+    ) -> DeltaResult<Option<ConflictState>> {
+        let id = self.change.id.to_string();
+        let mut has_expired = false;
         for version in self.version..next {
-            let entry = found.log_store().read_commit_entry(version).await?;
-            if entry.is_some_and(|entry| self.change.marks.are_in(&String::from_utf8_lossy(&entry)))
-            {
-                return Ok(Some(version));
+            match table.log_store().read_commit_entry(version).await? {
+                Some(entry) if String::from_utf8_lossy(&entry).contains(&id) => {
+                    return Ok(Some(ConflictState::Committed(version)));
+                }
+                Some(_) => {}
+                None => has_expired = true,
             }
         }
-        Ok(None)
+
+        let pending = self.change.state.as_ref();
+        if pending.is_some_and(|pending| pending.update.is_applied(stored.state.as_ref())) {
+            return Ok(Some(ConflictState::Committed(self.version)));
+        }
+        Ok(has_expired.then_some(ConflictState::Unknown))
     }
 }

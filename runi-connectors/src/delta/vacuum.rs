@@ -2,7 +2,7 @@
 
 use super::log::actions;
 use super::references::ReferencedFiles;
-use super::sink_checkpoint;
+use super::state::superseded_states;
 use chrono::{DateTime, Utc};
 use deltalake_core::kernel::Remove;
 use deltalake_core::operations::vacuum::VacuumMode;
@@ -66,7 +66,7 @@ pub(super) async fn outdated(
 
     // delta-rs compares paths as strings, so it mistakes a file with an absolute path for an
     // orphan.
-    let mut needed = removed_since(table, before).await?;
+    let (mut needed, first_kept) = removed_since(table, before).await?;
     needed.insert_version(table.snapshot()?);
     let mut files = found.files_deleted;
     files.retain(|file| !needed.contains(file));
@@ -74,29 +74,31 @@ pub(super) async fn outdated(
     files.sort_unstable();
     files.dedup();
     // delta-rs skips directories that start with `_`.
-    files.extend(
-        sink_checkpoint::outdated(table, before)
-            .await?
-            .iter()
-            .map(Path::to_string),
-    );
+    files.extend(superseded_states(table, first_kept).await?);
     Ok(files)
 }
 
-/// The files that were part of the table after this time. The library would delete a vector by the
-/// time at which it was written, and a data file by the time at which it got its first vector.
-async fn removed_since(table: &DeltaTable, time: DateTime<Utc>) -> DeltaResult<ReferencedFiles> {
+/// The files that were part of the table after this time, and the oldest version since then. The
+/// library would delete a vector by the time at which it was written, and a data file by the time
+/// at which it got its first vector.
+async fn removed_since(
+    table: &DeltaTable,
+    time: DateTime<Utc>,
+) -> DeltaResult<(ReferencedFiles, u64)> {
     let mut files = ReferencedFiles::default();
-    for version in (0..=table.snapshot()?.version()).rev() {
+    let mut oldest = table.snapshot()?.version();
+    for version in (0..=oldest).rev() {
         let Some(entry) = table.log_store().read_commit_entry(version).await? else {
             break;
         };
+        oldest = version;
+
         for action in actions(&entry, version)? {
             let written = action
                 .get("commitInfo")
                 .and_then(|info| info.get("timestamp")?.as_i64());
             if written.is_some_and(|written| written < time.timestamp_millis()) {
-                return Ok(files);
+                return Ok((files, oldest));
             }
 
             let Some(removal) = action.get("remove") else {
@@ -110,7 +112,7 @@ async fn removed_since(table: &DeltaTable, time: DateTime<Utc>) -> DeltaResult<R
         }
     }
 
-    Ok(files)
+    Ok((files, oldest))
 }
 
 pub(super) async fn delete(table: &DeltaTable, files: Vec<String>) -> DeltaResult<()> {

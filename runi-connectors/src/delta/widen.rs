@@ -16,7 +16,6 @@ use runi_io::sink::{CONTRACT, SinkSpec};
 use runi_io::source::contract_schema;
 use runi_io::types::{from_arrow, type_name, widens};
 use runi_model::contract::Contract;
-use runi_model::ir::WriteMode;
 
 /// A table with wider columns.
 pub(super) struct WidenedTable {
@@ -77,7 +76,7 @@ impl DeltaSinkTable {
         Ok(WidenedTable {
             table: Self {
                 schema,
-                mode: WriteMode::OVERWRITE,
+                keeps_rows: false,
                 ..self.clone()
             },
             columns,
@@ -111,7 +110,7 @@ pub(super) fn check_types(
         .iter()
         .find(|(key, _)| key == CONTRACT)
         .and_then(|(_, id)| id.split('@').next());
-    let Some(contract) = contract.filter(|_| spec.mode.is_incremental()) else {
+    let Some(contract) = contract else {
         return Ok(());
     };
 

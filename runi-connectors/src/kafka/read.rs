@@ -6,8 +6,8 @@ use super::decode::{FetchedMessages, MessageDecoder};
 use super::fetch::MessageFetcher;
 use runi_io::StorageError;
 use runi_io::source::{
-    InputFile, LogConnection, OpenSource, PartitionOffsets, ReadOptions, SchemaDrift, SourcePiece,
-    SourceReader, SourceSpec,
+    InputFile, LogConnection, OpenSource, PartitionOffsets, ReadOptions, RecordStamp, SchemaDrift,
+    SourcePiece, SourceReader, SourceSpec,
 };
 use runi_model::lock;
 use std::collections::BTreeMap;
@@ -42,6 +42,8 @@ pub(super) struct TopicLog {
     /// Keeps prefetching while no reader uses it.
     idle: Arc<Mutex<Option<MessageFetcher>>>,
     last: Arc<Mutex<Weak<TopicSnapshot>>>,
+    /// See [`LogConnection::last_read`].
+    last_read: Arc<Mutex<BTreeMap<i32, RecordStamp>>>,
 }
 
 impl fmt::Debug for TopicLog {
@@ -60,6 +62,7 @@ impl TopicLog {
             source: source.to_owned(),
             idle: Arc::default(),
             last: Arc::default(),
+            last_read: Arc::default(),
         }
     }
 
@@ -196,6 +199,32 @@ impl LogConnection for TopicLog {
             options,
         )
     }
+
+    fn last_read(&self) -> BTreeMap<i32, RecordStamp> {
+        lock(&self.last_read).clone()
+    }
+
+    fn last_records(
+        &self,
+        offsets: &PartitionOffsets,
+    ) -> Result<BTreeMap<i32, RecordStamp>, StorageError> {
+        let snapshot = TopicSnapshot {
+            offsets: offsets.clone(),
+            pieces: Mutex::default(),
+        };
+        let empty = FetchedMessages::for_source(None, &ReadOptions::default());
+        let mut pass = SnapshotPass::new(self, Arc::new(snapshot), empty);
+
+        let mut stamps = BTreeMap::new();
+        while let Some(messages) = pass.next()? {
+            stamps.extend(
+                messages
+                    .last_stamp()
+                    .map(|stamp| (messages.partition, stamp)),
+            );
+        }
+        Ok(stamps)
+    }
 }
 
 fn size(offsets: &PartitionOffsets) -> u64 {
@@ -271,6 +300,11 @@ impl SnapshotPass {
             self.pieces += 1;
             self.bytes += messages.bytes().len() as u64;
             self.records += messages.len() as u64;
+            lock(&self.log.last_read).extend(
+                messages
+                    .last_stamp()
+                    .map(|stamp| (messages.partition, stamp)),
+            );
         }
         Ok(next)
     }

@@ -52,7 +52,7 @@ pub(super) fn open(
         ..ProducePlan::default()
     };
     let sink = spec.name.to_owned();
-    let rerun = spec.rerun;
+    let dataset = spec.dataset.clone();
     let name = name.to_owned();
     let format = settings.format;
 
@@ -76,7 +76,7 @@ pub(super) fn open(
                         .map_err(|error| StorageError::sink(&sink, error.to_string()))?,
                 );
             }
-            plan.batch = batch.idempotency_key(&sink, rerun, &plan.batch, &plan.digest);
+            plan.batch = batch.idempotency_key(&dataset, &sink, &plan.batch, &plan.digest);
             Ok(plan.clone())
         },
     ))

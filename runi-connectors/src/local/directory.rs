@@ -7,7 +7,6 @@ use crate::common::partitioned::{PartitionStore, combined_outcome, conflict_outc
 use rayon::prelude::*;
 use runi_io::path::{FileId, relocate, sync_directory};
 use runi_io::sink::CommitOutcome;
-use runi_io::source::local::{display_path, walk};
 use runi_io::{StorageError, if_found, temp};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -69,15 +68,6 @@ impl LocalDirectory {
 }
 
 impl PartitionStore<LocalStep> for LocalDirectory {
-    fn list(&self) -> Result<Vec<String>, StorageError> {
-        let mut paths = Vec::new();
-        walk(&self.0, false, &mut paths)?;
-        Ok(paths
-            .iter()
-            .map(|path| display_path(&self.0, path))
-            .collect())
-    }
-
     fn prepare(
         &mut self,
         files: &BTreeMap<String, PathBuf>,
@@ -109,14 +99,11 @@ impl PartitionStore<LocalStep> for LocalDirectory {
 
 impl DirectoryStep {
     /// As [`FileStep::relocate`].
-    pub(crate) fn relocate(&mut self, from: &Path, to: &Path) -> Result<(), StorageError> {
+    pub(crate) fn relocate(&mut self, from: &Path, to: &Path) {
         relocate(&mut self.directory, from, to);
-        for (name, id) in &mut self.outdated {
-            id.adopt_copy(FileId::of(&self.directory.join(name))?);
+        for file in &mut self.files {
+            file.relocate(from, to);
         }
-        self.files
-            .iter_mut()
-            .try_for_each(|file| file.relocate(from, to))
     }
 
     /// Commits the files that are still staged, then removes the outdated ones unless they have

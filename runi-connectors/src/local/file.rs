@@ -1,7 +1,9 @@
 //! Commits a file by replacing its target with the staged file.
 
 use super::permissions::check_replace;
+use crate::common::state_file::local_stamp;
 use runi_io::StorageError;
+use runi_io::dataset::Fingerprint;
 use runi_io::path::{FileId, exists, relocate};
 use runi_io::sink::CommitOutcome;
 use runi_model::record::NotWritten;
@@ -35,36 +37,31 @@ impl FileStep {
         })
     }
 
-    /// Updates the paths after the workspace was moved. Across file systems, its files are copies.
-    pub(crate) fn relocate(&mut self, from: &Path, to: &Path) -> Result<(), StorageError> {
+    /// Updates the paths after the workspace was moved.
+    pub(crate) fn relocate(&mut self, from: &Path, to: &Path) {
         relocate(&mut self.staged, from, to);
         relocate(&mut self.target, from, to);
-        let target = FileId::of(&self.target)?;
-        self.new.adopt_copy(FileId::of(&self.staged)?);
-        self.new.adopt_copy(target);
-        if let Some(before) = &mut self.before {
-            before.adopt_copy(target);
-        }
-        Ok(())
+    }
+
+    /// Identifies the committed file in the witness of its dataset.
+    pub(crate) fn stamp(&self) -> Fingerprint {
+        local_stamp(self.new)
     }
 
     /// Whether another writer has changed the target while the staged file is still pending.
     pub(crate) fn has_conflict(&self) -> Result<bool, StorageError> {
-        let now = FileId::of(&self.target)?;
-        Ok(now != self.before && now != Some(self.new) && exists(&self.staged)?)
+        Ok(FileId::of(&self.target)? != self.before && exists(&self.staged)?)
     }
 
     /// Replaces the target, unless this has already been done, or the target was changed since
     /// [`FileStep::new`]. The caller syncs the directory.
     pub(crate) fn commit(&self) -> Result<CommitOutcome, StorageError> {
         let now = FileId::of(&self.target)?;
-        if now == Some(self.new) {
-            return Ok(CommitOutcome::Committed);
-        }
         if FileId::of(&self.staged)?.is_none() {
             // A commit moves the staged file, but keeps its directory until the run is logged. If
-            // the directory exists, the output was committed, and has been moved or replaced since.
-            let was_committed = now != self.before
+            // the directory exists, the output was committed, and may have been moved since.
+            let was_committed = now == Some(self.new)
+                || now != self.before
                 || self.before.is_none() && self.staged.parent().is_some_and(Path::exists);
             return Ok(if was_committed {
                 CommitOutcome::Committed

@@ -6,24 +6,26 @@ mod file;
 pub(crate) mod permissions;
 
 use crate::common::staging::StagingArea;
+use crate::common::state_file::{self, FileCommit, FileTarget, RowCommit};
 use crate::common::{new_keys, partitioned};
 use crate::object::ObjectStores;
 use arrow::array::RecordBatch;
 use directory::DirectoryStep;
 use file::FileStep;
 use runi_formats::{FormatWriter, open_files};
-use runi_io::StorageError;
-use runi_io::connector::{Connector, DeliveryGuarantee, MarkerStore, StateTarget};
-use runi_io::path::{self, create_empty, sync_directory};
+use runi_io::connector::{Connector, DeliveryGuarantee, StateStore, StateTarget};
+use runi_io::dataset::{DatasetState, Fingerprint, StoredDataset};
+use runi_io::path::{self, sync_directory};
 use runi_io::sink::{
     BatchIdentity, BoxedStagedOutput, CommitOutcome, LocalEffect, OutputSummary, SinkSpec,
     SinkWriter, StagedOutput, TransactionalSink,
 };
 use runi_io::source::local::list_files;
 use runi_io::source::{DataFile, OpenSource, ReadOptions, Source, SourceSpec};
+use runi_io::{StorageError, if_found};
+use runi_model::record::RowChanges;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
-use std::io;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -34,12 +36,58 @@ pub(crate) struct LocalConnector {
     pub(crate) stores: ObjectStores,
 }
 
-/// A prepared commit on the local disk.
+type LocalCommit = FileCommit<LocalStep>;
+
+/// A prepared commit of rows on the local disk.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum LocalStep {
     File(FileStep),
     Directory(DirectoryStep),
+}
+
+impl LocalStep {
+    fn effect(&self) -> LocalEffect {
+        match self {
+            Self::File(file) => LocalEffect {
+                target: file.target.clone(),
+                partition_files: Vec::new(),
+                table_files: Vec::new(),
+                staged: vec![file.staged.clone()],
+            },
+            Self::Directory(DirectoryStep {
+                directory,
+                files,
+                outdated,
+            }) => {
+                let replaced = files.iter().map(|file| file.target.clone());
+                let deleted = outdated.iter().map(|(name, _)| directory.join(name));
+                LocalEffect {
+                    target: directory.clone(),
+                    partition_files: replaced.chain(deleted).collect(),
+                    table_files: Vec::new(),
+                    staged: files.iter().map(|file| file.staged.clone()).collect(),
+                }
+            }
+        }
+    }
+}
+
+impl RowCommit for LocalStep {
+    fn commit(&self, _: &ObjectStores) -> Result<CommitOutcome, StorageError> {
+        match self {
+            Self::File(file) => file.commit(),
+            Self::Directory(directory) => directory.commit(),
+        }
+    }
+
+    fn stamps(&self, _: &ObjectStores) -> Result<Vec<Option<Fingerprint>>, StorageError> {
+        let files = match self {
+            Self::File(file) => std::slice::from_ref(file),
+            Self::Directory(directory) => directory.files.as_slice(),
+        };
+        Ok(files.iter().map(|file| Some(file.stamp())).collect())
+    }
 }
 
 impl From<LocalConnector> for Connector {
@@ -49,7 +97,7 @@ impl From<LocalConnector> for Connector {
             location.scheme().is_none() && !location.format.is_table()
         })
         .with_source(inner.clone())
-        .with_markers(inner.clone())
+        .with_state(inner.clone())
         .with_sink(inner, DeliveryGuarantee::ExactlyOnce)
     }
 }
@@ -69,14 +117,15 @@ impl Source for LocalConnector {
 }
 
 impl TransactionalSink for LocalConnector {
-    type Prepared = LocalStep;
+    type Prepared = LocalCommit;
 
-    fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn SinkWriter<LocalStep>>, StorageError> {
+    fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn SinkWriter<LocalCommit>>, StorageError> {
         let (format, path) = (&spec.location.format, &spec.location.path);
         if !spec.partition.is_empty() {
             let target = path::table_directory(spec.root, path)?;
             let staging = StagingArea::of(&self.stores, spec, &target, &target)?;
             return partitioned::open(
+                &self.stores,
                 spec,
                 &target,
                 Box::new(directory::LocalDirectory(target.clone())),
@@ -105,100 +154,68 @@ impl TransactionalSink for LocalConnector {
             drops_deleted: spec.mode.delete().is_some(),
             staged,
             staging,
+            dataset: FileTarget::open(&self.stores, spec, &target)?,
         }))
     }
 
-    fn commit(&self, prepared: Vec<LocalStep>) -> Vec<Result<CommitOutcome, StorageError>> {
-        let mut commit_outcomes = Vec::new();
-        let mut changed_directories = BTreeMap::new();
-        for (index, step) in prepared.iter().enumerate() {
-            let commit_outcome = match step {
-                LocalStep::File(file) => file.commit(),
-                LocalStep::Directory(directory) => directory.commit(),
-            };
-            if let (LocalStep::File(file), Ok(CommitOutcome::Committed)) = (step, &commit_outcome) {
-                changed_directories.insert(file.target.parent().unwrap_or(&file.target), index);
-            }
-            commit_outcomes.push(commit_outcome);
-        }
+    fn commit(&self, prepared: Vec<LocalCommit>) -> Vec<Result<CommitOutcome, StorageError>> {
+        // All rows come first, so that readers see the outputs change at almost the same time.
+        let outcomes: Vec<_> = prepared
+            .iter()
+            .map(|commit| commit.commit_rows(&self.stores))
+            .collect();
 
         // Each directory is synced once for all of its files.
-        for (directory, index) in changed_directories {
-            match (sync_directory(directory), commit_outcomes.get_mut(index)) {
-                // The directory was deleted after the commit.
-                (Err(error), _) if error.kind() == io::ErrorKind::NotFound => {}
-                (Err(error), Some(commit_outcome)) => {
-                    *commit_outcome = Err(StorageError::io("write", directory)(error))
-                }
-                _ => {}
+        let mut synced: BTreeSet<PathBuf> = BTreeSet::new();
+        let finish = |(commit, outcome): (&LocalCommit, Result<CommitOutcome, StorageError>)| {
+            let outcome = outcome?;
+            if let (Some(LocalStep::File(file)), CommitOutcome::Committed) =
+                (&commit.rows, &outcome)
+                && let Some(directory) = file.target.parent()
+                && !synced.contains(directory)
+            {
+                // The directory may have been deleted after the commit.
+                if_found(sync_directory(directory))
+                    .map_err(StorageError::io("write", directory))?;
+                synced.insert(directory.to_owned());
             }
-        }
-
-        commit_outcomes
+            commit.commit_state(&self.stores, outcome)
+        };
+        prepared.iter().zip(outcomes).map(finish).collect()
     }
 
     fn relocate(
         &self,
-        prepared: &mut LocalStep,
+        prepared: &mut LocalCommit,
         from: &Path,
         to: &Path,
     ) -> Result<(), StorageError> {
-        match prepared {
-            LocalStep::File(file) => file.relocate(from, to),
-            LocalStep::Directory(directory) => directory.relocate(from, to),
+        match &mut prepared.rows {
+            Some(LocalStep::File(file)) => file.relocate(from, to),
+            Some(LocalStep::Directory(directory)) => directory.relocate(from, to),
+            None => {}
         }
+        prepared.relocate_state(from, to);
+        Ok(())
     }
 
-    fn local_effects(&self, prepared: &LocalStep) -> Option<Vec<LocalEffect>> {
-        let effect = match prepared {
-            LocalStep::File(file) => LocalEffect {
-                target: file.target.clone(),
-                partition_files: Vec::new(),
-                table_files: Vec::new(),
-                staged: vec![file.staged.clone()],
-            },
-            LocalStep::Directory(DirectoryStep {
-                directory,
-                files,
-                outdated,
-            }) => {
-                let replaced = files.iter().map(|file| file.target.clone());
-                let deleted = outdated.iter().map(|(name, _)| directory.join(name));
-                LocalEffect {
-                    target: directory.clone(),
-                    partition_files: replaced.chain(deleted).collect(),
-                    table_files: Vec::new(),
-                    staged: files.iter().map(|file| file.staged.clone()).collect(),
-                }
-            }
-        };
-
-        Some(vec![effect])
+    fn local_effects(&self, prepared: &LocalCommit) -> Option<Vec<LocalEffect>> {
+        let rows = prepared.rows.iter().map(LocalStep::effect);
+        Some(rows.chain(prepared.state_effects()).collect())
     }
 }
 
-impl MarkerStore for LocalConnector {
-    fn markers(&self, target: &StateTarget<'_>) -> Result<Vec<String>, StorageError> {
-        let directory = target.root.join(target.marker_directory());
-        let name = |entry: io::Result<std::fs::DirEntry>| {
-            Ok(entry?.file_name().to_string_lossy().into_owned())
-        };
-        match std::fs::read_dir(&directory).and_then(|entries| entries.map(name).collect()) {
-            // If a file is in the way, the sink says so.
-            Err(error)
-                if matches!(
-                    error.kind(),
-                    io::ErrorKind::NotFound | io::ErrorKind::NotADirectory
-                ) =>
-            {
-                Ok(Vec::new())
-            }
-            markers => markers.map_err(StorageError::io("read", directory)),
-        }
+impl StateStore for LocalConnector {
+    fn load(&self, target: &StateTarget<'_>) -> Result<StoredDataset, StorageError> {
+        state_file::load(&self.stores, target)
     }
 
-    fn add_marker(&self, target: &StateTarget<'_>, marker: &str) -> Result<(), StorageError> {
-        create_empty(target.root, &target.marker_directory(), marker)
+    fn read_state(&self, target: &StateTarget<'_>) -> Result<Option<DatasetState>, StorageError> {
+        state_file::read_state(&self.stores, target)
+    }
+
+    fn count_rows(&self, target: &StateTarget<'_>) -> Result<u64, StorageError> {
+        state_file::count_rows(&self.stores, target, self)
     }
 }
 
@@ -210,16 +227,19 @@ struct LocalFileWriter {
     drops_deleted: bool,
     staged: PathBuf,
     staging: StagingArea,
+    dataset: FileTarget,
 }
 
 #[derive(Debug)]
 struct StagedFile {
     summary: OutputSummary,
+    changes: RowChanges,
     staged: PathBuf,
     staging: StagingArea,
+    dataset: FileTarget,
 }
 
-impl SinkWriter<LocalStep> for LocalFileWriter {
+impl SinkWriter<LocalCommit> for LocalFileWriter {
     fn write(&mut self, batch: &RecordBatch) -> Result<(), StorageError> {
         if self.drops_deleted {
             self.writer.write(&new_keys::without_deleted(batch)?)
@@ -228,32 +248,40 @@ impl SinkWriter<LocalStep> for LocalFileWriter {
         }
     }
 
-    fn finish(self: Box<Self>) -> Result<BoxedStagedOutput<LocalStep>, StorageError> {
+    fn finish(self: Box<Self>) -> Result<BoxedStagedOutput<LocalCommit>, StorageError> {
         let Self {
             writer,
             staged,
             staging,
+            dataset,
             ..
         } = *self;
         Ok(Box::new(StagedFile {
             summary: writer.finish()?,
+            changes: RowChanges::default(),
             staged,
             staging,
+            dataset,
         }))
     }
 }
 
-impl StagedOutput<LocalStep> for StagedFile {
+impl StagedOutput<LocalCommit> for StagedFile {
     fn summary(&self) -> OutputSummary {
         self.summary.clone()
     }
 
-    fn prepare(&mut self, _: &BatchIdentity) -> Result<LocalStep, StorageError> {
+    fn prepare(&mut self, batch: &BatchIdentity) -> Result<LocalCommit, StorageError> {
         self.staging.prepare()?;
-        Ok(LocalStep::File(FileStep::new(
-            &self.staged,
-            &self.summary.path,
-        )?))
+        let (commit, changes) = self.dataset.prepare_file(batch, &self.summary, || {
+            FileStep::new(&self.staged, &self.summary.path).map(LocalStep::File)
+        })?;
+        self.changes = changes;
+        Ok(commit)
+    }
+
+    fn changes(&self) -> RowChanges {
+        self.changes
     }
 
     fn keep(&mut self, is_needed: bool) {

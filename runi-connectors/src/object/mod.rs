@@ -17,13 +17,13 @@ pub(crate) use write::upload;
 
 use crate::common::partitioned;
 use crate::common::staging::remote_staging;
+use crate::common::state_file::{self, FileCommit, RowCommit};
 use errors::to_io_error;
-use futures::TryStreamExt;
-use object_store::{ObjectMeta, ObjectStoreExt, PutPayload};
-use partitions::{ObjectPrefix, PrefixPlan};
+use partitions::{ObjectPrefix, PrefixPlan, for_all};
 use runi_formats::open_files;
 use runi_io::StorageError;
-use runi_io::connector::{Connector, DeliveryGuarantee, MarkerStore, StateTarget};
+use runi_io::connector::{Connector, DeliveryGuarantee, StateStore, StateTarget};
+use runi_io::dataset::{DatasetState, Fingerprint, StoredDataset};
 use runi_io::sink::{CommitOutcome, SinkSpec, SinkWriter, TransactionalSink};
 use runi_io::source::{DataFile, OpenSource, ReadOptions, Source, SourceSpec};
 use runi_model::ir::OBJECT_SCHEMES;
@@ -36,12 +36,40 @@ pub(crate) struct ObjectStoreConnector {
     pub(crate) stores: ObjectStores,
 }
 
-/// A prepared commit in an object store.
+type ObjectCommit = FileCommit<ObjectStep>;
+
+/// A prepared commit of rows in an object store.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum ObjectCommit {
+pub(crate) enum ObjectStep {
     Object(write::UploadPlan),
     Partitions(PrefixPlan),
+}
+
+impl ObjectStep {
+    fn objects(&self) -> &[write::UploadPlan] {
+        match self {
+            Self::Object(object) => std::slice::from_ref(object),
+            Self::Partitions(partitions) => &partitions.objects,
+        }
+    }
+}
+
+impl RowCommit for ObjectStep {
+    fn commit(&self, stores: &ObjectStores) -> Result<CommitOutcome, StorageError> {
+        match self {
+            Self::Object(object) => object.commit(stores),
+            Self::Partitions(partitions) => partitions.commit(stores),
+        }
+    }
+
+    fn stamps(&self, stores: &ObjectStores) -> Result<Vec<Option<Fingerprint>>, StorageError> {
+        for_all(self.objects(), |object| object.stamp(stores))
+    }
+
+    fn discard(&self, stores: &ObjectStores) -> Result<(), StorageError> {
+        for_all(self.objects(), |object| object.remove_staged(stores)).map(drop)
+    }
 }
 
 impl From<ObjectStoreConnector> for Connector {
@@ -54,7 +82,7 @@ impl From<ObjectStoreConnector> for Connector {
                 && !location.format.is_table()
         })
         .with_source(inner.clone())
-        .with_markers(inner.clone())
+        .with_state(inner.clone())
         .with_sink(inner, DeliveryGuarantee::ExactlyOnce)
     }
 }
@@ -88,9 +116,10 @@ impl TransactionalSink for ObjectStoreConnector {
         let prefix = Box::new(ObjectPrefix::new(
             &self.stores,
             &spec.location.path,
-            !spec.mode.is_incremental(),
+            !partitioned::keeps_other_partitions(spec),
         ));
         partitioned::open(
+            &self.stores,
             spec,
             target,
             prefix,
@@ -99,35 +128,25 @@ impl TransactionalSink for ObjectStoreConnector {
     }
 
     fn commit(&self, prepared: Vec<ObjectCommit>) -> Vec<Result<CommitOutcome, StorageError>> {
-        prepared
-            .into_iter()
-            .map(|commit| match commit {
-                ObjectCommit::Object(object) => object.commit(&self.stores),
-                ObjectCommit::Partitions(partitions) => partitions.commit(&self.stores),
-            })
-            .collect()
+        let commit = |commit: &ObjectCommit| {
+            let outcome = commit.commit_rows(&self.stores)?;
+            commit.commit_state(&self.stores, outcome)
+        };
+        prepared.iter().map(commit).collect()
     }
 }
 
-impl MarkerStore for ObjectStoreConnector {
-    fn markers(&self, target: &StateTarget<'_>) -> Result<Vec<String>, StorageError> {
-        let (store, directory) = self.stores.get(&target.marker_directory())?;
-        let found: Vec<ObjectMeta> =
-            wait(async move { store.list(Some(&directory)).try_collect().await })
-                .map_err(StorageError::io("read", &target.location.path))?;
-        Ok(found
-            .iter()
-            .filter_map(|marker| marker.location.filename().map(str::to_owned))
-            .collect())
+impl StateStore for ObjectStoreConnector {
+    fn load(&self, target: &StateTarget<'_>) -> Result<StoredDataset, StorageError> {
+        state_file::load(&self.stores, target)
     }
 
-    fn add_marker(&self, target: &StateTarget<'_>, marker: &str) -> Result<(), StorageError> {
-        let (store, path) = self
-            .stores
-            .get(&format!("{}/{marker}", target.marker_directory()))?;
-        wait(async move { store.put(&path, PutPayload::new()).await })
-            .map(drop)
-            .map_err(StorageError::io("write", &target.location.path))
+    fn read_state(&self, target: &StateTarget<'_>) -> Result<Option<DatasetState>, StorageError> {
+        state_file::read_state(&self.stores, target)
+    }
+
+    fn count_rows(&self, target: &StateTarget<'_>) -> Result<u64, StorageError> {
+        state_file::count_rows(&self.stores, target, self)
     }
 }
 

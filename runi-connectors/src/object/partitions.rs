@@ -1,17 +1,16 @@
 //! Partitions in an object store. Each file is staged and committed like a single object.
 
 use super::write::{StagedCopy, UploadPlan, UploadedVersion, remove_object, version};
-use super::{ObjectCommit, ObjectStores, wait};
+use super::{ObjectStep, ObjectStores};
 use crate::common::partitioned::{PartitionStore, combined_outcome, conflict_outcome};
-use futures::TryStreamExt;
-use object_store::ObjectMeta;
+use crate::common::state_file::list_directory;
 use runi_io::StorageError;
 use runi_io::sink::CommitOutcome;
 use runi_model::ir::is_partition_file;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// The number of objects whose requests run at the same time.
 const CONCURRENCY: usize = 8;
@@ -32,7 +31,7 @@ pub(super) struct ObjectPrefix {
 pub(crate) struct PrefixPlan {
     /// The address of the directory, if the commit replaces all of its partitions.
     overwritten: Option<String>,
-    objects: Vec<UploadPlan>,
+    pub(super) objects: Vec<UploadPlan>,
     /// The objects to remove, by their addresses.
     outdated: Vec<(String, Option<UploadedVersion>)>,
 }
@@ -52,32 +51,12 @@ impl ObjectPrefix {
     }
 }
 
-impl PartitionStore<ObjectCommit> for ObjectPrefix {
-    fn list(&self) -> Result<Vec<String>, StorageError> {
-        let (store, prefix) = self.stores.get(&self.address)?;
-        let listed = prefix.clone();
-        let found = wait(async move { store.list(Some(&listed)).try_collect::<Vec<_>>().await });
-        let name = |meta: &ObjectMeta| {
-            Some(
-                meta.location
-                    .as_ref()
-                    .strip_prefix(prefix.as_ref())?
-                    .trim_start_matches('/')
-                    .to_owned(),
-            )
-        };
-        Ok(found
-            .map_err(StorageError::io("write", &self.address))?
-            .iter()
-            .filter_map(name)
-            .collect())
-    }
-
+impl PartitionStore<ObjectStep> for ObjectPrefix {
     fn prepare(
         &mut self,
         files: &BTreeMap<String, PathBuf>,
         outdated: &[String],
-    ) -> Result<ObjectCommit, StorageError> {
+    ) -> Result<ObjectStep, StorageError> {
         let stage = |(name, path): &(&String, &PathBuf)| {
             let rows = File::open(path).map_err(StorageError::io("read", path))?;
             let mut staged =
@@ -94,7 +73,7 @@ impl PartitionStore<ObjectCommit> for ObjectPrefix {
                 version(&self.stores, &self.address_of(name))?,
             ))
         })?;
-        Ok(ObjectCommit::Partitions(PrefixPlan {
+        Ok(ObjectStep::Partitions(PrefixPlan {
             overwritten: self.overwrites.then(|| self.address.clone()),
             objects,
             outdated,
@@ -111,9 +90,9 @@ impl PartitionStore<ObjectCommit> for ObjectPrefix {
 impl PrefixPlan {
     /// Commits the objects that are still staged, then removes the outdated ones.
     ///
-    /// Object stores have no lock, so another writer can commit at the same time. The result is
-    /// therefore verified afterwards: whichever writer finishes last sees the final state, and
-    /// reports a conflict unless that state is its own.
+    /// The claim in the state file keeps out other loads, but not an erasure or another tool, and
+    /// only if the store has conditional writes. The result is therefore verified afterwards:
+    /// whichever writer finishes last reports a conflict unless the final objects are its own.
     pub(super) fn commit(&self, stores: &ObjectStores) -> Result<CommitOutcome, StorageError> {
         // Partitions that were added after a completed commit are no conflict for its recovery.
         let is_pending = self.is_pending(stores)?;
@@ -170,11 +149,11 @@ impl PrefixPlan {
         let known: BTreeSet<_> = own
             .chain(expected.iter().map(|(address, _)| address))
             .collect();
-        let directory = ObjectPrefix::new(stores, address, true);
         let is_other =
-            |name: &String| is_partition_file(name) && !known.contains(&directory.address_of(name));
+            |name: &str| is_partition_file(name) && !known.contains(&format!("{address}/{name}"));
 
-        Ok(directory.list()?.iter().any(is_other))
+        let listed = list_directory(stores, Path::new(address))?;
+        Ok(listed.iter().any(|file| is_other(&file.name)))
     }
 
     /// Removes the outdated objects, unless they have changed since the commit was prepared.
@@ -191,7 +170,7 @@ impl PrefixPlan {
 
 /// Processes items concurrently, because most of the time is spent waiting for the store. The
 /// results keep their order.
-fn for_all<T: Sync, R: Send>(
+pub(super) fn for_all<T: Sync, R: Send>(
     items: &[T],
     work: impl Fn(&T) -> Result<R, StorageError> + Sync,
 ) -> Result<Vec<R>, StorageError> {

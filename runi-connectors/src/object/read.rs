@@ -192,6 +192,13 @@ impl Blob for TableObject {
             .is_ok_and(|now| version(&now) == version(&self.meta))
     }
 
+    fn version(&self) -> Option<String> {
+        // A weak `ETag` may stay the same when the bytes change.
+        let tag = self.meta.e_tag.as_ref();
+        let tag = tag.filter(|tag| !tag.starts_with("W/"))?;
+        Some(format!("{} {}", self.meta.size, tag.trim_matches('"')))
+    }
+
     fn changed_at(&self) -> Option<SystemTime> {
         SystemTime::from(self.modified_at()?).checked_add(TOLERANCE)
     }

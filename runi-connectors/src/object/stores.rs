@@ -181,11 +181,17 @@ fn connect(
     settings: impl Iterator<Item = Setting>,
     requests: tokio::runtime::Handle,
 ) -> object_store::Result<(Arc<dyn ObjectStore>, Path)> {
+    let (scheme, path) = ObjectStoreScheme::parse(url)?;
+    let connector = StoreConnector {
+        runtime: requests,
+        has_credentials: scheme != ObjectStoreScheme::Http,
+    };
+
     macro_rules! build {
         ($builder:ty, $url:expr) => {{
             let builder = <$builder>::new()
                 .with_url($url)
-                .with_http_connector(StoreConnector(requests));
+                .with_http_connector(connector);
             let known = settings.filter_map(|(name, value)| Some((name.parse().ok()?, value)));
             Arc::new(
                 known
@@ -197,7 +203,6 @@ fn connect(
         }};
     }
 
-    let (scheme, path) = ObjectStoreScheme::parse(url)?;
     let store: Arc<dyn ObjectStore> = match scheme {
         ObjectStoreScheme::AmazonS3 => build!(AmazonS3Builder, url.as_str()),
         ObjectStoreScheme::GoogleCloudStorage => build!(GoogleCloudStorageBuilder, url.as_str()),

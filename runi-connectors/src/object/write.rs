@@ -1,7 +1,8 @@
 //! Writes objects. The rows are first stored under a name that no reader looks for, and then copied
 //! in the store, which is atomic.
 
-use super::{ObjectCommit, ObjectStores, wait};
+use super::{ObjectCommit, ObjectStep, ObjectStores, wait};
+use crate::common::state_file::{FileTarget, object_stamp};
 use arrow::array::RecordBatch;
 use object_store::path::Path;
 use object_store::{
@@ -9,12 +10,13 @@ use object_store::{
     PutMultipartOptions, WriteMultipart,
 };
 use runi_formats::FormatWriter;
+use runi_io::dataset::Fingerprint;
 use runi_io::sink::{
     BatchIdentity, BoxedStagedOutput, CommitOutcome, OutputSummary, SinkSpec, SinkWriter,
     StagedOutput,
 };
 use runi_io::{StorageError, if_found};
-use runi_model::record::NotWritten;
+use runi_model::record::{NotWritten, RowChanges};
 use serde::{Deserialize, Serialize};
 use std::fs::File;
 use std::io::{self, Read, Seek};
@@ -37,6 +39,7 @@ struct ObjectWriter {
     writer: FormatWriter,
     /// The same file, to read it later.
     rows: File,
+    dataset: FileTarget,
 }
 
 /// A prepared commit of one object.
@@ -52,7 +55,9 @@ pub(crate) struct UploadPlan {
 #[derive(Debug)]
 struct StagedObject {
     summary: OutputSummary,
+    changes: RowChanges,
     copy: StagedCopy,
+    dataset: FileTarget,
 }
 
 /// The rows of an object under a temporary name. Dropping it removes them, unless a commit journal
@@ -78,6 +83,7 @@ pub(super) fn open(
     Ok(Box::new(ObjectWriter {
         stores: stores.clone(),
         writer: FormatWriter::new(spec, &address, file)?,
+        dataset: FileTarget::open(stores, spec, std::path::Path::new(&address))?,
         address,
         rows,
     }))
@@ -123,6 +129,7 @@ impl SinkWriter<ObjectCommit> for ObjectWriter {
             address,
             writer,
             mut rows,
+            dataset,
         } = *self;
         let summary = writer.finish()?;
         rows.rewind().map_err(StorageError::io("read", &address))?;
@@ -131,7 +138,9 @@ impl SinkWriter<ObjectCommit> for ObjectWriter {
             .map_or("", |(directory, _)| directory);
         Ok(Box::new(StagedObject {
             summary,
+            changes: RowChanges::default(),
             copy: StagedCopy::upload(&stores, &address, directory, rows)?,
+            dataset,
         }))
     }
 }
@@ -221,8 +230,16 @@ impl StagedOutput<ObjectCommit> for StagedObject {
         self.summary.clone()
     }
 
-    fn prepare(&mut self, _: &BatchIdentity) -> Result<ObjectCommit, StorageError> {
-        self.copy.prepare().map(ObjectCommit::Object)
+    fn prepare(&mut self, batch: &BatchIdentity) -> Result<ObjectCommit, StorageError> {
+        let (commit, changes) = self.dataset.prepare_file(batch, &self.summary, || {
+            self.copy.prepare().map(ObjectStep::Object)
+        })?;
+        self.changes = changes;
+        Ok(commit)
+    }
+
+    fn changes(&self) -> RowChanges {
+        self.changes
     }
 
     fn keep(&mut self, is_needed: bool) {
@@ -275,6 +292,14 @@ impl UploadPlan {
     pub(super) fn has_conflict(&self, stores: &ObjectStores) -> Result<bool, StorageError> {
         let (tag, id) = version(stores, &self.address)?.unwrap_or_default();
         Ok(id.as_ref() != Some(&self.id) && tag != self.before)
+    }
+
+    /// Identifies the committed object in the witness of its dataset. `None` if another writer has
+    /// replaced it.
+    pub(super) fn stamp(&self, stores: &ObjectStores) -> Result<Option<Fingerprint>, StorageError> {
+        let (tag, id) = version(stores, &self.address)?.unwrap_or_default();
+        let own_tag = tag.filter(|_| id.as_ref() == Some(&self.id));
+        Ok(own_tag.as_deref().map(object_stamp))
     }
 
     pub(super) fn remove_staged(&self, stores: &ObjectStores) -> Result<(), StorageError> {

@@ -6,9 +6,10 @@ use arrow::compute::cast;
 use arrow::datatypes::{DataType, TimeUnit};
 use runi_formats::pgcopy::CopyEncoding;
 use runi_io::StorageError;
+use runi_io::dataset::LOAD_COLUMN;
 use runi_io::display::value_to_string;
 use runi_io::source::{ColumnComparison, Comparator, SourceSpec};
-use runi_model::ir::DELETED_FIELD;
+use runi_model::ir::{COMMIT_TIME_FIELD, DELETED_FIELD};
 use runi_model::sql::{literal, quote_name};
 use std::sync::Arc;
 use tokio_postgres::Row;
@@ -33,27 +34,60 @@ pub(super) struct PgRelation {
     /// Whether `copy` is equivalent to `insert`. It ignores rules, and the server rejects it for
     /// most views and under row-level security.
     pub(super) takes_copy: bool,
+    /// Without [`LOAD_COLUMN`], which only loads may see.
     pub(super) columns: Vec<TableColumn>,
-    /// The columns of each unique index. An index of a table does not count for the tables that
-    /// inherit from it.
+    pub(super) has_load_column: bool,
+    /// The columns of each unique index, starting with the primary key. An index of a table does
+    /// not count for the tables that inherit from it.
     pub(super) unique: Vec<Vec<String>>,
 }
 
 impl PgRelation {
+    /// Whether the column is part of a unique index.
+    pub(super) fn is_key_column(&self, name: &str) -> bool {
+        self.unique.iter().flatten().any(|column| column == name)
+    }
+
+    /// Adds [`LOAD_COLUMN`] to the columns, if the table has it.
+    pub(super) fn reveal_load_column(&mut self) {
+        if !self.has_load_column {
+            return;
+        }
+
+        self.columns.push(TableColumn {
+            name: LOAD_COLUMN.to_owned(),
+            ty: "bigint".to_owned(),
+            base: "int8".to_owned(),
+            scalar: "int8".to_owned(),
+            is_nested: false,
+            is_array: false,
+            is_required: false,
+            is_generated: false,
+            has_default: false,
+        });
+    }
+
     /// Adds the column [`DELETED_FIELD`] if only the contract has it, and returns whether it did.
     /// This lets the contract of a CDC stream read the whole table too.
     pub(super) fn add_deleted(&mut self, spec: &SourceSpec<'_>) -> bool {
+        self.add_field(spec, DELETED_FIELD, "bool")
+    }
+
+    /// As [`PgRelation::add_deleted`], for [`COMMIT_TIME_FIELD`].
+    pub(super) fn add_commit_time(&mut self, spec: &SourceSpec<'_>) -> bool {
+        self.add_field(spec, COMMIT_TIME_FIELD, "timestamptz")
+    }
+
+    fn add_field(&mut self, spec: &SourceSpec<'_>, name: &str, ty: &str) -> bool {
         let field_index = |name: &str| {
             spec.contract?
                 .fields
                 .iter()
                 .position(|field| field.name == name)
         };
-        let Some(own) = field_index(DELETED_FIELD).filter(|_| {
-            self.columns
-                .iter()
-                .all(|column| column.name != DELETED_FIELD)
-        }) else {
+        let Some(own) =
+            field_index(name).filter(|_| self.columns.iter().all(|column| column.name != name))
+        else {
             return false;
         };
 
@@ -63,14 +97,11 @@ impl PgRelation {
             .iter()
             .position(|column| field_index(&column.name) > Some(own))
             .unwrap_or(self.columns.len());
-        let name = DELETED_FIELD.to_owned();
-        let ty = "boolean".to_owned();
-        let base = "bool".to_owned();
         let column = TableColumn {
-            name,
-            ty,
-            scalar: base.clone(),
-            base,
+            name: name.to_owned(),
+            ty: ty.to_owned(),
+            scalar: ty.to_owned(),
+            base: ty.to_owned(),
             is_nested: false,
             is_array: false,
             is_required: true,
@@ -135,6 +166,10 @@ impl TableColumn {
         let text = match self.base.as_str() {
             "text" | "varchar" | "json" => name,
             "bytea" => format!("encode({name}, 'hex')"),
+            // Removes the `\x` before the digits of each element.
+            _ if self.is_array && self.scalar == "bytea" && matches!(ty, DataType::List(_)) => {
+                format!("translate(to_json({name})::text, chr(92) || 'x', '')")
+            }
             "money" => format!("{name}::numeric::text"),
             "bpchar" | "uuid" | "jsonb" | "float4" | "float8" | "time" => format!("{name}::text"),
             _ if encoding != CopyEncoding::Text && encoding != CopyEncoding::Boolean => {
@@ -209,12 +244,16 @@ impl TableColumn {
             return None;
         }
 
-        Some(format!(
-            "{} {} {}::{ty}",
-            quote_name(&self.name),
-            comparison.operator.sql(),
-            literal(&value)
-        ))
+        let name = quote_name(&self.name);
+        let operator = comparison.operator.sql();
+        let condition = format!("{name} {operator} {}::{ty}", literal(&value));
+        Some(match comparison.value.data_type() {
+            _ if !comparison.or_null => condition,
+            ty if ty.is_temporal() => {
+                format!("({condition} or {name} is null or {name} = '-infinity')")
+            }
+            _ => format!("({condition} or {name} is null)"),
+        })
     }
 
     /// An expression that can be compared, because some types have no equality.
@@ -289,17 +328,23 @@ pub(super) fn find(
         "select array(select attname::text from pg_attribute where attrelid = indrelid and \
          attnum = any(indkey::int2[])) from pg_index join pg_class on pg_class.oid = indrelid \
          where indrelid = to_regclass($1) and indisunique and indisvalid and indpred is null and \
-         indexprs is null and (relkind = 'p' or not relhassubclass)",
+         indexprs is null and (relkind = 'p' or not relhassubclass) \
+         order by indisprimary desc, indexrelid",
         &[&name],
     )?;
 
     let read = || {
+        let mut columns = columns
+            .iter()
+            .map(TableColumn::new)
+            .collect::<Result<Vec<_>, _>>()?;
+        let has_load_column = columns.iter().any(|column| column.name == LOAD_COLUMN);
+        columns.retain(|column| column.name != LOAD_COLUMN);
+
         Ok(PgRelation {
             takes_copy: found.try_get(0)?,
-            columns: columns
-                .iter()
-                .map(TableColumn::new)
-                .collect::<Result<_, _>>()?,
+            columns,
+            has_load_column,
             unique: unique
                 .iter()
                 .map(|row| row.try_get(0))

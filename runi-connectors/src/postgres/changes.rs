@@ -1,18 +1,19 @@
 //! Applies staged rows to their table.
 //!
-//! Plain appends `copy` straight into the table. All other modes copy into a temporary table, and
-//! run statements from there.
+//! Plain appends and overwrites `copy` straight into the table. All other loads copy into a
+//! temporary table, and run statements from there.
 
 use super::PgTableName;
-use super::catalog::{PgRelation, UNDERLYING_RELATIONS};
+use super::catalog::{PgRelation, TableColumn};
 use super::columns::NewColumn;
-use super::session::{PgSession, PgStagedRows};
-use crate::common::transaction::cascade_rejection;
+use super::session::PgSession;
+use crate::common::table_load::{LoadRows, Upsert, UpsertStrategy, WriteEffect, clear_columns};
 use crate::common::transaction::rejection_reason;
 use crate::common::versions::versions_query;
 use runi_io::StorageError;
 use runi_io::rows::DELETED;
 use runi_model::ir::{VALID_FROM, WriteMode};
+use runi_model::record::RowChanges;
 use runi_model::sql::quote_name;
 use std::collections::BTreeMap;
 
@@ -22,96 +23,137 @@ const ROWS: &str = "runi_rows";
 /// A temporary table with all versions of the changed rows.
 const VERSIONS: &str = "runi_versions";
 
-/// How much of its table a load deletes.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum DeleteScope {
-    /// No row is left for a self-referencing foreign key to change.
-    AllRows,
-    SomeRows,
-}
-
-/// Rejects a delete-and-insert that `on delete cascade`, `set null` or `set default` would
-/// propagate to other rows.
-pub(super) fn check_cascades(
-    session: &PgSession,
-    table: &PgTableName,
-    scope: DeleteScope,
-) -> Result<(), StorageError> {
-    let has_other_rows = match scope {
-        DeleteScope::AllRows => "conrelid not in (table underlying)",
-        DeleteScope::SomeRows => "true",
-    };
-    let query = format!(
-        "{UNDERLYING_RELATIONS} select conrelid::regclass::text from pg_constraint \
-         where confrelid in (table underlying) and confdeltype in ('c', 'n', 'd') \
-         and {has_other_rows} order by 1 limit 1"
-    );
-
-    let Some(row) = session.query(query, &[&table.to_string()])?.pop() else {
-        return Ok(());
-    };
-    let referencing = row.try_get(0).map_err(|error| session.failed(&error))?;
-    Err(session.rejects(cascade_rejection(referencing)))
-}
-
 /// The changes of one load. In the statements, `t` is a row of the table, and `s` a staged one.
 pub(super) struct PgChanges<'a> {
+    pub(super) session: &'a PgSession,
     pub(super) table: &'a PgTableName,
-    /// `None` if the table does not exist yet.
-    pub(super) target: Option<&'a PgRelation>,
-    pub(super) mode: &'a WriteMode,
+    /// The table before the load. `None` if the load creates it.
+    pub(super) target: Option<PgRelation>,
+    pub(super) mode: WriteMode,
     pub(super) key_is_unique: bool,
-    pub(super) columns: &'a [NewColumn],
+    /// Whether the upsert stands for an overwrite.
+    pub(super) deletes_other_keys: bool,
+    pub(super) has_staged_rows: bool,
+    pub(super) columns: Vec<NewColumn>,
 }
 
 impl PgChanges<'_> {
-    /// Creates the table or its new columns, and changes its rows.
-    pub(super) fn apply(
-        &self,
-        session: &PgSession,
-        rows: PgStagedRows,
-    ) -> Result<(), StorageError> {
-        if let Some(scope) = self.delete_scope() {
-            check_cascades(session, self.table, scope)?;
-        }
-
-        let table = self.table;
-        let column = |column: &NewColumn| format!("{} {}", quote_name(&column.name), column.ty);
+    /// Creates the table or its new columns.
+    pub(super) fn define(&self) -> Result<(), StorageError> {
+        let Self { session, table, .. } = self;
         let mut new = self
             .columns
             .iter()
             .filter(|column| column.is_new)
-            .map(column);
+            .map(|column| format!("{} {}", quote_name(&column.name), column.ty));
         if self.target.is_some() {
-            new.try_for_each(|new| {
+            return new.try_for_each(|new| {
                 session.execute(format!(
                     "alter table {table} add column if not exists {new}"
                 ))
-            })?;
-        } else {
-            session.execute(format!(
-                "create table {table} ({})",
-                new.collect::<Vec<_>>().join(", ")
-            ))?;
+            });
         }
+
+        let columns = new.collect::<Vec<_>>().join(", ");
+        session.execute(format!("create table {table} ({columns})"))?;
+        if self.defers_key() {
+            return Ok(());
+        }
+        self.add_key()
+    }
+
+    /// Whether a new table gets its key after its rows, which builds the index faster. Other loads
+    /// need it first, because a replicated table without a key rejects deletes.
+    fn defers_key(&self) -> bool {
+        self.is_direct() && self.has_staged_rows
+    }
+
+    /// Gives a new table its primary key.
+    fn add_key(&self) -> Result<(), StorageError> {
+        if self.target.is_some() || !self.key_is_unique {
+            return Ok(());
+        }
+
+        let key = join(self.mode.key().iter().map(|name| quote_name(name)));
+        self.session.execute(format!(
+            "alter table {} add primary key ({key})",
+            self.table
+        ))
+    }
+
+    /// A unique key by which an overwrite could match the new rows with the existing ones.
+    pub(super) fn overwrite_key(&self) -> Option<Vec<String>> {
+        let target = self.target.as_ref()?;
+        if self.mode != WriteMode::OVERWRITE || !target.takes_copy {
+            return None;
+        }
+
+        let identifies = |name: &String| {
+            let mut columns = target.columns.iter();
+            self.writes(name) && columns.any(|column| column.name == *name && column.is_required)
+        };
+        let mut indexes = target.unique.iter();
+        indexes.find(|index| index.iter().all(identifies)).cloned()
+    }
+
+    /// Turns an overwrite into an upsert by `key` that also deletes all other keys.
+    pub(super) fn overwrite_in_place(&mut self, key: Vec<String>) {
+        self.mode = WriteMode::Replace {
+            by: key,
+            delete: None,
+            order: None,
+        };
+        self.deletes_other_keys = true;
+    }
+
+    /// Fills the temporary tables, if the load needs any.
+    pub(super) fn stage(&self, rows: &LoadRows) -> Result<WriteEffect, StorageError> {
+        if self.target.is_some() && self.mode != WriteMode::Append {
+            let lock = format!("lock table {} in share row exclusive mode", self.table);
+            self.session.execute(lock)?;
+        }
+        if !self.is_direct() {
+            self.fill_rows(rows)?;
+        }
+
+        Ok(match &self.mode {
+            WriteMode::Append => WriteEffect::Insert,
+            WriteMode::Replace { by, .. } if by.is_empty() => WriteEffect::Overwrite,
+            WriteMode::Replace { .. } if self.is_direct() => WriteEffect::Insert,
+            WriteMode::Replace { by, order, .. } => WriteEffect::Upsert(Upsert {
+                staged: ROWS.to_owned(),
+                key: by.clone(),
+                order: order.clone(),
+                same_key: self.same_key(),
+                is_newer: self.is_newer().unwrap_or_else(|| "false".to_owned()),
+                is_kept: is_kept(),
+                strategy: self.strategy(),
+            }),
+            WriteMode::History { .. } => {
+                self.fill_versions()?;
+                WriteEffect::Counted(self.count_versions()?)
+            }
+        })
+    }
+
+    /// Changes the rows, after [`PgChanges::stage`].
+    pub(super) fn apply(&self, rows: &LoadRows) -> Result<(), StorageError> {
+        let Self { session, table, .. } = self;
         if self.is_direct() {
-            if self.target.is_some() && *self.mode != WriteMode::Append {
+            if self.target.is_some() && self.mode != WriteMode::Append {
                 session.execute(format!("delete from {table}"))?;
             }
-            session.copy_in(
-                format!("copy {table} ({}) from stdin (format binary)", self.names()),
-                rows,
-            )?;
-            // An index is built faster from all rows than row by row.
-            self.add_key(session)?;
+            let copy = format!("copy {table} ({}) from stdin (format binary)", self.names());
+            session.copy_in(copy, rows)?;
         } else {
-            // A table that is replicated needs its key before a statement may delete from it.
-            self.add_key(session)?;
-            self.fill_rows(session, rows)?;
-            self.statements()
-                .into_iter()
-                .try_for_each(|sql| session.execute(sql))?;
+            for statement in self.statements() {
+                session.execute(statement)?;
+            }
             session.execute(format!("drop table {ROWS}"))?;
+        }
+
+        if self.defers_key() {
+            self.add_key()?;
         }
         if self.target.is_none() {
             session.execute(format!("analyze {table}"))?;
@@ -119,74 +161,47 @@ impl PgChanges<'_> {
         Ok(())
     }
 
-    /// The rows that this mode deletes in order to insert them again.
-    fn delete_scope(&self) -> Option<DeleteScope> {
-        let target = self.target?;
-        match self.mode {
-            WriteMode::Append => None,
-            _ if self.is_in_place() => None,
-            // Views, rules and row-level security can hide rows from a `delete`.
-            WriteMode::Replace { by, .. } if by.is_empty() && target.takes_copy => {
-                Some(DeleteScope::AllRows)
-            }
-            _ => Some(DeleteScope::SomeRows),
-        }
-    }
-
-    /// Whether a `merge` changes the rows that the table has already.
-    fn is_in_place(&self) -> bool {
-        let WriteMode::Replace { by, .. } = self.mode else {
-            return false;
-        };
+    fn strategy(&self) -> UpsertStrategy {
+        let key = self.mode.key();
         let is_key = |index: &Vec<String>| {
-            index.len() == by.len() && by.iter().all(|name| index.contains(name))
+            index.len() == key.len() && key.iter().all(|name| index.contains(name))
         };
-        !by.is_empty()
-            && self
-                .target
-                .is_some_and(|target| target.unique.iter().any(is_key))
+        let mut indexes = self.target.iter().flat_map(|target| &target.unique);
+
+        if self.deletes_other_keys {
+            UpsertStrategy::Synchronize
+        } else if indexes.any(is_key) {
+            UpsertStrategy::InPlace
+        } else if self.key_is_unique {
+            UpsertStrategy::Reinsert
+        } else {
+            UpsertStrategy::ReplaceGroups
+        }
     }
 
     /// Whether `copy` can write to the table itself, because all rows are added as they are.
     fn is_direct(&self) -> bool {
-        let adds_all = match self.mode {
+        let adds_all = match &self.mode {
             WriteMode::Append => true,
             WriteMode::Replace { by, .. } => by.is_empty() || self.target.is_none(),
             WriteMode::History { .. } => false,
         };
-        let fits = self.target.is_none_or(|target| target.takes_copy)
+        let fits = self.target.as_ref().is_none_or(|target| target.takes_copy)
             && self.columns.iter().all(NewColumn::fits);
         adds_all && fits && self.mode.delete().is_none()
     }
 
-    /// Gives a new table its primary key.
-    fn add_key(&self, session: &PgSession) -> Result<(), StorageError> {
-        if self.target.is_some() || !self.key_is_unique {
-            return Ok(());
-        }
-        let key: Vec<String> = self
-            .mode
-            .key()
-            .iter()
-            .map(|name| quote_name(name))
-            .collect();
-        session.execute(format!(
-            "alter table {} add primary key ({})",
-            self.table,
-            key.join(", ")
-        ))
-    }
-
     /// Creates the table [`ROWS`], and checks that the types of the target keep its values.
-    fn fill_rows(&self, session: &PgSession, rows: PgStagedRows) -> Result<(), StorageError> {
+    fn fill_rows(&self, rows: &LoadRows) -> Result<(), StorageError> {
+        let session = self.session;
         let deleted = quote_name(DELETED);
-        let columns: String = self
+        let columns = self
             .columns
             .iter()
-            .map(|column| format!("{} {}, ", quote_name(&column.name), column.own))
-            .collect();
+            .map(|column| format!("{} {}", quote_name(&column.name), column.own));
         session.execute(format!(
-            "create temp table {ROWS} ({columns}{deleted} boolean)"
+            "create temp table {ROWS} ({}, {deleted} boolean)",
+            join(columns)
         ))?;
 
         let last = if self.mode.delete().is_some() {
@@ -207,7 +222,7 @@ impl PgChanges<'_> {
             session.execute(format!("analyze {ROWS}"))?;
         }
 
-        for column in self.columns {
+        for column in &self.columns {
             let Some(losses) = column.losses(ROWS) else {
                 continue;
             };
@@ -223,144 +238,103 @@ impl PgChanges<'_> {
         Ok(())
     }
 
-    /// The statements that apply [`ROWS`] to the table.
+    /// The statements that apply the temporary tables to the table.
     fn statements(&self) -> Vec<String> {
         let table = self.table;
-        let same_key = self
-            .mode
-            .key()
-            .iter()
-            .map(|name| format!("t.{0} = s.{0}", quote_name(name)))
-            .collect::<Vec<_>>()
-            .join(" and ");
-
-        match self.mode {
-            WriteMode::Append => vec![self.insert("")],
+        match &self.mode {
+            WriteMode::Append => vec![self.insert("true")],
             WriteMode::Replace { by, .. } if by.is_empty() => {
-                vec![format!("delete from {table}"), self.insert("")]
+                vec![format!("delete from {table}"), self.insert("true")]
             }
-            WriteMode::Replace { order, .. } => {
-                let is_newer = order
-                    .as_ref()
-                    .map(|order| format!("t.{0} > s.{0}", quote_name(order)));
-                let not_newer = is_newer
-                    .map(|newer| format!(" and ({newer}) is not true"))
-                    .unwrap_or_default();
-                if self.is_in_place() {
-                    return vec![self.merge(&same_key, &not_newer)];
-                }
+            WriteMode::Replace { .. } => self.upsert_statements(),
+            WriteMode::History { .. } => self.history_statements(),
+        }
+    }
 
-                let remains = if order.is_some() {
-                    format!("not exists (select from {table} t where {same_key})")
+    fn upsert_statements(&self) -> Vec<String> {
+        let table = self.table;
+        let same_key = self.same_key();
+        let not_newer = self
+            .is_newer()
+            .map(|newer| format!(" and ({newer}) is not true"))
+            .unwrap_or_default();
+
+        match self.strategy() {
+            UpsertStrategy::InPlace => vec![self.merge(&same_key, &not_newer)],
+            UpsertStrategy::Synchronize => {
+                let unwritten: Vec<&str> = self
+                    .unwritten_values()
+                    .filter(|column| !column.is_required && !column.has_default)
+                    .map(|column| column.name.as_str())
+                    .collect();
+
+                let mut statements = vec![format!(
+                    "delete from {table} t where not exists (select from {ROWS} s where {same_key})"
+                )];
+                statements.extend(clear_columns(&table.to_string(), &unwritten));
+                statements.push(self.merge(&same_key, &not_newer));
+                statements
+            }
+            UpsertStrategy::Reinsert | UpsertStrategy::ReplaceGroups => {
+                let is_missing = if not_newer.is_empty() {
+                    "true".to_owned()
                 } else {
-                    String::new()
+                    format!("not exists (select from {table} t where {same_key})")
                 };
                 vec![
                     format!("delete from {table} t using {ROWS} s where {same_key}{not_newer}"),
-                    self.insert(&remains),
-                ]
-            }
-            WriteMode::History { by, .. } => {
-                let existing = self
-                    .target
-                    .iter()
-                    .flat_map(|target| &target.columns)
-                    .filter(|column| !column.is_generated);
-                let others: Vec<&str> = existing
-                    .map(|column| column.name.as_str())
-                    .filter(|name| !self.writes(name))
-                    .collect();
-                let names: Vec<&str> = self
-                    .columns
-                    .iter()
-                    .map(|column| column.name.as_str())
-                    .chain(others.iter().copied())
-                    .collect();
-
-                let old = names
-                    .iter()
-                    .map(|name| format!("t.{}", quote_name(name)))
-                    .collect::<Vec<_>>()
-                    .join(", ");
-                let new = self
-                    .columns
-                    .iter()
-                    .map(|column| format!("{} as {}", column.value("s"), quote_name(&column.name)));
-                let new: Vec<String> = new
-                    .chain(
-                        others
-                            .iter()
-                            .map(|name| format!("null as {}", quote_name(name))),
-                    )
-                    .collect();
-                let all = names
-                    .iter()
-                    .map(|name| quote_name(name))
-                    .collect::<Vec<_>>()
-                    .join(", ");
-
-                let versions = versions_query(&names, by, &|name| self.writes(name));
-                vec![
-                    format!(
-                        "create temp table {VERSIONS} on commit drop as with old as (select \
-                         {old} from {table} t where exists (select from {ROWS} s where \
-                         {same_key})), new as (select {}, s.{} from {ROWS} s), {}",
-                        new.join(", "),
-                        quote_name(DELETED),
-                        versions.trim_start_matches("with ")
-                    ),
-                    format!("delete from {table} t using {ROWS} s where {same_key}"),
-                    format!(
-                        "insert into {table} ({all}) overriding system value select {all} from \
-                         {VERSIONS} order by {VALID_FROM}"
-                    ),
-                    format!("drop table {VERSIONS}"),
+                    self.insert(&is_missing),
                 ]
             }
         }
+    }
+
+    fn same_key(&self) -> String {
+        let columns = self.mode.key().iter();
+        let equal = columns.map(|name| format!("t.{0} = s.{0}", quote_name(name)));
+        equal.collect::<Vec<_>>().join(" and ")
+    }
+
+    /// The predicate that `t` is more recent than `s`. `None` if rows have no order.
+    fn is_newer(&self) -> Option<String> {
+        let WriteMode::Replace { order, .. } = &self.mode else {
+            return None;
+        };
+        Some(format!("t.{0} > s.{0}", quote_name(order.as_ref()?)))
     }
 
     fn writes(&self, name: &str) -> bool {
         self.columns.iter().any(|column| column.name == name)
     }
 
+    /// The stored columns that the sink does not write, except for surrogate keys.
+    fn unwritten_values(&self) -> impl Iterator<Item = &TableColumn> {
+        self.target.iter().flat_map(move |target| {
+            target.columns.iter().filter(move |column| {
+                !column.is_generated
+                    && !self.writes(&column.name)
+                    && !target.is_key_column(&column.name)
+            })
+        })
+    }
+
     fn names(&self) -> String {
-        self.columns
-            .iter()
-            .map(|column| quote_name(&column.name))
-            .collect::<Vec<_>>()
-            .join(", ")
+        join(self.columns.iter().map(|column| quote_name(&column.name)))
     }
 
     fn values(&self) -> String {
-        self.columns
-            .iter()
-            .map(|column| column.value("s"))
-            .collect::<Vec<_>>()
-            .join(", ")
+        join(self.columns.iter().map(|column| column.value("s")))
     }
 
     /// Adds the staged rows for which `condition` is true.
     fn insert(&self, condition: &str) -> String {
-        let deleted = self
-            .mode
-            .delete()
-            .map(|_| format!("s.{} is not true", quote_name(DELETED)));
-        let conditions: Vec<&str> = deleted
-            .as_deref()
-            .into_iter()
-            .chain((!condition.is_empty()).then_some(condition))
-            .collect();
-        let conditions = if conditions.is_empty() {
-            String::new()
-        } else {
-            format!(" where {}", conditions.join(" and "))
-        };
-        let table = self.table;
         format!(
-            "insert into {table} ({}) overriding system value select {} from {ROWS} s{conditions}",
+            "insert into {} ({}) overriding system value select {} from {ROWS} s where {} and \
+             {condition}",
+            self.table,
             self.names(),
-            self.values()
+            self.values(),
+            is_kept()
         )
     }
 
@@ -382,7 +356,7 @@ impl PgChanges<'_> {
                     format!("{old} is distinct from ({value})::text")
                 }
                 Some(old) => format!("{old} is distinct from {value}"),
-                // The column is new.
+                // The column is new, or has the tag of the load.
                 None => format!("{value} is not null"),
             }
         });
@@ -409,4 +383,129 @@ impl PgChanges<'_> {
             self.values()
         )
     }
+
+    /// Creates the table [`VERSIONS`] from the stored and the staged versions of the staged keys.
+    fn fill_versions(&self) -> Result<(), StorageError> {
+        let mut names: Vec<&str> = Vec::new();
+        let (mut old, mut new) = (Vec::new(), Vec::new());
+        for column in &self.columns {
+            let name = quote_name(&column.name);
+            names.push(&column.name);
+            old.push(format!("t.{name}"));
+            new.push(format!("{} as {name}", column.value("s")));
+        }
+        // These are only compared, so any type can be text.
+        for column in self.unwritten_values() {
+            let name = quote_name(&column.name);
+            names.push(&column.name);
+            old.push(format!("t.{name}::text as {name}"));
+            new.push(format!("null::text as {name}"));
+        }
+
+        let versions = versions_query(&names, self.mode.key(), &|name| self.writes(name));
+        self.session.execute(format!(
+            "create temp table {VERSIONS} as with old as (select {} from {} t where exists \
+             (select from {ROWS} s where {})), new as (select {}, s.{} from {ROWS} s), {}; \
+             analyze {VERSIONS}",
+            old.join(", "),
+            self.table,
+            self.same_key(),
+            new.join(", "),
+            quote_name(DELETED),
+            versions.trim_start_matches("with ")
+        ))
+    }
+
+    /// How the rows of the table differ from [`VERSIONS`].
+    fn version_differences(&self) -> VersionDifferences {
+        let table = self.table;
+        let same_key = self.same_key();
+        let same_version =
+            format!("{same_key} and t.{VALID_FROM} is not distinct from s.{VALID_FROM}");
+        let differs = self
+            .version_values()
+            .map(|name| format!("t.{name} is distinct from s.{name}"));
+
+        VersionDifferences {
+            obsolete: format!(
+                "{table} t where exists (select from {ROWS} s where {same_key}) and not exists \
+                 (select from {VERSIONS} s where {same_version})"
+            ),
+            missing: format!(
+                "{VERSIONS} s where not exists (select from {table} t where {same_version})"
+            ),
+            is_changed: format!(
+                "{same_version} and ({})",
+                differs.collect::<Vec<_>>().join(" or ")
+            ),
+        }
+    }
+
+    /// The quoted names of the written columns that do not identify a version.
+    fn version_values(&self) -> impl Iterator<Item = String> {
+        let names = self.columns.iter().map(|column| &column.name);
+        names
+            .filter(move |name| name.as_str() != VALID_FROM && !self.mode.key().contains(name))
+            .map(|name| quote_name(name))
+    }
+
+    fn count_versions(&self) -> Result<RowChanges, StorageError> {
+        let differences = self.version_differences();
+        let count = |from: &str| {
+            let query = format!("select count(*) from {from}");
+            self.session.count(query, &[]).map(i64::unsigned_abs)
+        };
+
+        Ok(RowChanges {
+            inserted: count(&differences.missing)?,
+            updated: count(&format!(
+                "{} t, {VERSIONS} s where {}",
+                self.table, differences.is_changed
+            ))?,
+            deleted: count(&differences.obsolete)?,
+        })
+    }
+
+    /// Changes versions in place, so that they keep their surrogate keys.
+    fn history_statements(&self) -> Vec<String> {
+        let (table, names) = (self.table, self.names());
+        let VersionDifferences {
+            obsolete,
+            missing,
+            is_changed,
+        } = self.version_differences();
+        let sets = join(
+            self.version_values()
+                .map(|name| format!("{name} = s.{name}")),
+        );
+
+        vec![
+            format!("delete from {obsolete}"),
+            format!("update {table} t set {sets} from {VERSIONS} s where {is_changed}"),
+            format!(
+                "insert into {table} ({names}) overriding system value select {names} from \
+                 {missing} order by {VALID_FROM}"
+            ),
+            format!("drop table {VERSIONS}"),
+        ]
+    }
+}
+
+/// SQL fragments that compare a history table with [`VERSIONS`].
+struct VersionDifferences {
+    /// The rows of the table to delete, as after `from`.
+    obsolete: String,
+    /// The versions to insert, as after `from`.
+    missing: String,
+    /// The predicate that `t` must get the values of `s`.
+    is_changed: String,
+}
+
+/// The predicate for staged rows that are not delete markers.
+fn is_kept() -> String {
+    format!("s.{} is not true", quote_name(DELETED))
+}
+
+fn join(parts: impl Iterator<Item = String>) -> String {
+    parts.collect::<Vec<_>>().join(", ")
 }

@@ -2,6 +2,7 @@
 
 use super::catalog::{PgRelation, TableColumn};
 use arrow::datatypes::{DataType, Field, Schema, TimeUnit};
+use runi_io::dataset::LOAD_COLUMN;
 use runi_io::json::is_json_list;
 use runi_model::sql::quote_name;
 use serde::{Deserialize, Serialize};
@@ -134,7 +135,24 @@ pub(super) fn check_zones(schema: &Schema, target: &PgRelation) -> Result<(), Co
 }
 
 impl NewColumn {
+    /// [`LOAD_COLUMN`], once the target has it.
+    pub(super) fn load_tag() -> Self {
+        Self {
+            name: LOAD_COLUMN.to_owned(),
+            own: "bigint".to_owned(),
+            ty: "bigint".to_owned(),
+            is_new: false,
+            conversion: PgConversion::Cast,
+            is_float: false,
+        }
+    }
+
     fn new(staged: &PgStagedColumn, target: Option<&PgRelation>) -> Result<Self, ColumnError> {
+        // Only a rewrite stages it, with the values that the target has.
+        if staged.name == LOAD_COLUMN {
+            return Ok(Self::load_tag());
+        }
+
         let (name, own) = (staged.name.clone(), staged.ty.clone());
         let column =
             target.and_then(|target| target.columns.iter().find(|column| column.name == name));

@@ -4,6 +4,7 @@ use super::PostgresConnector;
 use super::state::STATE;
 use runi_io::StorageError;
 use runi_io::connector::{DiscoveredDatasets, SchemaDiscovery, TableDefinitions};
+use runi_io::dataset::LOAD_COLUMN;
 use runi_model::ir::{DataLocation, POSTGRES, TableName};
 
 /// All tables and views that the user may read, without the partitions of a table.
@@ -104,7 +105,8 @@ impl PostgresConnector {
                  pg_get_expr(adbin, adrelid) from pg_attrdef where adrelid = attrelid and adnum \
                  = attnum and attgenerated = '' and pg_get_expr(adbin, adrelid) !~ '^nextval')), \
                  ', ' order by attnum) from pg_attribute where attrelid = c.oid and attnum > 0 \
-                 and not attisdropped)) {TABLES} {IS_WANTED} order by nspname, relname"
+                 and not attisdropped and attname <> '{LOAD_COLUMN}')) {TABLES} {IS_WANTED} \
+                 order by nspname, relname"
             ),
             format!(
                 "select format('alter table %I.%I add constraint %I %s;', nspname, relname, \

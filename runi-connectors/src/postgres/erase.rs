@@ -2,20 +2,16 @@
 //! server's log.
 
 use super::output_lock::PgTableLock;
-use super::provenance::traceable_loads;
 use super::session::PgSession;
-use super::state::{self, STATE};
+use super::state::PgDataset;
 use super::{PgDatabases, PgTableName, catalog};
 use crate::common::ChangeMode;
+use crate::common::table_load::Observation;
 use arrow::array::{ArrayRef, RecordBatch, StringArray};
 use runi_io::StorageError;
 use runi_io::connector::{ErasureFilter, ErasureMatches};
 use runi_model::sql::{literal, quote_name};
 use std::sync::Arc;
-
-/// The prefix of a writer ID in the load log. Its entries count the erased rows of the load whose
-/// number follows.
-pub(super) const ERASED: &str = "erased/";
 
 const BATCH_ROWS: usize = 8192;
 
@@ -43,14 +39,16 @@ pub(super) fn erase(
         return Ok(ErasureMatches::default());
     };
 
-    if !is_preview {
-        state::create(&session, address)?;
-    }
     // Without this setting, the server would hide some rows instead of failing.
     session.execute("begin; set local row_security = off")?;
-    if !is_preview {
+    let mut dataset = PgDataset::new(&session, table, table);
+    let observed = if is_preview {
+        None
+    } else {
+        dataset.lock()?;
         session.execute(format!("lock table {table} in share row exclusive mode"))?;
-    }
+        Some(Observation::of(&mut dataset)?)
+    };
 
     let needed = relation
         .columns
@@ -103,26 +101,22 @@ pub(super) fn erase(
     }
 
     session.execute("close searched")?;
+    if let Some(observed) = observed.filter(|_| found.own() > 0) {
+        observed.record_erasure(&mut dataset)?;
+    }
     session.commit()?;
     Ok(found)
 }
 
-/// Also records which load has lost the row, so that a later run can still replace the others.
 fn delete(
     session: &PgSession,
     table: &PgTableName,
     partition: &str,
     tuple: &str,
 ) -> Result<(), StorageError> {
-    let target = literal(&table.to_string());
     let partition = literal(partition);
     let tuple = literal(tuple);
     session.execute(format!(
-        "with gone as (delete from {table} where tableoid = {partition}::oid and ctid = \
-         {tuple}::tid returning xmin as added_by) insert into {STATE}.loads \
-         (id, target, writer_id, run, rows) \
-         select gen_random_uuid(), {target}, '{ERASED}' || number, '', 1 from gone \
-         join ({}) loads on loads.xid = added_by and target = {target}",
-        traceable_loads()
+        "delete from {table} where tableoid = {partition}::oid and ctid = {tuple}::tid"
     ))
 }

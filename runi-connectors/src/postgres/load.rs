@@ -1,413 +1,157 @@
-//! The load of one table, inside of the transaction for all tables of a database.
-//!
-//! The transaction also adds a row to the load log, which makes a replayed commit idempotent, and
-//! tells the next run what the table already has.
+//! Connects PostgreSQL to the shared [load protocol](crate::common::table_load).
 
 use super::PgTableName;
-use super::catalog::{self, PgRelation};
-use super::changes::{DeleteScope, PgChanges, check_cascades};
-use super::columns::{self, PgStagedColumn};
-use super::erase::ERASED;
-use super::provenance::{appended_by, xid_of_append};
-use super::session::{PgSession, PgStagedRows};
-use super::state::{self, MASK_KEY, PgCheckpoint, STATE};
-use runi_io::StorageError;
-use runi_io::sink::{
-    BatchDecision, BatchIdentity, CommitOutcome, LastBatch, NO_CHECKPOINT, NewCheckpoint, SinkSpec,
-    TableState,
+use super::catalog::{self, UNDERLYING_RELATIONS};
+use super::changes::PgChanges;
+use super::columns::{self, NewColumn, PgStagedColumn};
+use super::session::PgSession;
+use super::state::PgDataset;
+use crate::common::table_load::{
+    DatasetTable, DeleteScope, LoadRows, TableLoad, TableWriter, WriteEffect,
 };
+use runi_io::StorageError;
+use runi_io::dataset::LOAD_COLUMN;
 use runi_model::ir::WriteMode;
-use runi_model::record::NotWritten;
-use runi_model::sql::literal;
 use serde::{Deserialize, Serialize};
-use uuid::Uuid;
 
-const CHANGED: &str = "was not written: another writer changed it while the run published";
+/// The conditions for [`PgWriter::referencing_table`].
+const CASCADES: &str = "confdeltype in ('c', 'n', 'd')";
+const IS_OTHER_TABLE: &str = "conrelid not in (table underlying)";
 
-/// A prepared load of a PostgreSQL table. It holds no statements, because the table may change
-/// before recovery.
+/// A prepared load of a PostgreSQL table.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct PgLoad {
-    pub(super) id: Uuid,
+    pub(super) load: TableLoad,
     pub(super) connection: String,
-    pub(super) address: String,
-    pub(super) sink: String,
-    pub(super) run: String,
-    table: PgTableName,
-    /// The staged file, relative to the workspace, which may be moved.
-    pub(super) file: String,
-    pub(super) digest: String,
-    pub(super) rows: u64,
-    columns: Vec<PgStagedColumn>,
-    mode: WriteMode,
-    key_is_unique: bool,
-    #[serde(skip)]
-    rerun: bool,
-    /// Whether the table did not exist when the load was prepared.
-    is_new: bool,
-    writer_id: String,
-    inputs: Option<String>,
-    scenario: Option<String>,
-    /// The last load of the table before this one.
-    before: Option<i64>,
-    /// The last load of the same writer.
-    previous_of_writer: Option<i64>,
-    checkpoints: Vec<PgCheckpoint>,
-    /// An earlier load whose rows are replaced, even though the sink appends.
-    replaces: Option<PreviousLoad>,
-    /// Whether the table has these rows already.
-    is_unchanged: bool,
+    pub(super) table: PgTableName,
+    /// The same as `table`, unless each interval has its own.
+    pub(super) dataset: PgTableName,
+    pub(super) columns: Vec<PgStagedColumn>,
+    pub(super) mode: WriteMode,
+    pub(super) key_is_unique: bool,
 }
 
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-struct PreviousLoad {
-    number: i64,
-    rows: i64,
+/// Writes one table inside of the transaction of a run.
+pub(super) struct PgWriter<'a> {
+    dataset: PgDataset<'a>,
+    staged: &'a [PgStagedColumn],
+    changes: PgChanges<'a>,
 }
 
-impl PgLoad {
-    pub(super) fn new(
-        spec: &SinkSpec<'_>,
-        connection: &str,
-        table: PgTableName,
-        columns: Vec<PgStagedColumn>,
-        file: String,
-    ) -> Self {
-        Self {
-            id: Uuid::now_v7(),
-            connection: connection.to_owned(),
-            address: spec.location.path.clone(),
-            sink: spec.name.to_owned(),
-            run: spec.run_id.to_owned(),
-            table,
-            file,
-            digest: String::new(),
-            rows: 0,
-            columns,
-            mode: spec.mode.clone(),
-            key_is_unique: spec.key_is_unique,
-            rerun: spec.rerun,
-            is_new: false,
-            writer_id: String::new(),
-            inputs: None,
-            scenario: None,
-            before: None,
-            previous_of_writer: None,
-            checkpoints: Vec::new(),
-            replaces: None,
-            is_unchanged: false,
-        }
-    }
+impl<'a> PgWriter<'a> {
+    /// Locks the state and the definition of the table until the transaction ends. `rows` is the
+    /// number of staged rows.
+    pub(super) fn lock(
+        session: &'a PgSession,
+        load: &'a PgLoad,
+        rows: u64,
+    ) -> Result<Self, StorageError> {
+        let table = &load.table;
+        let dataset = PgDataset::new(session, table, &load.dataset);
+        dataset.lock()?;
 
-    /// Locks the table's definition until the transaction ends, and returns it. `None` if the table
-    /// does not exist.
-    fn lock_definition(&self, session: &PgSession) -> Result<Option<PgRelation>, StorageError> {
-        let table = self.table.to_string();
-        // The server may still commit a load of a killed run.
-        session.query(
-            "select pg_advisory_xact_lock(hashtextextended($1, 0))",
-            &[&format!("runi load {table}")],
-        )?;
-        if !catalog::exists(session, &table)? {
-            return Ok(None);
-        }
-        // Unlike `lock table`, this works for all kinds of tables.
-        session.execute(format!("select from {table} limit 0"))?;
-        catalog::find(session, &self.table)
-    }
-
-    /// Compares the batch with the last one of this sink.
-    pub(super) fn compare(
-        &mut self,
-        session: &PgSession,
-        batch: &BatchIdentity,
-    ) -> Result<(), StorageError> {
-        let failed = |error: tokio_postgres::Error| session.failed(&error);
-        // A scenario has only one sink per table. Omit its name, which can change with the order of
-        // the sinks.
-        self.writer_id = state::writer_id(
-            &batch.writer_id,
-            if batch.identity.is_some() {
-                "/batches"
-            } else {
-                "/other"
-            },
-        );
-        (self.inputs, self.scenario) = batch
-            .identity
-            .clone()
-            .map(|identity| (identity.inputs, identity.scenario))
-            .unzip();
-
-        let target = self.lock_definition(session)?;
-        self.is_new = target.is_none();
-        let lacks_columns = columns::compare(&self.columns, target.as_ref())
-            .is_ok_and(|columns| columns.iter().any(|column| column.is_new));
-        (self.before, self.previous_of_writer) = self.last(session)?;
-        let checkpoint = self.plan_checkpoints(session, batch)?;
-
-        let earlier = session.query(
-            format!(
-                "select number, rows, inputs, scenario from {STATE}.loads where target = $1 and \
-                 writer_id = $2 order by number desc limit 1"
-            ),
-            &[&self.table.to_string(), &self.writer_id],
-        )?;
-
-        // The table may have been emptied for a full refresh.
-        let has_rows = !self.is_new
-            && !session
-                .query(format!("select from {} limit 1", self.table), &[])?
-                .is_empty();
-        let adds_to_rows = has_rows && self.mode == WriteMode::Append && !self.rerun;
-        if earlier.is_empty() && adds_to_rows && target.is_some_and(|target| target.takes_copy) {
-            self.check_renamed(session, batch, checkpoint)?;
-        }
-
-        let last = earlier.first().map(|row| {
-            let earlier = PreviousLoad {
-                number: row.try_get("number")?,
-                rows: row.try_get("rows")?,
-            };
-            let batch = LastBatch {
-                has_same_inputs: row.try_get::<_, Option<String>>("inputs")? == self.inputs,
-                has_same_scenario: row.try_get::<_, Option<String>>("scenario")? == self.scenario,
-            };
-            Ok((batch, earlier))
-        });
-        let last = last
-            .transpose()
-            .map_err(failed)?
-            .filter(|(_, earlier)| has_rows || earlier.rows == 0);
-        let found = TableState {
-            last: last.map(|(last, _)| last),
-            checkpoint: checkpoint.unwrap_or(NO_CHECKPOINT),
-            has_rows,
-            lacks_columns,
-        };
-
-        let decided = batch.decide(&self.sink, &self.mode, self.rerun, found);
-        match decided.map_err(|conflict| conflict.into_error(&self.sink))? {
-            BatchDecision::Skip => self.is_unchanged = true,
-            BatchDecision::ReplaceLast => {
-                if let Some((_, earlier)) = last {
-                    self.replaces = Some(self.replaceable(session, earlier)?);
-                }
-            }
-            BatchDecision::Write => {}
-        }
-        Ok(())
-    }
-
-    /// Records the checkpoint and the mask key to store, and returns the ID of the current
-    /// checkpoint.
-    fn plan_checkpoints(
-        &mut self,
-        session: &PgSession,
-        batch: &BatchIdentity,
-    ) -> Result<Option<i64>, StorageError> {
-        let checkpoint_writer = state::writer_id(&batch.writer_id, "");
-        let checkpoint = if batch.checkpoint.is_some() {
-            state::checkpoint(session, &self.table, &checkpoint_writer, "id")?
+        let target = if catalog::exists(session, &table.to_string())? {
+            // Unlike `lock table`, this works for all kinds of tables.
+            session.execute(format!("select from {table} limit 0"))?;
+            catalog::find(session, table)?
         } else {
             None
         };
-        self.checkpoints.extend(
-            batch
-                .new_checkpoint()
-                .map(|new| PgCheckpoint::new(checkpoint_writer, new)),
-        );
 
-        if let Some(id) = batch.mask_keys.get(&self.sink).copied() {
-            let stored = state::checkpoint(session, &self.table, MASK_KEY, "id")?;
-            batch
-                .check_mask_key(&self.sink, stored)
-                .map_err(|why| StorageError::sink(&self.sink, why.to_string()))?;
-            self.checkpoints.push(PgCheckpoint::new(
-                MASK_KEY.to_owned(),
-                &NewCheckpoint {
-                    id,
-                    bytes: Default::default(),
-                },
-            ));
-        }
-        Ok(checkpoint)
+        Ok(Self {
+            dataset,
+            staged: &load.columns,
+            changes: PgChanges {
+                session,
+                table,
+                target,
+                mode: load.mode.clone(),
+                key_is_unique: load.key_is_unique,
+                deletes_other_keys: false,
+                has_staged_rows: rows > 0,
+                columns: Vec::new(),
+            },
+        })
     }
 
-    /// Fails if the table already received this batch under an earlier name.
-    fn check_renamed(
-        &self,
-        session: &PgSession,
-        batch: &BatchIdentity,
-        checkpoint: Option<i64>,
-    ) -> Result<(), StorageError> {
+    /// Adds [`LOAD_COLUMN`] with its index. Returns `false` for a view, a foreign table, a single
+    /// partition, or a table of another owner.
+    fn add_load_column(&self) -> Result<bool, StorageError> {
+        let (session, table) = (self.dataset.session, self.changes.table);
+        let obstacles = format!(
+            "{UNDERLYING_RELATIONS} select from pg_class where oid in (table underlying) and not \
+             (relkind in ('r', 'p') and reloftype = 0 and pg_has_role(relowner, 'usage') and \
+             has_schema_privilege(relnamespace, 'create') and not (relispartition and oid = \
+             to_regclass($1)))"
+        );
+        if !session.query(obstacles, &[&table.to_string()])?.is_empty() {
+            return Ok(false);
+        }
+
+        // See `tagging` for the predicate.
+        session.execute(format!(
+            "alter table {table} add column {LOAD_COLUMN} bigint; \
+             create index on {table} ({LOAD_COLUMN}) where {LOAD_COLUMN} >= 0"
+        ))?;
+        Ok(true)
+    }
+
+    /// A table with a foreign key to this one for which the SQL `condition` holds.
+    fn referencing_table(&self, condition: &str) -> Result<Option<String>, StorageError> {
+        let session = self.dataset.session;
         let query = format!(
-            "select inputs from (select distinct on (target) number, inputs, xmin as mark from \
-             {STATE}.loads where writer_id = $1 and run <> $2 order by target, number desc) l, \
-             lateral (select from {} t where t.xmin = l.mark limit 1) found order by number desc \
-             limit 1",
-            self.table
+            "{UNDERLYING_RELATIONS} select conrelid::regclass::text from pg_constraint \
+             where confrelid in (table underlying) and {condition} order by 1 limit 1"
         );
-        if let Some(row) = session.query(query, &[&self.writer_id, &self.run])?.first() {
-            let inputs = row.try_get(0).map_err(|error| session.failed(&error))?;
-            batch
-                .check_inherited(&self.sink, inputs, checkpoint)
-                .map_err(|why| StorageError::sink(&self.sink, why.to_string()))?;
-        }
-        Ok(())
-    }
 
-    /// Counts the rows that provably belong to an earlier load. Fails if they are not all of its
-    /// rows, unless the user has confirmed that the others are gone.
-    fn replaceable(
-        &self,
-        session: &PgSession,
-        earlier: PreviousLoad,
-    ) -> Result<PreviousLoad, StorageError> {
-        let (table, number) = (&self.table, earlier.number);
-        let found = session.count(
-            format!("select count(*) from {table} where {}", appended_by(number)),
-            &[],
-        )?;
-        let erased = session.count(
-            format!("select count(*) from {STATE}.loads where target = $1 and writer_id = $2"),
-            &[&table.to_string(), &format!("{ERASED}{number}")],
-        )?;
-
-        let expected = earlier.rows - erased;
-        if found != expected && !self.rerun {
-            let why = format!(
-                "cannot identify the rows to replace (expected {expected}, found {found}), \
-                 because they were changed or restored from a dump; delete the rows of this \
-                 interval or batch yourself, then add them with `--rerun={}`",
-                self.sink
-            );
-            return Err(StorageError::sink(&self.sink, why));
-        }
-
-        // After a wraparound, unrelated rows can have the same transaction ID.
-        let rows = if found <= expected { found } else { 0 };
-        Ok(PreviousLoad { number, rows })
-    }
-
-    /// Deletes the rows that [`Self::replaceable`] counted. They may have changed since.
-    fn delete_replaced(
-        &self,
-        session: &PgSession,
-        earlier: PreviousLoad,
-    ) -> Result<(), StorageError> {
-        let rows = format!("{} where {}", self.table, appended_by(earlier.number));
-        if session.count(format!("select count(*) from {rows}"), &[])? != earlier.rows {
-            return Err(session.rejects("the rows to replace have changed; run again".to_owned()));
-        }
-
-        check_cascades(session, &self.table, DeleteScope::SomeRows)?;
-        session.execute(format!("delete from {rows}"))
-    }
-
-    /// The numbers of the table's last load, and of this writer's last load.
-    fn last(&self, session: &PgSession) -> Result<(Option<i64>, Option<i64>), StorageError> {
-        let query = format!(
-            "select max(number), max(number) filter (where writer_id = $2) from {STATE}.loads \
-             where target = $1"
-        );
-        let last = session.query(query, &[&self.table.to_string(), &self.writer_id])?;
-        last.first()
-            .map_or(Ok((None, None)), |row| {
-                Ok((row.try_get(0)?, row.try_get(1)?))
-            })
+        let found = session.query(query, &[&self.dataset.name()])?.pop();
+        found
+            .map(|row| row.try_get(0))
+            .transpose()
             .map_err(|error| session.failed(&error))
     }
+}
 
-    /// Changes the table inside of a transaction. `rows` returns `None` if the staged rows are
-    /// gone.
-    pub(super) fn apply(
-        &self,
-        session: &PgSession,
-        rows: impl FnOnce() -> Result<Option<PgStagedRows>, StorageError>,
-    ) -> Result<CommitOutcome, StorageError> {
-        if self.is_unchanged {
-            return Ok(CommitOutcome::NotWritten(NotWritten::Unchanged));
+impl TableWriter for PgWriter<'_> {
+    fn table(&mut self) -> &mut dyn DatasetTable {
+        &mut self.dataset
+    }
+
+    fn define(&mut self, needs_tags: bool) -> Result<bool, StorageError> {
+        let target = self.changes.target.as_ref();
+        let has_load_column = target.is_some_and(|target| target.has_load_column);
+        self.changes.columns = columns::compare(self.staged, target)
+            .map_err(|why| self.dataset.session.rejects(why.to_string()))?;
+
+        self.changes.define()?;
+        Ok(has_load_column || needs_tags && self.add_load_column()?)
+    }
+
+    fn stage(&mut self, rows: &LoadRows) -> Result<WriteEffect, StorageError> {
+        if rows.tag.is_some() {
+            self.changes.columns.insert(0, NewColumn::load_tag());
         }
-
-        // The subtransaction identifies the rows of this load; see `provenance`.
-        session.execute("savepoint load")?;
-        let table = &self.table;
-        let target = self.lock_definition(session)?;
-        if !session
-            .query(
-                format!("select 1 from {STATE}.loads where id = $1::text::uuid"),
-                &[&self.id.to_string()],
-            )?
-            .is_empty()
+        if let Some(key) = self.changes.overwrite_key()
+            && self.referencing_table(IS_OTHER_TABLE)?.is_some()
         {
-            return Ok(CommitOutcome::Committed);
+            self.changes.overwrite_in_place(key);
         }
 
-        let Some(rows) = rows()? else {
-            return Ok(CommitOutcome::NotWritten(NotWritten::Deleted));
-        };
-        if target.is_none() {
-            if !self.is_new {
-                return Ok(CommitOutcome::conflict(
-                    "was not written: another writer removed it while the run published",
-                ));
-            }
-            // An earlier table with this name may have been dropped, along with its rows.
-            session.execute(format!(
-                "delete from {STATE}.loads where target = {}",
-                literal(&table.to_string())
-            ))?;
-        } else if self.last(session)?.1 != self.previous_of_writer {
-            // Another node has run the same scenario since this run was killed.
-            return Ok(CommitOutcome::conflict(CHANGED));
-        } else if self.mode != WriteMode::Append || self.replaces.is_some() {
-            session.execute(format!("lock table {table} in share row exclusive mode"))?;
-            if self.last(session)?.0 != self.before {
-                return Ok(CommitOutcome::conflict(CHANGED));
-            }
-            if let Some(earlier) = self.replaces.filter(|earlier| earlier.rows > 0) {
-                self.delete_replaced(session, earlier)?;
-            }
-        }
+        self.changes.stage(rows)
+    }
 
-        let target = target.as_ref();
-        let columns = columns::compare(&self.columns, target)
-            .map_err(|why| session.rejects(why.to_string()))?;
-        PgChanges {
-            table,
-            target,
-            mode: &self.mode,
-            key_is_unique: self.key_is_unique,
-            columns: &columns,
+    fn cascading_table(&mut self, scope: DeleteScope) -> Result<Option<String>, StorageError> {
+        // Views, rules and row-level security can hide rows from a `delete`.
+        let target = self.changes.target.as_ref();
+        if scope == DeleteScope::AllRows && target.is_some_and(|target| target.takes_copy) {
+            return self.referencing_table(&format!("{CASCADES} and {IS_OTHER_TABLE}"));
         }
-        .apply(session, rows)?;
+        self.referencing_table(CASCADES)
+    }
 
-        let xid = match self.mode {
-            WriteMode::Append => xid_of_append(session, table, self.rows)?,
-            _ => "null",
-        };
-        let text = |value: &Option<String>| {
-            value
-                .as_ref()
-                .map_or("null".to_owned(), |text| literal(text))
-        };
-        session.execute(format!(
-            "insert into {STATE}.loads (id, target, writer_id, inputs, scenario, run, rows, xid) \
-             values ('{}', {}, '{}', {}, {}, {}, {}, {xid})",
-            self.id,
-            literal(&table.to_string()),
-            self.writer_id,
-            text(&self.inputs),
-            text(&self.scenario),
-            literal(&self.run),
-            self.rows
-        ))?;
-        self.checkpoints
-            .iter()
-            .try_for_each(|checkpoint| checkpoint.store(session, table))?;
+    fn apply(&mut self, rows: &LoadRows) -> Result<(), StorageError> {
+        self.changes.apply(rows)?;
         // Check deferred constraints now, in phase one.
-        session.execute("set constraints all immediate")?;
-        Ok(CommitOutcome::Committed)
+        self.dataset.execute("set constraints all immediate")
     }
 }

@@ -9,33 +9,41 @@ mod columns;
 mod definition;
 mod erase;
 mod load;
+mod messages;
 mod output_lock;
-mod provenance;
 mod read;
 mod replication;
 mod session;
 mod snapshot;
 mod state;
+mod status;
 mod stream;
+mod tagging;
 mod transaction;
 mod write;
 
 use crate::common::ChangeMode;
 use crate::common::connections::{DatabaseLogin, InUse, in_use};
+use crate::common::table_load::{Observation, count_rows, read_state};
 use crate::common::transaction::Transactions;
 use load::PgLoad;
 use runi_io::StorageError;
 use runi_io::connector::{
-    CheckpointStore, Connector, DeliveryGuarantee, Eraser, ErasureFilter, ErasureMatches,
-    ErasureSpec, MarkerStore, StateTarget,
+    Connector, DeliveryGuarantee, Eraser, ErasureFilter, ErasureMatches, ErasureSpec, StateStore,
+    StateTarget,
 };
+use runi_io::dataset::{DatasetState, StoredDataset};
 use runi_io::secret::SecretOrigins;
 use runi_io::sink::{CommitOutcome, SinkSpec, SinkWriter, TransactionalSink};
-use runi_io::source::{ChangeFeed, ChangeSource, OpenSource, ReadOptions, Source, SourceSpec};
+use runi_io::source::{
+    ChangeFeed, ChangeSource, CursorColumn, OpenSource, ReadOptions, Source, SourceSpec,
+    SourceStatus, TargetKey,
+};
 use runi_model::ir::{DataLocation, POSTGRES, StorageFormat, TableName, database};
 use runi_model::sql::quote_name;
 use session::PgSession;
 use snapshot::PgSnapshot;
+use state::PgDataset;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -157,8 +165,7 @@ impl From<PostgresConnector> for Connector {
         let inner = Arc::new(inner);
         Self::new(POSTGRES, |location| location.scheme() == Some(POSTGRES))
             .with_source(inner.clone())
-            .with_checkpoints(inner.clone())
-            .with_markers(inner.clone())
+            .with_state(inner.clone())
             .with_changes(inner.clone())
             .with_eraser(inner.clone())
             .with_discovery(inner.clone())
@@ -189,6 +196,18 @@ impl Source for PostgresConnector {
         })?;
         read::open(spec, &table, &snapshot, &connect, options)
     }
+
+    fn status(
+        &self,
+        spec: &SourceSpec<'_>,
+        cursor: Option<CursorColumn<'_>>,
+    ) -> Result<SourceStatus, StorageError> {
+        let (connection, table) = parts(spec.location)?;
+        let session = self
+            .databases
+            .session(connection, "read", &spec.location.path)?;
+        status::find(&session, &table, spec, cursor)
+    }
 }
 
 impl TransactionalSink for PostgresConnector {
@@ -211,6 +230,7 @@ impl ChangeSource for PostgresConnector {
         &self,
         spec: &SourceSpec<'_>,
         writer_id: &str,
+        keys: Vec<TargetKey>,
     ) -> Result<Box<dyn ChangeFeed>, StorageError> {
         let (connection, table) = parts(spec.location)?;
         Ok(Box::new(replication::PgChangeFeed::open(
@@ -219,51 +239,38 @@ impl ChangeSource for PostgresConnector {
             table,
             &spec.location.path,
             writer_id,
+            keys,
         )?))
     }
 }
 
-impl CheckpointStore for PostgresConnector {
-    fn checkpoint(
-        &self,
-        target: &StateTarget<'_>,
-        _: &str,
-    ) -> Result<Option<Vec<u8>>, StorageError> {
+impl StateStore for PostgresConnector {
+    fn load(&self, target: &StateTarget<'_>) -> Result<StoredDataset, StorageError> {
         let (connection, table) = parts(target.location)?;
         let session = self
             .databases
             .session(connection, "read", &target.location.path)?;
-        state::checkpoint(
-            &session,
-            &table,
-            &state::writer_id(target.writer_id, ""),
-            "bytes",
-        )
-    }
-}
 
-impl MarkerStore for PostgresConnector {
-    fn markers(&self, target: &StateTarget<'_>) -> Result<Vec<String>, StorageError> {
-        let (connection, table) = parts(target.location)?;
-        state::markers(
-            &self
-                .databases
-                .session(connection, "read", &target.location.path)?,
-            &table,
-            target.writer_id,
-        )
+        let mut dataset = PgDataset::new(&session, &table, &table);
+        Ok(Observation::of(&mut dataset)?.stored)
     }
 
-    fn add_marker(&self, target: &StateTarget<'_>, marker: &str) -> Result<(), StorageError> {
+    fn read_state(&self, target: &StateTarget<'_>) -> Result<Option<DatasetState>, StorageError> {
         let (connection, table) = parts(target.location)?;
-        state::add_marker(
-            &self
-                .databases
-                .session(connection, "write", &target.location.path)?,
-            &table,
-            target.writer_id,
-            marker,
-        )
+        let session = self
+            .databases
+            .session(connection, "read", &target.location.path)?;
+
+        read_state(&mut PgDataset::new(&session, &table, &table))
+    }
+
+    fn count_rows(&self, target: &StateTarget<'_>) -> Result<u64, StorageError> {
+        let (connection, table) = parts(target.location)?;
+        let session = self
+            .databases
+            .session(connection, "read", &target.location.path)?;
+
+        count_rows(&mut PgDataset::new(&session, &table, &table))
     }
 }
 

@@ -12,7 +12,7 @@ use futures::{SinkExt, StreamExt};
 use runi_formats::pgcopy::{CopyColumns, CopyEncoding};
 use runi_io::source::{ColumnComparison, DataFile, OpenSource, ReadAt, ReadOptions, SourceSpec};
 use runi_io::{StaleSnapshot, StorageError};
-use runi_model::ir::DELETED_FIELD;
+use runi_model::ir::{COMMIT_TIME_FIELD, DELETED_FIELD};
 use std::io;
 use std::sync::{Arc, Mutex};
 
@@ -51,8 +51,17 @@ pub(super) fn open(
         });
     };
 
+    if spec.wants_load_column() {
+        relation.reveal_load_column();
+    }
+
     let from = if relation.add_deleted(spec) {
-        format!("{table}, (select false as {DELETED_FIELD}) as \"runi:row\"")
+        let mut fields = format!("false as {DELETED_FIELD}");
+        if relation.add_commit_time(spec) {
+            let time = super::snapshot::time_text(snapshot.time()?);
+            fields += &format!(", '{time}'::timestamptz as {COMMIT_TIME_FIELD}");
+        }
+        format!("{table}, (select {fields}) as \"runi:row\"")
     } else {
         table.to_string()
     };

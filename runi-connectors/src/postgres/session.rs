@@ -1,7 +1,10 @@
 //! A connection to a database.
 
+use super::messages::message;
 use super::stream::PgConnect;
+use super::tagging::RowTagger;
 use crate::common::connections::DatabaseLogin;
+use crate::common::table_load::LoadRows;
 use crate::common::tls;
 use bytes::Bytes;
 use futures::SinkExt;
@@ -13,13 +16,12 @@ use std::fs::File;
 use std::io::{self, ErrorKind, Read};
 use std::str::FromStr;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio_postgres::config::{Host, SslMode, SslNegotiation};
-use tokio_postgres::error::{DbError, SqlState};
+use tokio_postgres::error::SqlState;
 use tokio_postgres::types::ToSql;
-use tokio_postgres::{Client, Config, Error, Row};
+use tokio_postgres::{Client, Config, Error, Row, SimpleQueryMessage};
 use url::Url;
 use zeroize::Zeroizing;
 
@@ -28,20 +30,13 @@ use zeroize::Zeroizing;
 const SETTINGS: &str = "set timezone = 'UTC'; set datestyle = 'ISO, YMD'; set intervalstyle = \
      'postgres'; set extra_float_digits = 1; set statement_timeout = 0; set \
      idle_in_transaction_session_timeout = 0; set idle_session_timeout = 0; set \
-     synchronize_seqscans = off; set lock_timeout = '30s'";
+     synchronize_seqscans = off; set lock_timeout = '30s'; set bytea_output = hex";
 
 /// How long a commit may take.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The size of a message with staged rows.
 const PART: usize = 256 << 10;
-
-/// A file in the binary format of `copy`.
-pub(super) struct PgStagedRows {
-    pub(super) file: File,
-    /// Stops the `copy` when it is set.
-    pub(super) interrupt: Arc<AtomicBool>,
-}
 
 pub(super) struct PgSession {
     client: Arc<Client>,
@@ -214,10 +209,30 @@ impl PgSession {
             .map_err(|error| self.failed(&error))
     }
 
-    /// Sends staged rows to a `copy` statement.
-    pub(super) fn copy_in(&self, sql: String, rows: PgStagedRows) -> Result<(), StorageError> {
+    /// Runs a query without parameters whose cells are integers of any type, or null.
+    pub(super) fn integers(&self, sql: &str) -> Result<Vec<Vec<Option<i64>>>, StorageError> {
         let client = Arc::clone(&self.client);
-        let PgStagedRows { file, interrupt } = rows;
+        let sql = sql.to_owned();
+        let messages = self.wait(async move { client.simple_query(&sql).await })?;
+
+        let rows = messages.iter().filter_map(|message| match message {
+            SimpleQueryMessage::Row(row) => {
+                let cell = |at: usize| row.try_get(at).ok()??.parse::<i64>().ok();
+                Some((0..row.len()).map(cell).collect::<Vec<_>>())
+            }
+            _ => None,
+        });
+        Ok(rows.collect())
+    }
+
+    /// Sends a file in the binary format of `copy` to a `copy` statement. The tag of the rows, if
+    /// they have one, becomes their first column.
+    pub(super) fn copy_in(&self, sql: String, rows: &LoadRows) -> Result<(), StorageError> {
+        let client = Arc::clone(&self.client);
+        let file = File::open(&rows.path).map_err(StorageError::io("read", &rows.path))?;
+        let interrupt = Arc::clone(&rows.interrupt);
+        let mut tagger = rows.tag.map(RowTagger::new);
+
         let copy = async move {
             let failed = |error| io_error(&error);
             let mut copy = Box::pin(client.copy_in::<_, Bytes>(&sql).await.map_err(failed)?);
@@ -225,6 +240,9 @@ impl PgSession {
                 let mut part = Vec::with_capacity(PART);
                 if (&file).take(PART as u64).read_to_end(&mut part)? == 0 {
                     return copy.as_mut().finish().await.map(Some).map_err(failed);
+                }
+                if let Some(tagger) = &mut tagger {
+                    part = tagger.convert(&part);
                 }
                 copy.send(part.into()).await.map_err(failed)?;
             }
@@ -271,7 +289,7 @@ impl PgSession {
     }
 }
 
-/// Converts a driver error, removing the row values that some server messages contain.
+/// Converts a driver error to one without row values.
 pub(super) fn io_error(error: &Error) -> io::Error {
     let Some(reported) = error.as_db_error() else {
         let is_lost = |kind| {
@@ -330,19 +348,4 @@ pub(super) fn io_error(error: &Error) -> io::Error {
         _ => ErrorKind::InvalidData,
     };
     io::Error::new(kind, message(reported))
-}
-
-/// The server's message without values, which follow a colon. The detail field is omitted, because
-/// it can contain whole rows.
-fn message(error: &DbError) -> String {
-    let without_value = |text: &str| text.split(": \"").next().unwrap_or_default().to_owned();
-    let text = without_value(error.message());
-    let context = error
-        .where_()
-        .filter(|context| context.starts_with("COPY"))
-        .and_then(|context| context.split(", column ").nth(1));
-    match context.map(|column| column.split(':').next().unwrap_or(column)) {
-        Some(column) => format!("{text} in column `{column}`"),
-        None => text,
-    }
 }

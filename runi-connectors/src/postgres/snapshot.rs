@@ -84,6 +84,12 @@ impl PgSnapshot {
         validated.map_err(StorageError::io("read", reader.address()))
     }
 
+    /// The start of the transaction, in microseconds since 1970.
+    pub(super) fn time(&self) -> Result<i64, StorageError> {
+        let query = "select (extract(epoch from now()) * 1000000)::int8";
+        self.session.count(query.to_owned(), &[])
+    }
+
     fn export(session: PgSession) -> Result<Self, StorageError> {
         let rows = session.query("select pg_export_snapshot()", &[])?;
         let id = rows
@@ -96,6 +102,12 @@ impl PgSnapshot {
             lock: String::new(),
         })
     }
+}
+
+/// A time in microseconds since 1970, as the text of a `timestamptz`.
+pub(super) fn time_text(time: i64) -> String {
+    let time = chrono::DateTime::from_timestamp_micros(time);
+    time.unwrap_or_default().to_rfc3339()
 }
 
 /// Fails with [`StaleSnapshot`] if the transaction of `client` may have missed rows so far.

@@ -1,39 +1,42 @@
-//! The schema `runi`: the log of loads, the checkpoints of sinks, and the markers of intervals.
+//! The table `runi.datasets`, which has the state of each table that Runi loads.
 //!
-//! Checkpoints and markers refer to their table as `regclass`, so a new table with the name of a
-//! dropped one has none, and a dump preserves them.
+//! A row refers to its table as `regclass`, which follows a rename and survives a dump. It also has
+//! the name that the table had at the last commit, because the OID of a dropped table says nothing,
+//! and may even be reused. Unless both agree, only the witness can prove that the state applies.
 
 use super::session::PgSession;
 use super::{PgTableName, catalog};
+use crate::common::table_load::{
+    DatasetTable, StateRow, TableCatalog, WITNESS_COLUMNS, witness_definitions,
+};
 use runi_io::StorageError;
-use runi_io::sink::NewCheckpoint;
-use serde::{Deserialize, Serialize};
+use runi_io::dataset::LOAD_COLUMN;
 use std::io::ErrorKind;
+use tokio_postgres::Row;
 
+/// Runi's own schema.
 pub(super) const STATE: &str = "runi";
 
-/// The reserved writer ID in `checkpoints` that stores the fingerprint of the mask key.
-pub(super) const MASK_KEY: &str = "mask key";
+const DATASETS: &str = "runi.datasets";
 
-/// Creates the schema with its tables, unless they exist.
+/// What `${start}` and `${end}` become in the name of a table.
+const INTERVAL_PATTERN: &str = r"\d{4}-\d\d-\d\d(T\d\d)?";
+
+/// Creates the schema with its table, unless they exist.
 pub(super) fn create(session: &PgSession, sink: &str) -> Result<(), StorageError> {
-    if exists(session)? {
+    if catalog::exists(session, DATASETS)? {
         return Ok(());
     }
-    // Without the lock, `if not exists` fails when another session creates the same.
+
+    // Without the lock, `if not exists` fails when another session creates the same. Without the
+    // key, a publication of all tables would forbid deletes.
     let created = session.execute(format!(
         "select pg_advisory_xact_lock(hashtextextended('runi state', 0)); \
          do $$ begin if to_regnamespace('{STATE}') is null then create schema {STATE}; end if; \
          end $$; \
-         create table if not exists {STATE}.loads (number bigint generated always as identity \
-         primary key, id uuid not null unique, target text not null, writer_id text not null, \
-         inputs text, scenario text, run text not null, rows bigint not null, xid xid, \
-         loaded_at timestamptz not null default now()); \
-         create index if not exists loads_by_writer on {STATE}.loads (target, writer_id, number); \
-         create table if not exists {STATE}.intervals (writer_id text not null, \
-         note text not null, target regclass, primary key (writer_id, note)); \
-         create table if not exists {STATE}.checkpoints (target regclass, writer_id text, \
-         id bigint not null, bytes bytea not null, primary key (target, writer_id))"
+         create table if not exists {DATASETS} (id bigint generated always as identity primary \
+         key, target regclass, name text, document text not null, {})",
+        witness_definitions("text")
     ));
     created.map_err(|error| {
         let is_rejection = matches!(&error, StorageError::Io { source, .. } if matches!(
@@ -45,118 +48,184 @@ pub(super) fn create(session: &PgSession, sink: &str) -> Result<(), StorageError
         }
 
         let next = format!(
-            "Runi keeps a log of its loads in the schema `{STATE}`; create it with \
-                 `create schema {STATE} authorization USER`"
+            "Runi keeps the state of its tables in the schema `{STATE}`; create it with \
+             `create schema {STATE} authorization USER`"
         );
         StorageError::sink(sink, format!("{error}; {next}"))
     })
 }
 
-fn exists(session: &PgSession) -> Result<bool, StorageError> {
-    catalog::exists(session, &format!("{STATE}.checkpoints"))
+/// A table and the dataset to which it belongs.
+pub(super) struct PgDataset<'a> {
+    pub(super) session: &'a PgSession,
+    table: &'a PgTableName,
+    /// The same as `table`, unless it has `${start}` or `${end}`.
+    dataset: &'a PgTableName,
 }
 
-/// Derives the stored ID for a sink's batches, checkpoints or markers.
-pub(super) fn writer_id(writer_id: &str, part: &str) -> String {
-    blake3::hash(format!("{writer_id}\0{part}").as_bytes())
-        .to_hex()
-        .to_string()
-}
-
-/// A checkpoint that a load stores.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct PgCheckpoint {
-    writer_id: String,
-    id: i64,
-    hex: String,
-}
-
-impl PgCheckpoint {
-    pub(super) fn new(writer_id: String, new: &NewCheckpoint) -> Self {
+impl<'a> PgDataset<'a> {
+    pub(super) fn new(
+        session: &'a PgSession,
+        table: &'a PgTableName,
+        dataset: &'a PgTableName,
+    ) -> Self {
         Self {
-            writer_id,
-            id: new.id,
-            hex: hex::encode(&new.bytes),
+            session,
+            table,
+            dataset,
         }
     }
 
-    pub(super) fn store(
-        &self,
-        session: &PgSession,
-        table: &PgTableName,
-    ) -> Result<(), StorageError> {
-        let table = table.to_string();
-        session.query(
-            format!(
-                "delete from {STATE}.checkpoints where target = to_regclass($1) and writer_id = $2"
-            ),
-            &[&table, &self.writer_id],
-        )?;
-        let insert = format!(
-            "insert into {STATE}.checkpoints values (to_regclass($1), $2, {}, decode($3, 'hex'))",
-            self.id
-        );
-        session
-            .query(insert, &[&table, &self.writer_id, &self.hex])
+    /// Keeps other loads from changing the state until the transaction ends. The server may still be
+    /// committing one of a killed run.
+    pub(super) fn lock(&self) -> Result<(), StorageError> {
+        let key = format!("runi load {}", self.dataset);
+        self.session
+            .query(
+                "select pg_advisory_xact_lock(hashtextextended($1, 0))",
+                &[&key],
+            )
             .map(drop)
     }
-}
 
-/// Reads one column of a sink's checkpoint: `id` or `bytes`.
-pub(super) fn checkpoint<T>(
-    session: &PgSession,
-    table: &PgTableName,
-    writer_id: &str,
-    column: &str,
-) -> Result<Option<T>, StorageError>
-where
-    T: for<'a> tokio_postgres::types::FromSql<'a>,
-{
-    if !exists(session)? {
-        return Ok(None);
+    fn decode<T>(
+        &self,
+        rows: &[Row],
+        decode: impl Fn(&Row) -> Result<T, tokio_postgres::Error>,
+    ) -> Result<Vec<T>, StorageError> {
+        let decoded: Result<Vec<T>, _> = rows.iter().map(decode).collect();
+        decoded.map_err(|error| self.session.failed(&error))
     }
-    let query = format!(
-        "select {column} from {STATE}.checkpoints where target = to_regclass($1) and writer_id = $2"
-    );
-    let rows = session.query(query, &[&table.to_string(), writer_id])?;
-    rows.first()
-        .map(|row| row.try_get(0))
-        .transpose()
-        .map_err(|error| session.failed(&error))
 }
 
-/// The interval markers of a writer. `target` is null if each interval has its own table.
-pub(super) fn markers(
-    session: &PgSession,
-    table: &PgTableName,
-    writer: &str,
-) -> Result<Vec<String>, StorageError> {
-    if !exists(session)? {
-        return Ok(Vec::new());
+impl DatasetTable for PgDataset<'_> {
+    fn name(&self) -> String {
+        self.table.to_string()
     }
-    let table = table.to_string();
-    let query = format!(
-        "select note from {STATE}.intervals where writer_id = $2 and target is not distinct \
-             from to_regclass($1)"
-    );
-    let rows = session.query(query, &[&table, &writer_id(writer, &table)])?;
-    rows.iter()
-        .map(|row| row.try_get(0))
-        .collect::<Result<_, _>>()
-        .map_err(|error| session.failed(&error))
+
+    fn integers(&mut self, sql: &str) -> Result<Vec<Vec<Option<i64>>>, StorageError> {
+        self.session.integers(sql)
+    }
+
+    fn execute(&mut self, sql: &str) -> Result<(), StorageError> {
+        self.session.execute(sql)
+    }
+
+    fn catalog(&mut self) -> Result<TableCatalog, StorageError> {
+        let dataset = self.dataset.to_string();
+        let is_template = dataset.contains("${start}") || dataset.contains("${end}");
+        let select = format!(
+            "select nspname::text, relname::text, exists (select from pg_attribute where attrelid \
+             = c.oid and attname = '{LOAD_COLUMN}') from pg_class c join pg_namespace n on n.oid \
+             = relnamespace"
+        );
+
+        let rows = if is_template {
+            self.session.query(
+                format!(
+                    "{select} where relkind in ('r', 'p', 'v', 'f') and nspname ~ $1 and relname ~ \
+                     $2 order by 1 desc, 2 desc"
+                ),
+                &[&pattern(&self.dataset.schema), &pattern(&self.dataset.name)],
+            )?
+        } else {
+            let query = format!("{select} where c.oid = to_regclass($1)");
+            self.session.query(query, &[&dataset])?
+        };
+        let found = self.decode(&rows, |row| {
+            let table = PgTableName {
+                schema: row.try_get(0)?,
+                name: row.try_get(1)?,
+            };
+            Ok((table.to_string(), row.try_get::<_, bool>(2)?))
+        })?;
+
+        let tagged = found.iter().find(|(_, is_tagged)| *is_tagged);
+        Ok(TableCatalog {
+            tagged: tagged.map(|(name, _)| name.clone()),
+            tables: found.into_iter().map(|(name, _)| name).collect(),
+            template: is_template.then_some(dataset),
+        })
+    }
+
+    /// The file of a table changes with `truncate`, which a restore of only its rows needs.
+    fn storage_ids(&mut self) -> Result<Option<[String; 2]>, StorageError> {
+        let id =
+            |table: &str| format!("concat(coalesce(pg_relation_filenode({table}), {table}::oid))");
+        let query = format!(
+            "select {}, {}",
+            id("to_regclass($1)"),
+            id("to_regclass($2)")
+        );
+        let rows = self.session.query(query, &[DATASETS, &self.name()])?;
+
+        let mut ids = self.decode(&rows, |row| {
+            Ok([row.try_get::<_, String>(0)?, row.try_get::<_, String>(1)?])
+        })?;
+        Ok(ids.pop())
+    }
+
+    fn read_state(&mut self) -> Result<Option<StateRow>, StorageError> {
+        if !catalog::exists(self.session, DATASETS)? {
+            return Ok(None);
+        }
+
+        let witness = WITNESS_COLUMNS.map(|column| format!("concat({column})"));
+        let query = format!(
+            "select document, array[{}] as witness, target is distinct from to_regclass($1) or \
+             name is distinct from $1 as is_moved from {DATASETS} where target = to_regclass($1) \
+             or name = $1 order by is_moved, (target = to_regclass($1)) is true desc, id desc \
+             limit 1",
+            witness.join(", ")
+        );
+        let rows = self.session.query(query, &[&self.dataset.to_string()])?;
+
+        let mut found = self.decode(&rows, |row| {
+            let witness: Vec<String> = row.try_get("witness")?;
+            Ok(StateRow::new(
+                row.try_get("document")?,
+                witness.try_into().unwrap_or_default(),
+                row.try_get("is_moved")?,
+            ))
+        })?;
+        Ok(found.pop())
+    }
+
+    fn write_state(&mut self, document: &str, witness: &str) -> Result<(), StorageError> {
+        let dataset = self.dataset.to_string();
+        let earlier = [
+            format!(
+                "delete from {DATASETS} where target = to_regclass($1) or name = $1 and not \
+                 exists (select from pg_class where oid = target)"
+            ),
+            // A table that had this name keeps its state under its new one.
+            format!("update {DATASETS} set name = null where name = $1"),
+        ];
+        for statement in earlier {
+            self.session.query(statement, &[&dataset])?;
+        }
+
+        let insert = format!(
+            "insert into {DATASETS} (target, name, document, {}) \
+             values (to_regclass($1), $1, $2, {witness})",
+            WITNESS_COLUMNS.join(", ")
+        );
+        self.session.query(insert, &[&dataset, document]).map(drop)
+    }
 }
 
-pub(super) fn add_marker(
-    session: &PgSession,
-    table: &PgTableName,
-    writer: &str,
-    marker: &str,
-) -> Result<(), StorageError> {
-    let table = table.to_string();
-    let insert = format!(
-        "insert into {STATE}.intervals values ($2, $3, to_regclass($1)) on conflict do nothing"
-    );
-    session
-        .query(insert, &[&table, &writer_id(writer, &table), marker])
-        .map(drop)
+/// The regular expression for the names that a part of a template can have.
+fn pattern(template: &str) -> String {
+    let mut escaped = String::new();
+    for character in template.chars() {
+        if character.is_ascii_punctuation() {
+            escaped.push('\\');
+        }
+        escaped.push(character);
+    }
+
+    let escaped = escaped
+        .replace(r"\$\{start\}", INTERVAL_PATTERN)
+        .replace(r"\$\{end\}", INTERVAL_PATTERN);
+    format!("^{escaped}$")
 }

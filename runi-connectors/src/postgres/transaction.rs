@@ -1,53 +1,46 @@
 //! Connects PostgreSQL to the shared [two-phase commit](crate::common::transaction).
 
 use super::PgDatabases;
-use super::load::PgLoad;
-use super::session::{PgSession, PgStagedRows};
-use crate::common::staged;
+use super::load::{PgLoad, PgWriter};
+use super::session::PgSession;
 use crate::common::transaction::{TransactionDriver, TransactionKey};
 use runi_io::StorageError;
 use runi_io::sink::CommitOutcome;
-use std::sync::Arc;
 
 impl TransactionDriver for PgDatabases {
     type Change = PgLoad;
     type Connection = PgSession;
 
-    fn id(load: &PgLoad) -> String {
-        load.id.to_string()
+    fn id(change: &PgLoad) -> String {
+        change.load.id.clone()
     }
 
-    fn table(load: &PgLoad) -> &str {
-        &load.address
+    fn table(change: &PgLoad) -> &str {
+        &change.load.address
     }
 
-    fn key(&self, load: &PgLoad) -> Result<TransactionKey, StorageError> {
+    fn key(&self, change: &PgLoad) -> Result<TransactionKey, StorageError> {
         Ok(TransactionKey {
-            database: load.connection.clone(),
-            run: load.run.clone(),
+            database: change.connection.clone(),
+            run: change.load.run.clone(),
         })
     }
 
-    fn begin(&self, load: &PgLoad) -> Result<PgSession, StorageError> {
-        let session = self.session(&load.connection, "write", &load.address)?;
-        session.execute("begin")?;
+    fn begin(&self, change: &PgLoad) -> Result<PgSession, StorageError> {
+        let session = self.session(&change.connection, "write", &change.load.address)?;
+        // Once it holds the lock of its dataset, a load must see all earlier loads.
+        session.execute("begin isolation level read committed")?;
         Ok(session)
     }
 
     fn replay(
         &self,
         session: &mut PgSession,
-        load: &PgLoad,
+        change: &PgLoad,
     ) -> Result<CommitOutcome, StorageError> {
-        load.apply(&session.for_table(&load.address), || {
-            let file = staged::unchanged(&self.root, &load.file, &load.digest)
-                .map_err(StorageError::io("read", &load.file))?;
-            // Phase two only rolls forward, so no signal stops it.
-            Ok(file.map(|file| PgStagedRows {
-                file,
-                interrupt: Arc::default(),
-            }))
-        })
+        let session = session.for_table(&change.load.address);
+        let mut writer = PgWriter::lock(&session, change, change.load.rows)?;
+        change.load.replay(&mut writer, &self.root)
     }
 
     fn commit(session: PgSession, _: &PgLoad) -> Result<(), StorageError> {

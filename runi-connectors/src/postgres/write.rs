@@ -2,24 +2,25 @@
 //! later.
 
 use super::columns::{self, ColumnError, PgStagedColumn};
-use super::load::PgLoad;
+use super::load::{PgLoad, PgWriter};
 use super::output_lock::PgTableLock;
-use super::session::{PgSession, PgStagedRows};
-use super::{PgDatabases, PgTableName, catalog, state};
+use super::session::PgSession;
+use super::{PgDatabases, PgTableName, catalog, parts, state};
 use crate::common::staged;
-use crate::common::transaction::{RunTransaction, TransactionDriver, rejection_reason};
+use crate::common::table_load::{LoadRequest, TableLoad, check_reserved_column};
+use crate::common::transaction::{RunTransaction, TransactionDriver};
 use arrow::datatypes::{Fields, Schema};
 use runi_io::StorageError;
+use runi_io::dataset::Resolution;
 use runi_io::sink::{BatchIdentity, OutputSummary, SinkSpec, SinkWriter};
+use runi_model::record::RowChanges;
 use runi_model::sql::quote_name;
-use std::fs::File;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 struct PgStagedLoad {
     databases: Arc<PgDatabases>,
-    load: PgLoad,
-    interrupt: Arc<AtomicBool>,
+    change: PgLoad,
+    request: LoadRequest,
     /// Holds the prepared changes. The server rolls them back if the last sink is dropped without a
     /// commit.
     transaction: Option<Arc<RunTransaction<PgSession>>>,
@@ -33,6 +34,7 @@ pub(super) fn open(
     table: PgTableName,
     databases: &Arc<PgDatabases>,
 ) -> Result<Box<dyn SinkWriter<PgLoad>>, StorageError> {
+    check_reserved_column(spec)?;
     let address = spec.location.path.as_str();
     let rejected = |error: ColumnError| StorageError::sink(spec.name, error.to_string());
     let output_lock = PgTableLock::take(databases, connection, address, &table)?;
@@ -67,8 +69,9 @@ pub(super) fn open(
         .map_err(rejected)?;
     columns::compare(&columns, target.as_ref()).map_err(rejected)?;
     if let Some(target) = &target {
-        if let Err(error) =
-            spec.check_new_columns(|name| target.columns.iter().any(|column| column.name == name))
+        let has_column = |name: &str| target.columns.iter().any(|column| column.name == name);
+        if spec.dataset.resolution != Resolution::FullRefresh
+            && let Err(error) = spec.check_new_columns(has_column)
             && !output_lock
                 .session
                 .query(format!("select 1 from {table} limit 1"), &[])?
@@ -89,65 +92,60 @@ pub(super) fn open(
         ..spec.clone()
     };
     let (writer, directory, file) = staged::create(&staged_spec, &databases.root)?;
-    let load = PgLoad::new(spec, connection, table, columns, file);
-    let (databases, interrupt) = (Arc::clone(databases), Arc::clone(&spec.interrupt));
+    let change = PgLoad {
+        load: TableLoad::new(spec, address, file),
+        connection: connection.to_owned(),
+        table,
+        dataset: parts(&spec.dataset_location())?.1,
+        columns,
+        mode: spec.mode.clone(),
+        key_is_unique: spec.key_is_unique,
+    };
+
     let mut stage = PgStagedLoad {
-        databases,
-        load,
-        interrupt,
+        databases: Arc::clone(databases),
+        change,
+        request: LoadRequest::new(spec, &databases.root),
         transaction: None,
         output_lock,
     };
-    Ok(staged::sink(
+    Ok(staged::measuring_sink(
         writer,
         directory,
         address.to_owned(),
-        move |written, batch| stage.prepare(written, batch),
+        move |output, batch| stage.prepare(output, batch),
     ))
 }
 
 impl PgStagedLoad {
     fn prepare(
         &mut self,
-        written: &OutputSummary,
+        output: &OutputSummary,
         batch: &BatchIdentity,
-    ) -> Result<PgLoad, StorageError> {
-        let PgStagedLoad {
+    ) -> Result<(PgLoad, RowChanges), StorageError> {
+        let Self {
             databases,
-            load,
-            interrupt,
-            transaction,
+            change,
+            request,
             output_lock,
-        } = self;
-        (load.rows, load.digest) = (written.rows, written.digest.clone());
+            ..
+        } = &*self;
         output_lock.check()?;
 
-        let mut prepared = load.clone();
-        let rows = || {
-            let file = runi_state::path_without_links(&databases.root, &load.file)
-                .and_then(File::open)
-                .map_err(StorageError::io("read", &load.file))?;
-            Ok(Some(PgStagedRows {
-                file,
-                interrupt: Arc::clone(interrupt),
-            }))
-        };
-        let apply = |session: &mut PgSession| {
-            let session = session.for_table(&load.address);
-            prepared
-                .compare(&session, batch)
-                .and_then(|()| prepared.apply(&session, rows))
-                .or_else(|error| Err(StorageError::sink(&load.sink, rejection_reason(error)?)))
-        };
+        let mut prepared = change.clone();
+        let transaction = databases.transactions.prepare(
+            databases.key(change)?,
+            change.load.id.clone(),
+            || databases.begin(change),
+            |session| {
+                let session = session.for_table(&change.load.address);
+                let mut writer = PgWriter::lock(&session, change, output.rows)?;
+                prepared.load.prepare(&mut writer, request, batch, output)
+            },
+        )?;
+        self.transaction = Some(transaction);
 
-        let key = databases.key(load)?;
-        let id = load.id.to_string();
-        *transaction = Some(databases.transactions.prepare(
-            key,
-            id,
-            || databases.begin(load),
-            apply,
-        )?);
-        Ok(prepared)
+        let changes = prepared.load.changes;
+        Ok((prepared, changes))
     }
 }

@@ -1,10 +1,11 @@
 //! Applies staged rows to their table, through a temporary table with the rows' own types.
 
 use super::session::{
-    ColumnDomain, LOAD, SqlRelation, SqlSession, StagedColumn, StagedRows, has_row, list, rejected,
+    ColumnDomain, SqlRelation, SqlSession, StagedColumn, StagedRows, has_row, list, rejected,
 };
-use crate::common::transaction::cascade_rejection;
-use runi_model::ir::{TableName, WriteMode};
+use crate::common::table_load::{LoadTag, Upsert, UpsertStrategy, WriteEffect, clear_columns};
+use runi_io::dataset::LOAD_COLUMN;
+use runi_model::ir::WriteMode;
 use runi_model::schema::Column;
 use runi_model::sql::quote_name;
 use runi_model::types::DataType;
@@ -23,6 +24,9 @@ pub(super) struct SqlChanges {
     pub(super) columns: Vec<Column>,
     pub(super) mode: WriteMode,
     pub(super) key_is_unique: bool,
+    /// Whether the upsert stands for an overwrite. It depends on the table at the time of the load.
+    #[serde(skip)]
+    pub(super) deletes_other_keys: bool,
 }
 
 impl SqlChanges {
@@ -66,22 +70,31 @@ impl SqlChanges {
         Ok(())
     }
 
-    /// Checks that deleting and reinserting rows would not cascade to another table.
-    pub(super) fn check_cascading_tables(
-        &self,
-        session: &mut dyn SqlSession,
-        table: &TableName,
-        target: &SqlRelation,
-    ) -> io::Result<()> {
-        if self.mode == WriteMode::Append || self.is_in_place(target) {
-            return Ok(());
+    /// A unique key by which an overwrite could match the new rows with the existing ones.
+    pub(super) fn overwrite_key(&self, target: &SqlRelation) -> Option<Vec<String>> {
+        if self.mode != WriteMode::OVERWRITE {
+            return None;
         }
-        check_cascades(session, table)
+
+        let identifies = |name: &String| {
+            self.writes(name) && target.column(name).is_some_and(|column| column.is_required)
+        };
+        let mut indexes = target.unique_keys();
+        indexes.find(|index| index.iter().all(identifies)).cloned()
     }
 
-    /// Whether an `update` changes the rows that the table has already.
-    fn is_in_place(&self, target: &SqlRelation) -> bool {
-        self.key_is_unique && target.is_unique(self.mode.key())
+    /// Turns an overwrite into an upsert by `key` that also deletes all other keys.
+    pub(super) fn overwrite_in_place(&mut self, key: Vec<String>) {
+        self.mode = WriteMode::Replace {
+            by: key,
+            delete: None,
+            order: None,
+        };
+        self.deletes_other_keys = true;
+    }
+
+    fn writes(&self, name: &str) -> bool {
+        self.columns.iter().any(|column| column.name == name)
     }
 
     /// The statements that create the table, or the columns that it lacks.
@@ -116,9 +129,6 @@ impl SqlChanges {
             .filter(|column| is_new(&column.name))
             .map(definition)
             .collect();
-        if self.mode == WriteMode::Append && is_new(LOAD) {
-            parts.push(format!("{LOAD} {}", session.load_type()));
-        }
         if target.is_some() {
             return parts
                 .iter()
@@ -139,14 +149,13 @@ impl SqlChanges {
         )]
     }
 
-    /// Changes the rows of a table that has all columns. `load` is the number of the load.
-    pub(super) fn apply(
+    /// Copies the rows to [`SqlSession::rows`], and checks that the table keeps their values.
+    pub(super) fn stage(
         &self,
         session: &mut dyn SqlSession,
         table: &str,
         target: &SqlRelation,
         rows: &StagedRows<'_>,
-        load: i64,
     ) -> io::Result<()> {
         let columns = self.columns.iter().map(|it| StagedColumn {
             name: quote_name(&it.name),
@@ -169,11 +178,7 @@ impl SqlChanges {
                     _ => error,
                 })?;
         }
-
-        self.statements(session, table, target, load)
-            .iter()
-            .try_for_each(|sql| session.execute(sql))?;
-        session.unstage()
+        Ok(())
     }
 
     /// Checks that the column of the table keeps all values. The systems would round many of them
@@ -263,111 +268,169 @@ impl SqlChanges {
         )
     }
 
+    /// What [`SqlChanges::statements`] does. `tag` is the value for [`LOAD_COLUMN`].
+    pub(super) fn effect(
+        &self,
+        session: &dyn SqlSession,
+        target: &SqlRelation,
+        tag: Option<LoadTag>,
+    ) -> WriteEffect {
+        let (key, order) = match &self.mode {
+            WriteMode::Replace { by, order, .. } if !by.is_empty() => (by, order.as_ref()),
+            WriteMode::Append => return WriteEffect::Insert,
+            _ => return WriteEffect::Overwrite,
+        };
+
+        let sides = |name: &str| ["t", "s"].map(|row| format!("{row}.{}", quote_name(name)));
+        let equal = key.iter().filter_map(|name| {
+            let [old, new] = sides(name);
+            Some(session.equal(target.column(name)?, &old, &new))
+        });
+        let order = self
+            .columns
+            .iter()
+            .find(|column| Some(&column.name) == order);
+        let is_newer = order.map(|column| {
+            let [old, new] = sides(&column.name).map(|value| session.ordered(&value, &column.ty));
+            format!("coalesce({old} > {new}, false)")
+        });
+
+        let strategy = if self.deletes_other_keys {
+            UpsertStrategy::Synchronize
+        } else if !self.key_is_unique {
+            UpsertStrategy::ReplaceGroups
+        } else if target.is_unique(key) && tag.is_none() {
+            UpsertStrategy::InPlace
+        } else {
+            UpsertStrategy::Reinsert
+        };
+
+        WriteEffect::Upsert(Upsert {
+            staged: session.rows(),
+            key: key.clone(),
+            order: order.map(|column| column.name.clone()),
+            same_key: equal.collect::<Vec<_>>().join(" and "),
+            is_newer: is_newer.unwrap_or_else(|| "false".to_owned()),
+            is_kept: self.is_kept(),
+            strategy,
+        })
+    }
+
     /// The statements that apply [`SqlSession::rows`] to the table.
-    fn statements(
+    pub(super) fn statements(
         &self,
         session: &dyn SqlSession,
         table: &str,
         target: &SqlRelation,
-        load: i64,
+        tag: Option<LoadTag>,
     ) -> Vec<String> {
-        let names: Vec<String> = self
-            .columns
-            .iter()
-            .map(|column| column.name.clone())
-            .collect();
-        let columns = list(&names, str::to_owned);
-        let values = list(&names, |name| format!("s.{name}"));
-        let start = session.insert_into();
-        let kept = self.is_kept();
-        let key = self.mode.key();
-        let staged = session.rows();
-        let insert = format!("{start} {table} ({columns}) select {values} from {staged} s");
-
-        let (WriteMode::Replace { order, .. }, Some(first)) = (&self.mode, key.first()) else {
-            return match self.mode {
-                WriteMode::Append => vec![format!(
-                    "{start} {table} ({columns}, {LOAD}) select {values}, {load} from {staged} s"
-                )],
-                _ => vec![
-                    format!("delete from {table}"),
-                    format!("{insert} where {kept}"),
-                ],
-            };
-        };
-
-        let sides = |name: &str| ["t", "s"].map(|row| format!("{row}.{}", quote_name(name)));
-        let equal = key
-            .iter()
-            .filter_map(|name| target.column(name).zip(Some(sides(name))));
-        let same_key = equal
-            .map(|(column, [old, new])| session.equal(column, &old, &new))
-            .collect::<Vec<_>>()
-            .join(" and ");
-        let order = self
-            .columns
-            .iter()
-            .find(|column| Some(&column.name) == order.as_ref());
-        let is_replaced = match order
-            .map(|column| sides(&column.name).map(|value| session.ordered(&value, &column.ty)))
-        {
-            Some([old, new]) => format!("{same_key} and not coalesce({old} > {new}, false)"),
-            None => same_key.clone(),
-        };
-
-        let mut compared = key.to_vec();
-        compared.extend(
-            order
-                .map(|column| column.name.clone())
-                .filter(|name| !key.contains(name)),
+        let names = self.names();
+        let mut columns = list(&names, str::to_owned);
+        let mut values = list(&names, |name| format!("s.{name}"));
+        if let Some(tag) = tag {
+            columns = format!("{columns}, {LOAD_COLUMN}");
+            values = format!("{values}, {tag}");
+        }
+        let insert = format!(
+            "{} {table} ({columns}) select {values} from {} s",
+            session.insert_into(),
+            session.rows()
         );
+
+        match self.effect(session, target, tag) {
+            WriteEffect::Upsert(upsert) => {
+                self.upsert_statements(session, table, target, &upsert, &insert)
+            }
+            WriteEffect::Overwrite => vec![format!("delete from {table}"), insert],
+            _ => vec![insert],
+        }
+    }
+
+    /// `insert` is the statement that adds all staged rows.
+    fn upsert_statements(
+        &self,
+        session: &dyn SqlSession,
+        table: &str,
+        target: &SqlRelation,
+        upsert: &Upsert,
+        insert: &str,
+    ) -> Vec<String> {
+        let Upsert {
+            staged,
+            key,
+            same_key,
+            is_newer,
+            is_kept,
+            ..
+        } = upsert;
+        let is_replaced = format!("{same_key} and not {is_newer}");
+        let first = quote_name(key.first().map_or("", String::as_str));
+
         let delete = |condition: &str| {
-            let rows = format!(
-                "(select distinct {} from {staged} s where {condition})",
-                list(&compared, str::to_owned)
-            );
+            let compared = list(&upsert.compared_columns(), str::to_owned);
+            let rows = format!("(select distinct {compared} from {staged} s where {condition})");
             session.delete_matching(table, key, &rows, &is_replaced)
         };
         let insert_new = format!(
-            "{insert} left join {table} t on {same_key} where t.{} is null and {kept}",
-            quote_name(first)
+            "{insert} left join {table} t on {same_key} where t.{first} is null and {is_kept}"
         );
 
-        if !self.is_in_place(target) {
-            return vec![
-                delete("true"),
-                if order.is_some() {
-                    insert_new
-                } else {
-                    format!("{insert} where {kept}")
-                },
-            ];
+        let mut statements = Vec::new();
+        match upsert.strategy {
+            UpsertStrategy::ReplaceGroups | UpsertStrategy::Reinsert if upsert.order.is_some() => {
+                return vec![delete("true"), insert_new];
+            }
+            UpsertStrategy::ReplaceGroups | UpsertStrategy::Reinsert => {
+                return vec![delete("true"), format!("{insert} where {is_kept}")];
+            }
+            UpsertStrategy::InPlace => {
+                let marked = format!("not ({is_kept})");
+                statements.extend(self.mode.delete().map(|_| delete(&marked)));
+            }
+            UpsertStrategy::Synchronize => {
+                // These keys come from the table itself, so they compare as its index does.
+                let missing = format!(
+                    "(select distinct {} from {table} t left join {staged} s on {same_key} where \
+                     s.{first} is null)",
+                    list(key, |name| format!("t.{name}"))
+                );
+                let equal = key
+                    .iter()
+                    .map(|name| format!("t.{0} = s.{0}", quote_name(name)));
+                let equal = equal.collect::<Vec<_>>().join(" and ");
+
+                statements.push(session.delete_matching(table, key, &missing, &equal));
+                statements.extend(clear_columns(table, &self.unwritten_values(target)));
+            }
         }
 
         // Rows change in place, because other tables may refer to them, and they may have columns
         // that the sink does not write.
-        let others: Vec<String> = names
-            .into_iter()
-            .filter(|name| !key.contains(name))
-            .collect();
-        let update = (!others.is_empty())
-            .then(|| session.update_matching(table, &others, &format!("{is_replaced} and {kept}")));
-        [
-            self.mode.delete().map(|_| delete(&format!("not ({kept})"))),
-            update,
-            Some(insert_new),
-        ]
-        .into_iter()
-        .flatten()
-        .collect()
+        let mut others = self.names();
+        others.retain(|name| !key.contains(name));
+        if !others.is_empty() {
+            let condition = format!("{is_replaced} and {is_kept}");
+            statements.push(session.update_matching(table, &others, &condition));
+        }
+        statements.push(insert_new);
+        statements
     }
-}
 
-/// Rejects a delete-and-insert that a foreign key would propagate to other rows.
-pub(super) fn check_cascades(session: &mut dyn SqlSession, table: &TableName) -> io::Result<()> {
-    match session.cascading_table(table)? {
-        Some(referencing) => Err(rejected(cascade_rejection(&referencing))),
-        None => Ok(()),
+    fn names(&self) -> Vec<String> {
+        let columns = self.columns.iter();
+        columns.map(|column| column.name.clone()).collect()
+    }
+
+    /// The columns that are null in a new row, except for keys.
+    fn unwritten_values<'a>(&self, target: &'a SqlRelation) -> Vec<&'a str> {
+        let is_key = |name: &String| target.unique_keys().flatten().any(|key| key == name);
+        target
+            .columns
+            .iter()
+            .filter(|column| !column.is_required && !column.has_default && !column.is_generated)
+            .filter(|column| !self.writes(&column.name) && !is_key(&column.name))
+            .map(|column| column.name.as_str())
+            .collect()
     }
 }
 

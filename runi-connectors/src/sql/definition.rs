@@ -1,10 +1,11 @@
 //! Reads the definitions of existing tables, for generating contracts.
 
 use super::endpoint::TableAddress;
-use super::session::{LOAD, SessionAccess, SqlRelation};
+use super::session::{SessionAccess, SqlRelation};
 use super::{SqlConnector, spelling};
 use runi_io::StorageError;
 use runi_io::connector::{DiscoveredDatasets, SchemaDiscovery, TableDefinitions};
+use runi_io::dataset::LOAD_COLUMN;
 use runi_model::diagnostics::nearest;
 use runi_model::ir::{DataLocation, DatabaseSystem, TableName};
 use std::collections::BTreeMap;
@@ -101,7 +102,10 @@ fn definition(system: DatabaseSystem, table: &TableName, relation: &SqlRelation)
         )
     };
 
-    let columns = relation.columns.iter().filter(|column| column.name != LOAD);
+    let columns = relation
+        .columns
+        .iter()
+        .filter(|column| column.name != LOAD_COLUMN);
     let mut parts: Vec<String> = columns
         .map(|column| {
             format!(

@@ -7,8 +7,9 @@
 
 use super::endpoint::JOURNALS;
 use super::session::{
-    ColumnDomain, DUPLICATE, ROWS, RelationColumn, RowCallback, SessionAccess, SqlRelation,
-    SqlSession, StagedColumn, StagedRows, create_rows, query_strings, rejected,
+    ColumnDomain, DUPLICATE, ROWS, ReferencingTable, RelationColumn, RowCallback, SessionAccess,
+    SqlRelation, SqlSession, StagedColumn, StagedRows, create_rows, query_references,
+    query_strings, rejected,
 };
 use super::values;
 use arrow::array::{Array, ArrayRef, AsArray};
@@ -353,6 +354,16 @@ impl SqlSession for DuckDbSession {
             .collect();
         relation.add_unique(&query_strings(self, &keys("UNIQUE"))?);
         Ok(Some(relation))
+    }
+
+    /// DuckDB's foreign keys never cascade, and stay within one schema.
+    fn referencing_tables(&mut self, table: &TableName) -> io::Result<Vec<ReferencingTable>> {
+        let query = format!(
+            "select table_name, 'RESTRICT' from duckdb_constraints() where constraint_type = \
+             'FOREIGN KEY' and {}",
+            catalog_filter(table, "referenced_table")
+        );
+        query_references(self, &query)
     }
 
     fn name(&self, table: &TableName) -> String {

@@ -3,16 +3,17 @@
 
 use super::endpoint::TableAddress;
 use super::output_lock::SqlTableLock;
-use super::session::{LOAD, RelationColumn, SessionAccess, SqlSession, rejected};
-use super::state::{self, SqlTableState};
+use super::session::{RelationColumn, SessionAccess, SqlSession, rejected};
+use super::state::{SqlDataset, has_states};
 use super::{SqlConnectorState, read, spelling};
 use crate::common::ChangeMode;
+use crate::common::table_load::Observation;
 use arrow::array::{ArrayBuilder, ArrayRef, RecordBatch, StringBuilder};
 use runi_io::StorageError;
 use runi_io::connector::{ErasureFilter, ErasureMatches};
 use runi_model::ir::DatabaseSystem;
 use runi_model::sql::literal;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
@@ -98,16 +99,13 @@ fn search_and_delete(
 
     let table = session.name(&address.table);
     let fingerprint = session.fingerprint(&columns);
-    let load = relation
-        .column(LOAD)
-        .map_or(Ok("null".to_owned()), |column| session.selected(column))?;
     let selected = columns
         .iter()
         .map(|column| session.selected(column))
         .collect::<io::Result<Vec<_>>>()?;
 
     let cells = std::iter::repeat_with(StringBuilder::new)
-        .take(names.len() + 2)
+        .take(names.len() + 1)
         .collect();
     let mut search = ErasureScan {
         filter,
@@ -115,13 +113,9 @@ fn search_and_delete(
         cells,
         found: ErasureMatches::default(),
         fingerprints: BTreeSet::new(),
-        loads: BTreeMap::new(),
     };
     session.query(
-        &format!(
-            "select {fingerprint}, {load}, {} from {table}",
-            selected.join(", ")
-        ),
+        &format!("select {fingerprint}, {} from {table}", selected.join(", ")),
         &mut |row| search.add(row),
     )?;
     search.match_rows()?;
@@ -132,36 +126,45 @@ fn search_and_delete(
     if let Some(why) = relation.read_only_reason {
         return Err(rejected(why));
     }
-    for part in Vec::from_iter(search.fingerprints).chunks(FINGERPRINTS) {
-        session.execute(&format!(
-            "delete from {table} where {fingerprint} in ({})",
-            part.join(", ")
-        ))?;
-    }
+    let deletes: Vec<String> = Vec::from_iter(search.fingerprints)
+        .chunks(FINGERPRINTS)
+        .map(|part| part.join(", "))
+        .map(|part| format!("delete from {table} where {fingerprint} in ({part})"))
+        .collect();
 
-    if state::exists(session, address)? {
-        let state = SqlTableState::of(session, address);
-        search
-            .loads
-            .into_iter()
-            .try_for_each(|(load, rows)| state.erased(session, load, rows))?;
-        state.record_rows(session)?;
-    }
+    delete_rows(session, address, &deletes)?;
     session.commit()?;
     Ok(search.found)
+}
+
+/// Runs the statements, and updates the state if Runi loads the table.
+fn delete_rows(
+    session: &mut dyn SqlSession,
+    address: &TableAddress,
+    deletes: &[String],
+) -> io::Result<()> {
+    if !has_states(session, address)? {
+        return deletes.iter().try_for_each(|sql| session.execute(sql));
+    }
+
+    let mut dataset = SqlDataset::lock(session, address)?;
+    let observed = Observation::of(&mut dataset).map_err(io::Error::other)?;
+    for sql in deletes {
+        dataset.session.execute(sql)?;
+    }
+    observed
+        .record_erasure(&mut dataset)
+        .map_err(io::Error::other)
 }
 
 struct ErasureScan<'a> {
     filter: &'a mut dyn ErasureFilter,
     names: Vec<String>,
-    /// The fingerprints and the loads of the rows that wait for the filter, and then the columns
-    /// with the `names`.
+    /// The fingerprints of the rows that wait for the filter, and then the columns with the `names`.
     cells: Vec<StringBuilder>,
     found: ErasureMatches,
     /// The fingerprints of the subject's rows, as SQL literals.
     fingerprints: BTreeSet<String>,
-    /// How many of these rows each load has added.
-    loads: BTreeMap<i64, usize>,
 }
 
 impl ErasureScan<'_> {
@@ -183,7 +186,7 @@ impl ErasureScan<'_> {
 
     fn match_rows(&mut self) -> io::Result<()> {
         let cells: Vec<_> = self.cells.iter_mut().map(StringBuilder::finish).collect();
-        let [fingerprints, loads, columns @ ..] = cells.as_slice() else {
+        let [fingerprints, columns @ ..] = cells.as_slice() else {
             return Ok(());
         };
         let columns = self
@@ -198,9 +201,6 @@ impl ErasureScan<'_> {
             .set_indices()
         {
             self.fingerprints.insert(literal(fingerprints.value(row)));
-            if let Ok(load) = loads.value(row).parse() {
-                *self.loads.entry(load).or_default() += 1;
-            }
         }
         Ok(())
     }

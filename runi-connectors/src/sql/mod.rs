@@ -3,8 +3,7 @@
 //! ```text
 //! read      copies the rows to a local file, with each cell as text (`read`)
 //! write     locks the table, and stages the rows in a Parquet file (`write`, `output_lock`)
-//! prepare   changes the table, the log of loads and the checkpoint in an open transaction
-//!           (`load`, `changes`, `state`)
+//! prepare   changes the table and its state in an open transaction (`load`, `changes`, `state`)
 //! commit    commits that transaction, or repeats the changes after a crash (`transaction`)
 //! ```
 //!
@@ -26,27 +25,30 @@ mod spelling;
 #[cfg(feature = "sqlite")]
 mod sqlite;
 mod state;
+mod status;
 mod transaction;
 mod values;
 mod write;
 
 use crate::common::ChangeMode;
 use crate::common::connections::{DatabaseLogin, InUse};
+use crate::common::table_load::{DatasetTable, Observation, count_rows, read_state};
 use crate::common::transaction::Transactions;
 use endpoint::TableAddress;
 use load::SqlLoad;
 use runi_io::StorageError;
 use runi_io::connector::{
-    CheckpointStore, Connector, DeliveryGuarantee, Eraser, ErasureFilter, ErasureMatches,
-    ErasureSpec, MarkerStore, StateTarget,
+    Connector, DeliveryGuarantee, Eraser, ErasureFilter, ErasureMatches, ErasureSpec, StateStore,
+    StateTarget,
 };
+use runi_io::dataset::{DatasetState, StoredDataset};
 use runi_io::secret::SecretOrigins;
 use runi_io::sink::{CommitOutcome, SinkSpec, SinkWriter, TransactionalSink};
-use runi_io::source::{OpenSource, ReadOptions, Source, SourceSpec};
+use runi_io::source::{CursorColumn, OpenSource, ReadOptions, Source, SourceSpec, SourceStatus};
 use runi_model::ir::{DataLocation, DatabaseSystem, StorageFormat, TableName};
 use session::{SessionAccess, SqlSession};
+use state::SqlDataset;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
@@ -98,28 +100,20 @@ impl SqlConnector {
         }
     }
 
-    /// Reads Runi's state for a table. A table that was dropped or emptied has none.
-    fn stored<T: Default>(
+    /// Calls `read` with a table. Returns the default if the file of its database does not exist.
+    fn inspect<T: Default>(
         &self,
         target: &StateTarget<'_>,
-        read: impl FnOnce(&mut dyn SqlSession, &state::SqlTableState) -> io::Result<T>,
+        read: impl FnOnce(&mut dyn DatasetTable) -> Result<T, StorageError>,
     ) -> Result<T, StorageError> {
         let address = TableAddress::of(target.location)?;
         let Some(endpoint) = self.state.existing(&address)? else {
             return Ok(T::default());
         };
+
         let mut session = self.state.connect(&endpoint, SessionAccess::Read)?;
-        let state = state::SqlTableState::of(&*session, &address);
-        let found = || {
-            let exists = session.describe(&address.table)?.is_some()
-                && state::exists(&mut *session, &address)?;
-            if exists && !state.was_emptied(&mut *session)? {
-                read(&mut *session, &state)
-            } else {
-                Ok(T::default())
-            }
-        };
-        found().map_err(address.failed("read"))
+        let mut dataset = SqlDataset::for_reading(&mut *session, &address);
+        read(&mut dataset)
     }
 }
 
@@ -139,8 +133,7 @@ impl From<SqlConnector> for Connector {
             )
         })
         .with_source(inner.clone())
-        .with_checkpoints(inner.clone())
-        .with_markers(inner.clone())
+        .with_state(inner.clone())
         .with_eraser(inner.clone())
         .with_discovery(inner.clone())
         .with_sink(inner, DeliveryGuarantee::ExactlyOnce)
@@ -166,6 +159,14 @@ impl Source for SqlConnector {
     ) -> Result<OpenSource, StorageError> {
         read::open(spec, &self.state, &self.sources, options)
     }
+
+    fn status(
+        &self,
+        spec: &SourceSpec<'_>,
+        cursor: Option<CursorColumn<'_>>,
+    ) -> Result<SourceStatus, StorageError> {
+        status::find(spec, &self.state, cursor)
+    }
 }
 
 impl TransactionalSink for SqlConnector {
@@ -180,40 +181,17 @@ impl TransactionalSink for SqlConnector {
     }
 }
 
-impl CheckpointStore for SqlConnector {
-    fn checkpoint(
-        &self,
-        target: &StateTarget<'_>,
-        _: &str,
-    ) -> Result<Option<Vec<u8>>, StorageError> {
-        self.stored(target, |session, state| {
-            state.checkpoint(session, &state::writer_id(target.writer_id, ""))
-        })
-    }
-}
-
-impl MarkerStore for SqlConnector {
-    fn markers(&self, target: &StateTarget<'_>) -> Result<Vec<String>, StorageError> {
-        self.stored(target, |session, state| {
-            state.markers(session, &state::writer_id(target.writer_id, ""))
-        })
+impl StateStore for SqlConnector {
+    fn load(&self, target: &StateTarget<'_>) -> Result<StoredDataset, StorageError> {
+        self.inspect(target, |table| Ok(Observation::of(table)?.stored))
     }
 
-    fn add_marker(&self, target: &StateTarget<'_>, marker: &str) -> Result<(), StorageError> {
-        let address = TableAddress::of(target.location)?;
-        let mut session = self
-            .state
-            .connect(&self.state.writable(&address)?, SessionAccess::Write)?;
-        let mut add = || {
-            state::create(&mut *session, &address)?;
-            state::SqlTableState::of(&*session, &address).add_marker(
-                &mut *session,
-                &state::writer_id(target.writer_id, ""),
-                marker,
-            )?;
-            session.commit()
-        };
-        add().map_err(address.failed("write"))
+    fn read_state(&self, target: &StateTarget<'_>) -> Result<Option<DatasetState>, StorageError> {
+        self.inspect(target, read_state)
+    }
+
+    fn count_rows(&self, target: &StateTarget<'_>) -> Result<u64, StorageError> {
+        self.inspect(target, count_rows)
     }
 }
 

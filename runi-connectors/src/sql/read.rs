@@ -2,7 +2,7 @@
 //! long as this takes, and a run that reads the source twice gets the same rows.
 
 use super::endpoint::{DatabaseEndpoint, TableAddress};
-use super::session::{ColumnDomain, LOAD, RelationColumn, SessionAccess, SqlRelation, SqlSession};
+use super::session::{ColumnDomain, RelationColumn, SessionAccess, SqlRelation, SqlSession};
 use super::{SqlConnectorState, spelling, values};
 use crate::common::connections::in_use;
 use arrow::array::{AsArray, Date32Array};
@@ -10,6 +10,7 @@ use arrow::compute::cast;
 use arrow::datatypes::{DataType, Date32Type, TimeUnit};
 use runi_formats::pgcopy::{CopyColumns, CopyEncoding};
 use runi_io::StorageError;
+use runi_io::dataset::LOAD_COLUMN;
 use runi_io::source::{
     ColumnComparison, Comparator, DataFile, OpenSource, ReadAt, ReadOptions, SourceSpec,
 };
@@ -87,7 +88,9 @@ pub(super) fn open(
         .check_snapshot(&address.table)
         .map_err(address.failed("read"))?;
 
-    relation.columns.retain(|column| column.name != LOAD);
+    if !spec.wants_load_column() {
+        relation.columns.retain(|column| column.name != LOAD_COLUMN);
+    }
 
     let names = field_names(spec, &address, &relation);
     let matched = CopyColumns::new(spec, names.clone())?;
@@ -154,7 +157,7 @@ pub(super) fn open(
 }
 
 /// The name that each column has in the contract, where it may differ in case or be an old name.
-fn field_names(
+pub(super) fn field_names(
     spec: &SourceSpec<'_>,
     address: &TableAddress,
     relation: &SqlRelation,
@@ -234,12 +237,19 @@ fn conditions(relation: &SqlRelation, names: &[String], spec: &SourceSpec<'_>) -
     };
 
     let of_column = |comparison: &ColumnComparison| {
-        condition(
-            relation
-                .columns
-                .get(names.iter().position(|name| *name == comparison.column)?)?,
-            comparison,
-        )
+        let at = names.iter().position(|name| *name == comparison.column)?;
+        let column = relation.columns.get(at)?;
+        let condition = condition(column, comparison)?;
+        let name = quote_name(&column.name);
+
+        Some(match column.values {
+            _ if !comparison.or_null => condition,
+            // MySQL has zero dates, which belong in the quarantine.
+            ColumnDomain::Dates | ColumnDomain::LocalTimes | ColumnDomain::Instants => {
+                format!("({condition} or {name} is null or {name} < '0001-01-01')")
+            }
+            _ => format!("({condition} or {name} is null)"),
+        })
     };
     let conditions: Vec<String> = needed.into_iter().filter_map(of_column).collect();
     if conditions.is_empty() {

@@ -5,6 +5,7 @@
 //! value.
 
 use super::endpoint::TableAddress;
+use runi_io::dataset::LOAD_COLUMN;
 use runi_model::ir::TableName;
 use runi_model::sql::quote_name;
 use runi_model::types::DataType;
@@ -16,9 +17,6 @@ use std::sync::atomic::AtomicBool;
 
 /// The temporary table with the staged rows.
 pub(super) const ROWS: &str = "runi_rows";
-
-/// The column that tells which load has appended a row, so that a later run can replace these rows.
-pub(super) const LOAD: &str = "_runi_load";
 
 /// What a session does in its transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -115,11 +113,6 @@ pub(super) trait SqlSession: Debug + Send {
         self.lock(&address.lock("load"), 30)
     }
 
-    /// The condition that no other load was committed since the last [`SqlSession::hold`].
-    fn is_held(&self) -> String {
-        "true".to_owned()
-    }
-
     /// Creates the schema of a table, if the system does this for its users.
     fn create_schema(&mut self, _table: &TableName) -> io::Result<()> {
         Ok(())
@@ -144,9 +137,13 @@ pub(super) trait SqlSession: Debug + Send {
     /// Describes a table, or returns `None` if it does not exist.
     fn describe(&mut self, table: &TableName) -> io::Result<Option<SqlRelation>>;
 
-    /// The name of a table whose rows a foreign key deletes or changes when rows of `table` are
-    /// deleted.
-    fn cascading_table(&mut self, _table: &TableName) -> io::Result<Option<String>> {
+    /// The tables with an enforced foreign key to `table`.
+    fn referencing_tables(&mut self, _table: &TableName) -> io::Result<Vec<ReferencingTable>> {
+        Ok(Vec::new())
+    }
+
+    /// A value that changes when another table takes the place of this one, if the catalog has one.
+    fn storage_id(&mut self, _table: &TableName) -> io::Result<Option<String>> {
         Ok(None)
     }
 
@@ -162,9 +159,13 @@ pub(super) trait SqlSession: Debug + Send {
         None
     }
 
-    /// The type of the column [`LOAD`].
-    fn load_type(&self) -> String {
-        self.column_type(&DataType::Int64)
+    /// Adds the column [`LOAD_COLUMN`], with an index unless the system prunes by minimum and
+    /// maximum. Its name is never quoted.
+    fn add_load_column(&mut self, table: &TableName) -> io::Result<()> {
+        self.define(&format!(
+            "alter table {} add column if not exists {LOAD_COLUMN} bigint",
+            self.name(table)
+        ))
     }
 
     /// The statement that creates a table. `index` has the columns by which loads find rows, unless
@@ -216,6 +217,30 @@ pub(super) trait SqlSession: Debug + Send {
     }
 }
 
+/// A table with a foreign key.
+#[derive(Debug)]
+pub(super) struct ReferencingTable {
+    pub(super) name: String,
+    /// Whether deleting a referenced row deletes or changes rows of this table.
+    pub(super) cascades: bool,
+}
+
+/// Runs a query for [`SqlSession::referencing_tables`]: for each foreign key, the name of its table
+/// and its `on delete` action.
+pub(super) fn query_references(
+    session: &mut dyn SqlSession,
+    sql: &str,
+) -> io::Result<Vec<ReferencingTable>> {
+    let table = |[name, action]: [String; 2]| ReferencingTable {
+        name,
+        cascades: !["NO ACTION", "RESTRICT"].contains(&action.as_str()),
+    };
+    Ok(query_strings(session, sql)?
+        .into_iter()
+        .map(table)
+        .collect())
+}
+
 /// A table or a view.
 #[derive(Debug, Default)]
 pub(super) struct SqlRelation {
@@ -234,12 +259,17 @@ impl SqlRelation {
         self.columns.iter().find(|column| column.name == name)
     }
 
+    /// The columns of each unique index, starting with the primary key.
+    pub(super) fn unique_keys(&self) -> impl Iterator<Item = &Vec<String>> {
+        std::iter::once(&self.primary_key)
+            .chain(&self.unique)
+            .filter(|index| !index.is_empty())
+    }
+
     /// Whether the table declares that no two rows have the same values in these columns.
     pub(super) fn is_unique(&self, key: &[String]) -> bool {
-        self.unique
-            .iter()
-            .chain([&self.primary_key])
-            .any(|index| !index.is_empty() && index.iter().all(|name| key.contains(name)))
+        self.unique_keys()
+            .any(|index| index.iter().all(|name| key.contains(name)))
     }
 
     /// Adds the unique indexes from rows with the name of an index and of one of its columns. An

@@ -4,10 +4,12 @@
 //! not opened.
 
 use super::session::{
-    ColumnDomain, ROWS, RelationColumn, RowCallback, SessionAccess, SqlRelation, SqlSession,
-    StagedColumn, StagedRows, create_rows, has_row, list, number, query_strings, rejected,
+    ColumnDomain, ROWS, ReferencingTable, RelationColumn, RowCallback, SessionAccess, SqlRelation,
+    SqlSession, StagedColumn, StagedRows, create_rows, has_row, list, number, query_references,
+    query_strings, rejected,
 };
 use super::values::{self, BoundValue};
+use runi_io::dataset::LOAD_COLUMN;
 use runi_model::ir::TableName;
 use runi_model::sql::literal;
 use runi_model::sql::quote_name;
@@ -19,6 +21,7 @@ use std::fmt::Write as _;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::time::Duration;
+use uuid::Uuid;
 
 /// A float keeps each decimal number with this many digits.
 const EXACT_DIGITS: u8 = 15;
@@ -82,7 +85,16 @@ impl SqliteSession {
     }
 }
 
-/// SQLite's messages contain names, but no values.
+/// Converts an error that occurs while a statement runs. A function in a check or in a generated
+/// column may quote its argument.
+fn failed_on_rows(error: rusqlite::Error) -> io::Error {
+    match error.sqlite_error_code() {
+        Some(ErrorCode::Unknown) => rejected("an expression of the table fails for a row"),
+        _ => failed(error),
+    }
+}
+
+/// Converts an error whose message contains names, but no values.
 fn failed(error: rusqlite::Error) -> io::Error {
     let (code, text) = match error {
         rusqlite::Error::SqliteFailure(code, text) => {
@@ -116,14 +128,15 @@ fn failed(error: rusqlite::Error) -> io::Error {
 
 impl SqlSession for SqliteSession {
     fn execute(&mut self, sql: &str) -> io::Result<()> {
-        self.0.execute(sql, []).map(drop).map_err(failed)
+        let mut statement = self.0.prepare(sql).map_err(failed)?;
+        statement.execute([]).map(drop).map_err(failed_on_rows)
     }
 
     fn query(&mut self, sql: &str, each: &mut RowCallback<'_>) -> io::Result<()> {
         let mut statement = self.0.prepare(sql).map_err(failed)?;
         let mut numbers = vec![String::new(); statement.column_count()];
         let mut rows = statement.raw_query();
-        while let Some(row) = rows.next().map_err(failed)? {
+        while let Some(row) = rows.next().map_err(failed_on_rows)? {
             let mut cells = Vec::with_capacity(numbers.len());
             for (at, number) in numbers.iter_mut().enumerate() {
                 number.clear();
@@ -143,6 +156,11 @@ impl SqlSession for SqliteSession {
             each(&cells)?;
         }
         Ok(())
+    }
+
+    /// SQLite reports an invalid definition while it runs the statement.
+    fn define(&mut self, sql: &str) -> io::Result<()> {
+        self.0.execute(sql, []).map(drop).map_err(failed)
     }
 
     fn stage(&mut self, rows: &StagedRows<'_>, columns: &[StagedColumn<'_>]) -> io::Result<()> {
@@ -256,14 +274,36 @@ impl SqlSession for SqliteSession {
         Ok(Some(relation))
     }
 
-    fn cascading_table(&mut self, table: &TableName) -> io::Result<Option<String>> {
+    fn referencing_tables(&mut self, table: &TableName) -> io::Result<Vec<ReferencingTable>> {
         let query = format!(
-            "select t.name from main.sqlite_schema t, pragma_foreign_key_list(t.name, 'main') f \
-             where t.type = 'table' and t.rootpage > 0 and f.\"table\" = {} collate nocase and \
-             f.on_delete not in ('NO ACTION', 'RESTRICT')",
+            "select t.name, f.on_delete from main.sqlite_schema t, \
+             pragma_foreign_key_list(t.name, 'main') f where t.type = 'table' and t.rootpage > 0 \
+             and f.\"table\" = {} collate nocase",
             literal(&table.name)
         );
-        Ok(query_strings(self, &query)?.pop().map(|[name]| name))
+        query_references(self, &query)
+    }
+
+    fn storage_id(&mut self, table: &TableName) -> io::Result<Option<String>> {
+        let query = format!(
+            "select rootpage from main.sqlite_schema where type = 'table' and name = {} collate \
+             nocase",
+            literal(&table.name)
+        );
+        Ok(query_strings(self, &query)?.pop().map(|[page]| page))
+    }
+
+    fn add_load_column(&mut self, table: &TableName) -> io::Result<()> {
+        let name = quote_name(&table.name);
+        self.define(&format!(
+            "alter table main.{name} add column {LOAD_COLUMN} integer"
+        ))?;
+
+        // An index keeps its name when its table is renamed, so the name must not be used again.
+        let index = format!("runi_load_{}", Uuid::now_v7().simple());
+        self.define(&format!(
+            "create index main.{index} on {name} ({LOAD_COLUMN})"
+        ))
     }
 
     fn name(&self, table: &TableName) -> String {

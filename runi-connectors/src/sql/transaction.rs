@@ -1,7 +1,7 @@
 //! Connects these databases to the shared [two-phase commit](crate::common::transaction).
 
 use super::endpoint::TableAddress;
-use super::load::{LockedTable, SqlLoad};
+use super::load::{SqlLoad, SqlWriter};
 use super::session::{SessionAccess, SqlSession};
 use super::{SqlConnectorState, read};
 use crate::common::transaction::{TransactionDriver, TransactionKey};
@@ -12,45 +12,45 @@ impl TransactionDriver for SqlConnectorState {
     type Change = SqlLoad;
     type Connection = Box<dyn SqlSession>;
 
-    fn id(load: &SqlLoad) -> String {
-        load.id.clone()
+    fn id(change: &SqlLoad) -> String {
+        change.load.id.clone()
     }
 
-    fn table(load: &SqlLoad) -> &str {
-        &load.location.path
+    fn table(change: &SqlLoad) -> &str {
+        &change.location.path
     }
 
-    fn key(&self, load: &SqlLoad) -> Result<TransactionKey, StorageError> {
-        let endpoint = self.writable(&TableAddress::of(&load.location)?)?;
+    fn key(&self, change: &SqlLoad) -> Result<TransactionKey, StorageError> {
+        let endpoint = self.writable(&TableAddress::of(&change.location)?)?;
         Ok(TransactionKey {
             database: endpoint.key,
-            run: load.run.clone(),
+            run: change.load.run.clone(),
         })
     }
 
-    fn begin(&self, load: &SqlLoad) -> Result<Self::Connection, StorageError> {
-        let endpoint = self.writable(&TableAddress::of(&load.location)?)?;
+    fn begin(&self, change: &SqlLoad) -> Result<Self::Connection, StorageError> {
+        let endpoint = self.writable(&TableAddress::of(&change.location)?)?;
         self.connect(&endpoint, SessionAccess::Write)
     }
 
     fn replay(
         &self,
         session: &mut Self::Connection,
-        load: &SqlLoad,
+        change: &SqlLoad,
     ) -> Result<CommitOutcome, StorageError> {
-        let address = TableAddress::of(&load.location)?;
-        LockedTable::hold(&mut **session, &address)
-            .and_then(|mut table| load.replay(&mut table, &self.root))
-            .map_err(address.failed("write"))
+        let address = TableAddress::of(&change.location)?;
+        let mut writer = SqlWriter::lock(&mut **session, &address, &change.changes)
+            .map_err(address.failed("write"))?;
+        change.load.replay(&mut writer, &self.root)
     }
 
-    fn commit(mut session: Self::Connection, load: &SqlLoad) -> Result<(), StorageError> {
-        let address = TableAddress::of(&load.location)?;
+    fn commit(mut session: Self::Connection, change: &SqlLoad) -> Result<(), StorageError> {
+        let address = TableAddress::of(&change.location)?;
         session.commit().map_err(address.failed("write"))
     }
 
-    fn invalidate(&self, load: &SqlLoad) {
-        if let Ok(address) = TableAddress::of(&load.location)
+    fn invalidate(&self, change: &SqlLoad) {
+        if let Ok(address) = TableAddress::of(&change.location)
             && let Ok(endpoint) = self.writable(&address)
         {
             read::invalidate(self, &endpoint, &address);

@@ -4,27 +4,29 @@
 use super::SqlConnectorState;
 use super::changes::SqlChanges;
 use super::endpoint::{DatabaseEndpoint, TableAddress};
-use super::load::{LockedTable, SqlLoad};
+use super::load::{SqlLoad, SqlWriter};
 use super::output_lock::SqlTableLock;
-use super::session::{LOAD, SessionAccess, SqlSession, has_row};
+use super::session::{SessionAccess, SqlSession, has_row};
 use crate::common::staged;
+use crate::common::table_load::{LoadRequest, TableLoad, check_reserved_column};
 use crate::common::transaction::{RunTransaction, TransactionDriver};
 use arrow::datatypes::FieldRef;
 use runi_io::StorageError;
-use runi_io::sink::{BatchConflict, BatchIdentity, OutputSummary, SinkSpec, SinkWriter};
+use runi_io::dataset::Resolution;
+use runi_io::sink::{BatchIdentity, OutputSummary, SinkSpec, SinkWriter};
 use runi_io::types::from_arrow;
 use runi_model::ir::WriteMode;
+use runi_model::record::RowChanges;
 use runi_model::schema::Column;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 struct SqlStagedLoad {
     shared: Arc<SqlConnectorState>,
     address: TableAddress,
     endpoint: DatabaseEndpoint,
-    load: SqlLoad,
-    interrupt: Arc<AtomicBool>,
+    change: SqlLoad,
+    request: LoadRequest,
     /// Holds the prepared changes. They are rolled back if the last sink is dropped without a
     /// commit.
     transaction: Option<Arc<RunTransaction<Box<dyn SqlSession>>>>,
@@ -44,16 +46,13 @@ pub(super) fn open(
         ));
     }
 
+    check_reserved_column(spec)?;
     let column = |field: &FieldRef| match from_arrow(field.data_type()) {
-        Some(ty) if !field.name().eq_ignore_ascii_case(LOAD) => Ok(Column {
+        Some(ty) => Ok(Column {
             name: field.name().clone(),
             ty,
             nullable: field.is_nullable(),
         }),
-        Some(_) => Err(StorageError::sink(
-            spec.name,
-            format!("the column `{LOAD}` belongs to Runi; give it another name"),
-        )),
         None => Err(StorageError::sink(
             spec.name,
             format!(
@@ -73,6 +72,7 @@ pub(super) fn open(
         columns,
         mode: spec.mode.clone(),
         key_is_unique: spec.key_is_unique,
+        deletes_other_keys: false,
     };
 
     let endpoint = shared.writable(&address)?;
@@ -88,12 +88,13 @@ pub(super) fn open(
                 .spelled(address.system, Some(&target))
                 .check(&target)
                 .map_err(failed(spec.name, &address))?;
-            if let Err(error) = spec.check_new_columns(|name| {
-                target
-                    .columns
-                    .iter()
-                    .any(|column| column.name.eq_ignore_ascii_case(name))
-            }) && has_row(&mut *session, &name).map_err(failed(spec.name, &address))?
+            let has_column = |name: &str| {
+                let mut columns = target.columns.iter();
+                columns.any(|column| column.name.eq_ignore_ascii_case(name))
+            };
+            if spec.dataset.resolution != Resolution::FullRefresh
+                && let Err(error) = spec.check_new_columns(has_column)
+                && has_row(&mut *session, &name).map_err(failed(spec.name, &address))?
             {
                 return Err(error);
             }
@@ -101,24 +102,25 @@ pub(super) fn open(
     }
 
     let (writer, directory, file) = staged::create(spec, &shared.root)?;
-    let shared = Arc::clone(shared);
-    let load = SqlLoad::new(spec, changes, file);
-    let interrupt = Arc::clone(&spec.interrupt);
     let display_name = address.display_name.clone();
     let mut stage = SqlStagedLoad {
-        shared,
+        shared: Arc::clone(shared),
         address,
         endpoint,
-        load,
-        interrupt,
+        change: SqlLoad {
+            load: TableLoad::new(spec, &display_name, file),
+            location: spec.location.clone(),
+            changes,
+        },
+        request: LoadRequest::new(spec, &shared.root),
         transaction: None,
         output_lock,
     };
-    Ok(staged::sink(
+    Ok(staged::measuring_sink(
         writer,
         directory,
         display_name,
-        move |written, batch| stage.prepare(written, batch),
+        move |output, batch| stage.prepare(output, batch),
     ))
 }
 
@@ -128,43 +130,43 @@ fn failed<'a>(
     sink: &'a str,
     address: &'a TableAddress,
 ) -> impl FnOnce(io::Error) -> StorageError + 'a {
-    move |error| match error.downcast::<BatchConflict>() {
-        Ok(conflict) => conflict.into_error(sink),
-        Err(error) if error.kind() == ErrorKind::InvalidData => {
-            StorageError::sink(sink, error.to_string())
-        }
-        Err(error) => address.failed("write")(error),
+    move |error| match error.kind() {
+        ErrorKind::InvalidData => StorageError::sink(sink, error.to_string()),
+        _ => address.failed("write")(error),
     }
 }
 
 impl SqlStagedLoad {
     fn prepare(
         &mut self,
-        written: &OutputSummary,
+        output: &OutputSummary,
         batch: &BatchIdentity,
-    ) -> Result<SqlLoad, StorageError> {
-        let SqlStagedLoad {
+    ) -> Result<(SqlLoad, RowChanges), StorageError> {
+        let Self {
             shared,
             address,
             endpoint,
-            load,
-            interrupt,
-            transaction,
+            change,
+            request,
             output_lock,
-        } = self;
-        (load.rows, load.digest) = (written.rows, written.digest.clone());
+            ..
+        } = &*self;
         output_lock.check().map_err(address.failed("write"))?;
 
-        *transaction = Some(shared.transactions.prepare(
-            shared.key(load)?,
-            load.id.clone(),
-            || shared.connect_until(endpoint, SessionAccess::Write, interrupt),
+        let mut prepared = change.clone();
+        let transaction = shared.transactions.prepare(
+            shared.key(change)?,
+            change.load.id.clone(),
+            || shared.connect_until(endpoint, SessionAccess::Write, &request.interrupt),
             |session| {
-                LockedTable::hold(&mut **session, address)
-                    .and_then(|mut table| load.prepare(&mut table, batch, &shared.root, interrupt))
-                    .map_err(failed(&load.sink, address))
+                let mut writer = SqlWriter::lock(&mut **session, address, &change.changes)
+                    .map_err(failed(&change.load.sink, address))?;
+                prepared.load.prepare(&mut writer, request, batch, output)
             },
-        )?);
-        Ok(load.clone())
+        )?;
+        self.transaction = Some(transaction);
+
+        let changes = prepared.load.changes;
+        Ok((prepared, changes))
     }
 }

@@ -242,7 +242,11 @@ impl<'a> PipelinePair<'a> {
 
             for (what, old_sql, new_sql) in [
                 ("the condition", route(old), route(new)),
-                ("`delete`", old.mode.delete(), new.mode.delete()),
+                (
+                    "`delete`",
+                    old.mode.requested_delete(),
+                    new.mode.requested_delete(),
+                ),
             ] {
                 if let (Some(old_sql), Some(new_sql)) = (old_sql, new_sql)
                     && relate(self.engine, old_sql, new_sql, &context) != SqlEquivalence::Same
@@ -405,7 +409,10 @@ fn without_body(node: &PipelineNode) -> (PipelineNode, StepBody) {
 
     let mut body = StepBody::default();
     match &mut rest.kind {
-        NodeKind::Source(source) => source.contract = only_name(source.contract.as_ref()),
+        NodeKind::Source(source) => {
+            source.contract = only_name(source.contract.as_ref());
+            source.is_confined_to_interval = false;
+        }
         NodeKind::Rows(rows) => {
             (rows.input, rows.uses) = (NodeId(0), None);
             body.when = std::mem::take(&mut rows.when)
@@ -472,9 +479,9 @@ fn own_sink(sink: &SinkNode, other: &SinkNode) -> SinkNode {
             route => route.clone(),
         },
         mode: match sink.mode.clone() {
-            WriteMode::Replace { by, delete, order } => WriteMode::Replace {
+            WriteMode::Replace { by, order, .. } => WriteMode::Replace {
                 by,
-                delete: delete.map(|_| String::new()),
+                delete: sink.mode.requested_delete().map(|_| String::new()),
                 order,
             },
             WriteMode::History { by, delete } => WriteMode::History {
@@ -483,6 +490,8 @@ fn own_sink(sink: &SinkNode, other: &SinkNode) -> SinkNode {
             },
             WriteMode::Append => WriteMode::Append,
         },
+        retractions: Vec::new(),
+        duplicates_from: None,
         ..sink.clone()
     }
 }
@@ -503,6 +512,8 @@ fn without_parts(pipeline: &Pipeline, other: &Pipeline) -> Pipeline {
         // Derived from the source arguments, the window and the steps.
         stream: None,
         schedule: None,
+        lookback: None,
+        upstream_paths: Vec::new(),
         retry: None,
         timeout: None,
         resources: None,

@@ -35,6 +35,13 @@ pub(super) fn compare(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &S
     );
     setting(
         cx,
+        &W014,
+        "time zone of the interval",
+        [&old.interval_zone, &new.interval_zone],
+        ToString::to_string,
+    );
+    setting(
+        cx,
         &W020,
         "schedule",
         [&old.schedule, &new.schedule],
@@ -107,8 +114,9 @@ fn sources(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef)
     for source in unmatched {
         // A source with another name that reads the same data was renamed.
         let data = |source: &SourceTag| {
-            ["path", "table", "topic", "contract"]
-                .map(|name| source.args.text(name).map(str::to_owned))
+            let arguments = ["path", "table", "topic", "contract"]
+                .map(|name| source.args.text(name).map(str::to_owned));
+            (dataset(source), arguments)
         };
         let name = source.view();
         let range = Some(source.range);
@@ -152,8 +160,11 @@ fn sources(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef)
         let name = new.view();
         let before = Some(old.range);
         let after = Some(new.range);
-        let old_options = options(&old.args, &["contract"]);
-        let new_options = options(&new.args, &["contract"]);
+        let [old_options, new_options] = [old, new].map(|source| {
+            let mut options = options(&source.args, &["contract"]);
+            options.extend(dataset(source).map(|name| ("dataset".to_owned(), name)));
+            options
+        });
         if old_options != new_options {
             let message = format!(
                 "the source `{name}` changed: {}",
@@ -177,6 +188,11 @@ fn sources(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef)
     }
 }
 
+/// The dataset that a source reads by name.
+fn dataset(source: &SourceTag) -> Option<String> {
+    Some(source.dataset.as_ref()?.value.clone())
+}
+
 fn window(cx: &mut FeatureComparison<'_>, old: Option<&WindowTag>, new: Option<&WindowTag>) {
     let arguments = |window: &WindowTag| {
         // A new argument must be added here.
@@ -190,6 +206,7 @@ fn window(cx: &mut FeatureComparison<'_>, old: Option<&WindowTag>, new: Option<&
             idle,
             late,
             lateness,
+            zone,
             range: _,
         } = window;
         let time = |name: &str, time: &Option<Duration>| {
@@ -213,6 +230,8 @@ fn window(cx: &mut FeatureComparison<'_>, old: Option<&WindowTag>, new: Option<&
             time("idle", idle),
             word("late", late),
             time("lateness", lateness),
+            zone.as_ref()
+                .map(|zone| ("zone".to_owned(), zone.value.to_string())),
         ];
         parts.into_iter().flatten().collect::<BTreeMap<_, _>>()
     };

@@ -11,7 +11,7 @@ use runi_model::compatibility::CompatibilityVerdict;
 use runi_model::compatibility::rules::{
     R001, R002, R003, R004, R005, R006, R007, R008, R009, R010, W017,
 };
-use runi_model::ir::Pipeline;
+use runi_model::ir::{DataLocation, Pipeline};
 use runi_model::sql::SqlEquivalence;
 
 /// Sinks of the old and the new version that match, by index.
@@ -222,22 +222,45 @@ fn target(sink: &SinkTag) -> Option<String> {
         .reduce(|path, name| format!("{path}/{name}"))
 }
 
-/// The old and new addresses of a sink, if a changed connection moves it.
-fn moved_by_connection(
-    cx: &FeatureComparison<'_>,
-    sinks: [&SinkTag; 2],
-) -> Option<[Option<String>; 2]> {
-    let address = |plan: Option<&Pipeline>, sink: &SinkTag| {
+/// The old and new locations of a sink in the compiled plans.
+fn locations(cx: &FeatureComparison<'_>, [old, new]: [&SinkTag; 2]) -> Option<[DataLocation; 2]> {
+    let location = |plan: Option<&Pipeline>, sink: &SinkTag| {
         let node = plan?
             .sinks
             .iter()
             .find(|node| node.origin.offset == u32::from(sink.range.start()))?;
-        Some(node.location.path.clone())
+        Some(node.location.clone())
     };
-    let ([old, new], [old_plan, new_plan]) = (sinks, cx.plans);
-    let (before, after) = (address(old_plan, old)?, address(new_plan, new)?);
-    (old.args.text("connection") != new.args.text("connection") && before != after)
-        .then_some([Some(before), Some(after)])
+    let [old_plan, new_plan] = cx.plans;
+    Some([location(old_plan, old)?, location(new_plan, new)?])
+}
+
+/// The old and new targets of a sink. They come from the plans if the tags do not show them: for a
+/// default location, and if a changed connection moves the sink.
+fn targets(cx: &FeatureComparison<'_>, [old, new]: [&SinkTag; 2]) -> [Option<String>; 2] {
+    let is_default = old.has_default_location() || new.has_default_location();
+    let has_other_connection = old.args.text("connection") != new.args.text("connection");
+    match locations(cx, [old, new]) {
+        Some([before, after])
+            if is_default || has_other_connection && before.path != after.path =>
+        {
+            [Some(before.path), Some(after.path)]
+        }
+        _ => [target(old), target(new)],
+    }
+}
+
+/// The old and new formats of a sink.
+fn formats(cx: &FeatureComparison<'_>, sinks: [&SinkTag; 2]) -> [String; 2] {
+    let is_default = sinks.iter().any(|sink| sink.args.named("type").is_none());
+    if let Some(locations) = locations(cx, sinks).filter(|_| is_default) {
+        return locations.map(|location| location.format.name().to_owned());
+    }
+
+    sinks.map(|sink| match sink.args.text("type").unwrap_or_default() {
+        "kafka" => format!("kafka, {}", sink.args.text("format").unwrap_or("json")),
+        other => other.to_owned(),
+    })
 }
 
 type SinkComparison<'a> = &'a dyn Fn(&SinkTag, &SinkTag) -> bool;
@@ -294,8 +317,8 @@ fn delivery(
         after.clone_from(before);
     }
 
-    let [old_target, new_target] =
-        moved_by_connection(cx, [old, new]).unwrap_or_else(|| [target(old), target(new)]);
+    let [old_target, new_target] = targets(cx, [old, new]);
+    let [old_format, new_format] = formats(cx, [old, new]);
     let mut report = |rule, message| {
         cx.report(rule, &name, message, Some(old.range), Some(new.range));
     };
@@ -325,18 +348,10 @@ fn delivery(
         );
     }
 
-    let format = |sink: &SinkTag| match sink.args.text("type").unwrap_or_default() {
-        "kafka" => format!("kafka, {}", sink.args.text("format").unwrap_or("json")),
-        other => other.to_owned(),
-    };
-    if format(old) != format(new) {
+    if old_format != new_format {
         report(
             &R004,
-            format!(
-                "the format of the sink `{name}` is now `{}`, was `{}`",
-                format(new),
-                format(old)
-            ),
+            format!("the format of the sink `{name}` is now `{new_format}`, was `{old_format}`"),
         );
     }
 

@@ -321,6 +321,7 @@ impl<'w> TextFilter<'w> {
         };
         names.iter().any(|name| text.contains(name))
             || text.split('"').skip(1).step_by(2).any(may_match_any)
+            || crate::selection::may_use_default_location(text)
     }
 }
 

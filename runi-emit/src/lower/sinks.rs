@@ -188,7 +188,7 @@ impl<'a> PipelineLowering<'a> {
 
         let is_deleted = sink
             .mode
-            .delete()
+            .requested_delete()
             .map(|sql| self.condition(sql, &input.schema))
             .transpose()?;
         items.push(item(
@@ -232,6 +232,7 @@ impl<'a> PipelineLowering<'a> {
             ));
         }
 
+        self.gaps.report_sink_omissions(sink);
         self.gaps.report_omissions(&[
             (sink.metadata, "the columns of `metadata=true`"),
             (!sink.partition.is_empty(), "`partition=`"),

@@ -155,7 +155,7 @@ impl<'a> ScenarioWriter<'a> {
             .into_iter()
             .chain(
                 sink.mode
-                    .delete()
+                    .requested_delete()
                     .map(|sql| condition("sink.delete", sql))
                     .transpose()?,
             )
@@ -289,6 +289,7 @@ impl<'a> ScenarioWriter<'a> {
                 "a quarantine with this `mode=`",
             ),
         ])?;
+        self.gaps.report_sink_omissions(sink);
 
         let mode = match &sink.mode {
             WriteMode::Append => {

@@ -21,6 +21,9 @@ use std::path::Path;
 use std::sync::Arc;
 use url::Url;
 
+/// The column in which `runi run` stores the interval of each row.
+const LOAD_COLUMN: &str = "_runi_load";
+
 fn url(path: &str) -> Result<Url> {
     Url::from_directory_path(std::fs::canonicalize(path)?).map_err(|()| anyhow!("the path is invalid"))
 }
@@ -46,7 +49,7 @@ fn batches(path: &str, table: &DeltaTable) -> Result<Vec<RecordBatch>> {
         let partition = file.partition_values_map();
         for batch in read_parquet(&paths::resolve(format!("{path}/{}", file.path()))?)? {
             let mut columns = Vec::new();
-            for field in schema.fields() {
+            for field in schema.fields().iter().filter(|field| field.name() != LOAD_COLUMN) {
                 // The other columns are those of the partition, and those that the table got later.
                 let values = match (batch.column_by_name(field.name()), partition.get(field.name())) {
                     (Some(values), _) => cast(values, field.data_type())?,

@@ -184,7 +184,11 @@ impl<'a> ErasureDatasets<'a> {
             let (Some(dataset), Some(binding)) = (self.all.get_mut(*at), &source.contract) else {
                 continue;
             };
-            dataset.contracts.push(&binding.contract);
+            // A reference has a copy of its writer's contract without the masks.
+            let mut known = dataset.contracts.iter();
+            if !known.any(|known| known.name == binding.contract.name) {
+                dataset.contracts.push(&binding.contract);
+            }
             if dataset.sink.is_none() {
                 let plain = ErasureColumn {
                     flow: ValueFlow::default(),

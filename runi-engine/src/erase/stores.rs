@@ -15,6 +15,7 @@ use runi_io::commit::commit_outputs;
 use runi_io::connector::{
     Eraser, ErasureFilter, ErasureMatches, ErasureSpec, contract_of, read_all,
 };
+use runi_io::dataset::DatasetSpec;
 use runi_io::sink::{BatchIdentity, SinkSpec};
 use runi_io::source::{DecodedBatch, SourceSpec, WARN_ABOUT_DRIFT};
 use runi_model::contract::{Contract, DriftPolicy, OnFail};
@@ -254,6 +255,9 @@ impl<'a> ErasureStore<'a> {
         let spec = SinkSpec {
             location: &self.location,
             mode: &mode,
+            // The rows keep their provenance, so the state of their dataset stays as it is.
+            dataset: DatasetSpec::anonymous(mode.clone()),
+            path_template: None,
             key: connectors.key(&self.location)?,
             ..spec
         };

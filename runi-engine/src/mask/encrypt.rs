@@ -8,6 +8,7 @@ use aes_gcm_siv::{AesGcmSiv, KeyInit, Nonce, Tag};
 use arrow::array::{Array, ArrayRef, StringViewBuilder};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use runi_io::StorageError;
 use runi_io::canonical::visit;
 use sha2::{Digest, Sha256};
 use std::sync::Arc;
@@ -71,6 +72,35 @@ impl EncryptionKey {
     pub fn id(&self) -> &str {
         &self.id
     }
+
+    /// Encrypts a document: the result has a random nonce, the ciphertext and the tag.
+    pub(crate) fn encrypt_bytes(&self, bytes: &[u8]) -> Result<Vec<u8>, StorageError> {
+        let mut nonce = [0; NONCE_LEN];
+        fill_random(&mut nonce)?;
+
+        let mut text = bytes.to_vec();
+        let tag = self
+            .cipher
+            .encrypt_inout_detached(&Nonce::from(nonce), &[], text.as_mut_slice().into())
+            .map_err(|error| StorageError::bug("cannot encrypt a document", error))?;
+
+        let mut sealed = [nonce.as_slice(), text.as_slice()].concat();
+        sealed.extend_from_slice(&tag);
+        Ok(sealed)
+    }
+
+    /// The inverse of [`EncryptionKey::encrypt_bytes`]. `None` if authentication fails.
+    pub(crate) fn decrypt_bytes(&self, sealed: &[u8]) -> Option<Vec<u8>> {
+        let (nonce, rest) = sealed.split_first_chunk::<NONCE_LEN>()?;
+        let (text, tag) = rest.split_last_chunk::<TAG_LEN>()?;
+
+        let mut text = text.to_vec();
+        let (nonce, tag) = (Nonce::from(*nonce), Tag::from(*tag));
+        self.cipher
+            .decrypt_inout_detached(&nonce, &[], text.as_mut_slice().into(), &tag)
+            .ok()?;
+        Some(text)
+    }
 }
 
 /// Encrypts the values of one field of a contract.
@@ -92,12 +122,7 @@ impl FieldCipher {
         let mut nonces = vec![[0; NONCE_LEN]; array.len()];
         if self.key.has_random_nonces {
             // Generate all nonces at once: a system call costs more than encrypting a value.
-            getrandom::fill(nonces.as_flattened_mut()).map_err(|error| {
-                runi_io::StorageError::System {
-                    context: "cannot get random numbers from the system".to_owned(),
-                    message: error.to_string(),
-                }
-            })?;
+            fill_random(nonces.as_flattened_mut())?;
         }
 
         let mut nonces = nonces.iter();
@@ -144,6 +169,13 @@ impl FieldCipher {
         out.extend_from_slice(&tag);
         Ok(())
     }
+}
+
+fn fill_random(bytes: &mut [u8]) -> Result<(), StorageError> {
+    getrandom::fill(bytes).map_err(|error| StorageError::System {
+        context: "cannot get random numbers from the system".to_owned(),
+        message: error.to_string(),
+    })
 }
 
 /// Binds a value to its field. Names contain no NUL.

@@ -2,6 +2,7 @@
 //! 2104](https://www.rfc-editor.org/rfc/rfc2104)).
 
 use hmac::{Hmac, KeyInit, Mac};
+use runi_io::dataset::Fingerprint;
 use sha2::{Digest, Sha256};
 use zeroize::Zeroizing;
 
@@ -42,10 +43,15 @@ impl MaskKey {
         }
     }
 
-    /// A positive fingerprint that identifies this key without revealing anything about its hashes.
-    pub(crate) fn fingerprint(&self) -> i64 {
+    /// Identifies the key of a category without revealing anything about its hashes.
+    pub(crate) fn fingerprint(&self, category: Option<&str>) -> Fingerprint {
         let derived = blake3::derive_key("runi 2026 fingerprint of a mask key", &self.bytes);
-        (u64::from_be_bytes(derived.first_chunk().copied().unwrap_or_default()) >> 1) as i64 | 1
+        Fingerprint::of(std::iter::once(derived.as_slice()).chain(category.map(str::as_bytes)))
+    }
+
+    /// The key for the hashes of rows in a checkpoint.
+    pub(crate) fn row_hash_key(&self) -> Zeroizing<[u8; 32]> {
+        Zeroizing::new(blake3::derive_key("runi 2026 row hashes", &self.bytes))
     }
 
     pub(super) fn bytes(&self) -> &[u8] {

@@ -29,6 +29,7 @@ mod generalise;
 mod keyed;
 pub(crate) mod keys;
 mod plan;
+pub(crate) mod stored;
 
 pub use encrypt::{DecryptError, EncryptionKey, decrypt};
 pub use keyed::MaskKey;

@@ -228,7 +228,7 @@ fn cannot_mask(column: &SinkColumn, message: impl Into<String>) -> EngineError {
 
 /// Casts a column. A value that does not fit is an error, because a sink must not write null
 /// instead.
-fn cast_to(array: &ArrayRef, ty: &DataType) -> Result<ArrayRef, EngineError> {
+pub(super) fn cast_to(array: &ArrayRef, ty: &DataType) -> Result<ArrayRef, EngineError> {
     if array.data_type() == ty {
         return Ok(Arc::clone(array));
     }

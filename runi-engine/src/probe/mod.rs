@@ -53,7 +53,8 @@ fn redact_paths(probe: &ProbeTarget<'_>, text: &str) -> String {
         .chain(probe.sensitive.iter().cloned())
         .collect();
     privacy.add(probe.name, Some(probe.contract), &sensitive);
-    privacy.shown_path(probe.name, text).into_owned()
+    privacy.add_location(probe.name, probe.location);
+    privacy.shown_message(probe.name, text)
 }
 
 /// Opens the source of a probe with a contract, and allows all drift. Reads only the metadata or

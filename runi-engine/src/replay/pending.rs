@@ -73,6 +73,11 @@ pub(super) fn pending_records(
         })
         .collect();
 
+    let last_first_load = log
+        .iter()
+        .rfind(|run| counts(run) && run.is_first_load && run.replayed.is_empty())
+        .map(|run| run.run_id.as_str());
+
     let mut found: BTreeMap<String, PendingRecord> = BTreeMap::new();
     for mut entry in entries(pipeline, options)? {
         let run = runs.get(entry.run_id.as_str());
@@ -130,9 +135,13 @@ pub(super) fn pending_records(
             }
         }
 
+        // A reload drops the rows of earlier replays, and quarantines their records again.
+        let was_reloaded_after = |replay: &str| {
+            last_first_load.is_some_and(|load| replay < load && load <= quarantined_by.as_str())
+        };
         let is_open = last_replay
             .get(entry.id.as_str())
-            .is_none_or(|replay| *replay == quarantined_by);
+            .is_none_or(|replay| *replay == quarantined_by || was_reloaded_after(replay));
         if is_open
             && found
                 .get(&entry.id)

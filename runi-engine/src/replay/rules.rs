@@ -2,7 +2,7 @@
 
 use super::pending::{PendingRecord, has_committed, input_digests};
 use runi_model::ir::{NodeId, NodeKind, Pipeline, RowRoute, SinkNode, SourceNode, WriteMode};
-use runi_model::record::RunRecord;
+use runi_model::record::{RunRecord, StageKind};
 
 /// The sinks downstream of a source.
 pub(super) fn sinks_of(pipeline: &Pipeline, source: NodeId) -> impl Iterator<Item = &SinkNode> {
@@ -56,13 +56,8 @@ pub(super) fn unsupported_source_reason(
                 "a later run can read the same records again, so `{}` would get them twice",
                 sink.name
             )),
-            // The table keeps no tombstones, so it is unknown whether any run has deleted the key.
-            WriteMode::Replace {
-                delete: Some(_), ..
-            }
-            | WriteMode::History {
-                delete: Some(_), ..
-            } => Some(format!(
+            // Tombstones need an order, and expire, so the key may have been deleted unnoticed.
+            mode if mode.requested_delete().is_some() => Some(format!(
                 "`{}` has `delete=`, so a replayed row could bring back a deleted one",
                 sink.name
             )),
@@ -132,6 +127,18 @@ pub(super) fn record_conflict(
         ));
     }
 
+    // As for `delete=`, it may be unknown whether a later run has retracted the key.
+    if let Some(sink) = sinks
+        .iter()
+        .find(|sink| later().any(|run| may_have_retracted(pipeline, sink, run)))
+    {
+        return Some(format!(
+            "could bring back a row of `{}` whose update a later run has filtered out; correct it \
+             in the source",
+            sink.name
+        ));
+    }
+
     let is_old = later().any(|run| run.rows_written() > 0);
     let unordered = sinks
         .iter()
@@ -142,6 +149,20 @@ pub(super) fn record_conflict(
          `@key` of its contract",
         unordered.name
     ))
+}
+
+/// Whether a filter or a route of `run` may have kept the update of a row from a sink that retracts.
+fn may_have_retracted(pipeline: &Pipeline, sink: &SinkNode, run: &RunRecord) -> bool {
+    let has_filtered = |node: NodeId| {
+        run.stages.iter().any(|stage| {
+            stage.name == pipeline.node_name(node)
+                && stage.kind != StageKind::Source
+                && stage.filtered_rows() > 0
+        })
+    };
+
+    !sink.retractions.is_empty()
+        && (sink.route != RowRoute::All || upstream_chain(pipeline, sink.input).any(has_filtered))
 }
 
 /// Whether a row that a stage has quarantined cannot have reached any sink.

@@ -105,6 +105,16 @@ impl RuleVerdicts {
         }
     }
 
+    /// Forgets that the rows in `rows` violate the rules of `mask`.
+    pub(crate) fn clear_rows(&mut self, rows: &BooleanBuffer, mask: &RuleMask) {
+        for row in rows.set_indices() {
+            let words = self.bits.iter_mut().skip(row * self.words);
+            for (word, cleared) in words.zip(&mask.words) {
+                *word &= !cleared;
+            }
+        }
+    }
+
     /// Whether a row violates a rule.
     #[must_use]
     pub fn is_set(&self, row: usize, bit: usize) -> bool {

@@ -8,8 +8,8 @@ use super::feed_writer::FeedWriter;
 use super::layout::{PipelineLayout, children, is_queried, source_with_contract};
 use super::meter::StageMeter;
 use super::query::QueryPlan;
-use super::since::CursorMaximum;
-use super::sink_stage::{CompiledRoute, SinkStage};
+use super::retraction::{KeyDelivery, SinkRetractions};
+use super::sink_stage::{CompiledDeletes, CompiledRoute, SinkStage};
 use super::slices::RemoteQuery;
 use super::step_stage::StepStage;
 use super::tree::{BufferedContract, NodeStage, ReferenceCollector, StageTree};
@@ -20,6 +20,7 @@ use arrow::datatypes::SchemaRef;
 use datafusion::catalog::TableProvider;
 use datafusion::common::ScalarValue;
 use runi_io::StorageError;
+use runi_io::dataset::Resolution;
 use runi_io::source::{OpenSource, ReadOptions, SourceSpec};
 use runi_io::types::to_arrow_schema;
 use runi_model::contract::OnFail;
@@ -34,7 +35,7 @@ use runi_model::types::{DataType, TimeUnit};
 use runi_sql::QuerySession;
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use tracing::Span;
 
 /// The values of referenced columns, by tree and column name, with the source of each column.
@@ -49,6 +50,8 @@ pub(crate) struct CompiledPipeline {
     pub(crate) reference_sets: ReferenceSets,
     /// For each data sink: its index in the pipeline, the schema of its output and its span.
     pub(crate) data_sinks: Vec<(usize, SchemaRef, Span)>,
+    /// By the index of the sink in the pipeline.
+    pub(crate) retractions: BTreeMap<usize, Arc<SinkRetractions>>,
 }
 
 /// The number of retries when concurrent DDL invalidates a snapshot.
@@ -107,6 +110,13 @@ fn open_batch_sources(
             key: None,
             interrupt: &context.interrupt,
         };
+        // A full refresh deletes the previous output, so nothing may build on it.
+        let is_refreshed = source.previous && context.resolution == Resolution::FullRefresh;
+        if let Some(contract) = contract.filter(|_| is_refreshed) {
+            opened.insert(node.id, OpenSource::empty(contract));
+            continue;
+        }
+
         let found = match (context.connectors.read(&spec, read), contract) {
             (Err(StorageError::NoInput { .. }), Some(contract)) if source.previous => {
                 OpenSource::empty(contract)
@@ -156,8 +166,15 @@ pub(crate) fn build(
             feeds: BTreeMap::new(),
             reference_sets: BTreeMap::new(),
             data_sinks: Vec::new(),
+            retractions: BTreeMap::new(),
         },
     };
+    for (index, sink) in pipeline.sinks.iter().enumerate() {
+        if let Some(retractions) = SinkRetractions::of_sink(sink, context)? {
+            let retractions = Arc::new(retractions);
+            builder.compiled.retractions.insert(index, retractions);
+        }
+    }
     for tree in 0..builder.compiled.layout.trees.len() {
         builder.tree(tree)?;
     }
@@ -255,6 +272,15 @@ impl ExecutorBuilder<'_> {
             )?);
         }
 
+        let start = self.context.start.as_ref();
+        let new_rows = start
+            .and_then(|start| start.filter(&node.name))
+            .map(Arc::new);
+        if let Some(contract) = &mut contract {
+            contract.stage.new_rows.clone_from(&new_rows);
+        }
+
+        let deliveries = self.deliveries(node, &schema)?;
         let checks = self.checks(node, &schema)?;
         let mut sinks = Vec::new();
         for (index, sink) in pipeline.sinks.iter().enumerate() {
@@ -269,12 +295,14 @@ impl ExecutorBuilder<'_> {
             meter,
             step,
             contract,
+            new_rows,
             checks,
             sinks,
             children: children(pipeline, id),
             is_fed: is_queried(pipeline, id),
             sensitive: node.sensitive.clone(),
             collectors: Vec::new(),
+            deliveries,
             rows_out: AtomicU64::new(0),
         })
     }
@@ -311,11 +339,6 @@ impl ExecutorBuilder<'_> {
                     &schema,
                     &node.sensitive,
                 )?;
-                let start = self.context.start.as_ref();
-                contract.stage.cursor_maximum = source
-                    .since
-                    .as_ref()
-                    .map(|since| Mutex::new(CursorMaximum::new(&node.name, since, start)));
                 contract.stage.repeated = self
                     .context
                     .stream
@@ -474,6 +497,26 @@ impl ExecutorBuilder<'_> {
         })
     }
 
+    /// Connects `node` with the sinks that retract its keys.
+    fn deliveries(
+        &self,
+        node: &PipelineNode,
+        schema: &SchemaRef,
+    ) -> Result<Vec<KeyDelivery>, EngineError> {
+        let variables = &self.pipeline.variables;
+        let mut deliveries = Vec::new();
+        for (index, retractions) in &self.compiled.retractions {
+            let sink = self.pipeline.sinks.get(*index);
+            let inputs = sink.into_iter().flat_map(|sink| &sink.retractions);
+            for input in inputs.filter(|input| input.node == node.name) {
+                let delivery =
+                    KeyDelivery::compile(retractions, input, schema, variables, self.context)?;
+                deliveries.push(delivery);
+            }
+        }
+        Ok(deliveries)
+    }
+
     /// Compiles the `Then` conditions of the scenario for the rows that `node` sends to sinks.
     fn checks(
         &self,
@@ -583,10 +626,16 @@ impl ExecutorBuilder<'_> {
             .contract
             .as_ref()
             .map_or("", |binding| &binding.contract.name);
-        let mask = MaskPlan::compile(contract, &sink.columns, &schema, &self.context.mask_keys)?;
+        let deletes =
+            CompiledDeletes::of_sink(sink, input, &self.pipeline.variables, self.context)?;
+        let mut masked = sink.columns.clone();
+        for column in &mut masked {
+            column.nullable |= deletes.iter().any(|deletes| deletes.ignores(&column.name));
+        }
+        let mask = MaskPlan::compile(contract, &masked, &schema, &self.context.mask_keys)?;
 
         let name = format!("sink:{}", sink.name);
-        let contract = match &sink.contract {
+        let mut contract = match &sink.contract {
             None => None,
             // The source has the same contract and the rows are unchanged, so they do not need
             // another check.
@@ -600,6 +649,13 @@ impl ExecutorBuilder<'_> {
                 sensitive,
             )?),
         };
+        if let Some(contract) = &mut contract {
+            let stage = &mut contract.stage;
+            stage.duplicates_from.clone_from(&sink.duplicates_from);
+            if let Some(deletes) = deletes.as_ref().filter(|deletes| deletes.are_partial) {
+                stage.exempt_deletes(|column| deletes.ignores(column));
+            }
+        }
 
         let route = match &sink.route {
             RowRoute::All | RowRoute::Invalid => CompiledRoute::All,
@@ -618,25 +674,8 @@ impl ExecutorBuilder<'_> {
             )),
         };
 
-        let delete = sink
-            .mode
-            .delete()
-            .map(|sql| self.context.compile(sql, input, &self.pipeline.variables))
-            .transpose()?;
         let unstorable = StorabilityCheck::for_sink(&sink.location, &sink.columns, &schema);
         let sensitive = sensitive.iter().cloned().collect();
-
-        let started_at = self.context.evaluation.clock.0.timestamp_micros();
-        let values = [
-            ScalarValue::Utf8View(Some(self.context.run_id.clone())),
-            ScalarValue::Utf8View(sink.contract.as_ref().map(|binding| binding.id())),
-            ScalarValue::TimestampMicrosecond(Some(started_at), Some("UTC".into())),
-        ];
-        let metadata = METADATA
-            .into_iter()
-            .zip(values)
-            .filter(|_| sink.metadata)
-            .collect();
 
         self.compiled
             .data_sinks
@@ -650,9 +689,24 @@ impl ExecutorBuilder<'_> {
             unstorable,
             sensitive,
             mask,
-            delete,
-            metadata,
+            deletes,
+            metadata: self.metadata(sink),
         })
+    }
+
+    /// The values of the columns that `metadata=true` adds.
+    fn metadata(&self, sink: &SinkNode) -> Vec<(&'static str, ScalarValue)> {
+        let started_at = self.context.evaluation.clock.0.timestamp_micros();
+        let values = [
+            ScalarValue::Utf8View(Some(self.context.run_id.clone())),
+            ScalarValue::Utf8View(sink.contract.as_ref().map(|binding| binding.id())),
+            ScalarValue::TimestampMicrosecond(Some(started_at), Some("UTC".into())),
+        ];
+        METADATA
+            .into_iter()
+            .zip(values)
+            .filter(|_| sink.metadata)
+            .collect()
     }
 }
 

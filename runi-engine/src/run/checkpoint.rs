@@ -4,23 +4,33 @@
 //! from it. If a node fails between the commits of two tables, one table is a batch ahead; the next
 //! run then resumes before that batch and replaces it. A table can also be behind because it is new
 //! or was restored, and the input may have changed since. A run therefore only replaces rows that
-//! it has actually reread.
+//! it has actually reread. If the tables have no checkpoint in common, and rereading cannot duplicate
+//! rows, the run starts over.
 
 use super::RunOptions;
-use super::identity::{input_path, writer_id};
-use super::since::{CountBuckets, CursorCounts, cursor_name};
+use super::context::RunContext;
+use super::datasets::{Datasets, can_reread};
+use super::identity::input_path;
+use super::since::{
+    IncrementalSource, NewRowFilter, ReadInputs, Redelivery, SinkKinds, SourceCheckpoint,
+    SourceSettings,
+};
 use super::stream::StreamState;
 use crate::error::EngineError;
+use crate::mask::MaskKeys;
 use chrono::{DateTime, Utc};
-use runi_io::StorageError;
-use runi_io::connector::StateTarget;
+use runi_io::dataset::StoredCheckpoint;
 use runi_io::redaction::SourcePrivacy;
-use runi_io::sink::{CheckpointChange, NO_CHECKPOINT, NewCheckpoint};
-use runi_io::source::{ReadBefore, ReadInputs, ReadStamp};
+use runi_io::sink::{CheckpointChange, NO_CHECKPOINT};
+use runi_io::source::{
+    ColumnComparison, FileStamp, ReadBefore, ReadFiles, RewritePolicy, TableVersion,
+};
+use runi_io::{ErrorCategory, StorageError};
 use runi_model::diagnostics::quoted_list;
+use runi_model::diagnostics::run::STATE_DIVERGED;
 use runi_model::document::DocumentVersion;
-use runi_model::ir::{Pipeline, RowRoute, SinkNode, SourceNode, WriteMode};
-use runi_model::record::{BatchRecord, FileRecord, RunRecord};
+use runi_model::ir::{NodeKind, Pipeline, RowRoute, SinkNode, SourceNode, WriteMode};
+use runi_model::record::{BatchRecord, RunRecord};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read as _};
@@ -43,17 +53,9 @@ pub(super) struct RunCheckpoint {
     inputs: Option<String>,
     before: ReadInputs,
     added: ReadInputs,
-    /// The files that the batch scanned for `since=COLUMN`.
-    searched: BTreeSet<String>,
-    /// See [`CursorCounts::new`], by cursor name.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    buckets: BTreeMap<String, CountBuckets>,
     /// The state of a stream before the batch, and after it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) stream: Option<(StreamState, StreamState)>,
-    /// The earlier checkpoints that the stream still has to delete.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(super) recent: Vec<i64>,
 }
 
 impl RunCheckpoint {
@@ -62,20 +64,18 @@ impl RunCheckpoint {
         from: i64,
         before: StreamState,
         after: StreamState,
-        recent: Vec<i64>,
-    ) -> Result<NewCheckpoint, EngineError> {
+    ) -> Result<StoredCheckpoint, EngineError> {
         Self {
             id: new_id(),
             from,
             stream: Some((before, after)),
-            recent,
             ..Self::default()
         }
-        .to_new()
+        .to_stored()
     }
 
-    fn to_new(&self) -> Result<NewCheckpoint, EngineError> {
-        Ok(NewCheckpoint {
+    fn to_stored(&self) -> Result<StoredCheckpoint, EngineError> {
+        Ok(StoredCheckpoint {
             id: self.id,
             bytes: self
                 .encode()
@@ -107,21 +107,49 @@ pub(super) enum PartialBatch {
 }
 
 /// The checkpoint that a run resumes from.
-#[derive(Debug)]
 pub(crate) struct ResumePoint {
     pub(crate) read: ReadBefore,
+    /// The checkpoints of the sources, by the view names that they had.
+    stored: BTreeMap<String, SourceCheckpoint>,
+    /// By view name. Empty until [`ResumePoint::check_sources`].
+    sources: BTreeMap<String, IncrementalSource>,
     id: i64,
     /// See [`RunCheckpoint::number`], for the next batch.
     number: u64,
     /// The input digest of the previous batch, unless a table is ahead of it.
     inputs: Option<String>,
-    /// The checkpoint of each table, by the name of its sink. Empty with `--rerun`.
+    /// The checkpoint of each table, by the name of its sink.
     found: BTreeMap<String, i64>,
-    /// See [`RunCheckpoint::searched`], for the batch before this checkpoint.
-    searched: BTreeSet<String>,
     ahead: Vec<AheadTable>,
-    reads_all: bool,
+    reread: Option<Reread>,
     accepts_gaps: bool,
+}
+
+/// A run that ignores the checkpoints of its tables.
+#[derive(Debug)]
+struct Reread {
+    reason: RereadReason,
+    /// The files that earlier runs have read. Without them, a table would lack rows, or get older
+    /// versions of them back.
+    files: BTreeSet<String>,
+}
+
+/// Why a run reads its sources from the start.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum RereadReason {
+    NoCommonCheckpoint,
+    CodeChanged,
+}
+
+impl RereadReason {
+    /// The sentence for the run record.
+    pub(super) fn notice(self) -> String {
+        let reason = match self {
+            Self::NoCommonCheckpoint => "the tables have no checkpoint in common",
+            Self::CodeChanged => "the scenario or a contract has changed",
+        };
+        format!("the sources are read from the start, because {reason}")
+    }
 }
 
 /// A table that is one batch ahead of the others.
@@ -141,10 +169,11 @@ impl ResumePoint {
     ///
     /// # Errors
     ///
-    /// If a table cannot be read, or no run can bring all tables to the same checkpoint.
+    /// If a checkpoint is damaged, or no run can bring all tables to the same checkpoint.
     pub(super) fn find(
         pipeline: &Pipeline,
         options: &RunOptions,
+        datasets: &Datasets,
         partial: PartialBatch,
     ) -> Result<Option<Self>, EngineError> {
         if !options.recorded
@@ -155,13 +184,12 @@ impl ResumePoint {
             return Ok(None);
         }
 
-        let reads_all = options.rerun.mode_for(pipeline).ignores_checkpoints();
         let tables = pipeline
             .sinks
             .iter()
-            .filter(|sink| sink.location.format.is_table() && !reads_all);
+            .filter(|sink| sink.location.format.is_table());
         let mut tables = tables
-            .map(|sink| Ok((sink, load_checkpoint(pipeline, sink, options)?)))
+            .map(|sink| Ok((sink, load_checkpoint(pipeline, sink, datasets)?)))
             .collect::<Result<Vec<CheckpointedSink<'_>>, EngineError>>()?;
 
         // A table's state before its last batch is gone, so a scenario that reads its own output
@@ -169,7 +197,7 @@ impl ResumePoint {
         let can_rewind =
             partial == PartialBatch::Redo && !pipeline.sources().any(|(_, source)| source.previous);
         let accepts_gaps = options.stream.accepts_gaps;
-        let (id, found) = common_checkpoint(&mut tables, can_rewind, accepts_gaps)?;
+        let common = common_checkpoint(pipeline, &mut tables, can_rewind, accepts_gaps);
         if !accepts_gaps
             && tables
                 .iter()
@@ -181,9 +209,22 @@ impl ResumePoint {
             });
         }
 
+        // Files and table versions may be deleted once they are read, but a column covers all rows.
+        let has_only_columns = pipeline.sources().all(|(_, source)| !source.only_new);
+        let reason = match common {
+            Ok(_) if has_only_columns && datasets.has_older_code() => {
+                Some(RereadReason::CodeChanged)
+            }
+            Ok(_) => None,
+            Err(_) => Some(RereadReason::NoCommonCheckpoint),
+        };
+        if let Some(reason) = reason.filter(|_| can_reread(pipeline)) {
+            return Ok(Some(Self::from_start(pipeline, options, &tables, reason)));
+        }
+
+        let (id, found) = common?;
         let mut read = ReadInputs::default();
         let mut inputs = None;
-        let mut searched = BTreeSet::new();
         let mut ahead = Vec::new();
         let number = tables
             .iter()
@@ -198,7 +239,7 @@ impl ResumePoint {
             read = std::mem::take(&mut batch.before);
             if batch.id == id {
                 read.extend(batch.added);
-                (inputs, searched) = (batch.inputs, batch.searched);
+                inputs = batch.inputs;
             } else {
                 ahead.push(AheadTable {
                     sink: sink.name.clone(),
@@ -214,35 +255,162 @@ impl ResumePoint {
             .filter(|ahead| ahead.loses_rows)
             .flat_map(|ahead| ahead.batch.added.files.clone())
             .collect();
-        let read = ReadBefore::new(read, replaced, SourcePrivacy::new(pipeline), &options.root);
+        let ReadInputs { files, sources } = read;
+        let privacy = SourcePrivacy::new(pipeline);
+        let mut read = ReadBefore::new(files, replaced, privacy, &options.root);
+        read.versions = sources
+            .iter()
+            .filter_map(|(name, source)| Some((name.clone(), source.version?)))
+            .collect();
         let inputs = inputs.filter(|_| ahead.is_empty());
 
         Ok(Some(Self {
             read,
+            stored: sources,
+            sources: BTreeMap::new(),
             id,
             number,
             inputs,
             found,
-            searched,
             ahead,
-            reads_all,
+            reread: None,
             accepts_gaps,
         }))
     }
 
-    /// The `since=COLUMN` cursor that the run resumes from, and the cursor of the batch it
-    /// replaces.
-    pub(super) fn cursors(&self, name: &str) -> [Option<String>; 2] {
-        [
-            Some(&self.read.read),
-            self.ahead.first().map(|ahead| &ahead.batch.added),
-        ]
-        .map(|read| read?.values.get(name).cloned())
+    fn from_start(
+        pipeline: &Pipeline,
+        options: &RunOptions,
+        tables: &[CheckpointedSink<'_>],
+        reason: RereadReason,
+    ) -> Self {
+        let checkpoints = || tables.iter().map(|(_, checkpoint)| checkpoint);
+        let has_files = pipeline.sources().any(|(_, source)| source.only_new);
+        let files = checkpoints()
+            .filter(|_| has_files)
+            .flat_map(|checkpoint| [&checkpoint.before, &checkpoint.added])
+            .flat_map(|read| read.files.keys().cloned())
+            .collect();
+
+        Self {
+            read: ReadBefore::new(
+                ReadFiles::new(),
+                ReadFiles::new(),
+                SourcePrivacy::new(pipeline),
+                &options.root,
+            ),
+            stored: BTreeMap::new(),
+            sources: BTreeMap::new(),
+            id: NO_CHECKPOINT,
+            number: checkpoints()
+                .map(|checkpoint| checkpoint.number.saturating_add(1))
+                .max()
+                .unwrap_or_default(),
+            inputs: None,
+            found: checkpoint_ids(tables),
+            ahead: Vec::new(),
+            reread: Some(Reread { reason, files }),
+            accepts_gaps: options.stream.accepts_gaps,
+        }
+    }
+
+    /// Why the run ignores the checkpoints of its tables, if it does.
+    pub(super) fn reread_reason(&self) -> Option<RereadReason> {
+        self.reread.as_ref().map(|reread| reread.reason)
+    }
+
+    /// Fails if a run that starts over has not found all files again.
+    fn check_reread(&self, pipeline: &Pipeline, added: &ReadInputs) -> Result<(), EngineError> {
+        let mut earlier = self.reread.iter().flat_map(|reread| &reread.files);
+        let Some(file) = earlier.find(|file| !added.files.contains_key(*file)) else {
+            return Ok(());
+        };
+
+        let source = pipeline.sources().find(|(_, source)| source.only_new);
+        Err(EngineError::RecordsGone {
+            slug: pipeline.slug.clone(),
+            source_name: source
+                .map(|(node, _)| node.name.clone())
+                .unwrap_or_default(),
+            what: format!("the rows from `{file}` are gone, but only some of the tables have them"),
+        })
+    }
+
+    /// Compares each incremental source with its checkpoint. Call it before any source is opened.
+    ///
+    /// # Errors
+    ///
+    /// If a source cannot be reached, or its rows would be skipped or appended twice.
+    pub(super) fn check_sources(
+        &mut self,
+        pipeline: &Pipeline,
+        options: &RunOptions,
+        mask_keys: &MaskKeys,
+        started: DateTime<Utc>,
+        redeliveries: &BTreeMap<String, Redelivery>,
+    ) -> Result<(), EngineError> {
+        let settings = SourceSettings {
+            pipeline,
+            options,
+            mask_key: mask_keys.hashes.as_ref(),
+            started,
+            stored: self.has_checkpoint().then_some(&self.stored),
+            replaced: self
+                .ahead
+                .iter()
+                .filter(|ahead| ahead.loses_rows)
+                .map(|ahead| (ahead.sink.as_str(), &ahead.batch.added))
+                .collect(),
+            redeliveries,
+        };
+
+        let mut sources = BTreeMap::new();
+        for (node, source) in pipeline.sources() {
+            if source.reads_only_new() {
+                let incremental = IncrementalSource::new(node, source, &settings)?;
+                sources.insert(node.name.clone(), incremental);
+            }
+        }
+
+        self.read.versions = sources
+            .iter()
+            .filter_map(|(name, source)| Some((name.clone(), source.resumed()?.version?)))
+            .collect();
+
+        let sinks = SinkKinds::of(pipeline);
+        let mut nodes = pipeline.nodes.iter();
+        self.read.groups_by_file =
+            sinks.upserts || nodes.any(|node| matches!(node.kind, NodeKind::Query(_)));
+        self.read.on_rewrite = match (sinks.appends, self.accepts_gaps) {
+            (false, _) => RewritePolicy::Reread,
+            (true, true) => RewritePolicy::Skip,
+            (true, false) => RewritePolicy::Reject {
+                scenario: pipeline.slug.clone(),
+            },
+        };
+        self.sources = sources;
+        Ok(())
+    }
+
+    /// See [`IncrementalSource::pushdown`].
+    pub(super) fn pushdown(&self, source: &str) -> Option<ColumnComparison> {
+        self.sources.get(source)?.pushdown()
+    }
+
+    /// See [`IncrementalSource::filter`].
+    pub(super) fn filter(&self, source: &str) -> Option<NewRowFilter> {
+        self.sources.get(source)?.filter(&self.read)
+    }
+
+    /// See [`IncrementalSource::revision`].
+    pub(super) fn revisions(&self) -> Vec<u64> {
+        let sources = self.sources.values();
+        sources.filter_map(IncrementalSource::revision).collect()
     }
 
     /// See [`gap`].
     pub(super) fn gap(&self, pipeline: &Pipeline) -> Option<String> {
-        gap(pipeline, &self.found)
+        gap(pipeline, &self.found).filter(|_| self.reread.is_none())
     }
 
     /// Whether an earlier run has committed a checkpoint.
@@ -250,88 +418,59 @@ impl ResumePoint {
         self.id != NO_CHECKPOINT
     }
 
-    /// Computes the checkpoint update for a successful run. `has_rows` is whether any sink received
-    /// a row.
+    /// Computes the checkpoint update for a successful run, and adds its cursors and notices to
+    /// `record`. `has_rows` is whether any sink received a row.
     ///
     /// # Errors
     ///
-    /// If the run would replace a batch without having reread all of its inputs.
+    /// If the run may have skipped or repeated rows, or would replace a batch without having reread
+    /// all of its inputs.
     pub(super) fn change(
         &self,
         pipeline: &Pipeline,
-        record: &RunRecord,
-        counts: &BTreeMap<String, CursorCounts>,
+        context: &RunContext,
+        record: &mut RunRecord,
         batch: Option<&BatchRecord>,
-        started: DateTime<Utc>,
         has_rows: bool,
     ) -> Result<CheckpointChange, EngineError> {
-        let added = self.added(pipeline, record, started);
-        let by_column = |input: &&FileRecord| {
-            source(pipeline, &input.name).is_some_and(|source| source.since.is_some())
-        };
-        let name = |input: &FileRecord| {
-            if input_path(pipeline, input) == input.path {
-                self.read.name(input)
-            } else {
-                input_path(pipeline, input).to_owned()
-            }
-        };
-        let searched: BTreeSet<String> = record.inputs.iter().filter(by_column).map(name).collect();
+        let added = self.added(pipeline, context, record)?;
+        self.check_reread(pipeline, &added)?;
 
-        let slug = &pipeline.slug;
         if let Some((ahead, missing)) = self
             .ahead
             .iter()
-            .find_map(|ahead| Some((ahead, self.missing(ahead, &added, &searched, counts)?)))
+            .find_map(|ahead| Some((ahead, self.missing(ahead, &added)?)))
         {
-            let what = format!(
-                "{missing} are gone, but they belong to a batch that `{}` has and other tables \
-                 lack",
-                ahead.sink
-            );
-            let source_name = pipeline
-                .sources()
-                .find(|(_, source)| source.reads_only_new())
-                .map(|(node, _)| node.name.clone());
             return Err(EngineError::RecordsGone {
-                slug: slug.clone(),
-                source_name: source_name.unwrap_or_default(),
-                what,
+                slug: pipeline.slug.clone(),
+                source_name: self.sources.keys().next().cloned().unwrap_or_default(),
+                what: format!(
+                    "the rows from `{missing}` are gone, but they belong to a batch that `{}` has \
+                     and other tables lack",
+                    ahead.sink
+                ),
             });
-        }
-
-        if let Some(input) = record
-            .inputs
-            .iter()
-            .find(|input| self.is_other_table(pipeline, input))
-        {
-            let message = format!(
-                "is a different table from the one that earlier runs read, so their checkpoint \
-                 would skip its older rows; delete the tables of the scenario to reload them, or \
-                 continue from this checkpoint: `runi run {slug} --accept-gaps`"
-            );
-            return Err(EngineError::Storage(StorageError::BadInput {
-                source_name: input.name.clone(),
-                file: name(input),
-                message,
-            }));
         }
 
         let inputs = batch.map(|batch| batch.inputs.clone());
         // Without a new checkpoint, the next run would meet the same gap.
         let is_settled = self.ahead.is_empty() && self.has_checkpoint() && !self.accepts_gaps;
-        let has_nothing_new = added.files.is_empty() && added.values.is_empty() && is_settled;
+        let has_nothing_new = added.files.is_empty() && added.sources.is_empty() && is_settled;
         let is_idle = has_nothing_new && !has_rows;
         let is_same = is_idle || has_nothing_new && inputs.is_some() && inputs == self.inputs;
 
         let next = if is_same {
             None
         } else {
-            let before = self.read.confirmed_at(milliseconds(started));
-            let buckets = counts
-                .iter()
-                .map(|(name, counts)| (name.clone(), counts.new))
-                .collect();
+            let started = milliseconds(context.evaluation.clock.0);
+            let before = ReadInputs {
+                files: self.read.confirmed_at(started),
+                sources: self
+                    .sources
+                    .iter()
+                    .filter_map(|(name, source)| Some((name.clone(), source.stored.clone()?)))
+                    .collect(),
+            };
             Some(
                 RunCheckpoint {
                     id: new_id(),
@@ -340,142 +479,78 @@ impl ResumePoint {
                     inputs,
                     before,
                     added,
-                    searched,
-                    buckets,
                     ..RunCheckpoint::default()
                 }
-                .to_new()?,
+                .to_stored()?,
             )
         };
 
-        let refilled = pipeline
-            .sinks
-            .iter()
-            .filter(|sink| self.reads_all && sink.route != RowRoute::Invalid)
-            .map(|sink| sink.name.clone())
-            .collect();
         Ok(CheckpointChange {
             start: self.id,
             found: self.found.clone(),
-            refilled,
+            reads_all: self.reread.is_some(),
             is_idle,
             is_stream: false,
             next,
         })
     }
 
-    /// Describes rows that a table has from its last batch, but that this run has not read again.
-    fn missing(
-        &self,
-        ahead: &AheadTable,
-        added: &ReadInputs,
-        searched: &BTreeSet<String>,
-        counts: &BTreeMap<String, CursorCounts>,
-    ) -> Option<String> {
-        let AheadTable {
-            loses_rows, batch, ..
-        } = ahead;
-        let mut files = batch
-            .added
+    /// Names a file or a source from which a table has rows of its last batch, but which this run
+    /// has not read again. A cursor checks its own rows.
+    fn missing<'a>(&self, ahead: &'a AheadTable, added: &ReadInputs) -> Option<&'a String> {
+        let batch = &ahead.batch.added;
+        let file = batch
             .files
             .keys()
-            .filter(|name| !added.files.contains_key(*name) || self.read.has_lost_rows(name));
-        if let Some(name) = files.next().or(batch.searched.difference(searched).next()) {
-            return Some(format!("the rows from `{name}`"));
-        }
+            .find(|name| !added.files.contains_key(*name) || self.read.has_lost_rows(name));
 
-        let has_fewer = |name: &String| {
-            let repeated = counts
-                .get(name)
-                .map(|counts| counts.repeated)
-                .unwrap_or_default();
-            batch
-                .buckets
-                .get(name)
-                .into_iter()
-                .flatten()
-                .zip(repeated)
-                .any(|(before, now)| now < *before)
-        };
-
-        let (name, value) = batch.added.values.iter().find(|(name, _)| {
-            !added.values.contains_key(*name) || *loses_rows && has_fewer(name)
-        })?;
-        Some(format!("rows with `{name}` up to {value}"))
-    }
-
-    /// Whether the `since=COLUMN` cursor came from a different table. The host is ignored: a
-    /// database may move, and nodes may know it by different names.
-    fn is_other_table(&self, pipeline: &Pipeline, input: &FileRecord) -> bool {
-        let Some(SourceNode {
-            since: Some(since),
-            location,
-            ..
-        }) = source(pipeline, &input.name)
-        else {
-            return false;
-        };
-        let has_server = location.format.is_database() && location.format.connection().is_some();
-        // The scheme and the server are the first three parts of `postgres://host/database/table`.
-        let server = if has_server { 3 } else { 0 };
-        let is_same = |earlier: &String| {
-            earlier
-                .split('/')
-                .skip(server)
-                .eq(input_path(pipeline, input).split('/').skip(server))
-        };
-
-        let has_cursor = self
-            .read
-            .read
-            .values
-            .contains_key(&cursor_name(&input.name, since))
-            && !self.searched.is_empty();
-        location.format.is_table()
-            && has_cursor
-            && !self.accepts_gaps
-            && !self.searched.iter().any(is_same)
+        let version = |source: &SourceCheckpoint| source.version.map(|read| read.version);
+        let source = batch.sources.iter().find(|(name, then)| {
+            let now = added.sources.get(*name).and_then(version);
+            !self.sources.contains_key(*name) || now < version(then)
+        });
+        file.or(source.filter(|_| ahead.loses_rows).map(|(name, _)| name))
     }
 
     /// What a run has read for the first time.
-    fn added(&self, pipeline: &Pipeline, record: &RunRecord, started: DateTime<Utc>) -> ReadInputs {
-        let mut added = ReadInputs {
-            values: record.checkpoints.clone(),
-            ..ReadInputs::default()
-        };
-        added
-            .values
-            .retain(|name, value| self.read.read.values.get(name) != Some(value));
-
+    fn added(
+        &self,
+        pipeline: &Pipeline,
+        context: &RunContext,
+        record: &mut RunRecord,
+    ) -> Result<ReadInputs, EngineError> {
+        let mut added = ReadInputs::default();
+        let mut versions = BTreeMap::new();
         for input in record
             .inputs
             .iter()
             .filter(|input| source(pipeline, &input.name).is_some_and(|source| source.only_new))
         {
-            let path = input_path(pipeline, input);
-            match input
+            let version = input
                 .path
-                .strip_prefix(path)
-                .and_then(|version| version.strip_prefix('@')?.parse().ok())
-            {
-                Some(version) => added.files.insert(
-                    path.to_owned(),
-                    ReadStamp::Table {
-                        version,
-                        at: milliseconds(Utc::now()),
-                    },
-                ),
-                None => {
-                    let seen = ReadStamp::File {
-                        bytes: input.bytes,
-                        digest: input.digest.clone(),
-                        at: milliseconds(started),
-                    };
-                    added.files.insert(self.read.name(input), seen)
-                }
+                .strip_prefix(input_path(pipeline, input))
+                .and_then(|version| version.strip_prefix('@')?.parse().ok());
+            if let Some(version) = version {
+                let at = milliseconds(Utc::now());
+                versions.insert(input.name.clone(), TableVersion { version, at });
+                continue;
+            }
+
+            let stamp = FileStamp {
+                bytes: input.bytes,
+                digest: input.digest.clone(),
+                records: input.rows,
+                at: milliseconds(context.evaluation.clock.0),
             };
+            added.files.insert(self.read.name(input), stamp);
         }
-        added
+
+        for (name, source) in &self.sources {
+            if let Some(next) = source.finish(context, versions.remove(name), record)? {
+                added.sources.insert(name.clone(), next);
+            }
+        }
+        Ok(added)
     }
 }
 
@@ -490,6 +565,7 @@ fn source<'a>(pipeline: &'a Pipeline, name: &str) -> Option<&'a SourceNode> {
 /// Removes the tables that are ignored. If there is no common checkpoint and `accepts_gaps` is set,
 /// the table with the most batches wins.
 pub(super) fn common_checkpoint(
+    pipeline: &Pipeline,
     tables: &mut Vec<CheckpointedSink<'_>>,
     can_rewind: bool,
     accepts_gaps: bool,
@@ -512,17 +588,22 @@ pub(super) fn common_checkpoint(
         tables.retain(|(_, checkpoint)| Some(checkpoint.id) == furthest);
     }
 
-    let id = latest_common_id(tables, can_rewind).ok_or_else(|| diverged_error(tables))?;
+    let id =
+        latest_common_id(tables, can_rewind).ok_or_else(|| diverged_error(pipeline, tables))?;
+    Ok((id, checkpoint_ids(tables)))
+}
+
+/// The current checkpoint ID of each table, by the name of its sink.
+pub(super) fn checkpoint_ids(tables: &[CheckpointedSink<'_>]) -> BTreeMap<String, i64> {
     // Without a checkpoint, a quarantine may still have the rows of failed runs.
     let counts = |(sink, checkpoint): &&CheckpointedSink<'_>| {
         sink.route != RowRoute::Invalid || checkpoint.id != NO_CHECKPOINT
     };
-    let found = tables
+    tables
         .iter()
         .filter(counts)
         .map(|(sink, checkpoint)| (sink.name.clone(), checkpoint.id))
-        .collect();
-    Ok((id, found))
+        .collect()
 }
 
 fn new_id() -> i64 {
@@ -551,30 +632,32 @@ fn latest_common_id(tables: &[CheckpointedSink<'_>], can_rewind: bool) -> Option
     starts().find(|id| can_rewind && tables.iter().all(|(_, checkpoint)| has(checkpoint, *id)))
 }
 
-/// Loads the checkpoint from a sink's table.
+/// Decodes the checkpoint in a sink's table.
 pub(super) fn load_checkpoint(
     pipeline: &Pipeline,
     sink: &SinkNode,
-    options: &RunOptions,
+    datasets: &Datasets,
 ) -> Result<RunCheckpoint, EngineError> {
-    let location = options.connectors.written(&sink.location);
-    let target = StateTarget {
-        root: &options.root,
-        location: &location,
-        writer_id: &writer_id(&options.project, pipeline),
-    };
-    let Some(store) = options.connectors.get(&location)?.checkpoints() else {
+    let Some(stored) = datasets.checkpoint(sink) else {
         return Ok(RunCheckpoint::default());
     };
-    let Some(bytes) = store.checkpoint(&target, &sink.name)? else {
-        return Ok(RunCheckpoint::default());
-    };
-    RunCheckpoint::decode(&bytes).map_err(|error| {
+
+    RunCheckpoint::decode(&stored.bytes).map_err(|error| {
         let why = format!(
-            "the checkpoint in its table cannot be read: {error}; delete the \
-             tables of the scenario for a full refresh"
+            "the checkpoint in its table cannot be read: {error}; reload it with \
+             `runi run {} --full-refresh`",
+            pipeline.slug
         );
-        EngineError::sink(&sink.name, why)
+        checkpoint_error(&sink.name, &why)
+    })
+}
+
+/// The error for a sink whose checkpoint cannot be used. `why` ends with the next step.
+pub(super) fn checkpoint_error(sink: &str, why: &str) -> EngineError {
+    EngineError::Storage(StorageError::External {
+        code: STATE_DIVERGED.id,
+        category: ErrorCategory::Data,
+        message: format!("cannot write to sink `{sink}`: {why}"),
     })
 }
 
@@ -610,7 +693,7 @@ fn progress((_, checkpoint): &&CheckpointedSink<'_>) -> (bool, u64) {
 }
 
 /// The error for tables whose checkpoints have diverged.
-fn diverged_error(tables: &[CheckpointedSink<'_>]) -> EngineError {
+fn diverged_error(pipeline: &Pipeline, tables: &[CheckpointedSink<'_>]) -> EngineError {
     let (Some((behind, checkpoint)), Some((ahead, _))) = (
         tables.iter().min_by_key(progress),
         tables.iter().max_by_key(progress),
@@ -624,12 +707,11 @@ fn diverged_error(tables: &[CheckpointedSink<'_>]) -> EngineError {
     };
     let why = format!(
         "its table {state}, but earlier runs have read rows for `{}` that would be left out; \
-         restore the tables to the same run, or delete them for a full refresh. If no table has \
-         `mode=append`, `--rerun` reads everything without that. `--accept-gaps` continues \
-         without these rows",
-        ahead.name
+         restore the tables to the same run, or reload them with `runi run {} --full-refresh`. \
+         `--accept-gaps` continues without these rows",
+        ahead.name, pipeline.slug
     );
-    EngineError::sink(&behind.name, why)
+    checkpoint_error(&behind.name, &why)
 }
 
 fn milliseconds(time: DateTime<Utc>) -> u64 {

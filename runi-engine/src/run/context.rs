@@ -1,6 +1,7 @@
 //! Data that all stages of a run share.
 
 use super::checkpoint::ResumePoint;
+use super::datasets::Datasets;
 use super::slices::{RemoteStep, StepSlice};
 use super::stream::StreamBatch;
 use crate::error::EngineError;
@@ -9,13 +10,14 @@ use crate::quarantine::{QuarantineBuilder, QuarantineExamples};
 use arrow::datatypes::SchemaRef;
 use runi_io::commit::OutputLocks;
 use runi_io::connector::Connectors;
+use runi_io::dataset::{Fingerprint, Resolution};
 use runi_io::redaction::SourcePrivacy;
 use runi_io::run_log::LastOutputs;
 use runi_io::source::{ColumnComparison, ReadBefore};
 use runi_model::ir::{NodeId, SourceNode};
 use runi_model::sql::SqlBindings;
 use runi_sql::{CompiledExpr, DataFusionEngine, EvaluationContext};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -24,11 +26,12 @@ pub(crate) struct RunContext {
     pub(crate) connectors: Connectors,
     pub(crate) run_id: String,
     pub(crate) scenario: String,
-    pub(crate) project: String,
-    /// The sinks that write their rows even if an earlier run has already committed them.
-    pub(crate) forced_sinks: BTreeSet<String>,
-    /// See [`RerunMode::is_requested`](super::rerun::RerunMode::is_requested).
-    pub(crate) is_rerun: bool,
+    pub(crate) datasets: Arc<Datasets>,
+    /// See [`RunOptions::force`](super::RunOptions::force).
+    pub(crate) is_forced: bool,
+    pub(crate) resolution: Resolution,
+    /// See [`RunOptions::input_versions`](super::RunOptions::input_versions).
+    pub(crate) input_versions: Option<Fingerprint>,
     /// The checkpoint to resume from. `None` unless a source has `since=`.
     pub(crate) start: Option<ResumePoint>,
     /// The stream batch that this run executes, if any.

@@ -3,7 +3,7 @@
 use super::context::RunContext;
 use super::meter::StageMeter;
 use super::output::PieceOutput;
-use super::since::CursorMaximum;
+use super::since::NewRowFilter;
 use super::stream::RepeatedRows;
 use crate::error::EngineError;
 use crate::quarantine::QuarantineReason;
@@ -13,6 +13,7 @@ use crate::rules::references::{ReferenceSet, SelfReference, mark_self_references
 use crate::rules::{ContractRules, RuleMask, RuleVerdicts};
 use arrow::array::{AsArray, RecordBatch};
 use arrow::datatypes::SchemaRef;
+use runi_io::batches::without_nulls;
 use runi_io::rows::{CellFailures, DELETED, RowBatch};
 use runi_model::contract::OnFail;
 use runi_model::ir::{ContractBinding, DELETED_FIELD};
@@ -48,16 +49,21 @@ pub(crate) struct ContractStage {
     self_references: Vec<SelfReference>,
     /// The newest value of the `@freshness` column. Only for sources.
     newest: Option<Mutex<NewestTimestamp>>,
-    /// The greatest value of the column of `since=`. Only for sources.
-    pub(crate) cursor_maximum: Option<Mutex<CursorMaximum>>,
+    /// Knows the invalid rows that an earlier run has quarantined. Only for sources with `since=`.
+    pub(crate) new_rows: Option<Arc<NewRowFilter>>,
     /// The rows that an earlier batch of a stream has checked already. Only for sources.
     pub(crate) repeated: Option<RepeatedRows>,
     /// The column that marks the before-images of rows in a CDC stream.
     old: Option<&'static str>,
+    /// The rules that do not apply to the deletes of a sink.
+    exempt_for_deletes: Option<RuleMask>,
+    /// See [`SinkNode::duplicates_from`](runi_model::ir::SinkNode::duplicates_from).
+    pub(crate) duplicates_from: Option<String>,
 }
 
 struct KeyStage {
     bit: usize,
+    is_primary: bool,
     collector: KeyCollector,
     duplicates: OnceLock<DuplicateKeys>,
 }
@@ -107,6 +113,7 @@ impl ContractStage {
         for (bit, key) in rules.keys() {
             keys.push(KeyStage {
                 bit,
+                is_primary: key.primary,
                 collector: KeyCollector::with_budget(key, schema, &context.spool_dir, budget)?,
                 duplicates: OnceLock::new(),
             });
@@ -154,8 +161,10 @@ impl ContractStage {
             references,
             self_references,
             newest: freshness.map(|freshness| Mutex::new(NewestTimestamp::new(&freshness.column))),
-            cursor_maximum: None,
+            new_rows: None,
             repeated: None,
+            exempt_for_deletes: None,
+            duplicates_from: None,
             old: context
                 .stream
                 .as_ref()
@@ -168,6 +177,14 @@ impl ContractStage {
                     }
                 }),
         })
+    }
+
+    /// Exempts the rows that [`DELETED`] marks from every `@rule`, and from the rules of the columns
+    /// that a delete does not need.
+    pub(crate) fn exempt_deletes(&mut self, is_ignored: impl Fn(&str) -> bool) {
+        self.exempt_for_deletes = Some(self.rules.select(|rule| {
+            rule.columns.is_empty() || rule.columns.iter().any(|column| is_ignored(column))
+        }));
     }
 
     /// Whether rows must wait until all rows were read.
@@ -197,6 +214,13 @@ impl ContractStage {
     ) -> Result<RuleVerdicts, EngineError> {
         let mut verdicts = self.rules.evaluate(&rows.batch, failures)?;
         self.mark_references(ReferenceAvailability::Before, rows, &mut verdicts)?;
+
+        if let Some(exempt) = &self.exempt_for_deletes
+            && let Some(deleted) = rows.batch.column_by_name(DELETED)
+            && let Some(deleted) = deleted.as_boolean_opt()
+        {
+            verdicts.clear_rows(&without_nulls(deleted.values().clone(), deleted), exempt);
+        }
         Ok(verdicts)
     }
 
@@ -258,11 +282,28 @@ impl ContractStage {
     }
 
     /// Finds the duplicates. Call it after [`Self::collect_keys`] for all rows.
+    ///
+    /// # Errors
+    /// [`EngineError::DuplicateKeys`] if the scenario's own query has broken the key of a sink.
     pub(crate) fn finish_keys(&self) -> Result<(), EngineError> {
         for key in &self.keys {
             if key.duplicates.get().is_none() {
                 let _ = key.duplicates.set(key.collector.finish()?);
             }
+        }
+
+        let primary = self.keys.iter().find(|key| key.is_primary);
+        let duplicates = primary.and_then(|key| key.duplicates.get());
+        if let Some(cause) = &self.duplicates_from
+            && let Some(duplicates) = duplicates.filter(|found| !found.is_empty())
+            && let Some(key) = self.binding.contract.primary_key()
+        {
+            return Err(EngineError::DuplicateKeys {
+                stage: self.meter.name().to_owned(),
+                key: key.columns.join(", "),
+                count: duplicates.len(),
+                cause: cause.clone(),
+            });
         }
         Ok(())
     }
@@ -338,9 +379,10 @@ impl ContractStage {
         }
 
         let invalid = verdicts.rows_with(&self.invalidating);
-        let new = match &self.repeated {
-            Some(repeated) => &invalid & &!&repeated.rows(&rows.batch)?,
-            None => invalid.clone(),
+        let new = match (&self.repeated, &self.new_rows) {
+            (Some(repeated), _) => &invalid & &!&repeated.rows(&rows.batch)?,
+            (None, Some(new_rows)) => new_rows.select_invalid(rows, &invalid)?,
+            (None, None) => invalid.clone(),
         };
         let count = new.count_set_bits();
         self.meter.add_repeated(invalid.count_set_bits() - count);
@@ -378,12 +420,9 @@ impl ContractStage {
         Ok(passed)
     }
 
-    /// Counts the valid rows and updates the newest values.
+    /// Counts the valid rows and updates the newest value.
     fn pass(&self, rows: &RowBatch) -> Result<(), EngineError> {
         self.meter.add_passed(rows.len());
-        if let Some(cursor_maximum) = &self.cursor_maximum {
-            lock(cursor_maximum).add(&rows.batch)?;
-        }
         match &self.newest {
             Some(newest) => lock(newest).add(&rows.batch),
             None => Ok(()),

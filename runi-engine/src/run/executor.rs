@@ -91,6 +91,7 @@ impl Executor {
             feeds,
             reference_sets,
             data_sinks,
+            ..
         } = compiled;
 
         let slot_tree = data_sinks

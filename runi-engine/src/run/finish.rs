@@ -1,25 +1,24 @@
 //! The end of a run: checks the row counts, thresholds and assertions, and commits the outputs.
 
 use super::build::CompiledPipeline;
-use super::checkpoint::ResumePoint;
 use super::context::RunContext;
 use super::executor::Executor;
-use super::identity::{batch, input_path, unknown_batch};
+use super::identity::{batch, input_path, supplement, unknown_batch};
 use super::quarantine_writer::QuarantineWriter;
 use super::redact;
-use super::since::{CursorCounts, cursor_name};
 use super::sink_writer::SinkThread;
 use super::stream::StreamBatch;
+use super::tombstones;
 use super::tree::NodeStage;
 use super::verdict::{NodeCounts, verdicts};
 use crate::error::EngineError;
 use runi_io::StorageError;
-use runi_io::commit::{CommitJournal, CommitReport, PendingRunRecord};
+use runi_io::commit::{CommitJournal, PendingRunRecord};
+use runi_io::dataset::Resolution;
 use runi_io::sink::{BatchIdentity, BoxedStagedOutput, SinkSpec};
 use runi_io::source::local::display_path;
 use runi_io::source::{OpenSource, SchemaDrift};
-use runi_model::ir::{NodeId, NodeKind, Pipeline, PipelineNode, SourceNode};
-use runi_model::lock;
+use runi_model::ir::{NodeId, NodeKind, Pipeline, PipelineNode, RowRoute};
 use runi_model::record::{
     DriftRecord, FileRecord, NotWritten, RunError, RunRecord, RunStatus, StageRecord,
     UnwrittenRecord, VerdictRecord,
@@ -71,18 +70,22 @@ pub(crate) fn open_sinks(
         )
         .with_query_engine(Arc::new(DataFusionSinkQueries));
         let spec = SinkSpec {
-            rerun: context.forced_sinks.contains(&sink.name),
+            dataset: context.datasets.spec(sink, &context.mask_keys),
             output_locks: context.output_locks.clone(),
             ..spec
         };
 
-        let mut output = span.in_scope(|| context.connectors.write(&spec))?;
+        let output = span.in_scope(|| context.connectors.write(&spec))?;
+        let mut output = tombstones::wrap(sink, schema, context, output)?;
         if let Some(replaced) = context
             .stream
             .as_ref()
             .and_then(|stream| stream.replaced.as_ref())
         {
             output = replaced.wrap(sink, schema, output);
+        }
+        if let Some(retractions) = compiled.retractions.get(index) {
+            output = retractions.wrap(schema, output);
         }
         open.push((&sink.name, output, span));
     }
@@ -151,7 +154,6 @@ pub(crate) fn finish(
     record
         .verdicts
         .extend(freshness(pipeline, context, executor));
-    let counts = advance_cursors(pipeline, context, executor, record)?;
     context.should_stop()?;
 
     if let Some(stream) = &context.stream {
@@ -163,14 +165,14 @@ pub(crate) fn finish(
     let mut batch = if record.replayed.is_empty() {
         batch(pipeline, context, &record.inputs)?
     } else {
-        unknown_batch(pipeline, context)
+        supplement()
     };
     if !holds {
         return commit_run(
             pipeline,
             with_rows(quarantined),
             RunStatus::Failed,
-            &batch,
+            &failed_batch(pipeline, context, batch),
             context,
             record,
             journal,
@@ -181,21 +183,15 @@ pub(crate) fn finish(
         .iter()
         .chain(&quarantined)
         .any(|(_, output)| output.summary().rows > 0);
-    let change = |start: &ResumePoint| {
-        start.change(
-            pipeline,
-            record,
-            &counts,
-            batch.identity.as_ref(),
-            context.evaluation.clock.0,
-            has_rows,
-        )
-    };
-    batch.checkpoint = context.start.as_ref().map(change).transpose()?;
+    if let Some(start) = &context.start {
+        let identity = batch.identity.as_ref();
+        batch.checkpoint = Some(start.change(pipeline, context, record, identity, has_rows)?);
+    }
+    batch.input_versions = context.input_versions;
     record.batch.clone_from(&batch.identity);
 
     let mut outputs: Vec<_> = staged.into_iter().chain(quarantined).collect();
-    if has_previous && !context.is_rerun {
+    if has_previous && !(context.is_forced && pipeline.during.is_some()) {
         outputs = without_repeated(outputs, pipeline, context, record)?;
     }
     commit_run(
@@ -207,6 +203,23 @@ pub(crate) fn finish(
         record,
         journal,
     )
+}
+
+/// The batch of a run that has failed a threshold or an assertion. It keeps its identity, so that a
+/// retry does not quarantine the same rows again, unless committing it would complete an interval
+/// or a full refresh.
+fn failed_batch(pipeline: &Pipeline, context: &RunContext, batch: BatchIdentity) -> BatchIdentity {
+    let has_data_sink = pipeline
+        .sinks
+        .iter()
+        .any(|sink| sink.route != RowRoute::Invalid);
+    let completes_interval = pipeline.during.is_some() && !has_data_sink;
+
+    if completes_interval || context.resolution == Resolution::FullRefresh {
+        supplement()
+    } else {
+        batch
+    }
 }
 
 /// Drops the empty quarantines of a failed run, which would only overwrite those of an earlier run.
@@ -263,9 +276,9 @@ fn commit_run(
     *journal = Some(written);
 
     let rejection = outcome.error(record).map(EngineError::from);
-    let CommitReport { written, unwritten } = outcome;
-    record.outputs = written;
-    record.unwritten.extend(unwritten);
+    record.outputs = outcome.written;
+    record.changes = outcome.changes;
+    record.unwritten.extend(outcome.unwritten);
     rejection.map_or(Ok(()), Err)
 }
 
@@ -360,8 +373,9 @@ fn inputs(pipeline: &Pipeline, executor: &Executor) -> (Vec<FileRecord>, bool) {
     (files.collect(), has_previous)
 }
 
-/// Skips files that the last run already wrote for the same batch; otherwise a scenario that reads
-/// its own output would count its inputs twice. Tables deduplicate batches themselves.
+/// Skips outputs without a state, such as topics, that the last run already wrote for the same
+/// batch; otherwise a scenario that reads its own output would count its inputs twice. All other
+/// outputs recognize the batch themselves.
 fn without_repeated(
     outputs: Vec<(String, BoxedStagedOutput)>,
     pipeline: &Pipeline,
@@ -377,11 +391,12 @@ fn without_repeated(
     let mut rest = Vec::new();
     for (name, output) in outputs {
         let path = display_path(&root, &output.summary().path);
-        let is_file = pipeline
-            .sinks
-            .iter()
-            .any(|sink| sink.name == name && !sink.location.format.is_table());
-        if is_file
+        let is_stateless = pipeline.sinks.iter().any(|sink| {
+            let location = context.connectors.written(&sink.location);
+            let connector = context.connectors.get(&location);
+            sink.name == name && connector.is_ok_and(|connector| connector.state().is_none())
+        });
+        if is_stateless
             && written
                 .by_path
                 .get(&path)
@@ -398,72 +413,6 @@ fn without_repeated(
     }
 
     Ok(rest)
-}
-
-/// Advances each `since=COLUMN` cursor to the newest valid row. Returns the row counts by cursor
-/// name.
-fn advance_cursors(
-    pipeline: &Pipeline,
-    context: &RunContext,
-    executor: &Executor,
-    record: &mut RunRecord,
-) -> Result<BTreeMap<String, CursorCounts>, EngineError> {
-    const DAY: i64 = 86_400_000;
-
-    let mut counts = BTreeMap::new();
-    for stage in executor
-        .trees
-        .iter()
-        .filter_map(|tree| tree.stages.get(&tree.root))
-    {
-        let Some(cursor_maximum) = stage
-            .contract
-            .as_ref()
-            .and_then(|contract| contract.stage.cursor_maximum.as_ref())
-        else {
-            continue;
-        };
-        let Some(PipelineNode {
-            name,
-            kind:
-                NodeKind::Source(SourceNode {
-                    since: Some(since), ..
-                }),
-            ..
-        }) = pipeline.nodes.get(stage.id.index())
-        else {
-            continue;
-        };
-
-        let cursor_name = cursor_name(name, since);
-        let before = context
-            .start
-            .as_ref()
-            .and_then(|start| start.read.read.values.get(&cursor_name));
-        counts.insert(cursor_name.clone(), lock(cursor_maximum).counts);
-
-        // A day is enough for all time zones.
-        match lock(cursor_maximum).cursor(context.evaluation.clock.0.timestamp_millis() + DAY)? {
-            Some((cursor, true)) => {
-                let message = format!(
-                    "has a row from the future: {cursor}; later rows would be left out. \
-                     Quarantine such rows with a rule"
-                );
-                return Err(EngineError::Storage(StorageError::BadInput {
-                    source_name: name.clone(),
-                    file: name.clone(),
-                    message,
-                }));
-            }
-            Some((cursor, false)) => record.checkpoints.insert(cursor_name, cursor),
-            // It is empty as long as no row has a value.
-            None => record
-                .checkpoints
-                .insert(cursor_name, before.cloned().unwrap_or_default()),
-        };
-    }
-
-    Ok(counts)
 }
 
 /// The records of all stages, in the order of the scenario.
@@ -491,13 +440,13 @@ fn node_counts(pipeline: &Pipeline, executor: &Executor) -> Vec<NodeCounts> {
         Some(NodeCounts {
             read: stage.meter.rows_in(),
             valid: stage.meter.passed(),
-            invalid: stage.meter.quarantined(),
+            invalid: stage.meter.invalid(),
             rows: stage.rows_out.load(Relaxed),
             quarantined: tree
                 .stages
                 .values()
                 .flat_map(NodeStage::meters)
-                .map(|meter| meter.quarantined())
+                .map(|meter| meter.invalid())
                 .sum(),
         })
     };
@@ -589,7 +538,7 @@ fn fail(
         pipeline,
         reasons,
         RunStatus::Failed,
-        &unknown_batch(pipeline, context),
+        &supplement(),
         context,
         record,
         journal,
@@ -646,6 +595,7 @@ fn commit_stream_batch(
     record
         .outputs
         .retain(|output| output.name != super::stream::CHECKPOINT);
+    record.changes.remove(super::stream::CHECKPOINT);
     if committed.is_err() {
         record.stream = None;
     }

@@ -1,17 +1,16 @@
 //! The identity of the batch that a run processes.
 
+use super::checkpoint::ResumePoint;
 use super::context::RunContext;
 use crate::error::EngineError;
+use crate::status::has_volatile_sql;
 use runi_io::digests::digest;
 use runi_io::digests::directory_digest;
 use runi_io::rewrites::InputRewrites;
 use runi_io::run_log::LastOutputs;
 use runi_io::sink::BatchIdentity;
-use runi_model::contract::Mask;
 use runi_model::glob::parents;
-use runi_model::ir::{
-    ContractBinding, NodeKind, Pipeline, PluginLimits, SinkColumn, SourceOrigin, plugins_in,
-};
+use runi_model::ir::{ContractBinding, NodeKind, Pipeline, PluginLimits, SourceOrigin, plugins_in};
 use runi_model::record::{BatchRecord, FileRecord};
 use serde::Serialize;
 use std::collections::{BTreeMap, HashMap};
@@ -21,14 +20,25 @@ use std::sync::Arc;
 /// Identifies the batch of a successful run from its `inputs`.
 ///
 /// An input that another run wrote is identified by that run's inputs rather than by its bytes,
-/// because a retry of that run may write the same rows in a different order.
+/// because a retry of that run may write the same rows in a different order. This does not
+/// apply if that run is volatile, because its inputs then do not determine its rows.
 pub(crate) fn batch(
     pipeline: &Pipeline,
     context: &RunContext,
     inputs: &[FileRecord],
 ) -> Result<BatchIdentity, EngineError> {
+    let mut identity = identity(pipeline, &context.root, &context.last_outputs, inputs)?;
+
+    // The same input is another batch if another checkpoint decides which of its rows are new.
+    let revisions = context.start.as_ref().map(ResumePoint::revisions);
+    if let (Some(identity), Some(revisions)) = (&mut identity, revisions)
+        && !revisions.is_empty()
+    {
+        identity.inputs = hash(&(&identity.inputs, revisions));
+    }
+
     Ok(BatchIdentity {
-        identity: identity(pipeline, &context.root, &context.last_outputs, inputs)?,
+        identity,
         ..unknown_batch(pipeline, context)
     })
 }
@@ -77,7 +87,7 @@ pub(crate) fn identity(
         let writer = written
             .by_path
             .get(path)
-            .filter(|(digest, _)| *digest == input.digest)
+            .filter(|(digest, batch)| *digest == input.digest && !batch.is_volatile())
             .map(|(_, batch)| batch);
         // The name of the source is part of the scenario: the same rows under another name are not
         // new.
@@ -93,46 +103,32 @@ pub(crate) fn identity(
         .iter()
         .filter(|(_, binding)| binding.function().is_none())
         .collect();
-    Ok(Some(BatchRecord {
+    let batch = BatchRecord {
         inputs: hash(&(read, variables)),
         scenario: hash(&scenarios),
+    };
+    Ok(Some(if has_volatile_sql(pipeline) {
+        batch.into_volatile()
+    } else {
+        batch
     }))
 }
 
-/// The batch of a run that only commits its quarantine, or of a replay.
+/// A batch without digests, which is never mistaken for another.
 pub(crate) fn unknown_batch(pipeline: &Pipeline, context: &RunContext) -> BatchIdentity {
-    let reads_itself = pipeline.sources().any(|(_, source)| source.previous);
-    let is_keyed = |column: &&SinkColumn| matches!(column.mask, Some(Mask::Hash | Mask::Tokenise));
-    let hashed = pipeline.sinks.iter().filter(|sink| {
-        sink.columns
-            .iter()
-            .filter(is_keyed)
-            .any(|column| sink.mode.key().contains(&column.name))
-    });
-
     BatchIdentity {
-        writer_id: writer_id(&context.project, pipeline),
-        is_interval: pipeline.during.is_some(),
-        is_forced: context.is_rerun && (pipeline.during.is_some() || reads_itself),
-        reads_itself,
-        mask_keys: hashed
-            .filter_map(|sink| {
-                Some((
-                    sink.name.clone(),
-                    context.mask_keys.hashes.as_ref()?.fingerprint(),
-                ))
-            })
-            .collect(),
+        is_forced: context.is_forced,
+        reads_itself: pipeline.sources().any(|(_, source)| source.previous),
         ..BatchIdentity::default()
     }
 }
 
-/// The writer ID, which groups consecutive batches of one scenario, environment and interval.
-pub(crate) fn writer_id(project: &str, pipeline: &Pipeline) -> String {
-    let parts = [project, &*pipeline.environment, &*pipeline.slug]
-        .into_iter()
-        .chain(pipeline.during.as_deref());
-    parts.collect::<Vec<_>>().join("\0")
+/// The rows of a replay, or the quarantine of a run that has stopped early.
+pub(crate) fn supplement() -> BatchIdentity {
+    BatchIdentity {
+        is_supplement: true,
+        ..BatchIdentity::default()
+    }
 }
 
 /// The path of an input without its table version, which changes even if the same rows are
@@ -183,6 +179,8 @@ pub fn scenario_digest(pipeline: &Pipeline) -> String {
         sink.origin = SourceOrigin::default();
         sink.deletion_vectors = false;
         sink.time_travel = None;
+        sink.path_template = None;
+        (sink.allow_empty, sink.allow_overlap, sink.allow_late) = (false, false, false);
         take(&mut sink.contract);
     }
 
@@ -193,6 +191,8 @@ pub fn scenario_digest(pipeline: &Pipeline) -> String {
         .collect();
     // Checks and sinks can call plugins, too.
     contracts.extend(plugins_in(&pipeline.variables).map(|plugin| Some(plugin.digest.clone())));
+    // The zone decides which rows `$start` and `$end` select.
+    contracts.extend(pipeline.interval_zone.map(|zone| Some(zone.to_string())));
     hash(&(nodes, sinks, checks, contracts))
 }
 

@@ -120,7 +120,7 @@ impl StageMeter {
         self.malformed.fetch_add(rows as u64, Relaxed);
     }
 
-    /// Counts invalid rows that an earlier batch of a stream has quarantined already.
+    /// Counts invalid rows that an earlier batch has quarantined already.
     pub(crate) fn add_repeated(&self, rows: usize) {
         self.repeated.fetch_add(rows as u64, Relaxed);
     }
@@ -147,8 +147,9 @@ impl StageMeter {
         self.passed.load(Relaxed)
     }
 
-    pub(crate) fn quarantined(&self) -> u64 {
-        self.quarantined.load(Relaxed)
+    /// The rows that this or an earlier batch has quarantined.
+    pub(crate) fn invalid(&self) -> u64 {
+        self.quarantined.load(Relaxed) + self.repeated.load(Relaxed)
     }
 
     /// Runs `work` and adds its time to the stage.

@@ -1,8 +1,9 @@
 //! Executes one pipeline.
 //!
-//! [`run`] compiles the pipeline (`build`), runs its trees (`executor`), checks the row counts of
-//! all stages, evaluates thresholds and assertions (`verdict`), commits the outputs with a
-//! two-phase commit (`finish`), and appends a record to the run log.
+//! [`run`] compares the sinks with their stored state (`datasets`), compiles the pipeline (`build`),
+//! runs its trees (`executor`), checks the row counts of all stages, evaluates thresholds and
+//! assertions (`verdict`), commits the outputs with a two-phase commit (`finish`), and appends a
+//! record to the run log.
 //!
 //! A failed run leaves the previous outputs unchanged, but still commits a non-empty quarantine,
 //! which explains the failure. An interrupted run commits nothing.
@@ -13,6 +14,7 @@ mod build;
 mod checkpoint;
 mod context;
 mod contract_stage;
+pub(crate) mod datasets;
 mod delivery;
 mod executor;
 mod feed;
@@ -29,7 +31,8 @@ mod promote;
 mod quarantine_writer;
 mod query;
 mod redact;
-mod rerun;
+mod remask;
+mod retraction;
 pub(crate) mod rewrites;
 mod since;
 mod sink_stage;
@@ -40,6 +43,7 @@ mod spool;
 mod step_stage;
 mod stream;
 mod timeout;
+mod tombstones;
 mod tree;
 mod turn;
 mod unstorable;
@@ -47,25 +51,30 @@ mod verdict;
 
 pub(crate) use build::written_schema;
 pub use identity::scenario_digest;
-pub(crate) use identity::writer_id;
 pub use progress::InputProgress;
 pub use promote::Promotion;
-pub use rerun::{ForcedSinks, RerunMode, RerunPlan, RerunScope, UnknownSinkError};
+pub use remask::{MaskedDataset, MaskingMode, mask_stored_rows};
+pub use since::Redelivery;
 pub use slices::{SliceConnection, StepSlice, serve_step};
-pub(crate) use stream::drive::catch_up;
+pub(crate) use stream::drive::{BatchEvent, catch_up};
 pub use stream::drive::{follow, follow_watched};
+pub(crate) use stream::stream_layouts;
 pub use stream::{StreamMode, StreamOptions, StreamRunner};
 pub use turn::CommitTurn;
 
 use crate::error::EngineError;
+use crate::mask::MaskKeys;
 use crate::quarantine::{QuarantineExample, QuarantineExamples};
-use checkpoint::{PartialBatch, ResumePoint};
+use crate::status::InputVersions;
+use checkpoint::{PartialBatch, RereadReason, ResumePoint};
 use context::RunContext;
+use datasets::Datasets;
 use executor::{Executor, ExecutorSettings, OutputSenders};
 use needed_rows::needed_rows;
 use quarantine_writer::QuarantineWriter;
 use runi_io::commit::{CommitJournal, OutputLocks};
 use runi_io::connector::Connectors;
+use runi_io::dataset::{Fingerprint, Resolution};
 use runi_io::redaction::SourcePrivacy;
 use runi_io::run_log::{LastOutputs, RunLog};
 use runi_io::secret::SecretOrigins;
@@ -97,8 +106,15 @@ pub struct RunOptions {
     pub project: String,
     /// The digest of the artifact that runs, for the run log.
     pub artifact: Option<String>,
-    /// Which completed work to repeat.
-    pub rerun: RerunPlan,
+    /// Whether an interval or a repeated batch replaces its own rows, even if nothing has changed.
+    /// It never duplicates rows, and never ignores checkpoints.
+    pub force: bool,
+    /// How to resolve differences between the scenario and the state of its datasets. A stream
+    /// applies it to its first batch only.
+    pub resolution: Resolution,
+    /// The versions of the inputs before the run, which its datasets record. With `None`, a
+    /// recorded run finds them itself; see [`input_versions`](crate::status::input_versions).
+    pub input_versions: Option<Fingerprint>,
     /// The records that a [replay](crate::replay) reads in place of a source. They are written
     /// regardless of what earlier runs have read.
     pub replayed: Vec<ReplayedRecord>,
@@ -126,11 +142,12 @@ pub struct RunOptions {
     pub progress: Arc<InputProgress>,
     /// Whether to write the run log, send alerts and recover from killed runs. Tests use `false`.
     pub recorded: bool,
-    /// Whether [`crate::runner::run_all`] waits while another run writes the same outputs.
+    /// Whether a [`Runner`](crate::runner::Runner) waits while another run writes the same outputs.
     pub waits: bool,
-    /// The maximum number of runs that [`crate::runner::run_all`] executes concurrently.
+    /// The maximum number of runs that a [`Runner`](crate::runner::Runner) executes concurrently.
+    /// They share [`Self::memory_limit`].
     pub jobs: usize,
-    /// Delays the commit until earlier runs have finished. `None` commits immediately.
+    /// Delays the commit until earlier intervals have finished. `None` commits immediately.
     pub turn: Option<Arc<CommitTurn>>,
     /// The outputs that runs with these options are writing.
     pub output_locks: OutputLocks,
@@ -147,7 +164,9 @@ impl RunOptions {
             root: root.into(),
             project: project.to_owned(),
             artifact: None,
-            rerun: RerunPlan::default(),
+            force: false,
+            resolution: Resolution::Strict,
+            input_versions: None,
             replayed: Vec::new(),
             stream: StreamOptions::default(),
             connectors,
@@ -191,7 +210,7 @@ const SMALL_BYTES: u64 = 4 << 20;
 #[must_use]
 pub fn run(pipeline: &Pipeline, options: &RunOptions) -> RunOutcome {
     if pipeline.stream.is_some() && options.recorded {
-        return catch_up(pipeline, options, &mut |_| {}, &mut Vec::new());
+        return catch_up(pipeline, options, &mut |_| {});
     }
     run_batch(pipeline, options, Ok(None))
 }
@@ -211,36 +230,29 @@ fn run_batch(
     let _inside = span.enter();
 
     let (mut journal, examples) = (None, Arc::<QuarantineExamples>::default());
+    let mut privacy = SourcePrivacy::new(pipeline);
     let result = timeout::with_timeout(pipeline.timeout, options, |options| {
         let stream = stream?;
-        let mut run = |partial| {
+        let mut retry = RetryPlan::default();
+        loop {
             // Recover before any source is read, because it may be an output of the killed run.
             recover(pipeline, options)?;
-            let start = if stream.is_some() {
-                None
-            } else {
-                ResumePoint::find(pipeline, options, partial)?
+            let options = &RunOptions {
+                input_versions: observe_inputs(pipeline, options, &mut record),
+                ..options.clone()
             };
-            attempt(
-                pipeline,
-                options,
-                (start, stream.clone()),
-                clock,
-                &examples,
-                &mut record,
-                &mut journal,
-            )
-        };
 
-        match run(PartialBatch::Redo) {
-            // A run only discovers at the end that it cannot redo a batch, so it restarts without
-            // it.
-            Err(EngineError::RecordsGone { .. })
-                if stream.is_none() && options.stream.accepts_gaps =>
-            {
-                run(PartialBatch::Skip)
+            let result = RunStart::find(pipeline, options, stream.clone(), &retry, clock).and_then(
+                |start| {
+                    privacy = start.datasets.source_privacy(pipeline);
+                    let (record, journal) = (&mut record, &mut journal);
+                    attempt(pipeline, options, start, clock, &examples, record, journal)
+                },
+            );
+            match &result {
+                Err(error) if stream.is_none() && retry.adjust(error, options) => {}
+                _ => return result,
             }
-            result => result,
         }
     });
 
@@ -249,7 +261,6 @@ fn run_batch(
         Err(EngineError::Interrupted) => RunStatus::Interrupted,
         Ok(()) | Err(_) => RunStatus::Failed,
     };
-    let privacy = SourcePrivacy::new(pipeline);
     let error = result.err().map(|error| redact::error(error, &privacy));
     redact::record(&mut record, &privacy);
     record.error = error.as_ref().map(|error| RunError {
@@ -264,8 +275,10 @@ fn run_batch(
     // A run that will wait for the lock has not failed, so it is not logged.
     let is_waiting =
         options.waits && matches!(error, Some(EngineError::Storage(StorageError::Busy { .. })));
-    let is_skipped =
-        is_quiet && record.status == RunStatus::Succeeded && record.rows_quarantined() == 0;
+    let is_skipped = is_quiet
+        && record.status == RunStatus::Succeeded
+        && record.rows_quarantined() == 0
+        && record.notices.is_empty();
     let is_recorded = options.recorded
         && !is_skipped
         && !is_waiting
@@ -289,6 +302,22 @@ fn run_batch(
     }
 }
 
+/// The versions that the datasets record with this run. A stream or a replay has none.
+fn observe_inputs(
+    pipeline: &Pipeline,
+    options: &RunOptions,
+    record: &mut RunRecord,
+) -> Option<Fingerprint> {
+    let is_batch = options.recorded && pipeline.stream.is_none() && options.replayed.is_empty();
+    if options.input_versions.is_some() || !is_batch {
+        return options.input_versions;
+    }
+
+    let versions = InputVersions::before_run(pipeline, options);
+    record.input_versions = versions.by_name();
+    versions.fingerprint()
+}
+
 fn contracts(pipeline: &Pipeline) -> BTreeMap<String, String> {
     let sources = pipeline.nodes.iter().filter_map(|node| match &node.kind {
         NodeKind::Source(source) => source.contract.as_ref(),
@@ -309,31 +338,115 @@ fn contracts(pipeline: &Pipeline) -> BTreeMap<String, String> {
         .collect()
 }
 
+/// What earlier attempts of a run have found out. Only at its end does an attempt know whether it
+/// has redone a batch, and whether a cursor has recognized its rows.
+#[derive(Default)]
+struct RetryPlan {
+    skips_partial_batch: bool,
+    /// By source.
+    redeliveries: BTreeMap<String, Redelivery>,
+}
+
+impl RetryPlan {
+    /// Returns whether another attempt can avoid `error`.
+    fn adjust(&mut self, error: &EngineError, options: &RunOptions) -> bool {
+        match error {
+            EngineError::RecordsGone { .. } if options.stream.accepts_gaps => {
+                !std::mem::replace(&mut self.skips_partial_batch, true)
+            }
+            EngineError::RowsUnrecognized {
+                source_name,
+                redelivery,
+            } => self.redeliveries.insert(source_name.clone(), *redelivery) != Some(*redelivery),
+            _ => false,
+        }
+    }
+
+    fn partial_batch(&self) -> PartialBatch {
+        if self.skips_partial_batch {
+            PartialBatch::Skip
+        } else {
+            PartialBatch::Redo
+        }
+    }
+}
+
+/// What an attempt knows before it reads any source.
+struct RunStart {
+    mask_keys: MaskKeys,
+    datasets: Arc<Datasets>,
+    checkpoint: Option<ResumePoint>,
+    stream: Option<Arc<StreamBatch>>,
+}
+
+impl RunStart {
+    /// Reconciles the sinks and finds the checkpoint, unless a `stream` has already done so.
+    fn find(
+        pipeline: &Pipeline,
+        options: &RunOptions,
+        stream: Option<Arc<StreamBatch>>,
+        retry: &RetryPlan,
+        clock: RunClock,
+    ) -> Result<Self, EngineError> {
+        let mask_keys = crate::mask::keys::mask_keys(pipeline, &options.secrets, &options.root)?;
+        let (datasets, checkpoint) = match &stream {
+            Some(stream) => (Arc::clone(&stream.datasets), None),
+            None => {
+                let datasets = Datasets::reconcile(pipeline, options, &mask_keys)?;
+                let mut checkpoint =
+                    ResumePoint::find(pipeline, options, &datasets, retry.partial_batch())?;
+                if let Some(start) = &mut checkpoint {
+                    let redeliveries = &retry.redeliveries;
+                    start.check_sources(pipeline, options, &mask_keys, clock.0, redeliveries)?;
+                }
+                (Arc::new(datasets), checkpoint)
+            }
+        };
+
+        Ok(Self {
+            mask_keys,
+            datasets,
+            checkpoint,
+            stream,
+        })
+    }
+
+    /// Records how the stored state differs from the scenario.
+    fn report(&self, record: &mut RunRecord) {
+        let reread = match &self.stream {
+            Some(stream) => stream.reread,
+            None => self
+                .checkpoint
+                .as_ref()
+                .and_then(ResumePoint::reread_reason),
+        };
+
+        record.notices = self.datasets.notices(reread.is_some());
+        record.notices.extend(reread.map(RereadReason::notice));
+        record.is_first_load = self.datasets.is_first_load();
+    }
+}
+
 fn attempt(
     pipeline: &Pipeline,
     options: &RunOptions,
-    (start, stream): (Option<ResumePoint>, Option<Arc<StreamBatch>>),
+    start: RunStart,
     clock: RunClock,
     examples: &Arc<QuarantineExamples>,
     record: &mut RunRecord,
     journal: &mut Option<CommitJournal>,
 ) -> Result<(), EngineError> {
-    let pipeline = match &start {
-        Some(start) => &*since::with_cursors(pipeline, start)?,
-        None => pipeline,
-    };
+    start.report(record);
 
-    let mask_keys = crate::mask::keys::mask_keys(pipeline, &options.secrets, &options.root)?;
     let spools = runi_io::temp::TempDirectory::create(&options.root)?;
-    let privacy = Arc::new(SourcePrivacy::new(pipeline));
+    let privacy = Arc::new(start.datasets.source_privacy(pipeline));
     let sources = pipeline.sources().map(|(_, source)| &source.location);
     let connectors = options.connectors.for_run(sources);
     let plugins = PluginCalls::new(!privacy.has_any_sensitive());
     let evaluation = EvaluationContext::new(clock, options.memory_limit).with_plugins(plugins);
-    let rerun = options.rerun.mode_for(pipeline);
 
     let context = Arc::new(RunContext {
-        needed_rows: needed_rows(pipeline, &evaluation),
+        needed_rows: needed_rows(pipeline, &evaluation, start.checkpoint.as_ref()),
         connectors: if options.recorded {
             connectors
         } else {
@@ -341,18 +454,19 @@ fn attempt(
         },
         run_id: record.run_id.clone(),
         scenario: pipeline.scenario.clone(),
-        project: options.project.clone(),
-        is_rerun: rerun.is_requested(),
-        forced_sinks: rerun.forced_sinks(&pipeline.slug),
-        start,
-        stream,
+        datasets: start.datasets,
+        is_forced: options.force,
+        resolution: options.resolution,
+        input_versions: options.input_versions,
+        start: start.checkpoint,
+        stream: start.stream,
         output_locks: options.output_locks.clone(),
         last_outputs: Arc::clone(&options.last_outputs),
         root: options.root.clone(),
         spool_dir: spools.path().to_path_buf(),
         evaluation,
         slices: options.slices.clone(),
-        mask_keys,
+        mask_keys: start.mask_keys,
         raw_quarantine: pipeline.raw_quarantine,
         examples: Arc::clone(examples),
         recorded: options.recorded,
@@ -547,11 +661,15 @@ fn new_record(pipeline: &Pipeline, options: &RunOptions, clock: RunClock) -> Run
         contracts: contracts(pipeline),
         lineage: pipeline.lineage.clone(),
         inputs: Vec::new(),
+        input_versions: BTreeMap::new(),
         checkpoints: BTreeMap::new(),
         stream: None,
         batch: None,
         outputs: Vec::new(),
+        changes: BTreeMap::new(),
         unwritten: Vec::new(),
+        notices: Vec::new(),
+        is_first_load: false,
         artifact: options.artifact.clone(),
         promoted: None,
         replayed: options.replayed.clone(),

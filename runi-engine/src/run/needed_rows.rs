@@ -1,8 +1,9 @@
 //! Predicate pushdown into sources.
 //!
 //! If the first step is a filter, a database or a partitioned table does not have to return the
-//! other rows.
+//! other rows. Nor does it have to return those below the low-water mark of `since=COLUMN`.
 
+use super::checkpoint::ResumePoint;
 use runi_io::source::{ColumnComparison, contract_schema};
 use runi_model::contract::Contract;
 use runi_model::ir::{
@@ -16,33 +17,48 @@ use std::collections::BTreeMap;
 pub(super) fn needed_rows(
     pipeline: &Pipeline,
     evaluation: &EvaluationContext,
+    start: Option<&ResumePoint>,
 ) -> BTreeMap<NodeId, Vec<ColumnComparison>> {
     let of_source = |node: &PipelineNode| {
         let NodeKind::Source(SourceNode {
             contract: Some(contract),
+            since,
             ..
         }) = &node.kind
         else {
             return None;
         };
-        let step = only_step(pipeline, node.id, &contract.contract)?;
+        if checks_all_rows(pipeline, &contract.contract) {
+            return None;
+        }
+        // A cursor must see the rows that a filter drops, because they may have passed it before.
+        if since.is_some() {
+            return Some((node.id, vec![start?.pushdown(&node.name)?]));
+        }
+
+        let step = only_step(pipeline, node.id)?;
         let Some(RowAction::KeepWhere(condition)) =
             step.actions.first().filter(|_| step.when.is_empty())
         else {
             return None;
         };
         let schema = contract_schema(&contract.contract);
-        Some((
-            node.id,
-            DataFusionEngine::shared().comparisons(condition, &schema, &step.bindings, evaluation),
-        ))
+        let mut comparisons =
+            DataFusionEngine::shared().comparisons(condition, &schema, &step.bindings, evaluation);
+
+        // A sink retracts the keys of the rows that the filter drops.
+        let retractions = pipeline.sinks.iter().flat_map(|sink| &sink.retractions);
+        for input in retractions.filter(|input| input.node == node.name) {
+            comparisons.retain(|found| input.interval_column.as_ref() == Some(&found.column));
+        }
+        Some((node.id, comparisons))
     };
 
     pipeline.nodes.iter().filter_map(of_source).collect()
 }
 
-/// The step that reads a source, if nothing else depends on its rows.
-fn only_step<'p>(pipeline: &'p Pipeline, id: NodeId, contract: &Contract) -> Option<&'p RowsNode> {
+/// Whether a threshold, an assertion or a reference needs all rows of the source with `contract`.
+fn checks_all_rows<'p>(pipeline: &'p Pipeline, contract: &Contract) -> bool {
     let contracts = |node: &'p PipelineNode| {
         let of_source = if let NodeKind::Source(source) = &node.kind {
             source.contract.as_ref()
@@ -55,11 +71,6 @@ fn only_step<'p>(pipeline: &'p Pipeline, id: NodeId, contract: &Contract) -> Opt
     let is_measured = contract.freshness.is_some()
         || !pipeline.quality.is_empty()
         || !pipeline.asserts.is_empty();
-    let is_written = pipeline
-        .sinks
-        .iter()
-        .any(|sink| sink.input == id && sink.route != RowRoute::Invalid);
-    let is_checked = pipeline.checks.iter().any(|check| check.input == id);
     let bindings = pipeline.nodes.iter().flat_map(contracts).chain(
         pipeline
             .sinks
@@ -70,7 +81,17 @@ fn only_step<'p>(pipeline: &'p Pipeline, id: NodeId, contract: &Contract) -> Opt
         .flat_map(|binding| &binding.contract.references)
         .any(|reference| reference.contract == contract.name);
 
-    if is_measured || is_written || is_checked || is_referenced {
+    is_measured || is_referenced
+}
+
+/// The step that reads a source, if no other step, check or sink does.
+fn only_step(pipeline: &Pipeline, id: NodeId) -> Option<&RowsNode> {
+    let is_written = pipeline
+        .sinks
+        .iter()
+        .any(|sink| sink.input == id && sink.route != RowRoute::Invalid);
+    let is_checked = pipeline.checks.iter().any(|check| check.input == id);
+    if is_written || is_checked {
         return None;
     }
 

@@ -4,10 +4,12 @@
 //! own commits. Writing is deterministic, so a promoted file is byte-identical.
 
 use super::build::written_schema;
-use super::identity::{identity, writer_id};
+use super::datasets::dataset_spec;
+use super::identity::identity;
 use super::{RunOptions, recover};
 use crate::error::EngineError;
 use crate::quarantine;
+use crate::status::input_versions;
 use chrono::{DateTime, Utc};
 use runi_io::commit::PendingRunRecord;
 use runi_io::connector::{OutputRedirect, contract_of};
@@ -19,6 +21,7 @@ use runi_model::contract::{Contract, DriftPolicy, OnFail};
 use runi_model::ir::{Pipeline, RowRoute, SinkNode};
 use runi_model::record::RunRecord;
 use runi_sql::DataFusionSinkQueries;
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -58,9 +61,9 @@ impl Promotion<'_> {
             .pipeline
             .during
             .as_ref()
-            .map(|interval| format!(" --start {interval} --end {interval} --rerun"))
+            .map(|interval| format!(" --start {interval} --end {interval}"))
             .unwrap_or_default();
-        let remedy = format!("run it again: `runi run {name} --env {source_env}{during}`");
+        let remedy = format!("run it again: `runi run {name} --env {source_env}{during} --force`");
 
         if let Some(sink) = self
             .pipeline
@@ -149,14 +152,21 @@ impl Promotion<'_> {
             duration_ms: u64::try_from((Utc::now() - started).num_milliseconds()).unwrap_or(0),
             alerts: Vec::new(),
             outputs: Vec::new(),
+            changes: BTreeMap::new(),
+            notices: Vec::new(),
             promoted: Some(self.run.run_id.clone()),
             run_id,
             ..self.run.clone()
         };
 
         let batch = BatchIdentity {
-            writer_id: writer_id(&options.project, &self.pipeline),
             identity: record.batch.clone(),
+            // Without versions, a later correction would not make a promoted interval stale. Other
+            // outputs are recomputed once, because their inputs may have changed since the run.
+            input_versions: self
+                .pipeline
+                .interval
+                .and_then(|_| input_versions(&self.pipeline, options)),
             ..BatchIdentity::default()
         };
         let pending = PendingRunRecord {
@@ -224,8 +234,11 @@ impl Promotion<'_> {
             .connectors
             .get(&location)?
             .read(&written, &ReadOptions::default())?;
-        let spec = SinkSpec::of(sink, schema, &options.root, run_id, &options.interrupt)
-            .with_query_engine(Arc::new(DataFusionSinkQueries));
+        let spec = SinkSpec {
+            dataset: dataset_spec(&self.pipeline, sink, options),
+            ..SinkSpec::of(sink, schema, &options.root, run_id, &options.interrupt)
+        }
+        .with_query_engine(Arc::new(DataFusionSinkQueries));
         let mut target = options.connectors.write(&spec)?;
 
         while let Some(mut piece) = source.reader.next()? {

@@ -6,6 +6,7 @@ use super::meter::StageMeter;
 use crate::error::EngineError;
 use arrow::array::RecordBatch;
 use runi_io::batches::{MemoryFootprint, buffers, divide};
+use runi_io::dataset::DatasetSpec;
 use runi_io::sink::{BoxedStagedOutput, SinkSpec, SinkWriter};
 use runi_model::ir::{Pipeline, RowRoute, SinkNode, StorageFormat};
 use runi_model::record::StageKind;
@@ -54,7 +55,7 @@ impl QuarantineWriter {
             .iter()
             .filter(|sink| sink.route == RowRoute::Invalid)
         {
-            writer.open(sink)?;
+            writer.open(sink, context.datasets.spec(sink, &context.mask_keys))?;
         }
 
         let run = Span::current();
@@ -96,7 +97,7 @@ struct OpenSink {
 }
 
 impl WriterThread {
-    fn open(&mut self, sink: &SinkNode) -> Result<(), EngineError> {
+    fn open(&mut self, sink: &SinkNode, dataset: DatasetSpec) -> Result<(), EngineError> {
         let SinkNode {
             name,
             location,
@@ -107,12 +108,7 @@ impl WriterThread {
 
         let is_flat = matches!(location.format, StorageFormat::Csv(_));
         let schema = crate::quarantine::schema_for(&location.format)?;
-        let RunContext {
-            root,
-            run_id,
-            forced_sinks,
-            ..
-        } = &*self.context;
+        let RunContext { root, run_id, .. } = &*self.context;
 
         let spec = SinkSpec {
             name,
@@ -123,7 +119,8 @@ impl WriterThread {
             deletion_vectors: false,
             time_travel: *time_travel,
             renamed: Vec::new(),
-            rerun: forced_sinks.contains(name),
+            dataset,
+            path_template: sink.path_template.clone(),
             root,
             schema,
             run_id,
@@ -196,7 +193,7 @@ impl WriterThread {
                 &self.slug,
                 &self.context.run_id,
             ));
-            self.open(&sink)?;
+            self.open(&sink, DatasetSpec::anonymous(sink.mode.clone()))?;
         }
 
         // The rows share one copy of each title, but an output needs a copy for each row.

@@ -5,12 +5,11 @@ use crate::error::EngineError;
 use runi_io::StorageError;
 use runi_io::redaction::SourcePrivacy;
 use runi_model::record::RunRecord;
+use std::path::PathBuf;
 
 pub(super) fn record(record: &mut RunRecord, privacy: &SourcePrivacy) {
     for drift in &mut record.drift {
-        drift.message = privacy
-            .shown_path(&drift.source, &drift.message)
-            .into_owned();
+        drift.message = privacy.shown_message(&drift.source, &drift.message);
     }
     for input in &mut record.inputs {
         input.path = privacy.shown_path(&input.name, &input.path).into_owned();
@@ -27,7 +26,7 @@ pub(super) fn error(error: EngineError, privacy: &SourcePrivacy) -> EngineError 
 }
 
 fn storage_error(error: StorageError, privacy: &SourcePrivacy) -> StorageError {
-    let redact = |source: &str, text: &str| privacy.shown_path(source, text).into_owned();
+    let redact = |source: &str, path: &str| privacy.shown_path(source, path).into_owned();
 
     match error {
         StorageError::BadInput {
@@ -35,7 +34,8 @@ fn storage_error(error: StorageError, privacy: &SourcePrivacy) -> StorageError {
             file,
             message,
         } => {
-            let (file, message) = (redact(&source_name, &file), redact(&source_name, &message));
+            let file = redact(&source_name, &file);
+            let message = privacy.shown_message(&source_name, &message);
             StorageError::BadInput {
                 source_name,
                 file,
@@ -70,7 +70,7 @@ fn storage_error(error: StorageError, privacy: &SourcePrivacy) -> StorageError {
             contract,
             details,
         } => StorageError::Drift {
-            details: redact(&source_name, &details),
+            details: privacy.shown_message(&source_name, &details),
             source_name,
             contract,
         },
@@ -96,13 +96,9 @@ fn storage_error(error: StorageError, privacy: &SourcePrivacy) -> StorageError {
             // The last name can be that of a directory, too.
             let path = path
                 .to_str()
-                .and_then(|path| {
-                    Some(
-                        privacy
-                            .shown_text(&format!("{path}/"))
-                            .strip_suffix('/')?
-                            .into(),
-                    )
+                .map(|path| {
+                    let shown = privacy.shown_text(&format!("{path}/")).into_owned();
+                    PathBuf::from(shown.strip_suffix('/').unwrap_or(&shown))
                 })
                 .unwrap_or(path);
             StorageError::Io {

@@ -3,6 +3,7 @@
 use super::RunOptions;
 use super::checkpoint::PartialBatch;
 use super::checkpoint::ResumePoint;
+use super::datasets::Datasets;
 use super::identity::input_path;
 use super::needed_rows::needed_rows;
 use crate::error::EngineError;
@@ -113,7 +114,8 @@ pub(crate) fn check_has_read(
     if !follows_versions(reader) {
         return Ok(());
     }
-    let Some(start) = ResumePoint::find(&reader.pipeline, options, PartialBatch::Redo)?
+    let datasets = Datasets::inspect(&reader.pipeline, options)?;
+    let Some(start) = ResumePoint::find(&reader.pipeline, options, &datasets, PartialBatch::Redo)?
         .filter(ResumePoint::has_checkpoint)
     else {
         return Ok(());
@@ -181,6 +183,7 @@ fn read(
     let needed = needed_rows(
         &reader.pipeline,
         &EvaluationContext::new(RunClock::now(), options.memory_limit),
+        None,
     )
     .remove(&node.id)
     .unwrap_or_default();

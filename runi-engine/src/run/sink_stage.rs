@@ -10,10 +10,13 @@ use crate::mask::MaskPlan;
 use crate::rules::keys::BatchPosition;
 use arrow::array::{Array, ArrayRef, RecordBatch};
 use arrow::buffer::BooleanBuffer;
-use arrow::datatypes::{Field, Fields, Schema};
+use arrow::compute::nullif;
+use arrow::datatypes::{Field, Fields, Schema, SchemaRef};
 use datafusion::common::ScalarValue;
-use runi_io::batches::without_nulls;
+use runi_io::batches::{batch_of, without_nulls};
 use runi_io::rows::{DELETED, RowBatch};
+use runi_model::ir::{SinkNode, VALID_FROM, WriteMode};
+use runi_model::sql::SqlBindings;
 use runi_sql::CompiledExpr;
 use rustc_hash::FxHashSet;
 use std::sync::Arc;
@@ -32,8 +35,7 @@ pub(crate) struct SinkStage {
     /// The columns that the quarantine masks.
     pub(crate) sensitive: FxHashSet<String>,
     pub(crate) mask: MaskPlan,
-    /// The `delete=` predicate, which marks rows as deletions.
-    pub(crate) delete: Option<CompiledExpr>,
+    pub(crate) deletes: Option<CompiledDeletes>,
     /// Constants that are added to each row.
     pub(crate) metadata: Vec<(&'static str, ScalarValue)>,
 }
@@ -42,6 +44,77 @@ pub(crate) enum CompiledRoute {
     All,
     When(CompiledExpr),
     Otherwise,
+}
+
+/// Marks the rows of a sink that only delete others.
+pub(crate) struct CompiledDeletes {
+    condition: CompiledExpr,
+    /// Whether a delete may have nothing but its key. Those of a CDC stream are whole rows.
+    pub(crate) are_partial: bool,
+    /// The columns that identify and order the rows.
+    needed: FxHashSet<String>,
+}
+
+impl CompiledDeletes {
+    /// `None` if the write mode accepts no deletes. `input` is the schema of the sink's input.
+    pub(crate) fn of_sink(
+        sink: &SinkNode,
+        input: &SchemaRef,
+        variables: &SqlBindings,
+        context: &RunContext,
+    ) -> Result<Option<Self>, EngineError> {
+        let Some(sql) = sink.mode.delete() else {
+            return Ok(None);
+        };
+
+        let is_history = matches!(sink.mode, WriteMode::History { .. });
+        let is_needed = |name: &&String| {
+            let mut contracts = sink.contract.iter().map(|binding| &binding.contract);
+            sink.mode.key().contains(name)
+                || sink.mode.order() == Some(*name)
+                || is_history && *name == VALID_FROM
+                || contracts.any(|contract| contract.is_needed_by_deletes(name))
+        };
+        let names = sink.columns.iter().map(|column| &column.name);
+        let is_cdc = context.stream.iter().any(|stream| stream.is_cdc());
+
+        Ok(Some(Self {
+            condition: context.compile(sql, input, variables)?,
+            are_partial: sink.mode.requested_delete().is_some() && !is_cdc,
+            needed: names.filter(is_needed).cloned().collect(),
+        }))
+    }
+
+    /// Whether the value that a delete has in this column is irrelevant.
+    pub(crate) fn ignores(&self, column: &str) -> bool {
+        self.are_partial && !self.needed.contains(column)
+    }
+
+    /// Adds the column [`DELETED`] to `projected`, which has the sink's columns for the rows of
+    /// `input`. Irrelevant values become null, so that no rule and no format can reject them.
+    fn mark(
+        &self,
+        input: &RecordBatch,
+        projected: &RecordBatch,
+    ) -> Result<RecordBatch, EngineError> {
+        let is_deleted = self.condition.evaluate_bool(input)?;
+        if is_deleted.true_count() == 0 {
+            return with_column(projected, DELETED, Arc::new(is_deleted));
+        }
+
+        let cleared = std::iter::zip(projected.schema_ref().fields(), projected.columns())
+            .map(|(field, column)| {
+                if self.ignores(field.name()) {
+                    nullif(column, &is_deleted)
+                } else {
+                    Ok(Arc::clone(column))
+                }
+            })
+            .collect::<Result<Vec<_>, _>>()
+            .and_then(|columns| batch_of(projected.schema(), columns, projected.num_rows()))
+            .map_err(EngineError::context("cannot mark the deleted rows"))?;
+        with_column(&cleared, DELETED, Arc::new(is_deleted))
+    }
 }
 
 /// Sends the rows of a node to its sinks.
@@ -110,12 +183,8 @@ impl SinkStage {
         }
 
         let mut batch = self.project.apply(&rows.batch)?;
-        if let Some(delete) = &self.delete {
-            batch = with_column(
-                &batch,
-                DELETED,
-                Arc::new(delete.evaluate_bool(&rows.batch)?),
-            )?;
+        if let Some(deletes) = &self.deletes {
+            batch = deletes.mark(&rows.batch, &batch)?;
         }
 
         let rows = self

@@ -9,6 +9,8 @@ use super::context::RunContext;
 use super::contract_stage::ContractStage;
 use super::meter::StageMeter;
 use super::output::PieceOutput;
+use super::retraction::KeyDelivery;
+use super::since::NewRowFilter;
 use super::sink_stage::SinkStage;
 use super::step_stage::StepStage;
 use super::stream::RepeatedRows;
@@ -37,6 +39,8 @@ pub(crate) struct NodeStage {
     pub(crate) step: Option<StepStage>,
     /// The contract of a source or a step.
     pub(crate) contract: Option<BufferedContract>,
+    /// Drops the rows of a source with `since=` that earlier runs have delivered.
+    pub(crate) new_rows: Option<Arc<NewRowFilter>>,
     /// `Then` conditions for the rows that reach the sinks.
     pub(crate) checks: Option<StepStage>,
     pub(crate) sinks: Vec<SinkStage>,
@@ -47,6 +51,8 @@ pub(crate) struct NodeStage {
     pub(crate) sensitive: Vec<String>,
     /// The columns that other contracts refer to.
     pub(crate) collectors: Vec<ReferenceCollector>,
+    /// One for each sink that retracts the keys which this node delivers in vain.
+    pub(crate) deliveries: Vec<KeyDelivery>,
     /// The number of output rows.
     pub(crate) rows_out: AtomicU64,
 }
@@ -173,6 +179,7 @@ impl NodeStage {
         let mut all = vec![&self.meter];
         all.extend(self.step.iter().map(|step| &step.meter));
         all.extend(self.contract.iter().map(|contract| &contract.stage.meter));
+        all.extend(self.new_rows.iter().map(|filter| &filter.meter));
         all.extend(self.checks.iter().map(|checks| &checks.meter));
         all.extend(self.sinks.iter().map(|sink| &sink.meter));
         let mut meters: Vec<&Arc<StageMeter>> = Vec::new();
@@ -218,27 +225,24 @@ impl StageTree {
         }
 
         root.meter.add_input(malformed.len());
-        if root
-            .contract
-            .as_ref()
-            .is_some_and(|contract| matches!(contract.stage.repeated, Some(RepeatedRows::All)))
-        {
-            root.meter.add_repeated(malformed.len());
-        } else if !malformed.is_empty() {
-            root.meter.add_quarantined(malformed.len());
-            root.meter.add_malformed(malformed.len());
-            let binding = root
-                .contract
-                .as_ref()
-                .map(|contract| &*contract.stage.binding);
-            for record in malformed {
-                out.quarantine.push_malformed(
-                    root.meter.name(),
-                    binding,
-                    record,
-                    !root.sensitive.is_empty(),
-                );
+        let contract = root.contract.as_ref().map(|contract| &contract.stage);
+        let is_unchanged_table =
+            contract.is_some_and(|contract| matches!(contract.repeated, Some(RepeatedRows::All)));
+        for record in malformed {
+            let mut new_rows = root.new_rows.iter();
+            if is_unchanged_table || new_rows.any(|filter| !filter.select_malformed(record)) {
+                root.meter.add_repeated(1);
+                continue;
             }
+
+            root.meter.add_quarantined(1);
+            root.meter.add_malformed(1);
+            out.quarantine.push_malformed(
+                root.meter.name(),
+                contract.map(|contract| &*contract.binding),
+                record,
+                !root.sensitive.is_empty(),
+            );
         }
         Ok(())
     }
@@ -284,6 +288,17 @@ impl StageTree {
             .collectors
             .iter()
             .try_for_each(|collector| collector.add(rows))?;
+
+        let new_rows = stage.new_rows.as_ref().map(|filter| filter.apply(rows));
+        let new_rows = new_rows.transpose()?;
+        let rows = new_rows.as_ref().unwrap_or(rows);
+        if rows.is_empty() {
+            return Ok(());
+        }
+
+        for delivery in &stage.deliveries {
+            delivery.add(&rows.batch)?;
+        }
         if stage.is_fed
             && let Some(feed) = out.feeds.get_mut(stage.id.index())
         {

@@ -1,4 +1,4 @@
-//! Lets a run execute early, but commit only after the runs before it.
+//! Lets a run execute early, but commit only after the intervals before it.
 
 use crate::error::EngineError;
 use runi_model::lock;
@@ -13,7 +13,7 @@ pub struct CommitTurn {
 
 #[derive(Debug, Default)]
 struct TurnState {
-    /// Whether the run may commit. `None` while earlier runs are in progress.
+    /// Whether the run may commit. `None` while earlier intervals are in progress.
     is_granted: Option<bool>,
     has_arrived: bool,
 }

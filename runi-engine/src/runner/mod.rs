@@ -1,59 +1,113 @@
-//! Runs several pipelines in the order of their dependencies, and accounts for each of them.
+//! Brings the outputs of several pipelines up to date, and accounts for each pipeline.
+//!
+//! A scenario is ready once its upstream scenarios have ended (`queue`). Only then is its
+//! [status](crate::status) derived (`plan`), so an unchanged output makes no downstream work. Ready
+//! scenarios run in parallel (`scheduler`), and the intervals of each commit in order (`scenario`).
 //!
 //! The order follows from the paths that the pipelines read and write, so no workspace is needed.
-//! The caller of [`run_all`] renders its events.
+//! The caller of [`Runner::run`] renders its events.
 
 mod backfill;
-mod order;
+mod plan;
 mod promotion;
+mod queue;
+mod refresh;
+mod scenario;
+mod scheduler;
 mod speculative;
 
-pub use backfill::{BackfillError, BackfillNotice, BackfillPlanner, IntervalRange, IntervalSpan};
+pub use backfill::{BackfillError, BackfillNotice, IntervalRange};
+pub use plan::{PlannedRun, ScenarioPlan};
 pub use promotion::{EnvironmentKeys, PromotionError, PromotionPlan, PromotionRequest};
 
 use crate::error::EngineError;
-use crate::run::{InputProgress, RunOptions, RunOutcome, catch_up, run};
-use order::PipelineOrder;
-use runi_http::RetryPolicy;
-use runi_io::{ErrorCategory, StorageError};
+use crate::run::{InputProgress, RunOptions, RunOutcome};
+use crate::status::RunHistory;
+use plan::{PendingRun, Planner};
+use queue::ReadyQueue;
+use runi_io::ErrorCategory;
+use runi_io::dataset::Resolution;
+use runi_model::interval::Interval;
 use runi_model::ir::Pipeline;
 use runi_model::record::{NotRun, NotRunReason, RunStatus};
-use speculative::SpeculativeRun;
-use std::collections::BTreeMap;
+use serde::Serialize;
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-/// The progress of [`run_all`].
+/// What to run, in addition to what the [`RunOptions`] say.
+#[derive(Debug, Clone)]
+pub struct RunnerRequest {
+    /// Without a start, each scenario runs its last complete interval, its lookback, and the
+    /// intervals whose upstream intervals have changed.
+    pub range: IntervalRange,
+    /// A Unix timestamp in seconds.
+    pub now: i64,
+    /// Whether a failure stops only its downstream scenarios.
+    pub keep_going: bool,
+    /// The slugs of the scenarios that run even if they are fresh. Unlike with
+    /// [`RunOptions::force`], their sinks still skip rows that they already have.
+    pub never_skipped: BTreeSet<String>,
+}
+
+impl Default for RunnerRequest {
+    fn default() -> Self {
+        Self {
+            range: IntervalRange::default(),
+            now: chrono::Utc::now().timestamp(),
+            keep_going: false,
+            never_skipped: BTreeSet::new(),
+        }
+    }
+}
+
+/// The progress of [`Runner::run`]. Events of different scenarios can interleave, but each scenario
+/// has at most one started run. No `pipeline` is bound to an interval.
 #[derive(Debug)]
 pub enum RunnerEvent<'a> {
-    /// A run starts. `progress` is updated until the run ends.
+    /// The scenario, or some of its intervals, need no run.
+    Fresh(&'a FreshScenario),
+    Notice {
+        pipeline: &'a Pipeline,
+        notice: &'a BackfillNotice,
+    },
+    /// This run is next. It is reported once, however many attempts it takes.
+    Due {
+        pipeline: &'a Pipeline,
+        run: &'a PlannedRun,
+    },
+    /// An attempt starts. `progress` is updated until it ends.
     Started {
         pipeline: &'a Pipeline,
         progress: &'a Arc<InputProgress>,
     },
-    /// The last started run succeeded or failed.
-    Finished(&'a RunOutcome),
-    /// The last run failed transiently, and will be retried after `wait`.
-    Waiting {
+    /// The scenario's started attempt succeeded or failed.
+    Finished {
         pipeline: &'a Pipeline,
-        wait: Duration,
+        outcome: &'a RunOutcome,
+        /// The delay after which a transient failure is retried.
+        retry_in: Option<Duration>,
     },
-    /// The pipeline will not start.
+    /// The scenario or interval will not start.
     NotRun(&'a NotRun),
-    /// The last run succeeded, but [`BackfillPlanner::run`] could not mark its interval as
-    /// complete.
-    MarkerFailed {
-        slug: &'a str,
-        error: &'a EngineError,
-    },
 }
 
-/// The result of [`run_all`]. Each pipeline is either in `runs` or in `not_run`.
+/// A scenario that was skipped because its outputs are up to date.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct FreshScenario {
+    pub scenario: String,
+    pub slug: String,
+    /// The skipped intervals, if the scenario has any. Others may have run.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub intervals: Vec<Interval>,
+}
+
+/// The result of [`Runner::run`]. Each list is in dependency order, whatever the number of jobs.
 #[derive(Debug, Default)]
 pub struct RunnerSummary {
-    /// In the order of execution. A stream has one for each batch.
+    /// A stream has one for each batch.
     pub runs: Vec<RunOutcome>,
+    pub fresh: Vec<FreshScenario>,
     pub not_run: Vec<NotRun>,
 }
 
@@ -88,187 +142,101 @@ impl RunnerSummary {
     }
 }
 
-/// Runs all pipelines in dependency order.
-///
-/// When a run fails, its downstream pipelines are skipped; unrelated ones only run with
-/// `keep_going`. Setting `options.interrupt` stops the current run and starts no other.
-/// `options.progress` is ignored, because each run has its own.
-///
-/// With `options.jobs` above 1, later runs execute concurrently. They still commit and report
-/// events in order, so the outputs are the same as with one job.
-///
-/// # Errors
-///
-/// If the pipelines form a dependency cycle.
-pub fn run_all(
-    pipelines: &[Pipeline],
-    options: &RunOptions,
-    keep_going: bool,
-    on_event: &mut dyn FnMut(RunnerEvent<'_>),
-) -> Result<RunnerSummary, EngineError> {
-    let order = PipelineOrder::new(pipelines)?;
-    let mut summary = RunnerSummary::default();
-    let mut blocked: BTreeMap<usize, NotRunReason> = BTreeMap::new();
-    let mut stopped: Option<NotRunReason> = None;
-
-    std::thread::scope(|scope| {
-        let mut speculative: BTreeMap<usize, SpeculativeRun<'_>> = BTreeMap::new();
-        for (at, pipeline) in order.pipelines.iter().enumerate() {
-            let own = speculative.remove(&at);
-            let interrupted = || {
-                options
-                    .interrupt
-                    .load(Relaxed)
-                    .then_some(NotRunReason::Interrupted)
-            };
-            if let Some(reason) = blocked
-                .remove(&at)
-                .or_else(|| stopped.clone())
-                .or_else(interrupted)
-            {
-                if matches!(reason, NotRunReason::UpstreamFailed { .. }) {
-                    for reader in order.readers(at) {
-                        blocked.entry(reader).or_insert_with(|| reason.clone());
-                    }
-                }
-                let not_run = NotRun {
-                    scenario: pipeline.scenario.clone(),
-                    slug: pipeline.slug.clone(),
-                    interval: pipeline.during.clone(),
-                    reason,
-                };
-                on_event(RunnerEvent::NotRun(&not_run));
-                summary.not_run.push(not_run);
-                continue;
-            }
-
-            for (next, pipeline) in order
-                .pipelines
-                .iter()
-                .enumerate()
-                .skip(at + 1)
-                .take(options.jobs.saturating_sub(1))
-            {
-                if pipeline.stream.is_none()
-                    && !speculative.contains_key(&next)
-                    && !blocked.contains_key(&next)
-                    && order.can_start(next, at)
-                {
-                    speculative.extend(
-                        SpeculativeRun::start(scope, pipeline, options).map(|run| (next, run)),
-                    );
-                }
-            }
-
-            let outcome = with_retries(pipeline, own, options, on_event, &mut summary.runs);
-            if outcome.record.status == RunStatus::Failed {
-                let after = match &pipeline.during {
-                    Some(interval) => format!("{} {interval}", pipeline.slug),
-                    None => pipeline.slug.clone(),
-                };
-                for reader in order.readers(at) {
-                    blocked
-                        .entry(reader)
-                        .or_insert_with(|| NotRunReason::UpstreamFailed {
-                            after: after.clone(),
-                        });
-                }
-                if !keep_going {
-                    stopped = Some(NotRunReason::Stopped {
-                        after: after.clone(),
-                    });
-                }
-            }
-            summary.runs.push(outcome);
-        }
-    });
-
-    Ok(summary)
+/// A selected scenario, and what the request asks of it.
+#[derive(Debug)]
+struct RequestedScenario<'a> {
+    pipeline: &'a Pipeline,
+    /// In chronological order. Empty without `@interval`.
+    intervals: Vec<Interval>,
+    /// For its first run. Later intervals find a state that matches.
+    resolution: Resolution,
 }
 
-/// Runs a pipeline, retrying transient failures. `speculative` is the first attempt, if it has
-/// already started. `batches` receives a stream's outcomes other than the last.
-fn with_retries(
-    pipeline: &Pipeline,
-    mut speculative: Option<SpeculativeRun<'_>>,
-    options: &RunOptions,
-    on_event: &mut dyn FnMut(RunnerEvent<'_>),
-    batches: &mut Vec<RunOutcome>,
-) -> RunOutcome {
-    let mut failures = 0;
-    let mut lock_backoff = LOCK_RETRY.backoff();
+/// A validated request, which can be previewed or run.
+#[derive(Debug)]
+pub struct Runner<'a> {
+    /// In dependency order, which is also that of the queue's indexes.
+    scenarios: Vec<RequestedScenario<'a>>,
+    queue: ReadyQueue,
+    planner: Planner<'a>,
+}
 
-    loop {
-        let outcome = if pipeline.stream.is_some() && options.recorded {
-            catch_up(pipeline, options, on_event, batches)
-        } else {
-            let progress = speculative.as_ref().map_or_else(
-                || Arc::new(InputProgress::for_new_run()),
-                |speculative| Arc::clone(&speculative.progress),
-            );
-            on_event(RunnerEvent::Started {
+impl<'a> Runner<'a> {
+    /// Prepares a request. The `pipelines` must not be bound to intervals.
+    ///
+    /// # Errors
+    /// If the pipelines form a cycle, the range is invalid, or a full refresh cannot be planned.
+    pub fn new(
+        pipelines: &'a [Pipeline],
+        options: &'a RunOptions,
+        request: &'a RunnerRequest,
+    ) -> Result<Self, BackfillError> {
+        let has_intervals = pipelines.iter().any(|pipeline| pipeline.interval.is_some());
+        if request.range.start.is_some() && !has_intervals {
+            return Err(BackfillError::NoIntervals);
+        }
+
+        let (queue, sorted) = ReadyQueue::new(pipelines)?;
+        let mut scenarios = Vec::new();
+        for pipeline in sorted {
+            scenarios.push(RequestedScenario {
                 pipeline,
-                progress: &progress,
+                intervals: request.range.of_scenario(pipeline, request.now)?,
+                resolution: options.resolution,
             });
-            let outcome = speculative
-                .take()
-                .and_then(|speculative| speculative.finish(&options.interrupt));
-            let outcome = outcome.unwrap_or_else(|| {
-                run(
-                    pipeline,
-                    &RunOptions {
-                        progress,
-                        ..options.clone()
-                    },
-                )
-            });
-            on_event(RunnerEvent::Finished(&outcome));
-            outcome
-        };
-
-        let wait = if options.waits
-            && matches!(
-                outcome.error,
-                Some(EngineError::Storage(StorageError::Busy { .. }))
-            ) {
-            lock_backoff.next_delay()
-        } else {
-            let Some(wait) = retry_delay(pipeline, &outcome, failures) else {
-                return outcome;
-            };
-            failures += 1;
-            wait
-        };
-
-        on_event(RunnerEvent::Waiting { pipeline, wait });
-        let start = Instant::now();
-        while start.elapsed() < wait && !options.interrupt.load(Relaxed) {
-            std::thread::sleep(Duration::from_millis(20));
         }
-        if options.interrupt.load(Relaxed) {
-            return outcome;
+        if options.resolution == Resolution::FullRefresh {
+            refresh::prepare(&mut scenarios, options, request)?;
         }
-    }
-}
 
-/// For a run whose outputs are locked by another run.
-const LOCK_RETRY: RetryPolicy =
-    RetryPolicy::exponential(Duration::from_secs(2)).max_delay(Duration::from_secs(32));
-
-/// The delay before a failed run is retried. `None` if the retries are exhausted or the error is
-/// permanent.
-fn retry_delay(pipeline: &Pipeline, outcome: &RunOutcome, failures: u32) -> Option<Duration> {
-    let retry = pipeline.retry.filter(|retry| failures < retry.times)?;
-    // A lost slice is never restarted.
-    let is_transient = outcome.error.as_ref().is_some_and(|error| {
-        error.category() == ErrorCategory::Environment
-            && !matches!(error, EngineError::SliceLost { .. })
-    });
-    if !is_transient {
-        return None;
+        let planner = Planner {
+            options,
+            request,
+            history: RunHistory::read(&options.root),
+        };
+        Ok(Self {
+            scenarios,
+            queue,
+            planner,
+        })
     }
 
-    RetryPolicy::exponential(Duration::from_millis(retry.backoff.ms))
-        .backoff()
-        .nth(failures.min(16) as usize)
+    /// Plans all scenarios without running any, in dependency order. It assumes that each run
+    /// changes its outputs.
+    #[must_use]
+    pub fn preview(&self) -> Vec<(&'a Pipeline, ScenarioPlan)> {
+        let mut plans: Vec<(&'a Pipeline, ScenarioPlan)> = Vec::new();
+        for (index, scenario) in self.scenarios.iter().enumerate() {
+            let mut pending = Vec::new();
+            for writer in self.queue.upstream(index) {
+                let Some((pipeline, plan)) = plans.get(*writer) else {
+                    continue;
+                };
+                pending.extend(plan.due().map(|run| {
+                    PendingRun {
+                        slug: &pipeline.slug,
+                        period: run
+                            .interval
+                            .map(|interval| interval.period(pipeline.zone())),
+                    }
+                }));
+            }
+
+            let plan = self.planner.plan(scenario, &pending);
+            plans.push((scenario.pipeline, plan));
+        }
+        plans
+    }
+
+    /// Runs everything that is not fresh.
+    ///
+    /// When a run fails, its downstream runs are skipped; unrelated ones only start with
+    /// [`RunnerRequest::keep_going`]. Setting [`RunOptions::interrupt`] stops the current runs and
+    /// starts no other. [`RunOptions::progress`] is ignored, because each run has its own.
+    ///
+    /// Up to [`RunOptions::jobs`] runs execute at once, each with an equal share of
+    /// [`RunOptions::memory_limit`]. `on_event` is called on this thread.
+    pub fn run(self, on_event: &mut dyn FnMut(RunnerEvent<'_>)) -> RunnerSummary {
+        scheduler::run(&self.scenarios, self.queue, &self.planner, on_event)
+    }
 }

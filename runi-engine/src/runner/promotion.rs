@@ -1,6 +1,5 @@
 //! Decides which runs of one environment are promoted to another, and commits their outputs.
 
-use super::BackfillPlanner;
 use crate::error::EngineError;
 use crate::run::{Promotion, RunOptions};
 use runi_io::connector::OutputRedirect;
@@ -58,7 +57,6 @@ pub enum PromotionError {
 /// The runs of a source environment whose outputs the target environment does not have yet.
 #[derive(Debug)]
 pub struct PromotionPlan<'a> {
-    pipelines: &'a [Pipeline],
     promotions: Vec<Promotion<'a>>,
 }
 
@@ -80,10 +78,7 @@ impl<'a> PromotionPlan<'a> {
             return Err(PromotionError::Conflicts(conflicts));
         }
 
-        Ok(Self {
-            pipelines: request.pipelines,
-            promotions,
-        })
+        Ok(Self { promotions })
     }
 
     /// The promotions, in the order of the pipelines.
@@ -92,11 +87,11 @@ impl<'a> PromotionPlan<'a> {
         &self.promotions
     }
 
-    /// Commits the outputs, marks their intervals as complete, and returns the new run records.
+    /// Commits the outputs with the state of their datasets, and returns the new run records.
     ///
     /// # Errors
-    /// If an output cannot be staged, in which case nothing is committed. If a commit or a marker
-    /// fails, the scenarios before it stay committed.
+    /// If an output cannot be staged, in which case nothing is committed. If a commit fails,
+    /// the scenarios before it stay committed.
     pub fn execute(&self, options: &RunOptions) -> Result<Vec<RunRecord>, EngineError> {
         let staged = self
             .promotions
@@ -104,14 +99,11 @@ impl<'a> PromotionPlan<'a> {
             .map(|promotion| promotion.stage(options))
             .collect::<Result<Vec<_>, _>>()?;
 
-        let planner = BackfillPlanner::new(self.pipelines, options);
-        let mut records = Vec::new();
-        for (promotion, staged) in self.promotions.iter().zip(staged) {
-            let record = promotion.commit(staged, options)?;
-            planner.mark_complete(&record)?;
-            records.push(record);
-        }
-        Ok(records)
+        self.promotions
+            .iter()
+            .zip(staged)
+            .map(|(promotion, staged)| promotion.commit(staged, options))
+            .collect()
     }
 }
 

@@ -1,5 +1,6 @@
-//! A run that executes speculatively while earlier runs are still in progress.
+//! An interval that computes its rows while earlier intervals are still in progress.
 
+use super::scheduler::Job;
 use crate::run::{CommitTurn, InputProgress, RunOptions, RunOutcome, run};
 use runi_model::ir::Pipeline;
 use std::sync::Arc;
@@ -8,7 +9,7 @@ use std::thread::{Scope, ScopedJoinHandle};
 use std::time::Duration;
 
 /// Matches the main thread's stack size, because nested expressions are compiled recursively.
-const STACK: usize = 64 << 20;
+pub(super) const STACK_SIZE: usize = 64 << 20;
 
 /// A speculative run. Dropping it cancels the run, which then leaves no trace.
 pub(super) struct SpeculativeRun<'scope> {
@@ -16,14 +17,16 @@ pub(super) struct SpeculativeRun<'scope> {
     turn: Arc<CommitTurn>,
     interrupt: Arc<AtomicBool>,
     thread: Option<ScopedJoinHandle<'scope, RunOutcome>>,
+    _job: Option<Job<'scope>>,
 }
 
 impl<'scope> SpeculativeRun<'scope> {
     /// Starts the run. Returns `None` if no thread can be spawned.
     pub(super) fn start(
         scope: &'scope Scope<'scope, '_>,
-        pipeline: &'scope Pipeline,
-        options: &RunOptions,
+        pipeline: Pipeline,
+        options: RunOptions,
+        job: Job<'scope>,
     ) -> Option<Self> {
         let progress = Arc::new(InputProgress::for_new_run());
         let turn = Arc::default();
@@ -32,19 +35,26 @@ impl<'scope> SpeculativeRun<'scope> {
             progress: Arc::clone(&progress),
             turn: Some(Arc::clone(&turn)),
             interrupt: Arc::clone(&interrupt),
-            ..options.clone()
+            ..options
         };
 
         let thread = std::thread::Builder::new()
-            .stack_size(STACK)
-            .spawn_scoped(scope, move || run(pipeline, &options))
+            .stack_size(STACK_SIZE)
+            .spawn_scoped(scope, move || run(&pipeline, &options))
             .ok()?;
         Some(Self {
             progress,
             turn,
             interrupt,
             thread: Some(thread),
+            _job: Some(job),
         })
+    }
+
+    /// Frees its job, once the earlier intervals have ended and it continues on theirs.
+    pub(super) fn without_job(mut self) -> Self {
+        self._job = None;
+        self
     }
 
     /// Lets the run commit, and waits for it. Returns `None` if it failed before reaching the

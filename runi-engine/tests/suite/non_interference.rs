@@ -5,7 +5,9 @@
 //! J. Goguen and J. Meseguer, "Security Policies and Security Models" (1982).
 //!
 //! To show that this finds holes, a second test injects some into the engine's analysis.
+//! [`edits`] checks the property for rows that stay in a dataset while the code changes.
 
+mod edits;
 mod generator;
 mod holes;
 

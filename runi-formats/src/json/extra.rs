@@ -3,12 +3,15 @@
 //! The first records of a file determine its drift before the run. This finds the keys that occur
 //! later.
 
+use crate::struct_drift::{field_type, has_struct, visit_json};
 use crate::text::RecordRejection;
+use runi_io::cell::CellSpan;
 use runi_io::redaction::HIDDEN;
 use runi_io::source::SchemaDrift;
 use runi_io::source::drift::MAX_NAMED;
 use runi_model::contract::{Contract, OnFail};
 use runi_model::ir::METADATA;
+use runi_model::types::DataType;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -21,6 +24,9 @@ pub(crate) struct ExtraKeys {
     is_allowed: bool,
     /// Whether the names may be sensitive values.
     hides_names: bool,
+    /// The index, name and type of the fields whose structs must not have unknown keys. Checking them
+    /// takes a second scan, so this is empty if such keys are allowed.
+    strict_structs: Vec<(usize, String, DataType)>,
     found: Mutex<BTreeSet<String>>,
     /// Whether no more names are stored. Some data sets use values as keys, so there can be any
     /// number of them.
@@ -29,9 +35,19 @@ pub(crate) struct ExtraKeys {
 
 impl ExtraKeys {
     pub(crate) fn new(contract: &Contract) -> Self {
+        let is_allowed = contract.drift.extra != OnFail::Fail;
+        let strict_structs = contract
+            .fields
+            .iter()
+            .enumerate()
+            .filter(|(_, field)| !is_allowed && has_struct(&field.ty))
+            .map(|(index, field)| (index, field.name.clone(), field.ty.clone()))
+            .collect();
+
         Self {
             contract: contract.name.clone(),
-            is_allowed: contract.drift.extra != OnFail::Fail,
+            is_allowed,
+            strict_structs,
             hides_names: !contract.sensitive_fields().is_empty(),
             found: Mutex::default(),
             is_full: AtomicBool::new(false),
@@ -77,6 +93,35 @@ impl ExtraKeys {
                 .store(self.hides_names || found.len() >= MAX_NAMED, Relaxed);
         }
         Ok(())
+    }
+
+    /// Checks the keys of the structs in the `cells` of a record.
+    ///
+    /// # Errors
+    /// When one is unknown, and the contract does not allow this.
+    pub(crate) fn check_structs(
+        &self,
+        cells: &[CellSpan],
+        data: &[u8],
+    ) -> Result<(), RecordRejection> {
+        let mut unknown = None;
+        for (index, column, ty) in &self.strict_structs {
+            let value = cells.get(*index).copied().unwrap_or(CellSpan::NULL);
+            visit_json(column, ty, value, data, &mut |path, fields, name| {
+                if unknown.is_none() && field_type(fields, name).is_none() {
+                    let name = if self.hides_names { HIDDEN } else { name };
+                    unknown = Some(format!("{path}.{name}"));
+                }
+            });
+        }
+
+        match unknown {
+            Some(column) => Err(RecordRejection::Drift {
+                contract: self.contract.clone(),
+                drift: SchemaDrift::Extra { column },
+            }),
+            None => Ok(()),
+        }
     }
 
     pub(crate) fn drift(&self) -> Vec<SchemaDrift> {

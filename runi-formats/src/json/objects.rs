@@ -33,7 +33,7 @@ pub fn open(
     let drift = drift::check(
         spec,
         spec.contract
-            .map(|contract| differences(contract, &keys, &seen))
+            .map(|contract| differences(contract, &keys, &seen, head))
             .unwrap_or_default(),
     )?;
 

@@ -11,6 +11,7 @@ use super::extra::ExtraKeys;
 use super::records::{JsonFormat, JsonKey, JsonKeys};
 use crate::convert::parse;
 use crate::path_columns;
+use crate::struct_drift::{StructDrift, has_struct};
 use crate::text::{FileHead, Framing, TextFile, TextReader, head};
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use runi_io::StorageError;
@@ -47,7 +48,7 @@ pub(crate) fn open(
             sample.keys.iter().any(|key| key == name)
         });
         if let (Some(contract), Some(known)) = (spec.contract, &known) {
-            let drift = differences(contract, known, &sample)
+            let drift = differences(contract, known, &sample, &head)
                 .into_iter()
                 .filter(|drift| path_columns::remains(drift, &in_path));
             drifts.extend(drift.map(|drift| drift.in_file(several, &file.name)));
@@ -230,6 +231,7 @@ pub(super) fn differences(
     contract: &Contract,
     known: &JsonKeys,
     sample: &KeySample,
+    head: &FileHead,
 ) -> Vec<SchemaDrift> {
     let mut found = Vec::new();
     let mut extra = Vec::new();
@@ -261,6 +263,7 @@ pub(super) fn differences(
         extra = vec![HIDDEN.to_owned()];
     }
     found.extend(drift::extra(extra));
+    found.extend(struct_differences(contract, known, head));
 
     // The rules handle single records without the field. If it is missing in 100 records, the file
     // probably has another schema.
@@ -277,4 +280,33 @@ pub(super) fn differences(
     }
 
     found
+}
+
+/// The drift of the structs in the first records.
+fn struct_differences(contract: &Contract, known: &JsonKeys, head: &FileHead) -> Vec<SchemaDrift> {
+    if !contract.fields.iter().any(|field| has_struct(&field.ty)) {
+        return Vec::new();
+    }
+
+    let mut structs = StructDrift::default();
+    for span in &head.records {
+        let mut entries: Vec<(CellSpan, CellSpan)> = Vec::new();
+        let mut scanner = JsonScanner::new(&head.data, span.start as usize, span.end as usize);
+        let scanned =
+            scanner.record(&mut |key: CellSpan, value: CellSpan| entries.push((key, value)));
+        if scanned.is_err() {
+            continue;
+        }
+
+        for (key, value) in entries {
+            let position = known.names.find(&key.value(&head.data, b'"'), 0);
+            if let Some(JsonKey::Field(index) | JsonKey::OldName(index)) =
+                position.and_then(|position| known.meanings.get(position))
+                && let Some(field) = contract.fields.get(*index)
+            {
+                structs.add_json(&field.name, &field.ty, value, &head.data);
+            }
+        }
+    }
+    structs.finish(!contract.sensitive_fields().is_empty())
 }

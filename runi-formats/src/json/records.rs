@@ -179,12 +179,13 @@ impl TextFormat for JsonFormat {
             }));
         }
 
-        match &self.extra {
-            Some(extra) if !row.unknown.is_empty() => {
-                extra.report(row.unknown.iter().map(|key| key.value(data, b'"')))
-            }
-            _ => Ok(()),
+        let Some(extra) = &self.extra else {
+            return Ok(());
+        };
+        if !row.unknown.is_empty() {
+            extra.report(row.unknown.iter().map(|key| key.value(data, b'"')))?;
         }
+        extra.check_structs(row.cells, data)
     }
 
     /// If an unknown key occurs more than once, its last value counts.

@@ -18,7 +18,6 @@ use runi_io::batches::batch_of;
 use runi_io::source::{OpenFile, even_batch_rows};
 use runi_model::lock;
 use rustc_hash::FxHashMap;
-use std::error::Error;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
@@ -41,6 +40,8 @@ pub(crate) struct RowGroup {
 #[derive(Default)]
 struct RowGroupColumn {
     reader: Option<(ParquetRecordBatchReader, OpenFile)>,
+    /// The file and the message of the error that has ended the reader, for the other workers.
+    failure: Option<(OpenFile, String)>,
     /// The number of the next batch.
     next: usize,
     /// Batches that a worker decoded on its way to a later one, kept for other workers.
@@ -108,8 +109,7 @@ impl RowGroup {
             .map(|(column, root)| self.read_column(&mut lock(column), *root, batch));
         let (fields, arrays): (Vec<FieldRef>, Vec<ArrayRef>) =
             columns.collect::<Result<Vec<_>, _>>()?.into_iter().unzip();
-        batch_of(Arc::new(Schema::new(fields)), arrays, rows)
-            .map_err(|_| damaged(&self.file.typed.source, &self.file.typed.display_name))
+        batch_of(Arc::new(Schema::new(fields)), arrays, rows).map_err(|_| self.damaged())
     }
 
     fn read_column(
@@ -121,28 +121,27 @@ impl RowGroup {
         if let Some(ready) = column.ahead.remove(&batch) {
             return Ok(ready);
         }
-        // After an error, there is no reader any more.
+        if let Some((open, message)) = &column.failure {
+            return Err(self.read_error(open, message));
+        }
         let (mut reader, open) = match column.reader.take() {
             Some(reader) => reader,
             None if column.next == 0 => self.open(root)?,
-            None => return Err(self.failed("an earlier part of the file could not be read")),
+            None => return Err(self.damaged()),
         };
 
         loop {
-            let read = reader
-                .next()
-                .transpose()
-                .map_err(|error| self.read_error(&open, &error))?;
+            let read = reader.next().transpose().map_err(|error| {
+                let (open, message) = column.failure.insert((open.clone(), error.to_string()));
+                self.read_error(open, message)
+            })?;
             let Some((field, array)) = read.and_then(|read| {
                 Some((
                     Arc::clone(read.schema_ref().fields().first()?),
                     read.columns().first()?.clone(),
                 ))
             }) else {
-                return Err(damaged(
-                    &self.file.typed.source,
-                    &self.file.typed.display_name,
-                ));
+                return Err(self.damaged());
             };
 
             let number = column.next;
@@ -185,21 +184,23 @@ impl RowGroup {
             .with_projection(ProjectionMask::roots(metadata.parquet_schema(), [root]))
             .with_batch_size(self.batch_rows)
             .build()
-            .map_err(|error| self.read_error(&open, &error))?;
+            .map_err(|error| self.read_error(&open, &error.to_string()))?;
         Ok((reader, open))
     }
 
-    fn read_error(&self, open: &OpenFile, error: &dyn Error) -> StorageError {
+    /// Unless the system or the store has failed, the file is corrupt.
+    fn read_error(&self, open: &OpenFile, message: &str) -> StorageError {
         match open.read_failure() {
             Some(failure) => StorageError::io("read", self.file.file.path())(failure),
-            None => self.failed(&error.to_string()),
+            None => StorageError::BadInput {
+                source_name: self.file.typed.source.to_string(),
+                file: self.file.typed.display_name.to_string(),
+                message: format!("cannot be read as Parquet: {message}"),
+            },
         }
     }
 
-    fn failed(&self, message: &str) -> StorageError {
-        StorageError::Other {
-            context: format!("cannot read `{}`", self.file.typed.display_name),
-            message: message.to_owned(),
-        }
+    fn damaged(&self) -> StorageError {
+        damaged(&self.file.typed.source, &self.file.typed.display_name)
     }
 }

@@ -5,5 +5,5 @@ pub(crate) mod read;
 pub(crate) mod value;
 pub(crate) mod write;
 
-pub use read::CopyColumns;
+pub use read::{CopyColumns, row_end};
 pub use value::CopyEncoding;

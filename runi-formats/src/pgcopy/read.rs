@@ -136,7 +136,8 @@ fn length(data: &[u8], at: usize) -> Option<i32> {
 
 /// The end of the row that starts at `at`. `None` if it is not complete.
 #[inline]
-pub(crate) fn row_end(data: &[u8], mut at: usize) -> Option<usize> {
+#[must_use]
+pub fn row_end(data: &[u8], mut at: usize) -> Option<usize> {
     let values = i16::from_be_bytes(*data.get(at..)?.first_chunk()?);
     at += 2;
     for _ in 0..values {

@@ -7,10 +7,12 @@ mod parts;
 
 pub use guard::guarded;
 pub use layout::BatchLayout;
+pub use parts::aligned;
 
 use crate::encode::columns::substitute;
 use crate::path_columns;
 use crate::shapes::file_cells;
+use crate::struct_drift::StructDrift;
 use arrow::array::{Array, RecordBatch};
 use arrow::buffer::Buffer;
 use arrow::compute::can_cast_types;
@@ -185,6 +187,7 @@ impl SourceFields {
         let mut drift = matched.drift;
 
         let mut columns = vec![None; contract.fields.len()];
+        let mut structs = StructDrift::default();
         for (column, target) in source.fields().iter().zip(targets) {
             let Some(index) = target else { continue };
             let stored = runi_io::json::stored(schema.field(index));
@@ -199,6 +202,13 @@ impl SourceFields {
             {
                 drift.extend(retyped(contract, index, column));
             }
+            if let Some((field, actual)) = contract
+                .fields
+                .get(index)
+                .zip(from_arrow(column.data_type()))
+            {
+                structs.add_type(&field.name, &field.ty, &actual);
+            }
 
             if !can_cast_types(&parts::by_name(column.data_type(), wanted), wanted) {
                 let declared = schema.field(index).name();
@@ -212,6 +222,7 @@ impl SourceFields {
                 *slot = Some(column.name().clone());
             }
         }
+        drift.extend(structs.finish(false));
 
         Ok((
             Self {

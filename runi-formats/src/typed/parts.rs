@@ -72,7 +72,7 @@ fn entry(entries: &Field, wanted: &Field) -> Arc<Field> {
 ///
 /// # Errors
 /// When Arrow cannot build the new column.
-pub(super) fn aligned(column: &ArrayRef, wanted: &DataType) -> Result<ArrayRef, ArrowError> {
+pub fn aligned(column: &ArrayRef, wanted: &DataType) -> Result<ArrayRef, ArrowError> {
     let ty = by_name(column.data_type(), wanted);
     if *column.data_type() == ty {
         return Ok(Arc::clone(column));

@@ -11,14 +11,14 @@ use super::journal;
 use crate::connector::Connectors;
 use crate::error::{StorageError, if_found};
 use crate::temp::{
-    DIRECTORY, MAX_ATTEMPTS, TempList, create_in, decode_path, open_to_lock, remove,
-    remove_if_empty,
+    DIRECTORY, MAX_ATTEMPTS, TempList, create_in, create_or_open, decode_path, open_to_lock,
+    remove, remove_if_empty,
 };
 use runi_model::lock;
 use runi_state as state;
 use runi_state::UserKey;
 use std::collections::BTreeMap;
-use std::fs::{File, OpenOptions, TryLockError};
+use std::fs::{File, TryLockError};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
@@ -200,17 +200,6 @@ impl OutputLock {
     pub fn staged_path(&self) -> PathBuf {
         self.path
             .with_file_name(format!("{}-{}", self.output, Uuid::now_v7().simple()))
-    }
-}
-
-/// Opens a lock file, and returns whether it was newly created.
-fn create_or_open(path: &Path) -> io::Result<(File, bool)> {
-    match OpenOptions::new().create_new(true).write(true).open(path) {
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-            state::check_file(path).map_err(|error| error.source)?;
-            Ok((open_to_lock(path)?, false))
-        }
-        created => Ok((created?, true)),
     }
 }
 

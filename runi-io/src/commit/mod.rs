@@ -21,7 +21,7 @@ use crate::error::StorageError;
 use crate::sink::{BatchIdentity, BoxedStagedOutput, CommitOutcome, OutputSummary, PreparedCommit};
 use journal::CommitDecision;
 use runi_model::ir::AlertNode;
-use runi_model::record::{FileRecord, RunError, RunRecord, RunStatus, UnwrittenRecord};
+use runi_model::record::{FileRecord, RowChanges, RunError, RunRecord, RunStatus, UnwrittenRecord};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -31,6 +31,8 @@ use std::path::Path;
 #[derive(Debug, Serialize, Deserialize)]
 pub struct JournalStep {
     pub(crate) output: FileRecord,
+    #[serde(default)]
+    changes: RowChanges,
     #[serde(flatten)]
     pub(crate) prepared: PreparedCommit,
 }
@@ -48,6 +50,8 @@ pub struct PendingRunRecord {
 #[derive(Debug, Default)]
 pub struct CommitReport {
     pub written: Vec<FileRecord>,
+    /// What each written output did to its target, by sink name.
+    pub changes: BTreeMap<String, RowChanges>,
     pub unwritten: Vec<UnwrittenRecord>,
 }
 
@@ -74,6 +78,8 @@ pub fn commit_outputs(
             rows,
         } = output.summary();
         let path = crate::source::local::display_path(root, &path);
+        let prepared = output.prepare(batch)?;
+
         Ok(JournalStep {
             output: FileRecord {
                 name: name.clone(),
@@ -82,7 +88,8 @@ pub fn commit_outputs(
                 digest,
                 rows,
             },
-            prepared: output.prepare(batch)?,
+            changes: output.changes(),
+            prepared,
         })
     };
     let steps = outputs
@@ -108,13 +115,14 @@ pub fn commit_outputs(
     Ok((outcome, journal))
 }
 
-/// The order in which connectors commit. Checkpoints come last: if the node is lost along with its
-/// journal, the next run then repeats rows instead of skipping them.
+/// The order in which connectors commit. Tables come last, because runs resume from their
+/// checkpoints: if the node is lost along with its journal, the next run then repeats rows instead
+/// of skipping them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum CommitPhase {
     AtLeastOnce,
-    WithoutCheckpoint,
-    WithCheckpoint,
+    Files,
+    Tables,
 }
 
 /// Groups the steps, with their indexes, by connector, which may commit them in one transaction.
@@ -129,8 +137,8 @@ fn commit_order<'a>(
             Some(found) if found.delivery() == DeliveryGuarantee::AtLeastOnce => {
                 CommitPhase::AtLeastOnce
             }
-            Some(found) if found.checkpoints().is_none() => CommitPhase::WithoutCheckpoint,
-            _ => CommitPhase::WithCheckpoint,
+            _ if step.prepared.is_table => CommitPhase::Tables,
+            _ => CommitPhase::Files,
         };
         groups.entry((phase, name)).or_default().insert(index, step);
     }
@@ -196,12 +204,15 @@ impl CommitReport {
                 error: Box::new(error),
             });
         }
+
         let mut outcome = Self::default();
-        for (JournalStep { output, .. }, commit_outcome) in
-            steps.iter().zip(commit_outcomes.into_values())
-        {
+        for (step, commit_outcome) in steps.iter().zip(commit_outcomes.into_values()) {
+            let output = &step.output;
             match commit_outcome {
-                CommitOutcome::Committed => outcome.written.push(output.clone()),
+                CommitOutcome::Committed => {
+                    outcome.written.push(output.clone());
+                    outcome.changes.insert(output.name.clone(), step.changes);
+                }
                 CommitOutcome::NotWritten(reason) => {
                     outcome.unwritten.push(UnwrittenRecord {
                         name: output.name.clone(),
@@ -221,16 +232,16 @@ impl CommitReport {
             .iter()
             .filter_map(|output| Some(format!("`{}` {}", output.path, output.reason.message()?)));
         let conflicts: Vec<String> = conflicts.collect();
-        let rerun_args = match &record.interval {
+        let run_args = match &record.interval {
             Some(interval) => format!(
-                "{} --start {interval} --end {interval} --rerun",
+                "{} --start {interval} --end {interval} --force",
                 record.slug
             ),
-            None => record.slug.clone(),
+            None => format!("{} --force", record.slug),
         };
         (!conflicts.is_empty()).then(|| StorageError::Conflict {
             reasons: conflicts.join("; "),
-            rerun_args,
+            run_args,
         })
     }
 
@@ -245,6 +256,9 @@ impl CommitReport {
                 message: error.to_string(),
             });
         }
-        (record.outputs, record.unwritten) = (self.written, self.unwritten);
+
+        record.outputs = self.written;
+        record.changes = self.changes;
+        record.unwritten = self.unwritten;
     }
 }

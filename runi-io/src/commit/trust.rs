@@ -23,7 +23,10 @@ pub(crate) fn forbidden_step(
         .canonicalize()
         .map_err(StorageError::io("read", root))?;
 
-    for JournalStep { output, prepared } in steps {
+    for JournalStep {
+        output, prepared, ..
+    } in steps
+    {
         let sink = connectors
             .named(&prepared.connector)
             .and_then(Connector::sink)

@@ -1,19 +1,17 @@
-//! Table maintenance that a stream performs between its batches.
+//! Maintenance of tables that consist of files.
 
 use super::state::StateTarget;
+use crate::dataset::DatasetSpec;
 use crate::error::StorageError;
+use arrow::array::ArrayRef;
+use arrow::datatypes::FieldRef;
 use std::fmt::Debug;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-/// Keeps a table efficient while a stream commits many small batches. None of this changes rows.
+/// Keeps a table efficient while a stream commits many small batches, and rewrites its columns. None
+/// of this adds or deletes rows.
 pub trait TableMaintenance: Debug + Send + Sync {
-    /// Deletes a checkpoint that later ones have superseded.
-    ///
-    /// # Errors
-    /// When the table cannot be changed.
-    fn delete_checkpoint(&self, target: &StateTarget<'_>, id: i64) -> Result<(), StorageError>;
-
     /// Starts to compact recent small files in the background.
     ///
     /// # Errors
@@ -33,6 +31,30 @@ pub trait TableMaintenance: Debug + Send + Sync {
         target: &StateTarget<'_>,
         interrupt: &Arc<AtomicBool>,
     ) -> Result<(), StorageError>;
+
+    /// Replaces the values of some columns in all rows, and commits them with the update of
+    /// [`StoredDataset::plan_rewrite`](crate::dataset::StoredDataset::plan_rewrite). Each row still
+    /// belongs to its load. None of the `columns` may be a partition column.
+    ///
+    /// # Errors
+    /// When the table cannot be changed, or a conversion fails. The table then stays as it is.
+    fn rewrite_columns(
+        &self,
+        target: &StateTarget<'_>,
+        dataset: &DatasetSpec,
+        columns: &[ColumnRewrite],
+        interrupt: &Arc<AtomicBool>,
+    ) -> Result<(), StorageError>;
+}
+
+/// Maps the values of a column to as many new ones.
+pub type ConvertValues = Box<dyn Fn(&ArrayRef) -> Result<ArrayRef, StorageError>>;
+
+/// The new values of a stored column.
+pub struct ColumnRewrite {
+    /// The name of the column, and its new type.
+    pub field: FieldRef,
+    pub convert: ConvertValues,
 }
 
 /// A running compaction. Dropping it cancels it and removes its staged files.

@@ -6,12 +6,11 @@
 //! |---|---|
 //! | [`Source`] | `@source` |
 //! | [`TransactionalSink`] | `@sink`, through a two-phase commit |
-//! | [`CheckpointStore`] | the sink of a scenario with `since=`, or of a stream |
-//! | [`MarkerStore`] | backfills that skip completed intervals |
+//! | [`StateStore`] | `since=`, streams, backfills, and skipping fresh scenarios |
 //! | [`LogSource`] | streams that read by offset |
 //! | [`ChangeSource`] | change data capture |
 //! | [`Eraser`] | erasure in place |
-//! | [`TableMaintenance`] | compaction during a stream |
+//! | [`TableMaintenance`] | compaction during a stream, and masking the files of a table |
 //! | [`SchemaDiscovery`] | `runi contract gen --connection` and `runi init --from` |
 //!
 //! All methods are synchronous, but may be called from inside a Tokio runtime. Run asynchronous
@@ -38,13 +37,10 @@ mod state;
 pub use discovery::{DiscoveredDatasets, SchemaDiscovery, TableDefinitions, TopicDescription};
 pub use drain::{contract_of, drain, read_all};
 pub use erasure::{Eraser, ErasureFilter, ErasureMatches, ErasureSpec, RowMatches};
-pub use maintenance::{PendingCompaction, TableMaintenance};
+pub use maintenance::{ColumnRewrite, ConvertValues, PendingCompaction, TableMaintenance};
 pub use redirect::OutputRedirect;
 pub use registry::Connectors;
-pub use state::{
-    CheckpointStore, IntervalCompletion, MarkerStore, SINK_STATE_DIRECTORY, StateTarget,
-    parse_marker,
-};
+pub use state::{STATE_DIRECTORY, StateStore, StateTarget};
 
 use crate::error::StorageError;
 use crate::sink::journaled::Journaled;
@@ -73,8 +69,7 @@ pub struct Connector {
     delivery: DeliveryGuarantee,
     sink: Option<Arc<DynSink>>,
     source: Option<Arc<dyn Source>>,
-    checkpoints: Option<Arc<dyn CheckpointStore>>,
-    markers: Option<Arc<dyn MarkerStore>>,
+    state: Option<Arc<dyn StateStore>>,
     log: Option<Arc<dyn LogSource>>,
     changes: Option<Arc<dyn ChangeSource>>,
     eraser: Option<Arc<dyn Eraser>>,
@@ -93,8 +88,7 @@ impl Connector {
             delivery: DeliveryGuarantee::ExactlyOnce,
             sink: None,
             source: None,
-            checkpoints: None,
-            markers: None,
+            state: None,
             log: None,
             changes: None,
             eraser: None,
@@ -125,17 +119,11 @@ impl Connector {
         self
     }
 
-    /// Lets the sinks store checkpoints for `since=` and streams.
+    /// Declares that the sinks commit a state with their rows. Without one, every interval counts
+    /// as missing, and no output is ever fresh.
     #[must_use]
-    pub fn with_checkpoints(mut self, checkpoints: Arc<dyn CheckpointStore>) -> Self {
-        self.checkpoints = Some(checkpoints);
-        self
-    }
-
-    /// Lets the sinks record intervals. Without this, every interval counts as missing.
-    #[must_use]
-    pub fn with_markers(mut self, markers: Arc<dyn MarkerStore>) -> Self {
-        self.markers = Some(markers);
+    pub fn with_state(mut self, state: Arc<dyn StateStore>) -> Self {
+        self.state = Some(state);
         self
     }
 
@@ -192,16 +180,10 @@ impl Connector {
         self.source.as_deref()
     }
 
-    /// The [`CheckpointStore`], if the connector has one.
+    /// The [`StateStore`], if the connector has one.
     #[must_use]
-    pub fn checkpoints(&self) -> Option<&dyn CheckpointStore> {
-        self.checkpoints.as_deref()
-    }
-
-    /// The [`MarkerStore`], if the connector has one.
-    #[must_use]
-    pub fn markers(&self) -> Option<&dyn MarkerStore> {
-        self.markers.as_deref()
+    pub fn state(&self) -> Option<&dyn StateStore> {
+        self.state.as_deref()
     }
 
     /// The [`LogSource`], if the connector has one.

@@ -6,7 +6,9 @@ use crate::error::StorageError;
 use crate::secret::file_key::FileKeys;
 use crate::secret::{FileKey, SecretOrigin};
 use crate::sink::{DynSink, SinkSpec, SinkWriter};
-use crate::source::{DataFile, OpenSource, ReadOptions, SourceSpec, content_digest};
+use crate::source::{
+    CursorColumn, DataFile, OpenSource, ReadOptions, SourceSpec, SourceStatus, content_digest,
+};
 use runi_model::ir::{DataLocation, WriteMode};
 use std::path::Path;
 use std::sync::Arc;
@@ -215,28 +217,67 @@ impl Connectors {
         self.get(spec.location)?.read(spec, options)
     }
 
+    /// The status of the table that [`Connectors::read`] would open.
+    ///
+    /// # Errors
+    /// As [`Connectors::get`] and [`Source::status`](crate::source::Source::status).
+    pub fn status(
+        &self,
+        spec: &SourceSpec<'_>,
+        cursor: Option<CursorColumn<'_>>,
+    ) -> Result<SourceStatus, StorageError> {
+        let status_of = |location: &DataLocation| -> Result<SourceStatus, StorageError> {
+            let source = self.get(location)?.source();
+            let source = source.ok_or_else(|| StorageError::no_connector(location))?;
+            source.status(&SourceSpec { location, ..*spec }, cursor)
+        };
+
+        if let Some(outputs) = &self.outputs {
+            match status_of(&outputs.of(spec.location)) {
+                Err(StorageError::NoInput { .. }) => {}
+                status => return status,
+            }
+        }
+
+        status_of(spec.location)
+    }
+
     /// Begins a write to the effective location of a sink.
     ///
     /// # Errors
     /// As [`Connectors::get`] and [`Connector::write`].
     pub fn write(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn SinkWriter>, StorageError> {
-        let spec = &SinkSpec {
+        let location = self.written(spec.location);
+        let mode = self.written_mode(spec.location, spec.mode);
+        let path_template = spec
+            .path_template
+            .is_some()
+            .then(|| self.written(&spec.dataset_location()).path);
+
+        let mut written = SinkSpec {
+            location: &location,
+            mode: &mode,
+            path_template,
             key: self.key(spec.location)?,
             ..spec.clone()
         };
-        let location = self.written(spec.location);
-        // The file that replaces a plugin's connector holds only the rows of the last run.
-        let overwrite = WriteMode::OVERWRITE;
-        let mode = if location.format == spec.location.format {
-            spec.mode
+        written.dataset.mode.clone_from(&mode);
+        self.get(&location)?.write(&written)
+    }
+
+    /// The effective write mode of a sink. The file that replaces a plugin's connector holds only
+    /// the rows of the last run.
+    #[must_use]
+    pub fn written_mode(&self, location: &DataLocation, mode: &WriteMode) -> WriteMode {
+        if self.written(location).format == location.format {
+            mode.clone()
         } else {
-            &overwrite
-        };
-        self.get(&location)?.write(&SinkSpec {
-            location: &location,
-            mode,
-            ..spec.clone()
-        })
+            WriteMode::Replace {
+                by: Vec::new(),
+                delete: mode.delete().map(str::to_owned),
+                order: None,
+            }
+        }
     }
 
     /// The effective location of a sink, after any redirect.

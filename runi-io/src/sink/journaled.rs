@@ -9,6 +9,7 @@ use super::transactional::{
 };
 use crate::error::StorageError;
 use arrow::array::RecordBatch;
+use runi_model::record::RowChanges;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -23,34 +24,45 @@ pub type DynSink = dyn TransactionalSink<Prepared = PreparedCommit>;
 pub struct PreparedCommit {
     /// The name of the connector that commits it.
     pub connector: String,
+    /// Whether the output is a table. Runs resume from the checkpoints of tables.
+    #[serde(default)]
+    pub(crate) is_table: bool,
     plan: Value,
 }
 
-impl PreparedCommit {
-    fn encode(connector: &str, prepared: &impl Serialize) -> Result<Self, StorageError> {
-        let plan = serde_json::to_value(prepared)
-            .map_err(StorageError::context("cannot serialize a prepared commit"))?;
-        Ok(Self {
-            connector: connector.to_owned(),
-            plan,
-        })
-    }
+fn encode(prepared: &impl Serialize) -> Result<Value, StorageError> {
+    serde_json::to_value(prepared)
+        .map_err(StorageError::context("cannot serialize a prepared commit"))
+}
 
+impl PreparedCommit {
     fn decode<P: DeserializeOwned>(&self) -> Result<P, StorageError> {
         P::deserialize(&self.plan).map_err(StorageError::context("cannot read a prepared commit"))
     }
 }
 
-/// Erases the type of an output that was staged without [`TransactionalSink::begin`], such as a
+/// Erases the type of a table change that was staged without [`TransactionalSink::begin`], such as a
 /// compaction. `P` must be the `Prepared` type of the connector with this name.
 pub fn journaled<P: Serialize + 'static>(
     connector: &'static str,
     inner: BoxedStagedOutput<P>,
 ) -> BoxedStagedOutput {
-    Box::new(Journaled { connector, inner })
+    Box::new(JournaledOutput {
+        connector,
+        is_table: true,
+        inner,
+    })
 }
 
-/// Adapts a sink, a writer or a staged output to [`PreparedCommit`].
+/// Adapts a writer or a staged output to [`PreparedCommit`].
+#[derive(Debug)]
+struct JournaledOutput<T> {
+    connector: &'static str,
+    is_table: bool,
+    inner: T,
+}
+
+/// Adapts a sink to [`PreparedCommit`].
 #[derive(Debug)]
 pub(crate) struct Journaled<T> {
     pub(crate) connector: &'static str,
@@ -61,8 +73,9 @@ impl<S: TransactionalSink> TransactionalSink for Journaled<Arc<S>> {
     type Prepared = PreparedCommit;
 
     fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn SinkWriter>, StorageError> {
-        Ok(Box::new(Journaled {
+        Ok(Box::new(JournaledOutput {
             connector: self.connector,
+            is_table: spec.location.format.is_table(),
             inner: self.inner.begin(spec)?,
         }))
     }
@@ -83,7 +96,7 @@ impl<S: TransactionalSink> TransactionalSink for Journaled<Arc<S>> {
     ) -> Result<(), StorageError> {
         let mut decoded = prepared.decode()?;
         self.inner.relocate(&mut decoded, from, to)?;
-        *prepared = PreparedCommit::encode(self.connector, &decoded)?;
+        prepared.plan = encode(&decoded)?;
         Ok(())
     }
 
@@ -92,23 +105,35 @@ impl<S: TransactionalSink> TransactionalSink for Journaled<Arc<S>> {
     }
 }
 
-impl<P: Serialize + 'static> SinkWriter for Journaled<Box<dyn SinkWriter<P>>> {
+impl<P: Serialize + 'static> SinkWriter for JournaledOutput<Box<dyn SinkWriter<P>>> {
     fn write(&mut self, batch: &RecordBatch) -> Result<(), StorageError> {
         self.inner.write(batch)
     }
 
     fn finish(self: Box<Self>) -> Result<BoxedStagedOutput, StorageError> {
-        Ok(journaled(self.connector, self.inner.finish()?))
+        Ok(Box::new(JournaledOutput {
+            connector: self.connector,
+            is_table: self.is_table,
+            inner: self.inner.finish()?,
+        }))
     }
 }
 
-impl<P: Serialize> StagedOutput for Journaled<BoxedStagedOutput<P>> {
+impl<P: Serialize> StagedOutput for JournaledOutput<BoxedStagedOutput<P>> {
     fn summary(&self) -> OutputSummary {
         self.inner.summary()
     }
 
     fn prepare(&mut self, batch: &BatchIdentity) -> Result<PreparedCommit, StorageError> {
-        PreparedCommit::encode(self.connector, &self.inner.prepare(batch)?)
+        Ok(PreparedCommit {
+            connector: self.connector.to_owned(),
+            is_table: self.is_table,
+            plan: encode(&self.inner.prepare(batch)?)?,
+        })
+    }
+
+    fn changes(&self) -> RowChanges {
+        self.inner.changes()
     }
 
     fn keep(&mut self, is_needed: bool) {

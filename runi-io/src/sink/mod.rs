@@ -7,10 +7,7 @@ pub(crate) mod journaled;
 mod query;
 mod transactional;
 
-pub use batch::{
-    BatchConflict, BatchDecision, BatchIdentity, CheckpointChange, LastBatch, NO_CHECKPOINT,
-    NewCheckpoint, TableState,
-};
+pub use batch::{BatchIdentity, CheckpointChange, NO_CHECKPOINT};
 pub use journaled::{DynSink, PreparedCommit, journaled};
 pub use query::{QueryPartition, QueryTable, SinkQuery, SinkQueryEngine};
 pub use transactional::{
@@ -19,6 +16,7 @@ pub use transactional::{
 };
 
 use crate::commit::OutputLocks;
+use crate::dataset::DatasetSpec;
 use crate::error::StorageError;
 use crate::secret::FileKey;
 use arrow::datatypes::SchemaRef;
@@ -50,8 +48,11 @@ pub struct SinkSpec<'a> {
     pub deletion_vectors: bool,
     /// The retention period to set for the old versions of a Delta table.
     pub time_travel: Option<runi_model::scalar::Duration>,
-    /// Whether this is a rerun, which appends rows even if an earlier run appended the same ones.
-    pub rerun: bool,
+    /// What the load records in the state of the dataset. Its `mode` must equal [`Self::mode`].
+    pub dataset: DatasetSpec,
+    /// The path of the dataset, if it differs from that of [`Self::location`] because each interval
+    /// has its own file or table. It contains `${start}` or `${end}`.
+    pub path_template: Option<String>,
     /// The workspace. Relative paths start here and must not leave it.
     pub root: &'a Path,
     /// The columns of all batches. Only the representation of their types may differ, for example
@@ -83,12 +84,7 @@ impl<'a> SinkSpec<'a> {
             return Ok(());
         }
 
-        let stored = self
-            .schema
-            .fields()
-            .iter()
-            .rev()
-            .skip(usize::from(self.mode.delete().is_some()));
+        let stored = self.schema.fields().iter().rev();
         for field in stored.filter(|field| !has(field.name())) {
             let name = field.name();
             let why = match self
@@ -114,6 +110,12 @@ impl<'a> SinkSpec<'a> {
         Ok(())
     }
 
+    /// The location that has the state; see [`StateTarget`](crate::connector::StateTarget).
+    #[must_use]
+    pub fn dataset_location(&self) -> DataLocation {
+        self.location.with_template(self.path_template.as_deref())
+    }
+
     /// Sets [`SinkSpec::query_engine`].
     #[must_use]
     pub fn with_query_engine(self, engine: Arc<dyn SinkQueryEngine>) -> Self {
@@ -131,8 +133,10 @@ impl<'a> SinkSpec<'a> {
         run_id: &'a str,
         interrupt: &Arc<AtomicBool>,
     ) -> Self {
-        let contracts = || sink.contract.iter().map(|binding| &binding.contract);
-        let renamed = contracts().flat_map(|contract| &contract.renamed);
+        let renamed = sink
+            .contract
+            .iter()
+            .flat_map(|binding| &binding.contract.renamed);
 
         Self {
             name: &sink.name,
@@ -141,16 +145,12 @@ impl<'a> SinkSpec<'a> {
             renamed: renamed
                 .map(|renamed| (renamed.from.clone(), renamed.to.clone()))
                 .collect(),
-            key_is_unique: contracts().any(|contract| {
-                contract
-                    .keys
-                    .iter()
-                    .any(|key| key.columns == sink.mode.key())
-            }),
+            key_is_unique: sink.has_unique_key(),
             partition: &sink.partition,
             deletion_vectors: sink.deletion_vectors,
             time_travel: sink.time_travel,
-            rerun: false,
+            dataset: DatasetSpec::anonymous(sink.mode.clone()),
+            path_template: sink.path_template.clone(),
             root,
             schema,
             run_id,

@@ -5,7 +5,7 @@ use super::batch::BatchIdentity;
 use super::journaled::PreparedCommit;
 use crate::error::StorageError;
 use arrow::array::RecordBatch;
-use runi_model::record::NotWritten;
+use runi_model::record::{NotWritten, RowChanges};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fmt::Debug;
@@ -90,6 +90,14 @@ pub trait StagedOutput<P = PreparedCommit>: Debug + Send {
     /// # Errors
     /// When the output cannot be committed. The run then commits none of its outputs.
     fn prepare(&mut self, batch: &BatchIdentity) -> Result<P, StorageError>;
+
+    /// The effect of the commit on the target. Only valid after [`StagedOutput::prepare`].
+    fn changes(&self) -> RowChanges {
+        RowChanges {
+            inserted: self.summary().rows,
+            ..RowChanges::default()
+        }
+    }
 
     /// Sets whether a journal refers to the output. If so, the staged rows must outlive this value,
     /// because another process may commit them.

@@ -9,6 +9,7 @@ use std::sync::atomic::AtomicBool;
 /// Change data capture (CDC) for the tables of a connector.
 pub trait ChangeSource: Debug + Send + Sync {
     /// Connects to the change feed of a table. `writer_id` identifies the stream that consumes it.
+    /// Each read of the feed fails unless all of the `keys` are unique in the table.
     ///
     /// # Errors
     /// When the server is unreachable, or is not configured for CDC.
@@ -16,7 +17,15 @@ pub trait ChangeSource: Debug + Send + Sync {
         &self,
         spec: &SourceSpec<'_>,
         writer_id: &str,
+        keys: Vec<TargetKey>,
     ) -> Result<Box<dyn ChangeFeed>, StorageError>;
+}
+
+/// The columns of the source table by which a sink tells its rows apart.
+#[derive(Debug, Clone)]
+pub struct TargetKey {
+    pub sink: String,
+    pub columns: Vec<String>,
 }
 
 /// An open connection to the changes of a table. They come from a server-wide log, whose offsets
@@ -82,6 +91,9 @@ pub struct FeedLimits {
 pub struct FeedCursor {
     /// The stream has all transactions that have committed before this offset.
     pub offset: u64,
+    /// The time of the last change or snapshot, in microseconds since 1970. Later changes get later
+    /// times, even if the clock of the server goes back.
+    pub time: i64,
     /// A digest of everything that can change the rows without appearing in the log, such as the
     /// column types.
     pub table: String,
@@ -114,7 +126,7 @@ pub enum FeedUpdate {
 #[derive(Debug)]
 pub struct ChangeBatch {
     /// The deleted rows, marked by the field `_deleted`, followed by the inserted rows. An update
-    /// is one of each.
+    /// is one of each. With the field `_committed_at`, this is repeated for each transaction.
     pub rows: OpenSource,
     pub count: u64,
     /// The cursor after these changes.

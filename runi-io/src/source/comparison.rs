@@ -13,6 +13,8 @@ pub struct ColumnComparison {
     pub operator: Comparator,
     /// An array with one value, which is not null.
     pub value: ArrayRef,
+    /// Whether rows without a valid value in the column match, too.
+    pub or_null: bool,
 }
 
 /// The operator of a [`ColumnComparison`].
@@ -51,9 +53,11 @@ impl Comparator {
 }
 
 impl ColumnComparison {
-    /// Whether rows with this partition value may match. Null never does.
+    /// Whether rows with this partition value may match.
     pub(crate) fn accepts(&self, text: Option<&str>) -> bool {
-        let Some(text) = text else { return false };
+        let Some(text) = text else {
+            return self.or_null;
+        };
         // Timestamp formats differ between writers.
         if matches!(self.value.data_type(), DataType::Timestamp(..)) {
             return true;

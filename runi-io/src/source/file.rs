@@ -9,12 +9,13 @@ use chrono::{DateTime, Utc};
 use parquet::errors::ParquetError;
 use parquet::file::reader::{ChunkReader, Length};
 use runi_model::ir::{Compression, FileOptions, ValueNotation};
+use runi_model::lock;
 use std::fmt::{self, Debug};
-use std::io::{self, BufReader, Read, Seek, SeekFrom};
+use std::io::{self, Read, Seek, SeekFrom};
 use std::ops::Range;
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
-use std::time::SystemTime;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::{Duration, SystemTime};
 
 /// A file or an object that is not open yet.
 pub trait Blob: Debug + Send + Sync {
@@ -33,6 +34,18 @@ pub trait Blob: Debug + Send + Sync {
     /// the run that read them, and compares their content if this is `None`.
     fn changed_at(&self) -> Option<SystemTime> {
         None
+    }
+
+    /// An opaque string that differs after every change of the content, and that is known without
+    /// reading it. `None` if there is none, so that readers of the file are never fresh.
+    fn version(&self) -> Option<String> {
+        None
+    }
+
+    /// How much longer a change of the file could leave [`Blob::version`] the same, because
+    /// timestamps advance in steps. A reader that stores the version must wait this long first.
+    fn racy_for(&self) -> Duration {
+        Duration::ZERO
     }
 
     /// The reported modification time, for `file_modified=`.
@@ -153,11 +166,22 @@ impl DataFile {
             bytes: self.blob.open()?,
             size: self.bytes,
             failure: Arc::default(),
+            read_ahead: Arc::default(),
         })
     }
 
     pub fn changed_at(&self) -> Option<SystemTime> {
         self.blob.changed_at()
+    }
+
+    /// See [`Blob::version`].
+    pub fn version(&self) -> Option<String> {
+        self.blob.version()
+    }
+
+    /// See [`Blob::racy_for`].
+    pub fn racy_for(&self) -> Duration {
+        self.blob.racy_for()
     }
 
     pub fn modified_at(&self) -> Option<DateTime<Utc>> {
@@ -183,6 +207,19 @@ pub struct OpenFile {
     bytes: Arc<dyn ReadAt>,
     size: u64,
     failure: Arc<OnceLock<io::Error>>,
+    /// Shared by all readers of Parquet pages. The library creates one for each page, so with a
+    /// buffer of their own, a file of small pages would be read many times over.
+    read_ahead: Arc<Mutex<ReadAhead>>,
+}
+
+/// The size of [`ReadAhead`], in bytes.
+const READ_AHEAD: usize = 8 << 10;
+
+/// The bytes that follow the last small read.
+#[derive(Default)]
+struct ReadAhead {
+    start: u64,
+    bytes: Bytes,
 }
 
 impl OpenFile {
@@ -202,10 +239,32 @@ impl OpenFile {
         })
     }
 
+    fn read_buffered(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        let mut ahead = lock(&self.read_ahead);
+        let inside = offset.checked_sub(ahead.start);
+        if let Some(inside) = inside.filter(|inside| *inside < ahead.bytes.len() as u64) {
+            return ahead.bytes.read_at(buffer, inside);
+        }
+        if buffer.len() >= READ_AHEAD {
+            drop(ahead);
+            return self.read_at(buffer, offset);
+        }
+
+        let mut bytes = vec![0; READ_AHEAD];
+        let read = self.read_at(&mut bytes, offset)?;
+        bytes.truncate(read);
+        *ahead = ReadAhead {
+            start: offset,
+            bytes: bytes.into(),
+        };
+        ahead.bytes.read_at(buffer, 0)
+    }
+
     pub fn reader(&self) -> BlobReader {
         BlobReader {
             file: self.clone(),
             position: 0,
+            is_buffered: false,
         }
     }
 }
@@ -218,11 +277,16 @@ fn copy_error(error: &io::Error) -> io::Error {
 pub struct BlobReader {
     file: OpenFile,
     position: u64,
+    is_buffered: bool,
 }
 
 impl Read for BlobReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let read = self.file.read_at(buffer, self.position)?;
+        let read = if self.is_buffered {
+            self.file.read_buffered(buffer, self.position)?
+        } else {
+            self.file.read_at(buffer, self.position)?
+        };
         self.position += read as u64;
         Ok(read)
     }
@@ -252,23 +316,22 @@ impl Length for OpenFile {
 }
 
 impl ChunkReader for OpenFile {
-    type T = BufReader<BlobReader>;
+    type T = BlobReader;
 
     fn get_read(&self, start: u64) -> Result<Self::T, ParquetError> {
-        Ok(BufReader::new(BlobReader {
+        Ok(BlobReader {
             file: self.clone(),
             position: start,
-        }))
+            is_buffered: true,
+        })
     }
 
     fn get_bytes(&self, start: u64, length: usize) -> Result<Bytes, ParquetError> {
         let mut buffer = Vec::with_capacity(length);
-        let read = BlobReader {
-            file: self.clone(),
-            position: start,
-        }
-        .take(length as u64)
-        .read_to_end(&mut buffer)?;
+        let read = self
+            .get_read(start)?
+            .take(length as u64)
+            .read_to_end(&mut buffer)?;
         if read != length {
             return Err(ParquetError::EOF(format!(
                 "expected to read {length} bytes, read only {read}"
@@ -352,4 +415,45 @@ pub trait LineReader: Send {
         stored: ReadDecompressed<'_>,
         out: &mut Vec<u8>,
     ) -> Result<bool, StorageError>;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::atomic::AtomicUsize;
+    use std::sync::atomic::Ordering::Relaxed;
+
+    struct CountedReads(Bytes, Arc<AtomicUsize>);
+
+    impl ReadAt for CountedReads {
+        fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+            let read = self.0.read_at(buffer, offset)?;
+            self.1.fetch_add(read, Relaxed);
+            Ok(read)
+        }
+    }
+
+    #[test]
+    fn parquet_pages_of_any_size_are_read_once() {
+        for page in [50, 5_000, 50_000] {
+            let bytes: Bytes = (0..200_000).map(|at| (at % 251) as u8).collect();
+            let count = Arc::new(AtomicUsize::new(0));
+            let content = CountedReads(bytes.clone(), Arc::clone(&count));
+            let file = DataFile::fixed("a.parquet", bytes.len() as u64, content);
+            let open = file.open().unwrap();
+
+            // The library reads the header of each page, and then its data.
+            let mut found = Vec::new();
+            for start in (0..open.len()).step_by(page) {
+                let mut header = [0; 20];
+                let mut reader = open.get_read(start).unwrap();
+                reader.read_exact(&mut header).unwrap();
+                found.extend(header);
+                found.extend(open.get_bytes(start + 20, page - 20).unwrap());
+            }
+
+            assert!(found == bytes.to_vec());
+            assert_eq!(count.load(Relaxed), bytes.len(), "pages of {page} bytes");
+        }
+    }
 }

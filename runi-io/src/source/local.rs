@@ -4,6 +4,7 @@
 use super::SourceSpec;
 use super::delta_guard::{DELTA_LOG, reject_delta_files};
 use super::file::{Blob, DataFile, ReadAt};
+use crate::connector::STATE_DIRECTORY;
 use crate::error::StorageError;
 use crate::path::{is_directory, stat};
 use rayon::prelude::*;
@@ -15,7 +16,7 @@ use std::fs::{File, Metadata};
 use std::io;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 /// A local file, with the metadata needed to detect later changes.
 #[derive(Debug)]
@@ -53,7 +54,26 @@ impl FileVersion {
             ),
         }
     }
+
+    /// The inode, and the time of its last change since the Unix epoch.
+    #[cfg(unix)]
+    fn last_change(&self) -> Option<(u64, Duration)> {
+        let (_, inode, seconds, nanoseconds) = self.inode;
+        let time = Duration::new(seconds.try_into().ok()?, nanoseconds.try_into().ok()?);
+        Some((inode, time))
+    }
+
+    #[cfg(not(unix))]
+    fn last_change(&self) -> Option<(u64, Duration)> {
+        let time = self.modified?.duration_since(SystemTime::UNIX_EPOCH).ok()?;
+        Some((0, time))
+    }
 }
+
+/// The longest step of a kernel's clock for files, with a margin.
+const FINE_GRANULARITY: Duration = Duration::from_millis(20);
+/// The step of file systems that store no fractions of seconds. FAT has the longest one.
+const COARSE_GRANULARITY: Duration = Duration::from_secs(2);
 
 impl Blob for LocalFile {
     fn open(&self) -> io::Result<Arc<dyn ReadAt>> {
@@ -68,6 +88,32 @@ impl Blob for LocalFile {
 
     fn changed_at(&self) -> Option<SystemTime> {
         self.changed_at
+    }
+
+    fn version(&self) -> Option<String> {
+        // The device is left out, because its number can change with each mount.
+        let (inode, changed) = self.version.last_change()?;
+        let modified = self.version.modified?;
+        let modified = modified.duration_since(SystemTime::UNIX_EPOCH);
+        Some(format!(
+            "{} {inode} {} {}",
+            self.version.bytes,
+            changed.as_nanos(),
+            modified.unwrap_or_default().as_nanos()
+        ))
+    }
+
+    fn racy_for(&self) -> Duration {
+        let Some((_, changed)) = self.version.last_change() else {
+            return Duration::ZERO;
+        };
+
+        let granularity = match changed.subsec_nanos() {
+            0 => COARSE_GRANULARITY,
+            _ => FINE_GRANULARITY,
+        };
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        granularity.saturating_sub(now.saturating_sub(changed))
     }
 
     fn modified_at(&self) -> Option<chrono::DateTime<chrono::Utc>> {
@@ -88,9 +134,8 @@ fn changed_at(file: &Metadata, link: &Metadata) -> Option<SystemTime> {
     let changes = {
         use std::os::unix::fs::MetadataExt;
         [file, link].map(|found| {
-            SystemTime::UNIX_EPOCH.checked_add(std::time::Duration::from_secs(
-                u64::try_from(found.ctime()).ok()? + 1,
-            ))
+            SystemTime::UNIX_EPOCH
+                .checked_add(Duration::from_secs(u64::try_from(found.ctime()).ok()? + 1))
         })
     };
     #[cfg(not(unix))]
@@ -310,8 +355,8 @@ fn is_hidden(name: &str) -> bool {
     name.starts_with(['.', '_'])
 }
 
-/// Finds all files in `directory` and its subdirectories.
-pub fn walk(
+/// Finds all files in `directory` and its subdirectories, except for the state of datasets.
+fn walk(
     directory: &Path,
     include_hidden: bool,
     found: &mut Vec<PathBuf>,
@@ -319,7 +364,8 @@ pub fn walk(
     for entry in std::fs::read_dir(directory).map_err(StorageError::io("read", directory))? {
         let entry = entry.map_err(StorageError::io("read", directory))?;
         let path = entry.path();
-        if !include_hidden && is_hidden(&entry.file_name().to_string_lossy()) {
+        let name = entry.file_name();
+        if name == STATE_DIRECTORY || !include_hidden && is_hidden(&name.to_string_lossy()) {
             continue;
         }
         let kind = entry.file_type().map_err(StorageError::io("read", &path))?;

@@ -2,6 +2,7 @@
 
 use super::{OpenSource, ReadOptions, SourceSpec};
 use crate::error::StorageError;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::ops::Range;
@@ -10,6 +11,17 @@ use std::time::Duration;
 
 /// A range of offsets for each partition. In a compacted log, a range may have gaps.
 pub type PartitionOffsets = BTreeMap<i32, Range<u64>>;
+
+/// Recognizes a record without its content, which may be sensitive. A log that was deleted and
+/// created again has the same offsets, but other stamps.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordStamp {
+    pub offset: u64,
+    /// In milliseconds since 1970.
+    pub timestamp: Option<i64>,
+    /// The size of the value.
+    pub bytes: u64,
+}
 
 /// Opens the logs of a connector.
 pub trait LogSource: Debug + Send + Sync {
@@ -45,4 +57,20 @@ pub trait LogConnection: Debug + Send + Sync {
         offsets: &PartitionOffsets,
         options: &ReadOptions,
     ) -> Result<OpenSource, StorageError>;
+
+    /// The record that this connection has most recently read from each partition.
+    fn last_read(&self) -> BTreeMap<i32, RecordStamp> {
+        BTreeMap::new()
+    }
+
+    /// The last record in each range. A range without records has no entry.
+    ///
+    /// # Errors
+    /// As [`LogConnection::read`].
+    fn last_records(
+        &self,
+        _offsets: &PartitionOffsets,
+    ) -> Result<BTreeMap<i32, RecordStamp>, StorageError> {
+        Ok(BTreeMap::new())
+    }
 }

@@ -21,9 +21,11 @@ pub mod local;
 mod log;
 mod names;
 mod read_before;
+mod status;
 
 pub use change_feed::{
-    ChangeBatch, ChangeFeed, ChangeSource, FeedCursor, FeedLimits, FeedUpdate, SnapshotTransactions,
+    ChangeBatch, ChangeFeed, ChangeSource, FeedCursor, FeedLimits, FeedUpdate,
+    SnapshotTransactions, TargetKey,
 };
 pub use comparison::{ColumnComparison, Comparator};
 pub use delta_guard::{DELTA_LOG, reject_delta_files};
@@ -32,10 +34,14 @@ pub use file::{
     Blob, BlobReader, DataFile, FileReadOptions, LineConverter, LineReader, OpenFile, ReadAt,
     ReadDecompressed,
 };
-pub use log::{LogConnection, LogSource, PartitionOffsets};
+pub use log::{LogConnection, LogSource, PartitionOffsets, RecordStamp};
 pub use names::NameIndex;
-pub use read_before::{ReadBefore, ReadInputs, ReadStamp, content_digest, still_has};
+pub use read_before::{
+    FileStamp, ReadBefore, ReadFiles, RewritePolicy, TableVersion, content_digest, still_has,
+};
+pub use status::{CommitHorizon, CursorColumn, SourceIdentity, SourceStatus};
 
+use crate::dataset::LOAD_COLUMN;
 use crate::error::StorageError;
 use crate::rows::{CellFailures, MalformedRecord, RowBatch};
 use crate::secret::FileKey;
@@ -77,6 +83,19 @@ pub trait Source: Debug + Send + Sync {
     /// An opaque string that changes whenever the rows do. `None` if it is unknown.
     fn version(&self, _spec: &SourceSpec<'_>) -> Option<String> {
         None
+    }
+
+    /// Describes a table with `since=`. A run asks before it opens any source, so the answer
+    /// predates its snapshot. `cursor` is `None` for `since=last`.
+    ///
+    /// # Errors
+    /// As [`Source::read`].
+    fn status(
+        &self,
+        _spec: &SourceSpec<'_>,
+        _cursor: Option<CursorColumn<'_>>,
+    ) -> Result<SourceStatus, StorageError> {
+        Ok(SourceStatus::default())
     }
 
     /// Lists the files that hold exactly the rows of the source, sorted by path. `None` if there is
@@ -131,6 +150,14 @@ impl<'a> SourceSpec<'a> {
             key: None,
             interrupt: &NEVER,
         }
+    }
+
+    /// Whether the contract asks for [`LOAD_COLUMN`], which a database otherwise hides. A rewrite of
+    /// the stored rows needs it.
+    #[must_use]
+    pub fn wants_load_column(&self) -> bool {
+        self.contract
+            .is_some_and(|contract| contract.field(LOAD_COLUMN).is_some())
     }
 
     pub fn has_sensitive_fields(&self) -> bool {

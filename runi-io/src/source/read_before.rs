@@ -1,50 +1,69 @@
 //! Incremental reads with `since=`: the inputs that earlier successful runs have consumed.
 
+use super::SourceSpec;
 use super::file::DataFile;
 use crate::digests::digest;
-use crate::error::StorageError;
+use crate::error::{ErrorCategory, StorageError};
 use crate::redaction::SourcePrivacy;
 use crate::rewrites::InputRewrites;
+use runi_model::diagnostics::run::FILE_REWRITTEN;
+use runi_model::ir::{Compression, StorageFormat};
 use runi_model::lock;
 use runi_model::record::FileRecord;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Read as _;
+use std::io::{self, BufRead, BufReader, Read as _};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// What one or more runs have read.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct ReadInputs {
-    /// Files and Delta tables by path, each as the last run has read it.
-    pub files: BTreeMap<String, ReadStamp>,
-    /// See [`RunRecord::checkpoints`](runi_model::record::RunRecord::checkpoints).
-    pub values: BTreeMap<String, String>,
-}
+/// The start of each [`hidden_name`].
+const HIDDEN_PREFIX: &str = "blake3:";
 
-/// The state in which an input was read. `at` is in milliseconds since 1970.
+/// Files by [`ReadBefore::name`], each as the last run has read it.
+pub type ReadFiles = BTreeMap<String, FileStamp>;
+
+/// The content of a file when it was read.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum ReadStamp {
-    /// The file had this content at this time, or later.
-    File { bytes: u64, digest: String, at: u64 },
-    /// The table had this version at this time, or earlier.
-    Table { version: u64, at: u64 },
+pub struct FileStamp {
+    pub bytes: u64,
+    pub digest: String,
+    /// Includes malformed records.
+    pub records: u64,
+    /// The file had this content at this time, or later. In milliseconds since 1970.
+    pub at: u64,
 }
 
-impl ReadInputs {
-    /// Adds what later runs have read.
-    pub fn extend(&mut self, later: Self) {
-        self.files.extend(later.files);
-        self.values.extend(later.values);
-    }
+/// The version of a Delta table that was read.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct TableVersion {
+    pub version: u64,
+    /// The table had this version at this time, or earlier. In milliseconds since 1970.
+    pub at: u64,
+}
+
+/// What happens to a file that was read, and has since changed by more than new records at its end.
+#[derive(Debug, Clone, Default)]
+pub enum RewritePolicy {
+    /// All of its records are new.
+    #[default]
+    Reread,
+    /// None of its records is new.
+    Skip,
+    /// The run of the scenario with this slug fails.
+    Reject { scenario: String },
 }
 
 /// What earlier runs have read.
 #[derive(Debug, Default)]
 pub struct ReadBefore {
-    pub read: ReadInputs,
+    /// By the view name of the source.
+    pub versions: BTreeMap<String, TableVersion>,
+    pub on_rewrite: RewritePolicy,
+    /// Whether the scenario may group or replace rows by `filename=`. It then needs all records of
+    /// a file together, so a file that has grown counts as rewritten.
+    pub groups_by_file: bool,
+    files: ReadFiles,
     privacy: SourcePrivacy,
     /// The workspace.
     root: PathBuf,
@@ -52,44 +71,48 @@ pub struct ReadBefore {
     confirmed: Mutex<BTreeSet<String>>,
     /// The files of the batch that the run replaces. A file is removed from here when the run finds
     /// that it still has its rows.
-    replaced: Mutex<BTreeMap<String, ReadStamp>>,
+    replaced: Mutex<ReadFiles>,
+    /// See [`ReadBefore::old_records`], by source.
+    old_records: Mutex<BTreeMap<String, BTreeMap<String, u64>>>,
+}
+
+/// How a file relates to what earlier runs have read.
+enum FileState<'a> {
+    New,
+    Unchanged,
+    Changed(&'a FileStamp),
 }
 
 impl ReadBefore {
-    pub fn new(
-        read: ReadInputs,
-        replaced: BTreeMap<String, ReadStamp>,
-        privacy: SourcePrivacy,
-        root: &Path,
-    ) -> Self {
+    pub fn new(files: ReadFiles, replaced: ReadFiles, privacy: SourcePrivacy, root: &Path) -> Self {
         Self {
-            read,
+            files,
             privacy,
             root: root.to_owned(),
-            confirmed: Mutex::default(),
             replaced: Mutex::new(replaced),
+            ..Self::default()
         }
     }
 
     /// Whether a file of the replaced batch has lost rows since.
     pub fn has_lost_rows(&self, name: &str) -> bool {
         // A hidden name changes with the content.
-        !name.starts_with("blake3:")
-            && matches!(lock(&self.replaced).get(name), Some(ReadStamp::File { .. }))
+        !name.starts_with(HIDDEN_PREFIX) && lock(&self.replaced).contains_key(name)
     }
 
-    /// The newest version of a Delta table that a run has read, and when this run ended.
-    pub fn version(&self, table: &str) -> Option<(u64, SystemTime)> {
-        match self.read.files.get(table)? {
-            ReadStamp::Table { version, at } => Some((*version, time(*at))),
-            ReadStamp::File { .. } => None,
-        }
+    /// The newest version of a Delta source that a run has read, and when this run ended.
+    pub fn version(&self, source: &str) -> Option<(u64, SystemTime)> {
+        let read = self.versions.get(source)?;
+        Some((read.version, time(read.at)))
     }
 
-    /// Filters out the files that an earlier run has read. `source` is the view name.
+    /// Filters out the files that an earlier run has read in their current state.
+    ///
+    /// # Errors
+    /// If a file cannot be read, or [`ReadBefore::on_rewrite`] rejects it.
     pub fn new_files(
         &self,
-        source: &str,
+        spec: &SourceSpec<'_>,
         files: Vec<DataFile>,
     ) -> Result<Vec<DataFile>, StorageError> {
         // Load the rewrites after listing, because an erasure may have just changed one of the
@@ -98,87 +121,187 @@ impl ReadBefore {
         let mut new = Vec::new();
         for file in files {
             let earlier = lock(&self.replaced).get(&*file.name).cloned();
-            if let Some(ReadStamp::File { bytes, digest, .. }) = earlier
-                && still_has(&file, bytes, &digest, &rewrites)?
+            if let Some(stamp) = earlier
+                && still_has(&file, stamp.bytes, &stamp.digest, &rewrites)?
             {
                 lock(&self.replaced).remove(&*file.name);
             }
-            if !self.was_read(source, &file, &rewrites)? {
-                new.push(file);
+
+            match self.compare(&file, &rewrites)? {
+                FileState::Unchanged => continue,
+                FileState::Changed(stamp) => self.note_change(spec, &file, stamp)?,
+                FileState::New => {}
             }
+            new.push(file);
         }
         Ok(new)
     }
 
-    /// The inputs read so far, with confirmed files restamped to `now`, so that later runs need not
+    /// The number of records at the start of each changed file that are not new, by path. Call it
+    /// after the source was opened.
+    pub fn old_records(&self, source: &str) -> BTreeMap<String, u64> {
+        let old_records = lock(&self.old_records);
+        old_records.get(source).cloned().unwrap_or_default()
+    }
+
+    /// The files read so far, with confirmed ones restamped to `now`, so that later runs need not
     /// compare their content again.
-    pub fn confirmed_at(&self, now: u64) -> ReadInputs {
-        let mut read = self.read.clone();
+    pub fn confirmed_at(&self, now: u64) -> ReadFiles {
+        let mut files = self.files.clone();
         for name in lock(&self.confirmed).iter() {
-            if let Some(ReadStamp::File { at, .. }) = read.files.get_mut(name) {
-                *at = now;
+            if let Some(stamp) = files.get_mut(name) {
+                stamp.at = now;
             }
         }
-        read
+        files
     }
 
-    /// The name of a file in [`ReadInputs::files`].
+    /// The name of a file in [`ReadFiles`]: its path, unless that has a sensitive value, as in
+    /// `name=Ann/part-0.parquet`.
     pub fn name(&self, file: &FileRecord) -> String {
-        if self.is_hidden(&file.name, &file.path) {
-            hidden_name(&file.path, &file.digest)
-        } else {
+        if self.privacy.shown_path(&file.name, &file.path) == file.path.as_str() {
             file.path.clone()
+        } else {
+            hidden_name(&file.path, &file.digest)
         }
     }
 
-    /// Whether the path has a sensitive value, as in `name=Ann/part-0.parquet`.
-    fn is_hidden(&self, source: &str, path: &str) -> bool {
-        self.privacy.shown_path(source, path) != path
-    }
-
-    /// Whether a run has read the file's current content. Only files with a newer timestamp are
-    /// hashed.
-    fn was_read(
+    /// Looks for both forms of the file's name, because labels may have changed since it was read.
+    fn compare(
         &self,
-        source: &str,
         file: &DataFile,
         rewrites: &InputRewrites,
-    ) -> Result<bool, StorageError> {
-        if self.is_hidden(source, &file.name) {
-            return Ok(rewrites.history(&content_digest(file)?).any(|content| {
-                self.read
-                    .files
-                    .contains_key(&hidden_name(&file.name, content))
-            }));
+    ) -> Result<FileState<'_>, StorageError> {
+        let by_path = self.files.get(&*file.name);
+        if let Some(stamp) = by_path
+            && self.is_unchanged(file, stamp, rewrites)?
+        {
+            return Ok(FileState::Unchanged);
         }
 
-        let Some(ReadStamp::File { bytes, digest, at }) = self.read.files.get(&*file.name) else {
-            return Ok(false);
-        };
-        if *bytes != file.bytes {
-            return Ok(rewrites.has_changed(digest)
-                && rewrites
-                    .history(&content_digest(file)?)
-                    .any(|content| content == digest));
+        let mut hidden = self
+            .files
+            .range(HIDDEN_PREFIX.to_owned()..)
+            .take_while(|(name, _)| name.starts_with(HIDDEN_PREFIX))
+            .peekable();
+        if hidden.peek().is_some()
+            && rewrites
+                .history(&content_digest(file)?)
+                .any(|content| self.files.contains_key(&hidden_name(&file.name, content)))
+        {
+            return Ok(FileState::Unchanged);
         }
-        if file.changed_at().is_some_and(|changed| changed < time(*at)) {
+
+        let latest = hidden
+            .filter(|(name, stamp)| **name == hidden_name(&file.name, &stamp.digest))
+            .map(|(_, stamp)| stamp)
+            .chain(by_path)
+            .max_by_key(|stamp| stamp.at);
+        Ok(latest.map_or(FileState::New, FileState::Changed))
+    }
+
+    /// Only files with a newer timestamp are hashed.
+    fn is_unchanged(
+        &self,
+        file: &DataFile,
+        stamp: &FileStamp,
+        rewrites: &InputRewrites,
+    ) -> Result<bool, StorageError> {
+        let has_same_size = stamp.bytes == file.bytes;
+        if !has_same_size && !rewrites.has_changed(&stamp.digest) {
+            return Ok(false);
+        }
+        let is_older = |changed: SystemTime| changed < time(stamp.at);
+        if has_same_size && file.changed_at().is_some_and(is_older) {
             return Ok(true);
         }
 
         let is_same = rewrites
             .history(&content_digest(file)?)
-            .any(|content| content == digest);
-        if is_same {
+            .any(|content| *content == stamp.digest);
+        if is_same && has_same_size {
             lock(&self.confirmed).insert(file.name.to_string());
         }
         Ok(is_same)
     }
+
+    /// Decides which records of a changed file are not new.
+    fn note_change(
+        &self,
+        spec: &SourceSpec<'_>,
+        file: &DataFile,
+        stamp: &FileStamp,
+    ) -> Result<(), StorageError> {
+        let is_divisible = !self.groups_by_file || spec.location.shape.filename.is_none();
+        let records = match &self.on_rewrite {
+            _ if stamp.records == 0 => return Ok(()),
+            _ if is_divisible && has_only_grown(spec, file, stamp)? => stamp.records,
+            RewritePolicy::Reread => return Ok(()),
+            RewritePolicy::Skip => u64::MAX,
+            RewritePolicy::Reject { scenario } => {
+                let path = self.privacy.shown_path(spec.name, &file.name);
+                return Err(StorageError::External {
+                    code: FILE_REWRITTEN.id,
+                    category: ErrorCategory::Data,
+                    message: format!(
+                        "source `{}`: `{path}` has changed since its rows were appended, so they \
+                         could be added twice; restore it and give new rows a file of their own, \
+                         reload everything with `runi run {scenario} --full-refresh`, or skip its \
+                         current content with `runi run {scenario} --accept-gaps`",
+                        spec.name
+                    ),
+                });
+            }
+        };
+
+        lock(&self.old_records)
+            .entry(spec.name.to_owned())
+            .or_default()
+            .insert(file.name.to_string(), records);
+        Ok(())
+    }
 }
 
-/// Hashes a sensitive path together with its content. Anyone who can read a table can read its
-/// checkpoint, and could brute-force a hash of the path alone.
+/// Hashes a sensitive path together with the digest of its content, which acts as a salt.
 fn hidden_name(path: &str, content: &str) -> String {
     digest(blake3::hash(format!("{path}\0{content}").as_bytes()))
+}
+
+/// Whether a file provably starts with the records that it had, and continues with whole new ones.
+fn has_only_grown(
+    spec: &SourceSpec<'_>,
+    file: &DataFile,
+    stamp: &FileStamp,
+) -> Result<bool, StorageError> {
+    let quote = match &spec.location.format {
+        StorageFormat::Csv(dialect) => Some(dialect.quote),
+        StorageFormat::FixedWidth(_) => None,
+        StorageFormat::Json { .. } if spec.location.shape.root.is_none() => None,
+        _ => return Ok(false),
+    };
+    if file.compression != Compression::None
+        || file.bytes <= stamp.bytes
+        || prefix_digest(file, stamp.bytes)? != stamp.digest
+    {
+        return Ok(false);
+    }
+
+    let reader = BufReader::new(file.open()?.reader());
+    is_record_boundary(reader, stamp.bytes, quote).map_err(StorageError::io("read", &*file.name))
+}
+
+/// Whether `offset` is next to a line break that is not inside of a quoted cell. Otherwise, the
+/// record before it was still being written.
+fn is_record_boundary(text: impl BufRead, offset: u64, quote: Option<u8>) -> io::Result<bool> {
+    let mut bytes = text.bytes();
+    let (mut last, mut is_quoted) = (None, false);
+    for _ in 0..offset {
+        last = bytes.next().transpose()?;
+        is_quoted ^= quote.is_some() && last == quote;
+    }
+
+    let next = bytes.next().transpose()?;
+    Ok(!is_quoted && (last == Some(b'\n') || matches!(next, Some(b'\r' | b'\n'))))
 }
 
 /// Whether a file still contains the rows that it had at this size and digest. It may have grown,
@@ -212,4 +335,24 @@ fn time(at: u64) -> SystemTime {
     UNIX_EPOCH
         .checked_add(Duration::from_millis(at))
         .unwrap_or(UNIX_EPOCH)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_ends_at_a_line_break_outside_of_quotes() {
+        for (old, new, expected) in [
+            ("1\n", "2\n", true),
+            ("1", "\r\n2", true),
+            ("1", "2\n", false),
+            ("\"a\n", "b\"\n", false),
+            ("\"a\nb\"\n", "c\n", true),
+        ] {
+            let text = format!("{old}{new}");
+            let found = is_record_boundary(text.as_bytes(), old.len() as u64, Some(b'"'));
+            assert_eq!(found.unwrap(), expected, "{text:?}");
+        }
+    }
 }

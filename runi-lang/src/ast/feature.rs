@@ -8,6 +8,7 @@ use runi_model::ir::{AlertEvent, ResourceRequest, ScenarioRetry};
 use runi_model::name::{self, SinkArgs};
 use runi_model::scalar::{Duration, Percent};
 use runi_model::schedule::Schedule;
+use runi_model::zone::Zone;
 
 /// SQL text and its range. The text is a copy of the file's bytes, so that offsets in the text are
 /// offsets in the range.
@@ -71,6 +72,10 @@ pub struct ScenarioDef {
     pub window: Option<WindowTag>,
     /// `@interval(day)`.
     pub interval: Option<Spanned<IntervalUnit>>,
+    /// The value of `zone=` in `@interval`.
+    pub interval_zone: Option<Spanned<Zone>>,
+    /// The value of `lookback=` in `@interval`, or 0.
+    pub lookback: u16,
     /// `@schedule("0 6 * * *", zone=Europe/Paris)`.
     pub schedule: Option<Spanned<Schedule>>,
     /// `@retry(times=3, backoff=30s)`.
@@ -85,6 +90,12 @@ pub struct ScenarioDef {
 }
 
 impl ScenarioDef {
+    /// The value of `zone=` in `@interval`.
+    #[must_use]
+    pub fn zone(&self) -> Option<Zone> {
+        self.interval_zone.as_ref().map(|zone| zone.value)
+    }
+
     /// The names of its sinks, in order.
     #[must_use]
     pub fn sink_names(&self) -> Vec<String> {
@@ -105,16 +116,20 @@ impl ScenarioDef {
     }
 }
 
-/// `@source(type=…, …) as name`.
+/// `@source(type=…, …) as name`, or `@source(dataset)`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SourceTag {
-    /// `as name`; without it, the contract's name in snake case.
+    /// `as name`; without it, the name of the dataset, or that of the contract in snake case.
     pub name: Option<Spanned<String>>,
+    /// The sink of another scenario that it reads: `orders`, or `clean-orders.orders`.
+    pub dataset: Option<Spanned<String>>,
+    /// The named arguments.
     pub args: TagArgs,
     /// Releases for the rows that its contract's rules reject.
     pub releases: Vec<Spanned<PrivacyRelease>>,
     /// Whether the parser reported a problem in it, so that arguments may be missing.
     pub damaged: bool,
+    /// The tag. If only a query names the dataset, the first mention there.
     pub range: TextRange,
 }
 
@@ -122,16 +137,34 @@ impl SourceTag {
     /// The name of its view.
     #[must_use]
     pub fn view(&self) -> String {
-        name::source_name(
-            self.name.as_ref().map(|name| name.value.as_str()),
-            self.args.text("contract"),
-        )
+        let alias = self.name.as_ref().map(|name| name.value.as_str());
+        let dataset = self
+            .dataset
+            .as_ref()
+            .and_then(|dataset| dataset.value.rsplit('.').next());
+        name::source_name(alias.or(dataset), self.args.text("contract"))
+    }
+
+    /// Whether its location or its columns come from the scenario that writes its data.
+    #[must_use]
+    pub fn needs_writer(&self) -> bool {
+        self.dataset.is_some()
+            || self.args.named("contract").is_none() && self.args.text("type") != Some("previous")
+    }
+
+    /// Whether it has no tag, because only a query names its dataset.
+    #[must_use]
+    pub fn is_implicit(&self) -> bool {
+        self.dataset
+            .as_ref()
+            .is_some_and(|dataset| dataset.range == self.range)
     }
 }
 
 /// `@sink(…) when … | otherwise`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SinkTag {
+    /// `@sink(orders)` and a bare `@sink` have a `name=` here.
     pub args: TagArgs,
     pub route: SinkRoute,
     /// The number of steps above it. The sink reads the last of them, or the first source if there
@@ -143,6 +176,12 @@ pub struct SinkTag {
 }
 
 impl SinkTag {
+    /// Whether the environment decides where it writes.
+    #[must_use]
+    pub fn has_default_location(&self) -> bool {
+        self.args.has_default_location()
+    }
+
     /// Its name, without the number of a repeated name.
     #[must_use]
     pub fn base_name(&self) -> String {
@@ -253,6 +292,8 @@ pub struct WindowTag {
     pub late: Option<Spanned<String>>,
     /// How long after the watermark a row still updates its windows.
     pub lateness: Option<Duration>,
+    /// The time zone in which days start, if it is not that of the event time.
+    pub zone: Option<Spanned<Zone>>,
     pub range: TextRange,
 }
 

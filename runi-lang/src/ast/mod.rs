@@ -48,7 +48,7 @@ pub struct ContractFile {
 /// `<Contract>/field/<name>/type`, `<Contract>/field/<name>/@<tag>`, `<Contract>/@<tag>` (with
 /// `#2`, `#3` … for repeated tags), `<Contract>/rule/<n>` (the title, or the expression),
 /// `<Contract>/rule/<n>/sql`. Keys of a feature file: `Step/<name>` or `Step/<name>@<version>`,
-/// `Scenario/<name>`.
+/// `Scenario/<name>`, and `<name>` for a sink without a contract.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ItemSpans(pub BTreeMap<String, TextRange>);
 

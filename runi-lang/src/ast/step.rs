@@ -31,7 +31,7 @@ pub struct StepUse {
     pub min_group: Option<Spanned<MinGroup>>,
     /// The resource request of this step's slice.
     pub resources: Option<Spanned<ResourceRequest>>,
-    /// The `@step(…)` tag.
+    /// The `@step(…)` tag. Without one, the empty range before the body.
     pub range: TextRange,
 }
 

@@ -49,6 +49,18 @@ impl TagArgs {
             .map(|arg| &arg.value)
     }
 
+    /// Whether a source or a sink says where its data is.
+    pub(crate) fn has_location(&self) -> bool {
+        ["path", "table", "topic"]
+            .iter()
+            .any(|name| self.named(name).is_some())
+    }
+
+    /// Whether a sink has a name instead of a location.
+    pub(crate) fn has_default_location(&self) -> bool {
+        self.named("name").is_some() && !self.has_location()
+    }
+
     /// The arguments without a name, in order.
     pub fn positional(&self) -> impl Iterator<Item = &Spanned<ArgValue>> {
         self.items

@@ -1,5 +1,5 @@
-//! Checks across scenarios: the order of layers, sinks with the same target, and labels that are
-//! lost between a sink and the source that reads its data.
+//! Checks across scenarios: the order of layers, sinks with the same target, and columns and
+//! labels that are lost between a sink and the source that reads its data.
 
 use super::api::{ContractEntry, EndpointFacts, GoldenInput, ScenarioFacts};
 use super::column_match::SourceColumnMatch;
@@ -9,16 +9,20 @@ use super::file_set::fold_case;
 use super::labeled::{
     LabeledColumn, LabeledEndpoint, LabeledSinks, LabeledSources, LinkResolver, WorkspaceScenarios,
 };
-use super::labels::{PrivacyLabel, accepts, is_as_strict};
+use super::labels::accepts;
 use super::masked_again::masked_by_others;
+use super::reader_columns::ReaderColumns;
 use super::rows_between::chosen_rows;
-use runi_model::contract::{Contract, Field};
+use super::shared_keys::shared_mask_keys;
+use runi_model::contract::{Contract, Field, PrivacyLabel};
 use runi_model::diagnostic::{Diagnostic, DiagnosticSpan};
 use runi_model::diagnostics::names::layer_order;
 use runi_model::diagnostics::privacy::{
     golden_leak, label_lost, rows_chosen_by_sensitive, without_inference,
 };
-use runi_model::diagnostics::sinks::{DataAccess, alert_into_data, golden_into_data, same_target};
+use runi_model::diagnostics::sinks::{
+    DataAccess, alert_into_data, golden_into_data, same_target, shared_retraction,
+};
 use runi_model::diagnostics::workspace::state_is_no_source;
 use runi_model::glob::{is_glob, literal_prefix, matcher, parents};
 use runi_model::ir::RecordFormat;
@@ -59,6 +63,7 @@ pub fn check_across_scenarios(
         }
     }
 
+    shared_retractions(scenarios, &sinks, &mut found);
     check_writes_into_data(scenarios, links, &mut found);
     goldens_into_inputs(scenarios, links, &mut found);
 
@@ -66,6 +71,7 @@ pub fn check_across_scenarios(
     let labeled_sources = LabeledSources::new(scenarios, links);
     found.extend(check_computed_columns(scenarios, &labeled_sinks, contract));
     found.extend(masked_by_others(scenarios, links));
+    found.extend(shared_mask_keys(scenarios));
     found.extend(chosen_rows(scenarios, links, contract, denies_inference));
 
     let mut reported = FxHashSet::default();
@@ -90,6 +96,7 @@ pub fn check_across_scenarios(
                 ));
             }
             found.extend(layer_problem(scenarios, at, source, &sinks));
+            found.extend(column_problems(scenarios, file, source, &sinks, contract));
 
             // `check_feature` reports a scenario that reads its own output.
             let is_own =
@@ -132,6 +139,35 @@ pub fn check_across_scenarios(
     }
 
     found
+}
+
+/// Reports sinks whose retractions would delete the rows that another scenario has taken from the
+/// same source.
+fn shared_retractions(
+    scenarios: &WorkspaceScenarios<'_>,
+    sinks: &SinksByPath<'_>,
+    found: &mut Vec<Diagnostic>,
+) {
+    let inputs = |scenario: usize| -> FxHashSet<&str> {
+        let facts = scenarios.get(scenario).into_iter();
+        let inputs = facts.flat_map(|(_, facts)| facts.inputs());
+        inputs.map(|(path, _)| path).collect()
+    };
+
+    for writers in sinks.values().filter(|writers| writers.len() > 1) {
+        for (at, sink) in writers.iter().filter(|(_, sink)| sink.retracts) {
+            let rival = writers
+                .iter()
+                .find(|(other, _)| other != at && !inputs(*other).is_disjoint(&inputs(*at)));
+            if let Some((other, rival)) = rival {
+                found.push(shared_retraction(
+                    span(scenarios, *at, sink),
+                    &sink.path,
+                    span(scenarios, *other, rival),
+                ));
+            }
+        }
+    }
 }
 
 /// Reports a golden that would contain real rows.
@@ -302,6 +338,37 @@ fn layer_problem(
         .then(|| layer_order(span(scenarios, reader, source), layer, other, data, sink))
 }
 
+/// Compares the contract of a source in `file` with the columns of the only sink that writes its
+/// data, if that sink has no contract.
+fn column_problems(
+    scenarios: &WorkspaceScenarios<'_>,
+    file: &str,
+    source: &EndpointFacts,
+    sinks: &SinksByPath<'_>,
+    contract: &dyn Fn(&str) -> Option<ContractEntry>,
+) -> Vec<Diagnostic> {
+    let Some([(writer, sink)]) = sinks.get(source.path.as_str()).map(Vec::as_slice) else {
+        return Vec::new();
+    };
+    if source.is_inferred || sink.columns.is_empty() || sink.format != source.format {
+        return Vec::new();
+    }
+    let (Some(contract), Some((_, writer))) = (
+        source.contract.as_deref().and_then(contract),
+        scenarios.get(*writer),
+    ) else {
+        return Vec::new();
+    };
+
+    let reader = ReaderColumns {
+        span: source.span(file),
+        contract: &contract,
+        format: source.format,
+        file_fields: &source.file_fields,
+    };
+    reader.mismatches(&writer.slug, &sink.columns)
+}
+
 /// The sinks that write what a source reads.
 fn sinks_read_by<'f>(
     source: &EndpointFacts,
@@ -453,7 +520,7 @@ fn lost_label<'l>(
 ) -> Option<&'l PrivacyLabel> {
     let keeps = |label: &PrivacyLabel| match is_sink {
         true => accepts(contract, field, label).is_ok(),
-        false => is_as_strict(contract, field, label),
+        false => contract.protects(field, label),
     };
     // A column that mixes several values can declare only one category of personal data, so one of
     // them is enough.

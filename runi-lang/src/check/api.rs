@@ -1,10 +1,12 @@
 //! Input and output of the checks.
 
 use super::computed::MaskedSinkColumn;
+use super::datasets::{DatasetEntry, DatasetKey};
 use super::flow::StepFlows;
 use super::labeled::LabeledColumn;
 use super::leaks::RevealedPresence;
 use super::rows_between::SinkRows;
+use super::shared_keys::HerdKey;
 use crate::ast::{ParamType, Spanned, StepAction, StepDef};
 use crate::workspace::{Environment, Herd};
 use runi_model::contract::{OnFail, PrivacyRelease};
@@ -27,6 +29,10 @@ pub trait WorkspaceLookup {
     fn step_names(&self) -> Vec<String>;
     /// The definition of a step. Only [`super::build_pipelines`] calls this.
     fn step_body(&self, key: &StepKey) -> Option<Arc<StepDef>>;
+    /// The sinks that a source with this key may refer to.
+    fn datasets(&self, key: &DatasetKey) -> Vec<Arc<DatasetEntry>>;
+    /// Every sink's name, for suggestions.
+    fn dataset_names(&self) -> Vec<String>;
     fn environment(&self) -> &Environment;
     fn herd(&self, name: &str) -> Option<Arc<Herd>>;
     /// Every herd's name, for suggestions.
@@ -34,7 +40,7 @@ pub trait WorkspaceLookup {
 }
 
 /// A contract and the file that defines it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContractEntry {
     pub binding: Arc<ContractBinding>,
     /// Relative to the workspace.
@@ -187,6 +193,8 @@ pub struct ScenarioFacts {
     pub contracts: Vec<String>,
     /// Whether its herd denies inference.
     pub(crate) denies_inference: bool,
+    /// `None` unless it has a herd and needs a mask key.
+    pub(crate) herd_key: Option<HerdKey>,
     /// Whether it has `@schedule(after=inputs)`.
     pub(crate) runs_after_inputs: bool,
     /// Its other tags, such as `@nightly`.
@@ -249,13 +257,23 @@ pub struct EndpointFacts {
     pub path: String,
     /// The glob for the files of all days, if a variable with a date is in the path.
     pub(crate) all_days_glob: Option<String>,
+    /// The path with its `${start}` and `${end}`, if it has any.
+    pub(crate) template: Option<String>,
     /// For a sink that writes files with `partition=`, the glob of these files.
     pub(crate) partition_files: Option<String>,
     pub format: RecordFormat,
     /// Whether a sink preserves the existing rows of its target, so that several sinks can share
     /// it.
     pub is_incremental: bool,
+    /// The name of its contract. For a source whose contract is inferred from a sink without one,
+    /// the qualified name of that sink.
     pub contract: Option<String>,
+    /// For a source, whether its contract follows from its writer.
+    pub(crate) is_inferred: bool,
+    /// For a sink without a contract, its columns.
+    pub(crate) columns: Vec<(String, DataType)>,
+    /// For a source, the fields of `filename=` and `file_modified=`.
+    pub(crate) file_fields: Vec<String>,
     /// The labeled columns that a source reads, or that a sink writes unmasked.
     pub(crate) labeled: Vec<LabeledColumn>,
     /// For a sink, the columns that reveal which source cells are null.
@@ -270,6 +288,8 @@ pub struct EndpointFacts {
     pub(crate) previous: bool,
     /// For a source, whether it has `nulls=`, so that a computed string can become null.
     pub(crate) has_own_nulls: bool,
+    /// For a sink, whether it deletes the rows that its scenario filters out.
+    pub(crate) retracts: bool,
     /// Whether it is a quarantine that contains raw records.
     pub has_raw_records: bool,
     /// The value of `table=`, if it is used instead of a path.
@@ -299,10 +319,14 @@ impl EndpointFacts {
         Self {
             path,
             all_days_glob: None,
+            template: None,
             partition_files: None,
             format,
             is_incremental: false,
             contract: None,
+            is_inferred: false,
+            columns: Vec::new(),
+            file_fields: Vec::new(),
             labeled: Vec::new(),
             presences: Vec::new(),
             masked: Vec::new(),
@@ -310,6 +334,7 @@ impl EndpointFacts {
             view: String::new(),
             previous: false,
             has_own_nulls: false,
+            retracts: false,
             has_raw_records: false,
             table: None,
             at,

@@ -12,8 +12,10 @@ use crate::ast::SinkTag;
 use runi_model::contract::{Contract, DuplicatePolicy};
 use runi_model::diagnostic::TextRange;
 use runi_model::diagnostics::changes::unsupported_in_cdc;
-use runi_model::ir::{DELETED_FIELD, NodeKind, RowAction, RowRoute, RowsNode, SinkNode};
-use runi_model::types::DataType;
+use runi_model::ir::{
+    COMMIT_TIME_FIELD, DELETED_FIELD, NodeKind, RowAction, RowRoute, RowsNode, SinkNode, VALID_FROM,
+};
+use runi_model::types::{DataType, TimeUnit};
 
 fn is_cdc_source(source: &ResolvedEndpoint) -> bool {
     source.is_stream
@@ -115,7 +117,9 @@ fn problems(
         else {
             continue;
         };
-        if let Some((message, help)) = sink_problem(sink, checked, node, view) {
+        let problem = history_problem(contract, checked, node, view)
+            .or_else(|| sink_problem(sink, checked, node, view));
+        if let Some((message, help)) = problem {
             problems.push((sink.range, message, help));
         }
     }
@@ -214,6 +218,53 @@ fn contract_problem(contract: &Contract) -> Option<(String, String)> {
     None
 }
 
+/// The message and help if a sink and the commit times of the `source` do not fit together.
+fn history_problem(
+    source: &Contract,
+    checked: &CheckedSink,
+    node: &SinkNode,
+    view: &ScenarioView,
+) -> Option<(String, String)> {
+    let name = &source.name;
+    if checked.endpoint.mode != SinkMode::History {
+        let message = format!(
+            "with `{COMMIT_TIME_FIELD}`, a batch has every version of a row, which only \
+             `mode=history` can store"
+        );
+        let help = "write this sink in another scenario, whose source lacks the field".to_owned();
+        return source.field(COMMIT_TIME_FIELD).map(|_| (message, help));
+    }
+
+    // With a coarser unit, the versions of different transactions could have the same key.
+    let is_exact = |ty: &DataType| {
+        matches!(
+            ty,
+            DataType::Timestamp {
+                unit: TimeUnit::Microsecond | TimeUnit::Nanosecond,
+                zone: Some(_),
+            }
+        )
+    };
+    let is_commit_time = find(&view.cols, VALID_FROM).is_some_and(|col| {
+        let mut origins = col.origins.keys();
+        col.is_unchanged()
+            && is_exact(&col.column.ty)
+            && origins.all(|origin| origin.column == COMMIT_TIME_FIELD)
+    });
+    let mut written = node.columns.iter();
+    if is_commit_time && written.all(|column| column.name != VALID_FROM || is_exact(&column.ty)) {
+        return None;
+    }
+
+    Some((
+        format!("`{VALID_FROM}` must be the commit time of a change, as a `timestamp(UTC)`"),
+        format!(
+            "add `{COMMIT_TIME_FIELD}  timestamp(UTC)  @required` to `{name}`, and the step \
+             `@do rename {COMMIT_TIME_FIELD} to {VALID_FROM}`"
+        ),
+    ))
+}
+
 /// The message and help if a sink would not mirror the source table.
 fn sink_problem(
     sink: &SinkTag,
@@ -241,12 +292,15 @@ fn sink_problem(
             format!("a step drops or changes `{DELETED_FIELD}`"),
             "leave it as it is; `keep where` removes other rows".to_owned(),
         )
-    } else if checked.endpoint.mode != SinkMode::Merge
+    } else if !matches!(checked.endpoint.mode, SinkMode::Merge | SinkMode::History)
         || sink.args.text("delete").map(str::trim) != Some(DELETED_FIELD)
     {
         (
             "this sink would not mirror the table".to_owned(),
-            format!("write to a table, with `mode=merge, delete=\"{DELETED_FIELD}\"`"),
+            format!(
+                "write to a table, with `mode=merge, delete=\"{DELETED_FIELD}\"`, or the same \
+                 with `mode=history`"
+            ),
         )
     } else if let Some(key) =
         key.filter(|key| key.duplicates != DuplicatePolicy::KeepLast || key.order.is_some())

@@ -414,7 +414,7 @@ pub(crate) fn add_alerts(
 
     let mut ages = RowChoices::default();
     for (source, view) in scenario.sources.iter().zip(&checker.views) {
-        let entry = checker.ctx.contract_of(&source.args);
+        let entry = checker.contract_of_source(source);
         let column = entry.and_then(|entry| {
             find(
                 &view.cols,

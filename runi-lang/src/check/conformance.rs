@@ -59,11 +59,13 @@ fn has_type_of(ctx: &CheckContext<'_>, found: &DataType, field: &Field) -> bool 
 }
 
 /// Checks the columns of a sink: each exists, has the right type, and is not null where the
-/// contract requires a value.
+/// contract requires a value. With `has_deletes`, only the columns that a delete needs must have a
+/// value in every row; the engine checks the others.
 pub(crate) fn check_sink_columns(
     ctx: &CheckContext<'_>,
     cols: &[TracedColumn],
     entry: &ContractEntry,
+    has_deletes: bool,
     span: &DiagnosticSpan,
 ) {
     check_schema(ctx, cols, entry, span);
@@ -73,6 +75,7 @@ pub(crate) fn check_sink_columns(
         .fields
         .iter()
         .filter(|field| is_never_null(contract, &field.name))
+        .filter(|field| !has_deletes || contract.is_needed_by_deletes(&field.name))
     {
         if find(cols, &field.name)
             .is_some_and(|col| col.column.nullable && has_type_of(ctx, &col.column.ty, field))

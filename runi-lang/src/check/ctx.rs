@@ -8,7 +8,6 @@ use crate::ast::{ScenarioDef, SpannedSql, TagArgs};
 use crate::workspace::plugin;
 use runi_model::diagnostic::{Diagnostic, DiagnosticSpan, TextRange, TextSize};
 use runi_model::diagnostics::{names, types};
-use runi_model::interval::Interval;
 use runi_model::schema::Schema;
 use runi_model::sql::{
     ImpossibleComparison, SqlBindings, SqlEngine, SqlError, SqlErrorKind, TypedExpr, TypedQuery,
@@ -176,7 +175,7 @@ impl<'a> CheckContext<'a> {
         let used = used.map(|(name, variable)| (name.clone(), variable.binding()));
         let bounds = test_interval(scenario)
             .into_iter()
-            .flat_map(Interval::bindings);
+            .flat_map(|interval| interval.bindings(scenario.zone()));
         let used = used
             .filter(|(name, _)| scenario.interval.is_none() || !BOUNDS.contains(&name.as_str()));
         bounds

@@ -65,6 +65,7 @@ pub(crate) fn check_extras(
 
     check_examples(checker, sinks);
     check_prose(checker, sinks);
+    super::unused::check_unused_steps(checker);
 
     let denies_inference = checker.herd().is_some_and(|herd| herd.denies_inference);
     std::mem::take(&mut sinks.choices).report(checker.ctx, denies_inference);

@@ -1,6 +1,6 @@
 //! Checks the scenarios and reusable steps of a feature file, and builds its pipelines.
 
-use super::api::{CheckedFeature, EndpointFacts, ScenarioFacts, WorkspaceLookup};
+use super::api::{CheckedFeature, ContractEntry, EndpointFacts, ScenarioFacts, WorkspaceLookup};
 use super::ctx::CheckContext;
 use super::extras::check_extras;
 use super::flow::StepFlows;
@@ -9,14 +9,15 @@ use super::labeled::{LabeledColumn, columns_of_raw_records, columns_of_sink, col
 use super::location::{ResolvedEndpoint, SinkMode};
 use super::reusable::check_steps;
 use super::scenario::ScenarioChecker;
+use super::shared_keys::HerdKey;
 use super::sinks::{CheckedSink, check_sinks};
-use crate::ast::{FeatureFile, SinkRoute, TagArgs};
+use crate::ast::{FeatureFile, SinkRoute, SourceTag, TagArgs};
 use runi_model::document::DocumentVersion;
 use runi_model::ir::{CsvDialect, Pipeline};
 use runi_model::sql::SqlEngine;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-/// Checks a feature file. From other files, it uses only contracts and signatures.
+/// Checks a feature file. From other files, it uses only contracts, signatures and datasets.
 #[must_use]
 pub fn check_feature(
     path: &str,
@@ -36,36 +37,37 @@ pub fn check_feature(
 
         let raw_columns = raw_columns(&checker);
         let denies_inference = checker.herd().is_some_and(|herd| herd.denies_inference);
+        let mask_key = sinks.mask_key.as_deref();
+        let herd_key = mask_key.and_then(|reference| HerdKey::of(&checker, reference));
         let is_cdc_stream = super::cdc::is_cdc_stream(&checker);
+        let sources = scenario.sources.iter().zip(&checker.endpoints);
+        let sources = sources
+            .filter_map(|(source, endpoint)| source_facts(&checker, source, endpoint))
+            .collect();
         let mut facts = ScenarioFacts {
             denies_inference,
+            herd_key,
+            sources,
             ..checker.facts
         };
-
-        for (source, endpoint) in scenario.sources.iter().zip(&checker.endpoints) {
-            let labeled = ctx
-                .contract_of(&source.args)
-                .map(|contract| columns_of_source(&contract))
-                .unwrap_or_default();
-            let facts_of_source = endpoint_facts(&source.args, endpoint, labeled);
-            facts
-                .sources
-                .extend(facts_of_source.map(|facts| EndpointFacts {
-                    view: source.view(),
-                    ..facts
-                }));
-        }
 
         for (sink, checked_sink) in scenario.sinks.iter().zip(sinks.sinks) {
             let raw_columns = raw_columns
                 .as_ref()
                 .filter(|_| sink.route == SinkRoute::Invalid);
             let mut labeled = raw_columns.cloned().unwrap_or_default();
-            if let Some(contract) = ctx.contract_of(&sink.args) {
-                labeled.extend(columns_of_sink(&contract, &checked_sink));
+            let mut columns = Vec::new();
+            match ctx.contract_of(&sink.args) {
+                Some(contract) => labeled.extend(columns_of_sink(&contract, &checked_sink)),
+                None => {
+                    let written = checked_sink.written_columns().into_iter();
+                    columns.extend(written.map(|column| (column.name, column.ty)));
+                }
             }
 
             let facts_of_sink = endpoint_facts(&sink.args, &checked_sink.endpoint, labeled);
+            let node = checked_sink.node.as_ref();
+            let retracts = node.is_some_and(|node| !node.retractions.is_empty());
             let CheckedSink {
                 presences,
                 rows,
@@ -81,7 +83,9 @@ pub fn check_feature(
             facts.sinks.extend(facts_of_sink.map(|sink| EndpointFacts {
                 // The initial snapshot of a CDC stream replaces all rows.
                 is_incremental: sink.is_incremental && (rows.is_quarantine || !is_cdc_stream),
+                retracts,
                 has_raw_records,
+                columns,
                 presences,
                 rows,
                 masked,
@@ -131,20 +135,44 @@ fn raw_columns(checker: &ScenarioChecker<'_, '_>) -> Option<Vec<LabeledColumn>> 
     if !checker.keeps_raw_records() {
         return None;
     }
-    let names: BTreeSet<&str> = checker
+    let contracts: BTreeMap<(String, String), ContractEntry> = checker
         .scenario
         .sources
         .iter()
-        .filter_map(|source| source.args.text("contract"))
+        .filter_map(|source| checker.contract_of_source(source))
+        .map(|entry| {
+            let binding = &entry.binding;
+            let key = (binding.contract.name.clone(), binding.hash.clone());
+            (key, entry)
+        })
         .collect();
-    let contracts = names
-        .into_iter()
-        .filter_map(|name| checker.ctx.lookup.contract(name));
     Some(
         contracts
-            .flat_map(|contract| columns_of_raw_records(&contract))
+            .values()
+            .flat_map(columns_of_raw_records)
             .collect(),
     )
+}
+
+/// The facts of a source. `None` if its location has errors.
+fn source_facts(
+    checker: &ScenarioChecker<'_, '_>,
+    source: &SourceTag,
+    endpoint: &ResolvedEndpoint,
+) -> Option<EndpointFacts> {
+    let labeled = checker
+        .contract_of_source(source)
+        .map(|contract| columns_of_source(&contract))
+        .unwrap_or_default();
+    let mut facts = endpoint_facts(&source.args, endpoint, labeled)?;
+
+    facts.view = source.view();
+    let file_fields = endpoint.location.as_ref()?.shape.file_fields();
+    facts.file_fields = file_fields.cloned().collect();
+    if let Some(name) = checker.inferred_contract_name(source) {
+        (facts.contract, facts.is_inferred) = (Some(name), true);
+    }
+    Some(facts)
 }
 
 /// The facts that sources and sinks have in common. `None` for an endpoint with errors.
@@ -157,6 +185,7 @@ fn endpoint_facts(
     let path = any_interval_glob(&location.path);
     Some(EndpointFacts {
         all_days_glob: endpoint.all_days_glob.clone(),
+        template: (path != location.path).then(|| location.path.clone()),
         has_own_nulls: location
             .format
             .nulls()
@@ -211,7 +240,11 @@ pub fn build_pipelines(
             raw_quarantine: checker.keeps_raw_records(),
             variables: checker.variables,
             interval: scenario.interval.as_ref().map(|interval| interval.value),
+            interval_zone: scenario.zone(),
+            lookback: std::num::NonZeroU16::new(scenario.lookback),
+            upstream_paths: Vec::new(),
             during: None,
+            unbound_locations: Vec::new(),
             stream: checker.streaming.map(|streaming| streaming.stream),
             schedule: scenario
                 .schedule

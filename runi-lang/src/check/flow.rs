@@ -3,7 +3,7 @@
 //! This is all that other files' checks know about a step's body, so an edit that preserves the
 //! flow affects only the step's own file.
 
-use super::column::{TracedColumn, find, less_certain};
+use super::column::{TracedColumn, find, less_certain, schema};
 use super::ctx::CheckContext;
 use super::labels::{PrivacyLabels, SensitiveField};
 use super::query::{select, type_select};
@@ -11,9 +11,10 @@ use super::reusable::placeholders;
 use super::rows::type_rows;
 use crate::ast::StepDef;
 use runi_model::contract::OnFail;
+use runi_model::ir::RowAction;
 use runi_model::schema::Column;
 use runi_model::sql::{
-    ColumnRef, Dependence, Influence, LineageCertainty, SqlBinding, SqlBindings,
+    ColumnRef, Dependence, Influence, LineageCertainty, QueryOutline, SqlBinding, SqlBindings,
 };
 use runi_model::types::DataType;
 use serde::{Deserialize, Serialize};
@@ -23,12 +24,15 @@ use serde::{Deserialize, Serialize};
 pub struct StepFlows {
     /// In the order of [`OnFail::ALL`]. `None` if the body has errors.
     flows: [Option<StepFlow>; 3],
+    /// The outline of its `select`, if it has one.
+    pub(crate) outline: Option<QueryOutline>,
 }
 
 impl StepFlows {
     pub(crate) fn of(ctx: &CheckContext<'_>, def: &StepDef) -> Self {
         Self {
             flows: OnFail::ALL.map(|on_fail| StepFlow::of(ctx, def, on_fail)),
+            outline: outline_of_step(ctx, def),
         }
     }
 
@@ -46,6 +50,31 @@ pub(crate) struct StepFlow {
     pub(crate) columns: Vec<ColumnFlow>,
     /// What decides which rows there are.
     rows: Vec<(ColumnRef, Dependence)>,
+    pub(crate) effects: RowEffects,
+}
+
+/// What a body does to rows, apart from the operators of its `select`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RowEffects {
+    /// Whether it has a `keep where` or a `drop where`.
+    pub(crate) filters: bool,
+    pub(crate) quarantines: bool,
+    pub(crate) reads_clock: bool,
+}
+
+/// The outline of a step's `select`, in which views and columns have the names of [`StepFlow`],
+/// except that the input is `input`. `None` if it has no `select`, or errors.
+pub(crate) fn outline_of_step(ctx: &CheckContext<'_>, def: &StepDef) -> Option<QueryOutline> {
+    let sql = select(&def.body)?;
+    let passed = placeholders(&ctx.muted(ctx.path), def, true)?;
+
+    let views = passed.views.iter();
+    let mut views: Vec<_> = views
+        .map(|(name, cols)| (name.clone(), schema(cols)))
+        .collect();
+    views.push(("input".to_owned(), schema(&passed.input)));
+    ctx.engine
+        .outline(&sql.text, &views, &passed.bindings, false)
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -76,6 +105,7 @@ impl StepFlow {
             return None;
         }
 
+        let mut effects = RowEffects::default();
         let (cols, choices, is_broken) = match select(&def.body) {
             Some(sql) => {
                 passed.views.push(("input".to_owned(), passed.input));
@@ -88,6 +118,7 @@ impl StepFlow {
                     on_fail,
                     &|_| false,
                 );
+                effects.quarantines = on_fail == OnFail::Quarantine && !typed.then.is_empty();
                 (typed.cols, typed.choices, typed.is_broken)
             }
             None => {
@@ -97,6 +128,13 @@ impl StepFlow {
                     .keys()
                     .filter_map(|name| find(&rows.cols, name).cloned())
                     .collect();
+                effects = RowEffects {
+                    filters: rows.actions.iter().any(|action| {
+                        matches!(action, RowAction::KeepWhere(_) | RowAction::DropWhere(_))
+                    }),
+                    quarantines: rows.quarantines,
+                    reads_clock: rows.clock.is_some(),
+                };
                 (written, rows.choices, rows.is_broken)
             }
         };
@@ -107,6 +145,7 @@ impl StepFlow {
         Some(Self {
             columns: cols.iter().map(ColumnFlow::of).collect(),
             rows: reads(&choices.labels()).collect(),
+            effects,
         })
     }
 

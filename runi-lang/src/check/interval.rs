@@ -1,18 +1,14 @@
 //! Checks scenarios with `@interval`, whose paths and bounds are only known at run time.
 
-use super::column::{TracedColumn, find};
 use super::ctx::CheckContext;
 use super::location::{ResolvedEndpoint, SinkMode};
 use super::scenario::ScenarioChecker;
-use super::since::SinceArgument;
 use crate::ast::ScenarioDef;
 use crate::ast::SpannedSql;
 use runi_model::diagnostic::DiagnosticSpan;
 use runi_model::diagnostics::names::connector_argument;
-use runi_model::diagnostics::sinks::{
-    local_day, overwritten_interval, overwritten_rows, shared_by_intervals,
-};
-use runi_model::interval::{Interval, IntervalUnit};
+use runi_model::diagnostics::sinks::{local_day, overwritten_interval, overwritten_rows};
+use runi_model::interval::{Interval, split_local_date};
 use runi_model::schema::Column;
 use runi_model::sql::{SqlBinding, SqlBindings, token_form};
 use runi_model::types::DataType;
@@ -41,13 +37,7 @@ pub(crate) fn check_overwrite(
     endpoint: &ResolvedEndpoint,
     span: &DiagnosticSpan,
 ) {
-    // A new file can contain a whole day, but new rows are only a part of it.
-    let has_new_rows = checker
-        .endpoints
-        .iter()
-        .any(|source| matches!(source.since, Some(SinceArgument::Column(_))));
-    let replaces =
-        endpoint.mode == SinkMode::Overwrite || endpoint.mode == SinkMode::Replace && has_new_rows;
+    let replaces = endpoint.mode == SinkMode::Overwrite;
     let Some(location) = &endpoint.location else {
         return;
     };
@@ -97,49 +87,6 @@ pub(crate) fn check_overwrite(
     }
 }
 
-/// Warns about `mode=replace` by columns whose values several intervals share.
-pub(crate) fn check_replaced(
-    checker: &ScenarioChecker<'_, '_>,
-    endpoint: &ResolvedEndpoint,
-    by: &[String],
-    cols: &[TracedColumn],
-    span: &DiagnosticSpan,
-) {
-    let (Some(unit), Some(location)) = (
-        checker.scenario.interval.as_ref().map(|unit| unit.value),
-        &endpoint.location,
-    ) else {
-        return;
-    };
-
-    let names_time = |name: &str| {
-        let names_day =
-            ["dt", "ds"].contains(&name) || name.contains("date") || name.contains("day");
-        name.contains(unit.as_str())
-            || name.contains("time")
-            || names_day && unit != IntervalUnit::Hour
-    };
-    let may_have_interval = |col: &TracedColumn| match col.column.ty {
-        DataType::Timestamp { .. } | DataType::Unknown => true,
-        DataType::Date => unit != IntervalUnit::Hour,
-        // A number or a string can also represent a time.
-        _ => !col.is_unchanged() || names_time(&col.column.name.to_lowercase()),
-    };
-
-    let is_shared = !by.is_empty()
-        && by
-            .iter()
-            .all(|name| find(cols, name).is_some_and(|col| !may_have_interval(col)));
-    if endpoint.mode == SinkMode::Replace
-        && is_shared
-        && any_interval_glob(&location.path) == location.path
-    {
-        checker
-            .ctx
-            .emit(shared_by_intervals(span.clone(), unit.as_str(), by));
-    }
-}
-
 /// Reports an incremental source in a scenario whose interval already determines the rows to read.
 pub(crate) fn check_source(checker: &ScenarioChecker<'_, '_>, endpoint: &ResolvedEndpoint) {
     if endpoint.since.is_some() && !endpoint.is_stream && checker.scenario.interval.is_some() {
@@ -155,7 +102,7 @@ pub(crate) fn check_source(checker: &ScenarioChecker<'_, '_>, endpoint: &Resolve
 }
 
 /// Reports a comparison of a date `$start` or `$end` with one of these columns whose zone is not
-/// UTC.
+/// UTC, unless the interval has a `zone=`.
 pub(crate) fn check_zones<'c>(
     ctx: &CheckContext<'_>,
     sql: &SpannedSql,
@@ -168,8 +115,8 @@ pub(crate) fn check_zones<'c>(
                 value,
                 SqlBinding::Value {
                     ty: DataType::Date,
-                    ..
-                }
+                    text: Some(text),
+                } if split_local_date(text).is_none()
             )
     }) {
         return;

@@ -8,12 +8,12 @@ use super::api::{ContractEntry, EndpointFacts, ScenarioFacts};
 use super::column_match::SourceColumnMatch;
 use super::file_set::{FileSet, fold_case};
 use super::glob::{alternatives, directory_prefix};
-use super::labels::{PrivacyLabel, labels_of};
 use super::sinks::CheckedSink;
 use globset::GlobSet;
-use runi_model::contract::{Contract, Field};
+use runi_model::contract::{Contract, Field, PrivacyLabel};
+use runi_model::diagnostic::DiagnosticSpan;
 use runi_model::glob::{is_glob, literal_prefix, matcher, parents};
-use runi_model::ir::{RecordFormat, path_in_location};
+use runi_model::ir::{DataLocation, RecordFormat, path_in_location};
 use runi_model::sql::MaskSet;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -402,30 +402,34 @@ impl<'f> SensitiveColumns<'f> {
             .collect()
     }
 
-    /// The fields of `contract` that may receive sensitive values when it is used to read a sink's
-    /// files. Until the sink has run, these files hold other data.
+    /// The names of the sensitive columns at a location, and of the fields of `contract` that may
+    /// receive their values.
     #[must_use]
-    pub fn of_output(&self, sink: &EndpointFacts, contract: &Contract) -> BTreeSet<String> {
-        let mut names = BTreeSet::new();
-        for other in self
+    pub fn at(&self, location: &DataLocation, contract: Option<&Contract>) -> BTreeSet<String> {
+        let reader = EndpointFacts::new(
+            location.of_all_intervals().path,
+            location.record_format(),
+            DiagnosticSpan::file("").at,
+        );
+        let others = self
             .sources
-            .sharing_files_with(sink)
+            .sharing_files_with(&reader)
             .into_iter()
-            .chain(self.sinks.read_by(sink))
-            .map(|other| other.facts)
-        {
+            .chain(self.sinks.read_by(&reader));
+
+        let mut names = BTreeSet::new();
+        for other in others.map(|other| other.facts) {
             let matching = if other.has_raw_records {
                 SourceColumnMatch::Unknown
             } else {
-                SourceColumnMatch::of(other.format, sink.format)
+                SourceColumnMatch::of(other.format, reader.format)
             };
-            names.extend(
-                other
-                    .labeled
-                    .iter()
-                    .flat_map(|column| matching.fields(column, contract))
-                    .map(|field| field.name.clone()),
-            );
+
+            for column in &other.labeled {
+                let fields = contract.map(|contract| matching.fields(column, contract));
+                names.extend(fields.into_iter().flatten().map(|field| field.name.clone()));
+                names.insert(column.name.clone());
+            }
         }
         names
     }
@@ -567,7 +571,7 @@ fn labeled_fields(
         .iter()
         .enumerate()
         .filter_map(move |(position, field)| {
-            let labels = labels_of(contract, field);
+            let labels = contract.labels_of(field);
             (!labels.is_empty()).then_some((position, field, labels))
         })
 }

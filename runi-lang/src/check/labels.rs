@@ -2,12 +2,10 @@
 //! that their values took.
 
 use super::ContractEntry;
-use runi_model::contract::{Classification, Contract, Field};
+use runi_model::contract::{Classification, Contract, Field, PrivacyLabel};
 use runi_model::diagnostic::DiagnosticSpan;
 use runi_model::sql::ColumnRef;
-use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::sync::Arc;
 
 /// Why a field may not hold a labeled value without a mask. `field` is `Contract.field`.
@@ -30,34 +28,6 @@ pub(crate) enum UnprotectedField {
     NoContract,
 }
 
-/// A reason why a value must not be written unmasked.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum PrivacyLabel {
-    /// `@pii(category)`.
-    Pii(String),
-    /// `@access(role, …)`, sorted.
-    Access(Vec<String>),
-    /// `@classification(level)`; `own` if it is that of the field, not of the whole contract.
-    Classified { level: Classification, own: bool },
-}
-
-impl PrivacyLabel {
-    /// Whether it belongs to the field, not to the whole contract.
-    pub(crate) fn is_own(&self) -> bool {
-        !matches!(self, Self::Classified { own: false, .. })
-    }
-}
-
-impl fmt::Display for PrivacyLabel {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Pii(category) => write!(f, "@pii({category})"),
-            Self::Access(roles) => write!(f, "@access({})", roles.join(", ")),
-            Self::Classified { level, .. } => write!(f, "@classification({})", level.as_str()),
-        }
-    }
-}
-
 /// A sensitive field of a contract, in one view of a scenario.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct SensitiveField {
@@ -68,6 +38,8 @@ pub(crate) struct SensitiveField {
     pub(crate) span: DiagnosticSpan,
     /// Never empty; sorted.
     pub(crate) labels: Vec<PrivacyLabel>,
+    /// See [`Contract::is_key_field`].
+    is_key: bool,
 }
 
 impl SensitiveField {
@@ -86,12 +58,18 @@ impl SensitiveField {
         self.name.rsplit('.').next().unwrap_or_default()
     }
 
-    /// Whether the field has `@pii` or `@access`. A join reveals the values of such a field, but
-    /// not those of one that is only classified.
+    /// Whether the field has `@pii` or `@access`.
     fn is_personal(&self) -> bool {
         self.labels
             .iter()
             .any(|label| matches!(label, PrivacyLabel::Pii(_) | PrivacyLabel::Access(_)))
+    }
+
+    fn classification(&self) -> Option<Classification> {
+        self.labels.iter().find_map(|label| match label {
+            PrivacyLabel::Classified { level, .. } => Some(*level),
+            PrivacyLabel::Pii(_) | PrivacyLabel::Access(_) => None,
+        })
     }
 
     /// Whether everyone who may see this field may also see `other`: both have the same category,
@@ -188,7 +166,7 @@ impl PrivacyLabels {
     /// The labels of a contract's field in a view.
     pub(crate) fn of_field(entry: &ContractEntry, field: &Field, view: &str) -> Self {
         let contract = &entry.binding.contract;
-        let labels = labels_of(contract, field);
+        let labels = contract.labels_of(field);
         if labels.is_empty() {
             return Self::default();
         }
@@ -203,6 +181,7 @@ impl PrivacyLabels {
             view: view.to_owned(),
             span,
             labels,
+            is_key: contract.is_key_field(&field.name),
         });
         Self {
             fields: BTreeMap::from([(key, SensitiveInfluence { field, trail: None })]),
@@ -219,6 +198,7 @@ impl PrivacyLabels {
             view: source.view.clone(),
             span: DiagnosticSpan::file(""),
             labels,
+            is_key: false,
         };
         Self {
             fields: BTreeMap::from([(
@@ -335,12 +315,19 @@ impl PrivacyLabels {
             .for_each(|(key, presence)| self.add_presence(key, presence));
     }
 
-    /// Adds the labels of a column that a condition compares with this one for equality. Classified
-    /// data does not count, because its keys are compared with those of other datasets. Neither
-    /// does a value of a category that this column has anyway.
+    /// Adds the labels of a column that a condition compares with this one for equality. A key that
+    /// is only classified does not count, because keys exist to be compared with other datasets.
+    /// Neither does a category or a classification that this column has anyway.
     pub(crate) fn merge_equal(&mut self, other: &Self) {
         let is_new = |other: &SensitiveInfluence| {
-            other.field.is_personal() && !self.iter().any(|own| own.field.covers(&other.field))
+            let field = &other.field;
+            let level = self
+                .iter()
+                .filter_map(|own| own.field.classification())
+                .max();
+
+            field.is_personal() && !self.iter().any(|own| own.field.covers(field))
+                || !field.is_key && field.classification() > level
         };
         let fields = other.fields.iter().filter(|(_, other)| is_new(other));
         let new: Vec<(Arc<str>, SensitiveInfluence)> = fields
@@ -383,28 +370,6 @@ pub(crate) fn is_dataset_level_only(
             PrivacyLabel::Classified { level, own: false } if classification >= Some(*level)
         )
     })
-}
-
-/// The labels of a contract's field, sorted.
-pub(crate) fn labels_of(contract: &Contract, field: &Field) -> Vec<PrivacyLabel> {
-    let sensitivity = &field.sensitivity;
-    let mut labels: Vec<PrivacyLabel> = sensitivity
-        .pii
-        .iter()
-        .map(|category| PrivacyLabel::Pii(category.clone()))
-        .collect();
-    if !sensitivity.access.is_empty() {
-        let mut roles = sensitivity.access.clone();
-        roles.sort();
-        roles.dedup();
-        labels.push(PrivacyLabel::Access(roles));
-    }
-    labels.extend(
-        contract
-            .secret_level(field)
-            .map(|(level, own)| PrivacyLabel::Classified { level, own }),
-    );
-    labels
 }
 
 /// Whether a field may contain a value with this label unmasked.
@@ -457,21 +422,4 @@ pub(crate) fn accepts(
             }),
         },
     }
-}
-
-/// Whether a field has this label or a stricter one.
-pub(crate) fn is_as_strict(contract: &Contract, field: &Field, label: &PrivacyLabel) -> bool {
-    labels_of(contract, field)
-        .iter()
-        .any(|own| match (own, label) {
-            (PrivacyLabel::Pii(own), PrivacyLabel::Pii(other)) => own == other,
-            (PrivacyLabel::Access(own), PrivacyLabel::Access(other)) => {
-                own.iter().all(|role| other.contains(role))
-            }
-            (
-                PrivacyLabel::Classified { level: own, .. },
-                PrivacyLabel::Classified { level: other, .. },
-            ) => own >= other,
-            _ => false,
-        })
 }

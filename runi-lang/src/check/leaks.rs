@@ -4,10 +4,8 @@ use super::ContractEntry;
 use super::column::TracedColumn;
 use super::conformance::field_span;
 use super::ctx::CheckContext;
-use super::labels::{
-    FieldPresence, PrivacyLabel, PrivacyLabels, SensitiveInfluence, UnprotectedField, accepts,
-};
-use runi_model::contract::Mask;
+use super::labels::{FieldPresence, PrivacyLabels, SensitiveInfluence, UnprotectedField, accepts};
+use runi_model::contract::{Mask, PrivacyLabel};
 use runi_model::diagnostic::{Diagnostic, DiagnosticSpan};
 use runi_model::diagnostics::privacy::{MaskProblem, PrivacyLeak, sensitive_leak};
 use runi_model::diagnostics::quoted_list;

@@ -3,6 +3,7 @@
 
 mod arguments;
 mod databases;
+mod defaults;
 mod plugin;
 mod shapes;
 mod topic;
@@ -19,8 +20,11 @@ use runi_model::diagnostic::{DiagnosticSpan, TextRange};
 use runi_model::diagnostics::nearest;
 use runi_model::diagnostics::workspace::{path_outside, path_reserved};
 use runi_model::glob::MAX_PATH;
-use runi_model::ir::{ConnectorType, DataLocation, DatabaseSystem, KafkaUrl, POSTGRES, scheme};
+use runi_model::ir::{
+    ConnectorType, DataLocation, DatabaseSystem, KAFKA, KafkaUrl, POSTGRES, scheme,
+};
 use runi_model::types::DataType;
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// The name in a `${name}` that the environment does not define.
@@ -61,7 +65,7 @@ impl EndpointKind {
             Self::Sink => match name {
                 "contract" | "on" | "name" | "metadata" => true,
                 // Files are always replaced as a whole.
-                "mode" | "by" | "delete" => !is_file,
+                "mode" | "by" | "delete" | "per_batch" | "retract" => !is_file,
                 "partition" => {
                     !is_file && new_type != POSTGRES && DatabaseSystem::parse(new_type).is_none()
                 }
@@ -78,16 +82,19 @@ pub(crate) fn is_misspelled(arg: &TagArg, expected: &str) -> bool {
     })
 }
 
-/// The arguments of a source or sink as they are written. Those of the environment replace those of
-/// the tag, and have no range.
+/// The values of arguments by name, before variables are replaced. Those that the environment sets
+/// have no range.
+pub(super) type EffectiveArguments<'a> = BTreeMap<&'a str, (Cow<'a, str>, Option<TextRange>)>;
+
+/// The arguments of a source or sink, with the overrides and the defaults of the environment.
 pub(super) fn effective_arguments<'a>(
     environment: &'a Environment,
     kind: EndpointKind,
     slug: &str,
     name: &str,
     args: &'a TagArgs,
-) -> BTreeMap<&'a str, (&'a str, Option<TextRange>)> {
-    let mut values = BTreeMap::new();
+) -> EffectiveArguments<'a> {
+    let mut values = EffectiveArguments::new();
     // The parser reported arguments without a name, and names that are given twice.
     for (key, arg) in args
         .items
@@ -96,28 +103,54 @@ pub(super) fn effective_arguments<'a>(
     {
         values
             .entry(key.value.as_str())
-            .or_insert((arg.value.value.as_str(), Some(arg.value.range)));
+            .or_insert((arg.value.value.as_str().into(), Some(arg.value.range)));
     }
 
     if let Some(rebind) = kind.rebinding(environment, slug, name) {
         if let Some(new_type) = rebind.args.get("type") {
-            values.retain(|key, _| kind.survives_type_override(key, new_type));
+            // The `key=` of a topic is that of its messages, not of a table.
+            let has_table_key = args.text("type") != Some(KAFKA);
+            values.retain(|key, _| {
+                kind.survives_type_override(key, new_type) || *key == "key" && has_table_key
+            });
         }
         values.extend(
             rebind
                 .args
                 .iter()
-                .map(|(key, text)| (key.as_str(), (text.as_str(), None))),
+                .map(|(key, text)| (key.as_str(), (Cow::from(text.as_str()), None))),
         );
     }
 
+    if kind == EndpointKind::Sink && args.has_default_location() {
+        let dataset = args.text("name").unwrap_or(name);
+        defaults::add_default_location(&mut values, environment, dataset);
+    }
     values
+}
+
+/// Whether an argument of the type `ty` describes where or how rows are stored, so that a reader
+/// must have the same value as the writer.
+pub(super) fn is_storage_argument(environment: &Environment, ty: &str, name: &str) -> bool {
+    let of_connector = ConnectorType::find(ty)
+        .is_some_and(|ty| ty.arguments.iter().any(|(known, _)| *known == name));
+    let of_plugin = environment
+        .plugins
+        .iter()
+        .filter_map(|plugin| plugin.types.get(ty))
+        .flat_map(|declared| declared.options.iter().chain(&declared.secrets))
+        .any(|known| known == name);
+
+    matches!(name, "type" | "path" | "table" | "topic" | "connection")
+        || of_connector
+        || of_plugin
+        || shapes::names(EndpointKind::Sink, ty).contains(&name)
 }
 
 /// The path or address that these arguments mean. `None` if they have errors. `vars` replaces the
 /// variables of the environment.
 pub(super) fn effective_path(
-    arguments: &BTreeMap<&str, (&str, Option<TextRange>)>,
+    arguments: &EffectiveArguments<'_>,
     environment: &Environment,
     vars: &BTreeMap<String, WorkspaceVariable>,
     has_interval: bool,
@@ -164,7 +197,7 @@ pub(super) fn effective_path(
 /// The glob for the files of all days, if the path contains a date variable: a later run may read
 /// the file that today's run writes.
 fn glob_for_all_days(
-    arguments: &BTreeMap<&str, (&str, Option<TextRange>)>,
+    arguments: &EffectiveArguments<'_>,
     environment: &Environment,
     has_interval: bool,
 ) -> Option<String> {
@@ -237,12 +270,25 @@ pub(crate) struct ResolvedEndpoint {
     pub(crate) partition: Vec<String>,
     /// For a sink, the names in `by=`.
     pub(crate) by: Vec<String>,
+    /// For a sink, the names in `key=`. Empty for a topic, whose keys need not be unique.
+    pub(crate) key: Vec<String>,
     /// For a sink, whether each row records the run that wrote it.
     pub(crate) metadata: bool,
     /// For a sink, whether its table uses deletion vectors.
     pub(crate) deletion_vectors: bool,
     /// For a sink, how long its table keeps earlier versions.
     pub(crate) time_travel: Option<runi_model::scalar::Duration>,
+    /// Whether a run may delete every row of a sink's table.
+    pub(crate) allow_empty: bool,
+    /// Whether an interval may replace the rows of other intervals.
+    pub(crate) allow_overlap: bool,
+    /// Whether a sink applies rows that are older than its tombstones.
+    pub(crate) allow_late: bool,
+    /// For a sink, whether its rows describe each batch, and so may differ from those of one run.
+    pub(crate) per_batch: bool,
+    /// For a sink, whether it deletes the old versions of filtered rows. `None` lets the compiler
+    /// decide.
+    pub(crate) retract: Option<bool>,
     /// For an incremental source, its `since=`.
     pub(crate) since: Option<SinceArgument>,
     /// For a source, whether it reads what a sink of the same scenario held before the run.
@@ -292,8 +338,8 @@ pub(crate) fn resolve_endpoint(
     let all_days_glob =
         glob_for_all_days(&written, ctx.lookup.environment(), ctx.has_interval.get());
 
-    let argument = |(text, range): (&str, Option<TextRange>)| EndpointArgument {
-        text: text.to_owned(),
+    let argument = |(text, range): (Cow<'_, str>, Option<TextRange>)| EndpointArgument {
+        text: text.to_string(),
         span: range.map_or_else(|| tag.clone(), |range| ctx.span(range)),
         is_from_environment: range.is_none() || text.starts_with("${"),
     };
@@ -343,9 +389,13 @@ pub(crate) fn resolve_endpoint(
         .since(location.as_ref())
         .or((is_stream && kind == EndpointKind::Source).then_some(SinceArgument::Last));
 
-    let metadata = kind == EndpointKind::Sink && arguments.boolean("metadata", false);
-    let deletion_vectors =
-        kind == EndpointKind::Sink && arguments.boolean("deletion_vectors", false);
+    let metadata = arguments.sink_flag("metadata");
+    let deletion_vectors = arguments.sink_flag("deletion_vectors");
+    let allow_empty = arguments.sink_flag("allow_empty");
+    let allow_overlap = arguments.sink_flag("allow_overlap");
+    let allow_late = arguments.sink_flag("allow_late");
+    let per_batch = arguments.sink_flag("per_batch");
+    let retract = arguments.sink_flag("retract");
     let time_travel = arguments.time_travel(location.as_ref());
     if location.is_some() {
         arguments.report_unknown();
@@ -362,17 +412,21 @@ pub(crate) fn resolve_endpoint(
         .get("table")
         .map(|value| value.text.clone())
         .filter(|table| !table.is_empty());
-    let partition = column_list(values.get("partition"));
-    let by = column_list(values.get("by"));
 
     ResolvedEndpoint {
         location: location.filter(|_| is_valid),
         mode,
-        partition,
-        by,
+        partition: column_list(values.get("partition")),
+        by: column_list(values.get("by")),
+        key: column_list(values.get("key").filter(|_| !is_log)),
         metadata,
         deletion_vectors,
         time_travel,
+        allow_empty,
+        allow_overlap,
+        allow_late,
+        per_batch,
+        retract: values.contains_key("retract").then_some(retract),
         since,
         previous: false,
         is_unbounded,

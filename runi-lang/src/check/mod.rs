@@ -10,11 +10,13 @@
 //! scenario          the data flow of a scenario, and its sources
 //! steps             its steps
 //! sources           columns of sources, references between them
+//! references        sources that get their location or columns from a sink
 //! previous          sources that read what a sink held before
 //! since             incremental sources
 //! location          arguments and paths of sources and sinks
 //! window            SQL for windows
-//! stream            whether the steps of a stream give the rows of a batch
+//! increments        whether batches give the rows of one run, and what sinks retract
+//! stream            the sources and the window of a stream
 //! stream_sinks      what else a stream cannot have: sinks, keys and tags
 //! stream_updates    whether the sinks can replace the rows of a window, for `late=update`
 //! cdc               CDC streams that mirror a PostgreSQL table
@@ -32,8 +34,12 @@
 //! choices           rows selected by sensitive values, and the sinks that reveal them
 //! release           `@release`: declassified results of steps
 //! extras            thresholds, assertions, alerts, goldens, examples, names in prose
+//! unused            steps that nothing reads
 //! golden_mode       how a golden is compared, and the rows of its table before the run
 //!
+//! datasets          what the readers of a sink can see of it
+//! inferred          contracts that are derived from a sink
+//! reader_columns    whether the contract of a reader fits the columns of the writer
 //! reusable          a reusable step in its own file
 //! contract          a contract on its own
 //! validation        a pipeline that checks a file against a contract
@@ -41,6 +47,7 @@
 //! labeled           labeled data that other scenarios may read
 //! computed          what a scenario reveals about sensitive columns computed upstream
 //! rows_between      rows that another scenario selected by sensitive values
+//! shared_keys       herds that mask with the same key
 //! paths             the paths of a scenario, without checking it
 //! views             the columns of each source and step, for editors
 //!
@@ -61,6 +68,7 @@ mod computed;
 mod conformance;
 mod contract;
 mod ctx;
+mod datasets;
 mod executors;
 mod extras;
 mod feature;
@@ -69,6 +77,8 @@ mod flow;
 mod generalise;
 pub(crate) mod glob;
 mod golden_mode;
+mod increments;
+mod inferred;
 mod inline;
 mod interval;
 mod labeled;
@@ -81,6 +91,8 @@ mod paths;
 mod policy;
 mod previous;
 mod query;
+mod reader_columns;
+mod references;
 mod release;
 mod resolve;
 mod reusable;
@@ -88,6 +100,7 @@ mod rows;
 mod rows_between;
 mod scenario;
 mod shape_fields;
+mod shared_keys;
 mod since;
 mod sink_columns;
 mod sinks;
@@ -97,6 +110,7 @@ mod stream;
 mod stream_sinks;
 mod stream_updates;
 mod topics;
+mod unused;
 mod validation;
 mod views;
 mod window;
@@ -108,10 +122,12 @@ pub use api::{
     ScenarioFacts, StepEntry, StepKey, StepShape, WorkspaceLookup, step_entry,
 };
 pub use contract::check_contract;
+pub(crate) use datasets::infer_datasets;
+pub use datasets::{DatasetEntry, DatasetKey, DatasetLinks, SinkKeys};
 pub use feature::{build_pipelines, check_feature, step_flows};
 pub use flow::StepFlows;
+pub(crate) use inferred::generate_contract;
 pub use labeled::{LinkResolver, SensitiveColumns};
-pub(crate) use labels::labels_of;
 pub use literal::{LiteralError, parse as parse_literal};
 pub use location::normalize_path;
 pub use paths::{ScenarioPaths, paths};

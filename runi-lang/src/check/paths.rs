@@ -14,7 +14,7 @@ pub struct ScenarioPaths {
 }
 
 /// Computes the paths of a scenario. Paths that cannot be resolved, such as those with an unknown
-/// variable, are left out.
+/// variable, are left out. So are the datasets that it reads by name.
 #[must_use]
 pub fn paths(scenario: &ScenarioDef, environment: &Environment) -> ScenarioPaths {
     let slug = slug(&scenario.name.value);
@@ -32,6 +32,7 @@ pub fn paths(scenario: &ScenarioDef, environment: &Environment) -> ScenarioPaths
         read: scenario
             .sources
             .iter()
+            .filter(|source| source.dataset.is_none())
             .filter_map(|source| path(EndpointKind::Source, &source.view(), &source.args))
             .collect(),
         written: sinks

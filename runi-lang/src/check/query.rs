@@ -11,7 +11,9 @@ use runi_model::diagnostic::TextRange;
 use runi_model::diagnostics::types;
 use runi_model::ir::RowCondition;
 use runi_model::schema::Column;
-use runi_model::sql::{ColumnRef, Influence, LineageCertainty, SqlBindings};
+use runi_model::sql::{
+    ColumnRef, Influence, LineageCertainty, SqlBinding, SqlBindings, table_names,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A typed `select`.
@@ -46,6 +48,26 @@ pub(crate) fn find_in<'v>(
 ) -> Option<&'v TracedColumn> {
     let (_, cols) = views.iter().find(|(name, _)| *name == column.view)?;
     find(cols, &column.column)
+}
+
+/// Adds the views that only an unused common table expression names. The plan does not scan them,
+/// but they are needed to plan the query again at run time.
+fn add_unused_views(
+    read: &mut Vec<String>,
+    sql: &SpannedSql,
+    views: &[(String, Vec<TracedColumn>)],
+    bindings: &SqlBindings,
+) {
+    for (table, _) in table_names(&sql.text) {
+        let passed = bindings.iter().find_map(|(name, binding)| match binding {
+            SqlBinding::Table(view) if table.strip_prefix('$') == Some(name.as_str()) => Some(view),
+            _ => None,
+        });
+        let name = passed.unwrap_or(&table);
+        if !read.contains(name) && views.iter().any(|(view, _)| view == name) {
+            read.push(name.clone());
+        }
+    }
 }
 
 /// Types the `select` of a step. `is_later_step` returns whether a later step has the given name.
@@ -128,6 +150,7 @@ pub(crate) fn type_select(
         .add(ctx.span(sql.range), "this `select`", chosen_by);
 
     out.views = typed.views;
+    add_unused_views(&mut out.views, sql, views, bindings);
     out.then = body.then.iter().map(condition).collect();
     if !out.is_broken {
         let choices = apply_then(

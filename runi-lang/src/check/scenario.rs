@@ -5,9 +5,11 @@ use super::api::{ContractEntry, ReleaseFacts, RequirementKind, RunRequirement, S
 use super::choices::RowChoices;
 use super::column::{TracedColumn, schema, sensitive_names};
 use super::ctx::CheckContext;
+use super::increments::StepFacts;
 use super::interval::{any_interval_glob, check_source};
 use super::location::{EndpointKind, ResolvedEndpoint, is_misspelled, resolve_endpoint};
 use super::previous;
+use super::references::{self, SourceWriter};
 use super::release;
 use super::since::SinceArgument;
 use super::sources;
@@ -66,6 +68,7 @@ pub(crate) struct ScenarioChecker<'w, 'a> {
     pub(crate) views: Vec<ScenarioView>,
     /// The index in `views` of each step.
     pub(crate) step_views: Vec<usize>,
+    pub(crate) step_facts: Vec<StepFacts>,
     /// The id of a node is its index.
     pub(crate) nodes: Vec<PipelineNode>,
     /// The data of each source.
@@ -124,6 +127,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
             builds_pipeline,
             views: Vec::new(),
             step_views: Vec::new(),
+            step_facts: Vec::new(),
             nodes: Vec::new(),
             endpoints: Vec::new(),
             requirements: Vec::new(),
@@ -333,8 +337,12 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         let muted = self.ctx.muted(self.ctx.path);
         let ctx = if source.damaged { &muted } else { self.ctx };
 
-        let endpoint = match source.args.text("type") {
-            Some("previous") => previous::endpoint(self, ctx, source),
+        let writer = SourceWriter::of(ctx.lookup, self.scenario, source);
+        let endpoint = match (&source.dataset, source.args.text("type")) {
+            (Some(dataset), _) => {
+                references::endpoint(ctx, self.scenario, source, dataset, &writer)
+            }
+            (None, Some("previous")) => previous::endpoint(self, ctx, source),
             _ => resolve_endpoint(
                 ctx,
                 EndpointKind::Source,
@@ -349,7 +357,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         }
         check_source(self, &endpoint);
 
-        let entry = source_contract(ctx, source, &name, &span);
+        let entry = source_contract(ctx, source, &endpoint, &writer, &span);
         let mut cols = entry
             .as_ref()
             .map(|entry| source_columns(entry, &name, &span))
@@ -367,9 +375,10 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         self.require_input(source, &endpoint);
         let mut rows = RowChoices::of_source(&name);
         if let Some(entry) = &entry {
-            self.facts
-                .contracts
-                .push(entry.binding.contract.name.clone());
+            if source.args.named("contract").is_some() || writer.is_declared() {
+                let name = entry.binding.contract.name.clone();
+                self.facts.contracts.push(name);
+            }
             if let Some(location) = &endpoint.location {
                 super::shape_fields::check(ctx, location, &entry.binding.contract, &span);
             }
@@ -419,21 +428,23 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
                 lookback: since.lookback,
             }),
             previous: endpoint.previous,
+            is_confined_to_interval: false,
         });
 
         self.add_node(name, &cols, kind, source.range);
         if let Some(since) = column {
-            self.add_cursor_filter(since, source.range);
+            self.check_cursor(since);
         }
         self.endpoints.push(endpoint);
     }
 
     /// Records the local files and the key that a source needs at run time.
     fn require_input(&mut self, source: &SourceTag, endpoint: &ResolvedEndpoint) {
+        let is_written = endpoint.previous || source.dataset.is_some();
         if let Some(location) = endpoint
             .location
             .as_ref()
-            .filter(|location| !source.damaged && !endpoint.previous && location.scheme().is_none())
+            .filter(|location| !source.damaged && !is_written && location.scheme().is_none())
         {
             // The files of an interval are known when it runs. Until then, those of any interval
             // are enough.
@@ -472,25 +483,32 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
     }
 }
 
-/// Looks up the contract of a source, and reports it if there is none.
+/// Looks up the contract of a source, or takes that of its writer. Reports it if there is neither.
 fn source_contract(
     ctx: &CheckContext<'_>,
     source: &SourceTag,
-    name: &str,
+    endpoint: &ResolvedEndpoint,
+    writer: &SourceWriter,
     span: &DiagnosticSpan,
 ) -> Option<ContractEntry> {
-    let contract = source.args.named("contract");
-    if contract.is_none()
-        && !source
-            .args
-            .items
-            .iter()
-            .any(|arg| is_misspelled(arg, "contract"))
-    {
-        ctx.emit(contracts::source_without_contract(span.clone(), name));
-    }
-    let entry = contract
-        .and_then(|contract| ctx.contract(contract.value.as_str(), ctx.span(contract.range)));
+    let entry = match (source.args.named("contract"), writer.found()) {
+        (Some(contract), writer) => {
+            let own = ctx.contract(contract.value.as_str(), ctx.span(contract.range))?;
+            if let Some(writer) = writer {
+                references::check_own_contract(ctx, endpoint, &own, writer);
+            }
+            Some(own)
+        }
+        (None, Some(writer)) => writer.contract.clone(),
+        (None, None) => {
+            let mut arguments = source.args.items.iter();
+            if source.dataset.is_none() && !arguments.any(|arg| is_misspelled(arg, "contract")) {
+                let problem = contracts::source_without_contract(span.clone(), &source.view());
+                ctx.emit(problem);
+            }
+            None
+        }
+    };
     entry.filter(|_| !source.damaged)
 }
 

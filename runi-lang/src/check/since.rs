@@ -1,17 +1,15 @@
 //! Incremental sources (`since=`), which read only what no successful run has read. `since=last`
-//! means new files or table versions, and `since=COLUMN` means rows whose cursor is past the
-//! checkpoint.
+//! means new files or table versions, and `since=COLUMN` means the rows at or above the
+//! checkpoint's low-water mark that it does not list.
 
-use super::column::{TracedColumn, find, names};
-use super::location::{ResolvedEndpoint, SinkMode};
+use super::api::RequirementKind;
+use super::column::{find, names};
 use super::scenario::ScenarioChecker;
-use super::steps::actions_node;
-use runi_model::diagnostic::{DiagnosticSpan, TextRange};
+use super::sink_columns::key_of;
+use runi_model::contract::Mask;
+use runi_model::diagnostic::DiagnosticSpan;
 use runi_model::diagnostics::names::{connector_argument, unknown_column};
-use runi_model::diagnostics::sinks::{partial_rows, since_date};
-use runi_model::ir::{RowAction, SINCE};
-use runi_model::scalar::Duration;
-use runi_model::sql::{Influence, SqlBinding, quote_name};
+use runi_model::ir::CursorLookback;
 use runi_model::types::DataType;
 
 /// The value of `since=`.
@@ -25,138 +23,68 @@ pub(crate) enum SinceArgument {
 #[derive(Debug, Clone)]
 pub(crate) struct SinceColumn {
     pub(crate) name: String,
-    /// How far before the checkpoint rows are read again, to catch late data.
-    pub(crate) lookback: Option<Duration>,
+    pub(crate) lookback: Option<CursorLookback>,
     pub(crate) span: DiagnosticSpan,
 }
 
 impl ScenarioChecker<'_, '_> {
-    /// Adds a node after the last source that filters out the rows that earlier runs have read.
-    pub(super) fn add_cursor_filter(&mut self, since: &SinceColumn, range: TextRange) {
+    /// Checks that the cursor column of the last source can be stored in a checkpoint.
+    pub(super) fn check_cursor(&self, since: &SinceColumn) {
         let Some(view) = self.views.last().filter(|view| !view.is_broken) else {
             return;
         };
-        let Some(column) = find(&view.cols, &since.name) else {
-            self.ctx.emit(unknown_column(
-                since.span.clone(),
-                &since.name,
-                "",
-                &names(&view.cols),
-            ));
-            return;
-        };
-
-        let ty = column.column.ty.clone();
-        let is_time = match &ty {
-            DataType::Timestamp { zone, .. } => zone.as_deref().is_none_or(|zone| zone == "UTC"),
-            ty => *ty == DataType::Date,
-        };
-        let is_number = ty.is_integer() && ty != DataType::UInt64;
-
-        let problem = if !is_time && !is_number && ty != DataType::Unknown {
-            let message = format!(
-                "`since=` needs a column with increasing values, but `{}` is `{ty}`",
-                since.name
-            );
-            Some((
-                message,
-                "name a date, a timestamp in UTC or without a time zone, or a whole number other \
-                 than `uint64`",
-            ))
-        } else if since.lookback.is_some() && !is_time {
-            Some((
-                format!("`lookback=` is a time, but `{}` is `{ty}`", since.name),
-                "remove `lookback=`, or name a date or a timestamp",
-            ))
-        } else if !column.value.is_empty() {
-            let message = format!(
-                "`since={0}` would write values of `{0}`, which is sensitive, to the run log",
-                since.name
-            );
-            Some((message, "name a column that is not sensitive"))
-        } else {
-            None
-        };
-
-        if let Some((message, help)) = problem {
+        let name = &since.name;
+        let Some(column) = find(&view.cols, name) else {
+            let known = names(&view.cols);
             self.ctx
-                .emit(connector_argument(since.span.clone(), message, help));
+                .emit(unknown_column(since.span.clone(), name, "", &known));
             return;
-        }
-        if ty == DataType::Date && since.lookback.is_none() {
-            self.ctx.emit(since_date(since.span.clone(), &since.name));
-        }
+        };
 
-        let condition = format!("${SINCE} is null or {} > ${SINCE}", quote_name(&since.name));
-        let name = format!("{}#{SINCE}", view.name);
-        let cols = view.cols.clone();
-        let input = view.node;
-        let bindings = vec![(SINCE.to_owned(), SqlBinding::Value { ty, text: None })];
-
-        let node = self.add_node(
-            name,
-            &cols,
-            actions_node(input, bindings, vec![RowAction::KeepWhere(condition)]),
-            range,
-        );
-        if let Some(view) = self.views.last_mut() {
-            view.node = node;
-        }
-    }
-}
-
-/// Reports a sink that would add the same rows again, or lose earlier ones.
-pub(crate) fn check_sink(
-    checker: &ScenarioChecker<'_, '_>,
-    endpoint: &ResolvedEndpoint,
-    cols: &[TracedColumn],
-    span: &DiagnosticSpan,
-) {
-    let reads_again = |source: &ResolvedEndpoint| {
-        matches!(
-            &source.since,
-            Some(SinceArgument::Column(column)) if column.lookback.is_some()
-        )
-    };
-    if endpoint.mode == SinkMode::Append && checker.endpoints.iter().any(reads_again) {
-        let message = "a source has `lookback=`, so it reads some rows again, and this sink \
-             would add them twice";
-        checker.ctx.emit(connector_argument(
-            span.clone(),
-            message,
-            "write `mode=merge`, which replaces rows with the same key",
-        ));
+        let ty = &column.column.ty;
+        let is_time = matches!(ty, DataType::Date | DataType::Timestamp { .. });
+        let (message, help) = match since.lookback {
+            _ if *ty == DataType::Unknown => return,
+            _ if !is_time && !ty.is_integer() => (
+                format!("`since=` needs a column with increasing values, but `{name}` is `{ty}`"),
+                "name a date, a timestamp or an integer",
+            ),
+            Some(CursorLookback::Time(_)) if !is_time => (
+                format!("`lookback=` is a time, but `{name}` is `{ty}`"),
+                "write a number of values, such as `lookback=1000`",
+            ),
+            Some(CursorLookback::Values(_)) if is_time => (
+                format!("`lookback=` has no unit, but `{name}` is `{ty}`"),
+                "write a duration, such as `lookback=1d`",
+            ),
+            _ if column.is_sensitive() => (
+                format!(
+                    "`since={name}` would write values of `{name}`, which is sensitive, to the \
+                     run log"
+                ),
+                "name a column that is not sensitive",
+            ),
+            _ => return,
+        };
+        self.ctx
+            .emit(connector_argument(since.span.clone(), message, help));
     }
 
-    // A stream has its own rules, and with `type=previous` a scenario can add the earlier rows
-    // itself.
-    if checker.streaming.is_some() || checker.endpoints.iter().any(|source| source.previous) {
-        return;
-    }
-
-    let warning = checker
-        .endpoints
-        .iter()
-        .zip(&checker.views)
-        .find_map(|(source, view)| {
-            let is_aggregate = |col: &&TracedColumn| {
-                col.origins.iter().any(|(origin, how)| {
-                    origin.view == view.name && how.influence == Influence::Aggregation
-                })
-            };
-            match (endpoint.mode, source.since.as_ref()?) {
-                (SinkMode::Replace, SinceArgument::Last) => {
-                    Some(partial_rows(span.clone(), &view.name, None))
-                }
-                (SinkMode::Merge, _) => Some(partial_rows(
-                    span.clone(),
-                    &view.name,
-                    Some(&cols.iter().find(is_aggregate)?.column.name),
-                )),
-                _ => None,
+    /// Requires the mask key if a source with `since=COLUMN` has sensitive columns, and returns its
+    /// reference. The checkpoint has fingerprints of rows, which must not confirm a guessed value.
+    pub(super) fn require_fingerprint_key(&mut self) -> Option<String> {
+        let mut sources = self.endpoints.iter().zip(&self.views);
+        let span = sources.find_map(|(source, view)| match &source.since {
+            Some(SinceArgument::Column(cursor))
+                if view.cols.iter().any(|column| column.is_sensitive()) =>
+            {
+                Some(cursor.span.clone())
             }
-        });
-    warning
-        .into_iter()
-        .for_each(|warning| checker.ctx.emit(warning));
+            _ => None,
+        })?;
+
+        let reference = key_of(self, &Mask::Hash);
+        self.require(RequirementKind::Secret, reference.clone(), span);
+        Some(reference)
+    }
 }

@@ -200,6 +200,28 @@ pub(super) fn check_masks(
     }
 }
 
+/// Requires the mask key if a sink has to encrypt its tombstones. Call this once the sinks have
+/// their retractions, which are deletes too.
+pub(super) fn require_tombstone_key(
+    checker: &mut ScenarioChecker<'_, '_>,
+    checked: &mut CheckedSinks,
+) {
+    if checked.mask_key.is_some() || super::cdc::is_cdc_stream(checker) {
+        return;
+    }
+
+    let mut sinks = checker.scenario.sinks.iter().zip(&checked.sinks);
+    let range = sinks.find_map(|(tag, sink)| {
+        let node = sink.node.as_ref()?;
+        (node.writes_tombstones() && node.has_sensitive_tombstones()).then_some(tag.range)
+    });
+    if let Some(range) = range {
+        let (reference, span) = (key_of(checker, &Mask::Hash), checker.ctx.span(range));
+        checker.require(RequirementKind::Secret, reference.clone(), span);
+        checked.mask_key = Some(reference);
+    }
+}
+
 /// The types that the values of a column had in the sources, and have now. A cast to a wider type
 /// does not make them finer.
 fn narrower_types<'c>(
@@ -217,7 +239,7 @@ fn narrower_types<'c>(
 }
 
 /// The secret with the key of a mask: the herd's, or else the environment's.
-fn key_of(checker: &ScenarioChecker<'_, '_>, mask: &Mask) -> String {
+pub(super) fn key_of(checker: &ScenarioChecker<'_, '_>, mask: &Mask) -> String {
     let masking = checker
         .herd()
         .map(|herd| herd.masking.clone())

@@ -10,6 +10,7 @@ use super::column::{
 };
 use super::computed::MaskedSinkColumn;
 use super::conformance::check_sink_columns;
+use super::inferred::contract_of_key;
 use super::interval;
 use super::labels::PrivacyLabels;
 use super::leaks::{RevealedCells, RevealedPresence, check_leaks};
@@ -19,10 +20,9 @@ use super::policy::check_policy;
 use super::rows::warn_if_null_passes;
 use super::rows_between::SinkRows;
 use super::scenario::ScenarioChecker;
-use super::since;
 use super::sink_columns::{
-    check_format, check_masks, forms, has_floats, lineage, warn_about_dropped_columns,
-    written_columns,
+    check_format, check_masks, forms, has_floats, lineage, require_tombstone_key,
+    warn_about_dropped_columns, written_columns,
 };
 use super::sources::{add_referenced_rows, check_references};
 use super::write_mode::{self, add_valid_to, write_mode};
@@ -36,6 +36,7 @@ use runi_model::diagnostics::sinks::{
 use runi_model::ir::{
     CheckNode, NodeId, NonFiniteFloats, RowCondition, RowRoute, SinkLineage, SinkNode, WriteMode,
 };
+use runi_model::schema::Column;
 use runi_model::sql::{MaskSet, TypedExpr};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -59,6 +60,18 @@ pub(crate) struct CheckedSink {
 }
 
 impl CheckedSink {
+    /// The columns that it writes. Empty if they are unknown.
+    pub(crate) fn written_columns(&self) -> Vec<Column> {
+        let columns = self.node.iter().flat_map(|node| &node.columns);
+        columns
+            .map(|column| Column {
+                name: column.name.clone(),
+                ty: column.ty.clone(),
+                nullable: column.nullable,
+            })
+            .collect()
+    }
+
     /// A sink that writes nothing.
     fn new(name: String, endpoint: ResolvedEndpoint) -> Self {
         Self {
@@ -97,7 +110,10 @@ impl CheckedSinks {
 }
 
 pub(crate) fn check_sinks(checker: &mut ScenarioChecker<'_, '_>) -> CheckedSinks {
-    let mut checked = CheckedSinks::default();
+    let mut checked = CheckedSinks {
+        mask_key: checker.require_fingerprint_key(),
+        ..CheckedSinks::default()
+    };
     let inputs: Vec<Option<usize>> = checker
         .scenario
         .sinks
@@ -194,8 +210,10 @@ pub(crate) fn check_sinks(checker: &mut ScenarioChecker<'_, '_>) -> CheckedSinks
 
     checker.facts.alert_rows = add_alerts(checker, &mut checked.choices);
     masked_again::check_previous(checker, &checked.sinks);
+    super::increments::check(checker, &mut checked.sinks, &inputs);
     super::stream_sinks::check(checker, &checked.sinks, &inputs);
     super::stream_updates::check(checker, &checked.sinks, &inputs);
+    require_tombstone_key(checker, &mut checked);
     checked
 }
 
@@ -388,16 +406,14 @@ fn check_sink(
 
     let is_quarantine = sink.route == SinkRoute::Invalid;
     interval::check_overwrite(checker, &endpoint, &span);
-    if !is_quarantine {
-        let cols = cols.as_deref().unwrap_or_default();
-        since::check_sink(checker, &endpoint, cols, &span);
-    }
 
-    let entry = sink_contract(checker, sink);
+    let declared = sink_contract(checker, sink);
+    let entry = contract_of_key(ctx, sink, &endpoint, declared.as_ref(), cols.as_deref())
+        .or_else(|| declared.clone());
     let (mut columns, mut mode, mut partition) = (Vec::new(), WriteMode::OVERWRITE, Vec::new());
     let mut checked_sink = CheckedSink::new(name.clone(), endpoint.clone());
     checked_sink.rows.is_quarantine = is_quarantine;
-    let has_unknown_contract = sink.args.named("contract").is_some() && entry.is_none();
+    let has_unknown_contract = sink.args.named("contract").is_some() && declared.is_none();
     let mut node = input
         .and_then(|at| checker.views.get(at))
         .map(|view| view.node);
@@ -409,21 +425,20 @@ fn check_sink(
             node = Some(versions);
         }
         if let Some(entry) = &entry {
-            check_sink_columns(ctx, &cols, entry, &span);
+            check_sink_columns(ctx, &cols, entry, has_deletes(checker, sink), &span);
             check_masks(checker, &cols, entry, &span, checked);
             warn_about_dropped_columns(checker, sink, &cols, entry, &span);
             check_policy(checker, &cols, entry, &span);
         }
 
         let target = endpoint.target().unwrap_or(&name);
-        let cells = check_leaks(ctx, &cols, entry.as_ref(), &span, target);
+        let cells = check_leaks(ctx, &cols, declared.as_ref(), &span, target);
         if let Some(entry) = &entry {
             rows.add_contract(ctx, entry, &cols, &span);
             add_referenced_rows(checker, &entry.binding.contract, &mut rows);
         }
 
         mode = write_mode(checker, sink, &endpoint, entry.as_ref(), &cols, &mut rows);
-        interval::check_replaced(checker, &endpoint, mode.key(), &cols, &span);
         partition =
             write_mode::partition(checker, sink, &endpoint, entry.as_ref(), &cols, &mut rows);
         add_finite_rule(&endpoint, entry.as_ref(), &cols, &span, &mut rows);
@@ -457,7 +472,13 @@ fn check_sink(
             input,
             route: lower_route(&sink.route),
             location: endpoint.location.clone()?,
+            path_template: None,
             mode: mode.clone(),
+            allow_empty: endpoint.allow_empty,
+            allow_overlap: endpoint.allow_overlap,
+            allow_late: endpoint.allow_late,
+            retractions: Vec::new(),
+            duplicates_from: None,
             partition,
             metadata: endpoint.metadata && !is_quarantine,
             deletion_vectors: endpoint.deletion_vectors,
@@ -468,6 +489,12 @@ fn check_sink(
         })
     });
     checked.sinks.push(checked_sink);
+}
+
+/// Whether some rows of a sink may have nothing but their key. The deletes of a CDC stream are
+/// whole rows.
+fn has_deletes(checker: &ScenarioChecker<'_, '_>, sink: &SinkTag) -> bool {
+    sink.args.named("delete").is_some() && !super::cdc::is_cdc_stream(checker)
 }
 
 /// Looks up the contract of a sink, and records that the scenario uses it.

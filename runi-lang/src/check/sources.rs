@@ -100,8 +100,11 @@ pub(crate) fn add_referenced_rows(
 ) {
     for reference in &contract.references {
         if reference.on_fail.unwrap_or(contract.on_fail) == OnFail::Quarantine {
-            let has_contract =
-                |source: &SourceTag| source.args.text("contract") == Some(&reference.contract);
+            let has_contract = |source: &SourceTag| {
+                checker
+                    .contract_of_source(source)
+                    .is_some_and(|entry| entry.binding.contract.name == reference.contract)
+            };
             let sources = checker
                 .scenario
                 .sources
@@ -115,7 +118,7 @@ pub(crate) fn add_referenced_rows(
 
 /// Adds to the rows of each source those that its references lead to.
 pub(crate) fn add_referenced_rows_to_sources(checker: &mut ScenarioChecker<'_, '_>) {
-    let contract = |source: &SourceTag| checker.ctx.contract_of(&source.args);
+    let contract = |source: &SourceTag| checker.contract_of_source(source);
     let entries = checker
         .scenario
         .sources
@@ -274,7 +277,7 @@ fn contract_uses(
     let mut uses: Vec<ContractUse> = Vec::new();
     let mut sources: Vec<NodeId> = Vec::new();
     for (source, view) in checker.scenario.sources.iter().zip(&checker.views) {
-        if let Some(entry) = ctx.contract_of(&source.args) {
+        if let Some(entry) = checker.contract_of_source(source) {
             uses.push(ContractUse {
                 span: ctx.span(source.range),
                 name: view.name.clone(),

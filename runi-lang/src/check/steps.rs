@@ -6,6 +6,7 @@ use super::choices::RowChoices;
 use super::column::{TracedColumn, find, schema};
 use super::conformance::apply_step_contract;
 use super::flow::StepFlow;
+use super::increments::{ReusableUse, StepFacts};
 use super::labels::PrivacyLabels;
 use super::query::{TypedSelect, find_in, select, type_select};
 use super::release;
@@ -30,8 +31,8 @@ struct TypedStep {
     /// Whether it may quarantine rows.
     quarantines: bool,
     is_broken: bool,
-    /// The columns that a reusable step writes. Its node may not have its actions.
-    written: Vec<String>,
+    /// `None` for a step with its own body.
+    reusable: Option<ReusableUse>,
     kind: NodeKind,
 }
 
@@ -79,7 +80,7 @@ impl ScenarioChecker<'_, '_> {
             mut rows,
             quarantines,
             is_broken,
-            written,
+            reusable,
             kind,
         } = output.unwrap_or_else(|| {
             let input = input
@@ -90,7 +91,7 @@ impl ScenarioChecker<'_, '_> {
                 rows: RowChoices::default(),
                 quarantines: false,
                 is_broken: true,
-                written: Vec::new(),
+                reusable: None,
                 kind: actions_node(input, SqlBindings::new(), Vec::new()),
             }
         });
@@ -137,7 +138,11 @@ impl ScenarioChecker<'_, '_> {
             self.quarantine(&rows);
         }
 
-        self.add_flow(step, input.filter(|_| !is_broken), &kind, &written);
+        self.step_facts.push(StepFacts {
+            input,
+            quarantines,
+            reusable,
+        });
         self.add_view(name, range, cols.clone(), rows, is_broken, ViewKind::Step);
         self.step_views.push(self.views.len() - 1);
         self.add_node(name.to_owned(), &cols, kind, step.range);
@@ -208,7 +213,7 @@ impl ScenarioChecker<'_, '_> {
             rows: choices,
             quarantines,
             is_broken,
-            written: Vec::new(),
+            reusable: None,
             kind,
         })
     }
@@ -316,7 +321,7 @@ impl ScenarioChecker<'_, '_> {
             rows,
             quarantines,
             is_broken: typed.is_broken,
-            written: Vec::new(),
+            reusable: None,
             kind,
         })
     }
@@ -361,6 +366,7 @@ impl ScenarioChecker<'_, '_> {
         let flow = own_flow
             .as_ref()
             .map_or_else(|| entry.flows.as_ref()?.get(on_fail), Option::as_ref);
+        let effects = flow.map(|flow| flow.effects);
         let mut applied = apply_signature(self.ctx, (&entry, flow), step, &view.cols, &views)?;
 
         let name = step.view();
@@ -414,7 +420,13 @@ impl ScenarioChecker<'_, '_> {
             rows,
             quarantines: on_fail == OnFail::Quarantine,
             is_broken: false,
-            written: applied.written,
+            reusable: Some(ReusableUse {
+                entry,
+                bindings: applied.bindings,
+                read: applied.visible.into_iter().map(|(name, _)| name).collect(),
+                written: applied.written,
+                effects,
+            }),
             kind,
         })
     }

@@ -1,17 +1,16 @@
-//! Checks streams: traces the window's columns through the steps, and reports each step that would
-//! need rows from several batches.
+//! Finds the sources and the window of a stream. `increments` traces them through the steps.
 
-use super::column::{find, schema};
-use super::query::select;
+use super::column::find;
 use super::scenario::ScenarioChecker;
-use crate::ast::{StepUse, WindowTag};
-use runi_model::diagnostics::streams::{not_in_stream, unbounded_step};
+use super::window::calendar_zone;
+use crate::ast::WindowTag;
+use runi_model::diagnostics::streams::not_in_stream;
 use runi_model::ir::{
-    EventTime, NodeKind, QueryNode, RowAction, RowsNode, StreamSource, StreamSpec, StreamWindow,
-    WindowKind, WindowUpdates,
+    EventTime, StreamSource, StreamSpec, StreamWindow, WindowKind, WindowUpdates,
 };
 use runi_model::scalar::Duration;
-use runi_model::sql::{QueryFlow, StreamColumnRole, StreamFlow, UnboundedReason};
+use runi_model::sql::{StreamColumnRole, StreamFlow, UnboundedReason};
+use runi_model::zone::Zone;
 use std::collections::BTreeMap;
 
 /// What is known about a stream so far.
@@ -31,7 +30,7 @@ impl StreamFacts {
     }
 
     /// Records the time range of a secondary stream that a join needs.
-    fn join(&mut self, name: &str, needed: EventTime) -> Result<(), UnboundedReason> {
+    pub(super) fn join(&mut self, name: &str, needed: EventTime) -> Result<(), UnboundedReason> {
         let Some(source) = self
             .stream
             .sources
@@ -92,7 +91,9 @@ impl ScenarioChecker<'_, '_> {
                 window,
                 find(&view.cols, on).is_some_and(|col| col.column.nullable),
             );
-            stream_window(window, &view.name)
+            let zone = find(&view.cols, "window_start")
+                .and_then(|start| calendar_zone(window, &start.column.ty));
+            stream_window(window, &view.name, zone)
         });
 
         let (mut sources, mut flows) = (Vec::new(), Vec::new());
@@ -149,91 +150,10 @@ impl ScenarioChecker<'_, '_> {
             ));
         }
     }
-
-    /// Adds the flow of the next view. `input` is `None` if the step has errors. `written` are the
-    /// columns that a reusable step writes.
-    pub(super) fn add_flow(
-        &mut self,
-        step: &StepUse,
-        input: Option<usize>,
-        kind: &NodeKind,
-        written: &[String],
-    ) {
-        let Some(mut streaming) = self.streaming.take() else {
-            return;
-        };
-
-        let flow = match (
-            input.and_then(|at| Some((streaming.flow(at)?.clone(), self.views.get(at)?))),
-            kind,
-        ) {
-            (None, _) | (_, NodeKind::Source(_)) => Ok(None),
-            // A check does not see the body of a reusable step.
-            (_, NodeKind::Query(_)) if step.body.is_empty() => Err(UnboundedReason {
-                why: "a stream cannot use a reusable step with a `select`".to_owned(),
-                help: "write the `select` in the scenario".to_owned(),
-            }),
-            (_, NodeKind::Query(query)) => self.query_flow(&mut streaming, query),
-            (Some((StreamFlow::Partner, view)), _) => Err(secondary_stream_error(&view.name)),
-            (Some((StreamFlow::Table, _)), _) => Ok(Some(StreamFlow::Table)),
-            (Some((StreamFlow::Stream(mut roles), _)), NodeKind::Rows(rows)) => {
-                roles.retain(|name, _| !written.contains(name));
-                Ok(Some(StreamFlow::Stream(if step.body.is_empty() {
-                    roles
-                } else {
-                    after_actions(roles, rows)
-                })))
-            }
-        };
-
-        streaming
-            .flows
-            .push(flow.unwrap_or_else(|UnboundedReason { why, help }| {
-                self.ctx.emit(unbounded_step(
-                    self.ctx
-                        .span(select(&step.body).map_or(step.range, |sql| sql.range)),
-                    why,
-                    help,
-                ));
-                None
-            }));
-        self.streaming = Some(streaming);
-    }
-
-    fn query_flow(
-        &self,
-        streaming: &mut StreamFacts,
-        query: &QueryNode,
-    ) -> Result<Option<StreamFlow>, UnboundedReason> {
-        let (mut views, mut names) = (Vec::new(), BTreeMap::new());
-        for (name, node) in &query.views {
-            let found = self
-                .views
-                .iter()
-                .enumerate()
-                .find(|(_, view)| view.node == *node);
-            let Some((flow, view)) = found.and_then(|(at, view)| Some((streaming.flow(at)?, view)))
-            else {
-                return Ok(None);
-            };
-            views.push((name.clone(), schema(&view.cols), flow.clone()));
-            names.insert(name, &view.name);
-        }
-
-        if views.iter().all(|(.., flow)| *flow == StreamFlow::Table) {
-            return Ok(Some(StreamFlow::Table));
-        }
-
-        let QueryFlow { flow, joined } = self.ctx.engine.flow(query, &views, streaming.kind())?;
-        for (view, needed) in joined {
-            streaming.join(names.get(&view).copied().unwrap_or(&view), needed)?;
-        }
-        Ok(Some(flow))
-    }
 }
 
 /// Builds the window specification. `None` if it has no length, which is reported elsewhere.
-fn stream_window(window: &WindowTag, source: &str) -> Option<StreamWindow> {
+fn stream_window(window: &WindowTag, source: &str, zone: Option<Zone>) -> Option<StreamWindow> {
     let kind = match (window.session, window.length) {
         (Some(gap), _) => WindowKind::Session {
             gap,
@@ -242,6 +162,7 @@ fn stream_window(window: &WindowTag, source: &str) -> Option<StreamWindow> {
         (None, length) => WindowKind::Fixed {
             length: length?,
             every: window.every.or(length)?,
+            zone,
         },
     };
 
@@ -285,31 +206,4 @@ fn roles(kind: &WindowKind, on: &str) -> BTreeMap<String, StreamColumnRole> {
     .into_iter()
     .chain(by);
     all.map(|(name, role)| (name.to_owned(), role)).collect()
-}
-
-/// A column keeps its role if it is renamed, and loses it with a new value.
-fn after_actions(
-    mut roles: BTreeMap<String, StreamColumnRole>,
-    rows: &RowsNode,
-) -> BTreeMap<String, StreamColumnRole> {
-    for action in &rows.actions {
-        let before = roles.clone();
-        match action {
-            RowAction::Assign(assigned) => {
-                roles.retain(|name, _| assigned.iter().all(|(column, _)| column != name))
-            }
-            RowAction::Rename(pairs) => {
-                roles.retain(|name, _| pairs.iter().all(|(old, new)| old != name && new != name));
-                roles.extend(
-                    pairs
-                        .iter()
-                        .filter_map(|(old, new)| Some((new.clone(), *before.get(old)?))),
-                );
-            }
-            RowAction::DropColumns(names) => roles.retain(|name, _| !names.contains(name)),
-            RowAction::KeepColumns(names) => roles.retain(|name, _| names.contains(name)),
-            RowAction::DropWhere(_) | RowAction::KeepWhere(_) => {}
-        }
-    }
-    roles
 }

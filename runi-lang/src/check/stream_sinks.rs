@@ -408,7 +408,10 @@ impl StreamSinkChecker<'_, '_, '_> {
             );
         }
 
-        let is_checked = |key: &[String]| self.is_bounded(flow, key) || is_merged(key);
+        // The versions of different batches have different commit times.
+        let is_versioned = mode == SinkMode::History && is_cdc_stream(self.checker);
+        let is_checked =
+            |key: &[String]| is_versioned || self.is_bounded(flow, key) || is_merged(key);
         let key = node.mode.key();
         if mode == SinkMode::Merge && !is_checked(key) {
             let help = format!(

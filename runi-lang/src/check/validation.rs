@@ -38,6 +38,7 @@ pub fn validation(
             only_new: false,
             since: None,
             previous: false,
+            is_confined_to_interval: false,
         }),
         contract: None,
         origin: SourceOrigin::default(),

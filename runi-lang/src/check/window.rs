@@ -18,14 +18,17 @@ use runi_model::scalar::Duration;
 use runi_model::schema::Column;
 use runi_model::sql::{Influence, SqlBindings, cast_sql, quote_name};
 use runi_model::types::{DataType, TimeUnit};
+use runi_model::zone::Zone;
 
 /// The maximum number of windows per row. The row is repeated for each.
 const MAX_WINDOWS_PER_ROW: u64 = 10_000;
 
+const DAY_MS: u64 = 86_400_000;
+
 /// The longest window, 100 years: with longer ones, start and end may not fit a timestamp in
 /// nanoseconds.
 const MAX_LENGTH: Duration = Duration {
-    ms: 36_525 * 86_400_000,
+    ms: 36_525 * DAY_MS,
 };
 
 impl ScenarioChecker<'_, '_> {
@@ -95,7 +98,7 @@ impl ScenarioChecker<'_, '_> {
             return;
         };
 
-        let contract = self.ctx.contract_of(&source.args);
+        let contract = self.contract_of_source(source);
         if contract.is_some_and(|entry| !entry.binding.contract.keys.is_empty()) {
             self.ctx.emit(types::bad_window(
                 self.ctx.span(source.range),
@@ -157,6 +160,7 @@ fn add_columns(
 
     check_session_keys(ctx, window, cols);
     check_durations(ctx, window);
+    check_zone(ctx, window, event.as_ref());
 
     let ty = column_type(window, event.as_ref());
     let input = cols.clone();
@@ -186,15 +190,19 @@ fn add_columns(
     }
 
     // `date_bin` returns the unit of its argument, so it would cut off the fractions that the
-    // windows need.
-    let is_finer = event.as_ref().is_some_and(|event| {
+    // windows need. With `zone=`, the cast also changes the zone.
+    let needs_cast = event.as_ref().is_some_and(|event| {
         matches!(event.column.ty, DataType::Timestamp { .. }) && event.column.ty != ty
     });
     let time = quote_name(&on.value);
     window_node(
         window,
         node,
-        if is_finer { cast_sql(&time, &ty) } else { time },
+        if needs_cast {
+            cast_sql(&time, &ty)
+        } else {
+            time
+        },
         &names(&input),
         &ty,
     )
@@ -229,6 +237,40 @@ fn check_session_keys(ctx: &CheckContext<'_>, window: &WindowTag, cols: &[Traced
             Some(_) => {}
         }
     }
+}
+
+/// Reports a `zone=` that would have no effect.
+fn check_zone(ctx: &CheckContext<'_>, window: &WindowTag, event: Option<&TracedColumn>) {
+    let Some(zone) = &window.zone else {
+        return;
+    };
+
+    let is_local =
+        |event: &TracedColumn| matches!(event.column.ty, DataType::Timestamp { zone: None, .. });
+    let message = if !has_whole_days(window) {
+        "`zone=` is only for tumbling and sliding windows of whole days"
+    } else if event.is_some_and(is_local) {
+        "the event time has no zone, so its days already are local"
+    } else {
+        return;
+    };
+    ctx.emit(types::bad_window(
+        ctx.span(zone.range),
+        message,
+        "remove `zone=`",
+    ));
+}
+
+fn has_whole_days(window: &WindowTag) -> bool {
+    let mut durations = window.length.iter().chain(&window.every);
+    window.session.is_none() && durations.all(|duration| duration.ms.is_multiple_of(DAY_MS))
+}
+
+/// The zone whose calendar the windows follow, given the type of `window_start`. `None` if all
+/// windows are equally long, and counted from 1970 in UTC.
+pub(super) fn calendar_zone(window: &WindowTag, ty: &DataType) -> Option<Zone> {
+    let calendar = zone(ty)?.parse::<Zone>().ok()?;
+    (has_whole_days(window) && calendar != Zone::UTC).then_some(calendar)
 }
 
 /// Reports invalid durations.
@@ -278,7 +320,7 @@ fn hops(length: Duration, every: Duration) -> u64 {
     length.ms.div_ceil(every.ms.max(1))
 }
 
-/// The type of the event time, with milliseconds if the window needs them.
+/// The type of the event time, with milliseconds if the window needs them, and with its `zone=`.
 fn column_type(window: &WindowTag, event: Option<&TracedColumn>) -> DataType {
     let whole_seconds = [window.length, window.every, window.session]
         .iter()
@@ -292,7 +334,13 @@ fn column_type(window: &WindowTag, event: Option<&TracedColumn>) -> DataType {
             unit: TimeUnit::Millisecond,
             zone: zone.clone(),
         },
-        Some(ty @ DataType::Timestamp { .. }) => ty.clone(),
+        Some(DataType::Timestamp { unit, zone }) => DataType::Timestamp {
+            unit: *unit,
+            zone: match &window.zone {
+                Some(given) => Some(given.value.to_string()),
+                None => zone.clone(),
+            },
+        },
         _ => DataType::Timestamp {
             unit: TimeUnit::Microsecond,
             zone: None,
@@ -333,16 +381,33 @@ fn window_node(
         return Some(query(session(gap, &event, &columns, &keys, ty)));
     }
 
+    // Local days differ in length, so their windows are computed on dates, and converted afterwards.
+    let calendar = calendar_zone(window, ty);
+    let micros = DataType::Timestamp {
+        unit: TimeUnit::Microsecond,
+        zone: zone(ty).filter(|_| calendar.is_none()),
+    };
+    let event = match calendar {
+        Some(_) => cast_sql(&format!("cast({event} as date)"), &micros),
+        None => event,
+    };
+    let edge = |time: &str| match calendar {
+        Some(zone) => cast_sql(&format!("start_of_day({time}, '{zone}')"), ty),
+        None => cast_sql(time, ty),
+    };
+
     let length = window.length?;
     if let Some(every) = window.every {
-        return Some(query(sliding(length, every, &event, &columns, ty)));
+        return Some(query(sliding(
+            length, every, &event, &columns, &micros, edge,
+        )));
     }
 
     let start = format!("date_bin({}, {event})", interval(length.ms));
     let end = format!("{start} + {}", interval(length.ms));
     let assigned = vec![
-        ("window_start".to_owned(), cast_sql(&start, ty)),
-        ("window_end".to_owned(), cast_sql(&end, ty)),
+        ("window_start".to_owned(), edge(&start)),
+        ("window_end".to_owned(), edge(&end)),
     ];
     Some(actions_node(
         node,
@@ -356,24 +421,27 @@ fn interval(ms: u64) -> String {
 }
 
 /// One row per window: the last window that starts at or before the event, and the earlier ones
-/// that still contain it.
-fn sliding(length: Duration, every: Duration, event: &str, columns: &str, ty: &DataType) -> String {
+/// that still contain it. The edges are computed in the type `micros`, and `edge` converts them.
+fn sliding(
+    length: Duration,
+    every: Duration,
+    event: &str,
+    columns: &str,
+    micros: &DataType,
+    edge: impl Fn(&str) -> String,
+) -> String {
     let hops = hops(length, every);
-    let micros = DataType::Timestamp {
-        unit: TimeUnit::Microsecond,
-        zone: zone(ty),
-    };
 
     let newest = format!(
         "arrow_cast({}, 'Int64')",
         cast_sql(
             &format!("date_bin({}, {event})", interval(every.ms)),
-            &micros
+            micros
         )
     );
     let start = cast_sql(
         &format!("{newest} - \"#hop\" * {}", every.ms.saturating_mul(1_000)),
-        &micros,
+        micros,
     );
     let end = format!("\"#start\" + {}", interval(length.ms));
 
@@ -382,8 +450,8 @@ fn sliding(length: Duration, every: Duration, event: &str, columns: &str, ty: &D
          \"#hop\", {start} as \"#start\" from unnest(range(0, {hops})) as \"#hops\"(\"#hop\") \
          cross join input) as \"#windows\" where {end} > {event} or ({event} is null and \
          \"#hop\" = 0)",
-        cast_sql("\"#start\"", ty),
-        cast_sql(&end, ty),
+        edge("\"#start\""),
+        edge(&end),
     )
 }
 

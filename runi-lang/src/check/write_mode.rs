@@ -385,8 +385,9 @@ fn key(
 
     let Some(contract) = contract else {
         return reject(
-            format!("`mode={mode}` needs a contract with a key"),
-            "add `contract=…`, and `@key(…)` to that contract".to_owned(),
+            format!("`mode={mode}` needs a key"),
+            "add `key=` with the columns that identify a row, or a contract with `@key(…)`"
+                .to_owned(),
         );
     };
     let name = &contract.name;

@@ -1,8 +1,11 @@
 //! Gives checks access to other files through queries, and records what they looked up.
 
-use super::{Db, InternedName, WorkspaceInput, contract, contract_names, step_names, steps};
+use super::{
+    Db, InternedKey, InternedName, WorkspaceInput, contract, contract_names, dataset_names,
+    datasets, step_names, steps,
+};
 use crate::ast::StepDef;
-use crate::check::{ContractEntry, StepEntry, StepKey, WorkspaceLookup};
+use crate::check::{ContractEntry, DatasetEntry, DatasetKey, StepEntry, StepKey, WorkspaceLookup};
 use crate::workspace::{Environment, Herd};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -15,8 +18,11 @@ pub enum LookupDependency {
     Contract(String),
     /// The steps with this name.
     Steps(String),
+    /// The sinks with this name or path.
+    Dataset(DatasetKey),
     ContractNames,
     StepNames,
+    DatasetNames,
 }
 
 pub(super) struct DbLookup<'db> {
@@ -71,6 +77,16 @@ impl WorkspaceLookup for DbLookup<'_> {
     fn step_body(&self, _key: &StepKey) -> Option<Arc<StepDef>> {
         // A check that sees the bodies of other files would be re-run by every edit of them.
         None
+    }
+
+    fn datasets(&self, key: &DatasetKey) -> Vec<Arc<DatasetEntry>> {
+        self.record(LookupDependency::Dataset(key.clone()));
+        datasets(self.db, InternedKey::new(self.db, key.clone())).clone()
+    }
+
+    fn dataset_names(&self) -> Vec<String> {
+        self.record(LookupDependency::DatasetNames);
+        dataset_names(self.db).clone()
     }
 
     fn environment(&self) -> &Environment {

@@ -2,15 +2,19 @@
 //!
 //! ```text
 //! File { text LOW } ──► model ──► summary, flows ─┐ compared by the workspace; only a difference makes a new
-//!                         │                       ▼ World { index MEDIUM, environment, herds }
-//!                         └────► check ◄───────── contract(name), steps(name)
+//!                         │                       ▼ World { index, datasets, environment, herds }
+//!                         └────► check ◄───────── contract(name), steps(name), datasets(key)
 //! ```
 //!
-//! A query about one file reads other files only through `contract(name)` and `steps(name)`. These
+//! A query about one file reads contracts and steps only through `contract(name)` and `steps(name)`. These
 //! read the index, which contains summaries. An edit of a body therefore re-runs `model`, `summary`
 //! and `check` of its own file only, and an edit of a signature also re-runs the checks of the
 //! files that looked up that name. So does an edit of a reusable step that changes its [`flows`].
 //! Diagnostics are part of the values.
+//!
+//! A source that refers to a sink reads `datasets(key)`. The workspace infers these entries before
+//! the checks, so no query depends on another file's check, and a cycle of scenarios is not a cycle
+//! of queries.
 
 mod lookup;
 mod stats;
@@ -19,13 +23,14 @@ pub use lookup::LookupDependency;
 pub use stats::QueryCounts;
 
 use crate::check::{
-    CheckedFeature, ContractEntry, StepEntry, StepFlows, check_contract, check_feature, step_flows,
+    CheckedFeature, ContractEntry, DatasetEntry, DatasetKey, StepEntry, StepFlows, check_contract,
+    check_feature, step_flows,
 };
 use crate::lower::{FileItems, LoweredFile, read_model};
 use crate::syntax::FileKind;
 use crate::workspace::index::{ExportNamespace, WorkspaceIndex};
 use crate::workspace::summary::FileSummary;
-use crate::workspace::{Environment, Herd};
+use crate::workspace::{DatasetIndex, Environment, Herd};
 use runi_model::diagnostic::Diagnostic;
 use runi_model::diagnostics::syntax::{UNCLOSED_BRACKET, UNCLOSED_QUOTE};
 use runi_model::diagnostics::types::SQL_SYNTAX;
@@ -54,6 +59,8 @@ pub struct FileInput {
 pub struct WorkspaceInput {
     /// The exported names and the summaries of their files.
     pub index: Arc<WorkspaceIndex>,
+    /// The sinks that sources refer to.
+    pub dataset_index: Arc<DatasetIndex>,
     pub environment: Arc<Environment>,
     pub herds: Arc<HerdsByName>,
 }
@@ -61,6 +68,11 @@ pub struct WorkspaceInput {
 #[salsa::interned]
 struct InternedName<'db> {
     text: String,
+}
+
+#[salsa::interned]
+struct InternedKey<'db> {
+    key: DatasetKey,
 }
 
 /// The context of the queries.
@@ -234,6 +246,17 @@ fn steps<'db>(db: &'db dyn Db, name: InternedName<'db>) -> Vec<Arc<StepEntry>> {
     WorkspaceInput::get(db).index(db).steps(name.text(db))
 }
 
+/// The sinks with this name or path, by path and order in the file.
+#[salsa::tracked]
+fn datasets<'db>(db: &'db dyn Db, key: InternedKey<'db>) -> Vec<Arc<DatasetEntry>> {
+    WorkspaceInput::get(db).dataset_index(db).get(key.key(db))
+}
+
+#[salsa::tracked]
+fn dataset_names(db: &dyn Db) -> Vec<String> {
+    WorkspaceInput::get(db).dataset_index(db).names()
+}
+
 #[salsa::tracked]
 fn contract_names(db: &dyn Db) -> Vec<String> {
     WorkspaceInput::get(db)
@@ -253,12 +276,14 @@ fn step_names(db: &dyn Db) -> Vec<String> {
 pub fn set_world(
     db: &mut CompilerDatabase,
     index: &Arc<WorkspaceIndex>,
+    dataset_index: &Arc<DatasetIndex>,
     environment: &Arc<Environment>,
     herds: &Arc<HerdsByName>,
 ) {
     let Some(world) = WorkspaceInput::try_get(db) else {
         let _ = WorkspaceInput::builder(
             Arc::clone(index),
+            Arc::clone(dataset_index),
             Arc::clone(environment),
             Arc::clone(herds),
         )
@@ -272,6 +297,12 @@ pub fn set_world(
             .set_index(db)
             .with_durability(Durability::MEDIUM)
             .to(Arc::clone(index));
+    }
+    if !Arc::ptr_eq(world.dataset_index(db), dataset_index) {
+        world
+            .set_dataset_index(db)
+            .with_durability(Durability::MEDIUM)
+            .to(Arc::clone(dataset_index));
     }
     if world.environment(db) != environment {
         world

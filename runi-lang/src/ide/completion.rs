@@ -371,6 +371,9 @@ impl<'d> Completer<'d> {
                 OutlineKind::Value,
                 document.lookup.environment().connections.keys(),
             ),
+            ("source", "", _) => {
+                self.add_all(OutlineKind::Table, document.workspace.dataset_names());
+            }
             ("herd", "", _) => self.add_all(OutlineKind::Value, document.lookup.herd_names()),
             ("step", "name", _) => self.add_all(OutlineKind::Step, document.lookup.step_names()),
             ("step", "domain", _) => {
@@ -416,6 +419,7 @@ impl<'d> Completer<'d> {
             | ("key" | "unique", "order", _)
             | ("window" | "freshness", "on", _)
             | ("sink" | "window", "by" | "partition", _)
+            | ("sink", "key", _)
             | ("min_group", "of", _)
             | ("renamed_from", "to", _) => self.with_scope(|this, scope| {
                 scope

@@ -6,7 +6,7 @@ use crate::check::{StepEntry, definition_of};
 use crate::lower::{LoweredFile, children, read_model};
 use crate::syntax::text::unquote;
 use crate::syntax::{self, FileKind, SyntaxKind, SyntaxNode, SyntaxToken};
-use crate::workspace::PipelineLookup;
+use crate::workspace::{PipelineLookup, Workspace};
 use rowan::{NodeOrToken, TextRange, TextSize};
 use runi_model::sql::SqlEngine;
 use std::sync::Arc;
@@ -16,6 +16,7 @@ pub(super) struct EditorDocument<'a> {
     pub(super) text: Arc<str>,
     pub(super) tree: SyntaxNode,
     pub(super) model: Arc<LoweredFile>,
+    pub(super) workspace: &'a Workspace,
     pub(super) lookup: PipelineLookup<'a>,
     pub(super) engine: &'a dyn SqlEngine,
 }
@@ -39,6 +40,7 @@ impl WorkspaceAnalysis {
             text,
             tree,
             model,
+            workspace,
             lookup: workspace.lookup(),
             engine: self.settings.engine.as_ref(),
         })

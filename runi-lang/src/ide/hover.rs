@@ -1,11 +1,12 @@
 //! Describes the name under the cursor: its type, its contract, why it is sensitive, and where its
 //! values come from.
 
+use super::datasets::DatasetReference;
 use super::document::{EditorDocument, tokens};
 use super::names::{OccurrenceRole, Symbol};
 use super::scope::{SqlScope, sql_name};
 use super::{SqlFunctionExamples, WorkspaceAnalysis, vocabulary};
-use crate::check::{ColumnFacts, WorkspaceLookup, labels_of};
+use crate::check::{ColumnFacts, WorkspaceLookup};
 use crate::syntax::text::dedent;
 use crate::syntax::{SyntaxKind, SyntaxNode};
 use rowan::{TextRange, TextSize};
@@ -31,6 +32,9 @@ impl WorkspaceAnalysis {
         functions: impl FnOnce() -> SqlFunctionExamples,
     ) -> Option<HoverInfo> {
         let document = self.document(path)?;
+        if let Some(reference) = document.reference_at(offset) {
+            return describe_reference(&document, &reference);
+        }
         let Some(name) = document.name_at(offset) else {
             return describe_built_in(&document, offset, functions);
         };
@@ -57,7 +61,7 @@ impl WorkspaceAnalysis {
                     let contract = &entry.binding.contract;
                     contract
                         .field(field)
-                        .map(|field| labels_of(contract, field))
+                        .map(|field| contract.labels_of(field))
                         .unwrap_or_default()
                 });
                 let labels: Vec<String> = labels.map(|label| label.to_string()).collect();
@@ -180,6 +184,24 @@ fn without_doc(item: &SyntaxNode) -> (String, Option<String>) {
             .join("\n"),
         doc,
     )
+}
+
+fn describe_reference(
+    document: &EditorDocument<'_>,
+    reference: &DatasetReference<'_>,
+) -> Option<HoverInfo> {
+    let item = reference.scenario.range.start();
+    let (code, mut notes) = describe_view(document, item, &reference.source.view())?;
+    let writer = &reference.writer;
+    notes.push(format!(
+        "Written by `{}` in `{}`.",
+        writer.scenario, writer.file
+    ));
+    Some(HoverInfo {
+        range: reference.range,
+        code,
+        notes,
+    })
 }
 
 fn describe_view(

@@ -19,6 +19,7 @@
 
 mod buffers;
 mod completion;
+mod datasets;
 mod document;
 mod hover;
 mod names;

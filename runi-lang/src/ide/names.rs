@@ -325,6 +325,7 @@ impl OccurrenceFinder<'_> {
             self.contract_argument(source.args.named("contract"));
             match &source.name {
                 Some(name) => self.view(&name.value, name.range, OccurrenceRole::Definition),
+                None if source.is_implicit() => {}
                 None => self.unnamed_view(source.view(), source.range),
             }
         }

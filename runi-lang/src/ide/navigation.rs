@@ -13,7 +13,12 @@ impl WorkspaceAnalysis {
     /// The path and the range of the definition of the name at `offset`.
     #[must_use]
     pub fn definition(&self, path: &str, offset: TextSize) -> Option<(String, TextRange)> {
-        let name = self.document(path)?.name_at(offset)?;
+        let document = self.document(path)?;
+        if let Some(reference) = document.reference_at(offset) {
+            return self.sink_of(&reference.writer);
+        }
+
+        let name = document.name_at(offset)?;
         if let Symbol::Herd(herd) = &name.symbol {
             let path = self.current.workspace.herd_path(herd)?;
             return Some((

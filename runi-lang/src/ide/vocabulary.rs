@@ -42,7 +42,8 @@ const TAGS: &[TagHelp] = &[
     ),
     tag_help(
         "sink",
-        "type contract name on mode by delete partition metadata",
+        "type contract name on mode key by delete partition metadata allow_empty allow_overlap \
+         allow_late per_batch retract",
         "Writes the rows of the step above it.",
     ),
     tag_help(
@@ -62,7 +63,7 @@ const TAGS: &[TagHelp] = &[
     ),
     tag_help(
         "interval",
-        "",
+        "zone lookback",
         "Makes each run process one hour, day or month.",
     ),
     tag_help(
@@ -83,7 +84,7 @@ const TAGS: &[TagHelp] = &[
     ),
     tag_help(
         "window",
-        "on sliding every session by watermark idle late lateness",
+        "on sliding every session by watermark idle late lateness zone",
         "Assigns rows to event-time windows.",
     ),
     tag_help(
@@ -253,6 +254,7 @@ pub(super) fn values(tag: &str, argument: &str) -> Vec<String> {
         ("sink", "mode") => &["overwrite", "append", "merge", "replace", "history"],
         ("source" | "sink", "compression") => &["auto", "none", "gzip", "zstd"],
         ("source" | "sink", "header" | "stream" | "metadata" | "stop_at_empty")
+        | ("sink", "allow_empty" | "allow_overlap" | "allow_late" | "per_batch" | "retract")
         | ("range", "exclusive") => &["true", "false"],
         _ => &[],
     };

@@ -29,6 +29,8 @@ const REPEATABLE: &[&str] = &[
 struct SeenTags {
     counts: FxHashMap<String, usize>,
     rules: SeenNames,
+    /// Whether `@key` has `duplicates=`.
+    has_key_policy: bool,
 }
 
 /// Reads a contract whose name is already declared, and records the ranges of its parts in `spans`.
@@ -50,6 +52,13 @@ pub(super) fn contract(
             cx.misplaced(&tag, "put it below the name of the contract");
         } else {
             contract_tag(cx, &tag, &mut contract, spans, &mut seen);
+        }
+    }
+
+    // `duplicates=reject_all` must differ from a key without a policy, which is stricter in sinks.
+    for key in contract.keys.iter_mut().filter(|key| key.primary) {
+        if seen.has_key_policy && !key.has_explicit_policy() {
+            key.on_fail = Some(contract.on_fail);
         }
     }
 
@@ -124,7 +133,10 @@ fn contract_tag(
             contract.compliance = cx.required_list(tag, "a regulation", "@compliance(GDPR)");
         }
         "compatibility" => contract.compatibility = compatibility(cx, tag),
-        "key" | "unique" => contract.keys.extend(unique_key(cx, tag)),
+        "key" | "unique" => {
+            seen.has_key_policy |= tag.name == "key" && tag.args.named("duplicates").is_some();
+            contract.keys.extend(unique_key(cx, tag));
+        }
         "rule" => rule(cx, tag, contract, spans, &mut seen.rules),
         "references" => contract.references.extend(reference(cx, tag)),
         "freshness" => contract.freshness = freshness(cx, tag),

@@ -10,6 +10,7 @@ mod context;
 mod contract;
 mod examples;
 mod field;
+mod implicit;
 mod legacy;
 mod scenario;
 mod scenario_tags;
@@ -147,6 +148,12 @@ pub fn feature(path: &str, parse: &ParsedTree) -> (FeatureFile, Vec<Diagnostic>)
                     .0
                     .entry(format!("Scenario/{}", name.value))
                     .or_insert(name.range);
+                // An inferred contract has the name of its sink.
+                for sink in &scenario.sinks {
+                    if sink.args.named("contract").is_none() {
+                        file.spans.0.entry(sink.base_name()).or_insert(sink.range);
+                    }
+                }
                 file.scenarios.push(scenario);
             }
             SyntaxKind::StepDef => {

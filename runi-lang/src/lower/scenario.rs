@@ -4,7 +4,7 @@ use super::args::{self, TagNode};
 use super::context::{LowerContext, child, children, doc, name, title, tokens};
 use super::scenario_tags::{self as read, TagsAbove};
 use super::sql::{inside_quotes, titled_sql};
-use super::{action, examples, step};
+use super::{action, examples, implicit, step};
 use crate::ast::{
     DoBlock, Narration, NarrationWord, ScenarioDef, Spanned, StepAction, StepUse, ThenCheck,
 };
@@ -51,6 +51,7 @@ pub(super) fn scenario(cx: &mut LowerContext<'_>, item: &SyntaxNode) -> Option<S
         ..ScenarioDef::default()
     };
 
+    let mut omits_step = implicit::omits_step(item);
     let mut previous = PreviousItem::Other;
     for node in item.children() {
         match node.kind() {
@@ -59,6 +60,13 @@ pub(super) fn scenario(cx: &mut LowerContext<'_>, item: &SyntaxNode) -> Option<S
                 let Some(tag) = args::tag(&node) else {
                     continue;
                 };
+                if omits_step && let Some(step) = implicit::step(&tag, &scenario) {
+                    if !matches!(previous, PreviousItem::Broken) {
+                        scenario.steps.push(step);
+                        previous = PreviousItem::Step;
+                    }
+                    omits_step = false;
+                }
                 tag_below(cx, &tag, &mut scenario, &mut previous);
             }
             SyntaxKind::Narration => narration(cx, &mut scenario, &node),
@@ -86,6 +94,9 @@ pub(super) fn scenario(cx: &mut LowerContext<'_>, item: &SyntaxNode) -> Option<S
     scenario.damaged |= cx.is_damaged(item.text_range());
     for step in &mut scenario.steps {
         action::check_body(cx, &mut step.body);
+    }
+    if scenario.sources.is_empty() && !scenario.damaged {
+        scenario.sources = implicit::sources(&scenario.steps);
     }
     Some(scenario)
 }
@@ -142,9 +153,10 @@ fn tag_below(
                 *previous = PreviousItem::Broken;
             }
         },
-        "sink" => scenario
-            .sinks
-            .push(read::sink(cx, tag, scenario.steps.len())),
+        "sink" => {
+            let sink = read::sink(cx, tag, scenario);
+            scenario.sinks.push(sink);
+        }
         "quality" => scenario.quality.push(read::quality(cx, tag)),
         "assert" => {
             cx.check_args(tag, 0, &[]);
@@ -155,7 +167,11 @@ fn tag_below(
             Some(first) => cx.duplicate(tag.name_range, "`@window`", first.range),
             None => scenario.window = read::window(cx, tag),
         },
-        "interval" => once(cx, tag, &mut scenario.interval, read::interval),
+        "interval" => {
+            once(cx, tag, &mut scenario.interval, read::interval);
+            scenario.interval_zone = read::interval_zone(cx, tag);
+            scenario.lookback = read::interval_lookback(cx, tag).unwrap_or_default();
+        }
         "schedule" => once(cx, tag, &mut scenario.schedule, super::schedule::schedule),
         "retry" => once(cx, tag, &mut scenario.retry, read::retry),
         "timeout" => once(cx, tag, &mut scenario.timeout, read::timeout),

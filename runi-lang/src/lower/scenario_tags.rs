@@ -4,10 +4,11 @@ use super::args::{TagNode, text};
 use super::context::{LowerContext, child, children, tokens};
 use super::contract::accept;
 use super::scenario::alias;
-use super::{legacy, sql, step};
+use super::schedule::zone_argument;
+use super::{implicit, legacy, sql, step};
 use crate::ast::{
-    AlertTag, ArgValue, GoldenTag, ModuleTag, QualityTag, SinkRoute, SinkTag, SourceTag, Spanned,
-    StepUse, SyntheticTag, TagArgs, WindowTag,
+    AlertTag, ArgValue, GoldenTag, ModuleTag, QualityTag, ScenarioDef, SinkRoute, SinkTag,
+    SourceTag, Spanned, StepUse, SyntheticTag, TagArgs, WindowTag,
 };
 use crate::syntax::SyntaxKind;
 use crate::syntax::tags::TagPosition;
@@ -21,6 +22,7 @@ use runi_model::interval::IntervalUnit;
 use runi_model::ir::{AlertEvent, ResourceRequest, RunPriority, ScenarioRetry, SyntheticNode};
 use runi_model::scalar::Duration;
 use runi_model::size::parse_bytes;
+use runi_model::zone::Zone;
 
 /// The contents of the tags above an item.
 #[derive(Default)]
@@ -104,7 +106,8 @@ pub(super) fn tag_above(
 }
 
 pub(super) fn source(cx: &mut LowerContext<'_>, tag: &TagNode) -> SourceTag {
-    let args = legacy::connector(cx, tag).unwrap_or_else(|| tag.args.clone());
+    let mut args = legacy::connector(cx, tag).unwrap_or_else(|| tag.args.clone());
+    let dataset = implicit::take_dataset(&mut args);
     cx.check_repeated_args(&args);
     check_unnamed_args(cx, tag, &args);
     if let Some(route) = child(&tag.node, SyntaxKind::Route) {
@@ -116,6 +119,7 @@ pub(super) fn source(cx: &mut LowerContext<'_>, tag: &TagNode) -> SourceTag {
     }
     SourceTag {
         name: alias(tag),
+        dataset,
         args,
         releases: Vec::new(),
         damaged: cx.is_damaged(tag.range()),
@@ -123,16 +127,18 @@ pub(super) fn source(cx: &mut LowerContext<'_>, tag: &TagNode) -> SourceTag {
     }
 }
 
-pub(super) fn sink(cx: &mut LowerContext<'_>, tag: &TagNode, after: usize) -> SinkTag {
-    let (args, condition) = legacy::sink(cx, tag).unwrap_or_else(|| (tag.args.clone(), None));
+/// Reads a sink below the steps that `scenario` has so far.
+pub(super) fn sink(cx: &mut LowerContext<'_>, tag: &TagNode, scenario: &ScenarioDef) -> SinkTag {
+    let (mut args, condition) = legacy::sink(cx, tag).unwrap_or_else(|| (tag.args.clone(), None));
+    implicit::name_sink(&mut args, tag, &scenario.name.value);
     cx.check_repeated_args(&args);
     check_unnamed_args(cx, tag, &args);
 
     if let Some(alias) = child(&tag.node, SyntaxKind::Alias) {
         cx.unexpected(
             alias.text_range(),
-            "a sink cannot have a name",
-            "remove it; only sources and steps have names",
+            "a sink cannot have an alias",
+            "write its name in the parentheses: `@sink(orders)`",
         );
     }
 
@@ -174,7 +180,7 @@ pub(super) fn sink(cx: &mut LowerContext<'_>, tag: &TagNode, after: usize) -> Si
     SinkTag {
         args,
         route,
-        after,
+        after: scenario.steps.len(),
         damaged: cx.is_damaged(tag.range()),
         range: tag.range(),
     }
@@ -347,6 +353,7 @@ pub(super) fn window(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<WindowT
             "idle",
             "late",
             "lateness",
+            "zone",
         ],
     );
 
@@ -427,14 +434,46 @@ pub(super) fn window(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<WindowT
         idle: duration(cx, "idle"),
         late,
         lateness: duration(cx, "lateness"),
+        zone: zone_argument(cx, tag),
         range: tag.range(),
     })
 }
 
 pub(super) fn interval(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Spanned<IntervalUnit>> {
-    let value = cx.single(tag, "an interval", "@interval(day)")?;
+    cx.check_args(tag, 1, &["lookback", "zone"]);
+    let value = cx.required(tag, "an interval", "@interval(day)")?;
     cx.one_of(&value, "interval", &IntervalUnit::ALL, IntervalUnit::as_str)
         .map(|unit| Spanned::new(unit, tag.range()))
+}
+
+/// The `zone=` of `@interval`.
+pub(super) fn interval_zone(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Spanned<Zone>> {
+    let zone = zone_argument(cx, tag)?;
+    let unit = tag.args.positional().next();
+    if unit.is_some_and(|unit| unit.value.as_str() == IntervalUnit::Hour.as_str()) {
+        cx.unexpected(
+            zone.range,
+            "`zone=` is only for days and months",
+            "remove `zone=`; hours are always in UTC",
+        );
+        return None;
+    }
+    Some(zone)
+}
+
+/// The `lookback=` of `@interval`.
+pub(super) fn interval_lookback(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<u16> {
+    // A cluster creates the runs of all these intervals in one transaction.
+    const MAX_LOOKBACK: u16 = 366;
+
+    let value = tag.text("lookback")?;
+    let count = value.value.parse::<u16>().ok();
+    let count = count.filter(|count| *count <= MAX_LOOKBACK);
+    if count.is_none() {
+        let help = format!("write a number of intervals, from 0 to {MAX_LOOKBACK}");
+        cx.invalid(&value, "lookback", &help);
+    }
+    count
 }
 
 pub(super) fn retry(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Spanned<ScenarioRetry>> {

@@ -1,4 +1,4 @@
-//! Reads `@schedule`.
+//! Reads `@schedule`, and the time zones of other tags.
 
 use super::args::{TagNode, text};
 use super::context::LowerContext;
@@ -7,6 +7,7 @@ use chrono_tz::{TZ_VARIANTS, Tz};
 use runi_model::diagnostics::cluster as codes;
 use runi_model::scalar::Duration;
 use runi_model::schedule::{CronTimes, OverlapPolicy, Schedule, ScheduleTrigger};
+use runi_model::zone::Zone;
 
 /// The start of 2026. A pattern has no year, so any day would do; the clock must not decide whether
 /// a file compiles.
@@ -74,15 +75,7 @@ fn cron(
     let zone = zone.map_or(Some(Tz::UTC), |name| {
         let known = name.value.parse().ok();
         if known.is_none() {
-            let names: Vec<String> = TZ_VARIANTS
-                .iter()
-                .map(|zone| zone.name().to_owned())
-                .collect();
-            cx.report(codes::unknown_zone(
-                cx.span(name.range),
-                &name.value,
-                &names,
-            ));
+            report_unknown_zone(cx, &name);
         }
         known
     });
@@ -106,4 +99,26 @@ fn cron(
         }
     }
     None
+}
+
+/// The `zone=` of `@interval` or `@window`.
+pub(super) fn zone_argument(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Spanned<Zone>> {
+    let name = tag.text("zone")?;
+    let Ok(zone) = name.value.parse::<Zone>() else {
+        report_unknown_zone(cx, &name);
+        return None;
+    };
+    Some(Spanned::new(zone, name.range))
+}
+
+fn report_unknown_zone(cx: &mut LowerContext<'_>, name: &Spanned<String>) {
+    let names: Vec<String> = TZ_VARIANTS
+        .iter()
+        .map(|zone| zone.name().to_owned())
+        .collect();
+    cx.report(codes::unknown_zone(
+        cx.span(name.range),
+        &name.value,
+        &names,
+    ));
 }

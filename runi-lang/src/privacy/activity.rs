@@ -3,7 +3,6 @@
 //! See the [text of the GDPR](https://eur-lex.europa.eu/eli/reg/2016/679/oj).
 
 use super::flow::{FieldExposure, FieldOutput, FieldReport};
-use crate::check::labels_of;
 use crate::workspace::{Herd, ProcessingDetails, Workspace};
 use runi_model::contract::{Contract, Mask};
 use runi_model::ir::Pipeline;
@@ -162,7 +161,7 @@ fn retention(workspace: &Workspace, slugs: &BTreeSet<&str>) -> Vec<DatasetRetent
         contract
             .fields
             .iter()
-            .any(|field| !labels_of(contract, field).is_empty())
+            .any(|field| !contract.labels_of(field).is_empty())
     };
 
     let contracts = workspace.contracts();

@@ -1,6 +1,5 @@
 //! Traces sensitive fields from their source files to all outputs, across scenarios.
 
-use crate::check::labels_of;
 use crate::workspace::Workspace;
 use runi_model::contract::{Classification, Contract, Field, Mask, PrivacyRelease};
 use runi_model::glob::{matcher, parents, trim_path};
@@ -166,7 +165,8 @@ fn labeled_outputs(pipeline: &Pipeline, known: &BTreeSet<(String, String)>) -> V
 
 /// Starts the report of a field. `None` if it is not sensitive.
 fn field_report(contract: &Contract, field: &Field) -> Option<FieldReport> {
-    let labels: Vec<String> = labels_of(contract, field)
+    let labels: Vec<String> = contract
+        .labels_of(field)
         .iter()
         .map(ToString::to_string)
         .collect();

@@ -10,6 +10,7 @@
 //! | environment, herds, edition | every file; summaries are kept |
 //! | content of a file (size and time are compared first, then the hash) | this file |
 //! | an item that a check looked up in another file | the file that looked it up |
+//! | the location or the inferred contract of a sink | the files that refer to it |
 //!
 //! A cache could come with a cloned repository and hide errors. So it contains a hash over the
 //! inode and the creation time of its directory, which a repository cannot set. A copied or damaged

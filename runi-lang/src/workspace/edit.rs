@@ -59,6 +59,13 @@ impl Workspace {
             self.add_outdated(texts, &mut paths);
         }
 
+        if !paths.is_empty() {
+            self.update_datasets(&paths)?;
+            // The next check must look at the other readers.
+            self.exports_changed |= !self.datasets.is_empty();
+        }
+        self.add_outdated(texts, &mut paths);
+
         self.check_files(&paths)?;
         Ok(paths)
     }
@@ -73,7 +80,9 @@ impl Workspace {
             .filter_map(|path| self.files.get_key_value(*path));
         paths.extend(
             files
-                .filter(|(_, file)| !self.dependencies_unchanged(file))
+                .filter(|(_, file)| {
+                    !self.dependencies_unchanged(file) || self.has_changed_datasets(file)
+                })
                 .map(|(path, _)| Arc::clone(path)),
         );
         paths.sort_unstable();

@@ -72,7 +72,7 @@ pub fn exports(summary: &FileSummary) -> Vec<ExportedName> {
     contracts.chain(steps).chain(scenarios).collect()
 }
 
-fn short_digest(bytes: &[u8]) -> ItemDigest {
+pub(super) fn short_digest(bytes: &[u8]) -> ItemDigest {
     super::cache::digest(blake3::Hasher::new().update(bytes))
 }
 
@@ -279,7 +279,10 @@ impl WorkspaceIndex {
         let items = match dependency {
             LookupDependency::Contract(name) => self.find(ExportNamespace::Contract, name),
             LookupDependency::Steps(name) => self.find(ExportNamespace::Step, name),
-            LookupDependency::ContractNames | LookupDependency::StepNames => &[],
+            LookupDependency::Dataset(_)
+            | LookupDependency::ContractNames
+            | LookupDependency::StepNames
+            | LookupDependency::DatasetNames => &[],
         };
         items
             .iter()
@@ -325,15 +328,17 @@ impl WorkspaceIndex {
         clashes
     }
 
-    /// A digest of what a check looked up. It changes when the result of the lookup changes.
+    /// A digest of what a check looked up. It changes when the result of the lookup changes. `None`
+    /// for datasets, which have their own index.
     #[must_use]
-    pub fn digest(&self, dependency: &LookupDependency) -> ItemDigest {
+    pub fn digest(&self, dependency: &LookupDependency) -> Option<ItemDigest> {
         let mut hasher = blake3::Hasher::new();
         let (space, name) = match dependency {
             LookupDependency::Contract(name) => (ExportNamespace::Contract, Some(name)),
             LookupDependency::Steps(name) => (ExportNamespace::Step, Some(name)),
             LookupDependency::ContractNames => (ExportNamespace::Contract, None),
             LookupDependency::StepNames => (ExportNamespace::Step, None),
+            LookupDependency::Dataset(_) | LookupDependency::DatasetNames => return None,
         };
 
         match name {
@@ -362,7 +367,7 @@ impl WorkspaceIndex {
             }
         }
 
-        super::cache::digest(&hasher)
+        Some(super::cache::digest(&hasher))
     }
 }
 

@@ -7,6 +7,7 @@
 
 mod budget;
 mod cache;
+mod datasets;
 mod digests;
 pub mod directory;
 mod edit;
@@ -16,6 +17,7 @@ pub mod herd;
 pub mod ignored;
 pub mod index;
 mod links;
+mod locations;
 pub mod lock;
 pub mod manifest;
 mod memory_tree;
@@ -36,8 +38,10 @@ mod working_copy;
 
 pub use budget::CostBudget;
 pub use cache::build_key;
+pub use datasets::{DatasetIndex, SinkContractError};
 pub use files::FileTree;
 pub use herd::Herd;
+pub use locations::DeclaredLabels;
 pub use manifest::{
     ConnectionConfig, DEFAULT_ENVIRONMENT, EndpointOverride, Environment, SecretSource,
     WorkspaceManifest,
@@ -110,6 +114,7 @@ pub struct Workspace {
     db: CompilerDatabase,
     files: BTreeMap<Arc<str>, ScannedFile>,
     index: Arc<WorkspaceIndex>,
+    datasets: Arc<DatasetIndex>,
     /// Whether the exports of `files` are newer than `index`.
     index_is_stale: bool,
     /// Whether the exports changed since the checks in `files` were made.
@@ -182,6 +187,7 @@ impl Workspace {
             db: CompilerDatabase::default(),
             files: BTreeMap::new(),
             index: Arc::default(),
+            datasets: Arc::default(),
             index_is_stale: true,
             exports_changed: false,
             checked_world: None,
@@ -304,14 +310,17 @@ impl Workspace {
             .map(|(path, file)| (path.as_ref(), file.hash.into()))
     }
 
-    /// The paths of the files with the contracts and steps that the check of a file looked up.
+    /// The paths of the files with the contracts, steps and sinks that the check of a file looked up.
     fn dependencies(&self, path: &str) -> impl Iterator<Item = String> {
         let dependencies = self
             .files
             .get(path)
             .into_iter()
             .flat_map(|file| &file.check.dependencies);
-        dependencies.flat_map(|dependency| self.index.exporters(dependency))
+        dependencies.flat_map(|dependency| {
+            let exporters = self.index.exporters(dependency).into_iter();
+            exporters.chain(self.datasets.writers(dependency))
+        })
     }
 
     /// The text of a file as it was checked.
@@ -366,7 +375,8 @@ impl Workspace {
 
         let mut paths = self.files_to_check(&scanned.changed, same_world, exports_changed);
         let mut checked_anything = false;
-        if !paths.is_empty() {
+        // The readers of a removed file may be affected although no other file has changed.
+        if !paths.is_empty() || exports_changed && self.has_references() {
             let version = self.db.engine_or(engine).version();
             if version != self.checked_engine {
                 paths = self.grammar_files().collect();
@@ -380,8 +390,13 @@ impl Workspace {
                 paths.sort_unstable();
                 paths.dedup();
             }
+            self.update_datasets(&paths)?;
+            self.add_changed_readers(&mut paths);
             self.check_files(&paths)?;
             checked_anything = true;
+        } else if self.datasets.is_empty() {
+            // The results are from the cache, but pipelines need the index.
+            self.update_datasets(&[])?;
         }
         self.checked_world = Some(world);
         let report = || self.report(self.db.counts().since(before));
@@ -417,13 +432,21 @@ impl Workspace {
         paths
     }
 
-    /// Whether everything that a check looked up in other files is unchanged.
+    /// Whether all contracts and steps that a check looked up are unchanged.
     fn dependencies_unchanged(&self, file: &ScannedFile) -> bool {
-        file.check
-            .dependencies
-            .iter()
-            .zip(file.dependency_digests.iter())
-            .all(|(dependency, digest)| self.index.digest(dependency) == *digest)
+        !file.has_changed_lookups(|dependency| self.index.digest(dependency))
+    }
+
+    /// Adds the files that read a dataset which has changed.
+    fn add_changed_readers(&self, paths: &mut Vec<Arc<str>>) {
+        paths.extend(
+            self.files
+                .iter()
+                .filter(|(_, file)| file.has_references && self.has_changed_datasets(file))
+                .map(|(path, _)| Arc::clone(path)),
+        );
+        paths.sort_unstable();
+        paths.dedup();
     }
 
     fn grammar_files(&self) -> impl Iterator<Item = Arc<str>> {
@@ -485,7 +508,7 @@ impl Workspace {
             }
         }
 
-        let index = &self.index;
+        let (index, datasets) = (&self.index, &self.datasets);
         let results: Vec<_> = inputs
             .into_par_iter()
             .map_with(self.db.clone(), |db, (path, input)| {
@@ -493,7 +516,11 @@ impl Workspace {
                 let digests: Arc<[ItemDigest]> = check
                     .dependencies
                     .iter()
-                    .map(|dependency| index.digest(dependency))
+                    .filter_map(|dependency| {
+                        index
+                            .digest(dependency)
+                            .or_else(|| datasets.digest(dependency))
+                    })
                     .collect();
                 (path, check, digests)
             })
@@ -525,6 +552,7 @@ impl Workspace {
         db::set_world(
             &mut self.db,
             &self.index,
+            &self.datasets,
             &self.settings.environment,
             &self.settings.herds,
         );

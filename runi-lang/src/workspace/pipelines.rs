@@ -2,11 +2,12 @@
 
 use super::index::{ExportNamespace, WorkspaceIndex};
 use super::links::DiskLinks;
-use super::{FileTree, ScannedFile, Workspace};
+use super::locations::included_datasets;
+use super::{DatasetIndex, FileTree, ScannedFile, Workspace};
 use crate::ast::{FeatureFile, StepDef};
 use crate::check::{
-    ContractEntry, ScenarioFacts, SensitiveColumns, StepEntry, StepKey, WorkspaceLookup,
-    build_pipelines,
+    ContractEntry, DatasetEntry, DatasetKey, ScenarioFacts, SensitiveColumns, StepEntry, StepKey,
+    WorkspaceLookup, build_pipelines,
 };
 use crate::db;
 use crate::db::{CompilerDatabase, HerdsByName};
@@ -14,7 +15,6 @@ use crate::lower::{LoweredFile, read_model};
 use crate::select::{SelectError, select};
 use crate::workspace::{Environment, Herd};
 use rayon::prelude::*;
-use runi_model::contract::Contract;
 use runi_model::diagnostic::render::LineIndex;
 use runi_model::ir::Pipeline;
 use runi_model::sql::SqlEngine;
@@ -35,27 +35,6 @@ impl Workspace {
         selectors: &[String],
     ) -> Result<Vec<Pipeline>, SelectError> {
         Ok(self.build(engine, &self.select(selectors)?))
-    }
-
-    /// The fields of `contract` that may receive sensitive values when it is used to read a sink's
-    /// output. `sink` is an index into the sinks of the scenario `slug`. Returns `None` if there is
-    /// no such sink.
-    #[must_use]
-    pub fn sensitive_in_output(
-        &self,
-        slug: &str,
-        sink: usize,
-        contract: &Contract,
-    ) -> Option<BTreeSet<String>> {
-        let links = DiskLinks::new(self.tree.as_ref(), self.manifest().environments.values());
-        let all: Vec<(&str, &ScenarioFacts)> = self.scenarios().collect();
-        let sink = all
-            .iter()
-            .find(|(_, facts)| facts.slug == slug)?
-            .1
-            .sinks
-            .get(sink)?;
-        Some(SensitiveColumns::new(&all, &links).of_output(sink, contract))
     }
 
     /// The selected scenarios and the paths of their files, in the order of [`select`].
@@ -125,6 +104,7 @@ impl Workspace {
             pipelines.push(pipeline);
         }
 
+        add_upstream_paths(&mut pipelines, &all);
         pipelines
     }
 
@@ -144,9 +124,15 @@ impl Workspace {
     /// steps.
     #[must_use]
     pub fn lookup(&self) -> PipelineLookup<'_> {
+        self.lookup_with(&self.datasets)
+    }
+
+    /// As [`Self::lookup`], with an index that is still being built.
+    pub(super) fn lookup_with<'w>(&'w self, datasets: &'w DatasetIndex) -> PipelineLookup<'w> {
         PipelineLookup {
             environment: self.environment(),
             index: &self.index,
+            datasets,
             herds: &self.settings.herds,
             files: &self.files,
             tree: self.tree.as_ref(),
@@ -156,11 +142,31 @@ impl Workspace {
     }
 }
 
+/// Sets [`Pipeline::upstream_paths`].
+fn add_upstream_paths(pipelines: &mut [Pipeline], scenarios: &[(&str, &ScenarioFacts)]) {
+    let (mut readers, mut locations) = (Vec::new(), Vec::new());
+    for (index, pipeline) in pipelines.iter().enumerate() {
+        for (node, source) in pipeline.sources().filter(|(_, source)| !source.previous) {
+            readers.push((index, node.id));
+            locations.push(source.location.clone());
+        }
+    }
+
+    let included = included_datasets(&locations, scenarios);
+    for ((index, node), paths) in readers.into_iter().zip(included) {
+        if let Some(pipeline) = pipelines.get_mut(index) {
+            let paths = paths.into_iter().map(|path| (node, path));
+            pipeline.upstream_paths.extend(paths);
+        }
+    }
+}
+
 /// Access to a checked workspace, including the bodies of steps, for several threads.
 #[derive(Debug)]
 pub struct PipelineLookup<'w> {
     environment: &'w Environment,
     index: &'w WorkspaceIndex,
+    datasets: &'w DatasetIndex,
     herds: &'w HerdsByName,
     files: &'w BTreeMap<Arc<str>, ScannedFile>,
     tree: &'w dyn FileTree,
@@ -229,6 +235,14 @@ impl WorkspaceLookup for PipelineLookup<'_> {
                 && step.module.domain.as_ref().map(|domain| &domain.value) == key.domain.as_ref()
         };
         feature.steps.iter().find(same).cloned().map(Arc::new)
+    }
+
+    fn datasets(&self, key: &DatasetKey) -> Vec<Arc<DatasetEntry>> {
+        self.datasets.get(key)
+    }
+
+    fn dataset_names(&self) -> Vec<String> {
+        self.datasets.names()
     }
 
     fn environment(&self) -> &Environment {

@@ -97,8 +97,8 @@ impl Workspace {
     /// selectors, all scenarios are selected.
     ///
     /// An error in another team's feature does not stop a valid scenario. Only errors in files that
-    /// the selection uses count: its features, the contracts and steps that they use directly or
-    /// indirectly, and its herds. An error that can hide which data is sensitive always counts.
+    /// the selection uses count: its features, the contracts, steps and sinks that they use directly
+    /// or indirectly, and its herds. An error that can hide which data is sensitive always counts.
     /// So does an unused override of the environment, if it may be meant for a selected scenario.
     ///
     /// # Errors
@@ -172,7 +172,9 @@ impl Workspace {
         let is_relevant = |diagnostic: &&Diagnostic| {
             used_files.as_ref().is_none_or(|used_files| {
                 let mut labels = diagnostic.labels.iter();
-                used_files.contains(&diagnostic.span.path)
+                // The selection does not need the inputs and secrets of its writers.
+                let path = diagnostic.span.path.as_str();
+                used_files.contains(path) && (!is_missing(diagnostic) || features.contains(path))
                     || can_hide_labels(diagnostic) && *has_other_labels
                     || labels.any(|label| features.contains(label.span.path.as_str()))
             })

@@ -1,11 +1,12 @@
 //! Finds changed files by metadata and hash, and updates the inputs of the database.
 
 use super::cache;
+use super::datasets::ScenarioDatasets;
 use super::files::{FileEntry, FileRole, FileStat, FileTree, WorkspaceScope};
 use super::index::{ExportedName, IndexedFlows, ItemDigest, LazySummary, exports};
 use super::{OpenError, Workspace, WorkspaceSettings, herd, lock, manifest};
 use crate::db;
-use crate::db::{FileCheck, FileInput};
+use crate::db::{FileCheck, FileInput, LookupDependency};
 use crate::syntax;
 use rayon::prelude::*;
 use runi_model::diagnostic::{Diagnostic, DiagnosticSpan};
@@ -37,6 +38,10 @@ pub(super) struct ScannedFile {
     pub(super) summary: LazySummary,
     /// The flows of its reusable steps, in definition order.
     pub(super) flows: Arc<[IndexedFlows]>,
+    /// Whether a source depends on the scenario that writes its data.
+    pub(super) has_references: bool,
+    /// The datasets of each scenario. `None` until a reference in the workspace needs them.
+    pub(super) datasets: Option<Vec<ScenarioDatasets>>,
     pub(super) check: Arc<FileCheck>,
     /// Digests of what the check looked up in other files, in the order of
     /// [`FileCheck::dependencies`].
@@ -55,6 +60,18 @@ impl ScannedFile {
         self.herd.as_ref()?.herd.as_ref()
     }
 
+    /// Whether something that its check looked up has another digest now. Dependencies for which
+    /// `digest` returns `None` are ignored.
+    pub(super) fn has_changed_lookups(
+        &self,
+        digest: impl Fn(&LookupDependency) -> Option<ItemDigest>,
+    ) -> bool {
+        let dependencies = self.check.dependencies.iter();
+        dependencies
+            .zip(self.dependency_digests.iter())
+            .any(|(dependency, known)| digest(dependency).is_some_and(|now| now != *known))
+    }
+
     fn empty(role: FileRole) -> Self {
         Self {
             role,
@@ -65,6 +82,8 @@ impl ScannedFile {
             exports: Arc::from([]),
             summary: LazySummary::Ready(Arc::default()),
             flows: Arc::from([]),
+            has_references: false,
+            datasets: None,
             check: Arc::default(),
             dependency_digests: Arc::from([]),
             herd: None,
@@ -387,6 +406,7 @@ impl Workspace {
             if let Some(file) = self.files.get_mut(&path) {
                 // The digests cover everything in a summary that other files can look up.
                 exports_changed |= file.exports != exports;
+                file.has_references = summary.has_references;
                 (file.exports, file.summary) = (exports, LazySummary::Ready(summary));
             }
             changed.push(path);

@@ -17,6 +17,8 @@ pub struct FileSummary {
     /// The signatures of the reusable steps.
     pub steps: Vec<Arc<StepEntry>>,
     pub scenarios: Vec<ScenarioHead>,
+    /// Whether a source depends on the scenario that writes its data.
+    pub has_references: bool,
 }
 
 /// The part of a scenario that the rest of the workspace can see.
@@ -24,9 +26,9 @@ pub struct FileSummary {
 pub struct ScenarioHead {
     pub name: String,
     pub slug: String,
-    /// The names of the views that its sources define.
+    /// The names of the sources that an environment can override: all except references.
     pub sources: Vec<String>,
-    /// The names of its sinks, without the `#2` of a repeated name.
+    /// The names of its sinks, in order.
     pub sinks: Vec<String>,
 }
 
@@ -56,6 +58,11 @@ impl FileSummary {
                 .map(|step| Arc::new(step_entry(path, step)))
                 .collect(),
             scenarios: file.scenarios.iter().map(head).collect(),
+            has_references: file
+                .scenarios
+                .iter()
+                .flat_map(|scenario| &scenario.sources)
+                .any(SourceTag::needs_writer),
         }
     }
 }
@@ -64,7 +71,12 @@ fn head(scenario: &ScenarioDef) -> ScenarioHead {
     ScenarioHead {
         name: scenario.name.value.clone(),
         slug: slug(&scenario.name.value),
-        sources: scenario.sources.iter().map(SourceTag::view).collect(),
+        sources: scenario
+            .sources
+            .iter()
+            .filter(|source| source.dataset.is_none())
+            .map(SourceTag::view)
+            .collect(),
         sinks: scenario.sink_names(),
     }
 }

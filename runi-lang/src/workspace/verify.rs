@@ -9,7 +9,8 @@ use super::index::ExportNamespace;
 use super::links::DiskLinks;
 use super::{Environment, Workspace};
 use crate::check::{
-    RequirementKind, RunRequirement, ScenarioFacts, check_across_scenarios, check_expiry,
+    ContractEntry, DatasetKey, RequirementKind, RunRequirement, ScenarioFacts,
+    check_across_scenarios, check_expiry,
 };
 use globset::GlobSet;
 use runi_model::diagnostic::{Diagnostic, DiagnosticSpan};
@@ -67,7 +68,7 @@ impl Workspace {
         let links = DiskLinks::new(self.tree.as_ref(), self.manifest().environments.values());
         found.extend(check_across_scenarios(
             &scenarios,
-            &|name| self.index.contract(name),
+            &|name| self.contract_of_endpoint(name),
             &links,
             denies_inference,
         ));
@@ -79,6 +80,16 @@ impl Workspace {
         );
         self.requirements(&scenarios, &mut found);
         found
+    }
+
+    /// The contract with this name, or the one that is inferred from the sink with this qualified
+    /// name.
+    fn contract_of_endpoint(&self, name: &str) -> Option<ContractEntry> {
+        if !name.contains('.') {
+            return self.index.contract(name);
+        }
+        let sinks = self.datasets.get(&DatasetKey::Name(name.to_owned()));
+        sinks.first()?.contract.clone()
     }
 
     fn clashes(&self, found: &mut Vec<Diagnostic>) {
@@ -314,6 +325,10 @@ impl<'w> ExistenceCache<'w> {
                 .values()
                 .chain(self.environment.sinks.values())
                 .any(|r| r.args.values().any(|value| matches_template(value, path)))
+                || self.environment.datasets.location.iter().any(|directory| {
+                    let directory = directory.trim_end_matches('/');
+                    matches_template(&format!("{directory}/${{name}}"), path)
+                })
         };
         leaves_workspace(path)
             && (is_test || path.split(['/', '\\']).any(|part| part == "..") || !bound())

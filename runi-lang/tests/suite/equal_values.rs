@@ -107,10 +107,9 @@ fn values_that_differ_select_nothing() {
     }
 }
 
-/// Equal values show each other only if one of them is personal or for certain roles. Everybody may
-/// know the keys of classified data.
+/// Everybody may know the keys of classified data, but not its other values.
 #[test]
-fn a_classified_field_does_not_label_what_is_equal() {
+fn a_classified_field_labels_what_is_equal_unless_it_is_a_key() {
     let join = |sensitivity: &str, contract: &str| {
         let contracts = format!(
             "Contract: Order\n  no       int64\n  product  string\n\nContract: Price\n{contract}  product  string  {sensitivity}\n  cost     int64\n"
@@ -128,15 +127,16 @@ fn a_classified_field_does_not_label_what_is_equal() {
             .1,
         )
     };
-    assert_eq!(
-        join("@classification(confidential)", ""),
-        ["features/f.dsl:W0501"]
-    );
-    assert_eq!(
-        join("", "  @classification(confidential)\n"),
-        ["features/f.dsl:W0501"]
-    );
-    assert!(join("@access(buyer)", "").contains(&"features/f.dsl:E0501".to_owned()));
+    let (level, key) = ("@classification(confidential)", "  @key(product)\n");
+    let of_contract = format!("  {level}\n");
+    let is_leak = |found: Vec<String>| found.contains(&"features/f.dsl:E0501".to_owned());
+
+    assert!(is_leak(join(level, "")));
+    assert!(is_leak(join("", &of_contract)));
+    assert!(is_leak(join("@access(buyer)", key)));
+
+    assert_eq!(join(level, key), ["features/f.dsl:W0501"]);
+    assert_eq!(join("", &(of_contract + key)), ["features/f.dsl:W0501"]);
 }
 
 /// A field for some roles does not hide an equal one for others.

@@ -1,7 +1,7 @@
 //! An edit re-runs only the checks that it affects. The tests count queries and do not measure
 //! time.
 
-use crate::support::{contract, copy, engine};
+use crate::support::{codes, contract, copy, engine};
 use runi_lang::workspace::{CheckStats, MemoryTree, Workspace};
 use std::sync::Arc;
 
@@ -121,4 +121,40 @@ fn an_edit_re_runs_only_the_checks_that_it_affects() {
         ((0, 0, 0), 9_999),
         "an unused file is removed"
     );
+}
+
+/// A feature whose scenario writes the result of a query to the dataset `name`.
+fn model(name: &str, query: &str) -> String {
+    format!("Feature: {name}\n\nScenario: {name}\n  @do {query}\n  @sink\n")
+}
+
+#[test]
+fn readers_are_checked_again_only_if_their_datasets_change() {
+    let load = copy("Load", "Raw", "data/in.csv", "out/raw.csv");
+    let tree = Arc::new(MemoryTree::new([
+        ("Runi.toml", String::new()),
+        ("data/in.csv", String::new()),
+        ("contracts/raw.contract", contract("Raw", "a")),
+        ("features/load.dsl", load),
+        ("features/x.dsl", model("x", "select a from raw")),
+        ("features/y.dsl", model("y", "select a from x")),
+        ("features/z.dsl", model("z", "select a from y")),
+    ]));
+    let mut workspace = Workspace::with_tree(tree.clone(), None).unwrap();
+    assert_eq!(workspace.check(engine).unwrap().diagnostics, []);
+
+    for (query, checked, why) in [
+        ("select a from raw where a <> ''", 1, "the same columns"),
+        ("select a, 1 as b from raw", 2, "`y` does not pass it on"),
+        ("select length(a) as a from raw", 3, "another type"),
+    ] {
+        tree.write("features/x.dsl", model("x", query));
+        let report = workspace.check(engine).unwrap();
+        assert_eq!(report.diagnostics, [], "{why}");
+        assert_eq!(ran(report.stats), (1, 1, checked), "{why}");
+    }
+
+    tree.remove("features/x.dsl");
+    let report = workspace.check(engine).unwrap();
+    assert_eq!(codes(&report), ["features/y.dsl:E0130"]);
 }

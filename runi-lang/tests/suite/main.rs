@@ -15,6 +15,7 @@ mod incremental;
 mod labels_between;
 mod masked_again;
 mod privacy_flows;
+mod references;
 mod release;
 mod revealed_values;
 mod support;

@@ -91,3 +91,30 @@ fn earlier_rows_are_not_masked_again() {
         assert_eq!(codes(&feature), expected, "{contract} {query}");
     }
 }
+
+#[test]
+fn herds_share_a_mask_key_only_on_purpose() {
+    let warnings = |masking: &str| {
+        let scenario = |herd: &str| {
+            format!(
+                "\n@herd({herd})\nScenario: Of {herd}\n  @source(type=csv, path=\"p.csv\", contract=Hashed) as p\n  \
+                 @sink(type=csv, path=\"out/{herd}.csv\", contract=Hashed)\n"
+            )
+        };
+        let feature = format!("Feature: F\n{}{}", scenario("crm"), scenario("ads"));
+        let herds = ["crm", "ads"].map(|herd| format!("name = \"{herd}\"\n{masking}"));
+
+        let (_, report) = check(&[
+            ("contracts/c.contract", CONTRACTS),
+            ("features/f.dsl", feature.as_str()),
+            ("herds/crm.herd", herds[0].as_str()),
+            ("herds/ads.herd", herds[1].as_str()),
+            ("p.csv", ""),
+        ]);
+        let found = report.diagnostics.iter();
+        found.filter(|found| found.code == "W0512").count()
+    };
+
+    assert_eq!(warnings(""), 2);
+    assert_eq!(warnings("[masking]\nkey = \"secret://all/mask-key\"\n"), 0);
+}

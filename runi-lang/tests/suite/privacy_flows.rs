@@ -218,6 +218,11 @@ fn legitimate_pipelines_compile() {
 fn a_cell_that_depends_on_a_value_is_rejected() {
     use Verdict::Leaked;
     assert_verdicts(&[
+        // The amount of a classified dataset is not a key, so an equal number shows it.
+        (
+            "select g.n as x from guesses g join budgets b on g.n = b.amount",
+            Leaked,
+        ),
         (
             "select id, case when salary > 50000 then 1 end as x from people",
             Leaked,
@@ -351,12 +356,6 @@ fn rows_that_depend_on_a_value_are_reported_or_rejected() {
         ("select id from people order by salary desc", Inferred),
         ("select count(*) as n from people group by salary", Inferred),
         ("select count(distinct salary) as n from people", Inferred),
-        // The labels of a whole dataset do not spread to the keys of others, but its values can be
-        // worked out.
-        (
-            "select g.n as x from guesses g join budgets b on g.n = b.amount",
-            Inferred,
-        ),
         (&guarded, Inferred),
         (&failing, Inferred),
         (rule, Inferred),

@@ -422,7 +422,11 @@ fn each_mistake_gives_one_diagnostic_at_its_span() {
         Contract,
         &[("E0020", "decimal")],
     );
-    reports("Scenario: a\n  @do a = 1\n", Feature, &[("E0012", "@do")]);
+    reports(
+        "Scenario: a\n  @sink\n  @do a = 1\n",
+        Feature,
+        &[("E0012", "@do")],
+    );
     reports(
         "Scenario: a\n  @source(type=csv)\n    @when a\n",
         Feature,

@@ -252,3 +252,38 @@ fn a_read_only_directory_can_be_checked() {
         ((3, 3, 3), vec!["features/b.dsl:E0608".to_owned()])
     );
 }
+
+#[test]
+fn inferred_datasets_are_cached() {
+    let dir = tempfile::tempdir().unwrap();
+    let model = |name: &str, query: &str| {
+        format!("Feature: {name}\n\nScenario: {name}\n  @do {query}\n  @sink\n")
+    };
+    let load = copy("Load", "Raw", "data/in.csv", "out/raw.csv");
+    write(
+        dir.path(),
+        &[
+            ("Runi.toml", ""),
+            ("data/in.csv", "a\n"),
+            ("contracts/raw.contract", &contract("Raw", "a")),
+            ("features/load.dsl", &load),
+            ("features/x.dsl", &model("x", "select * from raw")),
+            ("features/y.dsl", &model("y", "select a from x")),
+        ],
+    );
+    assert_eq!(check(dir.path()).0.diagnostics, []);
+
+    let mut workspace = Workspace::open(dir.path(), None).unwrap();
+    assert_eq!(ran(&workspace.check(engine).unwrap()), (0, 0, 0));
+    let pipelines = workspace.pipelines(engine().as_ref(), &[]).unwrap();
+    assert_eq!(pipelines.len(), 3);
+
+    write(
+        dir.path(),
+        &[("contracts/raw.contract", &contract("Raw", "renamed"))],
+    );
+    assert_eq!(codes(&check(dir.path()).0), ["features/y.dsl:E0102"]);
+
+    fs::remove_file(dir.path().join("features/x.dsl")).unwrap();
+    assert_eq!(codes(&check(dir.path()).0), ["features/y.dsl:E0130"]);
+}

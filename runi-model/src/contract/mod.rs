@@ -3,10 +3,12 @@
 mod classification;
 mod compatibility;
 mod field;
+mod label;
 
 pub use classification::Classification;
 pub use compatibility::{Compatibility, CompatibilityHistory, CompatibilityMode, InvalidHistory};
 pub use field::{Field, FieldRules, Mask, Sensitivity, ValueRange};
+pub use label::PrivacyLabel;
 
 use crate::lookup::position;
 use crate::scalar::{Date, Duration, SemanticVersion};
@@ -145,6 +147,29 @@ impl Contract {
             .chain(of_fields)
             .map(|key| key.columns.as_slice())
     }
+
+    /// Whether a field is a part of a key, is unique, or is a foreign key.
+    #[must_use]
+    pub fn is_key_field(&self, field: &str) -> bool {
+        self.unique_columns().flatten().any(|name| name == field)
+            || self.references.iter().any(|key| key.column == field)
+    }
+
+    /// Whether a row that only deletes another one needs this field: it is part of the key, or
+    /// orders the rows of a key.
+    #[must_use]
+    pub fn is_needed_by_deletes(&self, field: &str) -> bool {
+        self.primary_key().is_some_and(|key| {
+            let mut needed = key.columns.iter().chain(&key.order);
+            needed.any(|name| name == field)
+        })
+    }
+
+    /// The `@key`.
+    #[must_use]
+    pub fn primary_key(&self) -> Option<&UniqueKey> {
+        self.keys.iter().find(|key| key.primary)
+    }
 }
 
 /// Columns whose combined values are unique in a source.
@@ -159,6 +184,15 @@ pub struct UniqueKey {
     pub order: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_fail: Option<OnFail>,
+}
+
+impl UniqueKey {
+    /// Whether the contract says what happens to duplicates. A written `duplicates=reject_all` is
+    /// stored as the contract's `on_fail`.
+    #[must_use]
+    pub fn has_explicit_policy(&self) -> bool {
+        self.duplicates != DuplicatePolicy::RejectAll || self.on_fail.is_some()
+    }
 }
 
 /// Which rows with a duplicate key are invalid.

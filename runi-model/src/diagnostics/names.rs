@@ -1,8 +1,10 @@
 //! Names that are unknown, ambiguous or used twice, and invalid arguments.
 
 use super::suggest::{did_you_mean, nearest, quoted_list, replacement, similar_or, suggest_name};
+use crate::contract::Field;
 use crate::diagnostic::{Applicability, Diagnostic, DiagnosticSpan, TextRange};
 use crate::ir::ConnectorType;
+use crate::types::DataType;
 
 codes! {
     UNKNOWN_CONTRACT = "E0101", "unknown-contract", Error;
@@ -36,6 +38,12 @@ codes! {
     NO_SOURCE = "E0122", "no-source", Error;
     /// `@resources` asks for more than the herd may use.
     EXCEEDS_QUOTA = "E0123", "exceeds-quota", Error;
+    /// No sink has the name that a source refers to.
+    UNKNOWN_DATASET = "E0130", "unknown-dataset", Error;
+    /// Several sinks with this name write different datasets.
+    AMBIGUOUS_DATASET = "E0131", "ambiguous-dataset", Error;
+    /// The contract of a source does not fit the columns that another scenario writes.
+    READER_MISMATCH = "E0132", "reader-mismatch", Error;
 }
 
 /// Builds [`UNKNOWN_CONTRACT`]. `known` are all contracts of the workspace.
@@ -53,6 +61,81 @@ pub fn unknown_contract(span: DiagnosticSpan, name: &str, known: &[String]) -> D
         known,
         &format!("add `Contract: {name}` to a `.contract` file in `contracts/`"),
     )
+}
+
+/// Builds [`UNKNOWN_DATASET`]. `known` are the names of all sinks of the workspace.
+#[must_use]
+pub fn unknown_dataset(span: DiagnosticSpan, name: &str, known: &[String]) -> Diagnostic {
+    let diagnostic = Diagnostic::new(&UNKNOWN_DATASET, span, format!("unknown dataset `{name}`"))
+        .with_label("no sink has this name");
+    suggest_name(
+        diagnostic,
+        name,
+        known,
+        &format!(
+            "write it with `@sink({name})` in another scenario, or read external data with \
+             `@source(type=…, path=…, contract=…)`"
+        ),
+    )
+}
+
+/// Builds [`AMBIGUOUS_DATASET`]. `candidates` are the qualified names of the sinks.
+#[must_use]
+pub fn ambiguous_dataset(span: DiagnosticSpan, name: &str, candidates: &[String]) -> Diagnostic {
+    let example = candidates.first().map_or(name, String::as_str);
+    Diagnostic::new(
+        &AMBIGUOUS_DATASET,
+        span,
+        format!("more than one dataset is called `{name}`"),
+    )
+    .with_label("ambiguous")
+    .with_note(format!(
+        "the sinks {} differ in their location or their columns",
+        quoted_list(candidates)
+    ))
+    .with_help(format!(
+        "rename one of the sinks, or add the scenario: `@source({example})`"
+    ))
+}
+
+/// Builds [`READER_MISMATCH`] for a field that the scenario `writer` does not write. `written` are
+/// its columns, and `declared` is the location of the field.
+#[must_use]
+pub fn column_not_written(
+    span: DiagnosticSpan,
+    writer: &str,
+    field: &str,
+    written: &[String],
+    declared: DiagnosticSpan,
+) -> Diagnostic {
+    let message = format!("the source needs the column `{field}`, which `{writer}` does not write");
+    Diagnostic::new(&READER_MISMATCH, span, message)
+        .with_label(format!("its columns are {}", quoted_list(written)))
+        .with_secondary(declared, "the field is declared here")
+        .with_help(
+            "change the field, or remove `contract=` to read the columns as they are written",
+        )
+}
+
+/// Builds [`READER_MISMATCH`] for a field that cannot hold the type `written`. `declared` is the
+/// location of the field.
+#[must_use]
+pub fn column_written_as(
+    span: DiagnosticSpan,
+    writer: &str,
+    field: &Field,
+    written: &DataType,
+    declared: DiagnosticSpan,
+) -> Diagnostic {
+    let Field { name, ty, .. } = field;
+    let message = format!("the source reads `{name}` as {ty}, but `{writer}` writes {written}");
+    Diagnostic::new(&READER_MISMATCH, span, message)
+        .with_label(format!("not every {written} fits into {ty}"))
+        .with_secondary(declared, "the field is declared here")
+        .with_help(format!(
+            "change the type of the field to `{written}`, or add `@drift(retyped=warn)` to cast \
+             the values"
+        ))
 }
 
 /// Builds [`UNKNOWN_COLUMN`]. `view` is the source or step that was named, or empty for the current

@@ -30,6 +30,10 @@ codes! {
     /// A scenario reads its own masked output, and would mask it again or compare it with unmasked
     /// values.
     PREVIOUS_IS_MASKED = "E0511", "previous-is-masked", Error;
+    /// A herd has no mask key of its own, so its hashes equal those of another herd.
+    SHARED_MASK_KEY = "W0512", "shared-mask-key", Warning;
+    /// An artifact would contain real rows with sensitive fields.
+    SENSITIVE_ARTIFACT = "E0513", "sensitive-artifact", Error;
 }
 
 /// What is wrong with the mask of a column.
@@ -370,6 +374,29 @@ pub fn masked_again(
     .with_secondary(writer, "masked here")
     .with_help(format!(
         "read this data with another contract, whose field `{field}` has no label and no mask"
+    ))
+}
+
+/// Builds [`SHARED_MASK_KEY`]. `herd` hashes with the environment's key `reference`, and so does
+/// the sink `other_sink` of the herd `other`.
+#[must_use]
+pub fn shared_mask_key(
+    span: DiagnosticSpan,
+    herd: &str,
+    other: &str,
+    reference: &str,
+    other_sink: DiagnosticSpan,
+) -> Diagnostic {
+    Diagnostic::new(
+        &SHARED_MASK_KEY,
+        span,
+        format!("the herds `{herd}` and `{other}` mask with the same key"),
+    )
+    .with_label("equal values get equal hashes in both herds, so their outputs can be joined")
+    .with_secondary(other_sink, format!("a sink of `{other}`"))
+    .with_help(format!(
+        "add `key = \"secret://{herd}/mask-key\"` to `[masking]` of the herd `{herd}`; to share \
+         the key on purpose, name `{reference}` there"
     ))
 }
 

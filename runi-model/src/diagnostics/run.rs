@@ -44,4 +44,26 @@ codes! {
     SINK_REJECTED = "E0822", "sink-rejected", Error;
     /// The binary was built without a cargo feature that the operation needs.
     MISSING_FEATURE = "E0830", "missing-cargo-feature", Error;
+    /// The key, a mask or a mask key of a sink differs from that of its stored rows.
+    LAYOUT_CHANGED = "E0840", "layout-changed", Error;
+    /// The state of a dataset no longer describes its rows.
+    STATE_DIVERGED = "E0841", "state-diverged", Error;
+    /// A run would delete rows that its write mode does not give it.
+    DELETE_REJECTED = "E0842", "delete-rejected", Error;
+    /// The stored rows of a source have a label that the source's contract lacks.
+    STORED_LABEL_LOST = "E0850", "stored-label-lost", Error;
+    /// `runi table mask` cannot mask the stored rows of a sink.
+    NOT_MASKABLE = "E0851", "not-maskable", Error;
+    /// A step of the scenario has produced rows that violate the key of a sink.
+    DUPLICATE_KEYS = "E0852", "duplicate-keys", Error;
+    /// The tombstones of a table cannot tell whether a row would undo a delete.
+    CHANGE_TOO_LATE = "E0853", "change-too-late", Error;
+    /// The checkpoint of `since=` belongs to another table, column or state of its source.
+    SOURCE_REPLACED = "E0846", "source-replaced", Error;
+    /// The checkpoint of `since=COLUMN` cannot tell new rows from those that were appended before.
+    ROWS_AMBIGUOUS = "E0847", "ambiguous-rows", Error;
+    /// A file was rewritten after `since=last` had appended its rows.
+    FILE_REWRITTEN = "E0848", "file-rewritten", Error;
+    /// The key of a CDC stream's target is not a key of the source table.
+    NOT_A_SOURCE_KEY = "E0849", "not-a-source-key", Error;
 }

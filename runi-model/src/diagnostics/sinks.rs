@@ -23,12 +23,30 @@ codes! {
     NULL_MASK_REQUIRED = "E0407", "null-mask-required", Error;
     /// Each interval of a scenario writes to the same file.
     OVERWRITTEN_INTERVAL = "E0408", "overwritten-interval", Error;
-    /// A sink replaces rows with results that were computed from only the new input rows.
-    PARTIAL_ROWS = "W0409", "partial-rows", Warning;
-    /// `since=` with a date misses the later rows of the same day.
-    SINCE_DATE = "W0410", "since-date", Warning;
     /// A timestamp with a zone is compared with the day of an interval, which is in UTC.
     LOCAL_DAY = "W0411", "local-day", Warning;
+    /// Incremental runs would leave different rows in a sink than one run over all input.
+    NOT_INCREMENTAL = "E0420", "not-incremental", Error;
+    /// A sink cannot find the rows that an updated source row no longer produces.
+    CANNOT_RETRACT = "E0421", "cannot-retract", Error;
+    /// The retractions of a sink would delete the rows of another scenario.
+    SHARED_RETRACTION = "E0422", "shared-retraction", Error;
+    /// No sink and no later step reads the rows of a step.
+    UNUSED_STEP = "W0412", "unused-step", Warning;
+}
+
+/// Builds [`UNUSED_STEP`].
+#[must_use]
+pub fn unused_step(span: DiagnosticSpan, name: &str) -> Diagnostic {
+    Diagnostic::new(
+        &UNUSED_STEP,
+        span,
+        format!("nothing reads the step `{name}`"),
+    )
+    .with_label("its result reaches no sink")
+    .with_help(format!(
+        "select from `{name}` in a later step, add a sink below it, or remove it"
+    ))
 }
 
 /// Builds [`SINK_MISSING_COLUMN`]. `known` are the columns that reach the sink; `declared` is the
@@ -143,56 +161,62 @@ pub fn overwritten_rows(span: DiagnosticSpan, path: &str) -> Diagnostic {
     .with_help("add the rows to a table: `type=delta, mode=append`")
 }
 
-/// Builds [`PARTIAL_ROWS`]. `by` are the columns by which a sink finds the rows to replace.
+/// Builds [`OVERWRITTEN_INTERVAL`]. `by` are the columns by which a sink finds the rows to replace.
 #[must_use]
 pub fn shared_by_intervals(span: DiagnosticSpan, unit: &str, by: &[String]) -> Diagnostic {
     Diagnostic::new(
-        &PARTIAL_ROWS,
+        &OVERWRITTEN_INTERVAL,
         span,
         format!(
-            "each {unit} would replace the rows of other \
-         {unit}s with the same {}",
+            "each {unit} would replace the rows of other {unit}s with the same {}",
             quoted_list(by)
         ),
     )
     .with_label(format!("no column of `by=` or `partition=` has the {unit}"))
-    .with_help(
-        "write `mode=append`; or, if each run has all of these rows, write \
-             `partial-rows = \"allow\"` under `[lints]`",
-    )
+    .with_help(format!(
+        "write `mode=append` to a table, which replaces only the rows of a {unit} that runs again"
+    ))
 }
 
-/// Builds [`PARTIAL_ROWS`]. `aggregate` is a column that is computed over many rows.
 #[must_use]
-pub fn partial_rows(span: DiagnosticSpan, source: &str, aggregate: Option<&str>) -> Diagnostic {
-    let (message, help) = match aggregate {
-        Some(column) => (
-            format!(
-                "`{column}` is computed from only the new rows, and replaces its earlier value"
-            ),
-            "append the new rows to a table, and aggregate all of its rows in another scenario",
-        ),
-        None => (
-            "a late file would replace the earlier rows with the same values in `by=`".to_owned(),
-            "write `mode=append` or `mode=merge`; or, if each file has all of these rows, write \
-             `partial-rows = \"allow\"` under `[lints]`",
-        ),
-    };
-    Diagnostic::new(&PARTIAL_ROWS, span, message)
-        .with_label(format!(
-            "`{source}` has `since=`, so a run only has new rows"
-        ))
+pub fn not_incremental(
+    span: DiagnosticSpan,
+    message: impl Into<String>,
+    help: impl Into<String>,
+) -> Diagnostic {
+    Diagnostic::new(&NOT_INCREMENTAL, span, message)
+        .with_note(
+            "all runs together must write the rows of one run over everything, unless the sink \
+             has `per_batch=true`",
+        )
         .with_help(help)
 }
 
 #[must_use]
-pub fn since_date(span: DiagnosticSpan, column: &str) -> Diagnostic {
+pub fn cannot_retract(
+    span: DiagnosticSpan,
+    message: impl Into<String>,
+    help: impl Into<String>,
+) -> Diagnostic {
+    Diagnostic::new(&CANNOT_RETRACT, span, message)
+        .with_note("if source rows are never updated, add `retract=false` to the sink")
+        .with_help(help)
+}
+
+/// Builds [`SHARED_RETRACTION`]. `other` is the sink of the other scenario.
+#[must_use]
+pub fn shared_retraction(span: DiagnosticSpan, target: &str, other: DiagnosticSpan) -> Diagnostic {
     Diagnostic::new(
-        &SINCE_DATE,
+        &SHARED_RETRACTION,
         span,
-        format!("`{column}` is a date, so later rows of a day that a run has seen are never read"),
+        format!(
+            "this sink would delete the rows that another scenario writes to `{target}` from the \
+             same source"
+        ),
     )
-    .with_help("name a timestamp; or add `lookback=1d`, and write the rows with `mode=merge`")
+    .with_label("deletes the rows that its scenario filters out")
+    .with_secondary(other, "also written here")
+    .with_help("write all rows in one scenario, or add `retract=false` to this sink")
 }
 
 /// Builds [`LOCAL_DAY`]. `bound` is `$start` or `$end`.
@@ -202,12 +226,12 @@ pub fn local_day(span: DiagnosticSpan, column: &str, zone: &str, bound: &str) ->
         &LOCAL_DAY,
         span,
         format!(
-            "beside `{column}`, `{bound}` means midnight in `{zone}`, but intervals are in UTC"
+            "beside `{column}`, `{bound}` means midnight in `{zone}`, but the interval is in UTC"
         ),
     )
     .with_label("some of these rows can arrive after their day is done")
     .with_help(format!(
-        "write `at_time_zone(cast({bound} as timestamp), 'UTC')` instead of `{bound}`"
+        "add `zone=\"{zone}\"` to `@interval` for local days, or `zone=UTC` to compare in UTC"
     ))
 }
 

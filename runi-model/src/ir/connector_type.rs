@@ -140,7 +140,16 @@ impl ConnectorType {
 pub fn is_default_argument(name: &str, value: &str) -> bool {
     matches!(
         (name, value),
-        ("mode", "overwrite") | ("metadata" | "deletion_vectors", "false")
+        ("mode", "overwrite")
+            | (
+                "metadata"
+                    | "deletion_vectors"
+                    | "allow_empty"
+                    | "allow_overlap"
+                    | "allow_late"
+                    | "per_batch",
+                "false"
+            )
     ) || matches!(
         (name, value),
         ("encoding", "utf-8" | "UTF-8" | "utf8") | ("skip", "0") | ("decimal_separator", ".")

@@ -96,13 +96,7 @@ systems! {
 
 impl DatabaseSystem {
     /// Runi's internal tables.
-    const OWN_TABLES: [&str; 5] = [
-        "runi_loads",
-        "runi_checkpoints",
-        "runi_intervals",
-        "runi_rows",
-        "runi_trial",
-    ];
+    const OWN_TABLES: [&str; 3] = ["runi_datasets", "runi_rows", "runi_trial"];
 
     /// The value of `type=`.
     #[must_use]

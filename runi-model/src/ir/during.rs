@@ -1,8 +1,10 @@
 //! Specializes a pipeline for one data interval.
 
-use super::{DataLocation, NodeKind, Pipeline, StorageFormat};
+use super::{DataLocation, NodeId, NodeKind, Pipeline, StorageFormat};
+use crate::glob::{literal_prefix, trim_path};
 use crate::interval::Interval;
 use crate::sql::SqlBindings;
+use crate::zone::Zone;
 
 impl DataLocation {
     /// Replaces `${start}` and `${end}` with wildcards, to match the paths of all intervals.
@@ -10,6 +12,15 @@ impl DataLocation {
     pub fn of_all_intervals(&self) -> Self {
         Self {
             path: self.path.replace("${start}", "*").replace("${end}", "*"),
+            ..self.clone()
+        }
+    }
+
+    /// This location with the path from before an interval was bound, if there is one.
+    #[must_use]
+    pub fn with_template(&self, template: Option<&str>) -> Self {
+        Self {
+            path: template.unwrap_or(&self.path).to_owned(),
             ..self.clone()
         }
     }
@@ -25,15 +36,57 @@ impl DataLocation {
 }
 
 impl Pipeline {
+    /// The paths of the datasets that a source reads, apart from its own path: that path before an
+    /// interval was bound, and the [`Pipeline::upstream_paths`].
+    #[must_use]
+    pub fn dataset_paths(&self, source: NodeId) -> Vec<String> {
+        let mut sources = self.sources().enumerate();
+        let Some((index, (_, found))) = sources.find(|(_, (node, _))| node.id == source) else {
+            return Vec::new();
+        };
+        let own = &found.location.path;
+
+        let template = self.unbound_locations.get(index);
+        let upstream = self
+            .upstream_paths
+            .iter()
+            .filter(|(reader, _)| *reader == source);
+
+        // A test or a replay may have pointed the source at other rows.
+        let prefix = |path: &str| {
+            let literal = literal_prefix(trim_path(path));
+            literal.trim_end_matches('$').to_owned()
+        };
+        let is_related = |path: &str| {
+            let (dataset, read) = (prefix(path), prefix(own));
+            dataset.starts_with(&read) || read.starts_with(&dataset)
+        };
+
+        template
+            .map(|location| &location.path)
+            .into_iter()
+            .chain(upstream.map(|(_, path)| path))
+            .filter(|path| *path != own && is_related(path))
+            .cloned()
+            .collect()
+    }
+
+    /// The time zone of its days or months.
+    #[must_use]
+    pub fn zone(&self) -> Zone {
+        self.interval_zone.unwrap_or_default()
+    }
+
     /// The pipeline for one hour, day or month, with `start` and `end` bound in its paths and SQL.
     #[must_use]
     pub fn during(&self, interval: Interval) -> Self {
         let mut pipeline = Self {
             during: Some(interval.to_string()),
+            unbound_locations: self.locations().cloned().collect(),
             ..self.clone()
         };
 
-        let bounds = interval.bindings();
+        let bounds = interval.bindings(self.interval_zone);
         let bind = |bindings: &mut SqlBindings| {
             for (name, value) in bindings {
                 if let Some((_, bound)) = bounds.iter().find(|(bound, _)| bound == name) {
@@ -52,10 +105,11 @@ impl Pipeline {
             }
         }
 
-        pipeline
-            .sinks
-            .iter_mut()
-            .for_each(|sink| sink.location.narrow_to(interval));
+        for sink in &mut pipeline.sinks {
+            let template = sink.location.path.clone();
+            sink.location.narrow_to(interval);
+            sink.path_template = (template != sink.location.path).then_some(template);
+        }
         pipeline
             .alerts
             .iter_mut()

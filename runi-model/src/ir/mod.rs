@@ -23,7 +23,7 @@ mod table_name;
 mod write_mode;
 
 pub use capabilities::{Capabilities, NonFiniteFloats, RowEncoding, StorageKind};
-pub use cdc::DELETED_FIELD;
+pub use cdc::{COMMIT_TIME_FIELD, DELETED_FIELD};
 pub use connector_type::{CONNECTOR_TYPES, ConnectorType, is_default_argument};
 pub use database::DatabaseSystem;
 pub use golden::{GoldenMode, GoldenNode, InvalidTolerance, METRICS, SyntheticNode, Tolerance};
@@ -43,7 +43,7 @@ pub use shape::{
     UTF_16, ValueNotation,
 };
 pub use sheet::{CellRange, MergedCells, SHEET_COLUMNS, SheetOptions, column_letters};
-pub use sink::{METADATA, RowRoute, SinkColumn, SinkNode};
+pub use sink::{METADATA, RetractionInput, RowRoute, SinkColumn, SinkNode};
 pub use snowflake::{SnowflakeAuthenticator, SnowflakeUrl};
 pub use stream::{EventTime, StreamSource, StreamSpec, StreamWindow, WindowKind, WindowUpdates};
 pub use table_name::TableName;
@@ -56,8 +56,10 @@ use crate::scalar::{Duration, Percent};
 use crate::schedule::Schedule;
 use crate::schema::Schema;
 use crate::sql::{ColumnRef, Influence, LineageCertainty, SqlBindings};
+use crate::zone::Zone;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::num::NonZeroU16;
 use std::sync::Arc;
 
 /// The source position of an item, for messages at run time.
@@ -106,6 +108,16 @@ pub struct Pipeline {
     /// [`Pipeline::during`] replaces them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interval: Option<IntervalUnit>,
+    /// The `zone=` of `@interval`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub interval_zone: Option<Zone>,
+    /// How many intervals before the last complete one are loaded again, to catch late rows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lookback: Option<NonZeroU16>,
+    /// The paths of the datasets that a source reads under another path, such as a glob. They may
+    /// contain `${start}` or `${end}`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub upstream_paths: Vec<(NodeId, String)>,
     /// When a cluster triggers the scenario.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<Schedule>,
@@ -124,6 +136,10 @@ pub struct Pipeline {
     /// The interval that it processes, such as `2026-01-05`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub during: Option<String>,
+    /// The [`Pipeline::locations`] before [`Pipeline::during`] replaced their `${start}` and
+    /// `${end}`. Empty unless it was called.
+    #[serde(skip)]
+    pub unbound_locations: Vec<DataLocation>,
     /// The streaming configuration. `None` if all sources are bounded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stream: Option<StreamSpec>,
@@ -323,14 +339,18 @@ pub struct SourceNode {
     /// scenario has read.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub only_new: bool,
-    /// The cursor of an incremental source. The next node filters out rows that earlier successful
-    /// runs have read.
+    /// The cursor of an incremental source, which leaves out the rows that earlier successful runs
+    /// have read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<IncrementalCursor>,
     /// Whether it reads the previous output of a sink in the same scenario. It is empty in the
     /// first run.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub previous: bool,
+    /// Whether the compiler has proved that the outputs of an interval depend only on the rows of
+    /// this source within `[$start, $end)`. Otherwise a change in any interval can affect them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_confined_to_interval: bool,
 }
 
 /// The cursor of an incremental source: `since=updated_at, lookback=1d`.
@@ -338,14 +358,20 @@ pub struct SourceNode {
 pub struct IncrementalCursor {
     /// The column with increasing values.
     pub column: String,
-    /// How far before the checkpoint rows are read again, to catch late data.
+    /// Replaces the default overlap between runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub lookback: Option<Duration>,
+    pub lookback: Option<CursorLookback>,
 }
 
-/// The SQL parameter that holds the checkpoint: the greatest cursor value read so far. It is null
-/// in the first run.
-pub const SINCE: &str = "since";
+/// How far below the greatest value of a cursor a late row is still found.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum CursorLookback {
+    /// For a date or a timestamp.
+    Time(Duration),
+    /// For an integer.
+    Values(u64),
+}
 
 /// An expanded row-level step.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,7 +1,7 @@
 //! Sinks, their rows and their columns.
 
 use super::{ContractBinding, DataLocation, NodeId, SourceOrigin, WriteMode};
-use crate::contract::Mask;
+use crate::contract::{Mask, PrivacyLabel};
 use crate::scalar::Duration;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -18,8 +18,29 @@ pub struct SinkNode {
     pub route: RowRoute,
     /// The compression `auto` follows the extension of the path.
     pub location: DataLocation,
+    /// The path before [`Pipeline::during`](super::Pipeline::during) replaced its `${start}` and
+    /// `${end}`. `None` if all intervals share the location.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub path_template: Option<String>,
     #[serde(flatten)]
     pub mode: WriteMode,
+    /// Whether a run may delete every row of the table.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_empty: bool,
+    /// Whether an interval may replace rows that other intervals have loaded.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_overlap: bool,
+    /// Whether a row is applied even if the tombstones cannot rule out a newer delete.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_late: bool,
+    /// The nodes whose keys are deleted from the target unless the run writes a row for them. If
+    /// there are any, [`SinkNode::mode`] has a `delete` condition, so that it accepts deletes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub retractions: Vec<RetractionInput>,
+    /// The operator that can produce duplicates of the contract's key, such as ``the join in step
+    /// `Enrich` ``. If set, duplicates fail the run. `None` if the key has an explicit policy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub duplicates_from: Option<String>,
     pub contract: Option<Arc<ContractBinding>>,
     /// The columns that divide a Delta table or a directory of files into partitions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -36,6 +57,78 @@ pub struct SinkNode {
     /// The output columns, in order: the fields of the contract, or the columns of the input.
     pub columns: Vec<SinkColumn>,
     pub origin: SourceOrigin,
+}
+
+impl SinkNode {
+    /// Sets [`SinkNode::retractions`], and makes the write mode accept deletes.
+    pub fn retract_from(&mut self, inputs: Vec<RetractionInput>) {
+        if !inputs.is_empty() {
+            self.mode.accept_tombstones();
+        }
+        self.retractions = inputs;
+    }
+
+    /// Whether the sink adds tombstones to the state of its table, unless its source is CDC.
+    #[must_use]
+    pub fn writes_tombstones(&self) -> bool {
+        matches!(self.mode, WriteMode::History { .. })
+            || self.mode.order().is_some() && self.mode.delete().is_some()
+    }
+
+    /// Whether its tombstones would reveal sensitive values, and so must be encrypted.
+    #[must_use]
+    pub fn has_sensitive_tombstones(&self) -> bool {
+        self.columns.iter().any(|column| {
+            column.category.is_some()
+                && column.mask.is_none()
+                && self
+                    .mode
+                    .tombstone_columns()
+                    .any(|name| name == column.name)
+        })
+    }
+
+    /// The location of the whole dataset, before an interval was bound.
+    #[must_use]
+    pub fn dataset_location(&self) -> DataLocation {
+        self.location.with_template(self.path_template.as_deref())
+    }
+
+    /// The labels of the values that it stores in a column. The compiler has proved that the
+    /// contract's labels cover those of the values, and a mask removes them.
+    #[must_use]
+    pub fn stored_labels(&self, column: &SinkColumn) -> Vec<PrivacyLabel> {
+        self.contract
+            .as_ref()
+            .filter(|_| column.mask.is_none())
+            .and_then(|binding| {
+                let contract = &binding.contract;
+                Some(contract.labels_of(contract.field(&column.name)?))
+            })
+            .unwrap_or_default()
+    }
+
+    /// Whether the columns of [`WriteMode::key`] are a key of the contract, and so identify a row.
+    #[must_use]
+    pub fn has_unique_key(&self) -> bool {
+        self.contract
+            .iter()
+            .flat_map(|binding| &binding.contract.keys)
+            .any(|key| key.columns == self.mode.key())
+    }
+}
+
+/// A node that delivers keys to a sink, before the steps that can filter their rows out.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RetractionInput {
+    /// The name of the node.
+    pub node: String,
+    /// The node's names for the columns of [`WriteMode::key`], followed by the ordering column if
+    /// the write mode has one.
+    pub columns: Vec<String>,
+    /// If set, only the rows whose value in this column is within `[$start, $end)` count.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub interval_column: Option<String>,
 }
 
 /// The columns that `metadata=true` adds to a sink: the run, the contract with its digest, and the

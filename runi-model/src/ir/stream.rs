@@ -4,6 +4,7 @@
 
 use super::{SinkNode, WriteMode};
 use crate::scalar::Duration;
+use crate::zone::Zone;
 use serde::{Deserialize, Serialize};
 
 /// The sources and windowing of a stream.
@@ -94,6 +95,9 @@ pub enum WindowKind {
     Fixed {
         length: Duration,
         every: Duration,
+        /// If set, both durations are whole days of the calendar of this zone.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        zone: Option<Zone>,
     },
     Session {
         gap: Duration,

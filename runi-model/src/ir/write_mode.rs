@@ -20,6 +20,11 @@ pub enum WriteMode {
     },
     /// Keeps all versions of each row (SCD type 2), keyed by the columns `by`. Each version is
     /// valid from [`VALID_FROM`] until [`VALID_TO`].
+    ///
+    /// A new row whose [`VALID_TO`] equals its [`VALID_FROM`] is a marker, of which only the key and
+    /// the time count. It confirms that the key is as the table has it at that time, whatever
+    /// earlier changes the load adds. If it is a delete, it ends the version instead. Any other new
+    /// row with the same key and time overrides it.
     History {
         by: Vec<String>,
         /// SQL over the sink's input. A row for which it is true only closes the version that is
@@ -33,6 +38,9 @@ pub const VALID_FROM: &str = "valid_from";
 /// The column with the time at which the next version begins. Null for a version that is still
 /// valid.
 pub const VALID_TO: &str = "valid_to";
+
+/// The `delete` condition of a sink whose only deletes are the tombstones that the engine adds.
+const NO_ROWS: &str = "false";
 
 impl WriteMode {
     /// Replaces all rows.
@@ -60,7 +68,42 @@ impl WriteMode {
         }
     }
 
-    /// The condition for rows that only remove or end others.
+    /// The column that decides whether a new row replaces an existing one.
+    #[must_use]
+    pub fn order(&self) -> Option<&String> {
+        match self {
+            Self::Replace { order, .. } => order.as_ref(),
+            Self::Append | Self::History { .. } => None,
+        }
+    }
+
+    /// Lets the engine add tombstones: rows that only delete those with their key.
+    pub fn accept_tombstones(&mut self) {
+        if let Self::Replace { by, delete, .. } = self
+            && !by.is_empty()
+        {
+            delete.get_or_insert_with(|| NO_ROWS.to_owned());
+        }
+    }
+
+    /// The condition that the scenario has in `delete=`.
+    #[must_use]
+    pub fn requested_delete(&self) -> Option<&str> {
+        self.delete().filter(|sql| *sql != NO_ROWS)
+    }
+
+    /// The key, followed by the column that orders its changes. Empty if they have no order.
+    pub fn tombstone_columns(&self) -> impl Iterator<Item = &str> {
+        let order = match self {
+            Self::History { .. } => Some(VALID_FROM),
+            _ => self.order().map(String::as_str),
+        };
+        let key = self.key().iter().filter(move |_| order.is_some());
+        key.map(String::as_str).chain(order)
+    }
+
+    /// The condition for rows that only remove or end others. A sink that only accepts tombstones
+    /// has one that is never true.
     #[must_use]
     pub fn delete(&self) -> Option<&str> {
         match self {

@@ -4,7 +4,7 @@
 //! window therefore gives the same result as one batch over the whole stream. Column roles track
 //! this.
 
-use crate::ir::{EventTime, WindowKind};
+use crate::ir::WindowKind;
 use std::collections::BTreeMap;
 
 /// The role of a column in windowing.
@@ -30,15 +30,7 @@ pub enum StreamFlow {
     Partner,
 }
 
-/// The rows of a `select` in a stream.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct QueryFlow {
-    pub flow: StreamFlow,
-    /// The views with [`StreamFlow::Partner`] that it joins, and which of their rows it needs.
-    pub joined: Vec<(String, EventTime)>,
-}
-
-/// Why a `select` would give different rows in a stream than in a batch.
+/// Why a step would give different rows in several batches than in one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnboundedReason {
     /// The reason, as a full clause.
@@ -53,7 +45,7 @@ impl WindowKind {
         let has_edge =
             roles.contains(&StreamColumnRole::Start) || roles.contains(&StreamColumnRole::End);
         match self {
-            Self::Fixed { length, every } => {
+            Self::Fixed { length, every, .. } => {
                 has_edge || length == every && roles.contains(&StreamColumnRole::Time)
             }
             Self::Session { by, .. } => {

@@ -9,6 +9,8 @@ mod dependence;
 mod flow;
 pub mod lexer;
 mod operator;
+mod outline;
+mod tables;
 mod text;
 mod tokens;
 
@@ -17,12 +19,14 @@ pub use canonical::{
     future_columns, view_form,
 };
 pub use dependence::{Dependence, MaskSet};
-pub use flow::{QueryFlow, StreamColumnRole, StreamFlow, UnboundedReason};
+pub use flow::{StreamColumnRole, StreamFlow, UnboundedReason};
 pub use operator::{Influence, OperatorKind};
+pub use outline::{JoinOutline, QueryOutline, RelationOutline, Term, WindowOutline};
+pub use tables::table_names;
 pub use text::{cast_sql, literal, quote_name, readable_cast, readable_name};
 pub use tokens::{replace_names, same_tokens, token_form};
 
-use crate::ir::{MinGroup, PluginFunction, QueryNode, WindowKind};
+use crate::ir::{MinGroup, PluginFunction};
 use crate::schema::Schema;
 use crate::types::DataType;
 use serde::{Deserialize, Serialize};
@@ -263,22 +267,29 @@ pub trait SqlEngine: Send + Sync + std::fmt::Debug {
         floor: &MinGroup,
     ) -> Result<Vec<ColumnRef>, MinGroupError>;
 
-    /// Checks that a `select` without errors gives the same rows in the batches of a stream as in
-    /// one batch.
-    ///
-    /// # Errors
-    /// When the rows may differ.
-    fn flow(
+    /// The outline of a `select` over named views. With `has_interval`, the parameters `$start` and
+    /// `$end` are the bounds of an interval. `None` if the SQL has errors or an unknown operator.
+    fn outline(
         &self,
-        query: &QueryNode,
-        views: &[(String, Schema, StreamFlow)],
-        window: Option<&WindowKind>,
-    ) -> Result<QueryFlow, UnboundedReason> {
-        let _ = (query, views, window);
-        Err(UnboundedReason {
-            why: "this engine cannot run streams".to_owned(),
-            help: "write `stream=false` in the source".to_owned(),
-        })
+        sql: &str,
+        views: &[(String, Schema)],
+        bindings: &SqlBindings,
+        has_interval: bool,
+    ) -> Option<QueryOutline> {
+        let _ = (sql, views, bindings, has_interval);
+        None
+    }
+
+    /// Like [`SqlEngine::outline`], for an expression over one row of `input`.
+    fn outline_expr(
+        &self,
+        sql: &str,
+        input: &Schema,
+        bindings: &SqlBindings,
+        has_interval: bool,
+    ) -> Option<Term> {
+        let _ = (sql, input, bindings, has_interval);
+        None
     }
 
     /// Types an assertion over counts: `read(x)`, `valid(x)`, `invalid(x)` for sources, `rows(x)`

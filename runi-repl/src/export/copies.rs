@@ -185,6 +185,13 @@ impl ScenarioParts {
                 .get(at)
                 .zip(scenario.sink_names().into_iter().nth(at))
                 .ok_or_else(changed)?;
+            if sink.has_default_location() {
+                let dataset = format!("{}.{sink_name}", pipeline.slug);
+                let source = format!("  @source({dataset}) as {name}\n");
+                self.sources.push((name.to_owned(), source));
+                return Ok(());
+            }
+
             let read = source_contract(&entry.node).ok_or_else(changed)?;
             let contract = Contract {
                 name: format!("{prefix}{}", runi_interop::contract_name(name)),
@@ -209,13 +216,14 @@ impl ScenarioParts {
                 });
             } else if let Some(source) = scenario.sources.iter().find(|source| source.view() == own)
             {
-                let arguments: Vec<String> = source
+                let named = source
                     .args
                     .items
                     .iter()
                     .filter(|arg| !is_one_of(arg, INCREMENTAL_ARGUMENTS))
-                    .map(argument)
-                    .collect();
+                    .map(argument);
+                let dataset = source.dataset.iter().map(|dataset| dataset.value.clone());
+                let arguments: Vec<String> = dataset.chain(named).collect();
                 self.add_view(
                     ViewKind::Source,
                     own,
@@ -276,9 +284,13 @@ impl ScenarioParts {
             add_once(&mut self.above, format!("@herd({})", herd.value));
         }
         if let Some(interval) = &scenario.interval {
+            let zone = scenario
+                .zone()
+                .map(|zone| format!(", zone=\"{zone}\""))
+                .unwrap_or_default();
             add_once(
                 &mut self.tags,
-                format!("@interval({})", interval.value.as_str()),
+                format!("@interval({}{zone})", interval.value.as_str()),
             );
         }
     }

@@ -187,9 +187,14 @@ impl SbomInventory {
             inventory.add_contract(&entry.binding, &entry.path);
         }
 
+        let declared: BTreeSet<String> = workspace
+            .contracts()
+            .iter()
+            .map(|entry| entry.binding.contract.name.clone())
+            .collect();
         let mut datasets = BTreeMap::new();
         for pipeline in plans.values().flatten() {
-            inventory.add_datasets(pipeline, &mut datasets);
+            inventory.add_datasets(pipeline, &declared, &mut datasets);
         }
         inventory.components.extend(datasets.into_values());
         inventory
@@ -318,6 +323,7 @@ impl SbomInventory {
     fn add_datasets(
         &mut self,
         pipeline: &Pipeline,
+        declared: &BTreeSet<String>,
         datasets: &mut BTreeMap<String, SbomComponent>,
     ) {
         let mut add = |inventory: &mut Self, location: &DataLocation, contracts: &[&Contract]| {
@@ -336,7 +342,10 @@ impl SbomInventory {
             inventory.add_connectors(&id, location);
             for contract in contracts {
                 found.described_by(contract);
-                inventory.depends(&id, &contract_id(&contract.name));
+                // An inferred contract is not a component.
+                if declared.contains(&contract.name) {
+                    inventory.depends(&id, &contract_id(&contract.name));
+                }
             }
             id
         };

@@ -3,6 +3,7 @@
 
 use crate::functions::checked::is_nonzero_literal;
 use crate::functions::json;
+use crate::functions::nested_text::has_nested_dates;
 use crate::functions::registry::{SIZED, never_fails};
 use arrow::datatypes::{DataType as ArrowType, TimeUnit as ArrowTimeUnit};
 use datafusion::common::{DFSchema, ScalarValue};
@@ -96,6 +97,9 @@ fn cast_can_fail(inner: &Expr, to: &ArrowType, schema: &DFSchema) -> bool {
     let Ok(from) = inner.get_type(schema) else {
         return true;
     };
+    if to.is_string() && has_nested_dates(&from) {
+        return true;
+    }
     let (Some(from), Some(to)) = (from_arrow(&from), from_arrow(to)) else {
         return true;
     };

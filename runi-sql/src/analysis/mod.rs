@@ -1,8 +1,9 @@
-//! Static analysis of expressions and plans: nullability, fallibility, lineage and normal forms.
+//! Static analysis of expressions and plans: nullability, fallibility, lineage, outlines and
+//! normal forms.
 
 pub(crate) mod canonical;
 mod failures;
-pub(crate) mod flow;
 pub(crate) mod lineage;
 pub(crate) mod nulls;
+pub(crate) mod outline;
 pub(crate) mod properties;

@@ -3,11 +3,37 @@
 
 use super::failures::can_fail;
 use crate::check::display::display;
-use crate::functions::registry::reads_clock;
+use crate::functions::registry::{FunctionCatalog, reads_clock};
+use crate::parser::dialect::RuniDialect;
 use datafusion::common::DFSchema;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::logical_expr::{Expr, Volatility};
+use datafusion::sql::sqlparser::tokenizer::{Token, Tokenizer};
 use std::collections::BTreeSet;
+
+/// Whether `sql` calls a function that reads the clock or is random. It needs no schemas, because
+/// it only looks at the tokens.
+pub(crate) fn calls_volatile_function(sql: &str, functions: &FunctionCatalog) -> bool {
+    let Ok(mut tokens) = Tokenizer::new(&RuniDialect::default(), sql).tokenize() else {
+        return true;
+    };
+    tokens.retain(|token| !matches!(token, Token::Whitespace(_)));
+
+    tokens.iter().enumerate().any(|(index, token)| {
+        let Token::Word(word) = token else {
+            return false;
+        };
+
+        let name = word.value.to_lowercase();
+        let is_random = functions
+            .scalar
+            .get(&name)
+            .is_some_and(|function| function.signature().volatility == Volatility::Volatile);
+        // `current_date` and its relatives need no parentheses.
+        let is_call = tokens.get(index + 1) == Some(&Token::LParen) || name.starts_with("current_");
+        is_call && (is_random || reads_clock(&name))
+    })
+}
 
 /// The properties of one or more expressions.
 #[derive(Debug, Default)]

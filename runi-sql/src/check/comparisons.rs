@@ -61,5 +61,6 @@ fn comparison(expr: &Expr) -> Option<ColumnComparison> {
         column: column.name.clone(),
         operator,
         value,
+        or_null: false,
     })
 }

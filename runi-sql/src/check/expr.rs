@@ -187,13 +187,22 @@ pub(crate) fn plan_expr(
     ast: ast::Expr,
     schema: &DFSchema,
 ) -> Result<Expr> {
+    let expr = plan_uncoerced_expr(engine, ast, schema)?;
+    Ok(fold_literals(expr.rewrite(&mut TypeCoercionRewriter::new(schema))?.data)?.data)
+}
+
+/// Plans an expression with Runi's own rules for operands, but without DataFusion's type coercion.
+pub(crate) fn plan_uncoerced_expr(
+    engine: &DataFusionEngine,
+    ast: ast::Expr,
+    schema: &DFSchema,
+) -> Result<Expr> {
     let expr = SqlContext::new(engine, &[]).planner().sql_to_expr(
         ast,
         schema,
         &mut PlannerContext::new(),
     )?;
-    let expr = coerce_expr(expr, schema)?;
-    Ok(fold_literals(expr.rewrite(&mut TypeCoercionRewriter::new(schema))?.data)?.data)
+    coerce_expr(expr, schema)
 }
 
 /// The result for an expression whose type is unknown because of an earlier error.

@@ -9,6 +9,7 @@ use super::decimal_exponents::accept_exponents;
 use super::local_time::cast_to_local;
 use super::nested_text::check_nested_text;
 use super::shared::strict_field;
+use super::temporal_text::make_temporal_text_total;
 use crate::planner::rewrite_expressions;
 use arrow::array::{ArrayRef, AsArray, Datum};
 use arrow::compute::kernels::numeric;
@@ -66,6 +67,7 @@ pub(crate) fn check_arithmetic(expr: Expr, schema: &DFSchema) -> Result<Transfor
         }
         Expr::Cast(_) | Expr::TryCast(_) => cast_to_local(expr, schema)?
             .transform_data(|expr| accept_exponents(expr, schema))?
+            .transform_data(|expr| make_temporal_text_total(expr, schema))?
             .transform_data(|expr| check_nested_text(expr, schema)),
         other => Ok(Transformed::no(other)),
     })

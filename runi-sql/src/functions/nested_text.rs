@@ -12,8 +12,8 @@ use runi_io::batches::rows_containing;
 use runi_io::display::{out_of_range, value_to_string};
 use std::sync::{Arc, LazyLock};
 
-/// Makes such a cast fail its row, as the cast of a single date does. It must run after type
-/// coercion, which does not know the inserted function.
+/// Makes such a cast fail its row. It must run after type coercion, which does not know the inserted
+/// function.
 pub(crate) fn check_nested_text(cast: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
     static FUNCTION: LazyLock<ScalarUDF> =
         LazyLock::new(|| conversion("nested_to_string", ArrowType::Utf8View, convert));
@@ -31,7 +31,7 @@ pub(crate) fn check_nested_text(cast: Expr, schema: &DFSchema) -> Result<Transfo
     cast.map_children(|value| Ok(Transformed::yes(FUNCTION.call(vec![value]))))
 }
 
-fn has_nested_dates(ty: &ArrowType) -> bool {
+pub(crate) fn has_nested_dates(ty: &ArrowType) -> bool {
     ty.is_nested() && rows_containing(&new_empty_array(ty), &out_of_range).is_some()
 }
 

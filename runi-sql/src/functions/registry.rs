@@ -10,8 +10,10 @@ use super::durations::TO_INTERVAL;
 use super::interval_length::INTERVAL_LENGTH;
 use super::json::{self, JsonOperators};
 use super::list_items::all_items_functions;
+use super::local_day::{START_OF_DAY, start_of_day};
 use super::local_time::{AT_TIME_ZONE, at_time_zone};
 use super::patterns::with_standard_patterns;
+use super::temporal_text::TEMPORAL_TO_STRING;
 use crate::aggregates::collected::collecting_aggregates;
 use crate::aggregates::corrected::corrected;
 use crate::aggregates::sums::exact_aggregates;
@@ -162,7 +164,14 @@ pub(crate) fn null_from_any_argument(function: &ScalarUDF) -> bool {
 pub(crate) fn never_fails(name: &str) -> bool {
     TOTAL.contains(&name)
         || NEVER_FAIL.contains(&name)
-        || [CONCAT, INTERVAL_LENGTH, TO_INTERVAL, WITHOUT_EXPONENT].contains(&name)
+        || [
+            CONCAT,
+            INTERVAL_LENGTH,
+            TEMPORAL_TO_STRING,
+            TO_INTERVAL,
+            WITHOUT_EXPONENT,
+        ]
+        .contains(&name)
 }
 
 pub(crate) fn reads_clock(name: &str) -> bool {
@@ -203,6 +212,7 @@ impl Default for FunctionCatalog {
             (f.name().to_owned(), f.aliases().to_vec())
         });
         scalar.insert(AT_TIME_ZONE.to_owned(), at_time_zone());
+        scalar.insert(START_OF_DAY.to_owned(), start_of_day());
         // The result of a pipeline must not depend on the version of DataFusion.
         scalar.remove("version");
 

@@ -1,7 +1,9 @@
 //! Converts the values of parameters to SQL tokens.
 
 use super::dialect::RuniDialect;
+use crate::functions::local_day::START_OF_DAY;
 use datafusion::sql::sqlparser::tokenizer::{Token, Tokenizer};
+use runi_model::interval::split_local_date;
 use runi_model::sql::{SqlBinding, SqlBindings, SqlError, SqlErrorKind};
 use runi_model::types::{DataType, TimeUnit};
 
@@ -28,12 +30,26 @@ pub(super) fn parameter_tokens(
 
 /// The tokens for a typed value: a text literal, or a `cast` of one. The text `None` is null.
 pub(super) fn value_tokens(ty: &DataType, text: Option<&str>) -> Result<Vec<Token>, Box<SqlError>> {
-    let value = text.map_or_else(
-        || Token::make_keyword("NULL"),
-        |text| Token::SingleQuotedString(text.to_owned()),
-    );
+    let local_date = text
+        .filter(|_| *ty == DataType::Date)
+        .and_then(split_local_date);
+    let value = match (local_date, text) {
+        // The call tells type coercion in which zone the date starts.
+        (Some((date, zone)), _) => [
+            vec![Token::make_word(START_OF_DAY, None), Token::LParen],
+            value_tokens(ty, Some(date))?,
+            vec![
+                Token::Comma,
+                Token::SingleQuotedString(zone.to_string()),
+                Token::RParen,
+            ],
+        ]
+        .concat(),
+        (None, Some(text)) => vec![Token::SingleQuotedString(text.to_owned())],
+        (None, None) => vec![Token::make_keyword("NULL")],
+    };
     if ty.is_textual() && text.is_some() {
-        return Ok(vec![value]);
+        return Ok(value);
     }
 
     let failed = |message| {
@@ -51,12 +67,9 @@ pub(super) fn value_tokens(ty: &DataType, text: Option<&str>) -> Result<Vec<Toke
         .map_err(|error| failed(error.message))?;
 
     Ok([
-        vec![
-            Token::make_keyword("CAST"),
-            Token::LParen,
-            value,
-            Token::make_keyword("AS"),
-        ],
+        vec![Token::make_keyword("CAST"), Token::LParen],
+        value,
+        vec![Token::make_keyword("AS")],
         name,
         vec![Token::RParen],
     ]

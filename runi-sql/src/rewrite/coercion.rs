@@ -21,13 +21,15 @@ use super::workarounds::{apply_value_workarounds, split_windows, with_equal_zero
 use crate::functions::durations::to_interval;
 use crate::functions::interval_length::length;
 use crate::functions::json;
+use crate::functions::local_day::{START_OF_DAY, start_of_day};
+use crate::functions::local_time::at_time_zone;
 use crate::planner::{recompute_schemas, rewrite_expressions, visit_expressions};
 use arrow::datatypes::{DataType as ArrowType, IntervalUnit, TimeUnit};
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{DFSchema, ExprSchema, Result, ScalarValue, not_impl_err, plan_err};
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{
-    BinaryExpr, Expr, ExprSchemable, LogicalPlan, LogicalPlanBuilder, Operator, Union, cast,
+    BinaryExpr, Expr, ExprSchemable, LogicalPlan, LogicalPlanBuilder, Operator, Union, cast, lit,
 };
 use std::fmt::Display;
 use std::sync::Arc;
@@ -320,9 +322,66 @@ fn cast_unsigned_operands(left: &mut Expr, right: &mut Expr, schema: &DFSchema) 
     Ok(changed)
 }
 
+/// Gives operands a common type. Returns whether anything changed.
+fn unify(mut exprs: Vec<&mut Expr>, schema: &DFSchema, usage: OperandUse) -> Result<bool> {
+    let has_local_bounds = resolve_local_bounds(&mut exprs, schema)?;
+    Ok(unify_types(exprs, schema, usage)? || has_local_bounds)
+}
+
+/// If an operand is an instant, converts the dates and local times that are computed from `$start`
+/// or `$end` in the zone of their interval, and not in that of the instant.
+fn resolve_local_bounds(exprs: &mut [&mut Expr], schema: &DFSchema) -> Result<bool> {
+    let types = exprs
+        .iter()
+        .map(|expr| expr.get_type(schema))
+        .collect::<Result<Vec<_>>>()?;
+    let Some(instant) = types
+        .iter()
+        .find(|ty| matches!(ty, ArrowType::Timestamp(_, Some(_))))
+    else {
+        return Ok(false);
+    };
+
+    let mut changed = false;
+    for (expr, ty) in exprs.iter_mut().zip(&types) {
+        let is_local = matches!(ty, ArrowType::Date32 | ArrowType::Timestamp(_, None));
+        if !is_local || expr.any_column_refs() {
+            continue;
+        }
+        let Some(zone) = zone_of_bound(expr)? else {
+            continue;
+        };
+
+        let local = std::mem::take(&mut **expr);
+        let resolved = if *ty == ArrowType::Date32 {
+            start_of_day().call(vec![local, zone])
+        } else {
+            at_time_zone().call(vec![local, zone, lit("earlier")])
+        };
+        **expr = cast(resolved, instant.clone());
+        changed = true;
+    }
+    Ok(changed)
+}
+
+/// The zone of the call of `start_of_day` that a bound of an interval with `zone=` expands to.
+fn zone_of_bound(expr: &Expr) -> Result<Option<Expr>> {
+    let mut zone = None;
+    expr.apply(|part| {
+        if let Expr::ScalarFunction(function) = part
+            && function.name() == START_OF_DAY
+        {
+            zone = function.args.get(1).cloned();
+            return Ok(TreeNodeRecursion::Stop);
+        }
+        Ok(TreeNodeRecursion::Continue)
+    })?;
+    Ok(zone)
+}
+
 /// Casts decimals to floats if both are present. If there is a timestamp, casts dates to its type,
 /// and also strings if the expressions are compared. Returns whether anything changed.
-fn unify(mut exprs: Vec<&mut Expr>, schema: &DFSchema, usage: OperandUse) -> Result<bool> {
+fn unify_types(mut exprs: Vec<&mut Expr>, schema: &DFSchema, usage: OperandUse) -> Result<bool> {
     let compared = usage == OperandUse::Compared;
     let types = exprs
         .iter()

@@ -276,5 +276,8 @@ pub(super) fn without_fail(pipeline: &Pipeline) -> Pipeline {
             NodeKind::Query(query) => relax(&mut query.on_fail),
         }
     }
+    for sink in &mut pipeline.sinks {
+        sink.duplicates_from = None;
+    }
     pipeline
 }

@@ -125,9 +125,6 @@ pub(super) fn samples(
         is_valid: false,
     });
 
-    samples
-        .iter_mut()
-        .for_each(|sample| remove_future(pipeline, sources, sample));
     Ok(samples)
 }
 
@@ -166,26 +163,6 @@ fn refer_to_first_rows(sources: &[SyntheticSource], tables: &mut [TestTable]) {
                 });
             }
         }
-    }
-}
-
-/// Removes future rows, which a source with `since=` rejects by design.
-fn remove_future(pipeline: &Pipeline, sources: &[SyntheticSource], sample: &mut InputSample) {
-    let today = chrono::Utc::now().date_naive();
-    for (source, table) in sources.iter().zip(&mut sample.tables) {
-        let mut own = pipeline
-            .sources()
-            .filter(|(node, _)| node.name == source.name);
-        let since = own.find_map(|(_, read)| source.position(&read.since.as_ref()?.column));
-        let day = |cell: &SampleCell| cell.as_ref()?.get(..10)?.parse::<chrono::NaiveDate>().ok();
-        table.rows.retain(|row| {
-            since
-                .and_then(|at| day(&row[at]))
-                .is_none_or(|day| day < today)
-        });
-    }
-    if sample.is_valid {
-        remove_orphans(sources, &mut sample.tables);
     }
 }
 

@@ -20,7 +20,7 @@ use runi_lang::check::ContractEntry;
 use runi_model::contract::{Contract, DriftPolicy, Field, OnFail};
 use runi_model::types::DataType;
 use serde_json::Value;
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 /// The sample has at most about this many rows.
@@ -72,6 +72,7 @@ struct FieldProfile {
 
 impl DataProfile {
     /// Profiles all rows of `source`, typed by `contract`. References are resolved in `contracts`.
+    /// The fields in `labeled` count as sensitive, even if the contract does not say so.
     ///
     /// # Errors
     ///
@@ -79,6 +80,7 @@ impl DataProfile {
     pub fn learn(
         contract: &Contract,
         contracts: &[ContractEntry],
+        labeled: &BTreeSet<String>,
         connectors: &Connectors,
         source: &SourceSpec<'_>,
     ) -> std::result::Result<Self, SynthError> {
@@ -97,7 +99,8 @@ impl DataProfile {
             &ReadOptions::default(),
         )?;
 
-        let sensitive = sensitive_fields(contract, contracts);
+        let mut sensitive = sensitive_fields(contract, contracts);
+        sensitive.extend(labeled.iter().cloned());
         let is_secret = |field: &Field| {
             sensitive.contains(&field.name)
                 || contract

@@ -22,7 +22,7 @@ Scenario: Clean orders
   Then valid orders are written, and invalid ones are quarantined
   And no amount is negative: `amount >= 0`
   @sink(type=parquet, path="out/orders.parquet", contract=Order)
-  @sink(type=csv, path="out/sizes.csv", contract=OrderSize, name=sizes)
+  @sink(sizes, type=csv, contract=OrderSize)
   @sink(type=json, path="out/quarantine/orders.jsonl", on=invalid)
 
   @quality(max_invalid=25%)

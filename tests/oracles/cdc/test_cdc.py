@@ -251,8 +251,8 @@ def test_random_transactions_with_crashes(follower, postgres, seed, tmp_path):
             if attempt == KILLS - 1:
                 postgres.pg_ctl("restart", "--mode=immediate")
                 wait_for_output(process, process.stderr, "Retry")
-                loads = sql("select count(*) from runi.loads")
-                until(lambda: sql("select count(*) from runi.loads") != loads)
+                loads = sql("select max(id) from runi.datasets")
+                until(lambda: sql("select max(id) from runi.datasets") != loads)
             time.sleep(pause.random() * 0.5)
             assert process.poll() is None, process.communicate()
             kill(process)
@@ -384,7 +384,7 @@ def test_every_type(follower, tmp_path):
         "create type shop.side as enum ('buy', 'sell'); create type shop.place as (city text, zip int); create domain shop.positive as int"
     )
     publish(
-        f"create table shop.orders (id int, {', '.join(f'{name} {ty}' for name, (ty, _, _) in TYPES.items())})"
+        f"create table shop.orders (id int primary key, {', '.join(f'{name} {ty}' for name, (ty, _, _) in TYPES.items())})"
     )
     sql(
         f"insert into shop.orders values (1, {', '.join(value for _, _, value in TYPES.values())}); insert into shop.orders values (2)"
@@ -410,6 +410,34 @@ def test_every_type(follower, tmp_path):
     assert len(before) == 2 and rows() == [
         row | {"id": row["id"] + 10} for row in before
     ], (before, rows())
+
+
+@pytest.mark.fast
+def test_the_key_of_a_target_is_a_key_of_the_table(follower, tmp_path):
+    publish("create table shop.orders (id int, tenant int, primary key (tenant, id))")
+    sql("insert into shop.orders values (1, 1), (1, 2)")
+    fields = "id int64 @required\n  tenant int64 @required"
+
+    output = follower(tmp_path / "all", fields=fields).run("run", exit=1)
+    assert "E0849" in output and "`@key(id, tenant" in output, output
+    assert slot("slot_name") == ""
+
+    lines = ["@step(name=Own)", "  @do keep where tenant = 2", DELTA]
+    workspace = follower(tmp_path / "one", lines, fields=fields)
+    workspace.catch_up(columns="id, tenant", table="shop.orders where tenant = 2")
+
+
+@pytest.mark.fast
+def test_a_renamed_enum_value_is_followed_inside_of_an_array(follower, tmp_path):
+    sql("create type shop.mood as enum ('ok')")
+    publish("create table shop.orders (id int primary key, moods shop.mood[])")
+    sql("insert into shop.orders values (1, '{ok}')")
+    workspace = follower(tmp_path, fields="id int64 @required\n  moods list<string>")
+    workspace.run("run")
+
+    sql("alter type shop.mood rename value 'ok' to 'fine'")
+    workspace.run("run")
+    assert workspace.rows("id, moods") == "1|['fine']"
 
 
 def test_changed_tables(follower, tmp_path):
@@ -581,3 +609,48 @@ def test_replication_slots(follower, tmp_path):
     finally:
         rival.kill()
         rival.wait()
+
+
+def test_history_has_a_version_for_each_commit(follower):
+    publish(ORDERS, "insert into shop.orders values (1, 10, 'a'), (2, 20, 'a')")
+    keeps = 'contract=Version, mode=history, delete="_deleted"'
+    workspace = follower(
+        lines=[
+            "@step(name=Versions)",
+            "  @do rename _committed_at to valid_from",
+            f'@sink(type=delta, path="out/versions", name=lake, {keeps})',
+            f'@sink(type=postgres, connection=shop, table="shop.versions", name=copy, {keeps})',
+        ]
+    )
+    workspace.write(
+        "contracts/orders.contract",
+        f"Contract: Change\n  {FIELDS}\n  _deleted boolean @required\n"
+        "  _committed_at timestamp(UTC) @required\n\n"
+        f"Contract: Version\n  @key(id, valid_from, duplicates=keep_last)\n  {FIELDS}\n"
+        "  valid_from timestamp(UTC) @required\n  valid_to timestamp(UTC)\n",
+    )
+
+    def assert_versions(expected):
+        """Each version as its ID, its amount, and whether it is open."""
+        workspace.run("run")
+        assert expected == sql(
+            "select id, amount, valid_to is null from shop.versions order by id, valid_from"
+        ).split()
+        rows = delta(workspace.root / "out/versions").to_pylist()
+        assert expected == [
+            f"{row['id']}|{row['amount']}|{'f' if row['valid_to'] else 't'}"
+            for row in sorted(rows, key=lambda row: (row["id"], row["valid_from"]))
+        ]
+
+    assert_versions(["1|10|t", "2|20|t"])
+
+    sql("update shop.orders set amount = 11 where id = 1")
+    sql("update shop.orders set amount = 10 where id = 1")
+    sql("delete from shop.orders where id = 2")
+    sql("insert into shop.orders values (3, 30, 'a')")
+    earlier = ["1|10|f", "1|11|f", "1|10|t", "2|20|f"]
+    assert_versions([*earlier, "3|30|t"])
+
+    # A new snapshot continues the rows that still exist, and ends the others.
+    sql("truncate shop.orders; insert into shop.orders values (1, 10, 'a')")
+    assert_versions([*earlier, "3|30|f"])

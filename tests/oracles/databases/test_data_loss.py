@@ -201,27 +201,13 @@ def load_days(workspace, last=3, target=TARGET):
     run_days(workspace, 1, last)
 
 
-def follow_backfill_advice(workspace, day):
-    assert "`--rerun=dst`" in run_days(workspace, day, day, "--rerun", exit=1)
-    sql(f"delete from dst where id = {day}")
-    run_days(workspace, day, day, "--rerun=dst")
-
-
 @pytest.mark.parametrize(("days", "expected"), [(3, "1 2 3 9"), (1, "1 9")])
 def test_a_backfill_after_a_restore_keeps_other_rows(pg_workspace, days, expected):
     load_days(pg_workspace, days)
     sql("insert into dst values (9)")
-    dump = subprocess.check_output(["pg_dump", "--format=custom"])
-    subprocess.run(
-        ["pg_restore", "--dbname=postgres", "--clean", "--single-transaction"],
-        input=dump,
-        check=True,
-    )
+    restore(dump(), "--clean")
 
-    follow_backfill_advice(pg_workspace, 1)
-    assert ids() == expected
-
-    run_days(pg_workspace, 1, 1, "--rerun")
+    run_days(pg_workspace, 1, 1, "--force")
     assert ids() == expected
 
 
@@ -233,7 +219,7 @@ def test_a_backfill_keeps_rows_that_a_trigger_updated(pg_workspace):
     )
     load_days(pg_workspace, 2)
 
-    follow_backfill_advice(pg_workspace, 2)
+    run_days(pg_workspace, 2, 2, "--force")
 
     assert ids() == "1 2"
 
@@ -246,7 +232,7 @@ def test_a_backfill_does_not_cascade(pg_workspace, action):
     load_days(pg_workspace, 1)
     sql("insert into child values (1)")
 
-    assert CASCADE_ERROR in run_days(pg_workspace, 1, 1, "--rerun", exit=1)
+    assert CASCADE_ERROR in run_days(pg_workspace, 1, 1, "--force", exit=1)
     assert ids("child") == "1"
 
 
@@ -305,7 +291,7 @@ def test_a_sqlite_backfill_does_not_cascade(workspace):
         load_days(workspace, 1, 'type=sqlite, path="shop.db", table=dst')
         database.execute("insert into child values (1)")
 
-        assert CASCADE_ERROR in run_days(workspace, 1, 1, "--rerun", exit=1)
+        assert CASCADE_ERROR in run_days(workspace, 1, 1, "--force", exit=1)
         assert database.execute("select id from child").fetchall() == [(1,)]
 
 
@@ -336,7 +322,7 @@ def test_a_mysql_backfill_does_not_cascade(workspace, mysql, child):
     load_days(workspace, 1, "type=mysql, connection=shop, table=dst")
     query(mysql, f"insert into {child} values (1)")
 
-    assert CASCADE_ERROR in run_days(workspace, 1, 1, "--rerun", exit=1)
+    assert CASCADE_ERROR in run_days(workspace, 1, 1, "--force", exit=1)
     assert query(mysql, f"select id from {child}") == "1"
 
 
@@ -447,3 +433,213 @@ def test_arrays_are_copied_unchanged(pg_workspace, field, element, values):
     pg_workspace.run("run")
 
     assert sql("table dst order by id") == sql("table src order by id")
+
+
+def test_binary_arrays_and_quotients_fit_their_generated_contract(pg_workspace):
+    sql(
+        "create table src (id int primary key, raw bytea[], ratio numeric); create table dst (like src);"
+        r"insert into src values (1, array['\x01ff'::bytea, null], 10 / 3.0), (2, null, 1 / 3.0)"
+    )
+    pg_workspace.run(
+        "contract", "gen", "--connection", "shop", "tests.src", "--name=Item"
+    )
+    pg_workspace.write(
+        "features/load.dsl",
+        f"Feature: load\nScenario: load\n  {source('src')}\n  @sink({TARGET}, contract=Item)\n",
+    )
+
+    pg_workspace.run("run")
+
+    assert sql("select count(*) from (table src intersect table dst) same") == "2"
+
+
+def load_new_files(workspace, mode, ids, *flags, table="dst", exit=0):
+    """Delivers a file with these IDs, and loads all new files."""
+    define(
+        workspace,
+        '@source(type=csv, path="in/*.csv", contract=Item, since=last) as src',
+        f'@sink({POSTGRES}, table="tests.{table}", contract=Item, mode={mode})',
+        fields="@key(id)\n  id int64 @required",
+    )
+    workspace.write(f"in/{ids[0]}.csv", "id\n" + "".join(f"{id}\n" for id in ids))
+    return workspace.run("run", *flags, exit=exit)
+
+
+def dump(*options):
+    return subprocess.check_output(["pg_dump", "--format=custom", *options])
+
+
+def restore(archive, *options):
+    command = ["pg_restore", "--dbname=postgres", "--single-transaction", *options]
+    subprocess.run(command, input=archive, check=True)
+
+
+@pytest.mark.parametrize("mode", ["append", "merge"])
+@pytest.mark.parametrize("change", ["truncate dst", "drop table dst"])
+def test_an_emptied_table_is_loaded_again(pg_workspace, mode, change):
+    load_new_files(pg_workspace, mode, [1, 2])
+    sql(change)
+
+    load_new_files(pg_workspace, mode, [3])
+
+    assert ids() == "1 2 3"
+
+
+def test_an_append_table_survives_maintenance(pg_workspace):
+    # Most rows of this load are not in the index of the tags.
+    load_new_files(pg_workspace, "append", range(1, 30_001))
+
+    sql("vacuum full dst")
+    sql(
+        "alter table dst alter id type numeric, add seen int; update dst set seen = 1;"
+        "insert into dst values (0); delete from dst where id between 1 and 20000"
+    )
+    restore(dump(), "--clean")
+    restore(dump("--table=tests.dst"), "--clean")
+    load_new_files(pg_workspace, "append", [30_001])
+
+    assert sql("select count(*), count(distinct id) from dst") == "10002|10002"
+
+
+def test_a_large_load_is_replaced_as_a_whole(pg_workspace):
+    rows = "".join(f'{{"id": {id}}}\n' for id in range(20_000))
+    load_json(pg_workspace, rows, "id int64", "append")
+
+    pg_workspace.run("run", "--force")
+
+    assert sql("select count(*) from dst") == "20000"
+
+
+def test_a_renamed_table_keeps_its_checkpoint(pg_workspace):
+    load_new_files(pg_workspace, "append", [1])
+    sql("alter table dst rename to renamed")
+
+    load_new_files(pg_workspace, "append", [2], table="renamed")
+
+    assert ids("renamed") == "1 2"
+
+
+def test_a_reused_oid_does_not_inherit_a_state(pg_workspace):
+    load_new_files(pg_workspace, "merge", [1])
+    sql(
+        "drop table dst; create table other as select 9::bigint as id;"
+        "update runi.datasets set target = 'other'"
+    )
+
+    load_new_files(pg_workspace, "merge", [2], table="other")
+
+    assert ids("other") == "1 2 9"
+
+
+@pytest.mark.parametrize("option", ["--clean", "--data-only"])
+@pytest.mark.parametrize("mode", ["append", "merge"])
+def test_a_table_that_is_restored_alone_loses_no_rows(pg_workspace, mode, option):
+    load_new_files(pg_workspace, mode, [1])
+    backup = dump("--table=tests.dst")
+    load_new_files(pg_workspace, mode, [2])
+    sql("truncate dst")
+    restore(backup, option)
+
+    if mode == "append":
+        assert "E0841" in load_new_files(pg_workspace, mode, [3], exit=1)
+        pg_workspace.run("run", "--full-refresh", "--yes")
+    else:
+        load_new_files(pg_workspace, mode, [3])
+
+    assert ids() == "1 2 3"
+
+
+def test_a_view_takes_new_days_but_no_day_twice(pg_workspace):
+    sql("create table base (id bigint); create view dst as table base")
+    load_days(pg_workspace, 2)
+
+    assert "E0841" in run_days(pg_workspace, 1, 1, "--force", exit=1)
+    assert ids() == "1 2"
+
+
+def test_the_dropped_table_of_a_day_is_loaded_again(pg_workspace):
+    load_days(pg_workspace, 2, f'{POSTGRES}, table="tests.dst_${{start}}"')
+    sql('drop table "dst_2026-01-01"')
+
+    run_days(pg_workspace, 1, 2)
+
+    assert (ids('"dst_2026-01-01"'), ids('"dst_2026-01-02"')) == ("1", "2")
+
+
+def test_the_tags_are_not_part_of_a_generated_contract(pg_workspace):
+    load_days(pg_workspace, 1)
+
+    text = pg_workspace.stdout("contract", "gen", "--connection", "shop", "--out=-")
+
+    assert "Contract: Dst" in text and "_runi_load" not in text
+
+
+def test_an_overwrite_keeps_referenced_rows(pg_workspace):
+    sql(
+        "create table dst (id bigint primary key); create table child (id bigint references dst);"
+        "insert into dst values (1), (9); insert into child values (1)"
+    )
+
+    load_json(pg_workspace, '{"id": 1}\n{"id": 2}', "id int64")
+
+    assert ids() == "1 2"
+
+
+def test_versions_keep_their_surrogate_keys(pg_workspace):
+    sql(
+        "create table dst (sk bigint generated always as identity primary key, id bigint, v text,"
+        " valid_from date, valid_to date, reviewed boolean default false)"
+    )
+    fields = "id int64 @required\n  v string\n  valid_from date"
+    pg_workspace.write(
+        "contracts/version.contract",
+        f"Contract: Version\n  @key(id, valid_from)\n  {fields}\n  valid_to date\n",
+    )
+    define(
+        pg_workspace,
+        '@source(type=csv, path="in/*.csv", contract=Item, since=last) as src',
+        f"@sink({TARGET}, contract=Version, mode=history)",
+        fields=f"{fields} @required",
+    )
+
+    for value, day in [("a", 1), ("b", 3)]:
+        pg_workspace.write(
+            f"in/{day}.csv", f"id,v,valid_from\n1,{value},2026-01-0{day}\n"
+        )
+        pg_workspace.run("run")
+
+    assert sql("table dst order by sk").split() == [
+        "1|1|a|2026-01-01|2026-01-03|f",
+        "2|1|b|2026-01-03||f",
+    ]
+
+
+def raising_trigger(options=""):
+    return (
+        "create table dst (v text); create function f() returns trigger language plpgsql as "
+        f"$$ begin raise '% has opted out', new.v {options}; end $$;"
+        "create trigger t before insert on dst for each row execute function f()"
+    )
+
+
+@pytest.mark.parametrize(
+    ("table", "expected"),
+    [
+        ("create table dst (v smallint)", "column `v`: a number is out of range"),
+        (raising_trigger(), "a trigger or a function raised an error"),
+        (raising_trigger("using errcode = '42501'"), "lacks a privilege"),
+        (
+            "create table dst (v text constraint short check (v = ''))",
+            "constraint `short`",
+        ),
+    ],
+    ids=["cast", "trigger", "trigger with a code", "check"],
+)
+def test_a_rejection_has_no_value(pg_workspace, table, expected):
+    sql(table)
+
+    output = load_json(
+        pg_workspace, '{"v": "7346119"}', "v string", "append", exit=None
+    )
+
+    assert expected in output and "7346119" not in output, output

@@ -280,35 +280,29 @@ def test_emptied_by_runi(workspace):
 
 
 def test_foreign_keys(workspace):
-    """No sink makes a foreign key delete the rows of another table."""
-    keyed, systems = (
-        contract("Order", "id int64 @required; amount int64", "@key(id)"),
-        ["mysql", "sqlite"],
-    )
-    workspace.write_all(files(keyed, "", **{"in.csv": "id,amount\n1,5\n"}))
+    """No sink makes a foreign key delete the rows of another table. An overwrite keeps the keys that it writes again."""
+    keyed = contract("Order", "id int64 @required; amount int64", "@key(id)")
 
-    for system in systems:
+    def load(mode, rows, systems=SYSTEMS):
+        write = sinks("orders", f"contract=Order, mode={mode}", systems)
+        workspace.write_all(files(keyed, scenario("Load", ORDERS, write)))
+        workspace.write("in.csv", f"id,amount\n{rows}\n")
+
+    for system in SYSTEMS:
+        action = "" if system == "duckdb" else "on delete cascade"
         workspace.sql(
             system,
             "create table orders (id bigint primary key, amount bigint); insert into orders values (1, 1); "
-            "create table items (id bigint, foreign key (id) references orders (id) on delete cascade); insert into items values (1)",
+            f"create table items (id bigint, foreign key (id) references orders (id) {action}); insert into items values (1)",
         )
-        workspace.write(
-            "features/all.dsl",
-            "Feature: All\n"
-            + scenario("Load", ORDERS, sinks("orders", "contract=Order", [system])),
-        )
+    for system in ["mysql", "sqlite"]:
+        load("overwrite", "2,5", [system])
         workspace.fails("rows of the table `items`", "run")
 
-    workspace.write(
-        "features/all.dsl",
-        "Feature: All\n"
-        + scenario(
-            "Load", ORDERS, sinks("orders", "contract=Order, mode=merge", systems)
-        ),
-    )
-    workspace.run("run")
-    workspace.expect("select amount from orders join items using (id)", ["5"], systems)
+    for mode, amount in [("overwrite", "5"), ("merge", "6")]:
+        load(mode, f"1,{amount}\n2,0")
+        workspace.run("run")
+        workspace.expect("select amount from orders join items using (id)", [amount])
 
 
 def test_interrupts(workspace):
@@ -347,29 +341,25 @@ def test_intervals(workspace):
     workspace.write("in/2026-01-01.csv", "id,amount\n2,6\n")
     shutil.rmtree(workspace.root / ".runi")
     workspace.run("run", "--start", "2026-01-01", "--end", "2026-01-02")
-    workspace.expect("select id from orders", ["1", "1"])
-    workspace.run("run", "--start", "2026-01-01", "--end", "2026-01-01", "--rerun")
+    workspace.expect("select id from orders order by id", ["1", "2"])
+    workspace.run("run", "--start", "2026-01-01", "--end", "2026-01-01", "--force")
     workspace.expect("select id from orders order by id", ["1", "2"])
 
-    # A table with a new name gets no day twice, and loses none, also after it has got a new day.
+    # A table with a new name gets no day twice, and loses none.
     workspace.expect("alter table orders rename to renamed", [])
     text = "  @interval(day)\n" + sinks("renamed", "contract=Order, mode=append")
     workspace.write_all(files(ORDER, scenario("Load", source, text)))
     workspace.write("in/2026-01-03.csv", "id,amount\n3,7\n")
-    workspace.fails(
-        "under another name", "run", "--start", "2026-01-01", "--end", "2026-01-01"
-    )
-    workspace.run("run", "--start", "2026-01-03", "--end", "2026-01-03")
-    workspace.fails(
-        "under another name", "run", "--start", "2026-01-02", "--end", "2026-01-02"
-    )
+    days = ["run", "--start", "2026-01-01", "--end", "2026-01-03"]
+    workspace.fails("E0841", *days)
+    workspace.run(*days, "--adopt")
     workspace.expect("select id from renamed order by id", ["1", "2", "3"])
 
     # Only a table without rows can get a column that each row needs.
     workspace.write("in/2026-01-03.csv", "id,amount,shop\n3,7,9\n")
     wider = contract("Order", "id int64 @required; amount int64; shop int64 @required")
     workspace.write_all(files(wider, scenario("Load", source, text)))
-    day = ["run", "--start", "2026-01-03", "--end", "2026-01-03", "--rerun"]
+    day = ["run", "--start", "2026-01-03", "--end", "2026-01-03", "--force"]
     workspace.fails("`shop` must not be null", *day)
     workspace.expect("delete from renamed", [])
     workspace.run(*day)
@@ -386,24 +376,18 @@ def test_swapped_tables(workspace):
     def load(table, day):
         write = "  @interval(day)\n" + sinks(table, "contract=Order, mode=append")
         workspace.write_all(files(ORDER, scenario("Load", source, write)))
-        return (
-            "run",
-            "--start",
-            f"2026-01-0{day}",
-            "--end",
-            f"2026-01-0{day}",
-            "--rerun",
-        )
+        return ("run", "--start", f"2026-01-0{day}", "--end", f"2026-01-0{day}")
 
     workspace.run(*load("orders", 1))
     workspace.expect("alter table orders rename to kept", [])
     workspace.run(*load("orders", 2))
-    for day in (2, 3):
+    workspace.fails("E0841", *load("kept", 2))
+    workspace.run(*load("kept", 2), "--adopt")
+    for day in (3, 1):
         workspace.run(*load("kept", day))
-    workspace.fails("under another name", *load("kept", 1))
     workspace.expect("select id from kept order by id", ["1", "2", "3"])
     workspace.expect("drop table orders; alter table kept rename to orders", [])
-    workspace.fails("another writer has changed them", *load("orders", 2))
+    workspace.run(*load("orders", 2))
     workspace.expect("select id from orders order by id", ["1", "2", "3"])
 
 
@@ -634,7 +618,9 @@ def test_erasure(workspace, tmp_path):
     workspace.run("privacy", "erase", "Person.id=Annabel", "--yes", exit=None)
     workspace.expect("select id from people order by amount", ["ANNABEL", "Bob"])
     assert b"Annabel" not in (tmp_path / "shop.sqlite").read_bytes()
-    workspace.expect("select row_count from runi_loads", ["2"])
+
+    workspace.run("run", "--force")
+    workspace.expect("select count(*) from people where amount > 1", ["2"])
 
 
 def test_untrusted_files(workspace, tmp_path):
@@ -659,8 +645,7 @@ def test_untrusted_files(workspace, tmp_path):
     workspace.sql(
         "duckdb",
         f"drop view orders; create macro secret() as (select max(id) from read_csv('{tmp_path}/in.csv')); "
-        "create table orders (id bigint, amount bigint); create view runi_loads as select secret() as number, 'orders' as target; "
-        "create table runi_checkpoints (target text, writer_id text, id int)",
+        "create table orders (id bigint, amount bigint); create view runi_datasets as select secret() as document",
     )
     workspace.sql(
         "sqlite",
@@ -675,7 +660,7 @@ def test_untrusted_files(workspace, tmp_path):
         ),
     )
     workspace.fails("has a trigger", "run", "sqlite")
-    workspace.fails("disabled by configuration", "run", "duckdb", exit=4)
+    workspace.fails("does not run the code", "run", "duckdb", exit=4)
 
     workspace.sql("duckdb", 'create table "x\n.shell touch ran\n" (id int)')
     workspace.fails("control character", "contract", "gen", "shop.duckdb", exit=4)

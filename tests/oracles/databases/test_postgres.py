@@ -9,6 +9,7 @@ import pytest
 from orders import COPY, ORDERS
 
 from support.workspace import (
+    loaded_rows,
     sql,
 )
 
@@ -366,6 +367,7 @@ def test_every_mode(workspace):
             "in/rows.csv", "symbol,tier,changed_at,gone\n" + "".join(rows.values())
         )
         for again in range(2):
+            workspace.touch("in/rows.csv")
             output = workspace.run("run")
             assert again == 0 or output.count("nothing new for postgres") == 4, output
             for mode in MODES:
@@ -507,7 +509,7 @@ def test_quoted_table_names(workspace, postgres):
     for row in ["1,5", "2,6"]:
         workspace.write("in.csv", f"id,amount\n{row}\n")
         workspace.run("run")
-    assert sql(f"table {table}") == "1|5\n2|6"
+    assert loaded_rows(table) == "1|5\n2|6"
 
 
 def test_parallel_reads_share_a_snapshot(workspace):
@@ -597,17 +599,21 @@ def test_foreign_keys(workspace):
         "insert into tests.items values (1)"
     )
     contract = ORDERS.replace("@owner(tests)\n", "@owner(tests)\n  @key(id)\n", 1)
-    for mode, amount in [("overwrite", "5"), ("merge", "6")]:
+    for mode, row, amount in [
+        ("overwrite", "2,6", "5"),
+        ("overwrite", "1,6", "6"),
+        ("merge", "1,7", "7"),
+    ]:
         sink = f'@sink(type=postgres, connection=shop, table="tests.orders", contract=Order, mode={mode})'
         scenario = f'Feature: Load\n\nScenario: Load\n  @source(type=csv, path="in.csv", contract=Order) as orders\n  {sink}\n'
         workspace.write_all(
             {
                 "contracts/order.contract": contract,
                 "features/load.dsl": scenario,
-                "in.csv": "id,amount\n1,6\n",
+                "in.csv": f"id,amount\n{row}\n",
             }
         )
-        if mode == "overwrite":
+        if row == "2,6":
             assert "items`; write `mode=merge`" in workspace.run("run", exit=1)
         else:
             workspace.run("run")
@@ -652,7 +658,7 @@ Scenario: Load a day
             f"2026-01-{day:02}",
             "--end",
             f"2026-01-{day:02}",
-            "--rerun",
+            "--force",
             "--format",
             "json",
         )
@@ -686,11 +692,11 @@ Scenario: Load a day
     shutil.rmtree(workspace.root / ".runi")
     run_all = lambda: workspace.run(
         "run", "--start", "2026-01-01", "--end", "2026-01-10", "--jobs", "4"
-    ).count(" succeeded")
+    ).count(" Ran ")
     assert (run_all(), run_all()) == (10 - len(loaded), 0)
     sql("drop table tests.copy")
     assert run_all() == 10
-    assert sql("table tests.copy order by id") == sql("table tests.orders order by id")
+    assert loaded_rows("tests.copy") == loaded_rows("tests.orders")
 
     # A table with a new name gets no day twice, and loses none.
     sql(
@@ -699,14 +705,10 @@ Scenario: Load a day
     workspace.write(
         "features/days.dsl", scenario.replace("tests.copy", "tests.renamed")
     )
-    assert "under another name" in workspace.run(
-        "run", "--start", "2026-01-01", "--end", "2026-01-10", exit=1
-    )
+    workspace.run("run", "--start", "2026-01-01", "--end", "2026-01-10", "--force")
     sql("insert into tests.orders values (999, 1, '2026-01-11Z')")
     workspace.run("run", "--start", "2026-01-11", "--end", "2026-01-11")
-    assert sql("table tests.renamed order by id") == sql(
-        "table tests.orders order by id"
-    )
+    assert loaded_rows("tests.renamed") == loaded_rows("tests.orders")
 
 
 @pytest.mark.fast
@@ -729,14 +731,15 @@ Scenario: Load
     )
     sql("insert into tests.source values (2, 6)")
     workspace.run("run")
-    assert sql("table tests.copy order by id") == sql("table tests.source order by id")
+    assert loaded_rows("tests.copy") == loaded_rows("tests.source")
 
 
 @pytest.mark.fast
 def test_generated_contracts(workspace, postgres):
     sql(
         "create table tests.orders (id int primary key, amount numeric(10, 2) not null); "
-        "comment on table tests.orders is 'What people buy.'; insert into tests.orders values (1, 2)"
+        "comment on table tests.orders is 'What people buy.'; insert into tests.orders values (1, 2); "
+        "create table tests.items (id int references tests.orders)"
     )
 
     workspace.run("contract", "gen", "--connection", "shop", "tests")
@@ -757,6 +760,8 @@ def test_generated_contracts(workspace, postgres):
     workspace.run("init", "made", "--from", postgres.url, PGPASSWORD=postgres.password)
     workspace.run("-C", "made", "run", PGPASSWORD=postgres.password)
     assert (workspace.root / "made/out/orders.parquet").exists()
+    check = ["contract", "gen", "--connection", "postgres", "--check"]
+    workspace.run("-C", "made", *check, PGPASSWORD=postgres.password)
 
     sql("alter table tests.orders add column note text")
     assert "note" in workspace.run(
@@ -794,3 +799,51 @@ def test_tls_verification(workspace, postgres):
         ),
     )
     workspace.run(*read)
+
+
+def test_changes_may_arrive_in_any_order(workspace):
+    scenario = """Feature: Late
+
+Scenario: Load
+  @source(type=csv, path="in/rows.csv", contract=Change) as changes
+  @sink(type=postgres, connection=shop, table="tests.latest", contract=Listing, mode=merge, delete="gone")
+  @step(name=Versions)
+    @do  rename changed_at to valid_from
+  @sink(type=postgres, connection=shop, table="tests.versions", contract=Version, mode=history, delete="gone")
+"""
+    workspace.write_all(
+        {"contracts/all.contract": LISTINGS, "features/late.dsl": scenario}
+    )
+    histories = {
+        "back": [(1, False), (2, False), (2, True), (1, False)],
+        "gone": [(1, False), (1, True), (2, False), (2, True)],
+    }
+
+    # Each symbol gets its changes in other runs, which covers every order and every split.
+    for run in range(4):
+        rows = [
+            f"{name}{number},{tier},2026-01-0{index + 1}T00:00:00Z,{gone}\n"
+            for name, changes in histories.items()
+            for number in range(256)
+            for index, (tier, gone) in enumerate(changes)
+            if (number >> 2 * index) % 4 == run
+        ]
+        workspace.write("in/rows.csv", "symbol,tier,changed_at,gone\n" + "".join(rows))
+        workspace.run("run")
+
+    def summary(table, *times):
+        days = ", ".join(f"extract(day from {time} at time zone 'UTC')" for time in times)
+        groups = ", ".join(str(column + 1) for column in range(len(times) + 2))
+        return sql(
+            f"select left(symbol, 4), tier, {days}, count(*) from tests.{table} "
+            f"group by {groups} order by 1, 3"
+        ).splitlines()
+
+    assert summary("latest", "changed_at") == ["back|1|4|256"]
+    assert summary("versions", "valid_from", "valid_to") == [
+        "back|1|1|2|256",
+        "back|2|2|3|256",
+        "back|1|4||256",
+        "gone|1|1|2|256",
+        "gone|2|3|4|256",
+    ]

@@ -10,6 +10,7 @@ from orders import COPY, ORDERS
 
 from support.workspace import (
     Workspace,
+    loaded_rows,
     sql,
 )
 
@@ -52,10 +53,10 @@ def test_rejected_loads(workspace):
     workspace.run("run")
 
     workspace.write("in.csv", "id,amount\n2,500\n")
-    assert "violates check constraint" in workspace.run("run", exit=1)
+    assert "violates a check constraint" in workspace.run("run", exit=1)
     workspace.write("in.csv", f"id,amount\n{10**12},5\n")
     output = workspace.run("run", exit=1)
-    assert "column `id`: integer out of range" in output, output
+    assert "column `id`: a number is out of range" in output, output
     assert (
         workspace.read("out.csv") == "id,amount\n1,5\n"
         and sql("select count(*) from tests.orders") == "1"
@@ -64,7 +65,7 @@ def test_rejected_loads(workspace):
     workspace.write("in.csv", "id,amount\n3,5\n1,6\n")
     output = workspace.run("run", exit=1)
     assert (
-        "duplicate key value violates unique constraint" in output
+        "the same key (SQLSTATE 23505, constraint `orders_pkey`" in output
         and "add them to this constraint" in output
     ), output
     assert (
@@ -103,7 +104,7 @@ def test_rejected_loads(workspace):
     assert "the column `amount` has no time zone" in workspace.run("run", exit=1)
 
     sql(
-        "alter table tests.orders drop column id; insert into tests.orders values (null)"
+        "alter table tests.orders drop column id; insert into tests.orders values (null); delete from runi.datasets"
     )
     assert "`id` must not be null" in workspace.run("run", exit=1)
 
@@ -148,11 +149,11 @@ def test_first_loads(workspace):
             "in.csv": "id,amount\n1,5\n2,6\n",
         }
         workspace.write_all(files)
-        workspace.run("run", "--rerun")
+        workspace.run("run", "--force")
         facts = "relacl is not null, obj_description(oid) is null, (select count(*) from pg_attribute where attrelid = oid and attnum > 0)"
         assert (
             sql(f"select {facts} from pg_class where oid = 'tests.orders'::regclass")
-            == ("t" if is_shared else "f") + "|t|2"
+            == ("t" if is_shared else "f") + "|t|3"
         )
         workspace.write(
             "features/copy.dsl",
@@ -162,7 +163,7 @@ def test_first_loads(workspace):
             ),
         )
         workspace.run("run")
-        assert sql("select * from tests.orders order by id") == "1|6\n2|7"
+        assert loaded_rows("tests.orders") == "1|6\n2|7"
 
 
 @pytest.mark.fast
@@ -207,22 +208,23 @@ def test_views_rules_triggers_and_policies(workspace, postgres):
 
     for definition, table, expected in cases:
         sql(f"drop schema if exists tests cascade; create schema tests; {definition}")
-        workspace.run("run", "--rerun")
-        assert sql(f"table tests.{table}") == expected, definition
+        workspace.run("run", "--force")
+        assert loaded_rows(f"tests.{table}") == expected, definition
 
     sql(
         f"drop schema tests cascade; create schema tests; {plain}; create role limited login password '{postgres.password}'; "
-        "grant usage on schema tests, runi to limited; grant select, insert, delete on tests.orders, runi.loads to limited; "
+        "grant usage on schema tests, runi to limited; grant select, insert on tests.orders to limited; "
+        "grant select, insert, update, delete on runi.datasets to limited; "
         "alter table tests.orders enable row level security; create policy small on tests.orders using (amount < 10)"
     )
     workspace.write(
         "Runi.toml",
         workspace.read("Runi.toml").replace(f"//{os.environ['PGUSER']}@", "//limited@"),
     )
-    workspace.run("run", "--rerun")
+    workspace.run("run", "--force")
     workspace.write("in.csv", "id,amount\n2,50\n")
     assert "row-level security" in workspace.run("run", exit=4)
-    assert sql("table tests.orders") == "1|5"
+    assert loaded_rows("tests.orders") == "1|5"
 
 
 # The load of `first` ends the transaction for `orders`. After its commit, `orders` accepts no rows for now.
@@ -244,7 +246,7 @@ FIRST = '[env.dev.connections.first]\nurl = "{}"\npassword = "secret://shop/pass
         ("alter table tests.orders alter column amount type float8", None),
         (
             "alter table tests.orders add check (amount < 6)",
-            "violates check constraint",
+            "violates a check constraint",
         ),
         ("drop table tests.orders", "another writer removed it"),
         (None, "its rows are gone"),
@@ -270,7 +272,7 @@ def test_lost_transactions(workspace, postgres, tmp_path, change, rejection):
         "Runi.toml", workspace.read("Runi.toml") + FIRST.format(postgres.url)
     )
 
-    assert "not now" in workspace.run("run", exit=4)
+    assert "SQLSTATE 40001" in workspace.run("run", exit=4)
     workspace.root = workspace.root.rename(tmp_path / "moved")
     assert staged(workspace) and all(
         file.stat().st_mode & 0o077 == 0 for file in staged(workspace)
@@ -283,7 +285,7 @@ def test_lost_transactions(workspace, postgres, tmp_path, change, rejection):
     output = workspace.run("run", exit=5 if rejection else 0)
     assert not staged(workspace) and (rejection or "") in output, output
     if not rejection:
-        assert sql("table tests.orders") == "1|5\n2|6"
+        assert loaded_rows("tests.orders") == "1|5\n2|6"
         # The rows are still known as those of their run.
         workspace.write(
             "features/copy.dsl",
@@ -294,7 +296,7 @@ def test_lost_transactions(workspace, postgres, tmp_path, change, rejection):
             ),
         )
         workspace.run("run")
-        assert sql("table tests.orders") == "1|6\n2|7"
+        assert loaded_rows("tests.orders") == "1|6\n2|7"
 
 
 @pytest.mark.fast
@@ -319,7 +321,7 @@ def test_late_recovery_adds_no_duplicates(workspace, postgres):
             "Runi.toml", workspace.read("Runi.toml") + FIRST.format(postgres.url)
         )
 
-    assert "not now" in one.run("run", exit=4)
+    assert "SQLSTATE 40001" in one.run("run", exit=4)
     sql("drop function tests.break, tests.wait cascade")
     for checkout in (one, other):
         checkout.write("in/b.csv", "id,amount\n2,6\n")
@@ -327,11 +329,7 @@ def test_late_recovery_adds_no_duplicates(workspace, postgres):
     other.run("run")
     one.run("run", exit=5)
     one.run("run")
-    assert (
-        sql("table tests.orders order by id")
-        == sql("table tests.first order by id")
-        == "1|5\n2|6"
-    )
+    assert loaded_rows("tests.orders") == loaded_rows("tests.first") == "1|5\n2|6"
 
 
 @pytest.mark.fast
@@ -347,5 +345,6 @@ def test_hashed_keys(workspace):
         checkout.write("in.csv", f"id,amount\nann,{amount}\n")
         output = checkout.run("run", exit=exit)
     assert (
-        "another `mask_key`" in output and sql("select amount from tests.orders") == "2"
+        "masked with a different key" in output
+        and sql("select amount from tests.orders") == "2"
     ), output

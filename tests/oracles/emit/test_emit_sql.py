@@ -218,7 +218,7 @@ def compare(workspace, databases, *, run=(), emit=(), only=(), inputs=()):
         shutil.rmtree(
             workspace.root / ".runi/quarantine" / scenario, ignore_errors=True
         )
-    workspace.run("run", *only, *run)
+    workspace.run("run", "--force", *only, *run)
     pipelines = json.loads(
         subprocess.run(
             [workspace.runi, "compile", "--emit", "json"],

@@ -15,6 +15,7 @@ from deltalake import DeltaTable
 
 from support.workspace import (
     delta,
+    loaded_rows,
     sql,
 )
 
@@ -114,7 +115,7 @@ def all_rows(s3, root):
     ] + ["s3://bucket/erasure/table"]
     rows = {str(table): delta(table, s3.reader).to_pylist() for table in tables}
     rows |= {
-        table: sql(f"select * from erasure.{table}").splitlines()
+        table: loaded_rows(f"erasure.{table}").splitlines()
         for table in ("customers", "orders", "invalid")
     }
 
@@ -183,13 +184,13 @@ def test_nothing_remains(workspace, s3, tmp_path):
     stored = {
         str(path): path.read_bytes() for path in tmp_path.rglob("*") if path.is_file()
     }
-    stored |= {key: s3.get(key) for key in s3.keys("erasure/")}
+    stored |= {key: s3.get(key) for key in s3.all_keys("erasure/")}
     assert not [
         name for name, data in stored.items() if is_hers(name + text_of(name, data))
     ]
 
     workspace.write("in/2026-01-02.jsonl", orders([3]))
-    workspace.run("run", "orders", *DAYS, "--rerun")
+    workspace.run("run", "orders", *DAYS, "--force")
     assert sorted(delta(tmp_path / "out/orders")["customer"].to_pylist()) == [1, 2, 3]
     assert sql("select customer from erasure.orders order by 1").split() == [
         "1",

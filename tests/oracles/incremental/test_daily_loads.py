@@ -273,7 +273,9 @@ class Month(Proxied):
         if location == "postgres":
             return [
                 json.loads(line)
-                for line in sql(f"select to_json(t) from loads.{mode} t").splitlines()
+                for line in sql(
+                    f"select to_jsonb(t) - '_runi_load' from loads.{mode} t"
+                ).splitlines()
             ]
         path = LOCATIONS[location].format(mode=mode).split('"')[1]
         table = path if location == "s3" else self.root / path
@@ -342,27 +344,27 @@ def test_daily_intervals(start_month):
         month.loads.append({today: rows})
         for day, rows in corrections:
             month.write(f"in/{date(day)}.csv", csv(rows))
-            month.run("run", "--start", date(day), "--end", date(day), "--rerun")
+            month.run("run", "--start", date(day), "--end", date(day), "--force")
             month.loads.append({day: rows})
     month.compare(kept="from inputs qualify load = max(load) over (partition by file)")
 
 
 def test_new_files(start_month):
-    """Each run reads the files that are new or corrected. Runi refuses `mode=replace` for such a source."""
+    """Each run reads the files that are new or corrected. An append needs a new name for a correction."""
     source = (
         '@source(type=csv, path="in/*.csv", contract=Change, since=last) as changes'
     )
     month = start_month(source, ["append", "merge", "history"])
     for today, files in enumerate(month.deliveries):
         for day, rows in files:
-            month.write(f"in/{date(day)}.csv", csv(rows))
+            month.write(f"in/{date(day)}-{today:02}.csv", csv(rows))
         month.load(today)
         month.loads.append(dict(files))
     month.compare()
 
 
 def test_new_rows(start_month):
-    """Each run reads the new rows of a table, and those of the last five days again. So Runi refuses `mode=append`, too."""
+    """Each run reads the new rows of a table, and those of the last five days again."""
     table = "loads.changes"
     source = f'@source(type=postgres, connection=shop, table="{table}", contract=Change, since=changed_at, lookback=5d) as changes'
     month = start_month(source, ["merge", "history"])

@@ -478,7 +478,7 @@ def test_writes_all_formats(kafka):
     kafka.write("rows.jsonl", "".join(json.dumps(row) + "\n" for row in ROWS))
     source = '@source(type=json, path="rows.jsonl", contract=Every) as rows'
     kafka.scenario(source, *sinks, '@sink(type=delta, path="out/rows", mode=append)')
-    assert kafka.run("run").count("at least once") == 3
+    assert kafka.run("run", "-v").count("at least once") == 3
     stored, received = (
         kafka.table("rows", "id"),
         {name: kafka.receive(f"to_{name}", 2) for name in formats},

@@ -416,7 +416,7 @@ def test_erasure_in_an_emulator(runi, fakesnow, tmp_path):
 
     workspace.expect('select userid from "PEOPLE\\"', [("ANNABEL",)])
     workspace.expect(
-        "select target, row_count from runi_loads", [("public.people\\", 1)]
+        "select target, has_rows from runi_datasets", [("public.people\\", 1)]
     )
 
 

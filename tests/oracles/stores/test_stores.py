@@ -249,7 +249,7 @@ def test_object_names(runi, bucket, tmp_path):
     workspace = BucketWorkspace(runi, bucket, tmp_path, "\n".join(lines) + "\n")
     workspace.write("in.csv", "id,name\n9,Ann\n")
     for _ in range(2):
-        workspace.run("run")
+        workspace.run("run", "--force")
         assert [
             (workspace.root / f"out/{number}.csv").read_text() for number in range(4)
         ] == [f"id,name\n{number},Ann\n" for number in range(4)]
@@ -265,7 +265,7 @@ def partitioned(location, formats):
         '  @source(type=csv, path="in/rows.csv", contract=Row) as rows',
     ]
     lines += [
-        f'  @sink(type={kind}, path="{location}/{kind}", contract=Row, name={kind}, partition=name)'
+        f'  @sink(type={kind}, path="{location}/{kind}", contract=Row, name={kind}, partition=name, allow_empty=true)'
         for kind in formats
     ]
     for kind in formats:
@@ -349,6 +349,26 @@ def test_killed_partitions(runi, bucket, tmp_path):
         assert len(keys("")) == 61, keys("")
 
 
+@pytest.mark.parametrize("conditional_put", ("etag", "disabled"))
+def test_state_of_objects(runi, bucket, tmp_path, conditional_put):
+    """Another node continues the state of an object, even without conditional writes."""
+    feature = FILES.split("Scenario: Down")[0]
+
+    def run_on(node):
+        workspace = BucketWorkspace(runi, bucket, f"{tmp_path}/{node}", feature)
+        workspace.env |= {"AWS_CONDITIONAL_PUT": conditional_put}
+        workspace.write("in/rows.csv", "id,name\n1,Ann\n")
+        workspace.run("run")
+        return json.loads(bucket.get("data/_runi/rows.csv.state").splitlines()[1])
+
+    first = run_on("one")
+    bucket.client.delete_object(Bucket="bucket", Key="data/rows.csv")
+    second = run_on("two")
+
+    assert (second["id"], second["revision"]) == (first["id"], 2)
+    assert bucket.get("data/rows.csv") == b"id,name\n1,Ann\n"
+
+
 @pytest.mark.fast
 def test_server_side_encryption(runi, bucket, tmp_path):
     """The store encrypts all objects with the key that the environment names, also those that are copied."""
@@ -367,7 +387,7 @@ def test_server_side_encryption(runi, bucket, tmp_path):
     workspace.run("run", "up")
     workspace.write("in/rows.csv", changes(random.Random(1), 10))
     workspace.run("run", "load")
-    keys = bucket.keys("data") + bucket.keys("secret")
+    keys = bucket.all_keys("data") + bucket.all_keys("secret")
     assert len(keys) > 8
     for key in keys:
         found = bucket.client.head_object(Bucket="bucket", Key=key)
@@ -400,6 +420,7 @@ def test_every_mode(runi, bucket, tmp_path):
         for workspace in (remote, local):
             workspace.write("in/rows.csv", text)
             workspace.run("run")
+        remote.touch("in/rows.csv")
         output = remote.run("run")
         assert output.count("nothing new") == 4, output
         for mode in [*MODES, "history"]:

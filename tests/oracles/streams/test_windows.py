@@ -15,7 +15,7 @@ import pytest
 
 from support.workspace import (
     delta,
-    sql,
+    loaded_rows,
 )
 
 CONTRACT = """Contract: Click
@@ -177,7 +177,7 @@ def delta_rows(path, storage_options=None):
 
 
 def postgres_rows(table):
-    return sorted(sql(f"table {table}").splitlines())
+    return sorted(loaded_rows(table).splitlines())
 
 
 def expected_rows(root, query, **parameters):

@@ -12,6 +12,11 @@ from support.proxies import Proxy, Request
 TIMEOUT = "1h"
 
 
+def without_state(keys):
+    """Leaves out the objects in which Runi stores the state of datasets."""
+    return [key for key in keys if "_runi" not in key.split("/")]
+
+
 class S3:
     address = "s3://bucket"
 
@@ -35,13 +40,16 @@ class S3:
         )
         self.client.create_bucket(Bucket="bucket")
 
-    def keys(self, prefix):
+    def all_keys(self, prefix):
         return [
             found["Key"]
             for found in self.client.list_objects_v2(
                 Bucket="bucket", Prefix=prefix
             ).get("Contents", [])
         ]
+
+    def keys(self, prefix):
+        return without_state(self.all_keys(prefix))
 
     def get(self, key):
         return self.client.get_object(Bucket="bucket", Key=key)["Body"].read()
@@ -109,7 +117,7 @@ class Azure:
         ).create_container("bucket")
 
     def keys(self, prefix):
-        return list(self.client.list_blob_names(name_starts_with=prefix))
+        return without_state(self.client.list_blob_names(name_starts_with=prefix))
 
     def get(self, key):
         return self.client.download_blob(key).readall()

@@ -1,4 +1,4 @@
-"""Runs the fixtures of the Rust conformance suite that need a server."""
+"""Runs the Rust tests that need a server, such as those of the conformance suite."""
 
 import os
 import re
@@ -6,13 +6,18 @@ import subprocess
 
 from support.workspace import REPOSITORY
 
-CARGO_TEST = "cargo test --workspace --all-features --test connectors --"
+CARGO_TEST = "cargo test --workspace --all-features --test"
 
 
 def assert_conforms(connector, **env):
     """Runs the fixtures whose names start with `connector`, with extra variables."""
+    assert_ignored_tests_pass("connectors", f"conformance::{connector}", **env)
+
+
+def assert_ignored_tests_pass(binary, name, **env):
+    """Runs the ignored tests of a test binary whose names contain `name`."""
     done = subprocess.run(
-        [*CARGO_TEST.split(), "--ignored", f"conformance::{connector}"],
+        [*CARGO_TEST.split(), binary, "--", "--ignored", name],
         cwd=REPOSITORY,
         env=os.environ | env,
         stdout=subprocess.PIPE,

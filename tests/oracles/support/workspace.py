@@ -40,6 +40,10 @@ class Workspace:
         for name, text in files.items():
             self.write(name, text)
 
+    def touch(self, name):
+        """Changes the version of a file but not its bytes, so that its readers run again."""
+        (self.root / name).touch()
+
     def read(self, name):
         return (self.root / name).read_text()
 
@@ -145,12 +149,23 @@ def sql(query):
     return done.stdout.strip()
 
 
+def loaded_rows(table):
+    """A PostgreSQL table in the order of its first column, without the tags of its loads."""
+    columns = sql(
+        "select string_agg(quote_ident(attname), ', ' order by attnum) from pg_attribute "
+        f"where attrelid = $name${table}$name$::regclass and attnum > 0 "
+        "and not attisdropped and attname <> '_runi_load'"
+    )
+    return sql(f"select {columns} from {table} order by 1")
+
+
 def delta(table, storage_options=None):
-    """Reads a Delta table into a PyArrow table with the `deltalake` package."""
+    """Reads a Delta table into a PyArrow table with the `deltalake` package, without its load IDs."""
     # The import is slow, and most tests do not need it.
     from deltalake import DeltaTable
 
     options = storage_options if "://" in str(table) else None
-    return DeltaTable(str(table), storage_options=options).to_pyarrow_table(
+    rows = DeltaTable(str(table), storage_options=options).to_pyarrow_table(
         engine="datafusion"
     )
+    return rows.select([name for name in rows.column_names if name != "_runi_load"])

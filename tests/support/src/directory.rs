@@ -45,6 +45,11 @@ impl TestDirectory {
         self.write(relative, text.replace(from, to));
     }
 
+    /// Writes a file again with the same bytes, so that its readers are no longer fresh.
+    pub fn touch(&self, relative: &str) {
+        self.write(relative, self.bytes(relative));
+    }
+
     pub fn bytes(&self, relative: &str) -> Vec<u8> {
         fs::read(self.path(relative)).unwrap_or_else(|error| panic!("{relative}: {error}"))
     }
@@ -57,8 +62,16 @@ impl TestDirectory {
         self.path(relative).exists()
     }
 
-    /// All files below `relative`, as paths relative to the root.
+    /// The files below `relative`, as paths relative to the root. Leaves out the state of datasets,
+    /// unless `relative` is its directory.
     pub fn files(&self, relative: &str) -> BTreeSet<String> {
+        let is_state = |path: &str| path.split('/').any(|part| part == "_runi");
+        let mut found = self.all_files(relative);
+        found.retain(|path| is_state(relative) || !is_state(path));
+        found
+    }
+
+    fn all_files(&self, relative: &str) -> BTreeSet<String> {
         let mut found = BTreeSet::new();
         walk(&self.path(relative), &mut |path| {
             found.insert(
@@ -71,9 +84,9 @@ impl TestDirectory {
         found
     }
 
-    /// All files below `relative` with their bytes.
+    /// All files below `relative` with their bytes, including the state of datasets.
     pub fn contents(&self, relative: &str) -> BTreeMap<String, Vec<u8>> {
-        self.files(relative)
+        self.all_files(relative)
             .into_iter()
             .map(|path| (path.clone(), self.bytes(&path)))
             .collect()
@@ -82,7 +95,7 @@ impl TestDirectory {
     /// Temporary files of runs.
     pub fn leftovers(&self) -> Vec<String> {
         let mut found: Vec<String> = self
-            .files("")
+            .all_files("")
             .into_iter()
             .filter(|path| path.contains(".runi-tmp"))
             .collect();

@@ -62,6 +62,11 @@ impl TestDirectory {
             _ => delta_files(&path)
                 .iter()
                 .flat_map(|file| parquet_rows(file))
+                .map(|mut row| {
+                    // Sources hide this column, too.
+                    row.remove("_runi_load");
+                    row
+                })
                 .collect(),
         }
     }

@@ -1,4 +1,4 @@
-//! `runi contract gen`: generates contracts from source code, schemas and data files.
+//! `runi contract gen`: generates contracts from source code, schemas, data files and sinks.
 
 mod history;
 
@@ -17,13 +17,14 @@ use clap::Args;
 use runi_interop::discovery::{DiscoveredContracts, DiscoveryError, import_connection};
 use runi_interop::generate::{
     FileState, GenerateError, GenerationPlan, GenerationPlanError, GenerationTarget,
-    drop_unknown_references,
+    drop_omitted_references, drop_unknown_references,
 };
 use runi_interop::import::{ImportFormat, ImportInput, ImportOptions, import};
 use runi_interop::{ConversionLoss, ImportError, ImportedContracts};
 use runi_io::StorageError;
-use runi_lang::workspace::{OpenError, Workspace};
+use runi_lang::workspace::{OpenError, SinkContractError, Workspace};
 use runi_model::ir::DataLocation;
+use runi_test::labels::sensitive_columns;
 use std::collections::BTreeMap;
 use std::io::{IsTerminal, Read};
 use std::path::{Path, PathBuf};
@@ -39,15 +40,25 @@ Examples:
   runi contract gen models/order.go
   runi contract gen src/models.rs --type Order --check
   runi contract gen data/orders.csv --name OrderRaw --check
+  runi contract gen --sink sizes --out -
   runi contract gen --connection shop sales.orders")]
 pub(crate) struct ContractGenArgs {
     /// Files to read; `-` reads stdin. With `--connection`, tables, schemas or topics (default:
     /// all)
-    #[arg(value_name = "SOURCE", required_unless_present = "connection")]
+    #[arg(value_name = "SOURCE", required_unless_present_any = ["connection", "sink"])]
     pub sources: Vec<PathBuf>,
     /// Connection to read tables or topics from
     #[arg(long, value_name = "NAME", conflicts_with_all = ["from", "dialect", "rows", "values"])]
     pub connection: Option<String>,
+    /// Sink whose columns and privacy labels the contract gets, without a run
+    #[arg(
+        long,
+        value_name = "NAME",
+        conflicts_with_all = [
+            "sources", "connection", "from", "types", "dialect", "sheet", "rows", "values"
+        ]
+    )]
+    pub sink: Option<String>,
     /// Format of the sources (default: detected from the file name or content)
     #[arg(long, value_name = "FORMAT", value_parser = import_format)]
     pub from: Option<ImportFormat>,
@@ -99,20 +110,19 @@ pub(super) fn exec(
         .map(|entry| entry.binding.contract.name.clone())
         .collect();
     // The workspace's sensitivity labels apply even if `--out` is set.
-    let entries = workspace
-        .as_ref()
-        .map(Workspace::contracts)
-        .or_else(|| Some(workspace::check(global).ok()?.0.contracts()));
-    let sensitive: Vec<String> = entries
-        .into_iter()
-        .flatten()
-        .flat_map(|entry| entry.binding.contract.sensitive_fields())
-        .collect();
+    let sensitive = match &workspace {
+        Some(workspace) => sensitive_names(workspace, args, global)?,
+        None => match workspace::check(global) {
+            Ok((workspace, _)) => sensitive_names(&workspace, args, global)?,
+            Err(_) => Vec::new(),
+        },
+    };
     let options = import_options(args, &known, sensitive);
 
-    let sources = match &args.connection {
-        Some(connection) => Some(import_datasets(connection, args, &options, global, shell)?),
-        None => import_all(args, &options, global, shell)?,
+    let sources = match (&args.connection, &args.sink) {
+        (Some(connection), _) => Some(import_datasets(connection, args, &options, global, shell)?),
+        (None, Some(sink)) => Some(vec![import_sink(sink, global)?]),
+        (None, None) => import_all(args, &options, global, shell)?,
     };
     let Some(mut sources) = sources else {
         return Ok(Exit::Problems);
@@ -129,8 +139,8 @@ pub(super) fn exec(
 
     rename(&mut sources, args)?;
     reject_duplicates(&sources)?;
-    if workspace.is_some() {
-        drop_unknown_references(&mut sources, &known);
+    if let Some(workspace) = &workspace {
+        drop_references(&mut sources, workspace, &known, args);
     }
 
     let to_stdout = args.out.as_deref() == Some(Path::new("-"));
@@ -186,6 +196,45 @@ pub(super) fn exec(
     ))
 }
 
+/// The names of the sensitive fields of all contracts, and of the sensitive columns of the data files
+/// among the sources. Their values must not get into a contract.
+fn sensitive_names(
+    workspace: &Workspace,
+    args: &ContractGenArgs,
+    global: &GlobalArgs,
+) -> Result<Vec<String>, CommandError> {
+    let entries = workspace.contracts();
+    let mut names: Vec<String> = entries
+        .iter()
+        .flat_map(|entry| entry.binding.contract.sensitive_fields())
+        .collect();
+
+    let options = workspace::run_options(global, workspace, &workspace::root(global)?, &[]);
+    for source in &args.sources {
+        if !global.directory().join(source).is_file() {
+            continue;
+        }
+        if let Ok(location) = workspace::data_location(global, &source.to_string_lossy(), None) {
+            names.extend(sensitive_columns(workspace, &location, None, &options)?);
+        }
+    }
+    Ok(names)
+}
+
+/// Drops the references that the contracts of the workspace cannot have, or do without.
+fn drop_references(
+    sources: &mut [ImportedSource],
+    workspace: &Workspace,
+    known: &[String],
+    args: &ContractGenArgs,
+) {
+    if args.connection.is_some() {
+        let entries = workspace.contracts();
+        drop_omitted_references(sources, entries.iter().map(|entry| &entry.binding.contract));
+    }
+    drop_unknown_references(sources, known);
+}
+
 /// The workspace, if there is one and `--out` is not set. Its existing contracts are updated in
 /// place.
 fn open_workspace(
@@ -206,6 +255,52 @@ fn open_workspace(
             Ok(None)
         }
         Err(error) => Err(error),
+    }
+}
+
+/// Generates the contract of a sink from its compiled scenario.
+fn import_sink(sink: &str, global: &GlobalArgs) -> Result<ImportedSource, CommandError> {
+    let (workspace, _) = workspace::check(global)?;
+    let mut contract = workspace
+        .generate_contract(sink, workspace::engine().as_ref())
+        .map_err(sink_error)?;
+    let mut declared = workspace.contracts().into_iter();
+    if !declared.any(|entry| entry.binding.contract.name == contract.name) {
+        contract.name = runi_interop::contract_name(&contract.name);
+    }
+
+    let masked = contract.fields.iter().filter_map(|field| {
+        Some(ConversionLoss {
+            at: format!("{}.{}", contract.name, field.name),
+            message: format!(
+                "it gets `@mask({})`, because no role may read all of its values; choose another \
+                 mask, or add `@access(…)`",
+                field.sensitivity.mask.as_ref()?.name()
+            ),
+            line: None,
+        })
+    });
+    let imported = ImportedContracts {
+        losses: masked.collect(),
+        contracts: vec![contract],
+        ..ImportedContracts::default()
+    };
+    Ok((sink.to_owned(), imported))
+}
+
+fn sink_error(error: SinkContractError) -> CommandError {
+    let message = error.to_string();
+    match error {
+        SinkContractError::Unknown {
+            near: Some(near), ..
+        } => CommandError::usage(message).hint(format!("did you mean `{near}`?")),
+        SinkContractError::Unknown { near: None, .. } => CommandError::usage(message),
+        SinkContractError::Ambiguous { candidates, .. } => {
+            CommandError::usage(message).hint(format!("choose one of {}", candidates.join(", ")))
+        }
+        SinkContractError::UnknownColumns { .. } => {
+            CommandError::problems(message).hint("`runi check` shows the errors")
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! `runi contract …`: one file per subcommand.
 
 mod bump;
+mod changelog;
 mod export;
 mod generate;
 mod hash;
@@ -35,6 +36,8 @@ pub(crate) enum ContractCommand {
     Rollback(rollback::ContractRollbackArgs),
     /// Bump the versions of changed contracts
     Bump(bump::ContractBumpArgs),
+    /// Generate a changelog
+    Changelog(changelog::ChangelogArgs),
 }
 
 impl ContractCommand {
@@ -47,6 +50,7 @@ impl ContractCommand {
             Self::History(args) => history::exec(args, global, shell),
             Self::Rollback(args) => rollback::exec(args, global, shell),
             Self::Bump(args) => bump::exec(args, global, shell),
+            Self::Changelog(args) => changelog::exec(args, global, shell),
         }
     }
 }

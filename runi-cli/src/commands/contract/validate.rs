@@ -9,11 +9,13 @@ use crate::shell::{Shell, StatusTone};
 use crate::{comparison, topics, workspace};
 use clap::Args;
 use runi_engine::EngineError;
+use runi_engine::run::RunOutcome;
 use runi_io::StorageError;
-use runi_lang::check::validation;
+use runi_lang::check::{ContractEntry, validation};
 use runi_lang::workspace::Workspace;
 use runi_model::ir::{DataLocation, NodeKind, StorageFormat};
 use runi_model::record::RunStatus;
+use runi_test::labels::sensitive_columns;
 use serde_json::json;
 use std::ffi::OsStr;
 use std::path::Path;
@@ -129,11 +131,7 @@ pub(super) fn exec(
         csv.nulls.clone_from(&args.null);
     }
 
-    let pipeline = validation(entry, location, data, &workspace.environment().name);
-    let mut options = workspace::run_options(global, &workspace, &workspace::root(global)?, &[]);
-    options.recorded = false;
-    let outcome = runi_engine::run::run(&pipeline, &options);
-
+    let outcome = validate(&workspace, entry, location, data, global)?;
     match args.format {
         DiagnosticFormat::Json => {
             shell.print_json(&json!({
@@ -157,6 +155,30 @@ pub(super) fn exec(
     } else {
         Exit::Problems
     })
+}
+
+/// Reads the data under the contract. Messages hide the sensitive columns of the location, even if
+/// the contract does not label them.
+fn validate(
+    workspace: &Workspace,
+    entry: &ContractEntry,
+    location: DataLocation,
+    data: &str,
+    global: &GlobalArgs,
+) -> Result<RunOutcome, CommandError> {
+    let mut options = workspace::run_options(global, workspace, &workspace::root(global)?, &[]);
+    options.recorded = false;
+
+    // The run reads the state again, and reports it if that fails.
+    let contract = &entry.binding.contract;
+    let labeled = sensitive_columns(workspace, &location, Some(contract), &options);
+    let labeled = labeled.unwrap_or_default();
+
+    let mut pipeline = validation(entry, location, data, &workspace.environment().name);
+    for node in &mut pipeline.nodes {
+        node.sensitive.extend(labeled.iter().cloned());
+    }
+    Ok(runi_engine::run::run(&pipeline, &options))
 }
 
 /// The location of a source that reads such a file with this contract, if it has options that the

@@ -267,7 +267,7 @@ impl SampledDataset {
             "Feature: {name}\n\n\
              Scenario: Load {view}\n  \
              @source(type={kind}, path=\"{path}\"{arguments}, contract={name}) as {view}\n  \
-             @sink(type=parquet, path=\"out/{view}.parquet\", contract={name})\n  \
+             @sink({view}, contract={name})\n  \
              @sink(type=json, path=\"out/invalid/{view}.jsonl\", on=invalid)\n"
         )
     }

@@ -167,7 +167,7 @@ fn workspace(
         let feature = format!(
             "Feature: {contract_name}\n\nScenario: Load {view}\n  \
              @source({arguments}, table={table:?}, contract={contract_name}) as {view}\n  \
-             @sink(type=parquet, path=\"out/{view}.parquet\", contract={contract_name})\n"
+             @sink({view}, contract={contract_name})\n"
         );
 
         written.push((format!("contracts/{view}.contract"), text));

@@ -81,7 +81,7 @@ pub(super) fn infer(
              Scenario: Load {view}\n  \
              @source(type=kafka, connection={CONNECTION}, topic={topic:?}, format={format}, \
              contract={name}) as {view}\n  \
-             @sink(type=delta, path=\"out/{view}\", mode=append, contract={name})\n"
+             @sink({view}, mode=append, contract={name})\n"
         );
         let text =
             write::file(&[contract]).map_err(|error| CommandError::problems(error.to_string()))?;

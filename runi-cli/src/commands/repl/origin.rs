@@ -10,8 +10,9 @@ use runi_engine::run::RunOptions;
 use runi_engine::runner::IntervalRange;
 use runi_io::ErrorCategory;
 use runi_lang::workspace::{FileTree, MemoryTree, WorkingCopy, Workspace};
-use runi_model::ir::scheme;
+use runi_model::ir::{Pipeline, scheme};
 use runi_repl::{ExportHost, ReplCatalog, ReplError, ReplSession};
+use runi_test::labels::sensitive_columns;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -101,7 +102,7 @@ impl ReplDataSource {
                 start: self.args.start,
                 end: self.args.start,
             }
-            .intervals(unit, comparison::now())?;
+            .intervals(unit, pipeline.zone(), comparison::now())?;
             if let Some(interval) = intervals.first() {
                 *pipeline = pipeline.during(*interval);
                 chosen.insert(interval.to_string());
@@ -121,8 +122,8 @@ impl ReplDataSource {
         }
 
         Ok(ReplCatalog::of_workspace(
+            &workspace,
             pipelines,
-            workspace.environment().plugins.clone(),
             self.options(&workspace, &workspace::root(&self.global)?),
         ))
     }
@@ -144,16 +145,41 @@ impl ReplDataSource {
         };
         let (workspace, pipelines) =
             workspace::select_pipelines(&global, &[], DataFormat::Human, shell)?;
+
+        let mut hidden = self.sensitive_names(&pipelines)?;
+        hidden.extend(self.labeled_columns(&pipelines, &workspace, &self.scratch)?);
         Ok(ReplCatalog::of_data(
             pipelines,
-            &self.sensitive_names()?,
+            &hidden,
             self.options(&workspace, &self.scratch),
         ))
     }
 
+    /// The sensitive columns of the files that the `inferred` pipelines read, as `workspace` and
+    /// their stored state tell.
+    fn labeled_columns(
+        &self,
+        inferred: &[Pipeline],
+        workspace: &Workspace,
+        root: &Path,
+    ) -> Result<BTreeSet<String>, CommandError> {
+        let options = self.options(workspace, root);
+        let mut names = BTreeSet::new();
+
+        for (_, source) in inferred.iter().flat_map(Pipeline::sources) {
+            let mut location = source.location.clone();
+            let path = self.scratch.join(&location.path);
+            location.path = path.to_string_lossy().replace('\\', "/");
+
+            let contract = source.contract.as_ref().map(|bound| &bound.contract);
+            names.extend(sensitive_columns(workspace, &location, contract, &options)?);
+        }
+        Ok(names)
+    }
+
     /// The sensitive column names of the workspaces that contain the data or the working directory.
     /// Without them, opening a file directly would bypass the masks.
-    fn sensitive_names(&self) -> Result<BTreeSet<String>, CommandError> {
+    fn sensitive_names(&self, inferred: &[Pipeline]) -> Result<BTreeSet<String>, CommandError> {
         let paths = self
             .args
             .data
@@ -191,6 +217,7 @@ impl ReplDataSource {
             }
 
             names.extend(labeled);
+            names.extend(self.labeled_columns(inferred, &workspace, &root)?);
             for pipeline in workspace
                 .pipelines(&*workspace::engine(), &[])
                 .unwrap_or_default()

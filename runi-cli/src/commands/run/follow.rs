@@ -1,14 +1,13 @@
 //! `runi run --follow`: keeps streams running, and prints a line for each batch.
 
 use crate::cli::GlobalArgs;
-use crate::commands::run::RunArgs;
+use crate::commands::run::{RunArgs, print_errors, print_retry};
 use crate::error::{CommandError, Exit};
 use crate::render::run::batch_line;
 use crate::shell::{Shell, StatusTone};
 use crate::telemetry::TelemetryExporter;
 use runi_engine::run::{RunOptions, follow};
 use runi_model::ir::Pipeline;
-use runi_model::scalar::Duration;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// Rejects flags that do not apply to the selected scenarios.
@@ -27,20 +26,20 @@ pub(crate) fn check_flags(
             "streams and incremental sources",
         ));
     }
-    if args.jobs > 1 && pipelines.iter().all(|pipeline| pipeline.stream.is_some()) {
-        return Err(CommandError::ignored_flag("--jobs", "batch scenarios"));
+
+    let has_only_streams = pipelines.iter().all(|pipeline| pipeline.stream.is_some());
+    if args.jobs > 1 && has_only_streams && pipelines.len() < 2 {
+        return Err(CommandError::ignored_flag(
+            "--jobs",
+            "batch scenarios and several streams",
+        ));
     }
 
     let stream = pipelines.iter().find(|pipeline| pipeline.stream.is_some());
-    let scope = args.intervals.range().rerun_scope();
-    if let Some(stream) = stream.filter(|stream| args.rerun.is_some() && scope.includes(stream)) {
-        let error = CommandError::usage(format!(
-            "`{}` is a stream, so `--rerun` cannot repeat it",
-            stream.slug
-        ));
-        return Err(
-            error.hint("delete its outputs for a full refresh, or select only the other scenarios")
-        );
+    if args.force && global.slice.is_none() && stream.is_some() && (has_only_streams || args.follow)
+    {
+        return Err(CommandError::ignored_flag("--force", "batch scenarios")
+            .hint("a stream is never skipped; `--full-refresh` reads it from the start"));
     }
 
     // Without selectors, `--follow` runs the streams and ignores batch scenarios.
@@ -97,23 +96,9 @@ pub(crate) fn exec(
                 Ok(json) if is_json => shell.print(&format!("{json}\n")),
                 _ => shell.print(&batch_line(&outcome.record)),
             }
-            outcome
-                .log_error
-                .iter()
-                .chain(&outcome.error)
-                .for_each(|error| _ = shell.error(&error.into()));
+            print_errors(&outcome, shell);
             if let Some(wait) = wait {
-                shell.status(
-                    StatusTone::Warn,
-                    "Retrying",
-                    &format!(
-                        "`{}` in {}",
-                        outcome.record.slug,
-                        Duration {
-                            ms: wait.as_millis() as u64
-                        }
-                    ),
-                );
+                print_retry(&outcome.record.slug, wait, shell);
             }
         }
 

@@ -1,27 +1,32 @@
-//! `runi run`: runs scenarios and prints the outcome of each.
+//! `runi run`: runs the scenarios that are not fresh, and prints the outcome of each.
 
 mod follow;
+mod preview;
+mod reporter;
 mod service;
 
-use crate::cli::{DataFormat, GlobalArgs};
+use crate::cli::{DataFormat, ExcludeArgs, GlobalArgs};
 use crate::error::{CommandError, Exit};
 use crate::host::check_threads;
-use crate::intervals::{IntervalArgs, print_notice, suggest_downstream};
-use crate::progress::ProgressThread;
+use crate::intervals::{IntervalArgs, suggest_downstream};
 use crate::recovery::{self, RecoveryPolicy};
 use crate::render::run::to_text;
+use crate::render::status::run_name;
 use crate::shell::{Shell, StatusTone, write_stderr};
 use crate::telemetry::TelemetryExporter;
 use crate::{artifact, comparison, keys, workspace};
 use clap::Args;
+use reporter::RunReporter;
 use runi_diff::DiffRequest;
-use runi_engine::run::{RerunPlan, RunOptions, RunOutcome};
-use runi_engine::runner::{BackfillPlanner, RunnerEvent, RunnerSummary};
+use runi_engine::run::{RunOptions, RunOutcome};
+use runi_engine::runner::{Runner, RunnerRequest, RunnerSummary};
 use runi_io::alerts::send_not_started;
+use runi_io::commit::RecoveredCommits;
+use runi_io::dataset::Resolution;
 use runi_io::run_log::LastOutputs;
 use runi_lang::workspace::manifest::SignaturePurpose;
-use runi_lang::workspace::{MissingRequirements, RunnableScenarios, Workspace};
-use runi_model::ir::Pipeline;
+use runi_lang::workspace::{MissingRequirements, RunnableScenarios};
+use runi_model::ir::{Pipeline, SinkNode};
 use runi_model::record::{NotRun, NotRunReason, RunRecord, RunStatus};
 use runi_sbom::{
     Artifact, ArtifactReference, ArtifactSigner, ArtifactTree, record_last_version, sign_outputs,
@@ -36,13 +41,15 @@ use std::time::Duration;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Selectors: a name or glob, @tag, layer:NAME, domain:NAME, +NAME (with upstream scenarios), NAME+ \
-(with downstream scenarios).
+A scenario is skipped if its code and its inputs are unchanged. Selectors: a name or glob, @tag, \
+layer:NAME, domain:NAME, +NAME (with upstream scenarios), NAME+ (with downstream scenarios).
 
 Examples:
   runi run
   runi run clean-orders --env prod
   runi run +clean-orders --format json
+  runi run --dry-run
+  runi run clean-orders --force
   runi run --changed
   runi run --jobs 4
   runi run --artifact registry/orders:1.0.0")]
@@ -50,6 +57,8 @@ pub(crate) struct RunArgs {
     /// Scenarios to run (default: all)
     #[arg(value_name = "SCENARIO")]
     pub scenarios: Vec<String>,
+    #[command(flatten)]
+    pub exclusions: ExcludeArgs,
     /// Run only scenarios changed since REF (default: the base of `runi diff`), and those
     /// downstream
     #[arg(
@@ -70,8 +79,24 @@ pub(crate) struct RunArgs {
     pub policy: Option<PathBuf>,
     #[command(flatten)]
     pub intervals: IntervalArgs,
+    /// Show what would run and why, and change nothing
+    #[arg(long, conflicts_with_all = ["follow", "sign", "yes"])]
+    pub dry_run: bool,
+    /// Run even if fresh; intervals and repeated batches replace their own rows
+    #[arg(long)]
+    pub force: bool,
+    /// Delete all rows and checkpoints, and load everything again; needs `--yes` to do more than
+    /// count the rows
+    #[arg(long, conflicts_with_all = ["force", "adopt"])]
+    pub full_refresh: bool,
+    /// Confirm `--full-refresh`
+    #[arg(long)]
+    pub yes: bool,
+    /// Keep the stored rows, and accept them as matching the scenario
+    #[arg(long)]
+    pub adopt: bool,
     /// Run streams until interrupted, retrying transient errors; JSON output has one line per batch
-    #[arg(long, conflicts_with_all = ["close", "rerun", "sign", "changed"])]
+    #[arg(long, conflicts_with_all = ["close", "sign", "changed"])]
     pub follow: bool,
     /// Close streams: process the available records, then flush all open windows
     #[arg(long)]
@@ -82,8 +107,8 @@ pub(crate) struct RunArgs {
     /// Output format
     #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT")]
     pub format: DataFormat,
-    /// Intervals or scenarios to compute in parallel, each with its own `--memory`; they still
-    /// commit in order
+    /// Scenarios or intervals to run in parallel, which share `--memory`; intervals still commit in
+    /// order
     #[arg(
         long,
         short = 'j',
@@ -105,7 +130,8 @@ pub(crate) struct RunArgs {
     /// Wait while another run writes the same outputs
     #[arg(long)]
     pub wait: bool,
-    /// Sign the output files with this key (default: the only trusted one)
+    /// Sign the output files with this key (default: the only trusted one); fresh ones are written
+    /// again
     #[arg(
         long,
         value_name = "KEY",
@@ -114,15 +140,14 @@ pub(crate) struct RunArgs {
         default_missing_value = ""
     )]
     pub sign: Option<String>,
-    /// Repeat completed work: intervals replace their rows, other append sinks get the rows again,
-    /// and `since=` sources are read in full. With `--start`, only intervals are repeated. With
-    /// SINK, write to that sink again and keep checkpoints
-    #[arg(long, value_name = "SINK", num_args = 0..=1, require_equals = true)]
-    pub rerun: Option<Option<String>>,
 }
 
-/// How many scenarios that were not run are listed. The others are counted.
-const NOT_RUN_SHOWN: usize = 5;
+impl RunArgs {
+    /// Whether the command only shows what it would do.
+    fn is_preview(&self) -> bool {
+        self.dry_run || self.full_refresh && !self.yes
+    }
+}
 
 pub(super) fn exec(
     args: &RunArgs,
@@ -140,12 +165,12 @@ pub(super) fn exec(
     let key = signing_key(args, global)?;
 
     // Even if the workspace has errors now, a killed run must not stay half-published.
-    let recovered = recovery::recover(
-        &root,
-        &workspace::connectors(global, &workspace::open(global)?, &root),
-        RecoveryPolicy::StopOnConflict,
-        shell,
-    )?;
+    let recovered = if args.is_preview() {
+        RecoveredCommits::default()
+    } else {
+        let connectors = workspace::connectors(global, &workspace::open(global)?, &root);
+        recovery::recover(&root, &connectors, RecoveryPolicy::StopOnConflict, shell)?
+    };
 
     let selectors = match &args.changed {
         Some(since) => changed_selectors(since, global)?,
@@ -153,7 +178,9 @@ pub(super) fn exec(
     };
     if args.changed.is_some() && selectors.is_empty() {
         shell.note("no scenario has changed");
-        if is_json {
+        if is_json && args.is_preview() {
+            shell.print_json(&preview::to_json(&[], &[]))?;
+        } else if is_json {
             print_json(&RunnerSummary::default(), shell)?;
         }
         return Ok(Exit::Ok);
@@ -164,15 +191,14 @@ pub(super) fn exec(
     } else {
         MissingRequirements::Reject
     };
+    let selectors = args.exclusions.apply(&selectors);
     let (workspace, mut selected) =
         workspace::select(global, &selectors, missing, args.format, shell)?;
     if !selected.is_ready() {
-        send_alerts(
-            &selected,
-            &root,
-            &mut TelemetryExporter::new(&workspace, &root, &selected.pipelines, shell),
-            shell,
-        );
+        if !args.is_preview() {
+            let mut exports = TelemetryExporter::new(&workspace, &root, &selected.pipelines, shell);
+            send_alerts(&selected, &root, &mut exports, shell);
+        }
         return Ok(workspace::exit_for_errors(&selected.errors));
     }
     if let Some(artifact) = &artifact
@@ -181,33 +207,69 @@ pub(super) fn exec(
         artifact.apply_plan(&workspace, &mut selected.pipelines)?;
     }
 
-    let mut options = workspace::run_options(global, &workspace, &root, &selected.pipelines);
+    let pipelines = &selected.pipelines;
+    let mut options = workspace::run_options(global, &workspace, &root, pipelines);
     options.artifact = artifact.map(|artifact| artifact.digest().to_string());
-    if let Some(sink) = &args.rerun {
-        options.rerun = RerunPlan::new(
-            sink.as_deref(),
-            args.intervals.range().rerun_scope(),
-            &selected.pipelines,
-            &recovered.completed,
-        )?;
-    }
     configure(&mut options, args, global)?;
+    follow::check_flags(args, global, pipelines)?;
 
-    follow::check_flags(args, global, &selected.pipelines)?;
+    let request = request(args, global, pipelines);
+    if args.is_preview() {
+        let plans = Runner::new(pipelines, &options, &request)?.preview();
+        preview::print(&plans, &options, args, global, shell)?;
+        return Ok(Exit::Ok);
+    }
+
     if args.follow
         && global.slice.is_some()
-        && let Some(pipeline) = selected.pipelines.first()
+        && let Some(pipeline) = pipelines.first()
     {
         return Ok(service::exec(pipeline, &options, shell));
     }
+    let mut exports = TelemetryExporter::new(&workspace, &root, pipelines, shell);
     if args.follow {
-        let mut exports =
-            TelemetryExporter::new(&workspace, &options.root, &selected.pipelines, shell);
-        return follow::exec(&selected.pipelines, &options, is_json, &mut exports, shell);
+        return follow::exec(pipelines, &options, is_json, &mut exports, shell);
     }
 
-    let failure = run_batches(&workspace, &selected.pipelines, &options, key, args, shell)?;
+    let runner = Runner::new(pipelines, &options, &request)?;
+    let mut reporter = RunReporter::new(exports, is_json, global, shell);
+    let summary = runner.run(&mut |event| reporter.report(event));
+    reporter.finish(&summary);
+
+    if (args.force || args.full_refresh) && summary.category().is_none() {
+        suggest_downstream(&workspace, pipelines, global, shell);
+    }
+    if let Some((name, key)) = &key {
+        sign_runs(&summary, &root, name, key, shell)?;
+    }
+    if is_json {
+        print_json(&summary, shell)?;
+    }
+
+    let failure = summary.category().map(Exit::from);
     Ok(failure.unwrap_or(recovery::exit_code(&recovered)))
+}
+
+fn request(args: &RunArgs, global: &GlobalArgs, pipelines: &[Pipeline]) -> RunnerRequest {
+    let is_local_file =
+        |sink: &SinkNode| !sink.location.format.is_table() && sink.location.scheme().is_none();
+    let must_run = |pipeline: &&Pipeline| {
+        // A cluster has decided on the run. Only the datasets know whether an interval is done.
+        let is_assigned = global.slice.is_some() && pipeline.interval.is_none();
+        // A signature attests a run, and the run log is no proof of an earlier one.
+        let is_signed = args.sign.is_some() && pipeline.sinks.iter().any(is_local_file);
+        is_assigned || is_signed || args.accept_gaps && pipeline.has_checkpoints()
+    };
+
+    let never_skipped = pipelines.iter().filter(must_run);
+    RunnerRequest {
+        range: args.intervals.range(),
+        now: comparison::now(),
+        keep_going: args.keep_going,
+        never_skipped: never_skipped
+            .map(|pipeline| pipeline.slug.clone())
+            .collect(),
+    }
 }
 
 /// Selectors for the scenarios that changed since a revision, or else the default branch, and
@@ -288,18 +350,24 @@ pub(super) fn print_outcome(outcome: &RunOutcome, is_json: bool, shell: &Shell) 
     if !is_json {
         shell.print(&to_text(&outcome.record));
     }
+    print_errors(outcome, shell);
+}
+
+fn print_errors(outcome: &RunOutcome, shell: &Shell) {
     for error in outcome.log_error.iter().chain(&outcome.error) {
         shell.error(&error.into());
     }
 }
 
+pub(super) fn print_retry(slug: &str, wait: Duration, shell: &Shell) {
+    let wait = runi_model::scalar::Duration {
+        ms: u64::try_from(wait.as_millis()).unwrap_or(u64::MAX),
+    };
+    shell.status(StatusTone::Warn, "Retrying", &format!("`{slug}` in {wait}"));
+}
+
 pub(super) fn not_run_reason(scenario: &NotRun) -> String {
-    let slug = scenario
-        .interval
-        .iter()
-        .fold(scenario.slug.clone(), |slug, interval| {
-            format!("{slug} {interval}")
-        });
+    let slug = run_name(&scenario.slug, scenario.interval.as_ref());
     match &scenario.reason {
         NotRunReason::UpstreamFailed { after } => {
             format!("`{slug}`: it depends on `{after}`, which failed")
@@ -367,6 +435,12 @@ fn configure(
     options.memory_limit = args.memory;
     options.waits = args.wait;
     options.jobs = usize::from(args.jobs);
+    options.force = args.force;
+    options.resolution = match (args.full_refresh, args.adopt) {
+        (true, _) => Resolution::FullRefresh,
+        (false, true) => Resolution::Adopt,
+        (false, false) => Resolution::Strict,
+    };
     options.stream.closes = args.close;
     options.stream.accepts_gaps = args.accept_gaps;
 
@@ -381,75 +455,6 @@ fn configure(
     options.interrupt = interrupt_flag();
     enforce_shutdown_timeout(Arc::clone(&options.interrupt));
     Ok(())
-}
-
-fn run_with_progress(
-    planner: &mut BackfillPlanner<'_>,
-    pipelines: &[Pipeline],
-    options: &RunOptions,
-    args: &RunArgs,
-    exports: &mut TelemetryExporter<'_>,
-    shell: &Shell,
-) -> Result<RunnerSummary, CommandError> {
-    let mut progress_thread = None;
-    let mut not_run = 0;
-    let summary = planner.run(
-        pipelines,
-        options,
-        args.keep_going,
-        &mut |event| match event {
-            RunnerEvent::Started { pipeline, progress } => {
-                exports.started(pipeline, progress);
-                progress_thread = Some(ProgressThread::start(shell, &pipeline.slug, progress));
-            }
-            RunnerEvent::Finished(outcome) => {
-                progress_thread = None;
-                exports.finished(&outcome.record);
-                print_outcome(outcome, args.format == DataFormat::Json, shell);
-            }
-            RunnerEvent::MarkerFailed { error, .. } => {
-                shell.error(&error.into());
-            }
-            RunnerEvent::Waiting { pipeline, wait } => {
-                exports.retrying();
-                shell.status(
-                    StatusTone::Warn,
-                    "Retrying",
-                    &format!(
-                        "`{}` in {}",
-                        pipeline.slug,
-                        runi_model::scalar::Duration {
-                            ms: wait.as_millis() as u64
-                        }
-                    ),
-                );
-            }
-            RunnerEvent::NotRun(scenario) => {
-                not_run += 1;
-                if not_run <= NOT_RUN_SHOWN {
-                    shell.status(StatusTone::Warn, "Skipped", &not_run_reason(scenario));
-                }
-            }
-        },
-    )?;
-    exports.end();
-
-    if not_run > NOT_RUN_SHOWN {
-        shell.status(
-            StatusTone::Warn,
-            "Skipped",
-            &format!("{} more", not_run - NOT_RUN_SHOWN),
-        );
-    }
-
-    if summary
-        .not_run
-        .iter()
-        .any(|scenario| matches!(scenario.reason, NotRunReason::Stopped { .. }))
-    {
-        shell.help("`--keep-going` runs scenarios that do not depend on a failed one");
-    }
-    Ok(summary)
 }
 
 fn sign_runs(
@@ -487,38 +492,10 @@ fn print_json(summary: &RunnerSummary, shell: &Shell) -> Result<(), CommandError
         .iter()
         .flat_map(|outcome| &outcome.quarantined)
         .collect();
-    shell.print_json(
-        &json!({ "runs": runs, "not_run": summary.not_run, "quarantined": quarantined }),
-    )
-}
-
-/// Runs everything that is due, and returns the exit code if something failed.
-fn run_batches(
-    workspace: &Workspace,
-    selected: &[Pipeline],
-    options: &RunOptions,
-    key: Option<(String, ArtifactSigner)>,
-    args: &RunArgs,
-    shell: &Shell,
-) -> Result<Option<Exit>, CommandError> {
-    let mut planner = BackfillPlanner::new(selected, options);
-    let pipelines = planner.plan(
-        args.intervals.range(),
-        comparison::now(),
-        &mut |pipeline, notice| print_notice(pipeline, notice, shell),
-    )?;
-    let mut exports = TelemetryExporter::new(workspace, &options.root, selected, shell);
-    let summary = run_with_progress(&mut planner, &pipelines, options, args, &mut exports, shell)?;
-
-    if args.rerun.is_some() && summary.category().is_none() {
-        suggest_downstream(workspace, selected, &args.intervals, shell);
-    }
-    if let Some((name, key)) = &key {
-        sign_runs(&summary, &options.root, name, key, shell)?;
-    }
-    if args.format == DataFormat::Json {
-        print_json(&summary, shell)?;
-    }
-
-    Ok(summary.category().or(planner.failure()).map(Exit::from))
+    shell.print_json(&json!({
+        "runs": runs,
+        "fresh": summary.fresh,
+        "not_run": summary.not_run,
+        "quarantined": quarantined,
+    }))
 }

@@ -10,7 +10,9 @@ mod why;
 use crate::cli::{DataFormat, GlobalArgs};
 use crate::cluster::ClusterSession;
 use crate::error::{CommandError, Exit};
+use crate::intervals;
 use crate::render;
+use crate::render::status::interval_range;
 use crate::render::text::{duration, number, plural, table};
 use crate::shell::{Shell, StatusTone};
 use crate::workspace;
@@ -18,7 +20,7 @@ use clap::{Args, Subcommand};
 use pause::PauseAction;
 use runi_api::json;
 use runi_api::v1::ListRunsRequest;
-use runi_engine::runner::{BackfillPlanner, IntervalSpan};
+use runi_engine::status::{IntervalSpan, ScenarioState};
 use runi_io::run_log::{LogContents, RunLog};
 use runi_lang::workspace::DEFAULT_ENVIRONMENT;
 use runi_model::diagnostics::nearest;
@@ -163,7 +165,7 @@ pub(super) fn exec(
         match spans(&[], global) {
             Ok(mut spans) => {
                 spans.retain(|span| records.iter().any(|record| record.slug == span.scenario));
-                print_gaps(&spans, shell);
+                print_gaps(&spans, global, shell);
             }
             Err(error) => shell.warn(&format!(
                 "cannot tell whether intervals are missing: {}",
@@ -272,27 +274,24 @@ fn spans(selectors: &[String], global: &GlobalArgs) -> Result<Vec<IntervalSpan>,
     }
     let pipelines = workspace.pipelines(&*workspace::engine(), selectors)?;
     let options = workspace::run_options(global, &workspace, &workspace::root(global)?, &pipelines);
-    Ok(BackfillPlanner::new(&pipelines, &options).spans()?)
+
+    let mut spans = Vec::new();
+    for pipeline in pipelines
+        .iter()
+        .filter(|pipeline| pipeline.interval.is_some())
+    {
+        spans.extend(ScenarioState::load(pipeline, &options)?.spans());
+    }
+    Ok(spans)
 }
 
-fn print_gaps(spans: &[IntervalSpan], shell: &Shell) {
-    let missing: Vec<&IntervalSpan> = spans.iter().filter(|span| span.code.is_none()).collect();
-    for gaps in missing.chunk_by(|one, other| one.scenario == other.scenario) {
-        let (
-            Some(IntervalSpan {
-                scenario, first, ..
-            }),
-            Some(IntervalSpan { last, .. }),
-        ) = (gaps.first(), gaps.last())
-        else {
-            continue;
-        };
-        let all: Vec<String> = gaps.iter().map(|span| span.range()).collect();
-        shell.warn(&format!(
-            "`{scenario}` is missing {}; \
-                 `runi run {scenario} --start {first} --end {last}` backfills the gap",
-            all.join(", ")
-        ));
+fn print_gaps(spans: &[IntervalSpan], global: &GlobalArgs, shell: &Shell) {
+    for spans in spans.chunk_by(|one, other| one.scenario == other.scenario) {
+        let missing = spans.iter().filter(|span| span.code.is_none());
+        let gaps: Vec<_> = missing.map(|span| (span.first, span.last)).collect();
+        if let Some(span) = spans.first() {
+            intervals::print_gaps(&span.scenario, &gaps, global, shell);
+        }
     }
 }
 
@@ -310,7 +309,7 @@ fn list_intervals(
         };
         vec![
             span.scenario.clone(),
-            span.range(),
+            interval_range(span.first, span.last),
             state.to_owned(),
             span.code.clone().unwrap_or_default(),
         ]
@@ -325,7 +324,7 @@ fn list_intervals(
                 &[false; 4],
                 &spans.iter().map(row).collect::<Vec<_>>(),
             ));
-            print_gaps(&spans, shell);
+            print_gaps(&spans, global, shell);
         }
     }
     Ok(Exit::Ok)

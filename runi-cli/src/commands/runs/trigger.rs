@@ -10,6 +10,7 @@ use crate::workspace;
 use clap::Args;
 use runi_api::v1::StartRunsRequest;
 use runi_lang::workspace::manifest::DEFAULT_ENVIRONMENT;
+use runi_model::text::quoted;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -29,9 +30,18 @@ pub(crate) struct TriggerArgs {
     pub workspace: Option<String>,
     #[command(flatten)]
     pub intervals: IntervalArgs,
-    /// Also rerun completed intervals
-    #[arg(long, requires = "start")]
-    pub rerun: bool,
+    /// Replace the rows of completed intervals and repeated batches
+    #[arg(long)]
+    pub force: bool,
+    /// Delete all rows and checkpoints of the named scenarios, and load them again
+    #[arg(long, requires = "scenarios", conflicts_with = "adopt")]
+    pub full_refresh: bool,
+    /// Confirm `--full-refresh`
+    #[arg(long, requires = "full_refresh")]
+    pub yes: bool,
+    /// Keep the rows of the named scenarios, and accept them as matching their code
+    #[arg(long, requires = "scenarios")]
+    pub adopt: bool,
     /// Resume the named scenarios despite lost records or an incompatible checkpoint
     #[arg(long, requires = "scenarios")]
     pub accept_gaps: bool,
@@ -64,19 +74,42 @@ pub(super) fn exec(
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let (workspace, environment) = target(args.workspace.as_ref(), global)?;
+    if args.full_refresh && !args.yes {
+        return Err(unconfirmed_refresh(&args.scenarios, &environment));
+    }
+
     let cluster = ClusterSession::connect()?;
     let [start, end] = [args.intervals.start, args.intervals.end]
         .map(|time| time.map(|time| time.to_string()).unwrap_or_default());
-    let (scenarios, rerun, accept_gaps) = (args.scenarios.clone(), args.rerun, args.accept_gaps);
     let request = idempotent(StartRunsRequest {
         workspace,
         environment,
-        scenarios,
+        scenarios: args.scenarios.clone(),
         start,
         end,
-        rerun,
-        accept_gaps,
+        force: args.force,
+        full_refresh: args.full_refresh,
+        adopt: args.adopt,
+        accept_gaps: args.accept_gaps,
     });
     let response = cluster.call(async |client| client.start_runs(request()).await)?;
     report_started(&cluster, &response.runs, args.wait, shell)
+}
+
+/// Only an agent can reach the tables, so this command cannot count their rows.
+fn unconfirmed_refresh(scenarios: &[String], environment: &str) -> CommandError {
+    let names: Vec<&str> = scenarios
+        .iter()
+        .map(|name| name.strip_suffix('+').unwrap_or(name))
+        .collect();
+
+    CommandError::usage(format!(
+        "a full refresh deletes all rows and checkpoints of {}",
+        quoted(&names)
+    ))
+    .hint(format!(
+        "add `--yes` to confirm; where the tables can be reached, \
+         `runi run {} --env {environment} --full-refresh` counts their rows",
+        names.join(" ")
+    ))
 }

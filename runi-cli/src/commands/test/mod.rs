@@ -10,7 +10,7 @@ mod update;
 pub(super) use formats::counts;
 
 use crate::artifact;
-use crate::cli::{DataFormat, GlobalArgs};
+use crate::cli::{DataFormat, ExcludeArgs, GlobalArgs};
 use crate::comparison;
 use crate::error::{CommandError, Exit};
 use crate::render::diagnostic::path_and_line;
@@ -49,6 +49,8 @@ pub(crate) struct TestArgs {
     /// Scenarios or steps to test (default: all)
     #[arg(value_name = "NAME")]
     pub names: Vec<String>,
+    #[command(flatten)]
+    pub exclusions: ExcludeArgs,
     /// Test a verified artifact instead of the workspace: DIR, DIR:VERSION or DIR@sha256:DIGEST
     #[arg(long, value_name = "ARTIFACT", conflicts_with_all = ["update", "review"])]
     pub artifact: Option<ArtifactReference>,
@@ -80,6 +82,12 @@ pub(crate) struct TestArgs {
     pub mutation: mutants::MutantArgs,
     #[command(flatten)]
     pub synthetic: properties::PropertyArgs,
+}
+
+impl TestArgs {
+    fn selectors(&self) -> Vec<String> {
+        self.exclusions.apply(&self.names)
+    }
 }
 
 pub(super) fn exec(
@@ -115,7 +123,7 @@ fn test(
     global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
-    let selection = TestSelection::select(suite.workspace, &args.names)?
+    let selection = TestSelection::select(suite.workspace, &args.selectors())?
         .with_properties(args.synthetic.requested());
     let mut tests = suite.tests(&selection);
     if !args.names.is_empty() && tests.is_empty() && !args.coverage.coverage {

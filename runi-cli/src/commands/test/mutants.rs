@@ -41,7 +41,7 @@ fn test(
     global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
-    let selection = TestSelection::select(suite.workspace, &args.names)?;
+    let selection = TestSelection::select(suite.workspace, &args.selectors())?;
     let known = args.changed_since.as_ref().map(|revision| {
         changed::base_fingerprints(suite.root, revision, global, MutantSet::fingerprints)
     });

@@ -95,7 +95,7 @@ fn describe(item: &CoverageItem) -> String {
 }
 
 fn write(suite: &TestSuite<'_>, args: &TestArgs, shell: &Shell) -> Result<Exit, CommandError> {
-    let selection = TestSelection::select(suite.workspace, &args.names)?;
+    let selection = TestSelection::select(suite.workspace, &args.selectors())?;
     let tests = suite.tests(&selection);
     let results = suite.run_all(&tests, RepeatPolicy::Times(1));
     let passed: Vec<&SuiteTest<'_>> = tests

@@ -15,9 +15,14 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::time::{Duration, Instant};
 
-/// Directories that are not watched. Tests themselves write to `.runi`, and the others are large
-/// and rarely have inputs of tests.
-const SKIPPED: [&str; 3] = [runi_state::DIRECTORY, ".git", "node_modules"];
+/// Directories that are not watched. Tests write to `.runi`, and runs to `_runi`. The others are
+/// large and rarely have inputs of tests.
+const SKIPPED: [&str; 4] = [
+    runi_state::DIRECTORY,
+    runi_io::connector::STATE_DIRECTORY,
+    ".git",
+    "node_modules",
+];
 /// The shortest time between two polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// An editor saves in several steps. They are over after this long without an event.

@@ -6,7 +6,7 @@ mod events;
 mod runs;
 
 use super::run::{enforce_shutdown_timeout, interrupt_flag};
-use crate::cli::{DataFormat, GlobalArgs};
+use crate::cli::{DataFormat, ExcludeArgs, GlobalArgs};
 use crate::error::{CommandError, Exit};
 use crate::host::check_threads;
 use crate::shell::Shell;
@@ -38,6 +38,8 @@ pub(crate) struct WatchArgs {
     /// Scenarios or steps to test and run (default: all)
     #[arg(value_name = "NAME")]
     pub names: Vec<String>,
+    #[command(flatten)]
+    pub exclusions: ExcludeArgs,
     /// Also run affected scenarios and those downstream
     #[arg(long)]
     pub run: bool,
@@ -50,6 +52,12 @@ pub(crate) struct WatchArgs {
     /// Output format; JSON is one line for each event
     #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT")]
     pub format: DataFormat,
+}
+
+impl WatchArgs {
+    fn selectors(&self) -> Vec<String> {
+        self.exclusions.apply(&self.names)
+    }
 }
 
 /// The number of tests per core in one chunk. Results are printed and signals are checked between
@@ -72,7 +80,7 @@ pub(super) fn exec(
         runs::check_environment(&workspace)?;
     }
     if !report.has_errors() {
-        TestSelection::select(&workspace, &args.names)?;
+        TestSelection::select(&workspace, &args.selectors())?;
     }
 
     let interrupt = interrupt_flag();
@@ -131,7 +139,7 @@ impl WatchSession<'_> {
 
         let start = Instant::now();
         self.inputs.extend(&self.workspace, std::iter::empty());
-        let selection = TestSelection::select(&self.workspace, &self.args.names);
+        let selection = TestSelection::select(&self.workspace, &self.args.selectors());
         let tested = self.tests.round(
             &self.workspace,
             &*workspace::engine(),
@@ -172,7 +180,7 @@ impl WatchSession<'_> {
             runs::check_environment(&self.workspace)?;
         }
 
-        let selection = TestSelection::select(&self.workspace, &self.args.names)?;
+        let selection = TestSelection::select(&self.workspace, &self.args.selectors())?;
         let mut pipelines =
             self.runs
                 .due(&self.workspace, &*workspace::engine(), report, &selection)?;
@@ -197,7 +205,7 @@ impl WatchSession<'_> {
             interrupt: Arc::clone(&self.interrupt),
             ..workspace::run_options(self.global, &self.workspace, &self.root, &pipelines)
         };
-        let failed = runs::run(&pipelines, options, &self.events)?;
+        let failed = runs::run(&pipelines, &options, self.global, &self.events)?;
         pipelines
             .iter()
             .filter(|pipeline| !failed.contains(&pipeline.slug))

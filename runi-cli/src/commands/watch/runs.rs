@@ -1,16 +1,16 @@
 //! The runs of `runi watch --run`, and what they may write without `--yes`.
 
 use super::events::WatchReporter;
-use crate::commands::run::not_run_reason;
+use crate::cli::GlobalArgs;
+use crate::commands::run::{not_run_reason, print_retry};
 use crate::comparison;
 use crate::error::CommandError;
 use crate::intervals::print_notice;
 use crate::recovery::{RecoveryPolicy, recover};
-use crate::shell::StatusTone;
-use runi_engine::run::{RerunMode, RunOptions};
-use runi_engine::runner::{BackfillPlanner, IntervalRange, RunnerEvent};
+use runi_engine::run::RunOptions;
+use runi_engine::runner::{Runner, RunnerEvent, RunnerRequest};
 use runi_lang::workspace::{DEFAULT_ENVIRONMENT, Workspace};
-use runi_model::ir::{NodeKind, Pipeline, scheme};
+use runi_model::ir::{Pipeline, scheme};
 use runi_model::record::RunStatus;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -76,7 +76,8 @@ pub(super) fn skip_reason(
 /// Runs the pipelines, and returns the slugs of those that have failed or could not start.
 pub(super) fn run(
     pipelines: &[Pipeline],
-    mut options: RunOptions,
+    options: &RunOptions,
+    global: &GlobalArgs,
     events: &WatchReporter<'_>,
 ) -> Result<BTreeSet<String>, CommandError> {
     recover(
@@ -86,65 +87,38 @@ pub(super) fn run(
         events.shell,
     )?;
 
-    // The last interval is complete but stale, so rerun it. The exception is a scenario that reads
-    // its own output, which would count the same rows twice.
-    let reads_itself = |pipeline: &Pipeline| {
-        pipeline
-            .nodes
+    // The session has already selected the scenarios that an edit affects.
+    let request = RunnerRequest {
+        now: comparison::now(),
+        keep_going: true,
+        never_skipped: pipelines
             .iter()
-            .any(|node| matches!(&node.kind, NodeKind::Source(source) if source.previous))
+            .map(|pipeline| pipeline.slug.clone())
+            .collect(),
+        ..RunnerRequest::default()
     };
-    if !pipelines.iter().any(reads_itself) {
-        options.rerun = RerunMode::Intervals.into();
-    }
-    // Such a scenario without intervals must not keep the intervals of the others from running.
-    let can_rerun = !pipelines
-        .iter()
-        .any(|pipeline| pipeline.interval.is_some() && reads_itself(pipeline));
-    let planning = RunOptions {
-        rerun: if can_rerun {
-            RerunMode::Intervals.into()
-        } else {
-            RerunMode::No.into()
-        },
-        ..options.clone()
-    };
-    let mut planner = BackfillPlanner::new(pipelines, &planning);
-    let pipelines = planner.plan(
-        IntervalRange::default(),
-        comparison::now(),
-        &mut |pipeline, notice| print_notice(pipeline, notice, events.shell),
-    )?;
 
-    let mut failed = BTreeSet::new();
-    planner.run(&pipelines, &options, true, &mut |event| match event {
-        RunnerEvent::Started { .. } => {}
-        RunnerEvent::MarkerFailed { slug, error } => {
-            events.error(&error.into());
-            failed.insert(slug.to_owned());
+    let summary = Runner::new(pipelines, options, &request)?.run(&mut |event| match event {
+        RunnerEvent::Fresh(_) | RunnerEvent::Due { .. } | RunnerEvent::Started { .. } => {}
+        RunnerEvent::Notice { pipeline, notice } => {
+            print_notice(pipeline, notice, global, events.shell);
         }
-        RunnerEvent::Finished(outcome) => {
+        RunnerEvent::Finished {
+            outcome, retry_in, ..
+        } => {
             events.run(outcome);
-            if outcome.record.status == RunStatus::Succeeded {
-                failed.remove(&outcome.record.slug);
-            } else {
-                failed.insert(outcome.record.slug.clone());
+            if let Some(wait) = retry_in {
+                print_retry(&outcome.record.slug, wait, events.shell);
             }
         }
-        RunnerEvent::Waiting { pipeline, wait } => {
-            let wait = runi_model::scalar::Duration {
-                ms: wait.as_millis() as u64,
-            };
-            events.shell.status(
-                StatusTone::Warn,
-                "Retrying",
-                &format!("`{}` in {wait}", pipeline.slug),
-            );
-        }
-        RunnerEvent::NotRun(scenario) => {
-            events.not_run(&scenario.slug, &not_run_reason(scenario));
-            failed.insert(scenario.slug.clone());
-        }
-    })?;
-    Ok(failed)
+        RunnerEvent::NotRun(scenario) => events.not_run(&scenario.slug, &not_run_reason(scenario)),
+    });
+
+    let failed = summary
+        .runs
+        .into_iter()
+        .filter(|run| run.record.status != RunStatus::Succeeded)
+        .map(|run| run.record.slug);
+    let not_run = summary.not_run.into_iter().map(|scenario| scenario.slug);
+    Ok(failed.chain(not_run).collect())
 }

@@ -101,9 +101,6 @@ fn a_plan_names_changes_and_is_rejected_when_it_is_stale() {
         "features/trades.dsl",
         &text[..text.find("@module(layer=gold").unwrap()],
     );
-    let unused_override = "[env.prod.sources.\"notional-by-symbol.trades\"]\n\
-                           path = \"/srv/trades/silver/trades\"\n";
-    space.replace("Runi.toml", unused_override, "");
     let rejected = cluster.run(root, &["apply"]);
     assert!(
         rejected.status.code() == Some(1) && errors(&rejected).contains("--remove"),

@@ -313,7 +313,7 @@ fn a_backfill_has_a_run_for_each_day_and_readers_follow() {
     cluster.text(
         root,
         &[
-            "runs", "trigger", "load+", "--start", &one, "--end", &one, "--rerun", "--wait",
+            "runs", "trigger", "load+", "--start", &one, "--end", &one, "--force", "--wait",
         ],
     );
     let (day, total) = (

@@ -54,10 +54,6 @@ fn a_state_that_cannot_be_kept_is_reported() {
     let space = space(&["@window(1m, on=at)", COUNT, SINKS]);
     arrive(&space, "a", &[1, 2, 61]);
     space.runi(&["run"]).exits(0);
-    space
-        .runi(&["run", "--rerun"])
-        .exits(2)
-        .stderr_has(&["is a stream"]);
     space.replace(FEATURE, "@window(1m", "@window(2m");
     space.runi(&["run"]).exits(1).stderr_has(&[
         "E1802",

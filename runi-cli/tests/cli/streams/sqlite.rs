@@ -110,6 +110,8 @@ fn a_renamed_stream_does_not_add_its_rows_again() {
         arrive(&space, "a", &[1, 2]);
         space.runi(&["run"]).exits(0);
         space.replace("features/stream.dsl", "Scenario: Stream", "Scenario: Other");
+        // With other code, not even a table recognizes the stream.
+        space.replace("features/stream.dsl", " as events", " as renamed");
         space
             .runi(&["run"])
             .exits(1)

@@ -49,10 +49,8 @@ pub(super) struct ScheduleChanges {
 pub(super) fn interval_of(run: &Run, deployment: &Deployment) -> Option<Interval> {
     let unit = deployment.scenarios.get(&run.scenario)?.interval?;
     run.interval.parse().ok().or_else(|| {
-        Some(
-            unit.containing(run.started.or(run.created)?.seconds)
-                .previous(),
-        )
+        let started = run.started.or(run.created)?.seconds;
+        Some(unit.last_complete(started, deployment.zone(&run.scenario)))
     })
 }
 
@@ -123,6 +121,7 @@ pub(super) fn advance(
             _ if changes.runs.len() >= MAX_RUNS => ScheduleDecision::default(),
             ScheduleTrigger::Cron { .. } => state.evaluate_cron(
                 schedule,
+                deployed.zone(),
                 busy,
                 behind.map(|(time, writer)| (time, reader.named(writer))),
                 now,
@@ -135,6 +134,9 @@ pub(super) fn advance(
         if let Some(undecided) = undecided.filter(|_| decision.runs.len() > 1) {
             (state, decision) = (undecided, ScheduleDecision::default());
             "waiting for other scenarios in its herd to catch up".clone_into(&mut state.waits);
+        }
+        if schedule.trigger != ScheduleTrigger::Inputs {
+            add_lookback(&mut decision.runs, deployed);
         }
         *backlog += decision.runs.len().saturating_sub(1);
 
@@ -152,6 +154,28 @@ pub(super) fn advance(
         changes.states.insert(name.clone(), state);
     }
     changes
+}
+
+/// Inserts the intervals of the scenario's lookback before the due `runs`, unless they are due
+/// anyway. A slice skips such an interval if its inputs are unchanged.
+fn add_lookback(runs: &mut Vec<DueRun>, deployed: &DeployedScenario) {
+    let (Some(first), Some(last), Some(lookback)) = (runs.first(), runs.last(), deployed.lookback)
+    else {
+        return;
+    };
+
+    let mut earlier: Vec<DueRun> =
+        std::iter::successors(last.interval, |interval| Some(interval.previous()))
+            .take(usize::from(lookback.get()) + 1)
+            .filter(|interval| Some(*interval) < first.interval)
+            .map(|interval| DueRun {
+                interval: Some(interval),
+                ..*first
+            })
+            .collect();
+    earlier.reverse();
+    earlier.append(runs);
+    *runs = earlier;
 }
 
 /// The earliest overdue tick of an upstream schedule, and the name of its scenario.
@@ -186,7 +210,7 @@ fn activity(
             == text(
                 deployed
                     .interval
-                    .map(|unit| unit.containing(now).previous()),
+                    .map(|unit| unit.last_complete(now, deployed.zone())),
             )
     };
 
@@ -254,7 +278,7 @@ fn create_runs(
             .is_some_and(|schedule| schedule.trigger == ScheduleTrigger::Inputs)
         {
             // The interval may already have been processed, but with older inputs.
-            run.rerun = interval.is_some();
+            run.force = interval.is_some();
         } else {
             // With the same cron pattern, upstream and downstream scenarios are due at the same
             // time.
@@ -263,7 +287,8 @@ fn create_runs(
                 writer.due.is_some() || interval.is_some() && !writer.interval.is_empty()
             });
             let read = writers.filter(|writer| {
-                overlap(writer.interval.parse().ok(), interval)
+                let written = deployment.period(&writer.scenario, writer.interval.parse().ok());
+                overlap(written, deployment.period(name, interval))
                     && !changes.cancelled.contains(&writer.id)
             });
             run.after = read.map(|writer| writer.id.clone()).collect();

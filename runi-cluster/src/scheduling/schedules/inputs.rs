@@ -11,9 +11,10 @@ use super::state::{
 use crate::deploy::deployment::{DeployedScenario, Deployment};
 use crate::scheduling::backfill::{MAX_RUNS, between, overlap, text};
 use runi_api::v1::{Run, run};
-use runi_model::interval::Interval;
+use runi_model::interval::{Interval, IntervalUnit};
 use runi_model::record::RunRecord;
 use runi_model::schedule::Schedule;
+use runi_model::zone::Zone;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -72,6 +73,15 @@ pub(super) struct DownstreamScenario<'a> {
 }
 
 impl DownstreamScenario<'_> {
+    /// Whether an upstream scenario in another zone can publish a part of `interval` while it has
+    /// not ended.
+    fn is_ahead_of_clock(&self, interval: Option<Interval>, now: i64) -> bool {
+        let zone = self.deployed.zone();
+        let mut writers = self.deployed.follows.keys();
+        interval.is_some_and(|interval| interval.period(zone).end > now)
+            && writers.any(|writer| self.deployment.zone(writer) != zone)
+    }
+
     /// The name of another scenario, redacted if it belongs to another herd.
     pub(super) fn named(&self, name: &str) -> String {
         match self
@@ -123,7 +133,10 @@ impl UpstreamState {
                     });
 
                     if let Some(written) = written {
-                        let reached = self.reached(writer, written).max(written.next().start());
+                        let zone = reader.deployment.zone(writer);
+                        let reached = self
+                            .reached(writer, written.unit, zone)
+                            .max(written.period(zone).end);
                         self.reached.insert(writer.clone(), reached);
                     }
                     if has_published(run, sinks, written.is_some()) {
@@ -138,30 +151,35 @@ impl UpstreamState {
         }
     }
 
-    /// The end of an upstream scenario's newest successful interval. `like` supplies the unit.
-    fn reached(&self, writer: &str, like: Interval) -> i64 {
+    /// The end of an upstream scenario's newest successful interval. Its intervals have this `unit`
+    /// and `zone`.
+    fn reached(&self, writer: &str, unit: IntervalUnit, zone: Zone) -> i64 {
         self.reached
             .get(writer)
             .copied()
-            .unwrap_or_else(|| like.unit.containing(self.since).start())
+            .unwrap_or_else(|| unit.containing_in(self.since, zone).period(zone).start)
     }
 
     fn published(&mut self, reader: &DownstreamScenario<'_>, run: &Run, written: Option<Interval>) {
         let ended = run.ended.unwrap_or_default().seconds;
         let cause = TriggerCause::from_run(run);
+        let zone = reader.deployed.zone();
+        let written = reader.deployment.period(&run.scenario, written);
         let intervals: Vec<Option<Interval>> = match (reader.deployed.interval, written) {
             (None, _) => vec![None],
-            (Some(unit), None) => vec![Some(unit.containing(ended).previous())],
+            (Some(unit), None) => vec![Some(unit.last_complete(ended, zone))],
             (Some(unit), Some(written)) => between(
-                unit.containing(written.start()),
-                unit.containing(written.next().start() - 1),
+                unit.containing_in(written.start, zone),
+                unit.containing_in(written.end - 1, zone),
             )
             .map(Some)
             .collect(),
         };
         for interval in intervals {
             // The first hour of a day does not make the day due.
-            let due = interval.map_or(cause.due, |interval| cause.due.max(interval.next().start()));
+            let due = interval.map_or(cause.due, |interval| {
+                cause.due.max(interval.period(zone).end)
+            });
             let first = self
                 .fresh
                 .entry(text(interval))
@@ -180,6 +198,10 @@ impl UpstreamState {
     ) -> Option<String> {
         let of = |name: &str| reader.deployment.scenarios.get(name);
         let named = |name: &str| reader.named(name);
+        let period = reader.deployment.period(reader.name, interval);
+        let overlaps = |writer: &str, written: Option<Interval>| {
+            overlap(reader.deployment.period(writer, written), period)
+        };
 
         let is_earlier = |run: &&Run| TriggerCause::from_run(run).created <= due;
         let mut earlier = ancestors
@@ -187,7 +209,7 @@ impl UpstreamState {
             .flat_map(|name| reader.active.of(name))
             .filter(is_earlier);
         if let Some(run) =
-            earlier.find(|run| overlap(interval_of(run, reader.deployment), interval))
+            earlier.find(|run| overlaps(&run.scenario, interval_of(run, reader.deployment)))
         {
             return Some(format!("waiting for {}", named(&run.scenario)));
         }
@@ -195,19 +217,19 @@ impl UpstreamState {
         if let Some((_, writer)) = self
             .failed
             .iter()
-            .find(|(failed, _)| overlap(failed.parse().ok(), interval))
+            .find(|(failed, writer)| overlaps(writer, failed.parse().ok()))
         {
             return Some(format!("waiting for {}, which failed", named(writer)));
         }
 
-        let interval = interval?;
+        let (interval, period) = interval.zip(period)?;
         // A day cannot wait for the end of its month.
         let is_behind = |writer: &&String| {
             let unit = of(writer)
                 .and_then(|writer| writer.interval)
                 .filter(|unit| *unit <= interval.unit);
             unit.is_some_and(|unit| {
-                self.reached(writer, unit.containing(0)) < interval.next().start()
+                self.reached(writer, unit, reader.deployment.zone(writer)) < period.end
             })
         };
         reader
@@ -271,6 +293,9 @@ impl ScheduleState {
             let interval = key.parse().ok();
             match self.inputs.obstacle(reader, &ancestors, interval, due) {
                 Some(reason) => self.waits = reason,
+                None if reader.is_ahead_of_clock(interval, now) => {
+                    self.waits = format!("waiting for {key} to end");
+                }
                 None if decision.runs.len() < MAX_RUNS => {
                     self.inputs.fresh.remove(&key);
                     self.started(due, due, key);

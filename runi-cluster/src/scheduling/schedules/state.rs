@@ -7,6 +7,7 @@ use runi_api::v1::Run;
 use runi_model::interval::{Interval, IntervalUnit};
 use runi_model::scalar::Duration;
 use runi_model::schedule::{CronTimes, OverlapPolicy, Schedule, ScheduleTrigger};
+use runi_model::zone::Zone;
 use serde::{Deserialize, Serialize};
 
 /// A backward clock jump larger than this is treated as a correction. Otherwise, a wrong year would
@@ -170,10 +171,11 @@ impl ScheduleState {
 
     /// Evaluates a cron schedule. Due ticks are coalesced into one run, or one per interval that
     /// ended since the last tick. `behind` is the earliest unhandled upstream tick and its
-    /// scenario; ticks from then on are not due yet.
+    /// scenario; ticks from then on are not due yet. `zone` is that of the intervals.
     pub(super) fn evaluate_cron(
         &mut self,
         schedule: &Schedule,
+        zone: Zone,
         busy: ScenarioActivity,
         behind: Option<(i64, String)>,
         now: i64,
@@ -247,7 +249,7 @@ impl ScheduleState {
             ));
         } else if due >= oldest {
             decision.cancels = busy == ScenarioActivity::Scheduled;
-            let intervals = self.intervals(due, &mut decision.skipped);
+            let intervals = self.intervals(due, zone, &mut decision.skipped);
             self.started(first, due, text(intervals.last().copied().flatten()));
             decision.runs = intervals
                 .into_iter()
@@ -267,14 +269,14 @@ impl ScheduleState {
         (self.handled, self.covered, self.next) = (time, time, times.after(time));
     }
 
-    /// The intervals to process. They are in UTC, so taking only the last one would skip a day when
-    /// DST moves a tick across midnight.
-    fn intervals(&self, due: i64, skipped: &mut Vec<String>) -> Vec<Option<Interval>> {
+    /// The intervals to process. Their zone can differ from that of the schedule, so taking only the
+    /// last one would skip a day when DST moves a tick across midnight.
+    fn intervals(&self, due: i64, zone: Zone, skipped: &mut Vec<String>) -> Vec<Option<Interval>> {
         let Some(unit) = self.unit else {
             return vec![None];
         };
-        let last = unit.containing(due).previous();
-        let first = unit.containing(self.covered).min(last);
+        let last = unit.last_complete(due, zone);
+        let first = unit.containing_in(self.covered, zone).min(last);
         let kept = std::iter::successors(Some(last), |interval| {
             Some(interval.previous()).filter(|before| *before >= first)
         });

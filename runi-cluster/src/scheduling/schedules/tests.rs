@@ -33,8 +33,8 @@ fn after_inputs() -> Schedule {
     Schedule::new(ScheduleTrigger::Inputs)
 }
 
-/// The name, the schedule, the unit of its intervals if it has any, and the scenarios that it
-/// reads.
+/// The name, the schedule, the unit and the zone of its intervals if it has any, and the scenarios
+/// that it reads.
 type Scenario<'a> = (&'a str, Schedule, &'a str, &'a [&'a str]);
 
 fn deployment(scenarios: &[Scenario<'_>]) -> Deployment {
@@ -44,7 +44,8 @@ fn deployment(scenarios: &[Scenario<'_>]) -> Deployment {
             .filter(|_| schedule.trigger == ScheduleTrigger::Inputs)
             .map(|writer| (writer, ["out"]))
             .collect();
-        let interval = Some(unit).filter(|unit| !unit.is_empty());
+        let mut words = unit.split_whitespace();
+        let (interval, zone) = (words.next(), words.next());
         let deployed = json!({
             "herd": "shop",
             "digest": "",
@@ -53,6 +54,7 @@ fn deployment(scenarios: &[Scenario<'_>]) -> Deployment {
             "after": after,
             "schedule": schedule,
             "interval": interval,
+            "interval_zone": zone,
             "follows": follows,
         });
         (name.to_string(), deployed)

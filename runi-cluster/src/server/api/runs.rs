@@ -8,6 +8,7 @@ use crate::auth::rbac::find_herd;
 use crate::deploy::deployment::{Deployment, deployment_key};
 use crate::scheduling::backfill::Backfill;
 use crate::scheduling::decisions::replay;
+use crate::scheduling::run_flags::RunFlags;
 use crate::scheduling::runs::{cancel, new_runs};
 use crate::server::cluster::Cluster;
 use crate::store::runs::{RUNS, has_ended, latest_key, log_table, put_run};
@@ -197,16 +198,16 @@ pub(super) async fn start_runs(
     let caller = caller(&request)?;
     let key = IdempotencyKey::from_request(&request, &caller);
     let parent = traceparent(&request);
+    let flags = RunFlags::of(request.get_ref());
     let api::StartRunsRequest {
         workspace,
         environment,
         scenarios,
         start,
         end,
-        rerun,
-        accept_gaps,
+        ..
     } = request.into_inner();
-    let backfill = Backfill::parse(&start, &end, rerun).map_err(invalid_argument)?;
+    let backfill = Backfill::parse(&start, &end).map_err(invalid_argument)?;
     let environment = or_default(environment);
 
     cluster.barn.catch_up().await?;
@@ -219,11 +220,6 @@ pub(super) async fn start_runs(
         .get(&cluster.barn)?
         .ok_or_else(|| not_deployed(&workspace, &environment))?;
 
-    let named = || {
-        scenarios
-            .iter()
-            .map(|name| name.strip_suffix('+').unwrap_or(name))
-    };
     let chosen = select_scenarios(cluster, &caller, &deployment, &scenarios)?;
     let herds: BTreeSet<&String> = chosen
         .iter()
@@ -240,19 +236,18 @@ pub(super) async fn start_runs(
             .auth
             .require(&caller, Permission::StartRuns, herd)
             .await?;
+        if flags.overrides_state() {
+            cluster
+                .auth
+                .require(&caller, Permission::ApplyScenarios, herd)
+                .await?;
+        }
         if let Some(stored) = find_herd(&cluster.barn, herd)? {
             declared.insert(herd.clone(), stored.herd);
         }
     }
 
-    let has_checkpoints = named()
-        .filter_map(|name| deployment.scenarios.get(name))
-        .any(|scenario| scenario.is_stream || scenario.is_incremental);
-    if accept_gaps && !has_checkpoints {
-        return Err(Status::invalid_argument(
-            "`--accept-gaps` only applies to streams and incremental sources",
-        ));
-    }
+    flags.check(&deployment).map_err(invalid_argument)?;
 
     let ids = RUNS.new_ids(&cluster.barn)?;
     let mut runs = match &backfill {
@@ -267,14 +262,10 @@ pub(super) async fn start_runs(
     let during = backfill
         .map(|backfill| format!(" {backfill}"))
         .unwrap_or_default();
-    let during = if accept_gaps {
-        format!("{during}, and accepted gaps")
-    } else {
-        during
-    };
+    let during = format!("{during}{flags}");
+    flags.apply(&mut runs);
     for run in &mut runs {
         run.traceparent.clone_from(&parent);
-        run.accept_gaps = accept_gaps && named().any(|name| name == run.scenario);
     }
 
     let transaction = Transaction::default().require(&deployed, revision);

@@ -12,7 +12,7 @@ pub(super) struct Listing {
     /// The directories that are not opened yet.
     pending: Vec<PathBuf>,
     current: Option<(PathBuf, ReadDir)>,
-    /// Only the files that sort after this are listed.
+    /// Only the files that sort after this are listed, and none in subdirectories.
     offset: Option<ObjectPath>,
 }
 
@@ -46,7 +46,6 @@ impl Listing {
     fn next_file(&mut self) -> Result<Option<ObjectMeta>> {
         while let Some(path) = self.next_path().map_err(store_error)? {
             let location = ObjectPath::from_absolute_path(&path)?;
-            // Only the log is listed from an offset, and its versions are not in subdirectories.
             if self
                 .offset
                 .as_ref()
@@ -58,7 +57,8 @@ impl Listing {
             let Some(found) = stat(&path).map_err(store_error)? else {
                 continue;
             };
-            if found.is_dir() {
+            // Only the log is listed from an offset, and its versions are not in subdirectories.
+            if found.is_dir() && self.offset.is_none() {
                 self.pending.push(path);
             } else if found.is_file() && !is_partial_upload(&path) {
                 let modified = found.modified().map_err(StorageError::io("read", path));
@@ -113,15 +113,21 @@ mod tests {
         }
 
         let prefix = ObjectPath::from_absolute_path(root.path()).unwrap();
-        let mut found: Vec<String> =
-            Listing::new(root.path().into(), Some(prefix.clone().join("a")))
+        let list = |offset: Option<ObjectPath>| {
+            let mut found: Vec<String> = Listing::new(root.path().into(), offset)
                 .map(|file| file.unwrap().location.into())
                 .collect();
-        found.sort();
+            found.sort();
+            found
+        };
 
         assert_eq!(
-            found,
-            [format!("{prefix}/b"), format!("{prefix}/d=a%20b/c")]
+            list(None),
+            ["a", "b", "d=a%20b/c"].map(|name| format!("{prefix}/{name}"))
+        );
+        assert_eq!(
+            list(Some(prefix.clone().join("a"))),
+            [format!("{prefix}/b")]
         );
         assert_eq!(Listing::new(root.path().join("missing"), None).count(), 0);
     }

@@ -1,15 +1,20 @@
 //! Opens Delta tables on the local disk and in object stores.
 
+mod cached_store;
 mod listing;
 mod local_store;
 
+pub(crate) use cached_store::LogFiles;
+
 use crate::object::{self, ObjectStores};
 use buoyant_kernel::Error as KernelError;
+use cached_store::CachedStore;
 use deltalake_core::logstore::{StorageConfig, commit_uri_from_version, default_logstore};
 use deltalake_core::{DeltaResult, DeltaTable, DeltaTableBuilder, DeltaTableError};
+use futures::FutureExt;
 use local_store::LocalStore;
-use object_store::ObjectStoreExt;
 use object_store::prefix::PrefixStore;
+use object_store::{ObjectStore, ObjectStoreExt};
 use runi_io::path::remote_address;
 use runi_io::{ErrorCategory, StorageError, if_found};
 use runi_model::error::with_causes;
@@ -54,7 +59,16 @@ fn escape(path: &str) -> Option<&str> {
 
 /// The newest version of a table. `None` if there is no table at this path or address.
 pub(crate) async fn load(stores: &ObjectStores, path: &Path) -> DeltaResult<Option<DeltaTable>> {
-    let mut table = unloaded(stores, path)?;
+    load_cached(stores, path, &LogFiles::default()).await
+}
+
+/// As [`load`]. `files` must be empty, or come from the same table.
+pub(crate) async fn load_cached(
+    stores: &ObjectStores,
+    path: &Path,
+    files: &LogFiles,
+) -> DeltaResult<Option<DeltaTable>> {
+    let mut table = open(stores, path, None, files)?;
     if !table.verify_deltatable_existence().await? {
         return Ok(None);
     }
@@ -74,9 +88,9 @@ pub(crate) async fn load(stores: &ObjectStores, path: &Path) -> DeltaResult<Opti
 
     // delta-rs ignores an empty entry, and with it the change that a writer meant to commit.
     let entry = commit_uri_from_version(Some(table.snapshot()?.version()));
-    let found = table.log_store().object_store(None).head(&entry).await;
+    let found = table.log_store().object_store(None).get(&entry).await;
     match found {
-        Ok(found) if found.size == 0 => Err(DeltaTableError::generic(format!(
+        Ok(found) if found.meta.size == 0 => Err(DeltaTableError::generic(format!(
             "its last log entry `{entry}` is empty; restore it, or delete it to undo its change"
         ))),
         Ok(_) | Err(object_store::Error::NotFound { .. }) => Ok(Some(table)),
@@ -109,20 +123,40 @@ pub(crate) async fn load_version(
     table: &Path,
     version: u64,
 ) -> DeltaResult<DeltaTable> {
-    let mut table = open(stores, table, Some(version))?;
+    let mut table = open(stores, table, Some(version), &LogFiles::default())?;
     table.load_version(version).await?;
     Ok(table)
 }
 
-/// A table whose log is not read yet.
-pub(crate) fn unloaded(stores: &ObjectStores, table: &Path) -> DeltaResult<DeltaTable> {
-    open(stores, table, None)
+/// An earlier version of a loaded table. `None` if its log no longer has that version.
+pub(crate) async fn earlier_version(
+    table: &DeltaTable,
+    version: u64,
+) -> DeltaResult<Option<DeltaTable>> {
+    let mut earlier = table.clone();
+    // Boxed, because the callers are already deeply nested futures.
+    let loaded = earlier.load_version(version).boxed().await;
+    match loaded {
+        Ok(()) => Ok(Some(earlier)),
+        Err(error) if io_error(&error).is_some() => Err(error),
+        Err(_) => Ok(None),
+    }
 }
 
-fn open(stores: &ObjectStores, table: &Path, last: Option<u64>) -> DeltaResult<DeltaTable> {
+/// A table whose log is not read yet.
+pub(crate) fn unloaded(stores: &ObjectStores, table: &Path) -> DeltaResult<DeltaTable> {
+    open(stores, table, None, &LogFiles::default())
+}
+
+fn open(
+    stores: &ObjectStores,
+    table: &Path,
+    last: Option<u64>,
+    files: &LogFiles,
+) -> DeltaResult<DeltaTable> {
     let url = url(table)?;
     match remote_address(table) {
-        Some(address) => connect(stores, address, &url),
+        Some(address) => connect(stores, address, &url, files),
         None => DeltaTableBuilder::from_url(url.clone())?
             .with_storage_backend(Arc::new(LocalStore::until(last)), url)
             .build(),
@@ -139,8 +173,18 @@ pub(crate) fn checkpoint_name(version: u64) -> String {
     format!("_delta_log/{version:020}.checkpoint.parquet")
 }
 
-fn connect(stores: &ObjectStores, address: &str, url: &Url) -> DeltaResult<DeltaTable> {
-    let (store, path) = stores.get(address).map_err(wrapped)?;
+fn connect(
+    stores: &ObjectStores,
+    address: &str,
+    url: &Url,
+    files: &LogFiles,
+) -> DeltaResult<DeltaTable> {
+    let (inner, path) = stores.get(address).map_err(wrapped)?;
+    let store: Arc<dyn ObjectStore> = Arc::new(CachedStore {
+        inner,
+        files: files.clone(),
+    });
+
     let table = Arc::new(PrefixStore::new(Arc::clone(&store), path));
     Ok(DeltaTable::new(default_logstore(
         table,

@@ -2,7 +2,7 @@
 
 use super::{EntryId, FilePlacement, TableStorage, not_empty};
 use crate::delta::data_file::file_id;
-use runi_io::connector::SINK_STATE_DIRECTORY;
+use crate::delta::state::STATE_FILES;
 use runi_io::path::{FileId, exists, sync_directory, sync_parent};
 use runi_io::source::DataFile;
 use runi_io::temp::{self, DIRECTORY};
@@ -22,6 +22,14 @@ impl LocalTableStorage<'_> {
 
     fn log_entry(&self, version: u64) -> PathBuf {
         self.log().join(format!("{version:020}.json"))
+    }
+
+    /// Whether the log directory exists, and has at most the states of unfinished commits.
+    fn has_empty_log(&self) -> bool {
+        let states = self.0.join(STATE_FILES);
+        std::fs::read_dir(self.log()).is_ok_and(|mut entries| {
+            entries.all(|entry| entry.is_ok_and(|entry| entry.path() == states))
+        })
     }
 
     /// The path of a file that a commit moves. Names come from the commit journal, so this rejects
@@ -47,10 +55,6 @@ impl LocalTableStorage<'_> {
     }
 }
 
-fn is_empty(directory: &Path) -> bool {
-    std::fs::read_dir(directory).is_ok_and(|mut entries| entries.next().is_none())
-}
-
 impl TableStorage for LocalTableStorage<'_> {
     fn check_empty(&self) -> Result<(), StorageError> {
         for entry in std::fs::read_dir(self.0).map_err(StorageError::io("read", self.0))? {
@@ -59,9 +63,7 @@ impl TableStorage for LocalTableStorage<'_> {
             // A first run creates an empty log, and then moves its files here. It may have been
             // killed before its commit.
             let is_own = name == "_delta_log" || file_id(&name).is_some() || name.contains('=');
-            let ignored = name == DIRECTORY
-                || name == SINK_STATE_DIRECTORY
-                || is_own && is_empty(&self.log());
+            let ignored = name == DIRECTORY || is_own && self.has_empty_log();
             if !ignored {
                 return Err(not_empty(self.0, &name));
             }
@@ -70,7 +72,7 @@ impl TableStorage for LocalTableStorage<'_> {
     }
 
     fn is_new(&self) -> Result<bool, StorageError> {
-        Ok(is_empty(&self.log()))
+        Ok(self.has_empty_log())
     }
 
     fn entry(&self, version: u64) -> Result<Option<EntryId>, StorageError> {
@@ -88,7 +90,9 @@ impl TableStorage for LocalTableStorage<'_> {
 
         self.create_log()?;
         #[cfg(unix)]
-        crate::local::permissions::check_create(entry, &self.log())?;
+        for directory in [self.log(), self.0.join(STATE_FILES)] {
+            crate::local::permissions::check_create(entry, &directory)?;
+        }
         Ok(())
     }
 
@@ -122,6 +126,10 @@ impl TableStorage for LocalTableStorage<'_> {
                 .map_err(StorageError::io("rename", staged))?;
         }
         Ok(())
+    }
+
+    fn remove(&self, name: &str) -> Result<(), StorageError> {
+        temp::remove(&self.confined_path(name)?).map(drop)
     }
 
     fn commit(
@@ -208,6 +216,7 @@ mod tests {
             storage.prepare(&staged, &files).unwrap_err();
             storage.place_files(&files).unwrap_err();
             storage.withdraw(&files).unwrap_err();
+            storage.remove(name).unwrap_err();
             assert_eq!(std::fs::read_to_string(&outside).unwrap(), "outside");
         }
     }

@@ -55,6 +55,9 @@ pub(super) trait TableStorage: Debug + Send + Sync {
     /// Removes the files of a rejected commit from the table.
     fn withdraw(&self, files: &[FilePlacement]) -> Result<(), StorageError>;
 
+    /// Deletes a file of the table, if it exists.
+    fn remove(&self, name: &str) -> Result<(), StorageError>;
+
     /// Makes `files` durable, then creates a log entry from a staged file. Returns `false` if the
     /// entry already exists.
     fn commit(

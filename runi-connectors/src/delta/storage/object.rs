@@ -4,12 +4,12 @@
 use super::{EntryId, FilePlacement, TableStorage, not_empty};
 use crate::delta::data_file::file_id;
 use crate::delta::log::entry_name;
+use crate::delta::state::is_state_path;
 use crate::object::{ObjectStores, table_file, upload, wait};
 use futures::{StreamExt, TryStreamExt};
 use object_store::path::Path as ObjectPath;
 use object_store::{Attributes, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode};
 use rayon::prelude::*;
-use runi_io::connector::SINK_STATE_DIRECTORY;
 use runi_io::source::DataFile;
 use runi_io::{StorageError, if_found};
 use std::future::ready;
@@ -44,6 +44,36 @@ impl ObjectTableStorage<'_> {
             .map_err(StorageError::io("read", self.address))
     }
 
+    /// The name of the first file in `directory` for which `is_wanted` holds. Both are relative to
+    /// the table.
+    fn find(
+        &self,
+        directory: &str,
+        is_wanted: fn(&str) -> bool,
+    ) -> Result<Option<String>, StorageError> {
+        let (_, table) = self.stores.get(self.address)?;
+        let (store, prefix) = self.object(directory)?;
+        let name = move |found: ObjectMeta| {
+            found
+                .location
+                .as_ref()
+                .trim_start_matches(table.as_ref())
+                .trim_start_matches('/')
+                .to_owned()
+        };
+
+        let is_wanted = move |name: &String| ready(is_wanted(name));
+        wait(async move {
+            store
+                .list(Some(&prefix))
+                .map_ok(name)
+                .try_filter(is_wanted)
+                .try_next()
+                .await
+        })
+        .map_err(StorageError::io("read", self.address))
+    }
+
     fn upload(&self, files: &[FilePlacement]) -> Result<(), StorageError> {
         let mut requests = Vec::new();
         for (staged, name) in files {
@@ -73,44 +103,17 @@ impl ObjectTableStorage<'_> {
 
 impl TableStorage for ObjectTableStorage<'_> {
     fn check_empty(&self) -> Result<(), StorageError> {
-        let (store, table) = self.stores.get(self.address)?;
-        let prefix = table.clone();
-        let name = move |found: ObjectMeta| {
-            found
-                .location
-                .as_ref()
-                .trim_start_matches(table.as_ref())
-                .trim_start_matches('/')
-                .to_owned()
-        };
-
         // A first run uploads its files before it decides to commit, and may have been killed
         // then.
-        let is_foreign = |name: &String| {
-            ready(file_id(name).is_none() && name.split('/').next() != Some(SINK_STATE_DIRECTORY))
-        };
-        let first = wait(async move {
-            store
-                .list(Some(&prefix))
-                .map_ok(name)
-                .try_filter(is_foreign)
-                .try_next()
-                .await
-        });
-
-        first
-            .map_err(StorageError::io("read", self.address))?
-            .map_or(Ok(()), |name| {
-                Err(not_empty(Path::new(self.address), &name))
-            })
+        match self.find("", |name| file_id(name).is_none() && !is_state_path(name))? {
+            Some(name) => Err(not_empty(Path::new(self.address), &name)),
+            None => Ok(()),
+        }
     }
 
     fn is_new(&self) -> Result<bool, StorageError> {
-        let (store, log) = self.object("_delta_log")?;
-        let first = wait(async move { store.list(Some(&log)).try_next().await });
-        Ok(first
-            .map_err(StorageError::io("read", self.address))?
-            .is_none())
+        let entry = self.find("_delta_log", |name| !is_state_path(name))?;
+        Ok(entry.is_none())
     }
 
     fn entry(&self, version: u64) -> Result<Option<EntryId>, StorageError> {
@@ -158,12 +161,14 @@ impl TableStorage for ObjectTableStorage<'_> {
     }
 
     fn withdraw(&self, files: &[FilePlacement]) -> Result<(), StorageError> {
-        for (_, name) in files {
-            let (store, path) = self.object(name)?;
-            if_found(wait(async move { store.delete(&path).await }))
-                .map_err(StorageError::io("write", self.address))?;
-        }
-        Ok(())
+        files.iter().try_for_each(|(_, name)| self.remove(name))
+    }
+
+    fn remove(&self, name: &str) -> Result<(), StorageError> {
+        let (store, path) = self.object(name)?;
+        if_found(wait(async move { store.delete(&path).await }))
+            .map(drop)
+            .map_err(StorageError::io("write", self.address))
     }
 
     fn commit(

@@ -5,7 +5,7 @@ use super::{text, unframe};
 use rdkafka::message::Headers;
 use runi_formats::typed::guarded;
 use runi_io::json::JsonScanner;
-use runi_io::source::ReadOptions;
+use runi_io::source::{ReadOptions, RecordStamp};
 use runi_model::contract::Contract;
 use runi_model::types::DataType;
 use std::collections::BTreeMap;
@@ -120,6 +120,16 @@ impl FetchedMessages {
     /// All keys, values and headers.
     pub(crate) fn bytes(&self) -> &[u8] {
         &self.data
+    }
+
+    /// The stamp of the last message.
+    pub(crate) fn last_stamp(&self) -> Option<RecordStamp> {
+        let message = self.list.last()?;
+        Some(RecordStamp {
+            offset: message.offset,
+            timestamp: message.timestamp,
+            bytes: message.value.as_ref().map_or(0, |value| value.len() as u64),
+        })
     }
 
     /// A hash of the partition and the offsets.

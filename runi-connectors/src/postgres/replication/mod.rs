@@ -21,10 +21,12 @@ use pgoutput::{DecodeStop, PgOutputDecoder};
 use published::PublishedTable;
 use runi_io::source::{
     ChangeBatch, ChangeFeed, FeedCursor, FeedLimits, FeedUpdate, OpenSource, ReadOptions,
-    SnapshotTransactions, SourceSpec,
+    SnapshotTransactions, SourceSpec, TargetKey,
 };
 use runi_io::{ErrorCategory, StorageError};
 use runi_model::diagnostic::DiagnosticCode;
+use runi_model::diagnostics::changes::SLOT_LOST;
+use runi_model::diagnostics::run::NOT_A_SOURCE_KEY;
 use slot::ReplicationSlot;
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -47,11 +49,12 @@ pub(super) struct PgChangeFeed {
     table: PgTableName,
     session: PgSession,
     slot: ReplicationSlot,
+    keys: Vec<TargetKey>,
 }
 
 fn problem(code: &DiagnosticCode, address: &str, message: &str) -> StorageError {
-    // A retry does not bring a lost slot back.
-    let category = if code.id == runi_model::diagnostics::changes::SLOT_LOST.id {
+    // A retry neither brings a lost slot back, nor changes a key.
+    let category = if [SLOT_LOST.id, NOT_A_SOURCE_KEY.id].contains(&code.id) {
         ErrorCategory::Data
     } else {
         ErrorCategory::Environment
@@ -86,6 +89,7 @@ impl PgChangeFeed {
         table: PgTableName,
         address: &str,
         writer_id: &str,
+        keys: Vec<TargetKey>,
     ) -> Result<Self, StorageError> {
         let session = databases.session(connection, "read", address)?;
         let slot = ReplicationSlot::new(session.for_table(address), writer_id, &table)?;
@@ -95,6 +99,7 @@ impl PgChangeFeed {
             table,
             session,
             slot,
+            keys,
         })
     }
 
@@ -183,6 +188,7 @@ impl ChangeFeed for PgChangeFeed {
     ) -> Result<ChangeBatch, StorageError> {
         let table = &self.table;
         let published = PublishedTable::find(&self.session, table, spec)?;
+        published.check_keys(&self.keys, self.session.address())?;
 
         // A transaction from before the publication cannot be decoded.
         self.wait_for_transactions(interrupt)?;
@@ -220,6 +226,7 @@ impl ChangeFeed for PgChangeFeed {
             count: number(0)?,
             cursor: FeedCursor {
                 offset,
+                time: snapshot.time()?,
                 table: published.digest,
                 included: Some(included),
             },
@@ -235,6 +242,7 @@ impl ChangeFeed for PgChangeFeed {
         bounds: FeedLimits,
     ) -> Result<FeedUpdate, StorageError> {
         let published = PublishedTable::find(&self.session, &self.table, spec)?;
+        published.check_keys(&self.keys, self.session.address())?;
         let state = match self.slot.at(from.offset)? {
             Ok(state) => state,
             Err(lost) => return Ok(FeedUpdate::Lost(lost.to_string())),
@@ -254,6 +262,7 @@ impl ChangeFeed for PgChangeFeed {
             PgOutputDecoder::new(
                 published.names(),
                 published.ids.clone(),
+                published.has_commit_time,
                 from.clone(),
                 bounds,
             )
@@ -268,7 +277,7 @@ impl ChangeFeed for PgChangeFeed {
             return Ok(FeedUpdate::Lost(lost.to_string()));
         }
 
-        let (changed, offset) = match decoder.finish() {
+        let (changed, offset, time) = match decoder.finish() {
             Ok(finished) => finished,
             Err(DecodeStop::Reload(why)) => return Ok(FeedUpdate::Reload(why.to_owned())),
             Err(DecodeStop::Damaged) => {
@@ -286,6 +295,7 @@ impl ChangeFeed for PgChangeFeed {
         let count = changed.len() as u64;
         let cursor = FeedCursor {
             offset,
+            time,
             table: from.table.clone(),
             included,
         };

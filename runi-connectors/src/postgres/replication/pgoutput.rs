@@ -4,8 +4,10 @@
 //!
 //! The server sends whole transactions in the order of their commits. Each change removes a row,
 //! adds one, or does both. So the sum needs no key: a row that is added and removed again counts
-//! zero, and so does an update of columns that the contract does not have.
+//! zero, and so does an update of columns that the contract does not have. If it has the commit time,
+//! each transaction is summed on its own.
 
+use crate::postgres::snapshot::time_text;
 use bytes::Buf;
 use runi_io::source::{FeedCursor, FeedLimits};
 use std::collections::HashMap;
@@ -13,6 +15,9 @@ use std::collections::HashMap;
 /// The memory that a changed row needs apart from its values: in the sum, in the batch, and for its
 /// key.
 const OVERHEAD: usize = 128;
+
+/// The start of the year 2000, from which the server counts, in microseconds since 1970.
+const SERVER_EPOCH: i64 = 946_684_800_000_000;
 
 const WITHOUT_OLD_ROW: DecodeStop =
     DecodeStop::Reload("a row has changed while its replica identity was not `full`");
@@ -44,6 +49,8 @@ pub(super) fn push_value(row: &mut Vec<u8>, value: Option<&[u8]>) {
 pub(super) struct ChangedTuple {
     pub(super) values: TupleValues,
     pub(super) is_deleted: bool,
+    /// `None` unless the contract has the commit time.
+    pub(super) committed_at: Option<String>,
 }
 
 /// Why the messages give no changes.
@@ -71,6 +78,7 @@ pub(super) struct PgOutputDecoder {
     /// The columns that are read.
     names: Vec<String>,
     ids: Vec<u32>,
+    has_commit_time: bool,
     from: FeedCursor,
     bounds: FeedLimits,
     /// For each table, the indices of the columns in its tuples. `None` if a column is missing.
@@ -78,9 +86,11 @@ pub(super) struct PgOutputDecoder {
     /// The rows that the current transaction adds (1) and removes (-1). `None` if the stream has it
     /// already.
     current: Option<Vec<(TupleValues, i64)>>,
-    /// For each row of the complete transactions, when it first appeared, and how often it was
-    /// added.
-    sum: HashMap<TupleValues, (usize, i64)>,
+    /// For each commit time and row of the complete transactions, when the row first appeared, and
+    /// how often it was added.
+    sum: HashMap<(Option<i64>, TupleValues), (usize, i64)>,
+    /// See [`FeedCursor::time`].
+    time: i64,
     seen: usize,
     bytes: usize,
     /// The offset after the last complete transaction.
@@ -94,6 +104,7 @@ impl PgOutputDecoder {
     pub(super) fn new(
         names: Vec<String>,
         ids: Vec<u32>,
+        has_commit_time: bool,
         from: FeedCursor,
         bounds: FeedLimits,
     ) -> Self {
@@ -101,6 +112,8 @@ impl PgOutputDecoder {
         Self {
             names,
             ids,
+            has_commit_time,
+            time: from.time,
             from,
             bounds,
             column_indices,
@@ -128,16 +141,17 @@ impl PgOutputDecoder {
         self.stop.is_none() && !is_full
     }
 
-    /// The removed rows, then the added ones, and the offset after them.
-    pub(super) fn finish(self) -> Result<(Vec<ChangedTuple>, u64), DecodeStop> {
+    /// The removed rows, then the added ones, and the offset and the time after them.
+    pub(super) fn finish(self) -> Result<(Vec<ChangedTuple>, u64, i64), DecodeStop> {
         self.stop.map_or(Ok(()), Err)?;
         let mut rows: Vec<_> = self.sum.into_iter().collect();
-        rows.sort_unstable_by_key(|(_, (seen, count))| (*count > 0, *seen));
-        let copies = |(values, (_, count)): (TupleValues, (usize, i64))| {
+        rows.sort_unstable_by_key(|((time, _), (seen, count))| (*time, *count > 0, *seen));
+        let copies = |((time, values), (_, count)): ((Option<i64>, TupleValues), (usize, i64))| {
             std::iter::repeat_n(values, count.unsigned_abs() as usize).map(move |values| {
                 ChangedTuple {
                     values,
                     is_deleted: count < 0,
+                    committed_at: time.map(time_text),
                 }
             })
         };
@@ -148,6 +162,7 @@ impl PgOutputDecoder {
             } else {
                 self.reached.max(self.bounds.end)
             },
+            self.time,
         ))
     }
 
@@ -164,9 +179,16 @@ impl PgOutputDecoder {
                 let _flags = rest.try_get_u8()?;
                 let _commit = rest.try_get_u64()?;
                 let end = rest.try_get_u64()?;
-                for (values, count) in self.current.take().into_iter().flatten() {
+                let committed = rest.try_get_i64()?.saturating_add(SERVER_EPOCH);
+                let rows = self.current.take().unwrap_or_default();
+                if !rows.is_empty() {
+                    self.time = committed.max(self.time.saturating_add(1));
+                }
+
+                let time = self.has_commit_time.then_some(self.time);
+                for (values, count) in rows {
                     self.seen += 1;
-                    self.sum.entry(values).or_insert((self.seen, 0)).1 += count;
+                    self.sum.entry((time, values)).or_insert((self.seen, 0)).1 += count;
                 }
                 self.reached = self.reached.max(end);
             }

@@ -8,9 +8,11 @@ use crate::postgres::session::PgSession;
 use runi_formats::pgcopy::CopyColumns;
 use runi_io::StorageError;
 use runi_io::digests::digest;
-use runi_io::source::SourceSpec;
+use runi_io::source::{SourceSpec, TargetKey};
 use runi_model::diagnostics::changes::{NO_OLD_ROWS, NO_PRIVILEGE, NOT_PUBLISHED};
-use runi_model::ir::DELETED_FIELD;
+use runi_model::diagnostics::run::NOT_A_SOURCE_KEY;
+use runi_model::ir::{COMMIT_TIME_FIELD, DELETED_FIELD};
+use runi_model::text::quoted;
 use tokio_postgres::Row;
 
 /// The table `$1`, its partitions, and the tables that inherit from it. `since` changes when one is
@@ -18,10 +20,31 @@ use tokio_postgres::Row;
 const PARTS: &str = "with recursive parts(id, since) as (select to_regclass($1)::oid, '' union \
      all select inhrelid, i.xmin::text from pg_inherits i join parts on inhparent = id)";
 
+/// The labels of all enums in the type of the column `a`, also inside of arrays, domains, composite
+/// types and ranges. Renaming one changes rows without a trace in the log.
+const ENUM_LABELS: &str = "
+    with recursive types(id) as (
+        select a.atttypid
+        union
+        select part from types join pg_type t on t.oid = id, lateral (
+            select typelem
+            union all select typbasetype
+            union all select m.atttypid from pg_attribute m where m.attrelid = typrelid
+            union all select rngsubtype from pg_range where id in (rngtypid, rngmultitypid)
+        ) parts(part)
+        where part <> 0
+    )
+    select enumlabel from pg_enum where enumtypid in (select id from types) order by oid";
+
+/// The fields that Runi fills.
+const CHANGE_FIELDS: [&str; 2] = [DELETED_FIELD, COMMIT_TIME_FIELD];
+
 pub(super) struct PublishedTable {
     /// With the column [`DELETED_FIELD`].
     pub(super) relation: PgRelation,
     pub(super) columns: CopyColumns,
+    /// Whether the contract has [`COMMIT_TIME_FIELD`], which is then in `relation` too.
+    pub(super) has_commit_time: bool,
     /// The tables that store the rows.
     pub(super) ids: Vec<u32>,
     /// See [`FeedCursor::table`](runi_io::source::FeedCursor::table).
@@ -56,6 +79,29 @@ impl LeafTable {
     }
 }
 
+/// Adds the [`CHANGE_FIELDS`] of the contract, and returns whether it has [`COMMIT_TIME_FIELD`].
+fn add_change_fields(
+    relation: &mut PgRelation,
+    spec: &SourceSpec<'_>,
+    address: &str,
+) -> Result<bool, StorageError> {
+    let has_commit_time = spec
+        .contract
+        .is_some_and(|contract| contract.field(COMMIT_TIME_FIELD).is_some());
+
+    let taken = if !relation.add_deleted(spec) {
+        DELETED_FIELD
+    } else if has_commit_time && !relation.add_commit_time(spec) {
+        COMMIT_TIME_FIELD
+    } else {
+        return Ok(has_commit_time);
+    };
+    let why = format!(
+        "Runi fills the field `{taken}`, but the table has a column of this name; rename the column"
+    );
+    Err(problem(&NOT_PUBLISHED, address, &why))
+}
+
 impl PublishedTable {
     pub(super) fn find(
         session: &PgSession,
@@ -69,13 +115,7 @@ impl PublishedTable {
                 nearest: None,
             });
         };
-        if !relation.add_deleted(spec) {
-            let why = format!(
-                "Runi fills the field `{DELETED_FIELD}`, but the table has a column of this \
-                 name; rename the column"
-            );
-            return Err(problem(&NOT_PUBLISHED, session.address(), &why));
-        }
+        let has_commit_time = add_change_fields(&mut relation, spec, session.address())?;
 
         let columns = CopyColumns::new(
             spec,
@@ -88,6 +128,7 @@ impl PublishedTable {
         let mut published = Self {
             relation,
             columns,
+            has_commit_time,
             ids: Vec::new(),
             digest: String::new(),
         };
@@ -127,10 +168,11 @@ impl PublishedTable {
         // The server replaces the row of a column in its catalog when it changes the type, even if
         // only the values change.
         let versions = session.query(
-            "select array(select concat_ws(' ', attname, a.xmin, array(select enumlabel from \
-             pg_enum where enumtypid = atttypid order by oid)) from pg_attribute a where \
-             attrelid = to_regclass($1) and attname in (select \
-             jsonb_array_elements_text($2::text::jsonb)) order by attnum)",
+            format!(
+                "select array(select concat_ws(' ', attname, a.xmin, array({ENUM_LABELS})) from \
+                 pg_attribute a where attrelid = to_regclass($1) and attname in (select \
+                 jsonb_array_elements_text($2::text::jsonb)) order by attnum)"
+            ),
             &[
                 &name,
                 &serde_json::Value::from(published.names()).to_string(),
@@ -150,11 +192,39 @@ impl PublishedTable {
         Ok(published)
     }
 
+    /// Fails unless each key includes a unique index. Two rows with the same key would overwrite
+    /// and delete each other in the target.
+    pub(super) fn check_keys(&self, keys: &[TargetKey], address: &str) -> Result<(), StorageError> {
+        let indexes = &self.relation.unique;
+        let is_unique = |key: &TargetKey| {
+            indexes
+                .iter()
+                .any(|index| index.iter().all(|column| key.columns.contains(column)))
+        };
+        let Some(key) = keys.iter().find(|key| !is_unique(key)) else {
+            return Ok(());
+        };
+
+        let next = match indexes.first() {
+            Some(index) => format!(
+                "write `@key({}, duplicates=keep_last)` in the contract of the sink",
+                index.join(", ")
+            ),
+            None => "add a primary key or a unique index to the table".to_owned(),
+        };
+        let why = format!(
+            "the sink `{}` identifies a row by {}, which the table does not keep unique; {next}",
+            key.sink,
+            quoted(&key.columns)
+        );
+        Err(problem(&NOT_A_SOURCE_KEY, address, &why))
+    }
+
     /// The columns of the table that the contract has.
     fn read(&self) -> impl Iterator<Item = &TableColumn> {
         let columns = self.relation.columns.iter().zip(self.columns.types());
         columns
-            .filter(|(column, ty)| ty.is_some() && column.name != DELETED_FIELD)
+            .filter(|(column, ty)| ty.is_some() && !CHANGE_FIELDS.contains(&column.name.as_str()))
             .map(|(column, _)| column)
     }
 

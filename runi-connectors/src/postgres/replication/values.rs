@@ -13,7 +13,7 @@ use bytes::Bytes;
 use runi_formats::pgcopy::CopyEncoding;
 use runi_io::StorageError;
 use runi_io::source::{DataFile, OpenSource, ReadOptions, SourceSpec};
-use runi_model::ir::DELETED_FIELD;
+use runi_model::ir::{COMMIT_TIME_FIELD, DELETED_FIELD};
 use runi_model::sql::quote_name;
 use tokio_postgres::types::{FromSql, ToSql, Type};
 
@@ -59,14 +59,10 @@ pub(super) fn open(
         });
     }
 
-    let deleted = converted
-        .iter()
-        .find(|(_, column, _)| column.name == DELETED_FIELD)
-        .map_or(0, |(text, ..)| *text);
     let query = query(&converted);
     let mut file = Vec::new();
     for rows in changed.chunks(ROWS) {
-        let rows: Vec<Vec<Option<&[u8]>>> = rows.iter().map(|row| texts(row, deleted)).collect();
+        let rows: Vec<Vec<Option<&[u8]>>> = rows.iter().map(|row| texts(row, &converted)).collect();
         let text = |row: &Vec<Option<&[u8]>>, at: usize| {
             row.get(at)
                 .copied()
@@ -114,13 +110,20 @@ pub(super) fn open(
     )))
 }
 
-/// The text values of all columns that are read, with [`DELETED_FIELD`] at the index `deleted`.
-fn texts(row: &ChangedTuple, deleted: usize) -> Vec<Option<&[u8]>> {
+/// The text values of all columns that are read, including the fields that Runi fills.
+fn texts<'r>(
+    row: &'r ChangedTuple,
+    converted: &[(usize, &TableColumn, String)],
+) -> Vec<Option<&'r [u8]>> {
     let mut texts: Vec<Option<&[u8]>> = row.values.texts().collect();
-    texts.insert(
-        deleted.min(texts.len()),
-        Some(if row.is_deleted { b"t" } else { b"f" }),
-    );
+    for (index, column, _) in converted {
+        let text = match column.name.as_str() {
+            DELETED_FIELD => Some(if row.is_deleted { "t" } else { "f" }),
+            COMMIT_TIME_FIELD => row.committed_at.as_deref(),
+            _ => continue,
+        };
+        texts.insert((*index).min(texts.len()), text.map(str::as_bytes));
+    }
     texts
 }
 

@@ -56,6 +56,7 @@ fn wait<T: Send>(request: impl Future<Output = io::Result<T>> + Send) -> io::Res
     result?.map_err(|_| io::Error::other("the server sent an invalid response"))?
 }
 
+/// For requests that transfer no rows.
 async fn with_timeout<T>(
     limit: Duration,
     request: impl Future<Output = Result<T, Error>>,
@@ -69,7 +70,7 @@ async fn with_timeout<T>(
     tokio::time::timeout(limit, request)
         .await
         .map_err(timed_out)?
-        .map_err(failed)
+        .map_err(failed_without_rows)
 }
 
 impl MySqlConnection {
@@ -161,6 +162,12 @@ impl MySqlConnection {
         wait(async { request.await.map_err(failed) })
     }
 
+    /// Runs DDL.
+    pub(super) fn define(&mut self, sql: &str) -> io::Result<()> {
+        let request = self.conn()?.query_drop(sql);
+        wait(async { request.await.map_err(failed_without_rows) })
+    }
+
     /// Commits the transaction. After a timeout the outcome is unknown, and the next run resolves
     /// it.
     pub(super) fn commit(&mut self) -> io::Result<()> {
@@ -238,7 +245,22 @@ fn text<'a>(value: &'a Value, number: &'a mut String) -> io::Result<Option<&'a [
     Ok(Some(number.as_bytes()))
 }
 
-/// Converts a driver error, removing the row values that many server messages contain.
+/// Converts the error of a request that runs no trigger and evaluates no row. The server's message
+/// about a login, a privilege or a definition then contains only names.
+fn failed_without_rows(error: Error) -> io::Error {
+    let message = match &error {
+        Error::Server(reported)
+            if ["08", "28", "42"].contains(&reported.state.get(..2).unwrap_or_default()) =>
+        {
+            reported.message.clone()
+        }
+        _ => return failed(error),
+    };
+    io::Error::new(failed(error).kind(), message)
+}
+
+/// Converts a driver error to one without row values. Many messages of the server quote a value, and
+/// a trigger can signal any text under any code, so the description is built from the code.
 fn failed(error: Error) -> io::Error {
     let ServerError {
         code,
@@ -252,31 +274,96 @@ fn failed(error: Error) -> io::Error {
         Error::Io(IoError::Io(error)) => return io::Error::other(format!("{error}; {RETRY_HINT}")),
         other => return io::Error::other(other.to_string()),
     };
+    let details = match reported_name(code, &message) {
+        Some((kind, name)) => format!("(error {code}, {kind} `{name}`)"),
+        None => format!("(error {code})"),
+    };
 
     match (code, state.get(..2).unwrap_or_default()) {
-        (1044 | 1045 | 1142 | 1143 | 1227 | 1698, _) => {
-            io::Error::new(ErrorKind::PermissionDenied, message)
-        }
+        (1044 | 1045 | 1142 | 1143 | 1227 | 1698, _) => io::Error::new(
+            ErrorKind::PermissionDenied,
+            format!("the user lacks a privilege {details}"),
+        ),
         (1205, _) => io::Error::other(format!(
             "another session has kept the table or its rows locked for 30 s; {RETRY_HINT}"
         )),
         (1412, _) => runi_io::StaleSnapshot.into(),
         (1062 | 1586, _) => rejected(DUPLICATE),
-        // These name a column or a constraint.
-        (1048 | 1364 | 1451 | 1452 | 3819 | 4025, _) | (_, "42") => rejected(message),
+        (1048 | 1364, _) => rejected(format!(
+            "a row has no value for a column that needs one {details}"
+        )),
+        (1451 | 1452, _) => rejected(format!("the change violates a foreign key {details}")),
+        (3819 | 4025, _) => rejected(format!("a row violates a check constraint {details}")),
         (1265 | 1366, _) | (_, "01" | "22") => rejected(format!(
-            "a value does not fit the type of its column (error {code}); change that type, or \
-             cast the value"
+            "a value does not fit the type of its column {details}; change that type, or cast the \
+             value"
         )),
         (_, "21" | "23" | "44" | "45") => rejected(format!(
-            "a constraint or a trigger of the table rejects a row (error {code})"
+            "a constraint or a trigger of the table rejects a row {details}"
         )),
-        // The server is full, read-only, or in conflict with another session.
-        (1021 | 1114 | 1290, _) | (_, "08" | "40") => {
-            io::Error::other(format!("{message}; {RETRY_HINT}"))
-        }
+        (_, "42") => rejected(format!(
+            "the server rejects a statement {details}; `perror {code}` explains why"
+        )),
+        (1021 | 1114 | 1290, _) | (_, "08" | "40") => io::Error::other(format!(
+            "the server is full, read-only, unreachable or in conflict with another session \
+             {details}; {RETRY_HINT}"
+        )),
         _ => io::Error::other(format!(
             "the server reports the error {code}, which `perror {code}` explains"
         )),
+    }
+}
+
+/// The kind and the name of the object that an error is about, if its message has the server's own
+/// form for this code. The protocol has no fields for them.
+fn reported_name(code: u16, message: &str) -> Option<(&'static str, &str)> {
+    let (kind, before, after) = match code {
+        1048 => ("column", "Column '", "' cannot be null"),
+        1364 => ("column", "Field '", "' doesn't have a default value"),
+        1451 | 1452 => ("constraint", ", CONSTRAINT ", " FOREIGN KEY ("),
+        3819 => ("constraint", "Check constraint '", "' is violated"),
+        4025 => ("constraint", "CONSTRAINT ", " failed for "),
+        _ => return None,
+    };
+
+    let (name, _) = message.split_once(before)?.1.split_once(after)?;
+    Some((kind, name.trim_matches(['`', '"'])))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn described(code: u16, state: &str, message: &str) -> String {
+        failed(Error::Server(ServerError {
+            code,
+            message: message.to_owned(),
+            state: state.to_owned(),
+        }))
+        .to_string()
+    }
+
+    #[test]
+    fn the_text_of_a_trigger_is_dropped_under_any_code() {
+        for (code, state) in [
+            (1644, "45000"),
+            (1644, "42000"),
+            (1644, "40001"),
+            (1048, "23000"),
+            (1142, "42000"),
+            (4025, "23000"),
+        ] {
+            let message = described(code, state, "one@example.com has opted out");
+            assert!(!message.contains("example"), "{message}");
+        }
+    }
+
+    #[test]
+    fn the_column_or_the_constraint_is_named() {
+        let column = described(1048, "23000", "Column 'id' cannot be null");
+        let check = described(4025, "23000", "CONSTRAINT `small` failed for `db`.`t`");
+
+        assert!(column.ends_with("(error 1048, column `id`)"), "{column}");
+        assert!(check.ends_with("constraint `small`)"), "{check}");
     }
 }

@@ -3,11 +3,13 @@
 mod connection;
 
 use super::session::{
-    ColumnDomain, ROWS, RelationColumn, RowCallback, SessionAccess, SqlRelation, SqlSession,
-    StagedColumn, StagedRows, create_rows, list, number, query_strings,
+    ColumnDomain, ROWS, ReferencingTable, RelationColumn, RowCallback, SessionAccess, SqlRelation,
+    SqlSession, StagedColumn, StagedRows, create_rows, list, number, query_references,
+    query_strings,
 };
 use super::values::{self, BoundValue};
 use connection::MySqlConnection;
+use runi_io::dataset::LOAD_COLUMN;
 use runi_model::ir::TableName;
 use runi_model::sql::literal;
 use runi_model::sql::quote_name;
@@ -187,7 +189,7 @@ impl SqlSession for MySql {
 
     /// On this connection, `create table` and `alter table` would commit the rows of other tables.
     fn define(&mut self, sql: &str) -> io::Result<()> {
-        self.connection.another()?.execute(sql)
+        self.connection.another()?.define(sql)
     }
 
     fn lock(&mut self, name: &str, seconds: u32) -> io::Result<bool> {
@@ -266,10 +268,11 @@ impl SqlSession for MySql {
             return Ok(None);
         };
 
+        // MariaDB reports the missing default of a nullable column as a string.
         let query = format!(
             "select column_name, data_type, column_type, is_nullable, column_default is not \
-             null, extra, collation_name, column_comment from information_schema.columns {about} \
-             order by ordinal_position"
+             null and (is_nullable = 'NO' or column_default <> 'NULL'), extra, collation_name, \
+             column_comment from information_schema.columns {about} order by ordinal_position"
         );
         let columns = query_strings(self, &query)?
             .into_iter()
@@ -299,14 +302,23 @@ impl SqlSession for MySql {
         Ok(Some(relation))
     }
 
-    fn cascading_table(&mut self, table: &TableName) -> io::Result<Option<String>> {
+    fn referencing_tables(&mut self, table: &TableName) -> io::Result<Vec<ReferencingTable>> {
         let query = format!(
-            "select table_name from information_schema.referential_constraints where \
-             unique_constraint_schema = database() and referenced_table_name = {} and \
-             delete_rule not in ('NO ACTION', 'RESTRICT')",
+            "select table_name, delete_rule from information_schema.referential_constraints where \
+             unique_constraint_schema = database() and referenced_table_name = {}",
             literal(&table.name)
         );
-        Ok(query_strings(self, &query)?.pop().map(|[name]| name))
+        query_references(self, &query)
+    }
+
+    /// InnoDB's table ID would need the privilege `process`.
+    fn storage_id(&mut self, table: &TableName) -> io::Result<Option<String>> {
+        let query = format!(
+            "select cast(create_time as char) from information_schema.tables where table_schema = \
+             database() and table_name = {}",
+            literal(&table.name)
+        );
+        Ok(query_strings(self, &query)?.pop().map(|[time]| time))
     }
 
     fn name(&self, table: &TableName) -> String {
@@ -351,9 +363,12 @@ impl SqlSession for MySql {
         }
     }
 
-    /// `select *` and an `insert` without names leave it out.
-    fn load_type(&self) -> String {
-        "bigint invisible".to_owned()
+    /// `select *` and an `insert` without names leave out an invisible column.
+    fn add_load_column(&mut self, table: &TableName) -> io::Result<()> {
+        self.define(&format!(
+            "alter table {} add column {LOAD_COLUMN} bigint invisible, add key ({LOAD_COLUMN})",
+            self.name(table)
+        ))
     }
 
     fn create_table(&self, table: &str, parts: &str, index: Option<&str>) -> String {

@@ -389,8 +389,8 @@ impl SnowflakeResponse {
             _ if code.starts_with("390") || state.starts_with("57") => {
                 io::Error::other(format!("{message}; {RETRY_HINT}"))
             }
-            // The compiler sees no rows.
-            _ if state.starts_with("42") || state.starts_with("02") => rejected(message),
+            // The compiler sees no rows. The codes of errors during execution start with 1.
+            (_, "42" | "02") if !code.starts_with('1') => rejected(message),
             (_, "22") if code.starts_with('1') => rejected(format!(
                 "a value does not fit the type of its column (error {code}{history}); change \
                  that type, or cast the value"

@@ -18,11 +18,12 @@ mod upload;
 
 use super::endpoint::TableAddress;
 use super::session::{
-    LOAD, ROWS, RelationColumn, RowCallback, SqlRelation, SqlSession, StagedColumn, StagedRows,
-    number, query_strings,
+    ROWS, RelationColumn, RowCallback, SqlRelation, SqlSession, StagedColumn, StagedRows, number,
+    query_strings,
 };
 use client::{SnowflakeClient, StatementMode, text};
 use runi_io::RETRY_HINT;
+use runi_io::dataset::LOAD_COLUMN;
 use runi_model::ir::{SnowflakeUrl, TableName};
 use runi_model::sql::literal;
 use runi_model::sql::quote_name;
@@ -254,17 +255,6 @@ impl SqlSession for SnowflakeSession {
         Ok(true)
     }
 
-    fn is_held(&self) -> String {
-        let newer = |HeldVersion {
-                         versions,
-                         row,
-                         version,
-                     }: &HeldVersion| {
-            format!("not exists (select 1 from {versions} where {row} and version > {version})")
-        };
-        self.held.last().map_or_else(|| "true".to_owned(), newer)
-    }
-
     /// Even `if not exists` needs the privilege to create schemas.
     fn create_schema(&mut self, table: &TableName) -> io::Result<()> {
         let found = result::named(
@@ -385,6 +375,21 @@ impl SqlSession for SnowflakeSession {
         Ok(Some(relation))
     }
 
+    /// A clone, a swap and `create or replace` all bring a table with another creation time.
+    fn storage_id(&mut self, table: &TableName) -> io::Result<Option<String>> {
+        let name = table.name.to_ascii_uppercase();
+        let result = self.client.run(&format!(
+            "show terse tables like {} in schema {}",
+            literal(&name),
+            upper(&table.schema)
+        ))?;
+
+        // The pattern may match other tables too.
+        let found = result::named(&self.client.http, &result, ["name", "created_on"])?;
+        let mut found = found.into_iter();
+        Ok(found.find(|[own, _]| *own == name).map(|[_, time]| time))
+    }
+
     fn name(&self, table: &TableName) -> String {
         format!("{}.{}", upper(&table.schema), upper(&table.name))
     }
@@ -394,8 +399,8 @@ impl SqlSession for SnowflakeSession {
     }
 
     fn selected(&self, column: &RelationColumn) -> io::Result<String> {
-        let name = if column.name == LOAD {
-            LOAD.to_owned()
+        let name = if column.name == LOAD_COLUMN {
+            LOAD_COLUMN.to_owned()
         } else {
             quote_name(&column.name)
         };

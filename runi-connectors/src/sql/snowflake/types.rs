@@ -1,7 +1,8 @@
 //! The types of columns. New ones are those that `runi contract export --dialect snowflake` writes,
 //! under the names that the server reports.
 
-use crate::sql::session::{ColumnDomain, LOAD, RelationColumn, StagedColumn};
+use crate::sql::session::{ColumnDomain, RelationColumn, StagedColumn};
+use runi_io::dataset::LOAD_COLUMN;
 use runi_model::types::{DataType, TimeUnit};
 
 /// The type of all columns with semi-structured values.
@@ -71,8 +72,8 @@ pub(super) fn column([name, ty, kind, nullable, default]: [String; 5]) -> Relati
     };
 
     RelationColumn {
-        name: if name.eq_ignore_ascii_case(LOAD) {
-            LOAD.to_owned()
+        name: if name.eq_ignore_ascii_case(LOAD_COLUMN) {
+            LOAD_COLUMN.to_owned()
         } else {
             name
         },

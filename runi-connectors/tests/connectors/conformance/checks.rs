@@ -4,6 +4,7 @@
 //! `the_connector_has_the_declared_traits` fails unless the fixture omits it too.
 
 use super::fixture::{Fixture, OptionalTrait, commit, read_ids, read_rows, rows, stage_rows};
+use super::load::replace_by;
 use arrow::array::{ArrayRef, AsArray, Int64Array, RecordBatch, StringArray};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::cast;
@@ -12,12 +13,9 @@ use runi_io::StorageError;
 use runi_io::connector::{
     DeliveryGuarantee, DiscoveredDatasets, ErasureFilter, ErasureSpec, RowMatches,
 };
-use runi_io::sink::{
-    BatchIdentity, CheckpointChange, CommitOutcome, NO_CHECKPOINT, NewCheckpoint, SinkSpec,
-};
+use runi_io::dataset::DatasetSpec;
+use runi_io::sink::{BatchIdentity, CommitOutcome, SinkSpec};
 use runi_io::source::{PartitionOffsets, ReadOptions};
-use runi_model::ir::WriteMode;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use uuid::Uuid;
@@ -27,11 +25,7 @@ pub(super) fn the_connector_has_the_declared_traits(fixture: &Fixture) {
     assert!(connector.source().is_some() && connector.sink().is_some());
 
     for (optional, is_implemented) in [
-        (
-            OptionalTrait::Checkpoints,
-            connector.checkpoints().is_some(),
-        ),
-        (OptionalTrait::Markers, connector.markers().is_some()),
+        (OptionalTrait::State, connector.state().is_some()),
         (OptionalTrait::Log, connector.log().is_some()),
         (OptionalTrait::Changes, connector.changes().is_some()),
         (OptionalTrait::Eraser, connector.eraser().is_some()),
@@ -192,11 +186,7 @@ pub(super) fn an_upsert_replaces_rows_with_the_same_key(fixture: &Fixture) {
     if !fixture.location.format.is_table() {
         return;
     }
-    let mode = WriteMode::Replace {
-        by: vec!["id".to_owned()],
-        delete: None,
-        order: None,
-    };
+    let mode = replace_by("id");
 
     for (ids, note) in [([1, 2], "old"), ([2, 3], "new")] {
         let ids: ArrayRef = Arc::new(Int64Array::from_iter_values(ids));
@@ -206,6 +196,7 @@ pub(super) fn an_upsert_replaces_rows_with_the_same_key(fixture: &Fixture) {
         let run_id = Uuid::now_v7().to_string();
         let spec = SinkSpec {
             mode: &mode,
+            dataset: DatasetSpec::anonymous(mode.clone()),
             key_is_unique: true,
             ..fixture.sink_spec(&fixture.location, &run_id, &rows)
         };
@@ -268,70 +259,6 @@ pub(super) fn a_written_dataset_is_discovered(fixture: &Fixture) {
             assert_eq!(topics, [name]);
         }
     }
-}
-
-pub(super) fn a_checkpoint_commits_with_its_rows(fixture: &Fixture) {
-    let Some(store) = fixture.connector.checkpoints() else {
-        return;
-    };
-    let stored = |writer| store.checkpoint(&fixture.target(writer), "out").unwrap();
-    let batch = BatchIdentity {
-        writer_id: "writer".to_owned(),
-        checkpoint: Some(CheckpointChange {
-            start: NO_CHECKPOINT,
-            found: [("out".to_owned(), NO_CHECKPOINT)].into(),
-            refilled: BTreeSet::new(),
-            is_idle: false,
-            is_stream: false,
-            next: Some(NewCheckpoint {
-                id: 7,
-                bytes: Arc::from(*b"offset"),
-            }),
-        }),
-        ..BatchIdentity::default()
-    };
-    assert_eq!(stored("writer"), None);
-
-    let prepared = fixture.prepare_and_crash(&[1], &batch);
-    assert_eq!(stored("writer"), None);
-
-    assert_eq!(
-        commit(&fixture.reconnect(), &prepared),
-        CommitOutcome::Committed
-    );
-    assert_eq!(stored("writer").unwrap(), b"offset");
-    assert_eq!(stored("other"), None);
-
-    // A second run that started from the same checkpoint would duplicate the rows.
-    let mut stale = fixture.stage(&fixture.connector, &[1]).unwrap();
-    assert!(stale.prepare(&batch).is_err());
-    drop(stale);
-    assert_eq!(fixture.ids(), [1]);
-}
-
-pub(super) fn markers_belong_to_their_writer(fixture: &Fixture) {
-    let Some(store) = fixture.connector.markers() else {
-        return;
-    };
-    // The markers of a table are in that table. Those of files are in their directory.
-    if fixture.location.format.is_table() {
-        fixture.load(&[1]);
-    }
-    let (own, other) = (fixture.target("writer"), fixture.target("other"));
-    assert!(store.markers(&own).unwrap().is_empty());
-
-    store.add_marker(&own, "a").unwrap();
-    store.add_marker(&own, "b").unwrap();
-
-    let mut markers = fixture
-        .reconnect()
-        .markers()
-        .unwrap()
-        .markers(&own)
-        .unwrap();
-    markers.sort();
-    assert_eq!(markers, ["a", "b"]);
-    assert!(store.markers(&other).unwrap().is_empty());
 }
 
 /// Selects the rows in which `column` has `value`.

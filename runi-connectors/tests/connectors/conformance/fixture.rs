@@ -4,7 +4,9 @@ use arrow::array::{ArrayRef, AsArray, Int64Array, RecordBatch, StringArray};
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, Int64Type};
 use runi_io::StorageError;
-use runi_io::connector::{Connector, StateTarget, contract_of, drain};
+use runi_io::commit::OutputLocks;
+use runi_io::connector::{Connector, contract_of, drain};
+use runi_io::dataset::DatasetSpec;
 use runi_io::sink::{BatchIdentity, BoxedStagedOutput, CommitOutcome, PreparedCommit, SinkSpec};
 use runi_io::source::{OpenSource, ReadOptions, SourceSpec};
 use runi_model::contract::Contract;
@@ -22,8 +24,7 @@ pub(super) fn unique_name() -> String {
 /// The traits that a connector may have besides `Source` and `TransactionalSink`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum OptionalTrait {
-    Checkpoints,
-    Markers,
+    State,
     Log,
     Changes,
     Eraser,
@@ -39,8 +40,12 @@ pub(super) struct Fixture {
     pub(super) traits: &'static [OptionalTrait],
     /// The error for a location that does not exist.
     pub(super) is_missing: fn(&StorageError) -> bool,
+    /// Deletes all rows with another tool. `None` if there is no such tool.
+    pub(super) delete_rows: Option<fn(&Fixture)>,
+    pub(super) partition: Vec<String>,
+    /// For loads that may be staged at the same time.
+    pub(super) output_locks: OutputLocks,
     contract: Contract,
-    partition: Vec<String>,
     connect: Box<dyn Fn(&Path) -> Connector>,
     root: TempDir,
 }
@@ -61,7 +66,9 @@ impl Fixture {
             traits,
             is_missing: |error| matches!(error, StorageError::NoInput { .. }),
             contract: contract_of("Row", &rows(&[]).schema()),
+            delete_rows: None,
             partition: Vec::new(),
+            output_locks: OutputLocks::default(),
             connect: Box::new(connect),
             root,
         }
@@ -72,6 +79,11 @@ impl Fixture {
         self
     }
 
+    pub(super) fn emptied_by(mut self, delete_rows: fn(&Self)) -> Self {
+        self.delete_rows = Some(delete_rows);
+        self
+    }
+
     pub(super) fn root(&self) -> &Path {
         self.root.path()
     }
@@ -79,14 +91,6 @@ impl Fixture {
     /// An instance that shares no state with `self.connector`, as in another process.
     pub(super) fn reconnect(&self) -> Connector {
         (self.connect)(self.root())
-    }
-
-    pub(super) fn target<'a>(&'a self, writer: &'a str) -> StateTarget<'a> {
-        StateTarget {
-            root: self.root(),
-            location: &self.location,
-            writer_id: writer,
-        }
     }
 
     /// Writes one row per ID, up to but not including phase one.
@@ -108,6 +112,7 @@ impl Fixture {
     ) -> SinkSpec<'a> {
         SinkSpec {
             mode: &self.mode,
+            dataset: DatasetSpec::anonymous(self.mode.clone()),
             partition: &self.partition,
             run_id,
             ..crate::sink::support::spec(self.root(), location, rows.schema())

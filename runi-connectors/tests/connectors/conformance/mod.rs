@@ -7,10 +7,17 @@
 #![cfg(unix)]
 
 mod checks;
+#[cfg(feature = "sqlite")]
+mod database_state;
 mod fixture;
+mod load;
+mod other_tools;
+mod state_checks;
+mod state_files;
 
-use fixture::OptionalTrait::{self, Changes, Checkpoints, Discovery, Eraser, Maintenance, Markers};
+use fixture::OptionalTrait::{self, Changes, Discovery, Eraser, Maintenance, State};
 use fixture::{Fixture, unique_name};
+use load::replace_by;
 use runi_connectors::plugin::PluginConnector;
 use runi_connectors::postgres::PostgresConnector;
 use runi_connectors::sql::SqlConnector;
@@ -42,9 +49,26 @@ macro_rules! conformance {
             check!($(#[$attribute])* an_upsert_replaces_rows_with_the_same_key, $fixture);
             check!($(#[$attribute])* a_log_is_read_by_offset, $fixture);
             check!($(#[$attribute])* a_written_dataset_is_discovered, $fixture);
-            check!($(#[$attribute])* a_checkpoint_commits_with_its_rows, $fixture);
-            check!($(#[$attribute])* markers_belong_to_their_writer, $fixture);
             check!($(#[$attribute])* an_erasure_deletes_only_matching_rows, $fixture);
+
+            check_state!($(#[$attribute])* a_missing_dataset_has_no_state, $fixture);
+            check_state!($(#[$attribute])* the_state_commits_with_its_rows, $fixture);
+            check_state!($(#[$attribute])* recovery_commits_the_rows_and_the_state_once, $fixture);
+            check_state!($(#[$attribute])* a_superseded_load_changes_nothing, $fixture);
+            check_state!($(#[$attribute])* a_repeated_batch_adds_no_rows, $fixture);
+            check_state!($(#[$attribute])* changed_code_replaces_the_last_load, $fixture);
+            check_state!($(#[$attribute])* row_changes_are_exact, $fixture);
+            check_state!($(#[$attribute])* an_upsert_counts_its_updates, $fixture);
+            check_state!($(#[$attribute])* an_interval_replaces_its_own_rows, $fixture);
+            check_state!($(#[$attribute])* intervals_commute, $fixture);
+            check_state!($(#[$attribute])* an_interval_cannot_delete_the_rows_of_another, $fixture);
+            check_state!($(#[$attribute])* intervals_with_their_own_outputs_share_a_state, $fixture);
+            check_state!($(#[$attribute])* a_checkpoint_commits_with_its_rows, $fixture);
+            check_state!($(#[$attribute])* a_changed_key_is_rejected, $fixture);
+            check_state!($(#[$attribute])* a_changed_mask_is_rejected_if_rows_are_kept, $fixture);
+            check_state!($(#[$attribute])* a_full_refresh_deletes_all_rows_and_checkpoints, $fixture);
+            check_state!($(#[$attribute])* emptying_a_dataset_must_be_allowed, $fixture);
+            check_state!($(#[$attribute])* an_emptied_dataset_is_loaded_again, $fixture);
         }
     )*};
 }
@@ -60,25 +84,40 @@ macro_rules! check {
     };
 }
 
+macro_rules! check_state {
+    ($(#[$attribute:meta])* $check:ident, $fixture:expr) => {
+        $(#[$attribute])*
+        #[test]
+        fn $check() {
+            use super::*;
+            let fixture = $fixture;
+            if fixture.traits.contains(&State) {
+                state_checks::$check(&fixture);
+            }
+        }
+    };
+}
+
 conformance! {
     local_file: files("out", StorageFormat::parquet(), WriteMode::OVERWRITE);
     local_partitions: files("out", StorageFormat::parquet(), WriteMode::OVERWRITE).partitioned();
+    local_replaced_partitions: files("out", StorageFormat::parquet(), replace_by("id")).partitioned();
     delta_append: files("out", StorageFormat::Delta, WriteMode::Append);
     delta_overwrite: files("out", StorageFormat::Delta, WriteMode::OVERWRITE);
     #[cfg(feature = "sqlite")]
-    sqlite: database_file(DatabaseSystem::Sqlite);
+    sqlite: database_file(DatabaseSystem::Sqlite).emptied_by(other_tools::delete_from_sqlite);
     #[cfg(feature = "kafka")]
     kafka: topic();
 
     #[ignore = "needs the DuckDB CLI"]
-    duckdb: database_file(DatabaseSystem::DuckDb);
+    duckdb: database_file(DatabaseSystem::DuckDb).emptied_by(other_tools::delete_from_duckdb);
     #[ignore = "needs PostgreSQL"]
     postgres_append: postgres_table(WriteMode::Append);
     #[ignore = "needs PostgreSQL"]
     postgres_overwrite: postgres_table(WriteMode::OVERWRITE);
     #[ignore = "needs MySQL or MariaDB"]
     #[cfg(feature = "mysql")]
-    mysql: mysql_table();
+    mysql: mysql_table().emptied_by(other_tools::delete_from_mysql);
     #[ignore = "needs a Snowflake emulator"]
     snowflake: snowflake_table();
     #[ignore = "needs PyArrow"]
@@ -88,20 +127,23 @@ conformance! {
     #[ignore = "needs S3"]
     s3_partitions: files("s3://bucket", StorageFormat::parquet(), WriteMode::OVERWRITE).partitioned();
     #[ignore = "needs S3"]
+    s3_replaced_partitions: files("s3://bucket", StorageFormat::parquet(), replace_by("id")).partitioned();
+    #[ignore = "needs S3"]
     s3_delta: files("s3://bucket", StorageFormat::Delta, WriteMode::Append);
 }
 
-const SQL_TRAITS: &[OptionalTrait] = &[Checkpoints, Markers, Eraser, Discovery];
+const SQL_TRAITS: &[OptionalTrait] = &[State, Eraser, Discovery];
 
 fn files(directory: &str, format: StorageFormat, mode: WriteMode) -> Fixture {
     let traits: &[OptionalTrait] = match format {
-        StorageFormat::Delta => &[Checkpoints, Markers, Eraser, Maintenance],
-        _ => &[Markers],
+        StorageFormat::Delta => &[State, Eraser, Maintenance],
+        _ => &[State],
     };
     let location = DataLocation::new(format!("{directory}/{}", unique_name()), format);
     Fixture::new(location.clone(), mode, traits, move |_| {
         file_connectors().get(&location).unwrap().clone()
     })
+    .emptied_by(other_tools::delete_files)
 }
 
 fn database_file(system: DatabaseSystem) -> Fixture {
@@ -139,10 +181,11 @@ fn postgres_table(mode: WriteMode) -> Fixture {
         connection: "shop".to_owned(),
     };
     let location = DataLocation::new(format!("{database}/public.{}", unique_name()), format);
-    let traits = &[Checkpoints, Markers, Changes, Eraser, Discovery];
+    let traits = &[State, Changes, Eraser, Discovery];
     Fixture::new(location, mode, traits, move |root| {
         PostgresConnector::new(logins.clone(), SecretOrigins::new(), root.to_owned()).into()
     })
+    .emptied_by(other_tools::delete_from_postgres)
 }
 
 #[cfg(feature = "mysql")]

@@ -6,6 +6,7 @@ mod commit;
 mod crash;
 mod delta;
 mod delta_integrity;
+mod delta_state;
 mod encrypted;
 mod formats;
 mod io_errors;

@@ -161,6 +161,10 @@ fn filtered(rows: &RecordBatch, comparison: &ColumnComparison) -> RecordBatch {
 fn edit(root: &Path, change: &dyn Fn(Value) -> Value) {
     for entry in std::fs::read_dir(root.join("t/_delta_log")).unwrap() {
         let path = entry.unwrap().path();
+        if path.is_dir() {
+            continue;
+        }
+
         let text = std::fs::read_to_string(&path).unwrap();
         let lines = text.lines().map(|line| {
             let mut action: Value = serde_json::from_str(line).unwrap();
@@ -215,7 +219,7 @@ proptest! {
             edit(root.path(), change);
             for (field, column) in constants.schema().fields().iter().zip(constants.columns()).filter(|(_, column)| column.is_valid(0)) {
                 for operator in OPERATORS {
-                    let comparison = ColumnComparison { column: field.name().clone(), operator, value: Arc::clone(column) };
+                    let comparison = ColumnComparison { column: field.name().clone(), operator, value: Arc::clone(column), or_null: false };
                     let found = filtered(&read(root.path(), std::slice::from_ref(&comparison)), &comparison);
                     prop_assert_eq!(format!("{found:?}"), format!("{:?}", filtered(&all, &comparison)), "{:?}", comparison);
                 }
@@ -255,6 +259,7 @@ fn files_are_pruned_for_each_type() {
                 column: column.name().clone(),
                 operator,
                 value: Arc::clone(value),
+                or_null: false,
             };
             read(root.path(), &[comparison]).num_rows()
         });

@@ -736,6 +736,23 @@ fn a_moved_workspace_completes_its_commit() {
 
 #[test]
 #[cfg(unix)]
+fn a_workspace_that_was_restored_to_its_own_path_completes_its_commit() {
+    for step in [1, 2, 4] {
+        let (root, home) = (died_after(step), tempdir().unwrap());
+        let backup = home.path().join("backup");
+        let mut copy = Command::new("cp");
+        copy.arg("-a").args([root.path(), backup.as_path()]);
+        assert!(copy.status().unwrap().success());
+        std::fs::remove_dir_all(root.path()).unwrap();
+        std::fs::rename(&backup, root.path()).unwrap();
+
+        assert_eq!(sweep(root.path()).commits, completed(), "step {step}");
+        assert_eq!(runs(root.path()), [2; 6], "step {step}");
+    }
+}
+
+#[test]
+#[cfg(unix)]
 fn a_copy_of_a_workspace_completes_a_commit_only_inside_of_itself() {
     let location = tempdir().unwrap();
     let outside = location.path().canonicalize().unwrap().join("bound.csv");

@@ -10,6 +10,7 @@ use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 use runi_connectors::file_connectors;
 use runi_io::StorageError;
 use runi_io::commit::{CommitReport, SweepReport};
+use runi_io::dataset::DatasetSpec;
 use runi_io::sink::{BatchIdentity, BoxedStagedOutput, OutputSummary, SinkSpec, SinkWriter};
 use runi_model::ir::{CsvDialect, DataLocation, StorageFormat, WriteMode};
 use std::fs::File;
@@ -105,7 +106,8 @@ pub(crate) fn spec<'a>(
         deletion_vectors: false,
         time_travel: None,
         renamed: Vec::new(),
-        rerun: false,
+        dataset: DatasetSpec::anonymous(WriteMode::OVERWRITE),
+        path_template: None,
         root,
         schema,
         run_id: "run-1",

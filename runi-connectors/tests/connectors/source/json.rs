@@ -436,3 +436,28 @@ fn deeply_nested_values_are_read() {
     );
     assert_eq!(all.failures, [(2, 0)]);
 }
+
+#[test]
+fn the_fields_of_structs_have_drift() {
+    let home = tempfile::tempdir().unwrap();
+    let price = DataType::Struct(vec![("amount".into(), DataType::Int64)]);
+    let mut row = contract(vec![field("price", price)]);
+    let mut failure = |lines: &str, missing: OnFail, extra: OnFail| {
+        std::fs::write(home.path().join("x.jsonl"), lines).unwrap();
+        (row.drift.missing, row.drift.extra) = (missing, extra);
+        try_read(home.path(), &json_at("x.jsonl"), Some(&row), tiny(100))
+            .err()
+            .unwrap_or_default()
+    };
+
+    let renamed = "{\"price\":{\"value\":5}}\n";
+    let missing = "field `price.amount` is missing";
+    let extra = "column `price.value` is not in the contract";
+    assert!(failure(renamed, OnFail::Fail, OnFail::Warn).contains(missing));
+    assert!(failure(renamed, OnFail::Warn, OnFail::Fail).contains(extra));
+    assert_eq!(failure(renamed, OnFail::Warn, OnFail::Warn), "");
+    assert_eq!(failure("{\"price\":{}}\n", OnFail::Fail, OnFail::Fail), "");
+
+    let late = "{\"price\":{\"amount\":5}}\n".repeat(150) + renamed;
+    assert!(failure(&late, OnFail::Warn, OnFail::Fail).contains(extra));
+}

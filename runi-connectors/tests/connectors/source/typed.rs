@@ -499,6 +499,9 @@ fn a_damaged_file_is_an_error_and_not_a_panic() {
                     error.to_string().contains(name),
                     "{name}, byte {at}: {error}"
                 );
+                if name == "x.parquet" {
+                    assert_eq!(error.code(), "E0803", "byte {at}: {error}");
+                }
                 if error.to_string().contains("is damaged") {
                     assert_eq!(error.code(), "E0803");
                     damaged += 1;

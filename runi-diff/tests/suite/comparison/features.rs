@@ -41,7 +41,13 @@ fn the_fixtures_of_each_rule_violate_only_this_rule() {
         let (before, before_report) = Version::with_feature("features/trades.dsl", &old);
         let (after, after_report) = Version::with_feature("features/trades.dsl", &new);
         for (side, report) in [("before", before_report), ("after", after_report)] {
-            if report.has_errors() {
+            // The compiler also finds a column that a reader has lost.
+            let breaks_reader = side == "after" && ["P002", "P003"].contains(&rule.id);
+            let errors = report.diagnostics.iter().filter(|found| found.is_error());
+            if !errors
+                .map(|error| error.code.as_str())
+                .eq(breaks_reader.then_some("E0132"))
+            {
                 problems.push(format!(
                     "{} {side} does not compile: {}",
                     rule.id,

@@ -10,5 +10,6 @@ mod features;
 mod goldens;
 mod impact;
 mod outputs;
+mod references;
 mod rewrites;
 mod support;

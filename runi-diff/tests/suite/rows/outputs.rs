@@ -3,7 +3,7 @@
 use crate::support::engine;
 use runi_connectors::file_connectors;
 use runi_engine::run::RunOptions;
-use runi_engine::runner::run_all;
+use runi_engine::runner::{Runner, RunnerRequest};
 use runi_io::secret::SecretOrigin;
 use runi_lang::workspace::Workspace;
 use runi_model::ir::{DataLocation, Pipeline, RowRoute, SinkNode, StorageFormat};
@@ -76,7 +76,12 @@ pub(crate) fn run(root: &Path, environment: &str) -> Result<BTreeMap<String, Out
         .flat_map(Pipeline::secrets)
         .map(|key| (key.clone(), SecretOrigin::Test))
         .collect();
-    let summary = run_all(&pipelines, &options, true, &mut |_| {}).unwrap();
+    let request = RunnerRequest {
+        keep_going: true,
+        ..RunnerRequest::default()
+    };
+    let runner = Runner::new(&pipelines, &options, &request).unwrap();
+    let summary = runner.run(&mut |_| {});
     let succeeded = |pipeline: &Pipeline| {
         summary.runs.iter().any(|run| {
             run.record.slug == pipeline.slug && run.record.status == RunStatus::Succeeded

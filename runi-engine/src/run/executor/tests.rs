@@ -72,6 +72,7 @@ fn executor() -> (Executor, Vec<TreeInput>) {
         feeds: BTreeMap::new(),
         reference_sets: BTreeMap::new(),
         data_sinks: Vec::new(),
+        retractions: BTreeMap::new(),
     };
 
     let context = RunContext {
@@ -84,9 +85,10 @@ fn executor() -> (Executor, Vec<TreeInput>) {
         connectors: runi_io::connector::Connectors::default(),
         run_id: String::new(),
         scenario: String::new(),
-        project: String::new(),
-        is_rerun: false,
-        forced_sinks: Default::default(),
+        datasets: Arc::default(),
+        is_forced: false,
+        resolution: runi_io::dataset::Resolution::Strict,
+        input_versions: None,
         root: std::path::PathBuf::new(),
         spool_dir: std::env::temp_dir(),
         evaluation: RunClock::now().into(),

@@ -1,11 +1,13 @@
 //! The context of a run that executes one batch of a stream.
 
 use super::clock::{UNTIMED, times};
-use super::outputs::BatchFiles;
+use super::outputs::{BatchFiles, StreamOutputs};
 use super::replace::ReplacedWindows;
 use crate::error::EngineError;
 use crate::quarantine::QuarantineReason;
+use crate::run::checkpoint::RereadReason;
 use crate::run::context::RunContext;
+use crate::run::datasets::Datasets;
 use crate::run::quarantine_writer::{QuarantineWriter, QuarantinedRows};
 use arrow::array::RecordBatch;
 use arrow::buffer::BooleanBuffer;
@@ -16,7 +18,7 @@ use runi_io::source::OpenSource;
 use runi_model::ir::{NodeId, Pipeline};
 use runi_model::lock;
 use runi_model::record::{BatchRecord, DriftRecord, RunRecord, StageRecord, StreamRecord};
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
 /// The name of the outputs that only store the checkpoint. No sink can have it.
 pub(crate) const CHECKPOINT: &str = "#checkpoint";
@@ -31,6 +33,9 @@ pub(crate) struct StreamBatch {
     pub(crate) record: StreamRecord,
     pub(super) change: CheckpointChange,
     files: BatchFiles,
+    pub(in crate::run) datasets: Arc<Datasets>,
+    /// Why the batch ignores the checkpoints of the outputs, if it does.
+    pub(in crate::run) reread: Option<RereadReason>,
     /// Whether to log the batch even if it succeeds without quarantined rows.
     pub(crate) is_logged: bool,
     /// Whether its windows will be recomputed. Rows are only quarantined and counted in the final
@@ -38,6 +43,8 @@ pub(crate) struct StreamBatch {
     pub(crate) is_provisional: bool,
     /// The windows whose earlier results are retracted from the sinks.
     pub(crate) replaced: Option<ReplacedWindows>,
+    /// If the batch is a CDC snapshot, its time in microseconds.
+    pub(crate) snapshot_time: Option<i64>,
 }
 
 /// One source's share of a batch.
@@ -110,6 +117,7 @@ impl StreamBatch {
         sources: Vec<SourceBatch>,
         unchanged: Vec<NodeId>,
         record: StreamRecord,
+        outputs: &StreamOutputs,
         change: CheckpointChange,
         files: BatchFiles,
     ) -> Self {
@@ -119,9 +127,12 @@ impl StreamBatch {
             record,
             change,
             files,
+            datasets: outputs.datasets(),
+            reread: outputs.reread_reason(),
             is_logged: true,
             is_provisional: false,
             replaced: None,
+            snapshot_time: None,
         }
     }
 

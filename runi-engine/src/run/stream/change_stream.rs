@@ -10,18 +10,24 @@ use super::state::{SourceState, StreamState};
 use super::{HEARTBEAT, OpenStream};
 use crate::error::EngineError;
 use crate::run::RunOptions;
-use crate::run::identity::{scenario_digest, writer_id};
+use crate::run::datasets::writer_id;
+use crate::run::identity::scenario_digest;
+use crate::run::needed_rows::needed_rows;
+use runi_io::dataset::Resolution;
 use runi_io::source::{
-    ChangeBatch, ChangeFeed, FeedCursor, FeedLimits, FeedUpdate, OpenSource, ReadOptions,
-    SourceSpec,
+    ChangeBatch, ChangeFeed, Comparator, FeedCursor, FeedLimits, FeedUpdate, OpenSource,
+    ReadOptions, SourceSpec, TargetKey,
 };
 use runi_io::{ErrorCategory, StorageError};
+use runi_model::contract::Contract;
 use runi_model::diagnostics::changes::SLOT_LOST;
 use runi_model::ir::{
-    ContractBinding, DataLocation, NodeId, Pipeline, RowRoute, SinkNode, WriteMode,
+    ContractBinding, DataLocation, NodeId, Pipeline, PipelineNode, RowRoute, SinkNode, WriteMode,
 };
 use runi_model::record::{StageKind, StageRecord};
+use runi_sql::{EvaluationContext, RunClock};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -90,12 +96,13 @@ impl ChangeStream {
             Some(&binding.contract),
             &options.root,
         );
+        let keys = target_keys(pipeline, node, &binding.contract, options);
         let feed = options
             .connectors
             .get(&source.location)?
             .changes()
             .ok_or_else(|| StorageError::no_connector(&source.location))?
-            .open_feed(&spec, &writer_id(&options.project, pipeline))?;
+            .open_feed(&spec, &writer_id(&options.project, pipeline), keys)?;
 
         let scenario = scenario_digest(pipeline);
         let stored = state
@@ -197,6 +204,7 @@ impl ChangeStream {
             });
         } else if !self.is_ahead
             && !options.stream.accepts_gaps
+            && options.resolution != Resolution::FullRefresh
             && let Some(why) = self.feed.has_other_outputs(self.stored.as_ref())?
         {
             return Err(lost(why));
@@ -239,6 +247,55 @@ impl ChangeStream {
             late: 0,
         }
     }
+}
+
+/// The columns of the source table from which each target's key is computed. A column that the
+/// first filter fixes to one value counts as part of each key.
+fn target_keys(
+    pipeline: &Pipeline,
+    source: &PipelineNode,
+    contract: &Contract,
+    options: &RunOptions,
+) -> Vec<TargetKey> {
+    let evaluation = EvaluationContext::new(RunClock::now(), options.memory_limit);
+    let fixed: Vec<String> = needed_rows(pipeline, &evaluation, None)
+        .remove(&source.id)
+        .into_iter()
+        .flatten()
+        .filter(|comparison| comparison.operator == Comparator::Equal)
+        .map(|comparison| comparison.column)
+        .collect();
+
+    let key_of = |sink: &SinkNode| {
+        let mut lineages = pipeline.lineage.iter();
+        let lineage = lineages.find(|lineage| lineage.sink == sink.name)?;
+        let mut columns: BTreeSet<String> = lineage
+            .columns
+            .iter()
+            .filter(|column| sink.mode.key().contains(&column.column))
+            .flat_map(|column| &column.from)
+            .filter(|(origin, _)| origin.view == source.name)
+            .map(|(origin, _)| origin.column.clone())
+            .chain(fixed.iter().cloned())
+            .collect();
+
+        // The table may still have the former name of a field.
+        for renamed in &contract.renamed {
+            if columns.contains(&renamed.to) {
+                columns.insert(renamed.from.clone());
+            }
+        }
+        Some(TargetKey {
+            sink: sink.name.clone(),
+            columns: columns.into_iter().collect(),
+        })
+    };
+
+    let sinks = pipeline.sinks.iter();
+    sinks
+        .filter(|sink| sink.route != RowRoute::Invalid && !sink.mode.key().is_empty())
+        .filter_map(key_of)
+        .collect()
 }
 
 impl OpenStream<'_> {
@@ -320,8 +377,10 @@ impl OpenStream<'_> {
             .filter(|sink| is_snapshot && sink.route != RowRoute::Invalid)
         {
             // A new database table gets its primary key from `mode=merge`.
-            if !is_missing(sink, options) {
+            if !matches!(sink.mode, WriteMode::History { .. }) && !is_missing(sink, options) {
                 sink.mode = WriteMode::OVERWRITE;
+                // The source table may have been truncated.
+                sink.allow_empty = true;
             }
         }
         let files = self
@@ -329,6 +388,7 @@ impl OpenStream<'_> {
             .name_files(&mut pipeline, self.committed.batches + 1);
 
         let source = table.batch(rows, count, warnings);
+        let snapshot_time = is_snapshot.then_some(cursor.time);
         let is_logged = commits && (!mode.is_continuous() || !is_quiet || is_snapshot);
         let states =
             commits.then(|| (std::mem::replace(&mut self.committed, after.clone()), after));
@@ -342,10 +402,11 @@ impl OpenStream<'_> {
             vec![source],
             Vec::new(),
             record,
+            &self.outputs,
             self.outputs.change(states)?,
             files,
         );
-        batch.is_logged = is_logged;
+        (batch.is_logged, batch.snapshot_time) = (is_logged, snapshot_time);
         Ok(Some((pipeline, Arc::new(batch))))
     }
 }

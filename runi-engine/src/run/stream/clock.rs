@@ -6,12 +6,14 @@ use arrow::compute::cast;
 use arrow::datatypes::{DataType, Int64Type, TimeUnit};
 use runi_model::ir::WindowKind;
 use runi_model::scalar::Duration;
+use runi_model::zone::Zone;
 use serde::{Deserialize, Serialize};
 
 /// The sentinel for a row without an event time. Such rows are released immediately.
 pub(super) const UNTIMED: i64 = i64::MIN;
 
-const MINUTE: i64 = 60_000_000;
+const SECOND: i64 = 1_000_000;
+const MINUTE: i64 = 60 * SECOND;
 pub(super) const DAY: i64 = 24 * 60 * MINUTE;
 /// One event alone cannot move a clock further than this.
 const JUMP: i64 = 30 * DAY;
@@ -100,14 +102,79 @@ pub(super) fn micros(duration: Duration) -> i64 {
         .saturating_mul(1_000)
 }
 
+/// Numbers tumbling or sliding windows. The window 0 starts in 1970.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct WindowGrid {
+    length: i64,
+    every: i64,
+    /// If set, `length` and `every` are local days.
+    zone: Option<Zone>,
+}
+
+impl WindowGrid {
+    pub(super) fn new(length: Duration, every: Duration, zone: Option<Zone>) -> Self {
+        Self {
+            length: micros(length),
+            every: micros(every).max(1),
+            zone,
+        }
+    }
+
+    pub(super) fn start(self, window: i64) -> i64 {
+        self.instant(window.saturating_mul(self.every))
+    }
+
+    pub(super) fn end(self, window: i64) -> i64 {
+        self.instant(
+            window
+                .saturating_mul(self.every)
+                .saturating_add(self.length),
+        )
+    }
+
+    /// The last window that starts at this time or before.
+    pub(super) fn started_by(self, time: i64) -> i64 {
+        self.position(time).div_euclid(self.every)
+    }
+
+    /// The last window that ends at this time or before.
+    pub(super) fn ended_by(self, time: i64) -> i64 {
+        self.position(time)
+            .saturating_sub(self.length)
+            .div_euclid(self.every)
+    }
+
+    /// Maps a time to the scale of the grid, on which all days have 24 hours. With a zone, it is
+    /// rounded down to its day.
+    fn position(self, time: i64) -> i64 {
+        match self.zone {
+            Some(zone) => zone.day_of(time.div_euclid(SECOND)).saturating_mul(DAY),
+            None => time,
+        }
+    }
+
+    /// The inverse of [`Self::position`].
+    fn instant(self, position: i64) -> i64 {
+        match self.zone {
+            Some(zone) => zone
+                .start_of_day(position.div_euclid(DAY))
+                .saturating_mul(SECOND),
+            None => position,
+        }
+    }
+}
+
 /// The end of the last window that is complete at this watermark. A session can end at any time.
 pub(super) fn closed_by(watermark: i64, kind: &WindowKind) -> i64 {
     match kind {
-        WindowKind::Fixed { length, every } => watermark.saturating_sub(
-            watermark
-                .saturating_sub(micros(*length))
-                .rem_euclid(micros(*every).max(1)),
-        ),
+        WindowKind::Fixed {
+            length,
+            every,
+            zone,
+        } => {
+            let grid = WindowGrid::new(*length, *every, *zone);
+            grid.end(grid.ended_by(watermark))
+        }
         WindowKind::Session { .. } => watermark,
     }
 }
@@ -115,7 +182,14 @@ pub(super) fn closed_by(watermark: i64, kind: &WindowKind) -> i64 {
 /// The watermark at which all windows with this time are complete.
 pub(super) fn after_windows_of(time: i64, kind: &WindowKind) -> i64 {
     match kind {
-        WindowKind::Fixed { length, .. } => time.saturating_add(micros(*length)),
+        WindowKind::Fixed {
+            length,
+            every,
+            zone,
+        } => {
+            let grid = WindowGrid::new(*length, *every, *zone);
+            grid.instant(grid.position(time).saturating_add(grid.length))
+        }
         WindowKind::Session { gap, .. } => time.saturating_add(micros(*gap)).saturating_add(1),
     }
 }

@@ -5,7 +5,6 @@ use super::StreamRunner;
 use crate::error::EngineError;
 use crate::run::progress::InputProgress;
 use crate::run::{RunOptions, RunOutcome};
-use crate::runner::RunnerEvent;
 use runi_http::RetryPolicy;
 use runi_io::ErrorCategory;
 use runi_model::ir::Pipeline;
@@ -20,32 +19,33 @@ const TICK: Duration = Duration::from_millis(250);
 const BATCH_RETRY: RetryPolicy =
     RetryPolicy::exponential(Duration::from_millis(500)).max_delay(Duration::from_secs(60));
 
-/// Processes the currently available records. Returns the outcome of the last batch, and appends
-/// the others to `earlier`.
+/// The progress of [`catch_up`].
+pub(crate) enum BatchEvent {
+    Started(Arc<InputProgress>),
+    /// The started batch has ended, and another one follows.
+    Committed(Box<RunOutcome>),
+}
+
+/// Processes the currently available records, and returns the outcome of the last batch.
 pub(crate) fn catch_up(
     pipeline: &Pipeline,
     options: &RunOptions,
-    on_event: &mut dyn FnMut(RunnerEvent<'_>),
-    earlier: &mut Vec<RunOutcome>,
+    on_event: &mut dyn FnMut(BatchEvent),
 ) -> RunOutcome {
     let mut stream = StreamRunner::new(pipeline, options.clone(), StreamMode::CatchUp);
     loop {
         let mut starts = |options: &mut RunOptions| {
             options.progress = Arc::new(InputProgress::for_new_run());
-            on_event(RunnerEvent::Started {
-                pipeline,
-                progress: &options.progress,
-            });
+            on_event(BatchEvent::Started(Arc::clone(&options.progress)));
         };
 
         let Some(outcome) = stream.step(Duration::ZERO, &mut starts) else {
             continue;
         };
-        on_event(RunnerEvent::Finished(&outcome));
         if !stream.is_behind() {
             return outcome;
         }
-        earlier.push(outcome);
+        on_event(BatchEvent::Committed(Box::new(outcome)));
     }
 }
 

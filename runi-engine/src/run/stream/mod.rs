@@ -12,34 +12,17 @@
 //! | `release` | Serves released rows as the source of a run |
 //! | `batch` | The rest of a run's stream context |
 //! | `outputs` | Checkpoints in tables and directories, and per-batch files |
+//! | `checkpoint_file` | The checkpoint of an output that is not a table |
 //! | `state` | The contents of a checkpoint |
 //! | `change_stream` | Change data capture (CDC) from a table |
 //! | `drive` | The driver loops: catch up once, or run until a signal |
 //!
 //! Only a commit changes the stored state. After any error, the in-memory state is discarded and
 //! restored from the checkpoint, as after a crash.
-//!
-//! ```text
-//! source   what one source has read, and what is new
-//! input    reads the records of a log or a directory
-//! window_buffer     holds them until their windows are complete, and finds those that are late
-//! spill    keeps those that do not fit into the memory in temporary files
-//! clock    decides when a window is complete: the watermark
-//! updates  with `late=update`, the windows that are written before they are final
-//! replace  removes the earlier rows of these windows from the sinks
-//! release  hands the rows to a run, as if they were its source
-//! batch    what else this run has to know
-//! outputs  the position in tables and directories, and the file of each batch
-//! state    what this position contains
-//! change stream the batches of a stream whose source is a table
-//! drive    the loops: until the present, or until a signal
-//! ```
-//!
-//! Only a commit changes the stored state. After any error, the state in memory is dropped and read
-//! again, as after a kill.
 
 mod batch;
 mod change_stream;
+mod checkpoint_file;
 mod clock;
 pub(super) mod drive;
 mod input;
@@ -53,6 +36,7 @@ mod updates;
 mod window_buffer;
 
 pub(super) use batch::{CHECKPOINT, RepeatedRows, StreamBatch};
+pub(crate) use checkpoint_file::stream_layouts;
 pub(super) use state::StreamState;
 
 use super::checkpoint::PartialBatch;
@@ -61,6 +45,7 @@ use crate::error::EngineError;
 use change_stream::ChangeStream;
 use clock::{UNTIMED, WallTime, closed_by, micros};
 use outputs::StreamOutputs;
+use runi_io::dataset::Resolution;
 use runi_model::ir::{NodeKind, Pipeline, StreamWindow, WindowKind};
 use runi_model::record::{RunStatus, StreamRecord};
 use runi_model::types::{DataType, TimeUnit};
@@ -214,8 +199,9 @@ impl<'p> StreamRunner<'p> {
             if let Some(change_stream) = &open.change_stream {
                 change_stream.committed(self.mode);
             }
-            // The user has not accepted gaps that appear later.
+            // The user has not accepted gaps or differences that appear later.
             self.options.stream.accepts_gaps = false;
+            self.options.resolution = Resolution::Strict;
         }
         Some(outcome)
     }
@@ -343,23 +329,26 @@ impl<'p> OpenStream<'p> {
             .ok_or_else(|| EngineError::bug("cannot follow a scenario", "it is not a stream"))?;
 
         recover(pipeline, options)?;
-        let (mut outputs, committed) = StreamOutputs::find(pipeline, options, partial)?;
+        let keys = crate::mask::keys::mask_keys(pipeline, &options.secrets, &options.root)?;
+        let (outputs, committed) = StreamOutputs::find(pipeline, options, &keys, partial)?;
         let mut gap = outputs.gap(pipeline);
-        if !mode.is_continuous() {
-            // As with batch scenarios, keep a checkpoint for every run, so that a restore can
-            // return to it.
-            outputs.recent.clear();
-        }
-        if !outputs.has_checkpoint() && !outputs.is_ahead && !options.stream.accepts_gaps {
+        let is_resolving = options.resolution != Resolution::Strict || outputs.abandoned.is_some();
+        let is_new = !outputs.has_checkpoint() && !outputs.is_ahead;
+        if is_new && !is_resolving && !options.stream.accepts_gaps {
             outputs::check_not_renamed(pipeline, options)?;
         }
 
-        let (state, is_changed) = committed.clone().adapt_to(
+        let (mut state, is_changed) = committed.clone().adapt_to(
             pipeline,
             stream,
             outputs.has_checkpoint(),
             options.stream.accepts_gaps,
         )?;
+
+        // A replication slot is named after its scenario, so a renamed one needs a new snapshot.
+        for source in state.sources.iter_mut().filter(|_| outputs.is_renamed()) {
+            source.followed = None;
+        }
 
         let limits = BufferLimits::new(options, stream.sources.len());
         let change_stream = ChangeStream::open(pipeline, &state, outputs.is_ahead, options)?;
@@ -381,6 +370,9 @@ impl<'p> OpenStream<'p> {
             if let Some(attempt) = outputs.attempts.first() {
                 source.check_repeatable(attempt)?;
             }
+            if let Some(abandoned) = &outputs.abandoned {
+                source.check_repeatable(&abandoned.with_gone_files())?;
+            }
             source.record_gap(gap.take());
             sources.push(source);
         }
@@ -394,7 +386,7 @@ impl<'p> OpenStream<'p> {
         Ok(Self {
             window: stream.window.as_ref(),
             updates: WindowUpdater::new(stream, state.provisional, &outputs.attempts, &mut sources),
-            must_commit: is_changed || outputs.is_ahead,
+            must_commit: is_changed || is_resolving || outputs.is_ahead,
             outputs,
             sources,
             change_stream,
@@ -620,7 +612,7 @@ impl<'p> OpenStream<'p> {
         };
 
         let slides = self.window.filter(
-            |window| matches!(window.kind, WindowKind::Fixed { length, every } if length != every),
+            |window| matches!(window.kind, WindowKind::Fixed { length, every, .. } if length != every),
         );
         let repeats = before.filter(|_| {
             self.window
@@ -678,6 +670,7 @@ impl<'p> OpenStream<'p> {
             sources,
             unchanged,
             record,
+            &self.outputs,
             self.outputs.change(states)?,
             files,
         );

@@ -6,41 +6,31 @@
 
 use super::StreamMode;
 use super::batch::{CHECKPOINT, StagedOutputs, StreamBatch};
+use super::checkpoint_file::CheckpointFile;
 use super::state::StreamState;
 use crate::error::EngineError;
-use crate::quarantine::default_sink;
+use crate::mask::MaskKeys;
 use crate::run::RunOptions;
 use crate::run::checkpoint::{
-    PartialBatch, RunCheckpoint, common_checkpoint, gap, load_checkpoint,
+    CheckpointedSink, PartialBatch, RereadReason, RunCheckpoint, checkpoint_ids, common_checkpoint,
+    gap, load_checkpoint,
 };
 use crate::run::context::RunContext;
-use crate::run::identity::writer_id;
-use arrow::array::{ArrayRef, RecordBatch, StringViewArray};
-use base64::prelude::{BASE64_STANDARD, Engine};
+use crate::run::datasets::{Datasets, can_reread, writer_id};
 use runi_io::StorageError;
-use runi_io::connector::{
-    Connector, PendingCompaction, SINK_STATE_DIRECTORY, StateTarget, TableMaintenance,
-};
+use runi_io::connector::{Connector, PendingCompaction, StateTarget, TableMaintenance};
+use runi_io::dataset::{Resolution, StoredCheckpoint};
 use runi_io::path::exists;
 use runi_io::run_log::RunLog;
-use runi_io::sink::{BatchConflict, CheckpointChange, NO_CHECKPOINT, NewCheckpoint, SinkSpec};
+use runi_io::sink::{CheckpointChange, NO_CHECKPOINT};
 use runi_model::glob::matcher;
-use runi_model::ir::{
-    DataLocation, NodeKind, Pipeline, RowRoute, SinkNode, SourceNode, StorageFormat, WriteMode,
-};
+use runi_model::ir::{DataLocation, NodeKind, Pipeline, RowRoute, SinkNode, SourceNode, WriteMode};
 use runi_model::record::FileRecord;
-use serde::Deserialize;
 use std::cmp::Reverse;
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::io;
-use std::path::{Path, PathBuf};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-
-/// The number of recent checkpoints that a Delta table retains for restores, in addition to those
-/// of compactions.
-const RETAINED_CHECKPOINTS: usize = 20;
 
 pub(super) struct StreamOutputs {
     /// The checkpoint from which the next batch starts.
@@ -52,24 +42,15 @@ pub(super) struct StreamOutputs {
     /// The state after that batch in each output that is ahead. These may come from different
     /// attempts.
     pub(super) attempts: Vec<StreamState>,
-    /// Recent checkpoints that await deletion. Each checkpoint lists them, so that the next process
-    /// can take over.
-    pub(super) recent: VecDeque<i64>,
+    /// The state of the furthest output, if the stream starts over because the outputs have no
+    /// checkpoint in common.
+    pub(super) abandoned: Option<StreamState>,
+    datasets: Arc<Datasets>,
     /// Distinguishes the files of this stream from those of others in the same directory.
     stream_id: String,
     checkpoint_files: Vec<CheckpointFile>,
     /// The compactions in progress, by sink name.
     compactions: BTreeMap<String, Box<dyn PendingCompaction>>,
-}
-
-#[derive(Clone)]
-struct CheckpointFile {
-    sink: String,
-    location: DataLocation,
-    /// The resolved path on disk.
-    path: PathBuf,
-    /// The checkpoint ID that the stream last saw in the file.
-    id: i64,
 }
 
 /// The files that one batch writes.
@@ -92,8 +73,8 @@ fn stores_checkpoint(sink: &SinkNode) -> bool {
 }
 
 /// Fails if a stream with a different name has appended rows from the same source to the same
-/// output. It is probably this stream before a rename, and checkpoints are keyed by name. Only the
-/// run log can detect this, because several scenarios may append to one table.
+/// output. It is probably this stream before a rename, which a table only recognizes if the code is
+/// the same. Only the run log can detect this, because several scenarios may append to one table.
 pub(super) fn check_not_renamed(
     pipeline: &Pipeline,
     options: &RunOptions,
@@ -128,6 +109,10 @@ pub(super) fn check_not_renamed(
         .map(|sink| recorded(options.connectors.written(&sink.location)))
         .collect();
 
+    let inspecting = RunOptions {
+        resolution: Resolution::Adopt,
+        ..options.clone()
+    };
     let mut checked = BTreeSet::new();
     // A damaged log must not stop a stream.
     for record in RunLog::at(&options.root).records().unwrap_or_default() {
@@ -152,7 +137,8 @@ pub(super) fn check_not_renamed(
             slug: record.slug,
             ..pipeline.clone()
         };
-        if !StreamOutputs::find(&earlier, options, PartialBatch::Redo)
+        let keys = MaskKeys::default();
+        if !StreamOutputs::find(&earlier, &inspecting, &keys, PartialBatch::Redo)
             .is_ok_and(|(outputs, _)| !outputs.has_checkpoint() && !outputs.is_ahead)
         {
             let why = format!(
@@ -169,116 +155,131 @@ pub(super) fn check_not_renamed(
 }
 
 impl StreamOutputs {
-    /// Finds the newest state that all outputs have reached.
+    /// Reconciles the sinks, and finds the newest state that all outputs have reached.
     pub(super) fn find(
         pipeline: &Pipeline,
         options: &RunOptions,
+        keys: &MaskKeys,
         partial: PartialBatch,
     ) -> Result<(Self, StreamState), EngineError> {
-        let stream_id: String = blake3::hash(writer_id(&options.project, pipeline).as_bytes())
-            .to_hex()
-            .chars()
-            .take(12)
+        let mut outputs = Self {
+            id: NO_CHECKPOINT,
+            found: BTreeMap::new(),
+            is_ahead: false,
+            attempts: Vec::new(),
+            abandoned: None,
+            datasets: Arc::new(Datasets::reconcile(pipeline, options, keys)?),
+            stream_id: blake3::hash(writer_id(&options.project, pipeline).as_bytes())
+                .to_hex()
+                .chars()
+                .take(12)
+                .collect(),
+            checkpoint_files: Vec::new(),
+            compactions: BTreeMap::new(),
+        };
+        let mut tables = outputs.load_checkpoints(pipeline, options, keys)?;
+
+        let is_cdc = pipeline.cdc_source().is_some();
+        let accepts_gaps = options.stream.accepts_gaps && !is_cdc;
+        let can_rewind = partial == PartialBatch::Redo;
+        // Which rows are late depends on when they are read, so windows cannot be recomputed.
+        let has_windows = pipeline.stream.iter().any(|stream| stream.window.is_some());
+        let by_progress = |(_, checkpoint): &CheckpointedSink<'_>| {
+            Reverse(checkpoint.stream.as_ref().map(|(_, after)| after.batches))
+        };
+
+        match common_checkpoint(pipeline, &mut tables, can_rewind, accepts_gaps) {
+            Ok(common) => (outputs.id, outputs.found) = common,
+            // A snapshot brings all outputs of a CDC stream up to date, including new and restored
+            // ones.
+            Err(_) if is_cdc => {
+                tables.sort_by_key(by_progress);
+                outputs.id = tables.first().map_or(NO_CHECKPOINT, |(_, first)| first.id);
+                outputs.found = checkpoint_ids(&tables);
+            }
+            Err(_) if can_reread(pipeline) && !has_windows => {
+                outputs.found = checkpoint_ids(&tables);
+                let furthest = tables.into_iter().min_by_key(by_progress);
+                let states = furthest.and_then(|(_, checkpoint)| checkpoint.stream);
+                outputs.abandoned = Some(states.map(|(_, after)| after).unwrap_or_default());
+                return Ok((outputs, StreamState::default()));
+            }
+            Err(error) => return Err(error),
+        }
+
+        let id = outputs.id;
+        outputs.is_ahead = tables.iter().any(|(_, checkpoint)| checkpoint.id != id);
+        outputs.attempts = tables
+            .iter()
+            .filter(|(_, checkpoint)| checkpoint.id != id)
+            .filter_map(|(_, checkpoint)| Some(checkpoint.stream.as_ref()?.1.clone()))
             .collect();
+        let state = tables.into_iter().find_map(|(_, checkpoint)| {
+            checkpoint
+                .stream
+                .map(|(before, after)| if checkpoint.id == id { after } else { before })
+        });
+        Ok((outputs, state.unwrap_or_default()))
+    }
+
+    /// Loads the checkpoint of each output that keeps one.
+    fn load_checkpoints<'p>(
+        &mut self,
+        pipeline: &'p Pipeline,
+        options: &RunOptions,
+        keys: &MaskKeys,
+    ) -> Result<Vec<CheckpointedSink<'p>>, EngineError> {
         // If no output can keep the checkpoint, the workspace does.
         let needs_own = !pipeline
             .sinks
             .iter()
             .any(|sink| stores_checkpoint(sink) && sink.route != RowRoute::Invalid);
         let own = at_least_once(pipeline).next().filter(|_| needs_own);
+        let sinks = pipeline.sinks.iter().filter(|sink| stores_checkpoint(sink));
 
-        let (mut tables, mut checkpoint_files) = (Vec::new(), Vec::new());
-        for sink in pipeline
-            .sinks
-            .iter()
-            .filter(|sink| stores_checkpoint(sink))
-            .chain(own)
-        {
+        let mut tables = Vec::new();
+        for sink in sinks.chain(own) {
             if sink.location.format.is_table() {
-                tables.push((sink, load_checkpoint(pipeline, sink, options)?));
+                tables.push((sink, load_checkpoint(pipeline, sink, &self.datasets)?));
                 continue;
             }
 
-            let location = checkpoint_location(sink, &stream_id);
-            let written = options.connectors.written(&location);
-            if written.scheme().is_some() {
-                return Err(EngineError::sink(
-                    &sink.name,
-                    "a stream can only add files to a local directory; write `type=delta`",
-                ));
-            }
-
-            let path = options.root.join(&written.path);
-            let checkpoint = read_checkpoint(&path, &sink.name)?;
-            checkpoint_files.push(CheckpointFile {
-                sink: sink.name.clone(),
-                location,
-                path,
-                id: checkpoint.id,
-            });
+            let (file, checkpoint) =
+                CheckpointFile::open(pipeline, sink, &self.stream_id, options, keys)?;
+            self.checkpoint_files.push(file);
             tables.push((sink, checkpoint));
         }
 
-        let recent = tables
-            .first()
-            .map(|(_, checkpoint)| recent(checkpoint, options.stream.maintenance_interval))
-            .unwrap_or_default();
-
-        let (id, found) = match common_checkpoint(
-            &mut tables,
-            partial == PartialBatch::Redo,
-            options.stream.accepts_gaps && pipeline.cdc_source().is_none(),
-        ) {
-            // A snapshot brings all outputs of a CDC stream up to date, including new and restored
-            // ones.
-            Err(_) if pipeline.cdc_source().is_some() => {
-                tables.sort_by_key(|(_, checkpoint)| {
-                    Reverse(checkpoint.stream.as_ref().map(|(_, after)| after.batches))
-                });
-                let found = tables
-                    .iter()
-                    .map(|(sink, checkpoint)| (sink.name.clone(), checkpoint.id))
-                    .collect();
-                (
-                    tables
-                        .first()
-                        .map_or(NO_CHECKPOINT, |(_, checkpoint)| checkpoint.id),
-                    found,
-                )
-            }
-            agreed => agreed?,
-        };
-
-        let is_ahead = tables.iter().any(|(_, checkpoint)| checkpoint.id != id);
-        let ahead = tables
-            .iter()
-            .filter(|(_, checkpoint)| checkpoint.id != id)
-            .filter_map(|(_, checkpoint)| checkpoint.stream.as_ref());
-        let attempts: Vec<StreamState> = ahead.map(|(_, after)| after.clone()).collect();
-        let states = tables.into_iter().find_map(|(_, checkpoint)| {
-            checkpoint
-                .stream
-                .map(|(before, after)| if checkpoint.id == id { after } else { before })
-        });
-
-        Ok((
-            Self {
-                id,
-                found,
-                is_ahead,
-                attempts,
-                recent,
-                stream_id,
-                checkpoint_files,
-                compactions: BTreeMap::new(),
-            },
-            states.unwrap_or_default(),
-        ))
+        // Only tables can follow a rename, because the names of the files contain the stream ID.
+        let is_accepted = options.stream.accepts_gaps || options.resolution != Resolution::Strict;
+        if self.is_renamed() && !self.checkpoint_files.is_empty() && !is_accepted {
+            return Err(EngineError::StateNotKept {
+                slug: pipeline.slug.clone(),
+                why: "its scenario was renamed".to_owned(),
+            });
+        }
+        Ok(tables)
     }
 
     /// See [`gap`].
     pub(super) fn gap(&self, pipeline: &Pipeline) -> Option<String> {
-        gap(pipeline, &self.found)
+        gap(pipeline, &self.found).filter(|_| self.abandoned.is_none())
+    }
+
+    /// See [`Datasets::is_renamed`].
+    pub(super) fn is_renamed(&self) -> bool {
+        self.datasets.is_renamed()
+    }
+
+    pub(super) fn datasets(&self) -> Arc<Datasets> {
+        Arc::clone(&self.datasets)
+    }
+
+    /// Why the next batch ignores the checkpoints, if it does.
+    pub(super) fn reread_reason(&self) -> Option<RereadReason> {
+        self.abandoned
+            .as_ref()
+            .map(|_| RereadReason::NoCommonCheckpoint)
     }
 
     /// Whether an earlier run has committed a checkpoint.
@@ -313,14 +314,16 @@ impl StreamOutputs {
         states: Option<(StreamState, StreamState)>,
     ) -> Result<CheckpointChange, EngineError> {
         let next = states
-            .map(|(before, after)| {
-                RunCheckpoint::for_stream(self.id, before, after, self.recent.clone().into())
-            })
+            .map(|(before, after)| RunCheckpoint::for_stream(self.id, before, after))
             .transpose()?;
+        // A checkpoint file is compared with its earlier content when it is written.
+        let mut found = self.found.clone();
+        found.retain(|sink, _| self.checkpoint_files.iter().all(|file| file.sink != *sink));
+
         Ok(CheckpointChange {
             start: self.id,
-            found: self.found.clone(),
-            refilled: BTreeSet::new(),
+            found,
+            reads_all: self.abandoned.is_some(),
             is_idle: next.is_none(),
             is_stream: true,
             next,
@@ -335,31 +338,29 @@ impl StreamOutputs {
         options: &RunOptions,
         mode: StreamMode,
     ) {
-        let Some(NewCheckpoint { id, .. }) = batch.change.next else {
+        self.datasets = Arc::new(self.datasets.resolved());
+        let Some(StoredCheckpoint { id, .. }) = batch.change.next else {
             return;
         };
+
         self.id = id;
+        self.abandoned = None;
         self.found = pipeline
             .sinks
             .iter()
+            .filter(|sink| stores_checkpoint(sink))
             .map(|sink| (sink.name.clone(), id))
             .collect();
         self.checkpoint_files
             .iter_mut()
             .for_each(|file| file.id = id);
+
         let every = options.stream.maintenance_interval;
         let is_due = batch.record.batches.is_multiple_of(every);
         // Start compaction early, so that the stream does not have to wait for it.
         let starts_early =
             mode.is_continuous() && (batch.record.batches + every / 5).is_multiple_of(every);
-        self.recent.extend((!is_due).then_some(id));
-        let old = if self.recent.len() > RETAINED_CHECKPOINTS {
-            self.recent.pop_front()
-        } else {
-            None
-        };
 
-        let writer_id = writer_id(&options.project, pipeline);
         for sink in &pipeline.sinks {
             let location = options.connectors.written(&sink.location);
             let Ok(Some(maintenance)) = options
@@ -372,15 +373,10 @@ impl StreamOutputs {
             let target = StateTarget {
                 root: &options.root,
                 location: &location,
-                writer_id: &writer_id,
             };
 
             // If one of these steps fails, the rows are still correct, and `runi table` can do its
             // work.
-            if let Some(Err(error)) = old.map(|old| maintenance.delete_checkpoint(&target, old)) {
-                tracing::warn!(sink = sink.name, %error, "cannot delete an old checkpoint");
-            }
-
             let done = if is_due {
                 self.maintain(&sink.name, maintenance, &target, &options.interrupt)
             } else if starts_early
@@ -422,7 +418,7 @@ impl BatchFiles {
     pub(super) fn complete(
         &self,
         mut outputs: StagedOutputs,
-        next: Option<&NewCheckpoint>,
+        next: Option<&StoredCheckpoint>,
         context: &RunContext,
     ) -> Result<StagedOutputs, EngineError> {
         outputs.retain(|(sink, output)| {
@@ -434,100 +430,12 @@ impl BatchFiles {
         });
 
         let Some(next) = next else { return Ok(outputs) };
-        let text: ArrayRef = Arc::new(StringViewArray::from(vec![
-            BASE64_STANDARD.encode(&next.bytes),
-        ]));
-        let row = RecordBatch::try_from_iter([("checkpoint", text)])
-            .map_err(EngineError::context("cannot store what the run has read"))?;
-
         for file in &self.checkpoint_files {
-            let sink = SinkNode {
-                name: file.sink.clone(),
-                ..default_sink(file.location.clone())
-            };
-            let mut output = context.connectors.write(&SinkSpec::of(
-                &sink,
-                row.schema(),
-                &context.root,
-                &context.run_id,
-                &context.interrupt,
-            ))?;
-            // The file is now locked until this run has committed.
-            if read_checkpoint(&file.path, &file.sink)?.id != file.id {
-                return Err(BatchConflict::ConcurrentRun.into_error(&file.sink).into());
+            if context.resolution == Resolution::FullRefresh {
+                file.clear_directory(&context.root, &outputs)?;
             }
-            output.write(&row)?;
-            outputs.push((CHECKPOINT.to_owned(), output.finish()?));
+            outputs.push((CHECKPOINT.to_owned(), file.stage(next, context)?));
         }
         Ok(outputs)
     }
-}
-
-/// What [`StreamOutputs::committed`] has left to delete after this checkpoint.
-fn recent(checkpoint: &RunCheckpoint, maintenance_interval: u64) -> VecDeque<i64> {
-    let own = checkpoint
-        .stream
-        .as_ref()
-        .filter(|(_, after)| !after.batches.is_multiple_of(maintenance_interval))
-        .map(|_| checkpoint.id);
-    let mut all: VecDeque<i64> = checkpoint.recent.iter().copied().chain(own).collect();
-    all.split_off(all.len().saturating_sub(RETAINED_CHECKPOINTS))
-}
-
-fn read_checkpoint(path: &Path, sink: &str) -> Result<RunCheckpoint, EngineError> {
-    #[derive(Deserialize)]
-    struct Row {
-        checkpoint: String,
-    }
-
-    // A pipe or a device would never end.
-    let text = match path.symlink_metadata().and_then(|found| {
-        if found.is_file() {
-            std::fs::read(path)
-        } else {
-            Ok(Vec::new())
-        }
-    }) {
-        Err(error)
-            if matches!(
-                error.kind(),
-                io::ErrorKind::NotFound | io::ErrorKind::NotADirectory
-            ) =>
-        {
-            return Ok(RunCheckpoint::default());
-        }
-        text => text.map_err(EngineError::io("read", path))?,
-    };
-
-    let bytes = serde_json::from_slice::<Row>(&text)
-        .ok()
-        .and_then(|row| BASE64_STANDARD.decode(row.checkpoint).ok());
-    bytes
-        .and_then(|bytes| RunCheckpoint::decode(&bytes).ok())
-        .ok_or_else(|| {
-            EngineError::sink(
-                sink,
-                format!(
-                    "its checkpoint `{}` is damaged; restore it, or delete the outputs for a \
-                     full refresh",
-                    path.display()
-                ),
-            )
-        })
-}
-
-/// The checkpoint file of a sink that is not a table.
-fn checkpoint_location(sink: &SinkNode, stream_id: &str) -> DataLocation {
-    let directory = if sink.adds_files() {
-        format!(
-            "{}/{SINK_STATE_DIRECTORY}",
-            sink.location.path.trim_end_matches('/')
-        )
-    } else {
-        format!("{}/streams", runi_state::DIRECTORY)
-    };
-    DataLocation::new(
-        format!("{directory}/checkpoint-{stream_id}"),
-        StorageFormat::json(),
-    )
 }

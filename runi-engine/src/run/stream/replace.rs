@@ -3,8 +3,8 @@
 //! `mode=replace` handles each window that has a new row. Every other window gets a tombstone row,
 //! as with `delete=`, so all table types retract rows in the same commit.
 
-use super::clock::times;
-use super::updates::{WindowGrid, WindowRanges};
+use super::clock::{WindowGrid, times};
+use super::updates::WindowRanges;
 use arrow::array::{
     ArrayRef, BooleanArray, RecordBatch, TimestampMicrosecondArray, new_null_array,
 };
@@ -14,7 +14,7 @@ use arrow::error::ArrowError;
 use runi_io::StorageError;
 use runi_io::rows::DELETED;
 use runi_io::sink::{BoxedStagedOutput, SinkWriter};
-use runi_model::ir::{Pipeline, SinkNode, WriteMode};
+use runi_model::ir::{Pipeline, SinkNode};
 use rustc_hash::FxHashSet;
 use std::sync::Arc;
 
@@ -32,11 +32,9 @@ impl ReplacedWindows {
     /// Configures the sinks to accept tombstone rows.
     pub(super) fn prepare(&self, pipeline: &mut Pipeline) {
         for sink in &mut pipeline.sinks {
-            if let WriteMode::Replace { by, delete, .. } = &mut sink.mode
-                && !by.is_empty()
-            {
-                *delete = Some("false".to_owned());
-            }
+            sink.mode.accept_tombstones();
+            // The only window with a result may lose it.
+            sink.allow_empty |= !sink.mode.key().is_empty();
         }
     }
 

@@ -97,7 +97,7 @@ impl StreamSourceState {
             input.log = Some(logs.open_log(&input.spec())?);
         }
 
-        let held = std::mem::take(&mut state.held);
+        let mut held = std::mem::take(&mut state.held);
         let mut source = Self {
             node,
             input: Arc::new(input),
@@ -116,9 +116,48 @@ impl StreamSourceState {
             activity: SourceActivity::default(),
         };
 
+        if source.is_other_log()? {
+            let gap = "its topic was deleted and created again, or is on another cluster, so the \
+                 stored offsets mean other records";
+            if !options.stream.accepts_gaps {
+                return Err(source.input.gone(gap.to_owned()));
+            }
+
+            source.activity.gaps.push(gap.to_owned());
+            source.state.first.clear();
+            source.state.next.clear();
+            source.state.last.clear();
+            held.clear();
+        }
+
         source.poll_and_restore(Duration::ZERO, held, options.stream.accepts_gaps, options)?;
         source.activity.held_before = source.window_buffer.len() as u64;
         Ok(source)
+    }
+
+    /// Whether the log has another record at an offset that the stream has read. A record that
+    /// retention or compaction has removed proves nothing.
+    fn is_other_log(&self) -> Result<bool, EngineError> {
+        let known = &self.state.last;
+        let Some(log) = self.input.log.as_ref().filter(|_| !known.is_empty()) else {
+            return Ok(false);
+        };
+
+        let available = log.offsets(&PartitionOffsets::new(), Duration::ZERO)?;
+        let wanted: PartitionOffsets = available
+            .iter()
+            .filter_map(|(partition, range)| {
+                let offset = known.get(partition)?.offset;
+                range
+                    .contains(&offset)
+                    .then(|| (*partition, offset..offset + 1))
+            })
+            .collect();
+
+        let found = log.last_records(&wanted)?;
+        Ok(found
+            .iter()
+            .any(|(partition, stamp)| known.get(partition) != Some(stamp)))
     }
 
     /// Fails if the batch to be redone cannot be reread in full. `replaced` is the state after that
@@ -244,6 +283,7 @@ impl StreamSourceState {
                     available.end
                 ));
                 *next = available.start;
+                self.state.last.remove(partition);
                 continue;
             }
             if *next < available.start {
@@ -426,6 +466,12 @@ impl StreamSourceState {
             now,
         )?;
 
+        let stamps = self.input.log.iter().flat_map(|log| log.last_read());
+        self.state.last.extend(stamps.filter(|(partition, stamp)| {
+            offsets
+                .get(partition)
+                .is_some_and(|range| range.contains(&stamp.offset))
+        }));
         self.state.next.extend(
             offsets
                 .into_iter()

@@ -6,7 +6,7 @@ use super::updates::ProvisionalWindows;
 use crate::error::EngineError;
 use runi_io::connector::Connectors;
 use runi_io::digests::digest;
-use runi_io::source::SourceSpec;
+use runi_io::source::{RecordStamp, SourceSpec};
 use runi_model::ir::{NodeKind, Pipeline, PipelineNode, SourceNode, StreamSource, StreamSpec};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,6 +40,9 @@ pub(super) struct SourceState {
     pub(super) first: BTreeMap<i32, u64>,
     /// The first offset of each partition that was not read.
     pub(super) next: BTreeMap<i32, u64>,
+    /// The last record that was read from each partition. It identifies the log.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) last: BTreeMap<i32, RecordStamp>,
     /// The files that were read.
     pub(super) files: BTreeMap<String, SeenFile>,
     /// The records that wait, by their partition or file.
@@ -156,6 +159,16 @@ pub(super) fn tables(
 }
 
 impl StreamState {
+    /// This state as if no file had been missed since it was read. A stream that starts over needs
+    /// all of them.
+    pub(super) fn with_gone_files(&self) -> Self {
+        let mut state = self.clone();
+        for source in &mut state.sources {
+            source.files.values_mut().for_each(|seen| seen.gone = None);
+        }
+        state
+    }
+
     /// Adapts the stored state to the current scenario, with one entry per source, and returns
     /// whether any state was lost. `has_checkpoint` is whether the outputs have a checkpoint.
     pub(super) fn adapt_to(

@@ -5,7 +5,7 @@
 //! *provisional* batches write it when the watermark passes it, and after each late row. They only
 //! borrow the rows.
 
-use super::clock::micros;
+use super::clock::WindowGrid;
 use super::replace::ReplacedWindows;
 use super::source::StreamSourceState;
 use super::state::StreamState;
@@ -75,34 +75,14 @@ impl WindowRanges {
     }
 }
 
-/// Numbers the windows. The window 0 starts in 1970. All times are in microseconds.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct WindowGrid {
-    length: i64,
-    every: i64,
-}
-
 impl WindowGrid {
-    pub(super) fn start(self, window: i64) -> i64 {
-        window.saturating_mul(self.every)
-    }
-
-    pub(super) fn end(self, window: i64) -> i64 {
-        self.start(window).saturating_add(self.length)
-    }
-
-    /// The last window that ends at this time or before.
-    fn ended_by(self, time: i64) -> i64 {
-        time.saturating_sub(self.length).div_euclid(self.every)
-    }
-
     /// The windows affected by the rows that a source has buffered since the last call.
     fn windows_of_new_rows(self, source: &mut StreamSourceState) -> WindowRanges {
         let (from, to) = source.reach();
         let of = |time: i64| {
             (
                 self.ended_by(time.saturating_sub(to)) + 1,
-                time.saturating_sub(from).div_euclid(self.every),
+                self.started_by(time.saturating_sub(from)),
             )
         };
         source.window_buffer.new_times().map(of).collect()
@@ -145,15 +125,19 @@ impl<'p> WindowUpdater<'p> {
         sources: &mut [StreamSourceState],
     ) -> Option<Self> {
         let window = stream.window.as_ref()?;
-        let (Some(settings), WindowKind::Fixed { length, every }) = (&window.updates, &window.kind)
+        let (
+            Some(settings),
+            WindowKind::Fixed {
+                length,
+                every,
+                zone,
+            },
+        ) = (&window.updates, &window.kind)
         else {
             return None;
         };
 
-        let grid = WindowGrid {
-            length: micros(*length),
-            every: micros(*every).max(1),
-        };
+        let grid = WindowGrid::new(*length, *every, *zone);
         let windowed = stream
             .sources
             .iter()

@@ -3,7 +3,7 @@
 //! The buffer indexes each row by offset and event time. The rows themselves are in memory, or
 //! spilled to temporary files. After a crash, they are reread from their source.
 
-use super::clock::{UNTIMED, micros};
+use super::clock::{UNTIMED, WindowGrid, micros};
 use super::input::{InputPartition, take};
 use super::release::ReleasedRows;
 use super::spill::{SpilledBatch, StreamSpill};
@@ -221,8 +221,13 @@ impl WindowBuffer {
     /// join.
     pub(super) fn cut(&self, closed: i64, kind: &WindowKind, (from, to): (i64, i64)) -> BatchCut {
         match kind {
-            WindowKind::Fixed { length, every } => {
-                let first_open = closed.saturating_add(micros(*every) - micros(*length));
+            WindowKind::Fixed {
+                length,
+                every,
+                zone,
+            } => {
+                let grid = WindowGrid::new(*length, *every, *zone);
+                let first_open = grid.start(grid.ended_by(closed).saturating_add(1));
                 BatchCut::Before {
                     fed: closed.saturating_add(to).max(UNTIMED + 1),
                     done: first_open.saturating_add(from).max(UNTIMED + 1),

@@ -74,7 +74,11 @@ impl Generator {
     }
 
     fn one(&mut self, all: &[&str]) -> String {
-        all[self.up_to(all.len())].to_owned()
+        self.pick(all).to_owned()
+    }
+
+    pub(super) fn pick<T: Copy>(&mut self, all: &[T]) -> T {
+        all[self.up_to(all.len())]
     }
 
     /// The open cells of all people, and which sensitive ones are null.

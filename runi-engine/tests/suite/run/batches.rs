@@ -3,7 +3,8 @@
 use super::support::Fixture;
 use crate::sink::tables::ids;
 use runi_connectors::file_connectors;
-use runi_engine::run::{RerunMode, RunOptions, run};
+use runi_engine::run::{RunOptions, run};
+use runi_io::dataset::Resolution;
 use runi_model::record::{NotWritten, RunRecord, RunStatus};
 
 fn fixture() -> Fixture {
@@ -17,17 +18,12 @@ fn fixture() -> Fixture {
     ])
 }
 
-fn run_with(fixture: &Fixture, is_rerun: bool) -> RunRecord {
+fn run_with(fixture: &Fixture, force: bool) -> RunRecord {
     let pipeline = &fixture.pipelines()[0];
-    let rerun = if is_rerun {
-        RerunMode::Sinks([(pipeline.slug.clone(), "all".to_owned())].into())
-    } else {
-        RerunMode::No
-    };
     let outcome = run(
         pipeline,
         &RunOptions {
-            rerun: rerun.into(),
+            force,
             ..RunOptions::new(fixture.root(), "test", file_connectors())
         },
     );
@@ -60,14 +56,14 @@ fn rows_are_added_once() {
     assert_eq!((unchanged(&record), record.outputs.len()), (vec!["all"], 1));
     assert_eq!(ids(&all), [1, 2]);
     assert!(run_with(&fixture, true).unwritten.is_empty());
-    assert_eq!(ids(&all), [1, 1, 2, 2]);
+    assert_eq!(ids(&all), [1, 2]);
     assert_eq!(unchanged(&run_with(&fixture, false)), ["all"]);
     // Only the last batch is compared.
     for (text, rows) in [
-        ("id\n3\n", 5),
+        ("id\n3\n", 3),
+        ("id\n1\n2\n", 5),
+        ("id\n", 5),
         ("id\n1\n2\n", 7),
-        ("id\n", 7),
-        ("id\n1\n2\n", 9),
     ] {
         fixture.write("in.csv", text);
         assert!(run_with(&fixture, false).unwritten.is_empty());
@@ -116,7 +112,7 @@ fn a_changed_scenario_replaces_the_rows_of_the_last_batch() {
 }
 
 #[test]
-fn a_rerun_of_a_range_does_not_repeat_scenarios_without_intervals() {
+fn forcing_a_range_does_not_duplicate_the_rows_of_other_scenarios() {
     let feature = r#"Feature: Loads
 
 Scenario: Daily
@@ -141,14 +137,9 @@ Scenario: Other
     day().run().succeeds();
     fixture.write("2026-01-05.csv", "id\n2\n");
 
-    for request in [day().rerun(), day().rerun_sink("all")] {
-        request.run().succeeds();
-        assert_eq!(ids(&fixture.root().join("days")), [2]);
-        assert_eq!(ids(&fixture.root().join("other")), [7]);
-    }
-
-    fixture.request().select("other").rerun().run().succeeds();
-    assert_eq!(ids(&fixture.root().join("other")), [7, 7]);
+    day().force().run().succeeds();
+    assert_eq!(ids(&fixture.root().join("days")), [2]);
+    assert_eq!(ids(&fixture.root().join("other")), [7]);
 }
 
 #[test]
@@ -222,13 +213,18 @@ fn externally_moved_rows_are_not_replaced() {
     let outcome = fixture.outcome(1);
     let error = outcome.error.unwrap().to_string();
     assert!(
-        error.contains("the rows that the last run has added cannot be replaced")
-            && error.contains("--rerun=all`"),
+        error.contains("another tool has rewritten them") && error.contains("`--adopt`"),
         "{error}"
     );
     assert_eq!(ids(&all), [1, 2]);
-    run_with(&fixture, true);
-    assert_eq!(ids(&all), [1, 2, 2]);
+
+    let adopted = RunOptions {
+        resolution: Resolution::Adopt,
+        ..RunOptions::new(fixture.root(), "test", file_connectors())
+    };
+    assert!(run(&fixture.pipelines()[0], &adopted).error.is_none());
+    assert_eq!(unchanged(&run_with(&fixture, false)), ["all"]);
+    assert_eq!(ids(&all), [1, 2]);
 }
 
 #[test]

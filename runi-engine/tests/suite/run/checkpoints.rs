@@ -43,6 +43,7 @@ fn lose_commit(fixture: &Fixture, table: &str) {
     let last = std::fs::read_dir(fixture.path(&log))
         .unwrap()
         .map(|entry| entry.unwrap().path())
+        .filter(|path| path.is_file())
         .max()
         .unwrap();
     std::fs::remove_file(last).unwrap();
@@ -116,7 +117,7 @@ fn a_new_table_would_lack_rows_but_a_new_quarantine_does_not() {
     fixture
         .run_all()
         .fails()
-        .errors_contain(&["`two`", "its table is new", "--rerun"]);
+        .errors_contain(&["`two`", "its table is new", "--full-refresh"]);
 }
 
 #[test]
@@ -138,9 +139,9 @@ fn maintenance_keeps_the_checkpoint_with_the_rows() {
     assert_eq!(
         (
             fixture.table("out/one").len(),
-            fixture.files("out/one/_runi").len()
+            fixture.files("out/one/_delta_log/_runi").len()
         ),
-        (3, 4)
+        (3, 5)
     );
     fixture.maintain("out/one", MaintenanceTask::Vacuum(Some(Duration { ms: 0 })));
     run(&fixture);
@@ -149,17 +150,17 @@ fn maintenance_keeps_the_checkpoint_with_the_rows() {
     assert_eq!(
         (
             fixture.table("out/one").len(),
-            fixture.files("out/one/_runi").len()
+            fixture.files("out/one/_delta_log/_runi").len()
         ),
         (3, 1)
     );
-    for checkpoint in std::fs::read_dir(fixture.path("out/one/_runi")).unwrap() {
+    for checkpoint in std::fs::read_dir(fixture.path("out/one/_delta_log/_runi")).unwrap() {
         std::fs::write(checkpoint.unwrap().path(), "damaged").unwrap();
     }
     fixture
         .run_all()
         .fails()
-        .errors_contain(&["the checkpoint in its table cannot be read"]);
+        .errors_contain(&["its state is missing or damaged"]);
 }
 
 #[test]
@@ -173,7 +174,7 @@ fn a_scenario_can_get_since_later() {
     fixture
         .run_all()
         .fails()
-        .errors_contain(&["earlier runs without `since=`"]);
+        .errors_contain(&["loaded without `since=`"]);
     std::fs::remove_file(fixture.path("in/1.csv")).unwrap();
     run(&fixture);
     arrive(&fixture, 1);
@@ -217,8 +218,14 @@ fn a_checkpoint_has_no_sensitive_path() {
         run(&fixture);
     }
     assert_eq!(fixture.table("out/one").len(), 2);
-    for checkpoint in fixture.contents("out/one/_runi").values() {
-        let text = String::from_utf8(zstd::decode_all(&checkpoint[..]).unwrap()).unwrap();
+    let states = fixture.contents("out/one/_delta_log/_runi");
+    assert_eq!(states.len(), 2);
+    for bytes in states.values() {
+        let state = runi_io::dataset::DatasetState::decode(bytes).unwrap();
+        let writer = state.writers.into_values().next().unwrap();
+        let checkpoint = writer.checkpoint.unwrap().bytes;
+        let text = String::from_utf8(zstd::decode_all(&checkpoint[..]).unwrap()).unwrap()
+            + &*String::from_utf8_lossy(bytes);
         assert!(
             text.contains("digest") && !text.contains("Annabel") && !text.contains("Boris"),
             "{text}"
@@ -286,7 +293,7 @@ fn hashed_keys_need_the_same_mask_key() {
     fixture
         .run_all()
         .fails()
-        .errors_contain(&["hashed with another `mask_key`"]);
+        .errors_contain(&["masked with a different key"]);
     assert_eq!(fixture.table("out/one").len(), 1);
 }
 
@@ -319,9 +326,10 @@ fn a_total_counts_the_same_inputs_once() {
                 total(3, fixture.request()),
                 total(3, fixture.request()),
                 total(4, fixture.request()),
-                total(4, fixture.request().rerun())
+                total(4, fixture.request().force()),
+                total(4, fixture.request().full_refresh())
             ],
-            [3.0, 3.0, 3.0, 7.0, 11.0],
+            [3.0, 3.0, 3.0, 7.0, 7.0, 4.0],
             "{kind}"
         );
     }
@@ -334,13 +342,8 @@ fn no_change_of_a_scenario_or_a_command_adds_rows_twice() {
         arrive(&fixture, id);
         run(&fixture);
     }
-    fixture
-        .request()
-        .rerun()
-        .run()
-        .fails()
-        .errors_contain(&["would get its rows a second time"]);
-    fixture.request().rerun_sink("one").run().succeeds();
+    fixture.request().force().run().succeeds();
+    fixture.request().full_refresh().run().succeeds();
     fixture.replace("features/orders.dsl", "name=two", "name=second");
     arrive(&fixture, 2);
     run(&fixture);
@@ -359,7 +362,7 @@ fn rows_by_column_are_not_read_again_as_files_or_dropped() {
     fixture
         .run_all()
         .fails()
-        .errors_contain(&["was read differently"]);
+        .errors_contain(&["E0846", "another `since=`"]);
     fixture.replace("features/orders.dsl", "since=last", "since=id");
     lose_commit(&fixture, "two");
     std::fs::rename(fixture.path("in/1.csv"), fixture.path("in/2.csv")).unwrap();
@@ -367,7 +370,7 @@ fn rows_by_column_are_not_read_again_as_files_or_dropped() {
     fixture
         .run_all()
         .fails()
-        .errors_contain(&["the rows from `in/1.csv` are gone"]);
+        .errors_contain(&["E1801", "some rows are gone"]);
 }
 
 #[test]
@@ -403,9 +406,8 @@ fn a_vacuum_keeps_the_checkpoints_of_recent_versions() {
     assert_eq!(sizes(&fixture), [3; 3]);
 }
 
-/// The table still says that it has read the second file.
 #[test]
-fn a_restore_without_the_checkpoint_is_noticed() {
+fn a_foreign_restore_rewinds_the_checkpoint() {
     let fixture = fixture();
     for id in 0..2 {
         arrive(&fixture, id);
@@ -420,11 +422,8 @@ fn a_restore_without_the_checkpoint_is_noticed() {
         format!("{info}\n{removal}\n"),
     );
     arrive(&fixture, 2);
-    fixture
-        .run_all()
-        .fails()
-        .errors_contain(&["but not its checkpoint", "runi table restore"]);
-    assert_eq!(sizes(&fixture), [1, 2, 2]);
+    run(&fixture);
+    assert_eq!(sizes(&fixture), [3; 3]);
 }
 
 #[test]
@@ -455,8 +454,8 @@ fn a_batch_whose_rows_have_changed_is_not_replaced() {
         );
         arrive(&fixture, 5);
         run(&fixture);
-        // A stream does not read a changed file again.
-        let read_again = if new == "stream=true" { 0 } else { 2 };
+        // Only a cursor can tell which rows of a rewritten file are new.
+        let read_again = if new == "since=id" { 2 } else { 0 };
         assert_eq!(
             sizes(&fixture)[..2],
             [4 + read_again, 2 + read_again],
@@ -482,14 +481,14 @@ fn a_late_row_does_not_hide_one_that_is_gone() {
 }
 
 #[test]
-fn the_checkpoint_of_a_column_never_goes_back() {
+fn a_row_that_returns_is_not_added_again() {
     let fixture = fixture();
     fixture.replace("features/orders.dsl", "since=last", "since=id");
     for id in [100, 50, 100] {
         fixture.write("in/export.csv", format!("id\n{id}\n"));
         run(&fixture);
     }
-    assert_eq!(sizes(&fixture), [1, 1, 0]);
+    assert_eq!(sizes(&fixture), [2, 2, 0]);
 }
 
 #[test]
@@ -511,7 +510,7 @@ fn the_checkpoint_of_a_column_is_not_used_for_another_table() {
     fixture
         .run_all()
         .fails()
-        .errors_contain(&["is a different table"]);
+        .errors_contain(&["E0846", "is not the table"]);
     fixture
         .request()
         .select("copy")

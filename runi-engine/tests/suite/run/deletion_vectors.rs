@@ -247,18 +247,18 @@ fn a_day_with_a_changed_row_cannot_run_again() {
             .request()
             .select("days")
             .backfill(&name, &name)
-            .rerun()
+            .force()
             .run()
     };
     for number in 1..=3 {
         day(number, 1).succeeds();
     }
     assert_eq!(load(&fixture, "100,6,2\n"), "130,131");
-    day(1, 3).errors_contain(&["another writer has rewritten the table"]);
+    day(1, 3).errors_contain(&["E0841", "has rewritten them"]);
     fixture.maintain("out/stock", MaintenanceTask::Compact);
-    day(1, 3).errors_contain(&["another writer has rewritten the table"]);
+    day(1, 3).errors_contain(&["E0841", "has rewritten them"]);
     assert_eq!(load(&fixture, "200,6,2\n"), "130,132");
-    day(2, 3).errors_contain(&["another writer has rewritten the table"]);
+    day(2, 3).errors_contain(&["E0841", "has rewritten them"]);
     day(3, 3).succeeds();
     assert_eq!(sum(&fixture), "130,152");
 }

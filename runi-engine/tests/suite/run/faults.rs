@@ -12,7 +12,7 @@ use runi_io::sink::{
     SinkSpec, SinkWriter, StagedOutput, TransactionalSink,
 };
 use runi_io::{ErrorCategory, StorageError};
-use runi_model::record::RunRecord;
+use runi_model::record::{RowChanges, RunRecord};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -82,6 +82,10 @@ impl StagedOutput for FaultyOutput {
         let plan = self.1.prepare(batch)?;
         self.0.call()?;
         Ok(plan)
+    }
+
+    fn changes(&self) -> RowChanges {
+        self.1.changes()
     }
 
     fn keep(&mut self, is_needed: bool) {

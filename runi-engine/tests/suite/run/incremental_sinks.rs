@@ -473,10 +473,10 @@ fn only_new_files_are_read() {
     assert_eq!(run(), "1,Ann,\n");
     file("a", "2,Bob,,i\n");
     assert_eq!(run(), "1,Ann,\n2,Bob,\n");
-    // The same content again is not new, but another one is.
+    // The same content again is not new, but a further line is.
     file("a", "2,Bob,,i\n");
     assert_eq!(run(), "1,Ann,\n2,Bob,\n");
-    file("a", "2,Rob,,i\n");
+    file("a", "2,Bob,,i\n2,Rob,,i\n");
     assert_eq!(run(), "1,Ann,\n2,Bob,\n2,Rob,\n");
     // A failed run has read nothing.
     file("c", "3,Cem,,i\n");
@@ -557,11 +557,7 @@ fn new_files_need_a_location_for_their_rows() {
         .unwrap()
         .set_modified(times)
         .unwrap();
-    fixture.run_all().succeeds();
-    assert_eq!(
-        fixture.text("out/list.csv"),
-        "id,name,city\n1,Ann,\n2,Bob,\n"
-    );
+    fixture.run_all().fails().errors_contain(&["E0848"]);
 }
 
 #[test]

@@ -60,7 +60,6 @@ fn names(fixture: &Fixture) -> Vec<String> {
     fixture
         .files("out/sales")
         .iter()
-        .filter(|path| !path.contains("/_runi/"))
         .map(|path| path.replace("out/sales/", ""))
         .collect()
 }
@@ -167,6 +166,12 @@ fn each_interval_replaces_its_own_partition() {
 fn a_directory_without_rows_can_be_read() {
     let fixture = fixture("parquet", BY_BOTH);
     load(&fixture, ROWS);
+    fixture.write("in.csv", HEADER);
+    fixture
+        .run_all()
+        .errors_contain(&["all of its 5 rows", "`allow_empty=true`"]);
+
+    edit(&fixture, BY_BOTH, &format!("{BY_BOTH}, allow_empty=true"));
     assert_eq!(load(&fixture, ""), "");
     assert_eq!(names(&fixture), ["part-runi.parquet"]);
     assert_eq!(load(&fixture, ROWS), ROWS);

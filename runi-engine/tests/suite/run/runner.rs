@@ -3,7 +3,7 @@
 use super::support::Fixture;
 use runi_connectors::file_connectors;
 use runi_engine::run::RunOptions;
-use runi_engine::runner::{RunnerEvent, RunnerSummary, run_all};
+use runi_engine::runner::{BackfillError, Runner, RunnerEvent, RunnerRequest, RunnerSummary};
 use runi_io::ErrorCategory;
 use runi_model::ir::Pipeline;
 use runi_model::record::{NotRunReason, RunStatus};
@@ -49,31 +49,39 @@ fn events(
     on_event: &dyn Fn(&str, &RunOptions),
 ) -> (Vec<String>, RunnerSummary) {
     let options = RunOptions::new(root, "test", file_connectors());
+    let request = RunnerRequest {
+        keep_going,
+        ..RunnerRequest::default()
+    };
     let mut told = Vec::new();
-    let mut current = None;
-    let summary = run_all(pipelines, &options, keep_going, &mut |event| {
-        let line = match event {
-            RunnerEvent::Started { pipeline, progress } => {
-                current = Some(progress.clone());
-                format!("started {}", pipeline.slug)
-            }
-            RunnerEvent::Finished(outcome) => {
-                let read = current.take().unwrap().records();
-                format!(
-                    "{} {} after {read} rows",
-                    outcome.record.slug, outcome.record.status
-                )
-            }
-            RunnerEvent::Waiting { pipeline, wait } => {
-                format!("{} waits for {} ms", pipeline.slug, wait.as_millis())
-            }
-            RunnerEvent::MarkerFailed { slug, error } => format!("{slug}: {error}"),
-            RunnerEvent::NotRun(not_run) => format!("{}: {:?}", not_run.slug, not_run.reason),
-        };
+    let mut tell = |line: String| {
         on_event(&line, &options);
         told.push(line);
+    };
+
+    let mut current = None;
+    let runner = Runner::new(pipelines, &options, &request).unwrap();
+    let summary = runner.run(&mut |event| match event {
+        RunnerEvent::Started { pipeline, progress } => {
+            current = Some(progress.clone());
+            tell(format!("started {}", pipeline.slug));
+        }
+        RunnerEvent::Finished {
+            pipeline,
+            outcome,
+            retry_in,
+        } => {
+            let (slug, status) = (&pipeline.slug, outcome.record.status);
+            let read = current.take().unwrap().records();
+            tell(format!("{slug} {status} after {read} rows"));
+            if let Some(wait) = retry_in {
+                tell(format!("{slug} waits for {} ms", wait.as_millis()));
+            }
+        }
+        RunnerEvent::NotRun(not_run) => tell(format!("{}: {:?}", not_run.slug, not_run.reason)),
+        RunnerEvent::Fresh(_) | RunnerEvent::Notice { .. } | RunnerEvent::Due { .. } => {}
     });
-    (told, summary.unwrap())
+    (told, summary)
 }
 
 fn ignore(_: &str, _: &RunOptions) {}
@@ -165,13 +173,11 @@ fn pipelines_in_a_cycle_are_rejected() {
     let documents = serde_json::to_string(&fixture.pipelines()).unwrap();
     let pipelines: Vec<Pipeline> =
         serde_json::from_str(&documents.replace("data/rows.csv", "out/report.csv")).unwrap();
-    let error = run_all(
-        &pipelines,
-        &RunOptions::new(fixture.root(), "test", file_connectors()),
-        true,
-        &mut |event| panic!("{event:?}"),
-    )
-    .unwrap_err();
+    let options = RunOptions::new(fixture.root(), "test", file_connectors());
+    let request = RunnerRequest::default();
+    let Err(BackfillError::Engine(error)) = Runner::new(&pipelines, &options, &request) else {
+        panic!("the cycle was not found");
+    };
     assert_eq!(error.code(), "E0613");
     assert!(
         error
@@ -179,6 +185,38 @@ fn pipelines_in_a_cycle_are_rejected() {
             .contains("`ingest`, `clean`, `report` read each other's output"),
         "{error}"
     );
+}
+
+/// `ingest` retries until `other`, which comes after its whole chain, has finished.
+#[test]
+fn independent_scenarios_run_at_the_same_time() {
+    let fixture = chain(GOOD);
+    let retry = Some(runi_model::ir::ScenarioRetry {
+        times: 16,
+        backoff: runi_model::scalar::Duration { ms: 5 },
+    });
+    let pipelines: Vec<Pipeline> = fixture
+        .pipelines()
+        .into_iter()
+        .map(|pipeline| Pipeline { retry, ..pipeline })
+        .collect();
+    std::fs::rename(fixture.path("data/rows.csv"), fixture.path("later.csv")).unwrap();
+
+    let options = RunOptions {
+        jobs: 2,
+        ..RunOptions::new(fixture.root(), "test", file_connectors())
+    };
+    let request = RunnerRequest::default();
+    let runner = Runner::new(&pipelines, &options, &request).unwrap();
+    let summary = runner.run(&mut |event| {
+        if matches!(event, RunnerEvent::Finished { pipeline, .. } if pipeline.slug == "other") {
+            std::fs::rename(fixture.path("later.csv"), fixture.path("data/rows.csv")).unwrap();
+        }
+    });
+
+    let slugs: Vec<&str> = summary.runs.iter().map(|run| &*run.record.slug).collect();
+    assert_eq!(slugs, ["ingest", "clean", "report", "other"]);
+    assert_eq!(summary.category(), None);
 }
 
 /// The data arrives between two attempts. Errors in the data would only come again.

@@ -63,7 +63,6 @@ fn a_column_tells_which_rows_are_new() {
     );
 }
 
-/// Rows without a value are read by the first run only.
 #[test]
 fn rows_without_a_value_are_read_once() {
     let fixture = fixture("type=csv, path=\"in/orders.csv\", since=at", "mode=append");
@@ -74,7 +73,7 @@ fn rows_without_a_value_are_read_once() {
     );
     assert_eq!(
         load(&fixture, "1,,10\n2,2026-01-02T10:00:00,20\n3,,30\n"),
-        "1,10\n2,20\n"
+        "1,10\n2,20\n3,30\n"
     );
 }
 
@@ -91,10 +90,11 @@ fn another_column_or_name_does_not_add_rows_again() {
         ),
     ] {
         fixture.replace("features/orders.dsl", from, to);
-        fixture
-            .run_scenario("load")
-            .fails()
-            .errors_contain(&["was read differently by earlier runs", "--rerun"]);
+        fixture.run_scenario("load").fails().errors_contain(&[
+            "E0846",
+            "another `since=`",
+            "--full-refresh",
+        ]);
         fixture.replace("features/orders.dsl", to, from);
     }
     assert_eq!(load(&fixture, FIRST), "1,10\n2,20\n");
@@ -108,8 +108,13 @@ fn late_rows_are_found_by_looking_back() {
     );
     assert_eq!(load(&fixture, FIRST), "1,10\n2,20\n");
     let late = "1,2026-01-01T10:00:00,99\n2,2026-01-02T10:00:00,25\n3,2026-01-01T12:00:00,30\n4,2026-01-01T09:00:00,40\n";
-    assert_eq!(load(&fixture, late), "1,10\n2,25\n3,30\n");
-    fixture.request().select("load").rerun().run().succeeds();
+    assert_eq!(load(&fixture, late), "1,99\n2,25\n3,30\n");
+    fixture
+        .request()
+        .select("load")
+        .full_refresh()
+        .run()
+        .succeeds();
     fixture.run_scenario("list").succeeds();
     assert_eq!(
         fixture.text("out/list.csv"),
@@ -120,22 +125,11 @@ fn late_rows_are_found_by_looking_back() {
 #[test]
 fn a_row_from_the_future_does_not_hide_later_ones() {
     let fixture = fixture("type=csv, path=\"in/orders.csv\", since=at", "mode=append");
-    fixture.write(
-        "in/orders.csv",
-        format!("id,at,amount\n{FIRST}3,9999-01-01T00:00:00,30\n"),
-    );
-    fixture
-        .run_scenario("load")
-        .fails()
-        .errors_contain(&["has a row from the future: 9999-01-01T00:00:00"]);
-    fixture.replace(
-        "contracts/order.contract",
-        "at  timestamp",
-        "at  timestamp  @range(max=2100-01-01)",
-    );
+    let rows = format!("{FIRST}3,9999-01-01T00:00:00,30\n");
+    assert_eq!(load(&fixture, &rows), "1,10\n2,20\n3,30\n");
     assert_eq!(
-        load(&fixture, &format!("{FIRST}3,9999-01-01T00:00:00,30\n")),
-        "1,10\n2,20\n"
+        load(&fixture, &(rows + "4,2026-01-03T10:00:00,40\n")),
+        "1,10\n2,20\n3,30\n4,40\n"
     );
 }
 
@@ -165,12 +159,12 @@ fn new_versions_of_a_table_are_read() {
     std::fs::remove_dir_all(fixture.path("in/table")).unwrap();
     for id in 4..10 {
         fixture.write("in/day.csv", format!("id,at,amount\n{id},,{id}0\n"));
-        fixture.request().select("fill").rerun().run().succeeds();
+        fixture.request().select("fill").run().succeeds();
     }
     fixture
         .run_scenario("load")
         .fails()
-        .errors_contain(&["was created again after an earlier run has read it"]);
+        .errors_contain(&["E0846", "is not the table"]);
 }
 
 #[test]
@@ -184,12 +178,7 @@ fn mistakes_have_a_way_out() {
         (
             "since=at",
             "mode=replace, by=at",
-            "each run would replace the rows of earlier ones",
-        ),
-        (
-            "since=at, lookback=1d",
-            "mode=append",
-            "this sink would add them twice",
+            "the new rows of a run would replace all earlier rows",
         ),
         (
             "lookback=1d",
@@ -205,44 +194,11 @@ fn mistakes_have_a_way_out() {
         (
             "since=at, lookback=1",
             "mode=merge",
-            "a duration is a whole number and a unit",
+            "`lookback=` has no unit",
         ),
     ] {
         let fixture = fixture(&format!("type=csv, path=\"in/orders.csv\", {source}"), sink);
         fixture.write("in/orders.csv", "id,at,amount\n");
         fixture.assert_rejected(&[expected]);
-    }
-}
-
-#[test]
-fn intervals_that_replace_the_rows_of_each_other_get_a_warning() {
-    let step = "as orders\n  @step(name=Times)\n    @do keep where at is not null\n    @do day = cast(at as date)\n    \
-                @do text = cast(at as string)\n    @do dt = id\n  @sink";
-    let cases = [
-        ("hour", "day", 1),
-        ("day", "id", 1),
-        ("day", "day", 0),
-        ("hour", "at", 0),
-        ("hour", "\"id, text\"", 0),
-    ];
-    // The name of a column can tell that it has the day.
-    for (unit, by, warnings) in cases
-        .into_iter()
-        .chain([("day", "dt", 0), ("hour", "dt", 1)])
-    {
-        let fixture = fixture(
-            "type=csv, path=\"in/orders.csv\"",
-            &format!("mode=replace, by={by})\n  @interval({unit}"),
-        );
-        fixture.write("in/orders.csv", "id,at,amount\n");
-        fixture.replace("features/orders.dsl", "as orders\n  @sink", step);
-        fixture.replace("features/orders.dsl", "contract=Order, mode", "mode");
-        fixture.assert_accepted();
-        let codes = fixture.codes();
-        assert_eq!(
-            codes.iter().filter(|code| *code == "W0409").count(),
-            warnings,
-            "{unit} by {by}: {codes:?}"
-        );
     }
 }

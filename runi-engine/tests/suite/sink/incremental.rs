@@ -300,68 +300,37 @@ fn a_merge_that_was_interrupted_is_completed() {
     }
 }
 
-/// Somebody else has rewritten one of the files that an interval has added.
 #[test]
-fn an_interval_is_never_partially_replaced() {
+fn a_history_counts_new_closed_and_removed_versions() {
     let root = tempdir().unwrap();
-    let (location, partition) = (delta("table"), ["text".to_owned()]);
-    let load = |inputs: &str| {
-        let spec = SinkSpec {
-            mode: &WriteMode::Append,
-            partition: &partition,
-            ..spec(root.path(), &location, columns(false))
-        };
-        let mut sink = open(&spec).unwrap();
-        let rows = batch(
-            &[(1, 0, Some("a".to_owned())), (2, 0, Some("b".to_owned()))],
-            false,
-        );
-        sink.write(&rows.project(&[0, 1]).unwrap()).unwrap();
-        let identity = runi_model::record::BatchRecord {
-            inputs: inputs.to_owned(),
-            scenario: String::new(),
-        };
-        let batch = BatchIdentity {
-            writer_id: "day".to_owned(),
-            is_interval: true,
-            is_forced: true,
-            identity: Some(identity),
-            ..BatchIdentity::default()
-        };
-        let staged = vec![("out".to_owned(), sink.finish()?)];
-        runi_io::commit::commit_outputs(root.path(), &file_connectors(), staged, &batch, None)
-            .map(|(_, journal)| journal.remove())
+    let mode = WriteMode::History {
+        by: vec!["id".to_owned()],
+        delete: deletes(),
     };
-    load("1").unwrap();
-    load("2").unwrap();
-    let log = root.path().join("table/_delta_log");
-    let files = active_files(&root.path().join("table"));
-    assert_eq!(files.len(), 2, "the first rows are replaced");
-    let add = std::fs::read_to_string(log.join("00000000000000000001.json")).unwrap();
-    let add: serde_json::Value = add
-        .lines()
-        .map(|line| serde_json::from_str(line).unwrap())
-        .find(|line: &serde_json::Value| line["add"].is_object())
+    let load = |changes: &[Change]| {
+        let location = delta("table");
+        let mut sink = open(&SinkSpec {
+            mode: &mode,
+            query_engine: Some(Arc::new(runi_sql::DataFusionSinkQueries)),
+            ..spec(root.path(), &location, columns(true))
+        })
         .unwrap();
-    let path = add["add"]["path"].as_str().unwrap();
-    let decoded = path.replace("%3D", "=");
-    let moved = decoded.replace("part-", "compacted-");
-    std::fs::copy(
-        root.path().join("table").join(&decoded),
-        root.path().join("table").join(&moved),
-    )
-    .unwrap();
-    let mut other = add.clone();
-    other["add"]["path"] = moved.into();
-    let remove = serde_json::json!({ "remove": { "path": path, "dataChange": false, "deletionTimestamp": 1 } });
-    std::fs::write(
-        log.join("00000000000000000002.json"),
-        format!("{remove}\n{other}\n"),
-    )
-    .unwrap();
-    let error = load("3").unwrap_err().to_string();
-    assert!(
-        error.contains("another writer has rewritten the table"),
-        "{error}"
-    );
+        sink.write(&batch(changes, true)).unwrap();
+
+        let mut staged = sink.finish().unwrap();
+        let prepared = staged.prepare(&BatchIdentity::default()).unwrap();
+        let connectors = file_connectors();
+        let sink = connectors.get(&location).unwrap().sink().unwrap();
+        sink.commit(vec![prepared]).remove(0).unwrap();
+
+        let counts = staged.changes();
+        (counts.inserted, counts.updated, counts.deleted)
+    };
+    let text = |text: &str| Some(text.to_owned());
+
+    assert_eq!(load(&[(1, 0, text("a")), (2, 0, text("a"))]), (2, 0, 0));
+    assert_eq!(load(&[(1, 5, text("b")), (2, 5, text("a"))]), (1, 1, 0));
+    // The correction undoes the second version, and reopens the first.
+    assert_eq!(load(&[(1, 5, text("a"))]), (0, 1, 1));
+    assert_eq!(load(&[(2, 7, None)]), (0, 1, 0));
 }

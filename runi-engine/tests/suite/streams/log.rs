@@ -9,7 +9,8 @@ use runi_io::sink::{
 };
 use runi_io::source::{
     Blob, DataFile, DecodedBatch, InputFile, LogConnection, LogSource, OpenSource,
-    PartitionOffsets, ReadAt, ReadOptions, Source, SourcePiece, SourceReader, SourceSpec,
+    PartitionOffsets, ReadAt, ReadOptions, RecordStamp, Source, SourcePiece, SourceReader,
+    SourceSpec,
 };
 use runi_model::ir::{Compression, DataLocation};
 use std::collections::BTreeMap;
@@ -26,6 +27,7 @@ type Partition = (u64, Vec<String>);
 pub(super) struct Topic {
     pub(super) partitions: Arc<Mutex<BTreeMap<i32, Partition>>>,
     pub(super) is_down: Arc<AtomicBool>,
+    last_read: Arc<Mutex<BTreeMap<i32, RecordStamp>>>,
 }
 
 impl Topic {
@@ -64,6 +66,9 @@ impl LogConnection for Topic {
         offsets: &PartitionOffsets,
         options: &ReadOptions,
     ) -> Result<OpenSource, StorageError> {
+        let stamps = self.last_records(offsets)?;
+        self.last_read.lock().unwrap().extend(stamps);
+
         let partitions = self.partitions.lock().unwrap();
         let file = |(partition, range): (&i32, &std::ops::Range<u64>)| {
             assert!(
@@ -92,6 +97,27 @@ impl LogConnection for Topic {
             reader: Box::new(WithOffsets(source.reader)),
             ..source
         })
+    }
+
+    fn last_read(&self) -> BTreeMap<i32, RecordStamp> {
+        self.last_read.lock().unwrap().clone()
+    }
+
+    fn last_records(
+        &self,
+        offsets: &PartitionOffsets,
+    ) -> Result<BTreeMap<i32, RecordStamp>, StorageError> {
+        let partitions = self.partitions.lock().unwrap();
+        let stamp = |(partition, range): (&i32, &std::ops::Range<u64>)| {
+            let offset = range.clone().next_back()?;
+            let stamp = RecordStamp {
+                offset,
+                timestamp: None,
+                bytes: partitions[partition].1[offset as usize].len() as u64,
+            };
+            Some((*partition, stamp))
+        };
+        Ok(offsets.iter().filter_map(stamp).collect())
     }
 }
 

@@ -128,7 +128,7 @@ fn old_versions_are_deleted_with_the_files_that_only_they_need() {
     );
     assert!(!fixture.exists(&entry("out/merged", 18)) && fixture.exists(&entry("out/merged", 19)));
     assert_eq!(
-        [".checkpoint.", "deletion_vector_", "part-", "checkpoint-"].map(|part| count(
+        [".checkpoint.", "deletion_vector_", "part-", "state-"].map(|part| count(
             &fixture,
             "out/merged",
             part

@@ -3,7 +3,7 @@
 use super::log::Topic;
 use super::{EVENT, SINKS, arrive, event, fixture, options, quarantined, with_logs};
 use runi_connectors::delta::MaintenanceTask;
-use runi_engine::run::{StreamMode, StreamRunner};
+use runi_engine::run::{StreamMode, StreamRunner, run};
 use std::time::Duration;
 use test_support::number;
 
@@ -174,7 +174,7 @@ fn a_table_gets_log_checkpoints_and_loses_old_stream_checkpoints() {
     assert_eq!(
         (
             fixture.table("out/table").len(),
-            count("checkpoint-"),
+            count("state-"),
             count(".checkpoint.")
         ),
         (22, 20, 2)
@@ -182,6 +182,24 @@ fn a_table_gets_log_checkpoints_and_loses_old_stream_checkpoints() {
     fixture.assert_maintenance_fails(
         "out/table",
         MaintenanceTask::Restore(1),
-        &["what had been read at version 1"],
+        &["what had been loaded at version 1"],
     );
+}
+
+#[test]
+fn a_topic_that_was_created_again_is_not_resumed_at_its_old_offsets() {
+    let (fixture, topic) = (fixture(&[TABLE]), Topic::default());
+    let pipeline = with_logs(&fixture);
+    let mut options = options(&fixture, &topic, &Topic::default());
+    let send = |ids: std::ops::Range<u64>| topic.add(0, ids.map(|id| event(id, "ann", 0, 1)));
+    send(0..2);
+    assert!(run(&pipeline, &options).error.is_none());
+
+    topic.partitions.lock().unwrap().clear();
+    send(100..104);
+    assert_eq!(run(&pipeline, &options).error.unwrap().code(), "E1801");
+
+    options.stream.accepts_gaps = true;
+    assert!(run(&pipeline, &options).error.is_none());
+    assert_eq!(fixture.table("out/table").len(), 6);
 }

@@ -283,6 +283,15 @@ impl SqlTypeMapper {
                         precision: 38,
                         scale: 9,
                     }),
+                    // A quotient has at least 16 significant digits, and often 20 places.
+                    DdlDialect::Postgres => ColumnType::lossy(
+                        DataType::Decimal {
+                            precision: 38,
+                            scale: 20,
+                        },
+                        "the number has no precision; it is read as `decimal(38, 20)`, and a value \
+                         with more than 18 digits before or 20 after the point is quarantined",
+                    ),
                     _ => ColumnType::lossy(
                         DataType::Decimal {
                             precision: 38,

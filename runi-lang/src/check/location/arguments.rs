@@ -12,8 +12,8 @@ use runi_model::diagnostics::workspace::{LITERAL_SECRET, literal_secret};
 use runi_model::diagnostics::{nearest, quoted_list};
 use runi_model::glob::MAX_PATH;
 use runi_model::ir::{
-    CONNECTOR_TYPES, Compression, ConnectorType, CsvDialect, DataLocation, DatabaseSystem,
-    OBJECT_SCHEMES, POSTGRES, StorageFormat, is_bucket, scheme, userinfo,
+    CONNECTOR_TYPES, Compression, ConnectorType, CsvDialect, CursorLookback, DataLocation,
+    DatabaseSystem, OBJECT_SCHEMES, POSTGRES, StorageFormat, is_bucket, scheme, userinfo,
 };
 use runi_model::scalar::Duration;
 use std::collections::BTreeMap;
@@ -51,6 +51,11 @@ impl EndpointArguments<'_, '_> {
                 "metadata",
                 "deletion_vectors",
                 "time_travel",
+                "allow_empty",
+                "allow_overlap",
+                "allow_late",
+                "per_batch",
+                "retract",
             ]
             .contains(&key)
                 || CONNECTOR_TYPES
@@ -443,6 +448,11 @@ impl EndpointArguments<'_, '_> {
         }
     }
 
+    /// Reads an option that only sinks have, and that is off by default.
+    pub(super) fn sink_flag(&mut self, key: &str) -> bool {
+        self.kind == EndpointKind::Sink && self.boolean(key, false)
+    }
+
     /// Reads `compression=`. A value that the extension implies becomes `Auto`, so that stating it
     /// is not a change.
     pub(super) fn compression(&mut self, path: &str) -> Compression {
@@ -491,15 +501,17 @@ impl EndpointArguments<'_, '_> {
             return Some(SinceArgument::Last);
         }
 
-        let lookback = lookback.and_then(|lookback| match lookback.text.parse::<Duration>() {
-            Ok(time) => Some(time),
-            Err(why) => {
-                self.report(
-                    lookback.span,
-                    format!("`lookback=` must be a duration, not `{}`", lookback.text),
-                    &why.to_string(),
-                );
-                None
+        let lookback = lookback.and_then(|lookback| {
+            let text = &lookback.text;
+            match (text.parse::<u64>(), text.parse::<Duration>()) {
+                (Ok(values), _) => Some(CursorLookback::Values(values)),
+                (_, Ok(time)) => Some(CursorLookback::Time(time)),
+                (_, Err(why)) => {
+                    let message =
+                        format!("`lookback=` must be a duration or a number, not `{text}`");
+                    self.report(lookback.span.clone(), message, &why.to_string());
+                    None
+                }
             }
         });
 
@@ -624,6 +636,17 @@ impl EndpointArguments<'_, '_> {
             ),
             ("by", &[SinkMode::Replace], "`mode=replace`"),
             (
+                "retract",
+                &[SinkMode::Merge, SinkMode::Replace],
+                "`mode=merge` or `mode=replace`",
+            ),
+            ("allow_overlap", &[SinkMode::Replace], "`mode=replace`"),
+            (
+                "allow_late",
+                &[SinkMode::Merge, SinkMode::History],
+                "`mode=merge` or `mode=history`",
+            ),
+            (
                 "deletion_vectors",
                 &[SinkMode::Merge, SinkMode::History, SinkMode::Replace],
                 "`mode=merge`, `mode=history` or `mode=replace`",
@@ -696,10 +719,19 @@ impl EndpointArguments<'_, '_> {
                 "delete",
                 "partition",
                 "metadata",
+                "allow_empty",
+                "allow_overlap",
+                "allow_late",
+                "per_batch",
+                "retract",
             ],
         };
         if self.kind == EndpointKind::Sink && ty == "delta" {
             known.extend(["deletion_vectors", "time_travel"]);
+        }
+        // A topic has its own `key=`.
+        if self.kind == EndpointKind::Sink && ty != runi_model::ir::KAFKA {
+            known.push("key");
         }
         known.extend(
             ConnectorType::find(&ty)

@@ -6,6 +6,7 @@
 mod brokers;
 mod compatibility;
 mod connections;
+mod datasets;
 mod packages;
 mod plugins;
 mod read;
@@ -14,6 +15,7 @@ mod trust;
 mod variables;
 
 pub use connections::ConnectionConfig;
+pub use datasets::DatasetDefaults;
 pub use packages::{InvalidGitSource, PACKAGES, PackageSource, is_package_name};
 pub use plugins::{PLUGINS, PluginSettings};
 pub use read::{ParsedManifest, is_secret_reference, read};
@@ -159,6 +161,9 @@ pub struct Environment {
     pub sources: BTreeMap<String, EndpointOverride>,
     /// Sink argument overrides, by sink name or `<scenario-slug>.<sink name>`.
     pub sinks: BTreeMap<String, EndpointOverride>,
+    /// Where sinks write if they only have a name.
+    #[serde(default)]
+    pub datasets: DatasetDefaults,
     /// Alert targets by name. A target is a path or an http(s) address.
     pub alerts: BTreeMap<String, String>,
     /// Database and Kafka connections by name.
@@ -214,6 +219,7 @@ impl Environment {
             vars: BTreeMap::new(),
             sources: BTreeMap::new(),
             sinks: BTreeMap::new(),
+            datasets: DatasetDefaults::default(),
             alerts: BTreeMap::new(),
             connections: BTreeMap::new(),
             stores: BTreeMap::new(),

@@ -4,7 +4,7 @@
 //! still used, so that a typo in `[env.prod]` does not hide the problems of a feature.
 
 use super::{EDITIONS, EndpointOverride, Environment, LintLevel, SecretSource, WorkspaceManifest};
-use super::{connections, packages, stores, trust, variables};
+use super::{connections, datasets, packages, stores, trust, variables};
 use crate::workspace::files::leaves_workspace;
 use crate::workspace::processing::{self, ProcessingDetails};
 use crate::workspace::toml_reader::{TomlReader, TomlValue, span_of};
@@ -239,6 +239,7 @@ fn read_environment(
         "vars",
         "sources",
         "sinks",
+        "datasets",
         "alerts",
         "connections",
         "stores",
@@ -285,6 +286,9 @@ fn read_environment(
         }
     }
 
+    if let Some(defaults) = datasets::read(reader, table) {
+        environment.datasets = defaults;
+    }
     if let Some(alerts) = reader.table(table, "alerts") {
         environment.alerts.extend(reader.scalars(alerts));
     }

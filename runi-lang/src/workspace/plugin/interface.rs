@@ -17,7 +17,7 @@ const NAME: &str =
     "a name that begins with a lower-case letter, and has only such letters, digits and `_`";
 
 /// The arguments that all sources or sinks have, and the options that Runi sets itself.
-const RESERVED: [&str; 15] = [
+const RESERVED: &[&str] = &[
     "type",
     "path",
     "contract",
@@ -31,6 +31,11 @@ const RESERVED: [&str; 15] = [
     "delete",
     "partition",
     "metadata",
+    "allow_empty",
+    "allow_overlap",
+    "allow_late",
+    "per_batch",
+    "retract",
     "cursor",
     "batch",
 ];
@@ -292,7 +297,7 @@ fn declared_type(
         reader.problems.push(problem);
     }
 
-    let mut known = BTreeSet::from(RESERVED.map(str::to_owned));
+    let mut known: BTreeSet<String> = RESERVED.iter().map(|&name| name.to_owned()).collect();
     let [options, secrets] = ["options", "secrets"].map(|key| {
         let mut names = reader.strings(table, key).unwrap_or_default();
         names.retain(|name| {

@@ -15,6 +15,7 @@ const WITHOUT_EXAMPLES: &[(&str, &str)] = &[
     ("E0002", "a page holds no zero bytes"),
     ("E0003", "a page is smaller than the limit"),
     ("E0004", "fifty problems of other codes come with it"),
+    ("E0513", "only a build reports it"),
     ("E0609", "the default environment needs no secret"),
     ("E0610", "files in memory can always be read"),
 ];

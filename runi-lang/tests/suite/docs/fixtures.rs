@@ -27,7 +27,7 @@ fn check(findings: &mut Findings, dir: &Path, files: &[Fence], from: Severity) {
 #[test]
 fn the_large_fixtures_have_no_errors() {
     let mut findings = Findings::default();
-    for dir in ["fixtures/flights", "fixtures/trades"].map(repository_path) {
+    for dir in ["fixtures/flights", "fixtures/shop", "fixtures/trades"].map(repository_path) {
         check(&mut findings, &dir, &load(&dir), Severity::Error);
     }
     findings.assert_empty();

@@ -20,8 +20,8 @@ family! {
              it; datacontract-cli tests live data.";
 
     /// A sink without a contract promises nothing, but a scenario that reads its file under a
-    /// contract needs the columns of that contract. The pipeline lost one of them, so the next run
-    /// of that scenario stops with `E0804`, although every file of the workspace still compiles.
+    /// contract needs the columns of that contract. The pipeline lost one of them, so that scenario
+    /// no longer compiles (`E0132`), or, in another workspace, its next run stops with `E0804`.
     /// Runi compares with the consumers' contracts in the new version: if you remove the field
     /// there in the same pull request, nothing breaks. It is better to give the sink a contract,
     /// which also protects consumers outside this workspace.

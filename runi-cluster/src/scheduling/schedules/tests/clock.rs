@@ -118,6 +118,36 @@ fn no_day_is_lost_when_a_time_moves_across_midnight_of_utc() {
 }
 
 #[test]
+fn each_tick_repeats_the_lookback() {
+    let mut replay = Replay::new(
+        at("2026-01-05"),
+        &[("a", cron("0 6 * * *", "UTC"), "day", &[])],
+    );
+    replay.deployment.scenarios.get_mut("a").unwrap().lookback = std::num::NonZeroU16::new(2);
+    assert_eq!(
+        replay.tick(at("2026-01-05T06")),
+        "a 2026-01-02, a 2026-01-03, a 2026-01-04"
+    );
+
+    // A day that is caught up runs only once.
+    replay.active.clear();
+    assert_eq!(
+        replay.tick(at("2026-01-07T06")),
+        "a 2026-01-04, a 2026-01-05, a 2026-01-06"
+    );
+}
+
+#[test]
+fn a_local_day_is_complete_at_local_midnight() {
+    let schedule = cron("30 0 * * *", "Europe/Paris");
+    let mut replay = Replay::new(
+        at("2026-01-05"),
+        &[("a", schedule, "day Europe/Paris", &[])],
+    );
+    assert_eq!(replay.tick(at("2026-01-06")), "a 2026-01-05");
+}
+
+#[test]
 fn catching_up_has_limits() {
     let limited = |days: u64| Schedule {
         catch_up: Duration {

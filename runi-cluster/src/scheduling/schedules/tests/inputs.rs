@@ -212,5 +212,5 @@ fn a_day_follows_when_all_writers_have_completed_it() {
         ["days", "both", "days"].map(|name| replay.publish(name)),
         ["both 2026-01-01", "", "both 2026-01-02"]
     );
-    assert!(replay.active[0].rerun);
+    assert!(replay.active[0].force);
 }

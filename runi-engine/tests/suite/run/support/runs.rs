@@ -2,30 +2,26 @@
 
 use super::{Fixture, STACK_SIZE, assert_contains, describe};
 use runi_connectors::file_connectors;
-use runi_engine::run::{RerunPlan, RunOptions, StreamOptions};
-use runi_engine::runner::{BackfillPlanner, IntervalRange, RunnerSummary};
+use runi_engine::run::{RunOptions, StreamOptions};
+use runi_engine::runner::{IntervalRange, Runner, RunnerRequest, RunnerSummary};
 use runi_io::ErrorCategory;
+use runi_io::dataset::Resolution;
 use runi_io::secret::SecretOrigin;
 use runi_lang::workspace::MissingRequirements;
 use runi_model::ir::Pipeline;
 use runi_model::record::RunRecord;
 use runi_sql::DataFusionEngine;
 
-/// Selects scenarios and options. By default, all scenarios run.
+/// Selects scenarios and options. By default, all scenarios run. Only intervals are skipped if they
+/// are fresh, so that repeating a run tests the sinks.
 #[must_use]
 pub(crate) struct RunRequest<'a> {
     fixture: &'a Fixture,
     selectors: Vec<String>,
     intervals: IntervalRange,
-    rerun: RerunTarget<'a>,
+    force: bool,
+    resolution: Resolution,
     stream: StreamOptions,
-}
-
-#[derive(Clone, Copy)]
-enum RerunTarget<'a> {
-    Nothing,
-    Sink(&'a str),
-    Everything,
 }
 
 impl<'a> RunRequest<'a> {
@@ -34,7 +30,8 @@ impl<'a> RunRequest<'a> {
             fixture,
             selectors: Vec::new(),
             intervals: IntervalRange::default(),
-            rerun: RerunTarget::Nothing,
+            force: false,
+            resolution: Resolution::Strict,
             stream: StreamOptions::default(),
         }
     }
@@ -54,13 +51,13 @@ impl<'a> RunRequest<'a> {
         self
     }
 
-    pub(crate) fn rerun(mut self) -> Self {
-        self.rerun = RerunTarget::Everything;
+    pub(crate) fn force(mut self) -> Self {
+        self.force = true;
         self
     }
 
-    pub(crate) fn rerun_sink(mut self, sink: &'a str) -> Self {
-        self.rerun = RerunTarget::Sink(sink);
+    pub(crate) fn full_refresh(mut self) -> Self {
+        self.resolution = Resolution::FullRefresh;
         self
     }
 
@@ -107,13 +104,19 @@ impl<'a> RunRequest<'a> {
         }
 
         let options = self.options(&workspace.manifest().name, &selected.pipelines);
-        let mut planner = BackfillPlanner::new(&selected.pipelines, &options);
-        let now = chrono::Utc::now().timestamp();
-        let planned = planner.plan(self.intervals, now, &mut |_, _| {}).unwrap();
-        let summary = planner.run(&planned, &options, false, &mut |_| {}).unwrap();
+        let never_skipped = selected
+            .pipelines
+            .iter()
+            .filter(|pipeline| pipeline.interval.is_none())
+            .map(|pipeline| pipeline.slug.clone());
+        let request = RunnerRequest {
+            range: self.intervals,
+            never_skipped: never_skipped.collect(),
+            ..RunnerRequest::default()
+        };
 
-        assert_eq!(planner.failure(), None, "interval markers are unusable");
-        RunReport::new(summary)
+        let runner = Runner::new(&selected.pipelines, &options, &request).unwrap();
+        RunReport::new(runner.run(&mut |_| {}))
     }
 
     /// The options of the `dev` environment, which generates all secrets.
@@ -125,16 +128,11 @@ impl<'a> RunRequest<'a> {
             .flat_map(Pipeline::secrets)
             .map(|reference| (reference.clone(), SecretOrigin::Generated))
             .collect();
-        let scope = self.intervals.rerun_scope();
-        let rerun = match self.rerun {
-            RerunTarget::Nothing => RerunPlan::default(),
-            RerunTarget::Sink(sink) => RerunPlan::new(Some(sink), scope, pipelines, &[]).unwrap(),
-            RerunTarget::Everything => RerunPlan::new(None, scope, pipelines, &[]).unwrap(),
-        };
 
         RunOptions {
             secrets,
-            rerun,
+            force: self.force,
+            resolution: self.resolution,
             stream: self.stream.clone(),
             ..RunOptions::new(root, project, connectors)
         }

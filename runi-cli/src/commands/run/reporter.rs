@@ -1,0 +1,166 @@
+//! Prints the events of `runi run`: one line for each scenario or interval, its problems, and a
+//! total.
+
+use super::{not_run_reason, print_errors};
+use crate::cli::GlobalArgs;
+use crate::intervals::print_notice;
+use crate::progress::ProgressThread;
+use crate::render::run::{problems, run_line, to_text};
+use crate::render::status::{fresh_line, run_name};
+use crate::render::text::{elapsed, number};
+use crate::shell::{Shell, StatusTone, status_line};
+use crate::telemetry::TelemetryExporter;
+use runi_engine::run::{InputProgress, RunOutcome};
+use runi_engine::runner::{RunnerEvent, RunnerSummary};
+use runi_engine::status::Status;
+use runi_model::ir::Pipeline;
+use runi_model::record::{NotRunReason, RunStatus};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// How many scenarios that were not run are listed. The others are counted.
+const NOT_RUN_SHOWN: usize = 5;
+
+pub(super) struct RunReporter<'a> {
+    global: &'a GlobalArgs,
+    shell: &'a Shell,
+    exports: TelemetryExporter<'a>,
+    /// Whether stdout gets the report for people.
+    is_shown: bool,
+    started: Instant,
+    /// The current attempts, oldest first. Only the oldest one has a progress bar.
+    running: Vec<(String, Arc<InputProgress>, Instant)>,
+    progress_bar: Option<ProgressThread>,
+    not_run: usize,
+}
+
+impl<'a> RunReporter<'a> {
+    pub(super) fn new(
+        exports: TelemetryExporter<'a>,
+        is_json: bool,
+        global: &'a GlobalArgs,
+        shell: &'a Shell,
+    ) -> Self {
+        Self {
+            global,
+            shell,
+            exports,
+            is_shown: !is_json && !global.quiet,
+            started: Instant::now(),
+            running: Vec::new(),
+            progress_bar: None,
+            not_run: 0,
+        }
+    }
+
+    pub(super) fn report(&mut self, event: RunnerEvent<'_>) {
+        // Lines would end up behind the bar.
+        self.progress_bar = None;
+
+        match event {
+            RunnerEvent::Fresh(fresh) => self.print(&fresh_line(&fresh.slug, &fresh.intervals)),
+            RunnerEvent::Notice { pipeline, notice } => {
+                print_notice(pipeline, notice, self.global, self.shell);
+            }
+            RunnerEvent::Due { pipeline, run } => {
+                let reason = run.status.as_ref().and_then(Status::reason);
+                if let Some(reason) = reason.filter(|_| self.global.verbose > 0) {
+                    let text = format!("{}: {reason}", run_name(&pipeline.slug, run.interval));
+                    self.print(&status_line(StatusTone::Note, "Running", &text));
+                }
+            }
+            RunnerEvent::Started { pipeline, progress } => {
+                self.exports.started(pipeline, progress);
+                let attempt = (pipeline.slug.clone(), Arc::clone(progress), Instant::now());
+                self.running.push(attempt);
+            }
+            RunnerEvent::Finished {
+                pipeline,
+                outcome,
+                retry_in,
+            } => self.finished(pipeline, outcome, retry_in),
+            RunnerEvent::NotRun(scenario) => {
+                self.not_run += 1;
+                if self.not_run <= NOT_RUN_SHOWN {
+                    self.shell
+                        .status(StatusTone::Warn, "Skipped", &not_run_reason(scenario));
+                }
+            }
+        }
+
+        self.progress_bar = self.running.first().map(|(slug, progress, started)| {
+            ProgressThread::start(self.shell, slug, progress, *started)
+        });
+    }
+
+    fn finished(&mut self, pipeline: &Pipeline, outcome: &RunOutcome, retry_in: Option<Duration>) {
+        let record = &outcome.record;
+        self.running.retain(|(slug, ..)| *slug != pipeline.slug);
+        self.exports.finished(record, retry_in.is_some());
+
+        if self.global.verbose > 0 {
+            self.print(&to_text(record));
+            self.print(&run_line(pipeline, record));
+        } else {
+            self.print(&run_line(pipeline, record));
+            self.print(&problems(record));
+        }
+
+        print_errors(outcome, self.shell);
+        if let Some(wait) = retry_in {
+            super::print_retry(&pipeline.slug, wait, self.shell);
+        }
+    }
+
+    /// Prints the total, and flushes the telemetry.
+    pub(super) fn finish(self, summary: &RunnerSummary) {
+        if self.not_run > NOT_RUN_SHOWN {
+            let text = format!("{} more", self.not_run - NOT_RUN_SHOWN);
+            self.shell.status(StatusTone::Warn, "Skipped", &text);
+        }
+
+        let tone = match summary.category() {
+            None => StatusTone::Good,
+            Some(_) => StatusTone::Bad,
+        };
+        let text = format!("{} in {}", totals(summary), elapsed(self.started));
+        self.print(&status_line(tone, "Finished", &text));
+
+        let mut not_run = summary.not_run.iter();
+        if not_run.any(|scenario| matches!(scenario.reason, NotRunReason::Stopped { .. })) {
+            self.shell
+                .help("`--keep-going` runs scenarios that do not depend on a failed one");
+        }
+    }
+
+    fn print(&self, text: &str) {
+        if self.is_shown {
+            self.shell.print(text);
+        }
+    }
+}
+
+/// Counts runs by their outcome, such as `3 ran, 197 fresh`. Each interval counts as one.
+fn totals(summary: &RunnerSummary) -> String {
+    let runs = |status: RunStatus| {
+        let runs = summary.runs.iter();
+        runs.filter(|run| run.record.status == status).count()
+    };
+    let fresh = summary
+        .fresh
+        .iter()
+        .map(|fresh| fresh.intervals.len().max(1));
+
+    let mut text = format!("{} ran", number(runs(RunStatus::Succeeded) as u64));
+    for (count, word) in [
+        (fresh.sum::<usize>(), "fresh"),
+        (runs(RunStatus::Failed), "failed"),
+        (runs(RunStatus::Interrupted), "interrupted"),
+        (summary.not_run.len(), "skipped"),
+    ] {
+        if count > 0 {
+            text += &format!(", {} {word}", number(count as u64));
+        }
+    }
+    text
+}

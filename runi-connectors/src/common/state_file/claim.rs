@@ -1,0 +1,73 @@
+//! The write-ahead record of a load that is changing rows.
+//!
+//! Object stores have no locks, so a claim also keeps out the overlapping loads that were planned
+//! before it. A load that is planned later cannot tell whether the claimant is still alive. It takes
+//! the claim over, and only the first of the two can record its state.
+
+use runi_io::dataset::{DatasetState, Fingerprint, LoadId};
+use runi_model::interval::Interval;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use uuid::Uuid;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Claim {
+    pub(super) commit: Uuid,
+    pub(super) writer: String,
+    pub(super) interval: Option<Interval>,
+    /// The ID of the interval's rows. `None` without an interval.
+    pub(super) load: Option<LoadId>,
+    pub(super) scope: ClaimScope,
+}
+
+/// The rows that a load may change.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum ClaimScope {
+    /// The file, directory or table that the interval has to itself.
+    Interval { is_overwrite: bool },
+    /// Some files of a directory, by their keys in its witness.
+    Files(BTreeSet<Fingerprint>),
+    /// A whole directory.
+    All,
+}
+
+impl Claim {
+    pub(super) fn overlaps(&self, other: &Self) -> bool {
+        match (&self.scope, &other.scope) {
+            (ClaimScope::All, _) | (_, ClaimScope::All) => true,
+            (ClaimScope::Files(own), ClaimScope::Files(others)) => {
+                other.is_of(&self.writer, self.interval) || !own.is_disjoint(others)
+            }
+            _ => self.interval == other.interval,
+        }
+    }
+
+    pub(super) fn is_of(&self, writer: &str, interval: Option<Interval>) -> bool {
+        self.writer == writer && self.interval == interval
+    }
+
+    /// Whether the claim lists the file with this key.
+    pub(super) fn lists(&self, key: Fingerprint) -> bool {
+        matches!(&self.scope, ClaimScope::Files(keys) if keys.contains(&key))
+    }
+
+    /// Removes the provenance of the load that this one repeats or follows.
+    pub(super) fn retract(&self, state: &mut DatasetState) {
+        let affects_all = self.scope == ClaimScope::Interval { is_overwrite: true };
+        let writers = state
+            .writers
+            .iter_mut()
+            .filter(|(id, _)| affects_all || **id == self.writer);
+
+        for (_, writer) in writers {
+            if let Some(interval) = self.interval {
+                writer.intervals.0.remove(&interval);
+            } else if let Some((_, last)) = &mut writer.last {
+                // Without its inputs, the load is neither fresh nor repeated.
+                last.inputs = None;
+                last.input_versions = None;
+            }
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! The state of a dataset whose intervals each have their own file, directory or table.
+//!
+//! It has no witness, whose size would grow with every interval. An interval is loaded if it is
+//! recorded and its output exists.
+
+use super::listing::OutputIndex;
+use super::{StateDocument, StateFile, child, locate};
+use crate::object::ObjectStores;
+use runi_io::StorageError;
+use runi_io::connector::{STATE_DIRECTORY, StateTarget};
+use runi_io::dataset::{DatasetState, Fingerprint, LoadRecord, RowIntegrity, StoredDataset};
+use runi_io::path::state_directory;
+use runi_model::glob::trim_path;
+use runi_model::ir::scheme;
+use std::path::Path;
+
+const BOUNDS: [&str; 2] = ["${start}", "${end}"];
+
+/// Whether each interval has its own output at this path.
+pub(crate) fn is_template(path: &str) -> bool {
+    BOUNDS.iter().any(|bound| path.contains(bound))
+}
+
+/// A path with `${start}` or `${end}`, split after the directory that all intervals share.
+struct Template<'a> {
+    /// Empty, or ends with `/`.
+    directory: &'a str,
+    rest: &'a str,
+}
+
+impl<'a> Template<'a> {
+    fn parse(path: &'a str) -> Self {
+        let path = trim_path(path);
+        let first_bound = BOUNDS.iter().filter_map(|bound| path.find(bound)).min();
+        let fixed = first_bound.and_then(|end| path.get(..end)).unwrap_or(path);
+
+        let (directory, rest) = path.split_at(fixed.rfind('/').map_or(0, |slash| slash + 1));
+        Self { directory, rest }
+    }
+
+    fn state_file(&self, state_directory: &Path) -> StateFile {
+        let name = format!("{}.state", Fingerprint::of([self.rest]));
+        StateFile(child(state_directory, name))
+    }
+}
+
+impl StateFile {
+    /// The file that a sink with this path writes.
+    pub(super) fn of_template(root: &Path, path: &str) -> Result<Self, StorageError> {
+        let template = Template::parse(path);
+        let directory = match scheme(path) {
+            Some(_) => child(Path::new(template.directory), STATE_DIRECTORY),
+            None => state_directory(root, template.directory)?,
+        };
+        Ok(template.state_file(&directory))
+    }
+}
+
+/// Reads the state file of a location that [`is_template`].
+pub(super) fn read_template(
+    stores: &ObjectStores,
+    target: &StateTarget<'_>,
+) -> Result<StateDocument, StorageError> {
+    let template = Template::parse(&target.location.path);
+    let directory = locate(target.root, template.directory);
+    let file = template.state_file(&child(&directory, STATE_DIRECTORY));
+    file.read(stores)
+}
+
+/// As [`StateStore::load`](runi_io::connector::StateStore::load), for a location that
+/// [`is_template`]. Intervals whose output was deleted are left out.
+///
+/// # Errors
+/// When the state or the shared directory cannot be read.
+pub(crate) fn load_intervals(
+    stores: &ObjectStores,
+    target: &StateTarget<'_>,
+) -> Result<StoredDataset, StorageError> {
+    let Some(mut state) = read_template(stores, target)?.trusted_state() else {
+        return Ok(StoredDataset::default());
+    };
+
+    let had_intervals = records(&state).next().is_some();
+    let template = Template::parse(&target.location.path);
+    let directory = locate(target.root, template.directory);
+    let outputs = OutputIndex::of(stores, &directory)?;
+    for interval in std::mem::take(&mut state.outdated.intervals) {
+        if outputs.contains(&interval.in_path(template.rest))? {
+            state.outdated.intervals.insert(interval);
+        }
+    }
+    for writer in state.writers.values_mut() {
+        let mut missing = Vec::new();
+        for interval in writer.intervals.0.keys() {
+            if !outputs.contains(&interval.in_path(template.rest))? {
+                missing.push(*interval);
+            }
+        }
+        for interval in missing {
+            writer.intervals.0.remove(&interval);
+        }
+    }
+
+    let is_emptied = had_intervals && records(&state).next().is_none();
+    let has_rows = records(&state).any(|record| record.rows > 0);
+    Ok(StoredDataset {
+        state: Some(state),
+        integrity: if is_emptied {
+            RowIntegrity::Emptied
+        } else {
+            RowIntegrity::Intact
+        },
+        has_rows,
+    })
+}
+
+/// The number of rows that the intervals of [`load_intervals`] have loaded.
+///
+/// # Errors
+/// As [`load_intervals`].
+pub(crate) fn count_interval_rows(
+    stores: &ObjectStores,
+    target: &StateTarget<'_>,
+) -> Result<u64, StorageError> {
+    let stored = load_intervals(stores, target)?;
+    let rows = stored.state.iter().flat_map(records).map(|load| load.rows);
+    Ok(rows.fold(0, u64::saturating_add))
+}
+
+fn records(state: &DatasetState) -> impl Iterator<Item = &LoadRecord> {
+    state
+        .writers
+        .values()
+        .flat_map(|writer| writer.intervals.0.values())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_template_is_split_after_its_shared_directory() {
+        for (path, directory, rest) in [
+            ("${start}.csv", "", "${start}.csv"),
+            ("./out/day=${start}/a/", "out/", "day=${start}/a"),
+            ("/a/${end}/${start}", "/a/", "${end}/${start}"),
+            ("s3://lake/t_${start}", "s3://lake/", "t_${start}"),
+        ] {
+            let template = Template::parse(path);
+            assert_eq!((template.directory, template.rest), (directory, rest));
+        }
+    }
+}

@@ -1,0 +1,208 @@
+//! Lists the files of an output, on the local disk or in an object store.
+
+use crate::object::{ObjectStores, wait};
+use futures::TryStreamExt;
+use object_store::{ObjectMeta, ObjectStoreExt};
+use runi_io::dataset::Fingerprint;
+use runi_io::path::{FileId, remote_address, stat};
+use runi_io::source::local::display_path;
+use runi_io::{StorageError, if_found};
+use runi_model::ir::is_partition_file;
+use std::collections::BTreeSet;
+use std::fs::{DirEntry, File};
+use std::io;
+use std::path::Path;
+
+/// One file of an output.
+#[derive(Debug)]
+pub(crate) struct ListedFile {
+    /// Relative to the output, with `/`. Empty if the output is this file.
+    pub(crate) name: String,
+    pub(super) bytes: u64,
+    /// Changes with every write, and possibly with a copy. `None` if the storage has no such value.
+    pub(super) stamp: Option<Fingerprint>,
+}
+
+impl ListedFile {
+    fn local(name: String, id: FileId) -> Self {
+        Self {
+            name,
+            bytes: id.bytes,
+            stamp: Some(local_stamp(id)),
+        }
+    }
+
+    fn object(name: String, meta: &ObjectMeta) -> Self {
+        Self {
+            name,
+            bytes: meta.size,
+            stamp: meta.e_tag.as_deref().map(object_stamp),
+        }
+    }
+}
+
+/// The stamp of a local file in a witness.
+pub(crate) fn local_stamp(id: FileId) -> Fingerprint {
+    Fingerprint::of([id.modified.to_be_bytes()])
+}
+
+/// The stamp of an object in a witness.
+pub(crate) fn object_stamp(e_tag: &str) -> Fingerprint {
+    // In listings, Azure omits the quotes.
+    Fingerprint::of([e_tag.trim_matches('"')])
+}
+
+/// Describes an output that is a single file, if it exists.
+pub(super) fn find_file(
+    stores: &ObjectStores,
+    file: &Path,
+) -> Result<Option<ListedFile>, StorageError> {
+    let Some(address) = remote_address(file) else {
+        let found = stat(file)?.filter(std::fs::Metadata::is_file);
+        return Ok(found.map(|found| ListedFile::local(String::new(), FileId::from(&found))));
+    };
+
+    let (store, path) = stores.get(address)?;
+    let found = if_found(wait(async move { store.head(&path).await }))
+        .map_err(StorageError::io("read", address))?;
+    Ok(found.map(|meta| ListedFile::object(String::new(), &meta)))
+}
+
+/// Lists the files below a directory that a source would see, or that a sink has written.
+///
+/// # Errors
+/// When it cannot be read. A missing directory is empty.
+pub(crate) fn list_directory(
+    stores: &ObjectStores,
+    directory: &Path,
+) -> Result<Vec<ListedFile>, StorageError> {
+    let mut files = match remote_address(directory) {
+        Some(address) => list_objects(stores, address)?,
+        None => list_local(directory)?,
+    };
+
+    let is_hidden = |name: &str| name.split('/').any(|part| part.starts_with(['.', '_']));
+    files.retain(|file| !is_hidden(&file.name) || is_partition_file(&file.name));
+    Ok(files)
+}
+
+fn list_objects(stores: &ObjectStores, address: &str) -> Result<Vec<ListedFile>, StorageError> {
+    let (store, prefix) = stores.get(address.trim_end_matches('/'))?;
+    let listed = prefix.clone();
+    let found: Vec<ObjectMeta> = wait(async move { store.list(Some(&listed)).try_collect().await })
+        .map_err(StorageError::io("read", address))?;
+
+    let describe = |meta: &ObjectMeta| {
+        let name = meta.location.as_ref().strip_prefix(prefix.as_ref())?;
+        Some(ListedFile::object(
+            name.trim_start_matches('/').to_owned(),
+            meta,
+        ))
+    };
+    // Some stores list a directory as an empty object.
+    let is_file = |meta: &&ObjectMeta| meta.size > 0 || meta.location.extension().is_some();
+    Ok(found.iter().filter(is_file).filter_map(describe).collect())
+}
+
+/// Tolerates entries that disappear, because the caller may not hold the lock of the output.
+fn list_local(directory: &Path) -> Result<Vec<ListedFile>, StorageError> {
+    let mut files = Vec::new();
+    let mut pending = vec![directory.to_owned()];
+
+    while let Some(next) = pending.pop() {
+        for entry in entries(&next)? {
+            let path = entry.path();
+            let Some(found) = stat(&path)? else {
+                continue;
+            };
+
+            if found.is_file() {
+                let name = display_path(directory, &path);
+                files.push(ListedFile::local(name, FileId::from(&found)));
+            } else if found.is_dir() && !path.is_symlink() {
+                pending.push(path);
+            }
+        }
+    }
+    Ok(files)
+}
+
+/// The entries of a local directory, without temporary files and others whose names start with `.`.
+fn entries(directory: &Path) -> Result<Vec<DirEntry>, StorageError> {
+    use io::ErrorKind::{NotADirectory, NotFound};
+
+    let mut found: Vec<DirEntry> = match std::fs::read_dir(directory).and_then(Iterator::collect) {
+        Err(error) if matches!(error.kind(), NotFound | NotADirectory) => Vec::new(),
+        found => found.map_err(StorageError::io("read", directory))?,
+    };
+    found.retain(|entry| !entry.file_name().as_encoded_bytes().starts_with(b"."));
+    Ok(found)
+}
+
+/// Tells which outputs exist below a directory, from one listing of it.
+pub(super) struct OutputIndex<'a> {
+    directory: &'a Path,
+    /// In a store, its objects and prefixes. On a disk, only its files.
+    names: BTreeSet<String>,
+}
+
+impl<'a> OutputIndex<'a> {
+    pub(super) fn of(stores: &ObjectStores, directory: &'a Path) -> Result<Self, StorageError> {
+        let Some(address) = remote_address(directory) else {
+            let names = entries(directory)?
+                .into_iter()
+                .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_file()))
+                .filter_map(|entry| entry.file_name().into_string().ok())
+                .collect();
+            return Ok(Self { directory, names });
+        };
+
+        let (store, prefix) = stores.get(address)?;
+        let found = wait(async move { store.list_with_delimiter(Some(&prefix)).await })
+            .map_err(StorageError::io("read", address))?;
+        let objects = found.objects.iter().map(|meta| &meta.location);
+        let names = objects
+            .chain(&found.common_prefixes)
+            .filter_map(|path| path.filename().map(str::to_owned))
+            .collect();
+        Ok(Self { directory, names })
+    }
+
+    /// Whether the file or directory at this relative path exists. In a store, only the first part
+    /// of the path is checked.
+    pub(super) fn contains(&self, relative: &str) -> Result<bool, StorageError> {
+        if remote_address(self.directory).is_some() {
+            let first = relative.split('/').next().unwrap_or(relative);
+            return Ok(self.names.contains(first));
+        }
+        if self.names.contains(relative) {
+            return Ok(true);
+        }
+
+        // A sink creates its directory before it commits, so an empty one does not count.
+        let path = self.directory.join(relative);
+        Ok(stat(&path)?.is_some_and(|found| found.is_file()) || !entries(&path)?.is_empty())
+    }
+}
+
+/// Reads a whole file, and returns the digest that its sink would report. `None` if it is missing.
+pub(super) fn digest(stores: &ObjectStores, file: &Path) -> Result<Option<String>, StorageError> {
+    let hash = match remote_address(file) {
+        Some(address) => {
+            let (store, path) = stores.get(address)?;
+            wait(async move {
+                let mut parts = store.get(&path).await?.into_stream();
+                let mut hasher = blake3::Hasher::new();
+                while let Some(part) = parts.try_next().await? {
+                    hasher.update(&part);
+                }
+                Ok(hasher.finalize())
+            })
+        }
+        None => File::open(file)
+            .and_then(|opened| Ok(blake3::Hasher::new().update_reader(opened)?.finalize())),
+    };
+
+    let hash = if_found(hash).map_err(StorageError::io("read", file))?;
+    Ok(hash.map(runi_io::digests::digest))
+}

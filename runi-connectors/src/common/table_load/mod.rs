@@ -1,0 +1,515 @@
+//! The load of one database table, inside the [transaction](super::transaction) of its run.
+//!
+//! ```text
+//! observe   read the state, and compare its witness with the rows   (`witness`)
+//! plan      decide what the load replaces, and tag its rows         (`tag`)
+//! measure   count what it changes, and pass the delete guard        (`effect`)
+//! apply     change the rows, and store the next state
+//! ```
+//!
+//! Recovery repeats all steps but the plan, which is in the journal. The differences between the
+//! systems are behind [`DatasetTable`] and [`TableWriter`].
+
+mod effect;
+mod table;
+mod tag;
+mod witness;
+
+pub(crate) use effect::{Upsert, UpsertStrategy, WriteEffect, clear_columns};
+pub(crate) use table::{DatasetTable, DeleteScope, LoadRows, TableCatalog, TableWriter};
+pub(crate) use tag::LoadTag;
+pub(crate) use witness::{Observation, StateRow, WITNESS_COLUMNS, read_state, witness_definitions};
+
+use super::staged;
+use super::transaction::rejection_reason;
+use runi_io::StorageError;
+use runi_io::dataset::{
+    DatasetSpec, LOAD_COLUMN, LoadAction, LoadPlan, ReplacedRows, Resolution, RowIntegrity,
+    StateConflict, TargetChanges, UpdateError,
+};
+use runi_io::sink::{BatchIdentity, CommitOutcome, OutputSummary, SinkSpec};
+use runi_model::ir::WriteMode;
+use runi_model::record::{NotWritten, RowChanges};
+use runi_model::text::quoted;
+use serde::{Deserialize, Serialize};
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use uuid::Uuid;
+use witness::{DatasetEntry, NewWitness};
+
+#[derive(Debug, thiserror::Error)]
+enum LoadError {
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    #[error(transparent)]
+    State(#[from] UpdateError),
+    #[error("another writer removed it while the run published")]
+    Removed,
+    #[error("two rows have the same {}, which is a unique key of the table", quoted(.0))]
+    DuplicateKey(Vec<String>),
+}
+
+impl From<StateConflict> for LoadError {
+    fn from(conflict: StateConflict) -> Self {
+        Self::State(conflict.into())
+    }
+}
+
+/// Counts the rows of all tables of a dataset.
+pub(crate) fn count_rows(table: &mut dyn DatasetTable) -> Result<u64, StorageError> {
+    let tables = table.catalog()?.tables;
+    tables.iter().map(|name| table.count(name)).sum()
+}
+
+/// Rejects a sink that has a field with the name of [`LOAD_COLUMN`].
+pub(crate) fn check_reserved_column(spec: &SinkSpec<'_>) -> Result<(), StorageError> {
+    let mut fields = spec.schema.fields().iter();
+    if spec.dataset.rewrites.is_none()
+        && fields.any(|field| field.name().eq_ignore_ascii_case(LOAD_COLUMN))
+    {
+        return Err(StorageError::sink(
+            spec.name,
+            format!("the column `{LOAD_COLUMN}` belongs to Runi; give it another name"),
+        ));
+    }
+    Ok(())
+}
+
+/// The parts of a [`SinkSpec`] that only phase one needs.
+pub(crate) struct LoadRequest {
+    dataset: DatasetSpec,
+    /// The workspace.
+    root: PathBuf,
+    pub(crate) interrupt: Arc<AtomicBool>,
+}
+
+impl LoadRequest {
+    pub(crate) fn new(spec: &SinkSpec<'_>, root: &Path) -> Self {
+        Self {
+            dataset: spec.dataset.clone(),
+            root: root.to_owned(),
+            interrupt: Arc::clone(&spec.interrupt),
+        }
+    }
+}
+
+/// A load as the commit journal stores it. It holds no statements, because the table may change
+/// before recovery.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct TableLoad {
+    pub(crate) id: String,
+    pub(crate) run: String,
+    pub(crate) sink: String,
+    /// The address of the table, for errors.
+    pub(crate) address: String,
+    /// The staged file, relative to the workspace, which may be moved.
+    file: String,
+    digest: String,
+    pub(crate) rows: u64,
+    /// `None` if neither the rows nor the state change.
+    planned: Option<PlannedLoad>,
+    /// What phase one has measured.
+    #[serde(skip)]
+    pub(crate) changes: RowChanges,
+}
+
+/// The decisions of phase one, and the observations on which they rest.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+struct PlannedLoad {
+    plan: LoadPlan,
+    /// `None` if the rows are not tagged.
+    tag: Option<LoadTag>,
+    /// Whether the state records rows for the load that this one replaces.
+    replaces_known_rows: bool,
+    integrity: RowIntegrity,
+    table_existed: bool,
+}
+
+impl TableLoad {
+    pub(crate) fn new(spec: &SinkSpec<'_>, address: &str, file: String) -> Self {
+        Self {
+            id: Uuid::now_v7().to_string(),
+            run: spec.run_id.to_owned(),
+            sink: spec.name.to_owned(),
+            address: address.to_owned(),
+            file,
+            digest: String::new(),
+            rows: 0,
+            planned: None,
+            changes: RowChanges::default(),
+        }
+    }
+
+    /// Phase one: plans the load of the staged `output`, and applies it without committing.
+    ///
+    /// # Errors
+    /// If the stored state, the delete guard or the table rejects the load.
+    pub(crate) fn prepare(
+        &mut self,
+        writer: &mut dyn TableWriter,
+        request: &LoadRequest,
+        batch: &BatchIdentity,
+        output: &OutputSummary,
+    ) -> Result<CommitOutcome, StorageError> {
+        self.digest.clone_from(&output.digest);
+        self.rows = output.rows;
+
+        match self.plan_and_apply(writer, request, batch, output) {
+            Ok(outcome) => Ok(outcome),
+            Err(LoadError::State(error)) => {
+                Err(StateConflict::from(error).into_error(&self.sink, &request.dataset))
+            }
+            Err(LoadError::Storage(error)) => {
+                Err(StorageError::sink(&self.sink, rejection_reason(error)?))
+            }
+            Err(error) => Err(StorageError::sink(&self.sink, error.to_string())),
+        }
+    }
+
+    fn plan_and_apply(
+        &mut self,
+        writer: &mut dyn TableWriter,
+        request: &LoadRequest,
+        batch: &BatchIdentity,
+        output: &OutputSummary,
+    ) -> Result<CommitOutcome, LoadError> {
+        let entry = DatasetEntry::read(writer.table())?;
+        let mut target = DefinedTable::new(writer, entry, &request.dataset)?;
+        let Some(planned) = target.plan(&self.sink, &request.dataset, batch, output)? else {
+            return Ok(CommitOutcome::NotWritten(NotWritten::Unchanged));
+        };
+
+        let rows = self.staged_rows(&request.root, planned.tag, Arc::clone(&request.interrupt))?;
+        self.changes = target.apply(&planned, &rows, self.rows)?;
+
+        let outcome = planned.outcome();
+        self.planned = Some(planned);
+        Ok(outcome)
+    }
+
+    /// Applies the load again after its transaction was lost, unless that was committed. `root` is
+    /// the workspace.
+    ///
+    /// # Errors
+    /// An I/O error of the kind [`ErrorKind::InvalidData`] if the load can never be committed.
+    pub(crate) fn replay(
+        &self,
+        writer: &mut dyn TableWriter,
+        root: &Path,
+    ) -> Result<CommitOutcome, StorageError> {
+        self.apply_again(writer, root).map_err(|error| match error {
+            LoadError::Storage(error) => error,
+            conflict => {
+                let rejection = io::Error::new(ErrorKind::InvalidData, conflict.to_string());
+                StorageError::io("write", &self.address)(rejection)
+            }
+        })
+    }
+
+    fn apply_again(
+        &self,
+        writer: &mut dyn TableWriter,
+        root: &Path,
+    ) -> Result<CommitOutcome, LoadError> {
+        let Some(planned) = &self.planned else {
+            return Ok(CommitOutcome::NotWritten(NotWritten::Unchanged));
+        };
+        let LoadPlan { action, update } = &planned.plan;
+        let entry = DatasetEntry::read(writer.table())?;
+        if update.is_applied(entry.state.as_ref()) {
+            return Ok(planned.outcome());
+        }
+
+        let is_staged = *action == LoadAction::RecordOnly
+            || staged::unchanged(root, &self.file, &self.digest)
+                .map_err(StorageError::io("read", &self.file))?
+                .is_some();
+        if !is_staged {
+            return Ok(CommitOutcome::NotWritten(NotWritten::Deleted));
+        }
+        if planned.table_existed && !entry.catalog.tables.contains(&writer.table().name()) {
+            return Err(LoadError::Removed);
+        }
+
+        // An append only touches its own rows, but other modes must not replace newer ones.
+        let spec = update.spec();
+        let commutes = spec.mode == WriteMode::Append
+            || spec.is_per_interval
+            || *action == LoadAction::RecordOnly;
+        if !commutes && !update.is_next(entry.state.as_ref()) {
+            return Err(UpdateError::Superseded.into());
+        }
+
+        let target = DefinedTable::new(writer, entry, spec)?;
+        if target.observed.stored.integrity != planned.integrity {
+            return Err(UpdateError::Superseded.into());
+        }
+
+        // Phase two only rolls forward, so no signal stops it.
+        let tag = planned.tag.filter(|_| target.has_load_column);
+        let rows = self.staged_rows(root, tag, Arc::default())?;
+        target.apply(planned, &rows, self.rows)?;
+        Ok(planned.outcome())
+    }
+
+    fn staged_rows(
+        &self,
+        root: &Path,
+        tag: Option<LoadTag>,
+        interrupt: Arc<AtomicBool>,
+    ) -> Result<LoadRows, StorageError> {
+        let path = runi_state::path_without_links(root, &self.file)
+            .map_err(StorageError::io("read", &self.file))?;
+        Ok(LoadRows {
+            path,
+            tag,
+            interrupt,
+        })
+    }
+}
+
+impl PlannedLoad {
+    fn outcome(&self) -> CommitOutcome {
+        match self.plan.action {
+            LoadAction::RecordOnly => CommitOutcome::NotWritten(NotWritten::Unchanged),
+            LoadAction::Write(_) => CommitOutcome::Committed,
+        }
+    }
+}
+
+/// Whether the rows of a load must be identifiable, because no key would replace them.
+fn needs_tags(spec: &DatasetSpec) -> bool {
+    spec.mode == WriteMode::Append || spec.tags_interval_rows()
+}
+
+/// A locked table that has all columns of its sink.
+struct DefinedTable<'a> {
+    writer: &'a mut dyn TableWriter,
+    /// Its catalog is from before the table was created or altered.
+    observed: Observation,
+    has_load_column: bool,
+}
+
+/// The rows that a load has deleted before it applies its write mode.
+struct ClearedRows {
+    count: u64,
+    scope: DeleteScope,
+    /// The SQL predicate for all other rows.
+    remaining: String,
+}
+
+impl<'a> DefinedTable<'a> {
+    fn new(
+        writer: &'a mut dyn TableWriter,
+        entry: DatasetEntry,
+        spec: &DatasetSpec,
+    ) -> Result<Self, StorageError> {
+        let has_load_column = writer.define(needs_tags(spec))?;
+        let observed = entry.verify(writer.table())?;
+        Ok(Self {
+            writer,
+            observed,
+            has_load_column,
+        })
+    }
+
+    fn plan(
+        &mut self,
+        sink: &str,
+        spec: &DatasetSpec,
+        batch: &BatchIdentity,
+        output: &OutputSummary,
+    ) -> Result<Option<PlannedLoad>, StateConflict> {
+        let stored = &self.observed.stored;
+        let loads = stored.reconcile(spec)?.writer;
+        let revision = stored.state.as_ref().map_or(0, |state| state.revision);
+        let tag = (needs_tags(spec) && self.has_load_column).then(|| match spec.interval {
+            Some(interval) => LoadTag::of_interval(loads.seed, interval, revision),
+            None => LoadTag::of_batch(self.observed.greatest_tag),
+        });
+
+        let spec = DatasetSpec {
+            load: tag.map_or(spec.load, LoadTag::load_id),
+            ..spec.clone()
+        };
+        let Some(mut plan) = stored.plan(sink, &spec, batch, output)? else {
+            return Ok(None);
+        };
+
+        // The table may have an interval that the state lacks, if only the state was restored. The
+        // index makes it cheap to look.
+        let is_whole_interval =
+            spec.interval.is_some() && !batch.is_supplement && !batch.reads_itself;
+        if is_whole_interval
+            && tag.is_some()
+            && plan.action == LoadAction::Write(ReplacedRows::None)
+        {
+            plan.action = LoadAction::Write(ReplacedRows::Interval(spec.load));
+        }
+
+        let previous = match spec.interval {
+            Some(interval) => loads.intervals.0.get(&interval).copied(),
+            None => loads.last.map(|(_, record)| record),
+        };
+        let name = self.writer.table().name();
+        Ok(Some(PlannedLoad {
+            plan,
+            tag,
+            replaces_known_rows: previous.is_some_and(|previous| previous.rows > 0),
+            integrity: stored.integrity,
+            table_existed: self.observed.catalog.tables.contains(&name),
+        }))
+    }
+
+    /// Changes the rows and the state.
+    fn apply(
+        mut self,
+        planned: &PlannedLoad,
+        rows: &LoadRows,
+        staged_rows: u64,
+    ) -> Result<RowChanges, LoadError> {
+        let LoadPlan { action, update } = &planned.plan;
+        let spec = update.spec();
+        let changes = match *action {
+            LoadAction::RecordOnly => TargetChanges::default(),
+            LoadAction::Write(replaced) => {
+                let cleared = self.clear(replaced, planned)?;
+                self.measure(spec, &cleared, rows, staged_rows)?
+            }
+        };
+
+        // Another client may have added or deleted rows since they were read.
+        if spec.rewrites.is_some() && changes.rows.inserted != changes.rows.deleted {
+            return Err(UpdateError::Superseded.into());
+        }
+
+        let state = update.apply(self.observed.stored.state.as_ref(), &changes)?;
+        if *action != LoadAction::RecordOnly {
+            self.writer.apply(rows)?;
+        }
+
+        // A load that changes nothing would be a poor witness of the earlier ones.
+        let earlier = self.observed.last_tag;
+        let last_tag = if changes.rows == RowChanges::default() {
+            earlier.or(rows.tag)
+        } else {
+            rows.tag.or(earlier)
+        };
+        let witness = NewWitness {
+            has_load_column: self.has_load_column,
+            last_tag,
+            has_storage_ids: match spec.rewrites {
+                Some(_) => self.observed.has_storage_ids,
+                None => !needs_tags(spec) && !spec.is_per_interval,
+            },
+        };
+        witness.store(self.writer.table(), &state)?;
+        Ok(changes.rows)
+    }
+
+    /// Deletes the rows that the plan replaces.
+    fn clear(
+        &mut self,
+        replaced: ReplacedRows,
+        planned: &PlannedLoad,
+    ) -> Result<ClearedRows, LoadError> {
+        let spec = planned.plan.update.spec();
+        let (predicate, scope) = match replaced {
+            // An overwrite replaces all rows by itself, and spares those that are referenced.
+            ReplacedRows::All => (
+                spec.mode.is_incremental().then(|| "true".to_owned()),
+                DeleteScope::AllRows,
+            ),
+            ReplacedRows::Interval(load) | ReplacedRows::LastLoad { load, .. } => (
+                self.has_load_column.then(|| LoadTag::rows_of(load)),
+                DeleteScope::SomeRows,
+            ),
+            ReplacedRows::None => (None, DeleteScope::SomeRows),
+        };
+
+        let mut cleared = ClearedRows {
+            count: 0,
+            scope,
+            remaining: "true".to_owned(),
+        };
+        if let Some(predicate) = predicate {
+            let table = self.writer.table();
+            let from = format!("{} where {predicate}", table.name());
+            cleared.count = table.count(&from)?;
+            // A user who only appends does not need the privilege to delete.
+            if cleared.count > 0 {
+                table.execute(&format!("delete from {from}"))?;
+                cleared.remaining = format!("not coalesce({predicate}, false)");
+            }
+        }
+
+        let is_by_tag = !matches!(replaced, ReplacedRows::None | ReplacedRows::All);
+        let is_strict = spec.resolution == Resolution::Strict;
+        if is_by_tag && is_strict && cleared.count == 0 && self.may_have_lost_tags(planned)? {
+            return Err(StateConflict::LoadNotFound.into());
+        }
+        Ok(cleared)
+    }
+
+    /// Whether the rows to replace may still be in the table, although none has their tag.
+    /// Otherwise, an erasure or a retention job has deleted them.
+    fn may_have_lost_tags(&mut self, planned: &PlannedLoad) -> Result<bool, StorageError> {
+        let stored = &self.observed.stored;
+        if !stored.has_rows {
+            return Ok(false);
+        }
+        if stored.integrity == RowIntegrity::Diverged {
+            return Ok(self.observed.greatest_tag.is_none());
+        }
+        if !planned.replaces_known_rows || !self.has_load_column {
+            return Ok(planned.replaces_known_rows);
+        }
+
+        let table = self.writer.table();
+        let untagged = format!("{} where {LOAD_COLUMN} is null", table.name());
+        table.has_more_than(0, &untagged)
+    }
+
+    /// Stages the rows, and measures the whole load.
+    fn measure(
+        &mut self,
+        spec: &DatasetSpec,
+        cleared: &ClearedRows,
+        rows: &LoadRows,
+        staged_rows: u64,
+    ) -> Result<TargetChanges, LoadError> {
+        let effect = self.writer.stage(rows)?;
+        let table = self.writer.table();
+        let remaining = &cleared.remaining;
+        let measured = effect.measure(table, remaining, staged_rows)?;
+
+        let mut changes = TargetChanges {
+            rows: RowChanges {
+                deleted: measured.rows.deleted + cleared.count,
+                ..measured.rows
+            },
+            ..TargetChanges::default()
+        };
+        if changes.rows.deleted > 0 && changes.rows.inserted + changes.rows.updated == 0 {
+            let from = format!("{} where {remaining}", table.name());
+            changes.is_emptied = !table.has_more_than(measured.rows.deleted, &from)?;
+        }
+
+        if spec.tags_interval_rows() && self.has_load_column {
+            if let WriteEffect::Upsert(upsert) = &effect {
+                changes.replaced_loads = upsert.replaced_loads(table, remaining)?;
+            }
+            if cleared.count > 0 {
+                changes.replaced_loads.insert(spec.load);
+            }
+        }
+
+        let cleared_scope = (cleared.count > 0).then_some(cleared.scope);
+        if let Some(scope) = cleared_scope.max(measured.guarded_deletes) {
+            changes.cascades_to = self.writer.cascading_table(scope)?;
+        }
+        Ok(changes)
+    }
+}

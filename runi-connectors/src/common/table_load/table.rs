@@ -1,0 +1,112 @@
+//! What the load protocol needs from a database system.
+//!
+//! An I/O error of the kind `InvalidData` means that the database permanently rejects a load.
+
+use super::effect::WriteEffect;
+use super::tag::LoadTag;
+use super::witness::StateRow;
+use runi_io::StorageError;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+/// A table and its row in Runi's table of states, on one connection.
+///
+/// The system may defer changes until the commit, so no query depends on an earlier change.
+pub(crate) trait DatasetTable {
+    /// The name in SQL.
+    fn name(&self) -> String;
+
+    /// Runs a query whose cells are integers or null.
+    fn integers(&mut self, sql: &str) -> Result<Vec<Vec<Option<i64>>>, StorageError>;
+
+    fn execute(&mut self, sql: &str) -> Result<(), StorageError>;
+
+    /// Looks up the tables of the dataset without reading them.
+    fn catalog(&mut self) -> Result<TableCatalog, StorageError>;
+
+    /// The physical identities of the table of states and of this table, if the catalog has them.
+    /// They must not contain a slash.
+    fn storage_ids(&mut self) -> Result<Option<[String; 2]>, StorageError>;
+
+    fn read_state(&mut self) -> Result<Option<StateRow>, StorageError>;
+
+    /// Replaces the state. `document` is Base64, and `witness` has one SQL expression for each of
+    /// the [`WITNESS_COLUMNS`](super::WITNESS_COLUMNS), separated by commas.
+    fn write_state(&mut self, document: &str, witness: &str) -> Result<(), StorageError>;
+}
+
+impl dyn DatasetTable + '_ {
+    /// The first row of a result.
+    pub(super) fn first_row<const N: usize>(
+        &mut self,
+        sql: &str,
+    ) -> Result<[Option<i64>; N], StorageError> {
+        let row = self.integers(sql)?.into_iter().next().unwrap_or_default();
+        Ok(std::array::from_fn(|at| row.get(at).copied().flatten()))
+    }
+
+    /// Counts rows. `from` continues a `select` after that word.
+    pub(super) fn count(&mut self, from: &str) -> Result<u64, StorageError> {
+        let [rows] = self.first_row(&format!("select count(*) from {from}"))?;
+        Ok(rows.map_or(0, i64::unsigned_abs))
+    }
+
+    /// Whether there are more than `rows` rows. `from` continues a `select` after that word.
+    pub(super) fn has_more_than(&mut self, rows: u64, from: &str) -> Result<bool, StorageError> {
+        let first = format!(
+            "(select 1 as one from {from} limit {}) first_rows",
+            rows + 1
+        );
+        Ok(self.count(&first)? > rows)
+    }
+}
+
+/// The existing tables of a dataset. All names are as in SQL.
+#[derive(Debug, Default)]
+pub(crate) struct TableCatalog {
+    /// At most one, unless each interval has its own table.
+    pub(crate) tables: Vec<String>,
+    /// One of them that has the column [`LOAD_COLUMN`](runi_io::dataset::LOAD_COLUMN).
+    pub(crate) tagged: Option<String>,
+    /// The name with `${start}` or `${end}`, if each interval has its own table.
+    pub(crate) template: Option<String>,
+}
+
+/// Writes the rows of one sink. No other load of the dataset may commit during its lifetime.
+pub(crate) trait TableWriter {
+    fn table(&mut self) -> &mut dyn DatasetTable;
+
+    /// Creates the table, or adds the columns that it lacks. With `needs_tags`, this includes an
+    /// indexed [`LOAD_COLUMN`](runi_io::dataset::LOAD_COLUMN) if the user may add it. Returns whether
+    /// the table has that column.
+    ///
+    /// It is called before any query of the table, which would keep MySQL from altering it.
+    fn define(&mut self, needs_tags: bool) -> Result<bool, StorageError>;
+
+    /// Checks the rows, and describes what [`TableWriter::apply`] will do with them.
+    fn stage(&mut self, rows: &LoadRows) -> Result<WriteEffect, StorageError>;
+
+    /// A table whose rows a foreign key would delete or change along with these.
+    fn cascading_table(&mut self, scope: DeleteScope) -> Result<Option<String>, StorageError>;
+
+    /// Applies the write mode.
+    fn apply(&mut self, rows: &LoadRows) -> Result<(), StorageError>;
+}
+
+/// The staged file of a load.
+pub(crate) struct LoadRows {
+    pub(crate) path: PathBuf,
+    /// The value for [`LOAD_COLUMN`](runi_io::dataset::LOAD_COLUMN), which the file lacks.
+    pub(crate) tag: Option<LoadTag>,
+    /// Stops the transfer when it is set.
+    pub(crate) interrupt: Arc<AtomicBool>,
+}
+
+/// How much a load deletes, in increasing order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum DeleteScope {
+    SomeRows,
+    /// No row is left for a self-referencing foreign key to change.
+    AllRows,
+}

@@ -1,0 +1,223 @@
+//! Phase one of a load: finds the rows that it replaces, counts them, and stages its commit.
+
+use super::cache::TableSnapshot;
+use super::commit::{CommitPurpose, DeltaChange, PendingState};
+use super::connector::DeltaCommit;
+use super::old_files::list;
+use super::replace::ReplacedFiles;
+use super::sink::StagedTable;
+use crate::common::state_file::StateWriter;
+use deltalake_core::table::state::DeltaTableState;
+use runi_io::dataset::{
+    LOAD_COLUMN, LoadAction, LoadPlan, ReplacedRows, Resolution, StateConflict, StoredDataset,
+    TargetChanges,
+};
+use runi_io::sink::BatchIdentity;
+use runi_io::{StorageError, temp};
+use runi_model::ir::WriteMode;
+use runi_model::record::RowChanges;
+use std::io;
+
+impl StagedTable {
+    pub(super) fn plan(&mut self, batch: &BatchIdentity) -> Result<DeltaCommit, StorageError> {
+        if self.files.iter().any(|file| !file.staged.exists()) {
+            let missing = io::Error::from(io::ErrorKind::NotFound);
+            return Err(StorageError::io("write", &self.table.path)(missing));
+        }
+
+        let (found, stored) = self.table.wait(self.table.load_with_state())?;
+        let found = found.as_deref();
+        if let Some(intervals) = self.intervals.take() {
+            return self.plan_interval(&intervals, batch, found, &stored);
+        }
+
+        let planned = stored.plan(&self.table.sink, &self.dataset, batch, &self.summary);
+        let Some(LoadPlan { action, update }) = planned.map_err(|error| self.conflict(error))?
+        else {
+            return Ok(DeltaCommit::Unchanged);
+        };
+
+        let (mut change, changes) = match action {
+            LoadAction::RecordOnly => (
+                DeltaChange::new(&self.table, CommitPurpose::Record),
+                TargetChanges::default(),
+            ),
+            LoadAction::Write(replaced) => {
+                self.check_intervals_are_tagged(found, &stored, replaced)?;
+                self.plan_write(found, replaced)?
+            }
+        };
+        change.is_stream = batch
+            .checkpoint
+            .as_ref()
+            .is_some_and(|checkpoint| checkpoint.is_stream);
+        change.state = Some(PendingState {
+            update,
+            changes,
+            integrity: stored.integrity,
+        });
+
+        let step = change.stage(found, &stored, &mut self.staging)?;
+        Ok(DeltaCommit::Table(step))
+    }
+
+    /// Plans the load of an interval that has a table of its own. No such table can hold the state
+    /// of the whole dataset, so that is in a file.
+    fn plan_interval(
+        &mut self,
+        intervals: &StateWriter,
+        batch: &BatchIdentity,
+        found: Option<&TableSnapshot>,
+        stored: &StoredDataset,
+    ) -> Result<DeltaCommit, StorageError> {
+        let Some(load) = intervals.plan_interval(batch, &self.summary, stored.has_rows)? else {
+            return Ok(DeltaCommit::Unchanged);
+        };
+        let LoadAction::Write(replaced) = load.action() else {
+            let state = Box::new(load.finish(TargetChanges::default())?);
+            return Ok(DeltaCommit::Interval { state, table: None });
+        };
+
+        let (change, changes) = self.plan_write(found, replaced)?;
+        let state = Box::new(load.finish(changes)?);
+        let table = Some(change.stage(found, stored, &mut self.staging)?);
+        Ok(DeltaCommit::Interval { state, table })
+    }
+
+    fn conflict(&self, conflict: StateConflict) -> StorageError {
+        conflict.into_error(&self.table.sink, &self.dataset)
+    }
+
+    /// Rejects an append to a table whose intervals have no load IDs, because they were loaded with
+    /// another write mode or the column was dropped. Repeating one would duplicate its rows.
+    fn check_intervals_are_tagged(
+        &self,
+        found: Option<&TableSnapshot>,
+        stored: &StoredDataset,
+        replaced: ReplacedRows,
+    ) -> Result<(), StorageError> {
+        let spec = &self.dataset;
+        let appends_interval = spec.tags_interval_rows()
+            && spec.mode == WriteMode::Append
+            && replaced != ReplacedRows::All;
+        let lacks_column = found
+            .and_then(TableSnapshot::state)
+            .is_some_and(|state| state.schema().field(LOAD_COLUMN).is_none());
+        if !appends_interval || !lacks_column || spec.resolution != Resolution::Strict {
+            return Ok(());
+        }
+
+        let reconciled = stored.reconcile(spec);
+        let writer = reconciled.map_err(|error| self.conflict(error))?.writer;
+        if writer.intervals.0.values().any(|load| load.rows > 0) {
+            return Err(self.conflict(StateConflict::LoadNotFound));
+        }
+        Ok(())
+    }
+
+    /// Deletes the `replaced` rows, and applies the write mode.
+    fn plan_write(
+        &mut self,
+        found: Option<&TableSnapshot>,
+        replaced: ReplacedRows,
+    ) -> Result<(DeltaChange, TargetChanges), StorageError> {
+        self.table.keeps_rows = self.table.mode.is_incremental() && replaced != ReplacedRows::All;
+        let state = found.and_then(TableSnapshot::state);
+        let removal = match state {
+            Some(state) => self.remove_rows(state, replaced)?,
+            None => ReplacedFiles::default(),
+        };
+
+        let rows = if matches!(self.table.mode, WriteMode::History { .. }) {
+            self.write_history(state, &removal)?
+        } else {
+            let written: u64 = self.files.iter().map(|file| file.rows).sum();
+            RowChanges {
+                inserted: written.saturating_sub(removal.updated),
+                updated: removal.updated,
+                deleted: removal.rows.saturating_sub(removal.updated),
+            }
+        };
+        self.changes = rows;
+
+        let mut changes = TargetChanges {
+            rows,
+            ..TargetChanges::default()
+        };
+        if let Some(state) = state
+            && rows.deleted > 0
+            && rows.inserted + rows.updated == 0
+        {
+            changes.is_emptied = self.table.count_rows(list(state))? == rows.deleted;
+        }
+        if self.dataset.tags_interval_rows() && self.keys.is_some() {
+            for file in &removal.old {
+                let loads = file.matched_loads(&self.table.sink)?;
+                changes.replaced_loads.extend(loads);
+            }
+        }
+
+        let mut change = DeltaChange::new(&self.table, CommitPurpose::Write);
+        change.files = std::mem::take(&mut self.files);
+        change.files.extend(removal.rest);
+        change.removed = removal.removed;
+        change.vectors = removal.vectors;
+        Ok((change, changes))
+    }
+
+    fn remove_rows(
+        &mut self,
+        state: &DeltaTableState,
+        replaced: ReplacedRows,
+    ) -> Result<ReplacedFiles, StorageError> {
+        if !self.table.keeps_rows {
+            return self.table.remove_all(state);
+        }
+
+        let interval = match replaced {
+            ReplacedRows::LastLoad { load, rows } => {
+                let removal = self
+                    .table
+                    .remove_load(state, load, rows, &mut self.staging)?;
+                return removal.ok_or_else(|| self.conflict(StateConflict::LoadNotFound));
+            }
+            ReplacedRows::Interval(load) => Some(load),
+            ReplacedRows::None | ReplacedRows::All => None,
+        };
+        self.table.replace(
+            state,
+            interval,
+            self.keys.as_mut(),
+            &mut self.files,
+            &mut self.staging,
+        )
+    }
+
+    /// Replaces the staged changes with all versions of their keys.
+    fn write_history(
+        &mut self,
+        state: Option<&DeltaTableState>,
+        removal: &ReplacedFiles,
+    ) -> Result<RowChanges, StorageError> {
+        let table = &self.table;
+        let columns = table
+            .schema_after(state)
+            .map_err(|error| StorageError::sink(&table.sink, error.to_string()))?;
+
+        let incoming = std::mem::take(&mut self.files);
+        if !incoming.is_empty() {
+            self.files = table.versions(&columns, &removal.old, &incoming, &mut self.staging)?;
+        }
+        for file in &incoming {
+            temp::remove(&file.staged)?;
+        }
+
+        let (kept, updated) = table.compare_versions(&columns, &removal.old, &self.files)?;
+        let written: u64 = self.files.iter().map(|file| file.rows).sum();
+        Ok(RowChanges {
+            inserted: written.saturating_sub(kept),
+            updated,
+            deleted: removal.rows.saturating_sub(kept),
+        })
+    }
+}

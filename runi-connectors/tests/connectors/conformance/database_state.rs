@@ -1,0 +1,252 @@
+//! What the load protocol of all databases notices about other tools, shown with SQLite.
+
+use super::database_file;
+use super::fixture::Fixture;
+use super::load::replace_by;
+use runi_io::connector::StateTarget;
+use runi_io::dataset::Resolution;
+use runi_io::dataset::RowIntegrity::{self, Diverged, Emptied, Intact};
+use runi_model::ir::{DatabaseSystem, WriteMode};
+
+const DAYS: [&str; 3] = ["2026-01-01", "2026-01-02", "2026-01-03"];
+
+const BACK_UP: &str = "create table backup as select * from orders";
+const RESTORE: &str = "delete from orders; insert into orders select * from backup";
+
+fn table() -> Fixture {
+    database_file(DatabaseSystem::Sqlite)
+}
+
+fn connect(fixture: &Fixture) -> rusqlite::Connection {
+    rusqlite::Connection::open(fixture.root().join("shop.db")).unwrap()
+}
+
+fn execute(fixture: &Fixture, statements: &str) {
+    connect(fixture).execute_batch(statements).unwrap();
+}
+
+fn integrity(fixture: &Fixture) -> RowIntegrity {
+    fixture.stored().integrity
+}
+
+/// Appends one row, whose ID is the number of the day.
+fn load_day(fixture: &Fixture, day: usize) -> [u64; 3] {
+    let name = DAYS[day - 1];
+    fixture.load_of(name, &[day as i64]).during(name).run()
+}
+
+#[test]
+fn ordinary_changes_by_other_tools_keep_an_append_table_intact() {
+    let fixture = table();
+    // The oldest day is a backfill.
+    for day in [2, 1, 3] {
+        load_day(&fixture, day);
+    }
+
+    for change in [
+        "insert into orders (id) values (9)",
+        "alter table orders add column seen integer; update orders set seen = 1",
+        "vacuum",
+        "create table copy as select * from orders; drop table orders; \
+         alter table copy rename to orders",
+        "delete from orders where id < 3",
+    ] {
+        execute(&fixture, change);
+        assert_eq!(integrity(&fixture), Intact, "{change}");
+    }
+
+    execute(&fixture, "delete from orders");
+    assert_eq!(integrity(&fixture), Emptied);
+}
+
+#[test]
+fn a_restore_that_undoes_any_commit_is_noticed() {
+    // A day before the oldest, a new day, a day in a gap, a corrected day, and a day that has lost
+    // its rows.
+    let commits: [(&str, &[i64]); 5] = [
+        ("2025-12-31", &[5]),
+        ("2026-01-04", &[4]),
+        (DAYS[1], &[2]),
+        (DAYS[0], &[7]),
+        (DAYS[0], &[]),
+    ];
+    for (day, ids) in commits {
+        let fixture = table();
+        load_day(&fixture, 1);
+        load_day(&fixture, 3);
+        execute(&fixture, BACK_UP);
+        fixture.load_of("later", ids).during(day).run();
+
+        execute(&fixture, RESTORE);
+
+        assert_eq!(integrity(&fixture), Diverged, "{day}: {ids:?}");
+    }
+}
+
+#[test]
+fn the_days_of_a_restored_table_are_loaded_again_without_duplicates() {
+    let fixture = table();
+    load_day(&fixture, 1);
+    execute(&fixture, BACK_UP);
+    load_day(&fixture, 2);
+    execute(&fixture, RESTORE);
+
+    assert_eq!(load_day(&fixture, 1), [1, 0, 1]);
+    assert_eq!(load_day(&fixture, 2), [1, 0, 0]);
+    assert_eq!((fixture.ids(), integrity(&fixture)), (vec![1, 2], Intact));
+}
+
+#[test]
+fn a_table_that_is_ahead_of_its_state_gets_no_rows_twice() {
+    let back_up = "create table backup as select * from runi_datasets";
+    let restore = "delete from runi_datasets; insert into runi_datasets select * from backup";
+
+    let batches = table();
+    batches.load_of("a", &[1]).run();
+    execute(&batches, back_up);
+    batches.load_of("b", &[2]).run();
+    execute(&batches, restore);
+    assert_eq!(batches.load_of("b", &[2]).rejection(), "E0841");
+
+    let days = table();
+    load_day(&days, 1);
+    load_day(&days, 3);
+    execute(&days, back_up);
+    load_day(&days, 2);
+    execute(&days, restore);
+    assert_eq!(load_day(&days, 2), [1, 0, 1]);
+}
+
+#[test]
+fn tagged_rows_need_a_valid_state() {
+    for damage in [
+        "drop table runi_datasets",
+        "update runi_datasets set document = 'A' || substr(document, 2)",
+    ] {
+        let fixture = table();
+        load_day(&fixture, 1);
+        execute(&fixture, damage);
+
+        let mut again = fixture.load_of("corrected", &[2]).during(DAYS[0]);
+        assert_eq!(again.rejection(), "E0841", "{damage}");
+
+        again.dataset.resolution = Resolution::Adopt;
+        assert_eq!(again.run(), [1, 0, 1], "{damage}");
+    }
+}
+
+#[test]
+fn a_renamed_table_is_not_taken_for_a_new_one() {
+    let fixture = table();
+    fixture.load_of("a", &[1]).run();
+    execute(&fixture, "alter table orders rename to orders_new");
+
+    let target = StateTarget {
+        root: fixture.root(),
+        location: &fixture.sibling("_new"),
+    };
+    let renamed = fixture.connector.state().unwrap().load(&target).unwrap();
+
+    assert_eq!((renamed.state, renamed.integrity), (None, Diverged));
+}
+
+#[test]
+fn rows_that_have_lost_their_tags_are_not_loaded_again() {
+    for (change, day) in [
+        ("update orders set _runi_load = null", DAYS[1]),
+        ("update orders set _runi_load = null where id = 1", DAYS[0]),
+    ] {
+        let fixture = table();
+        load_day(&fixture, 1);
+        load_day(&fixture, 2);
+        execute(&fixture, change);
+
+        let corrected = fixture.load_of("corrected", &[5]).during(day);
+        assert_eq!(corrected.rejection(), "E0841", "{change}");
+    }
+}
+
+#[test]
+fn a_load_is_replaced_after_some_of_its_rows_were_deleted() {
+    let fixture = table();
+    fixture.load_of("a", &[1, 2]).run();
+    execute(&fixture, "delete from orders where id = 1");
+
+    let changes = fixture.load_of("a", &[3]).with_code("second").run();
+
+    assert_eq!((changes, fixture.ids()), ([1, 0, 1], vec![3]));
+}
+
+#[test]
+fn a_swapped_keyed_table_has_diverged() {
+    let fixture = table();
+    fixture.load_of("a", &[1]).with_key("id").run();
+    execute(&fixture, "update orders set id = 4");
+    assert_eq!(integrity(&fixture), Intact);
+
+    execute(&fixture, BACK_UP);
+    execute(
+        &fixture,
+        "alter table orders rename to old; alter table backup rename to orders",
+    );
+
+    assert_eq!(integrity(&fixture), Diverged);
+    // The copy has no unique index, so its row is deleted and inserted again.
+    assert_eq!(fixture.load_of("a", &[4]).with_key("id").run(), [0, 1, 0]);
+    assert_eq!(integrity(&fixture), Intact);
+}
+
+#[test]
+fn a_large_state_is_stored_in_parts() {
+    let fixture = table();
+    let mut load = fixture.load_of("a", &[1]).with_mode(replace_by("id"));
+    load.dataset.owner.name = "x".repeat(500_000);
+    load.run();
+
+    let query = "select count(*) from runi_datasets";
+    let parts: i64 = connect(&fixture)
+        .query_row(query, [], |row| row.get(0))
+        .unwrap();
+
+    assert_eq!(parts, 3);
+    assert!(fixture.stored().state.unwrap().owner == load.dataset.owner);
+}
+
+#[test]
+fn an_overwrite_keeps_the_rows_that_other_tables_refer_to() {
+    let fixture = table();
+    execute(
+        &fixture,
+        "create table orders (id integer primary key, note text, dropped text); \
+         create table items (id integer references orders); \
+         insert into orders values (1, 'old', 'old'), (9, 'old', 'old'); \
+         insert into items values (1)",
+    );
+    let overwrite = |ids: &[i64]| fixture.load_of("a", ids).with_mode(WriteMode::OVERWRITE);
+
+    assert_eq!(overwrite(&[1, 2]).run(), [1, 1, 1]);
+    assert_eq!(fixture.ids(), [1, 2]);
+    let query = "select count(dropped) from orders";
+    let kept: i64 = connect(&fixture)
+        .query_row(query, [], |row| row.get(0))
+        .unwrap();
+    assert_eq!(kept, 0);
+
+    // A duplicate key, and a missing row that is still referenced.
+    assert_eq!(overwrite(&[1, 1]).rejection(), "E0822");
+    assert_eq!(overwrite(&[2]).rejection(), "E0822");
+}
+
+#[test]
+fn an_error_of_a_check_does_not_quote_its_row() {
+    let fixture = table();
+    execute(
+        &fixture,
+        "create table orders (id integer check (json_extract('{}', id || '') is null), note text)",
+    );
+
+    let error = fixture.load_of("a", &[7346119]).try_run().unwrap_err();
+
+    assert_eq!(error.code(), "E0822");
+    assert!(!error.to_string().contains("7346119"), "{error}");
+}

@@ -1,0 +1,265 @@
+//! What only holds for the state of files and partitioned directories.
+
+use super::files;
+use super::fixture::{Fixture, commit, read_ids};
+use super::load::{intervals, replace_by};
+use runi_io::dataset::{Resolution, RowIntegrity};
+use runi_io::sink::{BatchIdentity, CommitOutcome};
+use runi_model::ir::{StorageFormat, WriteMode};
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+const DAYS: [&str; 2] = ["2026-01-01", "2026-01-02"];
+
+fn single_file() -> Fixture {
+    files("out", StorageFormat::parquet(), WriteMode::OVERWRITE)
+}
+
+fn partitions() -> Fixture {
+    files("out", StorageFormat::parquet(), replace_by("id")).partitioned()
+}
+
+fn output(fixture: &Fixture) -> PathBuf {
+    fixture.root().join(&fixture.location.path)
+}
+
+fn partition(fixture: &Fixture, id: i64) -> PathBuf {
+    output(fixture).join(format!("id={id}/part-runi.parquet"))
+}
+
+fn state_file(fixture: &Fixture) -> PathBuf {
+    let output = output(fixture);
+    if output.is_dir() {
+        return output.join("_runi/state");
+    }
+    output.with_file_name(format!(
+        "_runi/{}.state",
+        output.file_name().unwrap().display()
+    ))
+}
+
+/// Changes only the modification time, as a checkout does.
+fn touch(path: &Path) {
+    let file = File::options().write(true).open(path).unwrap();
+    file.set_modified(SystemTime::UNIX_EPOCH).unwrap();
+}
+
+#[test]
+fn an_anonymous_sink_writes_no_state() {
+    for fixture in [single_file(), partitions()] {
+        fixture.load(&[1]);
+        assert!(!state_file(&fixture).parent().unwrap().exists());
+
+        let mut load = fixture.load_of("a", &[1]);
+        load.dataset.resolution = Resolution::Adopt;
+        load.run();
+        assert!(state_file(&fixture).is_file());
+    }
+}
+
+#[test]
+fn a_copy_is_intact_but_other_bytes_are_not() {
+    let (file, directory) = (single_file(), partitions());
+    for (fixture, path) in [
+        (&file, output(&file)),
+        (&directory, partition(&directory, 1)),
+    ] {
+        fixture.load_of("a", &[1]).run();
+        touch(&path);
+        assert_eq!(fixture.stored().integrity, RowIntegrity::Intact);
+
+        let mut bytes = fs::read(&path).unwrap();
+        bytes[10] ^= 1;
+        fs::write(&path, bytes).unwrap();
+        touch(&path);
+        assert_eq!(fixture.stored().integrity, RowIntegrity::Modified);
+    }
+}
+
+#[test]
+fn an_old_state_does_not_describe_a_new_file() {
+    let fixture = single_file();
+    fixture.load_of("a", &[1]).run();
+    let old = fs::read(state_file(&fixture)).unwrap();
+
+    // As if the run was killed between the rows and the state, and its journal was lost.
+    fixture.load_of("b", &[2, 3]).run();
+    fs::write(state_file(&fixture), old).unwrap();
+
+    assert_eq!(fixture.stored().integrity, RowIntegrity::Modified);
+    assert_eq!(fixture.load_of("a", &[1]).run(), [1, 0, 0]);
+}
+
+#[test]
+fn a_damaged_state_only_stops_a_sink_that_keeps_rows() {
+    let (file, directory) = (single_file(), partitions());
+    for fixture in [&file, &directory] {
+        fixture.load_of("a", &[1, 2]).run();
+        fs::write(state_file(fixture), "damaged").unwrap();
+        assert_eq!(fixture.stored().state, None);
+    }
+
+    file.load_of("b", &[3]).run();
+    assert_eq!(file.stored().integrity, RowIntegrity::Intact);
+
+    let mut load = directory.load_of("b", &[3]);
+    assert_eq!(load.rejection(), "E0841");
+    assert_eq!(directory.count_rows(), 2);
+
+    load.dataset.resolution = Resolution::Adopt;
+    load.run();
+    assert_eq!(directory.ids(), [1, 2, 3]);
+    assert_eq!(directory.stored().integrity, RowIntegrity::Intact);
+}
+
+#[test]
+fn a_missing_partition_is_loaded_again() {
+    let fixture = partitions();
+    let first = fixture.load_of("a", &[1]).during(DAYS[0]);
+    first.run();
+    fixture.load_of("b", &[2]).during(DAYS[1]).run();
+
+    fs::remove_file(partition(&fixture, 1)).unwrap();
+    assert_eq!(fixture.stored().integrity, RowIntegrity::Diverged);
+
+    first.run();
+    assert_eq!(fixture.ids(), [1, 2]);
+    assert_eq!(fixture.stored().integrity, RowIntegrity::Intact);
+}
+
+#[test]
+fn an_erased_partition_is_not_missing() {
+    let mut fixture = partitions();
+    fixture.load_of("a", &[1, 2]).during(DAYS[0]).run();
+
+    // An erasure overwrites the directory without a scenario.
+    fixture.mode = WriteMode::OVERWRITE;
+    fixture.load(&[2]);
+
+    assert_eq!(fixture.stored().integrity, RowIntegrity::Intact);
+    assert_eq!(intervals(fixture.stored()), DAYS[..1]);
+}
+
+#[test]
+fn the_state_does_not_name_partitions() {
+    let fixture = partitions();
+    fixture.load_of("a", &[123_456_789_012]).run();
+
+    let state = fs::read_to_string(state_file(&fixture)).unwrap();
+    assert!(!state.contains("123456789012"), "{state}");
+}
+
+#[test]
+fn an_interval_that_deletes_the_last_partition_leaves_a_readable_directory() {
+    let fixture = partitions();
+    fixture.load_of("a", &[1]).during(DAYS[0]).run();
+
+    let mut empty = fixture.load_of("b", &[]).during(DAYS[0]);
+    assert_eq!(empty.rejection(), "E0842");
+    empty.dataset.deletes.allows_empty = true;
+    empty.run();
+
+    assert!(fixture.open(&fixture.location).is_ok());
+    assert_eq!(fixture.ids(), [0; 0]);
+}
+
+#[test]
+fn concurrent_intervals_cannot_write_the_same_partition() {
+    let fixture = partitions();
+    let (_staged, late) = fixture
+        .load_of("a", &[1, 2])
+        .during(DAYS[0])
+        .prepare()
+        .unwrap();
+    fixture.load_of("b", &[2, 3]).during(DAYS[1]).run();
+
+    assert_ne!(commit(&fixture.connector, &late), CommitOutcome::Committed);
+    assert_eq!(fixture.ids(), [2, 3]);
+    assert_eq!(intervals(fixture.stored()), DAYS[1..]);
+}
+
+#[test]
+fn an_unfinished_load_retracts_its_interval() {
+    let fixture = partitions();
+    let first = fixture.load_of("a", &[1]).during(DAYS[0]);
+    first.run();
+    fixture.load_of("b", &[9]).during(DAYS[1]).run();
+
+    // The commit writes partition 2, and fails at partition 3.
+    let (mut staged, prepared) = fixture
+        .load_of("c", &[2, 3])
+        .during(DAYS[0])
+        .prepare()
+        .unwrap();
+    let obstacle = output(&fixture).join("id=3");
+    std::os::unix::fs::symlink("missing", &obstacle).unwrap();
+    let results = fixture.connector.sink().unwrap().commit(vec![prepared]);
+    assert!(results[0].is_err());
+
+    // Its journal is lost.
+    staged.keep(false);
+    drop(staged);
+    fs::remove_file(obstacle).unwrap();
+    assert_eq!(fixture.ids(), [1, 2, 9]);
+    assert_eq!(intervals(fixture.stored()), DAYS[1..]);
+
+    first.run();
+    assert_eq!(fixture.ids(), [1, 9]);
+    assert_eq!(intervals(fixture.stored()), DAYS);
+    assert_eq!(fixture.stored().integrity, RowIntegrity::Intact);
+}
+
+#[test]
+fn an_interval_without_its_own_output_is_missing() {
+    for fixture in [single_file(), partitions()] {
+        let loads = DAYS.map(|day| fixture.load_of(day, &[1]).during(day).with_own_output());
+        for load in &loads {
+            load.run();
+        }
+
+        let path = fixture.root().join(loads[0].location().path);
+        fs::remove_file(&path)
+            .or_else(|_| fs::remove_dir_all(&path))
+            .unwrap();
+        assert_eq!(intervals(fixture.stored_intervals()), DAYS[1..]);
+
+        assert_eq!(loads[0].run(), [1, 0, 0]);
+        assert_eq!(read_ids(fixture.open(&loads[0].location())), [1]);
+        assert_eq!(intervals(fixture.stored_intervals()), DAYS);
+    }
+}
+
+#[test]
+fn the_last_writer_of_an_interval_owns_its_file() {
+    let fixture = single_file();
+    let mut load = fixture.load_of("a", &[1]).during(DAYS[0]).with_own_output();
+    load.run();
+
+    load.dataset.writer = "shop/prod/load".to_owned();
+    load.run();
+    assert_eq!(intervals(fixture.stored_intervals()), [""; 0]);
+}
+
+#[test]
+fn the_state_is_not_written_through_a_link() {
+    let (fixture, elsewhere) = (single_file(), tempfile::tempdir().unwrap());
+    let mut staged = fixture.load_of("a", &[1]).stage().unwrap();
+    std::os::unix::fs::symlink(elsewhere.path(), fixture.root().join("out/_runi")).unwrap();
+
+    let error = staged.prepare(&BatchIdentity::default()).unwrap_err();
+    assert!(error.to_string().contains("symbolic link"), "{error}");
+    assert_eq!(fs::read_dir(elsewhere.path()).unwrap().count(), 0);
+}
+
+#[test]
+fn a_journal_declares_the_state_file() {
+    let fixture = single_file();
+    let prepared = fixture.load_of("a", &[1]).prepare_and_crash();
+
+    let sink = fixture.connector.sink().unwrap();
+    let effects = sink.local_effects(&prepared).unwrap();
+    let name = state_file(&fixture);
+    let name = name.strip_prefix(fixture.root()).unwrap();
+    assert!(effects.iter().any(|effect| effect.target.ends_with(name)));
+}

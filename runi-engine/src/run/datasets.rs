@@ -1,0 +1,487 @@
+//! Describes each sink as a dataset, and compares sinks and sources with their stored state before a
+//! run reads anything.
+
+use super::RunOptions;
+use super::identity::scenario_digest;
+use super::tombstones::SharedTombstones;
+use crate::error::EngineError;
+use crate::labels::check_sources;
+use crate::mask::MaskKeys;
+use runi_io::connector::StateTarget;
+use runi_io::dataset::{
+    DatasetLayout, DatasetOwner, DatasetSpec, DeletePolicy, Fingerprint, LoadId, Reconciled,
+    Resolution, RowIntegrity, StateConflict, StateNotice, StoredCheckpoint, StoredColumn,
+    StoredDataset,
+};
+use runi_io::redaction::SourcePrivacy;
+use runi_model::contract::Mask;
+use runi_model::ir::{DataLocation, NodeKind, Pipeline, RowRoute, SinkColumn, SinkNode, WriteMode};
+use runi_model::text::quoted;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+/// Identifies a scenario of a workspace in one environment.
+pub(crate) fn writer_id(project: &str, pipeline: &Pipeline) -> String {
+    [project, &pipeline.environment, &pipeline.slug].join("\0")
+}
+
+/// Identifies everything besides the inputs that determines the rows of a scenario, including the
+/// values of its variables. It is the same for all intervals, and survives a rename.
+pub(crate) fn code_fingerprint(pipeline: &Pipeline) -> Fingerprint {
+    let mut code = pipeline.clone();
+    let sources = code
+        .nodes
+        .iter_mut()
+        .filter_map(|node| match &mut node.kind {
+            NodeKind::Source(source) => Some(&mut source.location),
+            _ => None,
+        });
+    let sinks = code.sinks.iter_mut().map(|sink| &mut sink.location);
+    for (index, location) in sources.chain(sinks).enumerate() {
+        if let Some(unbound) = pipeline.unbound_locations.get(index) {
+            location.clone_from(unbound);
+        }
+        // Nodes may know a server by different names. The scheme and the server are the first
+        // three parts of `postgres://host/database/table`.
+        if location.format.connection().is_some() {
+            location.path = location.path.splitn(4, '/').skip(3).collect();
+        }
+    }
+
+    let is_bound_per_run =
+        |name: &str| ["start", "end"].contains(&name) && pipeline.interval.is_some();
+    let variables: Vec<_> = pipeline
+        .variables
+        .iter()
+        .filter(|(name, binding)| binding.function().is_none() && !is_bound_per_run(name))
+        .collect();
+
+    // Writing these values to memory cannot fail.
+    let variables = serde_json::to_string(&variables).unwrap_or_default();
+    Fingerprint::of([scenario_digest(&code), variables])
+}
+
+/// What a run of `pipeline` stores in the dataset of `sink`. It lacks the fingerprints of mask keys,
+/// so that no secret is needed.
+pub(crate) fn dataset_spec(
+    pipeline: &Pipeline,
+    sink: &SinkNode,
+    options: &RunOptions,
+) -> DatasetSpec {
+    let path = sink.dataset_location().path;
+
+    DatasetSpec {
+        owner: DatasetOwner {
+            name: sink.name.clone(),
+            workspace: options.project.clone(),
+            herd: pipeline.herd.clone(),
+        },
+        scenario: pipeline.slug.clone(),
+        writer: writer_id(&options.project, pipeline),
+        code: code_fingerprint(pipeline),
+        layout: layout(sink),
+        mode: options.connectors.written_mode(&sink.location, &sink.mode),
+        interval: pipeline
+            .during
+            .as_ref()
+            .and_then(|interval| interval.parse().ok()),
+        zone: pipeline.interval_zone,
+        is_per_interval: path.contains("${start}") || path.contains("${end}"),
+        load: LoadId::random(),
+        deletes: delete_policy(sink),
+        resolution: options.resolution,
+        rewrites: None,
+    }
+}
+
+fn delete_policy(sink: &SinkNode) -> DeletePolicy {
+    let is_single_file = !sink.location.format.is_table() && sink.partition.is_empty();
+    if is_single_file || sink.route == RowRoute::Invalid {
+        return DeletePolicy::UNRESTRICTED;
+    }
+
+    DeletePolicy {
+        allows_empty: sink.allow_empty,
+        allows_overlap: sink.allow_overlap,
+    }
+}
+
+fn layout(sink: &SinkNode) -> DatasetLayout {
+    let column = |column: &SinkColumn| StoredColumn {
+        name: column.name.clone(),
+        former_names: sink
+            .contract
+            .iter()
+            .flat_map(|binding| &binding.contract.renamed)
+            .filter(|renamed| renamed.to == column.name)
+            .map(|renamed| renamed.from.clone())
+            .collect(),
+        ty: column.ty.clone(),
+        labels: sink.stored_labels(column).into_iter().collect(),
+        mask: column.mask.clone(),
+        mask_key: None,
+    };
+
+    DatasetLayout {
+        columns: sink.columns.iter().map(column).collect(),
+        key: if has_key(sink) {
+            sink.mode.key().to_vec()
+        } else {
+            Vec::new()
+        },
+        partition: sink.partition.clone(),
+    }
+}
+
+/// The layout of a sink, with the fingerprints of the keys with which it masks its columns.
+pub(super) fn layout_with_keys(sink: &SinkNode, keys: &MaskKeys) -> DatasetLayout {
+    let mut layout = layout(sink);
+    for (stored, column) in layout.columns.iter_mut().zip(&sink.columns) {
+        stored.mask_key = match column.mask {
+            Some(Mask::Hash | Mask::Tokenise) => keys
+                .hashes
+                .as_ref()
+                .map(|key| key.fingerprint(column.category.as_deref())),
+            Some(Mask::Encrypt) => keys
+                .encryption
+                .as_ref()
+                .map(|key| Fingerprint::of([key.id()])),
+            _ => None,
+        };
+    }
+    layout
+}
+
+/// Reads the state of the dataset that a sink with this [`SinkNode::dataset_location`] writes. This
+/// function applies the environment's redirect. Returns `None` if the connector stores no state.
+///
+/// # Errors
+/// If the storage cannot be read.
+pub(crate) fn load_dataset(
+    location: &DataLocation,
+    options: &RunOptions,
+) -> Result<Option<StoredDataset>, EngineError> {
+    let location = options.connectors.written(location);
+    let target = StateTarget {
+        root: &options.root,
+        location: &location,
+    };
+
+    let store = options.connectors.get(&location)?.state();
+    Ok(store.map(|store| store.load(&target)).transpose()?)
+}
+
+/// The datasets of a scenario's sinks, as a run found them. The default has none, and so writes
+/// every sink anonymously.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Datasets {
+    by_sink: BTreeMap<String, SinkDataset>,
+    /// The columns whose stored values have labels, by source.
+    labeled_columns: BTreeMap<String, Vec<String>>,
+}
+
+#[derive(Debug, Clone)]
+struct SinkDataset {
+    spec: DatasetSpec,
+    checkpoint: Option<StoredCheckpoint>,
+    /// `None` if the sink ignores tombstones.
+    tombstones: Option<SharedTombstones>,
+    /// Always empty for a quarantine, which only collects whatever rows come next.
+    findings: Findings,
+}
+
+/// How a dataset differs from the scenario, without being in conflict with it.
+#[derive(Debug, Clone, Default)]
+struct Findings {
+    notices: Vec<StateNotice>,
+    /// The columns that the stored rows lack.
+    added_columns: Vec<String>,
+    /// Whether earlier code has processed rows that the checkpoint skips.
+    has_older_code: bool,
+    /// Whether the checkpoint was stored under another name of the scenario.
+    is_renamed: bool,
+    /// Whether the dataset has loads of this scenario. `None` unless the sink is incremental.
+    has_loads: Option<bool>,
+}
+
+impl Datasets {
+    /// Compares all sinks and sources with the state of their datasets.
+    ///
+    /// # Errors
+    /// If a state cannot be read, or conflicts with the scenario.
+    pub(super) fn reconcile(
+        pipeline: &Pipeline,
+        options: &RunOptions,
+        keys: &MaskKeys,
+    ) -> Result<Self, EngineError> {
+        let mut datasets = Self::of_sinks(pipeline, options, keys)?;
+        datasets.labeled_columns = check_sources(pipeline, options)?;
+        Ok(datasets)
+    }
+
+    fn of_sinks(
+        pipeline: &Pipeline,
+        options: &RunOptions,
+        keys: &MaskKeys,
+    ) -> Result<Self, EngineError> {
+        let mut by_sink = BTreeMap::new();
+        // The directory of a stream keeps its state in a checkpoint file.
+        let has_state = |sink: &&SinkNode| pipeline.stream.is_none() || !sink.adds_files();
+        if options.recorded {
+            for sink in pipeline.sinks.iter().filter(has_state) {
+                let dataset = SinkDataset::reconcile(pipeline, sink, options, keys)?;
+                by_sink.insert(sink.name.clone(), dataset);
+            }
+        }
+
+        Ok(Self {
+            by_sink,
+            labeled_columns: BTreeMap::new(),
+        })
+    }
+
+    /// The datasets for finding a checkpoint without running. No difference is an error.
+    ///
+    /// # Errors
+    /// If a state cannot be read.
+    pub(super) fn inspect(pipeline: &Pipeline, options: &RunOptions) -> Result<Self, EngineError> {
+        let options = RunOptions {
+            resolution: Resolution::Adopt,
+            ..options.clone()
+        };
+        Self::of_sinks(pipeline, &options, &MaskKeys::default())
+    }
+
+    /// The datasets for the later batches of a stream, once the first has resolved all differences.
+    pub(super) fn resolved(&self) -> Self {
+        let mut resolved = self.clone();
+        for dataset in resolved.by_sink.values_mut() {
+            dataset.spec.resolution = Resolution::Strict;
+            dataset.checkpoint = None;
+            dataset.findings = Findings::default();
+        }
+        resolved
+    }
+
+    /// What the messages and quarantines of a run hide, by the contracts and the stored labels.
+    pub(super) fn source_privacy(&self, pipeline: &Pipeline) -> SourcePrivacy {
+        let mut privacy = SourcePrivacy::new(pipeline);
+        for (source, columns) in &self.labeled_columns {
+            privacy.hide(source, columns.iter().cloned());
+        }
+        privacy
+    }
+
+    /// The spec for one load. A stream may have changed the write mode of `sink` for its batch.
+    pub(super) fn spec(&self, sink: &SinkNode, keys: &MaskKeys) -> DatasetSpec {
+        let Some(SinkDataset { spec, .. }) = self.by_sink.get(&sink.name) else {
+            return DatasetSpec::anonymous(sink.mode.clone());
+        };
+
+        DatasetSpec {
+            layout: DatasetLayout {
+                key: spec.layout.key.clone(),
+                ..layout_with_keys(sink, keys)
+            },
+            mode: sink.mode.clone(),
+            load: spec.interval.map_or_else(LoadId::random, |_| spec.load),
+            deletes: delete_policy(sink),
+            ..spec.clone()
+        }
+    }
+
+    /// The checkpoint of the scenario in the dataset of a sink.
+    pub(super) fn checkpoint(&self, sink: &SinkNode) -> Option<&StoredCheckpoint> {
+        self.by_sink.get(&sink.name)?.checkpoint.as_ref()
+    }
+
+    /// The tombstones of the table, if the rows of `sink` must be checked against them.
+    pub(super) fn tombstones(&self, sink: &SinkNode) -> Option<SharedTombstones> {
+        self.by_sink.get(&sink.name)?.tombstones.clone()
+    }
+
+    /// Whether the checkpoint of a table skips rows that earlier code has processed.
+    pub(super) fn has_older_code(&self) -> bool {
+        self.findings().any(|findings| findings.has_older_code)
+    }
+
+    /// Whether a checkpoint was stored under another name of the scenario.
+    pub(super) fn is_renamed(&self) -> bool {
+        self.findings().any(|findings| findings.is_renamed)
+    }
+
+    /// See [`RunRecord::is_first_load`](runi_model::record::RunRecord::is_first_load). A table that
+    /// is filled beside one that appends does not count, because the latter keeps its rows.
+    pub(super) fn is_first_load(&self) -> bool {
+        let keeps_appended_rows = self.by_sink.values().any(|dataset| {
+            dataset.spec.mode == WriteMode::Append && dataset.findings.has_loads == Some(true)
+        });
+        !keeps_appended_rows
+            && self
+                .findings()
+                .any(|findings| findings.has_loads == Some(false))
+    }
+
+    fn findings(&self) -> impl Iterator<Item = &Findings> {
+        self.by_sink.values().map(|dataset| &dataset.findings)
+    }
+
+    /// The sentences for the run record. `reads_all` is whether the run ignores its checkpoints.
+    pub(super) fn notices(&self, reads_all: bool) -> Vec<String> {
+        let mut notices = Vec::new();
+        for (sink, SinkDataset { spec, findings, .. }) in &self.by_sink {
+            let resolved = findings.notices.iter();
+            notices.extend(resolved.map(|notice| format!("`{sink}` {notice}")));
+            if reads_all {
+                continue;
+            }
+
+            let refresh = format!("`runi run {} --full-refresh`", spec.scenario);
+            if !findings.added_columns.is_empty() {
+                notices.push(format!(
+                    "`{sink}` gains {}, which stays null in the rows of earlier loads; reload \
+                     them with {refresh}",
+                    quoted(&findings.added_columns)
+                ));
+            } else if findings.has_older_code {
+                notices.push(format!(
+                    "`{sink}` keeps what an earlier version of the scenario has loaded; reload it \
+                     with {refresh}, or accept it with `--adopt`"
+                ));
+            }
+        }
+        notices
+    }
+}
+
+impl SinkDataset {
+    fn reconcile(
+        pipeline: &Pipeline,
+        sink: &SinkNode,
+        options: &RunOptions,
+        keys: &MaskKeys,
+    ) -> Result<Self, EngineError> {
+        let is_quarantine = sink.route == RowRoute::Invalid;
+        let mut spec = DatasetSpec {
+            layout: layout_with_keys(sink, keys),
+            ..dataset_spec(pipeline, sink, options)
+        };
+        // Whenever its code or its tables have changed, a CDC stream overwrites them with a snapshot.
+        let is_cdc = pipeline.cdc_source().is_some();
+        if is_cdc && !is_quarantine && !matches!(spec.mode, WriteMode::History { .. }) {
+            spec.mode = WriteMode::OVERWRITE;
+        }
+
+        // A load that keeps nothing cannot be in conflict with anything, so spare it the requests.
+        let resumes = pipeline.has_checkpoints()
+            && sink.location.format.is_table()
+            && spec.resolution != Resolution::FullRefresh;
+        let stored = if resumes || spec.keeps_rows() || spec.tags_interval_rows() {
+            load_dataset(&sink.dataset_location(), options)?
+        } else {
+            None
+        };
+        let is_known = stored.is_some() || spec.resolution == Resolution::FullRefresh;
+        let stored = stored.unwrap_or_default();
+
+        let reconciled = match stored.reconcile(&spec) {
+            // Users may restore or edit a quarantine.
+            Err(_) if is_quarantine => {
+                spec.resolution = Resolution::Adopt;
+                stored.reconcile(&spec)
+            }
+            Ok(_) if would_count_twice(pipeline, sink, &spec, &stored) => {
+                Err(StateConflict::Diverged)
+            }
+            reconciled => reconciled,
+        }
+        .map_err(|conflict| conflict.into_error(&sink.name, &spec))?;
+        spec.load = reconciled.load_id(&spec);
+
+        let findings = if is_known && !is_quarantine {
+            Findings::new(pipeline, &spec, &stored, &reconciled)
+        } else {
+            Findings::default()
+        };
+
+        // The changes of a CDC stream are already in order.
+        let needs_tombstones =
+            !is_cdc && !spec.is_per_interval && spec.mode.tombstone_columns().next().is_some();
+        Ok(Self {
+            spec,
+            tombstones: needs_tombstones.then(|| Arc::new(Mutex::new(reconciled.tombstones))),
+            checkpoint: reconciled.writer.checkpoint,
+            findings,
+        })
+    }
+}
+
+impl Findings {
+    fn new(
+        pipeline: &Pipeline,
+        spec: &DatasetSpec,
+        stored: &StoredDataset,
+        reconciled: &Reconciled,
+    ) -> Self {
+        let writer = &reconciled.writer;
+        let resumes = pipeline.has_checkpoints() && writer.checkpoint.is_some();
+        let has_loads =
+            writer.last.is_some() || writer.checkpoint.is_some() || !writer.intervals.0.is_empty();
+        let keeps_loads = spec.resolution == Resolution::Strict
+            && spec.mode.is_incremental()
+            && !spec.is_per_interval;
+        let keeps_rows = keeps_loads && stored.has_rows;
+
+        let added_columns = stored
+            .state
+            .iter()
+            .filter(|state| keeps_rows && has_loads && !state.layout.columns.is_empty())
+            .flat_map(|state| state.layout.added_columns(&spec.layout));
+
+        Self {
+            notices: reconciled.notices.clone(),
+            added_columns: added_columns.map(str::to_owned).collect(),
+            // Even an empty table counts, because a filter may have dropped all rows.
+            has_older_code: keeps_loads
+                && resumes
+                && (writer.has_rows_of_older_code || writer.code != spec.code),
+            is_renamed: resumes && writer.scenario != spec.scenario,
+            has_loads: spec.mode.is_incremental().then_some(has_loads),
+        }
+    }
+}
+
+/// Whether a scenario that builds on its own output would load its inputs again, on top of restored
+/// rows that already count some of them.
+fn would_count_twice(
+    pipeline: &Pipeline,
+    sink: &SinkNode,
+    spec: &DatasetSpec,
+    stored: &StoredDataset,
+) -> bool {
+    let has_earlier_loads = pipeline.has_checkpoints() || spec.interval.is_some();
+    let reads_sink = pipeline
+        .sources()
+        .any(|(_, source)| source.previous && source.location.path == sink.location.path);
+
+    reads_sink
+        && has_earlier_loads
+        && spec.resolution == Resolution::Strict
+        && stored.integrity == RowIntegrity::Diverged
+}
+
+/// Whether reading all sources again leaves each row once in every data sink, because they all
+/// identify their rows by a key.
+pub(super) fn can_reread(pipeline: &Pipeline) -> bool {
+    !pipeline.sources().any(|(_, source)| source.previous)
+        && pipeline
+            .sinks
+            .iter()
+            .filter(|sink| sink.route != RowRoute::Invalid)
+            .all(has_key)
+}
+
+/// Whether a sink upserts rows or keeps their history.
+fn has_key(sink: &SinkNode) -> bool {
+    sink.has_unique_key() || matches!(sink.mode, WriteMode::History { .. })
+}

@@ -1,0 +1,356 @@
+//! Deletes the stored rows whose key a batch delivers without producing a row for it.
+//!
+//! The compiler names the nodes that deliver keys ([`RetractionInput`]). After the last row, the
+//! writer of the sink adds a tombstone for each delivered key that it has not written. Tombstones
+//! are rows as `delete=` produces them, so all table types retract in the same commit. They pass no
+//! stage: the row that causes one is already counted where it was filtered or quarantined.
+
+use super::buffer::{BufferedBatch, RowBuffer};
+use super::context::RunContext;
+use super::unstorable::StorabilityCheck;
+use crate::error::EngineError;
+use crate::mask::MaskPlan;
+use crate::rules::keys::{BUDGET, BatchPosition};
+use arrow::array::{ArrayRef, BooleanArray, BooleanBufferBuilder, RecordBatch, new_null_array};
+use arrow::buffer::BooleanBuffer;
+use arrow::compute::{cast, filter_record_batch};
+use arrow::datatypes::{Field, FieldRef, Schema, SchemaRef};
+use arrow::error::ArrowError;
+use runi_io::StorageError;
+use runi_io::batches::{batch_of, without_nulls};
+use runi_io::keys::{KeyIdentities, KeyPartitions, PARTITIONS, ranks};
+use runi_io::rows::{DELETED, RowBatch};
+use runi_io::sink::{BoxedStagedOutput, SinkWriter};
+use runi_io::types::to_arrow;
+use runi_model::contract::DuplicatePolicy;
+use runi_model::ir::{RetractionInput, SinkColumn, SinkNode};
+use runi_model::lock;
+use runi_model::sql::{SqlBindings, quote_name};
+use runi_sql::CompiledExpr;
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+
+const CONTEXT: &str = "cannot find the rows to retract";
+
+/// The entry of a written key. It is greater than that of any delivered key, which consists of the
+/// rank of the ordering value and the number of the row.
+const WRITTEN: [u64; 2] = [u64::MAX; 2];
+
+/// The keys that a sink was delivered and has written. Memory is limited, except for one bit per
+/// delivered key.
+pub(crate) struct SinkRetractions {
+    key: Vec<String>,
+    order: Option<String>,
+    /// The key and the ordering column, with the types that they have before their masks.
+    unmasked: SchemaRef,
+    unstorable: Vec<StorabilityCheck>,
+    mask: MaskPlan,
+    identities: KeyIdentities,
+    spool_dir: PathBuf,
+    interrupt: Arc<AtomicBool>,
+    seen: Mutex<SeenKeys>,
+}
+
+struct SeenKeys {
+    entries: KeyPartitions,
+    /// The masked values of the delivered keys, in the order of their numbers.
+    delivered: RowBuffer,
+    delivered_rows: usize,
+}
+
+/// Reports the keys in the output of a node to a sink.
+pub(crate) struct KeyDelivery {
+    retractions: Arc<SinkRetractions>,
+    /// See [`RetractionInput::columns`].
+    columns: Vec<String>,
+    /// Selects the rows of the interval.
+    condition: Option<CompiledExpr>,
+}
+
+impl KeyDelivery {
+    /// `schema` is that of the node. `variables` have the bounds of the interval, if there is one.
+    pub(crate) fn compile(
+        retractions: &Arc<SinkRetractions>,
+        input: &RetractionInput,
+        schema: &SchemaRef,
+        variables: &SqlBindings,
+        context: &RunContext,
+    ) -> Result<Self, EngineError> {
+        let condition = input.interval_column.as_deref().map(|name| {
+            let name = quote_name(name);
+            let sql = format!("{name} >= $start and {name} < $end");
+            context.compile(&sql, schema, variables)
+        });
+
+        Ok(Self {
+            retractions: Arc::clone(retractions),
+            columns: input.columns.clone(),
+            condition: condition.transpose()?,
+        })
+    }
+
+    pub(crate) fn add(&self, rows: &RecordBatch) -> Result<(), EngineError> {
+        let mut selected = BooleanBuffer::new_set(rows.num_rows());
+        if let Some(condition) = &self.condition {
+            let verdict = condition.evaluate_bool(rows)?;
+            selected = without_nulls(verdict.values().clone(), &verdict);
+        }
+
+        let keys = self
+            .retractions
+            .stored_form(&columns(rows, &self.columns)?, selected)?;
+        self.retractions.add_delivered(keys)
+    }
+}
+
+impl SinkRetractions {
+    /// `None` if the sink retracts nothing, or if a test has replaced its table with a file.
+    pub(crate) fn of_sink(
+        sink: &SinkNode,
+        context: &RunContext,
+    ) -> Result<Option<Self>, EngineError> {
+        let key = sink.mode.key();
+        if sink.retractions.is_empty() || key.is_empty() {
+            return Ok(None);
+        }
+
+        let nullable_column = |name: &String| {
+            let column = sink.columns.iter().find(|column| column.name == *name)?;
+            Some(SinkColumn {
+                nullable: true,
+                ..column.clone()
+            })
+        };
+        let names = key.iter().chain(sink.mode.order());
+        let written: Option<Vec<SinkColumn>> = names.map(nullable_column).collect();
+        let written = written.ok_or_else(|| EngineError::bug(CONTEXT, "the sink lacks its key"))?;
+
+        let fields = written
+            .iter()
+            .map(|column| Field::new(&column.name, to_arrow(&column.ty), true));
+        let unmasked = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
+        let contract = sink
+            .contract
+            .as_ref()
+            .map_or("", |binding| &binding.contract.name);
+        let key_types = written.iter().take(key.len());
+        let key_types = key_types.map(|column| to_arrow(&column.ty)).collect();
+
+        Ok(Some(Self {
+            key: key.to_vec(),
+            order: sink.mode.order().cloned(),
+            unstorable: StorabilityCheck::for_sink(&sink.location, &written, &unmasked),
+            mask: MaskPlan::compile(contract, &written, &unmasked, &context.mask_keys)?,
+            unmasked,
+            identities: KeyIdentities::new(key_types)?,
+            spool_dir: context.spool_dir.clone(),
+            interrupt: Arc::clone(&context.interrupt),
+            seen: Mutex::new(SeenKeys {
+                entries: KeyPartitions::new(WRITTEN.len(), BUDGET, &context.spool_dir),
+                delivered: RowBuffer::default(),
+                delivered_rows: 0,
+            }),
+        }))
+    }
+
+    /// Wraps the writer of the sink, whose rows have `schema`, so that it emits the tombstones.
+    pub(crate) fn wrap(
+        self: &Arc<Self>,
+        schema: &SchemaRef,
+        output: Box<dyn SinkWriter>,
+    ) -> Box<dyn SinkWriter> {
+        Box::new(RetractingWriter {
+            output,
+            schema: Arc::clone(schema),
+            retractions: Arc::clone(self),
+        })
+    }
+
+    /// Casts and masks the `selected` rows as the sink would. A key that the table cannot store
+    /// becomes null or is dropped, because no stored row can have it.
+    fn stored_form(
+        &self,
+        columns: &[ArrayRef],
+        selected: BooleanBuffer,
+    ) -> Result<RecordBatch, EngineError> {
+        let unmasked = std::iter::zip(columns, self.unmasked.fields())
+            .map(|(column, field)| cast(column, field.data_type()))
+            .collect::<Result<Vec<_>, _>>()
+            .and_then(|columns| batch_of(Arc::clone(&self.unmasked), columns, selected.len()))
+            .map_err(EngineError::context(CONTEXT))?;
+
+        let storable = self
+            .unstorable
+            .iter()
+            .filter_map(|check| check.broken(&unmasked))
+            .fold(selected, |rows, broken| &rows & &!&broken);
+        let unmasked = filter_record_batch(&unmasked, &BooleanArray::new(storable, None))
+            .map_err(EngineError::context(CONTEXT))?;
+        self.mask.apply(&unmasked)
+    }
+
+    fn add_delivered(&self, keys: RecordBatch) -> Result<(), EngineError> {
+        let rows = keys.num_rows();
+        if rows == 0 {
+            return Ok(());
+        }
+        let identities = self.identities.compute(&columns(&keys, &self.key)?)?;
+        let order_ranks = match self
+            .order
+            .as_ref()
+            .and_then(|name| keys.column_by_name(name))
+        {
+            Some(column) => ranks(column, DuplicatePolicy::KeepLast)?,
+            None => vec![0; rows],
+        };
+
+        let mut seen = lock(&self.seen);
+        let first = seen.delivered_rows as u64;
+        let mut entries = seen.entries.batch();
+        for (number, (identity, rank)) in (first..).zip(std::iter::zip(identities, order_ranks)) {
+            if let Some(identity) = identity {
+                entries.push(identity, &[rank, number]);
+            }
+        }
+        seen.entries.add(&entries)?;
+        seen.delivered_rows += rows;
+
+        let buffered = BufferedBatch {
+            position: BatchPosition::new(first, 0),
+            rows: RowBatch {
+                batch: keys,
+                origin: None,
+            },
+            verdicts: None,
+        };
+        seen.delivered
+            .push(buffered, Some(self.spool_dir.as_path()))
+    }
+
+    fn add_written(&self, rows: &RecordBatch) -> Result<(), EngineError> {
+        let identities = self.identities.compute(&columns(rows, &self.key)?)?;
+
+        let mut entries = lock(&self.seen).entries.batch();
+        for identity in identities.into_iter().flatten() {
+            entries.push(identity, &WRITTEN);
+        }
+        Ok(lock(&self.seen).entries.add(&entries)?)
+    }
+
+    /// Passes each key that was delivered but not written to `retract`, with its greatest ordering
+    /// value. Call it after the last row.
+    fn drain(
+        &self,
+        retract: &mut dyn FnMut(&RecordBatch) -> Result<(), EngineError>,
+    ) -> Result<(), EngineError> {
+        let mut seen = lock(&self.seen);
+        let is_retracted = self.retracted_rows(&mut seen)?;
+        if is_retracted.count_set_bits() == 0 {
+            return Ok(());
+        }
+
+        let mut first = 0;
+        std::mem::take(&mut seen.delivered).drain(&mut |buffered| {
+            let keys = buffered.rows.batch;
+            let selected = BooleanArray::new(is_retracted.slice(first, keys.num_rows()), None);
+            first += keys.num_rows();
+            if selected.true_count() == 0 {
+                return Ok(());
+            }
+
+            retract(&filter_record_batch(&keys, &selected).map_err(EngineError::context(CONTEXT))?)
+        })
+    }
+
+    /// Selects one delivered row for each key that was not written.
+    fn retracted_rows(&self, seen: &mut SeenKeys) -> Result<BooleanBuffer, EngineError> {
+        let mut is_retracted = BooleanBufferBuilder::new(seen.delivered_rows);
+        is_retracted.append_n(seen.delivered_rows, false);
+
+        for partition in 0..PARTITIONS {
+            if self.interrupt.load(Relaxed) {
+                return Err(EngineError::Interrupted);
+            }
+
+            let entries = seen.entries.take(partition)?;
+            let mut entries: Vec<(u128, &[u64])> = entries.iter().collect();
+            entries.sort_unstable();
+            for of_key in entries.chunk_by(|one, other| one.0 == other.0) {
+                let greatest = of_key.last().map(|(_, entry)| *entry);
+                if let Some(&[rank, number]) = greatest
+                    && [rank, number] != WRITTEN
+                {
+                    is_retracted.set_bit(number as usize, true);
+                }
+            }
+        }
+
+        seen.entries.remove_file();
+        Ok(is_retracted.finish())
+    }
+}
+
+fn columns(batch: &RecordBatch, names: &[String]) -> Result<Vec<ArrayRef>, EngineError> {
+    let column = |name: &String| {
+        let missing = || EngineError::bug(CONTEXT, format!("the rows have no column `{name}`"));
+        batch.column_by_name(name).cloned().ok_or_else(missing)
+    };
+    names.iter().map(column).collect()
+}
+
+struct RetractingWriter {
+    output: Box<dyn SinkWriter>,
+    schema: SchemaRef,
+    retractions: Arc<SinkRetractions>,
+}
+
+impl fmt::Debug for RetractingWriter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RetractingWriter")
+            .field("output", &self.output)
+            .finish_non_exhaustive()
+    }
+}
+
+impl SinkWriter for RetractingWriter {
+    fn write(&mut self, batch: &RecordBatch) -> Result<(), StorageError> {
+        self.retractions.add_written(batch)?;
+        self.output.write(batch)
+    }
+
+    fn finish(self: Box<Self>) -> Result<BoxedStagedOutput, StorageError> {
+        let Self {
+            mut output,
+            schema,
+            retractions,
+        } = *self;
+
+        retractions.drain(&mut |keys| {
+            let rows = tombstones(&schema, keys).map_err(EngineError::context(CONTEXT))?;
+            Ok(output.write(&rows)?)
+        })?;
+        output.finish()
+    }
+}
+
+/// Rows of `schema` that delete those with these keys. Their other columns are null.
+fn tombstones(schema: &SchemaRef, keys: &RecordBatch) -> Result<RecordBatch, ArrowError> {
+    let rows = keys.num_rows();
+    let column = |field: &FieldRef| {
+        let values = match keys.column_by_name(field.name()) {
+            Some(values) => Arc::clone(values),
+            None => new_null_array(field.data_type(), rows),
+        };
+        (field.name().clone(), values, true)
+    };
+
+    let is_deleted: ArrayRef = Arc::new(BooleanArray::from(vec![true; rows]));
+    let columns = schema.fields().iter().map(column);
+    RecordBatch::try_from_iter_with_nullable(columns.chain([(
+        DELETED.to_owned(),
+        is_deleted,
+        true,
+    )]))
+}

@@ -1,0 +1,222 @@
+//! Compares the rows of a run with those that a checkpoint remembers.
+
+use super::hasher::RowHash;
+use super::position::{NULL, Position};
+use super::window::{RowDigest, RowFingerprint, RowState, StoredWindow};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The position, the validity and [`RowHash::identity`].
+type RowId = (Position, bool, u64);
+
+/// How much of the stored hashes this run can compute again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Precision {
+    /// Nothing, so the rows of each position can only be counted.
+    Position,
+    Identity,
+    Content,
+}
+
+/// What a checkpoint knows about a row.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Recognition {
+    /// It is below the mark.
+    Older,
+    Listed,
+    /// It is known if [`Findings::has_same_summaries`].
+    Summarized,
+    New,
+}
+
+/// The identical rows that a checkpoint lists.
+#[derive(Debug, Default)]
+struct Tally {
+    listed: u32,
+    found: u32,
+    content: u32,
+}
+
+#[derive(Debug)]
+pub(super) struct Comparison {
+    window: StoredWindow,
+    precision: Precision,
+    tallies: BTreeMap<RowId, Tally>,
+    summary: RowDigest,
+    null_summary: RowDigest,
+    /// The positions that have both listed and new valid rows.
+    extended: BTreeSet<Position>,
+    /// The valid rows that have kept their identity, but not their content.
+    changed: u64,
+    has_unchanged_row: bool,
+}
+
+/// The result of a [`Comparison`].
+#[derive(Debug)]
+pub(super) struct Findings {
+    /// Whether the rows that are not listed are provably the same.
+    pub(super) has_same_summaries: bool,
+    /// The number of rows that have kept their identity, but not their content.
+    pub(super) changed: u64,
+    /// A position at which a new row may be a remembered one in another form.
+    pub(super) ambiguous: Option<Position>,
+    /// Whether the precision was better than [`Precision::Position`].
+    pub(super) compares_identities: bool,
+    /// Whether none of the remembered rows with a value was found as it was.
+    pub(super) has_lost_track: bool,
+}
+
+impl Comparison {
+    pub(super) fn new(window: StoredWindow, precision: Precision) -> Self {
+        let mut tallies: BTreeMap<RowId, Tally> = BTreeMap::new();
+        // When rows are only counted, one that is gone would stand in for a new one.
+        let counts =
+            |row: &&RowFingerprint| precision != Precision::Position || row.state != RowState::Gone;
+        for row in window.listed.iter().filter(counts) {
+            let tally = tallies.entry(row_id(row, precision)).or_default();
+            tally.listed += 1;
+            tally.content = row.hash.content;
+        }
+
+        Self {
+            window,
+            precision,
+            tallies,
+            summary: RowDigest::default(),
+            null_summary: RowDigest::default(),
+            extended: BTreeSet::new(),
+            changed: 0,
+            has_unchanged_row: false,
+        }
+    }
+
+    /// `row` has the hash of the checkpoint's basis.
+    pub(super) fn observe(&mut self, row: &RowFingerprint) -> Recognition {
+        let position = row.position;
+        if position < self.window.mark {
+            return Recognition::Older;
+        }
+        if !self.window.lists(position) {
+            if position == NULL {
+                self.null_summary.add(row);
+            } else {
+                self.summary.add(row);
+            }
+            return Recognition::Summarized;
+        }
+
+        let tally = self.tallies.get_mut(&row_id(row, self.precision));
+        let Some(tally) = tally.filter(|tally| tally.found < tally.listed) else {
+            let valid_rows = (position, true, 0)..=(position, true, u64::MAX);
+            if row.is_valid && self.tallies.range(valid_rows).next().is_some() {
+                self.extended.insert(position);
+            }
+            return Recognition::New;
+        };
+
+        tally.found += 1;
+        if row.is_valid {
+            let is_changed =
+                self.precision == Precision::Content && tally.content != row.hash.content;
+            self.changed += u64::from(is_changed);
+            self.has_unchanged_row |= !is_changed && position != NULL;
+        }
+        Recognition::Listed
+    }
+
+    pub(super) fn findings(&self) -> Findings {
+        let window = &self.window;
+        let lacks_row = |position: &Position| {
+            self.tallies
+                .range((*position, true, 0)..=(*position, true, u64::MAX))
+                .any(|(_, tally)| tally.found < tally.listed)
+        };
+        let had_rows = window.summary.rows > 0
+            || window
+                .listed
+                .iter()
+                .any(|row| row.is_valid && row.position != NULL && row.state != RowState::Gone);
+
+        Findings {
+            has_same_summaries: self.summary == window.summary
+                && self.null_summary == window.null_summary.unwrap_or_default(),
+            changed: self.changed,
+            ambiguous: self
+                .extended
+                .iter()
+                .copied()
+                .find(|position| self.precision == Precision::Position || lacks_row(position)),
+            compares_identities: self.precision != Precision::Position,
+            has_lost_track: had_rows && !self.has_unchanged_row && self.summary.rows == 0,
+        }
+    }
+
+    /// The listed rows that were not found. With `drops_superseded`, those at the position of a new
+    /// row are left out, so that an update back to them is delivered.
+    pub(super) fn gone_rows(&self, drops_superseded: bool) -> impl Iterator<Item = RowFingerprint> {
+        self.tallies
+            .iter()
+            .filter(move |((position, ..), _)| {
+                !(drops_superseded && self.extended.contains(position))
+            })
+            .flat_map(|(&(position, is_valid, identity), tally)| {
+                let row = RowFingerprint {
+                    position,
+                    is_valid,
+                    hash: RowHash {
+                        identity,
+                        content: tally.content,
+                    },
+                    state: RowState::Gone,
+                };
+                (tally.found..tally.listed).map(move |_| row)
+            })
+    }
+}
+
+fn row_id(row: &RowFingerprint, precision: Precision) -> RowId {
+    let identity = match precision {
+        Precision::Position => 0,
+        Precision::Identity | Precision::Content => row.hash.identity,
+    };
+    (row.position, row.is_valid, identity)
+}
+
+/// Checks that a run delivers all valid rows of a batch that it replaces.
+#[derive(Debug)]
+pub(super) struct Repetition {
+    window: StoredWindow,
+    /// How often each listed row has yet to be delivered.
+    missing: BTreeMap<RowId, u32>,
+    unlisted: RowDigest,
+}
+
+impl Repetition {
+    /// `window` is what the replaced batch has stored.
+    pub(super) fn new(window: StoredWindow) -> Self {
+        let mut missing: BTreeMap<RowId, u32> = BTreeMap::new();
+        for row in window.listed.iter().filter(|row| row.is_delivered()) {
+            *missing.entry(row_id(row, Precision::Identity)).or_default() += 1;
+        }
+
+        Self {
+            window,
+            missing,
+            unlisted: RowDigest::default(),
+        }
+    }
+
+    /// `row` is valid and new, and has the hash of the replaced batch's basis.
+    pub(super) fn observe(&mut self, row: &RowFingerprint) {
+        if !self.window.lists(row.position) {
+            self.unlisted.add(row);
+        } else if let Some(count) = self.missing.get_mut(&row_id(row, Precision::Identity)) {
+            *count = count.saturating_sub(1);
+        }
+    }
+
+    pub(super) fn is_complete(&self) -> bool {
+        let expected = self.window.unlisted_deliveries;
+        self.missing.values().all(|count| *count == 0)
+            && (expected.rows == 0 || self.unlisted == expected)
+    }
+}

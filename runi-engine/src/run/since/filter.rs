@@ -1,0 +1,99 @@
+//! The stage that drops the rows which earlier runs have delivered.
+//!
+//! It follows the contract of the source, so keys, references and `@freshness` see all rows that
+//! were read.
+
+use super::cursor::CursorTracker;
+use super::scatter;
+use crate::error::EngineError;
+use crate::run::meter::StageMeter;
+use arrow::buffer::BooleanBuffer;
+use runi_io::rows::{MalformedRecord, RowBatch};
+use runi_model::record::StageKind;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+const CONTEXT: &str = "cannot filter rows";
+
+pub(crate) struct NewRowFilter {
+    pub(crate) meter: Arc<StageMeter>,
+    old_rows: OldRows,
+}
+
+/// Which rows are not new.
+pub(super) enum OldRows {
+    Cursor(Arc<CursorTracker>),
+    /// The number of old records at the start of each file, by path.
+    Records(BTreeMap<String, u64>),
+    All,
+}
+
+impl NewRowFilter {
+    pub(super) fn new(source: &str, old_rows: OldRows) -> Self {
+        let meter = StageMeter::new(
+            format!("{source}#since"),
+            StageKind::Rows,
+            vec!["read by an earlier run".to_owned()],
+            Vec::new(),
+        );
+        Self {
+            meter: Arc::new(meter),
+            old_rows,
+        }
+    }
+
+    /// Returns the new ones among valid rows, and counts them.
+    pub(crate) fn apply(&self, rows: &RowBatch) -> Result<RowBatch, EngineError> {
+        self.meter.timed(|| {
+            let new = rows
+                .filter(&self.select(rows, true)?)
+                .map_err(EngineError::context(CONTEXT))?;
+
+            self.meter.add_input(rows.len());
+            self.meter.add_passed(new.len());
+            self.meter.add_filtered(0, (rows.len() - new.len()) as u64);
+            Ok(new)
+        })
+    }
+
+    /// Which of the `invalid` rows no earlier run has quarantined.
+    pub(crate) fn select_invalid(
+        &self,
+        rows: &RowBatch,
+        invalid: &BooleanBuffer,
+    ) -> Result<BooleanBuffer, EngineError> {
+        let rows = rows
+            .filter(invalid)
+            .map_err(EngineError::context(CONTEXT))?;
+        let is_new = self.select(&rows, false)?;
+        Ok(scatter(invalid, is_new.iter()))
+    }
+
+    /// Whether no earlier run has quarantined this record.
+    pub(crate) fn select_malformed(&self, record: &MalformedRecord) -> bool {
+        match &self.old_rows {
+            OldRows::Cursor(cursor) => cursor.select_malformed(record),
+            OldRows::Records(files) => files
+                .get(&*record.file)
+                .is_none_or(|old| record.number > *old),
+            OldRows::All => false,
+        }
+    }
+
+    fn select(&self, rows: &RowBatch, is_valid: bool) -> Result<BooleanBuffer, EngineError> {
+        let files = match &self.old_rows {
+            OldRows::Cursor(cursor) => return cursor.select(&rows.batch, is_valid),
+            OldRows::All => return Ok(BooleanBuffer::new_unset(rows.len())),
+            OldRows::Records(files) => files,
+        };
+
+        let origin = rows.origin.as_ref();
+        let origin = origin.ok_or_else(|| EngineError::bug(CONTEXT, "they have no origin"))?;
+        let Some(old) = files.get(&*origin.chunk.file) else {
+            return Ok(BooleanBuffer::new_set(rows.len()));
+        };
+        Ok(BooleanBuffer::collect_bool(rows.len(), |row| {
+            origin.chunk.raw.number(origin.record(row)) > *old
+        }))
+    }
+}

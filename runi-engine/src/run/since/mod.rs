@@ -1,0 +1,102 @@
+//! Incremental sources (`since=`): what their checkpoints hold, and which rows are new. See ADR
+//! 0104 for the design.
+//!
+//! With `since=COLUMN`, a checkpoint has a low-water mark, and the fingerprints of the delivered
+//! rows at or above it, or without a value. A run reads these rows again, and drops those that it
+//! knows.
+//!
+//! ```text
+//! source     compares a source with its checkpoint, before and after its rows are read
+//! filter     the stage that drops old rows
+//! cursor     classifies the rows of `since=COLUMN`, using the modules below
+//! position   cursor values as numbers
+//! hasher     hashes of rows
+//! compare    finds rows in a stored window
+//! window     the rows to remember, in bounded memory
+//! mark       how far the mark may advance
+//! ```
+
+mod compare;
+mod cursor;
+mod filter;
+mod hasher;
+mod mark;
+mod position;
+mod source;
+mod window;
+
+pub(crate) use filter::NewRowFilter;
+pub(super) use hasher::hash_columns;
+pub(super) use position::{NULL, Position, position_scale, positions};
+pub(super) use source::{IncrementalSource, SourceCheckpoint, SourceSettings};
+
+use arrow::array::BooleanBufferBuilder;
+use arrow::buffer::BooleanBuffer;
+use runi_io::source::ReadFiles;
+use runi_model::ir::{Pipeline, RowRoute, WriteMode};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// What one or more runs have read.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(super) struct ReadInputs {
+    /// The files of all sources with `since=last`.
+    pub(super) files: ReadFiles,
+    /// By view name.
+    pub(super) sources: BTreeMap<String, SourceCheckpoint>,
+}
+
+impl ReadInputs {
+    /// Adds what a later run has read.
+    pub(super) fn extend(&mut self, later: Self) {
+        self.files.extend(later.files);
+        self.sources.extend(later.sources);
+    }
+}
+
+/// What the data sinks of a scenario do with a row that they get again.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct SinkKinds {
+    /// Whether a sink would then have it twice.
+    pub(super) appends: bool,
+    /// Whether a sink replaces the earlier version of the row.
+    pub(super) upserts: bool,
+}
+
+impl SinkKinds {
+    pub(super) fn of(pipeline: &Pipeline) -> Self {
+        // Such a scenario may add each row to a total.
+        let accumulates = pipeline.sources().any(|(_, source)| source.previous);
+        let modes = || {
+            let sinks = pipeline.sinks.iter();
+            sinks
+                .filter(|sink| sink.route != RowRoute::Invalid)
+                .map(|sink| &sink.mode)
+        };
+
+        Self {
+            appends: accumulates || modes().any(|mode| *mode == WriteMode::Append),
+            upserts: !accumulates && modes().any(|mode| *mode != WriteMode::Append),
+        }
+    }
+}
+
+/// Which known rows of a source a run delivers again, because it cannot tell which rows are new.
+/// Only scenarios that append nothing do this.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Redelivery {
+    /// The rows at or above the low-water mark.
+    Window,
+    /// All rows.
+    All,
+}
+
+/// Replaces each set bit of `selected` with the next of the `values`.
+fn scatter(selected: &BooleanBuffer, values: impl Iterator<Item = bool>) -> BooleanBuffer {
+    let mut bits = BooleanBufferBuilder::new(selected.len());
+    bits.append_n(selected.len(), false);
+    for (row, value) in selected.set_indices().zip(values) {
+        bits.set_bit(row, value);
+    }
+    bits.finish()
+}

@@ -1,0 +1,507 @@
+//! One source with `since=`: checks that its checkpoint still fits it, and builds the next one.
+//!
+//! If it does not fit, a scenario that only upserts reads the source again. One that appends fails,
+//! unless the user accepts a gap.
+
+use super::compare::Findings;
+use super::cursor::{CursorCheckpoint, CursorMode, CursorOutcome, CursorSettings, CursorTracker};
+use super::filter::{NewRowFilter, OldRows};
+use super::hasher::SourceColumns;
+use super::position::{CursorType, MILLISECOND, Position, START};
+use super::window::MAX_LISTED;
+use super::{ReadInputs, Redelivery, SinkKinds};
+use crate::error::EngineError;
+use crate::mask::MaskKey;
+use crate::run::RunOptions;
+use crate::run::context::RunContext;
+use chrono::{DateTime, Utc};
+use runi_io::StorageError;
+use runi_io::source::{
+    ColumnComparison, CursorColumn, ReadBefore, ReadOptions, SourceIdentity, SourceSpec,
+    SourceStatus, TableVersion, contract_schema,
+};
+use runi_model::ir::{IncrementalCursor, Pipeline, PipelineNode, SourceNode};
+use runi_model::record::RunRecord;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+const OTHER_TABLE: &str = "is not the table that earlier runs have read";
+const OTHER_CURSOR: &str = "was read by earlier runs with another `since=`, name or cursor type";
+const REWOUND: &str = "has lost or replaced the newest rows that earlier runs have read, as after \
+     a restore or a truncate";
+
+/// What a checkpoint stores for one source, apart from its files.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct SourceCheckpoint {
+    /// Increases with each change.
+    revision: u64,
+    identity: Option<SourceIdentity>,
+    /// See [`SourceStatus::generation`].
+    generation: Option<String>,
+    /// Only for a Delta table with `since=last`.
+    pub(crate) version: Option<TableVersion>,
+    cursor: Option<CursorCheckpoint>,
+}
+
+/// What all incremental sources of a run have in common.
+pub(in crate::run) struct SourceSettings<'a> {
+    pub(in crate::run) pipeline: &'a Pipeline,
+    pub(in crate::run) options: &'a RunOptions,
+    pub(in crate::run) mask_key: Option<&'a MaskKey>,
+    pub(in crate::run) started: DateTime<Utc>,
+    /// The checkpoints of the sources. `None` in the first run.
+    pub(in crate::run) stored: Option<&'a BTreeMap<String, SourceCheckpoint>>,
+    /// The batches whose appended rows the run replaces, each with the name of its sink.
+    pub(in crate::run) replaced: Vec<(&'a str, &'a ReadInputs)>,
+    /// What earlier attempts of the run have asked for, by source.
+    pub(in crate::run) redeliveries: &'a BTreeMap<String, Redelivery>,
+}
+
+impl SourceSettings<'_> {
+    /// The checkpoint of a source. That of a table survives a rename of the source.
+    fn find(&self, name: &str, identity: Option<&SourceIdentity>) -> Option<&SourceCheckpoint> {
+        self.stored?.get(name).or_else(|| {
+            self.orphans().find(|orphan| {
+                let both = orphan.identity.as_ref().zip(identity);
+                both.is_some_and(|(stored, current)| stored.matches(current))
+            })
+        })
+    }
+
+    /// The checkpoints of sources that the scenario no longer has.
+    fn orphans(&self) -> impl Iterator<Item = &SourceCheckpoint> {
+        let stored = self.stored.into_iter().flatten();
+        stored
+            .filter(|(name, _)| self.pipeline.sources().all(|(node, _)| node.name != **name))
+            .map(|(_, checkpoint)| checkpoint)
+    }
+
+    fn status(&self, name: &str, source: &SourceNode) -> Result<SourceStatus, EngineError> {
+        if !source.location.format.is_table() {
+            return Ok(SourceStatus::default());
+        }
+
+        let contract = source.contract.as_ref().map(|binding| &binding.contract);
+        let spec = SourceSpec {
+            interrupt: &self.options.interrupt,
+            ..SourceSpec::of(name, &source.location, contract, &self.options.root)
+        };
+        let cursor = source.since.as_ref().map(|since| CursorColumn {
+            name: &since.column,
+            is_integer: cursor_type(source) == Some(CursorType::Integer),
+        });
+
+        match self.options.connectors.status(&spec, cursor) {
+            // Reading the source reports this.
+            Err(StorageError::NoInput { .. }) => Ok(SourceStatus::default()),
+            status => Ok(status?),
+        }
+    }
+
+    /// Why the checkpoint does not fit the source, as a phrase that continues "the source …".
+    fn mismatch(
+        &self,
+        source: &SourceNode,
+        stored: Option<&SourceCheckpoint>,
+        status: &SourceStatus,
+    ) -> Option<&'static str> {
+        let Some(stored) = stored else {
+            // A new source with `since=last` is harmless, because files are known by their paths.
+            let may_be_renamed = source.since.is_some() && self.stored.is_some()
+                || self.orphans().any(|orphan| orphan.cursor.is_some());
+            return may_be_renamed.then_some(OTHER_CURSOR);
+        };
+
+        let has_same_cursor = match (&stored.cursor, &source.since) {
+            (Some(cursor), Some(since)) => {
+                cursor_type(source).is_some_and(|ty| cursor.is_for(&since.column, &ty))
+            }
+            (cursor, since) => cursor.is_none() && since.is_none(),
+        };
+        if !has_same_cursor {
+            return Some(OTHER_CURSOR);
+        }
+
+        let (stored, current) = stored.identity.as_ref().zip(status.identity.as_ref())?;
+        (!stored.matches(current)).then_some(OTHER_TABLE)
+    }
+}
+
+/// Where a run starts to read a source.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Start {
+    Checkpoint,
+    Beginning,
+    /// After the rows that the source has now.
+    End,
+}
+
+pub(in crate::run) struct IncrementalSource {
+    name: String,
+    slug: String,
+    source: SourceNode,
+    sinks: SinkKinds,
+    status: SourceStatus,
+    /// The checkpoint that the tables have, even if it does not fit.
+    pub(in crate::run) stored: Option<SourceCheckpoint>,
+    /// Why it does not fit.
+    mismatch: Option<&'static str>,
+    start: Start,
+    cursor: Option<Arc<CursorTracker>>,
+    /// The sink of each batch that the cursor expects to be repeated.
+    repeated: Vec<String>,
+}
+
+impl IncrementalSource {
+    /// Asks the source for its status. Call it before any source is opened.
+    ///
+    /// # Errors
+    /// If the checkpoint does not fit the source, and its rows would be appended twice or skipped.
+    pub(in crate::run) fn new(
+        node: &PipelineNode,
+        source: &SourceNode,
+        settings: &SourceSettings<'_>,
+    ) -> Result<Self, EngineError> {
+        let status = settings.status(&node.name, source)?;
+        let stored = settings.find(&node.name, status.identity.as_ref());
+        let is_rewound = settings.redeliveries.get(&node.name) == Some(&Redelivery::All);
+        let mismatch = settings
+            .mismatch(source, stored, &status)
+            .or(is_rewound.then_some(REWOUND));
+
+        let mut incremental = Self {
+            name: node.name.clone(),
+            slug: settings.pipeline.slug.clone(),
+            source: source.clone(),
+            sinks: SinkKinds::of(settings.pipeline),
+            status,
+            stored: stored.cloned(),
+            mismatch,
+            start: Start::Checkpoint,
+            cursor: None,
+            repeated: Vec::new(),
+        };
+        incremental.start = match mismatch {
+            None => Start::Checkpoint,
+            Some(_) if !incremental.sinks.appends => Start::Beginning,
+            Some(why) if !settings.options.stream.accepts_gaps => {
+                return Err(incremental.replaced_error(why));
+            }
+            // The mark may still be meaningful, as for a copy of the table.
+            Some(OTHER_TABLE) if source.since.is_some() => Start::Checkpoint,
+            Some(_) => Start::End,
+        };
+
+        incremental.check_replaced_batches(settings)?;
+        if let Some(since) = &source.since {
+            incremental.track_cursor(node, since, settings)?;
+        }
+        Ok(incremental)
+    }
+
+    /// Fails if a batch to be replaced has come from another table, or from a cursor that is gone.
+    fn check_replaced_batches(&self, settings: &SourceSettings<'_>) -> Result<(), EngineError> {
+        for (sink, batch) in &settings.replaced {
+            let Some(batch) = batch.sources.get(&self.name) else {
+                continue;
+            };
+
+            let both = batch.identity.as_ref().zip(self.status.identity.as_ref());
+            let is_other_table = both.is_some_and(|(then, now)| !then.matches(now));
+            if is_other_table || batch.cursor.is_some() != self.source.since.is_some() {
+                return Err(self.gone_error(sink));
+            }
+        }
+        Ok(())
+    }
+
+    fn track_cursor(
+        &mut self,
+        node: &PipelineNode,
+        since: &IncrementalCursor,
+        settings: &SourceSettings<'_>,
+    ) -> Result<(), EngineError> {
+        let (Some(binding), Some(ty)) = (&self.source.contract, cursor_type(&self.source)) else {
+            let why = format!("the source has no suitable `{}`", since.column);
+            return Err(EngineError::bug("cannot find the new rows", why));
+        };
+
+        let mode = match self.start {
+            Start::End => CursorMode::SkipAll,
+            _ if self.sinks.appends && settings.options.stream.accepts_gaps => CursorMode::Rebase,
+            _ if settings.redeliveries.contains_key(&self.name) => CursorMode::Redeliver,
+            _ => CursorMode::Resume,
+        };
+        let schema = contract_schema(&binding.contract);
+        let cursor = CursorSettings {
+            since,
+            ty,
+            columns: SourceColumns {
+                schema: &schema,
+                contract: &binding.contract,
+                sensitive: &node.sensitive,
+                file_time: self.source.location.shape.file_modified.as_ref(),
+                key: settings.mask_key.map(MaskKey::row_hash_key),
+            },
+            status: &self.status,
+            sinks: self.sinks,
+            mode,
+            stored: self.resumed().and_then(|stored| stored.cursor.as_ref()),
+            now: Position::from(settings.started.timestamp_millis()) * MILLISECOND,
+            is_table: self.source.location.format.is_table(),
+        };
+        let mut tracker = CursorTracker::new(&cursor)?;
+
+        let mut repeated = Vec::new();
+        for (sink, batch) in &settings.replaced {
+            let batch = batch.sources.get(&self.name);
+            let Some(batch) = batch.and_then(|batch| batch.cursor.as_ref()) else {
+                continue;
+            };
+            if !tracker.expect_repeated(batch, &cursor.columns) {
+                return Err(self.gone_error(sink));
+            }
+            repeated.push((*sink).to_owned());
+        }
+
+        (self.cursor, self.repeated) = (Some(Arc::new(tracker)), repeated);
+        Ok(())
+    }
+
+    /// The checkpoint that the run continues.
+    pub(in crate::run) fn resumed(&self) -> Option<&SourceCheckpoint> {
+        self.stored
+            .as_ref()
+            .filter(|_| self.start == Start::Checkpoint)
+    }
+
+    /// The revision of the checkpoint, if the same input has other new rows for another one.
+    pub(in crate::run) fn revision(&self) -> Option<u64> {
+        let revision = self.stored.as_ref().map(|stored| stored.revision);
+        match self.mismatch {
+            Some(_) => Some(revision.unwrap_or_default()),
+            None => revision.filter(|_| self.cursor.is_some()),
+        }
+    }
+
+    /// The predicate to push down into the source.
+    pub(in crate::run) fn pushdown(&self) -> Option<ColumnComparison> {
+        self.cursor.as_ref()?.pushdown()
+    }
+
+    /// The stage that drops old rows, unless all rows are new. Call it after the source was opened.
+    pub(in crate::run) fn filter(&self, read: &ReadBefore) -> Option<NewRowFilter> {
+        let old_rows = match &self.cursor {
+            Some(cursor) => OldRows::Cursor(Arc::clone(cursor)),
+            None if self.start == Start::End => OldRows::All,
+            None => {
+                let files = read.old_records(&self.name);
+                (!files.is_empty()).then_some(OldRows::Records(files))?
+            }
+        };
+        Some(NewRowFilter::new(&self.name, old_rows))
+    }
+
+    /// Returns the next checkpoint, unless the stored one is still right. `version` is that of the
+    /// Delta table that `since=last` has read.
+    ///
+    /// # Errors
+    /// If the run may have skipped or repeated rows. [`EngineError::RowsUnrecognized`] asks for
+    /// another attempt.
+    pub(in crate::run) fn finish(
+        &self,
+        context: &RunContext,
+        version: Option<TableVersion>,
+        record: &mut RunRecord,
+    ) -> Result<Option<SourceCheckpoint>, EngineError> {
+        let mut cursor = None;
+        let mut is_changed = self.mismatch.is_some() || self.stored.is_none() || version.is_some();
+        if let Some(tracker) = &self.cursor {
+            let outcome = tracker.finish();
+            if let Some(sink) = outcome.incomplete.and_then(|at| self.repeated.get(at)) {
+                return Err(self.gone_error(sink));
+            }
+            self.verify(tracker, &outcome, context, record)?;
+
+            let name = format!("{}.{}", self.name, tracker.column);
+            let maximum = outcome.checkpoint.maximum_text();
+            record.checkpoints.insert(name, maximum);
+            is_changed |= outcome.is_changed;
+            cursor = Some(outcome.checkpoint);
+        }
+
+        if let Some(why) = self.mismatch {
+            let result = if self.start == Start::Beginning {
+                "it is read from the start"
+            } else {
+                "some of its rows may have been skipped"
+            };
+            let notice = format!("source `{}` {why}, so {result}", self.name);
+            record.notices.push(notice);
+        }
+
+        let stored = self.stored.as_ref();
+        Ok(is_changed.then(|| SourceCheckpoint {
+            revision: stored.map_or(1, |stored| stored.revision.saturating_add(1)),
+            identity: self.status.identity.clone(),
+            generation: self.status.generation.clone(),
+            version,
+            cursor,
+        }))
+    }
+
+    /// Checks that the checkpoint has told new rows from old ones correctly.
+    fn verify(
+        &self,
+        tracker: &CursorTracker,
+        outcome: &CursorOutcome,
+        context: &RunContext,
+        record: &mut RunRecord,
+    ) -> Result<(), EngineError> {
+        let findings = outcome.findings.as_ref();
+        let Some(findings) = findings.filter(|_| tracker.mode != CursorMode::Rebase) else {
+            return Ok(());
+        };
+        let column = &tracker.column;
+
+        if self.is_rewound(tracker, outcome, findings, context)? {
+            return Err(self.retry_or(Redelivery::All, self.replaced_error(REWOUND)));
+        }
+        if !findings.has_same_summaries && tracker.mode == CursorMode::Resume {
+            let what = format!(
+                "more rows have a recent or no `{column}` than the {MAX_LISTED} that a checkpoint \
+                 can list, and some of them have changed; name a finer cursor, declare its time \
+                 zone, or shorten `lookback=`"
+            );
+            return Err(self.retry_or(Redelivery::Window, self.ambiguous_error(what)));
+        }
+
+        // With a key, such a row is a new version, unless the key can no longer be compared.
+        let may_be_duplicate = !tracker.has_key || !findings.compares_identities;
+        if let Some(position) = findings.ambiguous
+            && self.sinks.appends
+            && may_be_duplicate
+        {
+            return Err(self.ambiguous_error(format!(
+                "a row whose `{column}` is {} may be new, or a changed one that was appended \
+                 before; to tell these apart, the contract of the source needs a stable `@key`",
+                tracker.ty.text(position)
+            )));
+        }
+
+        if findings.changed > 0 && self.sinks.appends {
+            record.notices.push(format!(
+                "source `{}` has changed {} of the appended rows, but not their `{column}`, so \
+                 they are not added again",
+                self.name, findings.changed
+            ));
+        }
+        Ok(())
+    }
+
+    /// Whether the source has gone back, so that new rows can have old cursor values. A deleted or
+    /// updated newest row alone is no sign of this.
+    fn is_rewound(
+        &self,
+        tracker: &CursorTracker,
+        outcome: &CursorOutcome,
+        findings: &Findings,
+        context: &RunContext,
+    ) -> Result<bool, EngineError> {
+        // A restarted sequence gives known keys to new rows, which an append would leave out.
+        let is_integer = tracker.ty == CursorType::Integer;
+        let reuses_keys = is_integer && findings.changed > 0 && self.sinks.appends;
+        if reuses_keys && (findings.has_lost_track || outcome.has_shrunk) {
+            return Ok(true);
+        }
+        if !findings.has_lost_track || tracker.floor == START {
+            return Ok(false);
+        }
+
+        let reuses_values = is_integer && (findings.changed > 0 || findings.ambiguous.is_some());
+        let is_below_mark = outcome
+            .range
+            .is_none_or(|(_, highest)| highest < tracker.floor);
+        let generation = self.resumed().and_then(|stored| stored.generation.as_ref());
+        if !is_below_mark && !reuses_values && generation == self.status.generation.as_ref() {
+            return Ok(false);
+        }
+
+        // A queue that was drained has no row that the mark could hide.
+        let has_read_older_row = outcome
+            .range
+            .is_some_and(|(lowest, _)| lowest < tracker.floor);
+        Ok(has_read_older_row || self.has_older_row(tracker, context)?)
+    }
+
+    /// Looks for a row below the mark, which the pushed-down predicate may have left out.
+    fn has_older_row(
+        &self,
+        tracker: &CursorTracker,
+        context: &RunContext,
+    ) -> Result<bool, EngineError> {
+        let source = &self.source;
+        let contract = source.contract.as_ref().map(|binding| &binding.contract);
+        let spec = SourceSpec {
+            interrupt: &context.interrupt,
+            ..SourceSpec::of(&self.name, &source.location, contract, &context.root)
+        };
+
+        let opened = context.connectors.read(&spec, &ReadOptions::default())?;
+        while let Some(mut piece) = opened.reader.next()? {
+            while let Some(decoded) = piece.next_batch()? {
+                let positions = tracker.positions(&decoded.rows.batch)?;
+                if positions.iter().any(|position| *position < tracker.floor) {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    /// Asks for another attempt if that is harmless, and otherwise returns `error`.
+    fn retry_or(&self, redelivery: Redelivery, error: EngineError) -> EngineError {
+        if self.sinks.appends {
+            return error;
+        }
+
+        EngineError::RowsUnrecognized {
+            source_name: self.name.clone(),
+            redelivery,
+        }
+    }
+
+    fn replaced_error(&self, why: &'static str) -> EngineError {
+        EngineError::SourceReplaced {
+            slug: self.slug.clone(),
+            source_name: self.name.clone(),
+            why,
+        }
+    }
+
+    fn ambiguous_error(&self, what: String) -> EngineError {
+        EngineError::RowsAmbiguous {
+            slug: self.slug.clone(),
+            source_name: self.name.clone(),
+            what,
+        }
+    }
+
+    fn gone_error(&self, sink: &str) -> EngineError {
+        EngineError::RecordsGone {
+            slug: self.slug.clone(),
+            source_name: self.name.clone(),
+            what: format!(
+                "some rows are gone or have changed, but they belong to a batch that `{sink}` has \
+                 and other tables lack"
+            ),
+        }
+    }
+}
+
+fn cursor_type(source: &SourceNode) -> Option<CursorType> {
+    let schema = contract_schema(&source.contract.as_ref()?.contract);
+    let (_, field) = schema.column_with_name(&source.since.as_ref()?.column)?;
+    CursorType::of(field.data_type())
+}

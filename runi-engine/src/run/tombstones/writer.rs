@@ -1,0 +1,307 @@
+//! Checks the rows of a load against the tombstones, and commits the new ones with them.
+
+use super::SharedTombstones;
+use super::markers::confirmations;
+use super::set::Tombstones;
+use crate::error::EngineError;
+use crate::mask::EncryptionKey;
+use crate::run::context::RunContext;
+use crate::run::since::{NULL, Position, hash_columns, positions};
+use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, RecordBatch};
+use arrow::compute::{cast, filter_record_batch};
+use arrow::datatypes::{DataType, Float64Type};
+use runi_io::StorageError;
+use runi_io::dataset::{Fingerprint, Resolution, StateConflict, StoredTombstones, TombstoneChange};
+use runi_io::rows::DELETED;
+use runi_io::sink::{
+    BatchIdentity, BoxedStagedOutput, OutputSummary, PreparedCommit, SinkWriter, StagedOutput,
+};
+use runi_model::ir::{SinkNode, WriteMode};
+use runi_model::lock;
+use runi_model::record::RowChanges;
+use std::fmt;
+
+/// How many deletes a table remembers. Each takes about 20 bytes of its state.
+const CAPACITY: usize = 100_000;
+
+/// A stream rewrites the state several times a second, so it remembers fewer.
+const STREAM_CAPACITY: usize = 20_000;
+
+const CONTEXT: &str = "cannot compare rows with the tombstones";
+
+pub(super) struct TombstoneWriter {
+    output: Box<dyn SinkWriter>,
+    shared: SharedTombstones,
+    found: Option<Fingerprint>,
+    stored: Tombstones,
+    /// The stored tombstones, and those of the rows so far.
+    next: Tombstones,
+    /// Whether the stored tombstones were made for other columns or another key, and are dropped.
+    is_reset: bool,
+    conflict: Option<StateConflict>,
+    accepts_conflicts: bool,
+    is_history: bool,
+    capacity: usize,
+    /// Set if a key or an ordering value is sensitive.
+    encryption: Option<EncryptionKey>,
+}
+
+impl fmt::Debug for TombstoneWriter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TombstoneWriter")
+            .field("output", &self.output)
+            .finish_non_exhaustive()
+    }
+}
+
+impl TombstoneWriter {
+    pub(super) fn new(
+        sink: &SinkNode,
+        context: &RunContext,
+        shared: SharedTombstones,
+        output: Box<dyn SinkWriter>,
+    ) -> Self {
+        let mask_key = context.mask_keys.hashes.as_ref();
+        let key = mask_key.map(|key| EncryptionKey::new(key.row_hash_key().as_slice()));
+        let found = lock(&shared).clone();
+        let decoded = match &found {
+            Some(found) => Tombstones::decode(found, key.as_ref()),
+            None => Some(Tombstones::default()),
+        };
+
+        let may_have_deletes = decoded.as_ref().is_none_or(Tombstones::has_deletes);
+        let usable = decoded.filter(|stored| stored.is_empty() || describes(stored, sink));
+        let is_reset = usable.is_none();
+        let mut stored = usable.unwrap_or_default();
+        stored.columns = sink.mode.tombstone_columns().map(str::to_owned).collect();
+        stored.has_float_order = has_float_order(sink);
+
+        Self {
+            output,
+            shared,
+            found: found.as_ref().map(StoredTombstones::fingerprint),
+            next: stored.clone(),
+            stored,
+            is_reset,
+            conflict: (is_reset && may_have_deletes).then_some(StateConflict::TombstonesUnusable),
+            accepts_conflicts: sink.allow_late || context.resolution == Resolution::Adopt,
+            is_history: matches!(sink.mode, WriteMode::History { .. }),
+            capacity: match context.stream {
+                Some(_) => STREAM_CAPACITY,
+                None => CAPACITY,
+            },
+            encryption: key.filter(|_| sink.has_sensitive_tombstones()),
+        }
+    }
+
+    fn changes(&self, batch: &RecordBatch) -> Result<Vec<RowChange>, EngineError> {
+        let names = self.stored.columns.iter();
+        let indexes: Vec<usize> = names
+            .map(|name| batch.schema_ref().index_of(name))
+            .collect::<Result<_, _>>()
+            .map_err(EngineError::context(CONTEXT))?;
+        let Some((order, key)) = indexes.split_last() else {
+            return Err(EngineError::bug(CONTEXT, "the sink has no ordering column"));
+        };
+
+        let deleted = deleted_column(batch);
+        let rows = hash_columns(batch, key, None)?
+            .into_iter()
+            .zip(order_positions(batch.column(*order))?);
+        let changes = rows.enumerate().map(|(row, (key, position))| RowChange {
+            key,
+            position,
+            is_delete: deleted.is_some_and(|deleted| deleted.is_valid(row) && deleted.value(row)),
+        });
+        Ok(changes.collect())
+    }
+
+    /// Drops the rows that are older than a delete of their key.
+    fn upsert(&mut self, batch: &RecordBatch, changes: &[RowChange]) -> Result<(), StorageError> {
+        let mut is_kept = Vec::with_capacity(changes.len());
+        for change in changes {
+            let is_obsolete = self
+                .stored
+                .next_change(change.key, change.position)
+                .is_some();
+            is_kept.push(!is_obsolete);
+
+            if change.is_delete && change.position != NULL {
+                self.next.add_latest_delete(change.key, change.position);
+            }
+            if !is_obsolete {
+                self.check_retention(change);
+            }
+        }
+
+        let rows = filter_record_batch(batch, &BooleanArray::from(is_kept))
+            .map_err(StorageError::context(CONTEXT))?;
+        self.output.write(&rows)
+    }
+
+    /// Limits the effect of each late row to the time before the next change of its key.
+    fn add_history(
+        &mut self,
+        batch: &RecordBatch,
+        changes: &[RowChange],
+    ) -> Result<(), StorageError> {
+        let (mut late_rows, mut times) = (Vec::new(), Vec::new());
+        for (row, change) in changes.iter().enumerate() {
+            if let Some(time) = self.stored.next_change(change.key, change.position) {
+                late_rows.push(row as u64);
+                times.push(time);
+            }
+
+            if change.position != NULL {
+                self.next
+                    .add_event(change.key, change.position, change.is_delete);
+            }
+            self.check_retention(change);
+        }
+
+        self.output.write(batch)?;
+        if late_rows.is_empty() {
+            return Ok(());
+        }
+        self.output.write(&confirmations(batch, late_rows, &times)?)
+    }
+
+    fn check_retention(&mut self, change: &RowChange) {
+        if !change.is_delete && self.stored.is_expired(change.position) {
+            self.conflict = Some(StateConflict::TombstonesExpired);
+        }
+    }
+}
+
+impl SinkWriter for TombstoneWriter {
+    fn write(&mut self, batch: &RecordBatch) -> Result<(), StorageError> {
+        let has_deletes = deleted_column(batch).is_some_and(|deleted| deleted.true_count() > 0);
+        if !self.is_history && !has_deletes && self.stored.is_empty() {
+            return self.output.write(batch);
+        }
+
+        let changes = self
+            .changes(batch)
+            .map_err(StorageError::context(CONTEXT))?;
+        if self.is_history {
+            self.add_history(batch, &changes)?;
+        } else {
+            self.upsert(batch, &changes)?;
+        }
+
+        // Expiring takes linear time, so do it rarely.
+        if self.next.len() > 2 * self.capacity {
+            self.next.expire(self.capacity);
+        }
+        Ok(())
+    }
+
+    fn finish(mut self: Box<Self>) -> Result<BoxedStagedOutput, StorageError> {
+        self.next.expire(self.capacity);
+        let next = if self.is_reset || self.next != self.stored {
+            Some(self.next.encode(self.encryption.as_ref())?)
+        } else {
+            None
+        };
+
+        let Self {
+            output,
+            shared,
+            found,
+            conflict,
+            accepts_conflicts,
+            ..
+        } = *self;
+        Ok(Box::new(TombstoneOutput {
+            output: output.finish()?,
+            shared,
+            change: TombstoneChange {
+                found,
+                next,
+                conflict: conflict.filter(|_| !accepts_conflicts),
+            },
+        }))
+    }
+}
+
+/// One row of a load.
+struct RowChange {
+    /// The hash of its key.
+    key: u64,
+    position: Position,
+    is_delete: bool,
+}
+
+#[derive(Debug)]
+struct TombstoneOutput {
+    output: BoxedStagedOutput,
+    shared: SharedTombstones,
+    change: TombstoneChange,
+}
+
+impl StagedOutput for TombstoneOutput {
+    fn summary(&self) -> OutputSummary {
+        self.output.summary()
+    }
+
+    fn prepare(&mut self, batch: &BatchIdentity) -> Result<PreparedCommit, StorageError> {
+        let prepared = self.output.prepare(&BatchIdentity {
+            tombstones: Some(self.change.clone()),
+            ..batch.clone()
+        })?;
+
+        // If the commit fails, a stream starts over from the stored state.
+        if let Some(next) = &self.change.next {
+            *lock(&self.shared) = Some(next.clone());
+        }
+        Ok(prepared)
+    }
+
+    fn changes(&self) -> RowChanges {
+        self.output.changes()
+    }
+
+    fn keep(&mut self, is_needed: bool) {
+        self.output.keep(is_needed);
+    }
+}
+
+/// Whether the `stored` tombstones were made for the columns of `sink`, under any of their names.
+fn describes(stored: &Tombstones, sink: &SinkNode) -> bool {
+    let renamed = sink
+        .contract
+        .iter()
+        .flat_map(|binding| &binding.contract.renamed);
+    let names = stored.columns.iter().map(|name| {
+        let renamed = renamed.clone().find(|renamed| renamed.from == *name);
+        renamed.map_or(name.as_str(), |renamed| renamed.to.as_str())
+    });
+
+    names.eq(sink.mode.tombstone_columns()) && stored.has_float_order == has_float_order(sink)
+}
+
+fn has_float_order(sink: &SinkNode) -> bool {
+    sink.columns.iter().any(|column| {
+        Some(&column.name) == sink.mode.order() && column.ty.is_numeric() && !column.ty.is_integer()
+    })
+}
+
+fn deleted_column(batch: &RecordBatch) -> Option<&BooleanArray> {
+    batch.column_by_name(DELETED)?.as_boolean_opt()
+}
+
+/// Maps the values of an ordering column to positions with the same order.
+fn order_positions(column: &ArrayRef) -> Result<Vec<Position>, EngineError> {
+    if !column.data_type().is_floating() {
+        return positions(column);
+    }
+
+    // Apart from the sign, the bits of a float are in the order of its magnitude.
+    let position = |value: f64| {
+        let magnitude = Position::from(value.abs().to_bits());
+        if value < 0.0 { -magnitude } else { magnitude }
+    };
+    let floats = cast(column, &DataType::Float64).map_err(EngineError::context(CONTEXT))?;
+    let values = floats.as_primitive::<Float64Type>().iter();
+    Ok(values.map(|value| value.map_or(NULL, position)).collect())
+}

@@ -1,0 +1,110 @@
+//! Describes the datasets and the intervals of a scenario, for listings.
+
+use super::{OutputState, ScenarioState};
+use crate::error::EngineError;
+use crate::run::datasets::writer_id;
+use runi_io::connector::StateTarget;
+use runi_model::interval::Interval;
+use serde::Serialize;
+
+/// The dataset of one sink.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct DatasetSummary {
+    /// The name of the sink.
+    pub name: String,
+    /// The path or address after the environment's redirect.
+    pub location: String,
+    /// `None` if the connector cannot count them.
+    pub rows: Option<u64>,
+    /// Whether earlier code has loaded an interval, or rows that an incremental load has kept.
+    pub has_rows_of_older_code: bool,
+    /// The slugs of the other scenarios that have loaded rows into it.
+    pub other_writers: Vec<String>,
+}
+
+/// Consecutive intervals that were produced by the same code, or that are all missing.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct IntervalSpan {
+    pub scenario: String,
+    pub first: Interval,
+    pub last: Interval,
+    /// The fingerprint of the code. `None` if the intervals are missing.
+    pub code: Option<String>,
+    /// Whether the scenario still has this code.
+    pub is_current: bool,
+}
+
+impl ScenarioState<'_> {
+    /// Describes the dataset of each sink. Counting its rows can take a scan.
+    ///
+    /// # Errors
+    /// If a dataset exists but cannot be read.
+    pub fn datasets(&self) -> Result<Vec<DatasetSummary>, EngineError> {
+        self.outputs
+            .iter()
+            .map(|output| self.summarize(output))
+            .collect()
+    }
+
+    fn summarize(&self, output: &OutputState<'_>) -> Result<DatasetSummary, EngineError> {
+        let connectors = &self.options.connectors;
+        let location = connectors.written(&output.sink.location);
+        let target = StateTarget {
+            root: &self.options.root,
+            location: &location,
+        };
+        let store = connectors.get(&location)?.state();
+        let rows = store.map(|store| store.count_rows(&target)).transpose()?;
+
+        let has_rows_of_older_code = output.writer.as_ref().is_some_and(|writer| {
+            let mut loads = writer.intervals.0.values();
+            writer.has_rows_of_older_code || loads.any(|load| load.code != self.code)
+        });
+
+        let id = writer_id(&self.options.project, self.pipeline);
+        let writers = output.stored.state.iter().flat_map(|state| &state.writers);
+        let other_writers = writers
+            .filter(|(other, writer)| **other != id && !writer.scenario.is_empty())
+            .map(|(_, writer)| writer.scenario.clone())
+            .collect();
+
+        Ok(DatasetSummary {
+            name: output.sink.name.clone(),
+            location: location.path,
+            rows,
+            has_rows_of_older_code,
+            other_writers,
+        })
+    }
+
+    /// Lists the completed intervals and the gaps between them.
+    #[must_use]
+    pub fn spans(&self) -> Vec<IntervalSpan> {
+        let mut spans: Vec<IntervalSpan> = Vec::new();
+        for (interval, code) in self.loaded_intervals() {
+            let span = IntervalSpan {
+                scenario: self.pipeline.slug.clone(),
+                first: interval,
+                last: interval,
+                code: Some(code.to_string()),
+                is_current: code == self.code,
+            };
+
+            match spans.last_mut() {
+                Some(before) if before.last.next() != interval => {
+                    let gap = IntervalSpan {
+                        scenario: span.scenario.clone(),
+                        first: before.last.next(),
+                        last: interval.previous(),
+                        code: None,
+                        is_current: false,
+                    };
+                    spans.extend([gap, span]);
+                }
+                Some(before) if before.code == span.code => before.last = interval,
+                _ => spans.push(span),
+            }
+        }
+        spans
+    }
+}

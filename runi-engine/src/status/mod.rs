@@ -1,0 +1,354 @@
+//! Derives whether the outputs of a scenario are up to date.
+//!
+//! No status is stored. Each load records its code and the versions of its inputs in the state of
+//! its datasets, and [`ScenarioState::status`] compares them with the current ones. So all nodes
+//! agree, and a deleted table is missing. Only failures come from the local run log.
+//!
+//! A run of a scenario without intervals is fresh if nothing that it depends on has changed. A
+//! completed interval is history: it becomes stale only if its code or the inputs of that interval
+//! change. Within the lookback, the stricter rule applies to intervals too.
+
+mod datasets;
+mod history;
+mod inputs;
+mod upstream;
+mod versions;
+mod volatility;
+
+pub use datasets::{DatasetSummary, IntervalSpan};
+pub use history::RunHistory;
+pub(crate) use inputs::InputVersions;
+pub use inputs::input_versions;
+pub(crate) use volatility::has_volatile_sql;
+
+use crate::error::EngineError;
+use crate::run::RunOptions;
+use crate::run::datasets::{code_fingerprint, dataset_spec, load_dataset, writer_id};
+use inputs::ScenarioInputs;
+use runi_io::dataset::{
+    DatasetSpec, Fingerprint, LoadRecord, Resolution, RowIntegrity, StoredDataset, WriterState,
+};
+use runi_model::interval::{Interval, Period};
+use runi_model::ir::{Pipeline, RowRoute, SinkNode};
+use std::cell::OnceCell;
+use std::collections::BTreeSet;
+use std::fmt;
+
+/// Whether a scenario, or one of its intervals, has to run.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Status {
+    /// A run would not change the outputs.
+    Fresh,
+    Stale(StaleReason),
+    /// An output has no rows of it.
+    Missing,
+    /// Its last run has failed.
+    Failed,
+}
+
+/// Why outputs may be out of date. Inputs have names such as `source orders` or `secret mask_key`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum StaleReason {
+    CodeChanged,
+    /// Has no names if the run log does not know the earlier versions.
+    InputsChanged(Vec<String>),
+    /// Another tool has changed the dataset of this sink.
+    OutputModified(String),
+    /// Only reading this input would tell whether it has changed.
+    Unversioned(String),
+    /// This input does not exist or cannot be read.
+    Unavailable(String),
+    /// The same inputs can give another result. The phrase continues "it …".
+    Volatile(&'static str),
+    /// A sink stores no state, or there is no sink.
+    Stateless,
+    /// A run is committing, or only some outputs have its rows.
+    UnfinishedCommit,
+    /// The message of the error that hides the status.
+    Unreadable(String),
+    /// This upstream scenario is not fresh. Only a preview has this reason.
+    Upstream(String),
+    /// An earlier interval runs, whose rows could replace the newer ones of this interval.
+    EarlierInterval,
+}
+
+impl Status {
+    /// `fresh`, `stale`, `missing` or `failed`.
+    #[must_use]
+    pub fn as_str(&self) -> &'static str {
+        match self {
+            Self::Fresh => "fresh",
+            Self::Stale(_) => "stale",
+            Self::Missing => "missing",
+            Self::Failed => "failed",
+        }
+    }
+
+    /// Why a run is needed, as a clause.
+    #[must_use]
+    pub fn reason(&self) -> Option<String> {
+        match self {
+            Self::Fresh => None,
+            Self::Stale(reason) => Some(reason.to_string()),
+            Self::Missing => Some("it has not been loaded".to_owned()),
+            Self::Failed => Some("its last run failed".to_owned()),
+        }
+    }
+}
+
+impl fmt::Display for StaleReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let quote = |input: &str| match input.split_once(' ') {
+            Some((kind, name)) => format!("{kind} `{name}`"),
+            None => format!("its {input}"),
+        };
+
+        match self {
+            Self::CodeChanged => f.write_str("its code changed"),
+            Self::InputsChanged(inputs) if inputs.is_empty() => f.write_str("an input changed"),
+            Self::InputsChanged(inputs) => {
+                let inputs: Vec<String> = inputs.iter().map(|input| quote(input)).collect();
+                write!(f, "{} changed", inputs.join(", "))
+            }
+            Self::OutputModified(sink) => write!(f, "the output of sink `{sink}` was modified"),
+            Self::Unversioned(input) => write!(f, "{} has no version", quote(input)),
+            Self::Unavailable(input) => write!(f, "{} is not available", quote(input)),
+            Self::Volatile(phrase) => write!(f, "it {phrase}"),
+            Self::Stateless => f.write_str("its outputs store no state"),
+            Self::UnfinishedCommit => f.write_str("a commit is unfinished"),
+            Self::Unreadable(message) => f.write_str(message),
+            Self::Upstream(slug) => write!(f, "`{slug}` may change its inputs"),
+            Self::EarlierInterval => f.write_str("an earlier interval may replace its rows"),
+        }
+    }
+}
+
+/// What the datasets of one scenario have recorded about it. Each is read once, however many
+/// intervals are asked for.
+#[derive(Debug)]
+pub struct ScenarioState<'a> {
+    pipeline: &'a Pipeline,
+    options: &'a RunOptions,
+    code: Fingerprint,
+    outputs: Vec<OutputState<'a>>,
+    /// Observed on first use, because a missing output is due whatever its inputs are.
+    inputs: OnceCell<ScenarioInputs<'a>>,
+}
+
+#[derive(Debug)]
+struct OutputState<'a> {
+    sink: &'a SinkNode,
+    stored: StoredDataset,
+    /// The loads that the rows still contain. `None` if the connector stores no state.
+    writer: Option<WriterState>,
+    /// Whether the rows have another key or mask than the sink. `runi table mask` changes them
+    /// without changing their loads.
+    has_other_layout: bool,
+}
+
+impl OutputState<'_> {
+    fn record(&self, interval: Option<Interval>) -> Option<LoadRecord> {
+        let writer = self.writer.as_ref()?;
+        match interval {
+            Some(interval) => writer.intervals.0.get(&interval).copied(),
+            None => writer.last.map(|(_, record)| record),
+        }
+    }
+}
+
+impl<'a> ScenarioState<'a> {
+    /// Reads the states of the datasets of `pipeline`, which must not be bound to an interval.
+    ///
+    /// # Errors
+    /// If the storage of a sink cannot be read.
+    pub fn load(pipeline: &'a Pipeline, options: &'a RunOptions) -> Result<Self, EngineError> {
+        let load = |sink: &'a SinkNode| -> Result<OutputState<'a>, EngineError> {
+            // Conflicts are for the run to report. Their causes make the outputs stale or missing.
+            let spec = DatasetSpec {
+                interval: pipeline.interval.map(|unit| unit.containing(0)),
+                resolution: Resolution::Adopt,
+                ..dataset_spec(pipeline, sink, options)
+            };
+            let stored = load_dataset(&sink.location, options)?;
+            let reconciled = stored
+                .as_ref()
+                .and_then(|stored| stored.reconcile(&spec).ok());
+
+            let stored = stored.unwrap_or_default();
+            let state = stored.state.as_ref().filter(|_| stored.has_rows);
+            let has_other_layout =
+                state.is_some_and(|state| state.layout.check_compatible(&spec.layout).is_err());
+
+            Ok(OutputState {
+                sink,
+                stored,
+                has_other_layout,
+                writer: reconciled.map(|reconciled| reconciled.writer),
+            })
+        };
+
+        Ok(Self {
+            pipeline,
+            options,
+            code: code_fingerprint(pipeline),
+            outputs: pipeline.sinks.iter().map(load).collect::<Result<_, _>>()?,
+            inputs: OnceCell::new(),
+        })
+    }
+
+    /// The status of one interval, or with `None`, of a scenario without intervals. `now` is a Unix
+    /// timestamp in seconds, which determines the lookback.
+    #[must_use]
+    pub fn status(&self, interval: Option<Interval>, history: &RunHistory, now: i64) -> Status {
+        if history.has_failed(self.pipeline, interval) {
+            return Status::Failed;
+        }
+        if self.pipeline.stream.is_some() {
+            return Status::Stale(StaleReason::Volatile("is a stream"));
+        }
+        if self.outputs.is_empty() || self.tracked().any(|output| output.writer.is_none()) {
+            return Status::Stale(StaleReason::Stateless);
+        }
+
+        let Some(records) = self.records(interval) else {
+            return Status::Missing;
+        };
+        if records.iter().any(|record| record.code != self.code)
+            || self.tracked().any(|output| output.has_other_layout)
+        {
+            return Status::Stale(StaleReason::CodeChanged);
+        }
+
+        let is_partial = |first: &LoadRecord| {
+            interval.is_some() && records.iter().any(|record| record.inputs != first.inputs)
+        };
+        if records.first().is_some_and(is_partial) {
+            return Status::Stale(StaleReason::UnfinishedCommit);
+        }
+
+        let versions = self.inputs().versions(interval);
+        let changed = || {
+            let earlier = history.input_versions(self.pipeline, interval);
+            StaleReason::InputsChanged(versions.changed_since(earlier))
+        };
+
+        let reason = if interval.is_some_and(|interval| !self.is_in_lookback(interval, now)) {
+            versions.has_changed_interval(&records).then(changed)
+        } else {
+            let current = versions.fingerprint();
+            let is_other = |record: &LoadRecord| record.input_versions != current;
+            history
+                .doubt()
+                .or_else(|| versions.uncertainty())
+                .or_else(|| records.iter().any(is_other).then(changed))
+                .or_else(|| self.unrecorded_change().filter(|_| interval.is_none()))
+        };
+        reason.map_or(Status::Fresh, Status::Stale)
+    }
+
+    /// A change of the outputs, or of the scenario's name, that only a run can record.
+    fn unrecorded_change(&self) -> Option<StaleReason> {
+        let is_modified =
+            |output: &&OutputState<'_>| output.stored.integrity != RowIntegrity::Intact;
+        if let Some(output) = self.tracked().find(is_modified) {
+            return Some(StaleReason::OutputModified(output.sink.name.clone()));
+        }
+
+        self.tracked()
+            .filter_map(|output| output.writer.as_ref())
+            .any(|writer| writer.scenario != self.pipeline.slug)
+            .then_some(StaleReason::CodeChanged)
+    }
+
+    /// Whether late rows are still expected for `interval`.
+    pub(crate) fn is_in_lookback(&self, interval: Interval, now: i64) -> bool {
+        let last_complete = interval.unit.last_complete(now, self.pipeline.zone());
+        self.pipeline
+            .lookback
+            .is_some_and(|count| interval >= last_complete.earlier_by(count.get()))
+    }
+
+    /// The intervals that are complete in all outputs, with their code. If the outputs disagree, it
+    /// is an older one.
+    pub(crate) fn loaded_intervals(&self) -> impl Iterator<Item = (Interval, Fingerprint)> {
+        let first = self
+            .tracked()
+            .next()
+            .and_then(|first| first.writer.as_ref());
+        first
+            .into_iter()
+            .flat_map(|writer| writer.intervals.0.keys().copied())
+            .filter(|interval| Some(interval.unit) == self.pipeline.interval)
+            .filter_map(|interval| {
+                let mut code = self.code;
+                for output in self.tracked() {
+                    let record = output.record(Some(interval))?;
+                    if record.code != self.code {
+                        code = record.code;
+                    }
+                }
+                Some((interval, code))
+            })
+    }
+
+    /// The intervals of any unit that any output has recorded, even if their rows are gone.
+    pub(crate) fn recorded_intervals(&self) -> BTreeSet<Interval> {
+        let id = writer_id(&self.options.project, self.pipeline);
+        let mut intervals = BTreeSet::new();
+        for output in self.tracked() {
+            let state = output.stored.state.as_ref();
+            let stored = state.and_then(|state| state.writers.get(&id));
+            for writer in stored.into_iter().chain(&output.writer) {
+                intervals.extend(writer.intervals.0.keys().copied());
+            }
+        }
+        intervals
+    }
+
+    /// The fingerprint of the current code.
+    pub(crate) fn code(&self) -> Fingerprint {
+        self.code
+    }
+
+    /// Whether a source reads the intervals of another scenario.
+    pub(crate) fn has_upstream_intervals(&self) -> bool {
+        self.inputs().has_upstream_intervals()
+    }
+
+    /// Whether the inputs of a loaded interval have changed, whatever its code is.
+    pub(crate) fn has_changed_inputs(&self, interval: Interval) -> bool {
+        self.records(Some(interval)).is_some_and(|records| {
+            let versions = self.inputs().versions(Some(interval));
+            versions.has_changed_interval(&records)
+        })
+    }
+
+    /// Whether `interval` can depend on the upstream interval with the period `written`.
+    pub(crate) fn depends_on(&self, interval: Interval, written: Period) -> bool {
+        let read = interval.period(self.pipeline.zone());
+        written.overlaps(read)
+            || written.start < read.start && self.inputs().reads_earlier_intervals()
+    }
+
+    fn inputs(&self) -> &ScenarioInputs<'a> {
+        self.inputs
+            .get_or_init(|| ScenarioInputs::observe(self.pipeline, self.options))
+    }
+
+    /// The load of each output. `None` if one of them lacks it.
+    fn records(&self, interval: Option<Interval>) -> Option<Vec<LoadRecord>> {
+        self.tracked()
+            .map(|output| output.record(interval))
+            .collect()
+    }
+
+    /// The outputs that determine the status. Intervals may share one quarantine file, and users may
+    /// truncate a quarantine, so it does not count for them unless there is no other sink.
+    fn tracked(&self) -> impl Iterator<Item = &OutputState<'a>> {
+        let is_data = |output: &OutputState<'_>| output.sink.route != RowRoute::Invalid;
+        let tracks_all = self.pipeline.interval.is_none() || !self.outputs.iter().any(is_data);
+        self.outputs
+            .iter()
+            .filter(move |output| tracks_all || is_data(output))
+    }
+}

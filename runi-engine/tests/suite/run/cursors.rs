@@ -1,0 +1,318 @@
+//! `since=` delivers each row once, or fails before it writes.
+
+use super::support::{Fixture, counts};
+use chrono::{TimeDelta, Utc};
+use runi_io::dataset::DatasetState;
+use runi_model::record::RunRecord;
+
+const CONTRACT: &str = "contracts/item.contract";
+const FIELDS: &str = "  id int64 @required\n  at timestamp(UTC)\n  v int64\n";
+const KEY: &str = "  @key(id)\n";
+
+const NOON: &str = "2026-01-05T12:00:00Z";
+
+fn fixture(key: &str, source: &str, mode: &str) -> Fixture {
+    let feature = format!(
+        "Feature: Load\n\nScenario: Load\n  \
+         @source(type=csv, path=\"in/*.csv\", contract=Item, {source}) as src\n  \
+         @sink(type=delta, path=\"out/dst\", contract=Item, mode={mode})\n  \
+         @sink(type=delta, path=\"out/bad\", on=invalid, mode=append)\n"
+    );
+    Fixture::new(&[
+        (CONTRACT, &format!("Contract: Item\n{key}{FIELDS}")),
+        ("features/load.dsl", &feature),
+    ])
+}
+
+fn write(fixture: &Fixture, rows: &str) {
+    fixture.write("in/a.csv", format!("id,at,v\n{rows}"));
+}
+
+#[track_caller]
+fn load(fixture: &Fixture, rows: &str) -> RunRecord {
+    write(fixture, rows);
+    fixture.run(1)
+}
+
+/// Asserts that the run fails with `code`, and publishes nothing.
+#[track_caller]
+fn assert_fails(fixture: &Fixture, rows: &str, code: &str) {
+    write(fixture, rows);
+    let outcome = fixture.outcome(1);
+    let error = outcome.error.unwrap();
+    assert_eq!(error.code(), code, "{error}");
+    assert!(outcome.record.outputs.is_empty());
+}
+
+/// The sorted values of a column of the target.
+fn stored(fixture: &Fixture, column: &str) -> Vec<i64> {
+    let rows = fixture.table("out/dst");
+    let mut values: Vec<i64> = rows
+        .iter()
+        .map(|row| row[column].as_ref().unwrap().parse().unwrap())
+        .collect();
+    values.sort_unstable();
+    values
+}
+
+/// The decompressed checkpoints of all versions of the target.
+fn checkpoints(fixture: &Fixture) -> String {
+    let states = fixture.contents("out/dst/_delta_log/_runi");
+    let texts = states.values().map(|bytes| {
+        let writers = DatasetState::decode(bytes).unwrap().writers;
+        let checkpoint = writers.into_values().next().unwrap().checkpoint.unwrap();
+        String::from_utf8(zstd::decode_all(&checkpoint.bytes[..]).unwrap()).unwrap()
+    });
+    texts.collect()
+}
+
+#[test]
+fn rows_at_the_boundary_and_late_rows_arrive_once() {
+    for (key, mode) in [(KEY, "merge"), (KEY, "append"), ("", "append")] {
+        let fixture = fixture(key, "since=at", mode);
+        let first = format!("1,{NOON},1\nx,{NOON},1\nmalformed\n");
+        load(&fixture, &first);
+
+        let more = format!("{first}2,{NOON},1\n3,2026-01-05T11:59:00Z,1\n4,,1\n");
+        let record = load(&fixture, &more);
+        assert_eq!(counts(&record, "src"), [6, 4, 0, 2], "{mode}");
+        assert_eq!(counts(&record, "src#since"), [4, 3, 0, 1], "{mode}");
+
+        assert!(load(&fixture, &more).outputs.is_empty(), "{mode}");
+        assert_eq!(stored(&fixture, "id"), [1, 2, 3, 4], "{mode}");
+        assert_eq!(fixture.table("out/bad").len(), 2, "{mode}");
+    }
+}
+
+#[test]
+fn identical_rows_are_counted() {
+    let fixture = fixture("", "since=at", "append");
+    for copies in [2, 3, 3] {
+        load(&fixture, &format!("1,{NOON},1\n").repeat(copies));
+        assert_eq!(stored(&fixture, "id").len(), copies);
+    }
+}
+
+#[test]
+fn a_merge_gets_each_update_within_one_tick() {
+    let fixture = fixture(KEY, "since=at", "merge");
+    for value in [1, 2, 1] {
+        load(&fixture, &format!("1,{NOON},{value}\n"));
+        assert_eq!(stored(&fixture, "v"), [value]);
+    }
+}
+
+#[test]
+fn an_append_does_not_get_a_changed_row_again() {
+    let keyed = fixture(KEY, "since=id", "append");
+    load(&keyed, "1,,1\n2,,1\n");
+    let record = load(&keyed, "1,,1\n2,,5\n3,,1\n");
+    assert_eq!(stored(&keyed, "id"), [1, 2, 3]);
+    assert!(record.notices.concat().contains("not added again"));
+
+    let keyless = fixture("", "since=id", "append");
+    load(&keyless, "1,,1\n2,,1\n");
+    assert_fails(&keyless, "1,,1\n2,,5\n3,,1\n", "E0847");
+}
+
+#[test]
+fn a_row_ahead_of_the_clock_does_not_hide_later_ones() {
+    // Without a zone, the source may be seven hours behind UTC.
+    for (ty, behind) in [("timestamp(UTC)", 0), ("timestamp", 7)] {
+        let fixture = fixture(KEY, "since=at, lookback=1h", "append");
+        fixture.replace(CONTRACT, "timestamp(UTC)", ty);
+        let time = |hours: i64| {
+            let time = Utc::now() + TimeDelta::hours(hours - behind);
+            let zone = if behind == 0 { "Z" } else { "" };
+            format!("{}{zone}", time.format("%Y-%m-%dT%H:%M:%S"))
+        };
+
+        let first = format!("1,{},1\n", time(6));
+        load(&fixture, &first);
+        load(&fixture, &format!("{first}2,{},1\n", time(0)));
+        assert_eq!(stored(&fixture, "id"), [1, 2], "{ty}");
+    }
+}
+
+#[test]
+fn dates_zoned_timestamps_and_unsigned_integers_are_cursors() {
+    for (ty, value) in [
+        ("date", "2026-01-05"),
+        ("timestamp(Europe/Paris)", NOON),
+        ("uint64", "18446744073709551610"),
+    ] {
+        let lookback = if ty == "uint64" { "0" } else { "1h" };
+        let fixture = fixture("", &format!("since=at, lookback={lookback}"), "append");
+        fixture.replace(CONTRACT, "timestamp(UTC)", ty);
+        fixture.replace(
+            "features/load.dsl",
+            "@sink(type=delta, path=\"out/dst\", contract=Item,",
+            "@step(name=Ids)\n    @do keep id\n  @sink(type=delta, path=\"out/dst\",",
+        );
+
+        load(&fixture, &format!("1,{value},1\n"));
+        let record = load(&fixture, &format!("1,{value},1\n2,{value},1\n"));
+        assert_eq!(stored(&fixture, "id"), [1, 2], "{ty}");
+        assert_eq!(record.checkpoints["src.at"], value);
+    }
+}
+
+#[test]
+fn rows_are_recognized_after_the_contract_has_changed() {
+    let fixture = fixture("", "since=at", "append");
+    load(&fixture, &format!("1,{NOON},1\n"));
+
+    fixture.write(CONTRACT, format!("Contract: Item\n{FIELDS}  w int64\n"));
+    fixture.write(
+        "in/a.csv",
+        format!("id,at,v,w\n1,{NOON},1,7\n2,{NOON},1,7\n"),
+    );
+    fixture.run(1);
+    assert_eq!(stored(&fixture, "id"), [1, 2]);
+}
+
+#[test]
+fn a_source_that_has_gone_back_is_reread_or_rejected() {
+    let (before, after) = ("100,,1\n200,,1\n", "1,,2\n");
+
+    let merged = fixture(KEY, "since=id, lookback=10", "merge");
+    load(&merged, before);
+    assert!(load(&merged, "").notices.is_empty());
+    assert!(
+        load(&merged, after)
+            .notices
+            .concat()
+            .contains("read from the start")
+    );
+    assert_eq!(stored(&merged, "id"), [1, 100, 200]);
+
+    let appended = fixture(KEY, "since=id, lookback=10", "append");
+    load(&appended, before);
+    assert_fails(&appended, after, "E0846");
+    appended.request().accept_gaps().run().succeeds();
+    load(&appended, "1,,2\n2,,2\n");
+    assert_eq!(stored(&appended, "id"), [2, 100, 200]);
+}
+
+#[test]
+fn a_restarted_sequence_is_not_mistaken_for_old_rows() {
+    let fixture = fixture(KEY, "since=id", "append");
+    load(&fixture, "1,,1\n2,,1\n");
+    assert_fails(&fixture, "1,,7\n2,,7\n3,,7\n", "E0846");
+}
+
+#[test]
+fn too_many_rows_to_list_are_verified_as_a_whole() {
+    let rows: String = (0..=50_000).map(|id| format!("{id},,1\n")).collect();
+    let more = format!("{rows}-1,,1\n");
+
+    let appended = fixture(KEY, "since=at", "append");
+    load(&appended, &rows);
+    assert!(checkpoints(&appended).len() < 5_000);
+    assert!(load(&appended, &rows).outputs.is_empty());
+    assert_fails(&appended, &more, "E0847");
+
+    let merged = fixture(KEY, "since=at", "merge");
+    load(&merged, &rows);
+    assert_eq!(counts(&load(&merged, &more), "src#since")[1], 50_002);
+}
+
+#[test]
+fn fingerprints_of_sensitive_rows_are_keyed() {
+    let fixture = fixture(KEY, "since=at", "merge");
+    fixture.replace(CONTRACT, "v int64", "v string @pii(pay) @mask(redact)");
+    assert!(fixture.pipelines()[0].mask_key.is_some());
+
+    load(&fixture, &format!("1,{NOON},secret-1111\n"));
+    let record = load(&fixture, &format!("1,{NOON},secret-2222\n"));
+    assert_eq!(counts(&record, "src#since"), [1, 1, 0, 0]);
+    assert!(!checkpoints(&fixture).contains("\"key\":null"));
+}
+
+#[test]
+fn a_table_with_statistics_still_delivers_rows_without_a_value() {
+    let fixture = fixture("", "since=last", "append");
+    fixture.write(
+        "features/copy.dsl",
+        "Feature: Copy\n\nScenario: Copy\n  \
+         @source(type=delta, path=\"out/dst\", contract=Item, since=at) as src\n  \
+         @sink(type=delta, path=\"out/copy\", contract=Item, mode=append)\n",
+    );
+
+    for (id, at) in ["2026-01-01T00:00:00Z", NOON, ""].iter().enumerate() {
+        fixture.write(&format!("in/{id}.csv"), format!("id,at,v\n{id},{at},1\n"));
+        fixture.run_all().succeeds();
+    }
+
+    let records = fixture.records();
+    let copy = records
+        .iter()
+        .rfind(|record| record.slug == "copy")
+        .unwrap();
+    assert_eq!(counts(copy, "src#since"), [2, 1, 0, 1]);
+    assert_eq!(fixture.table("out/copy").len(), 3);
+}
+
+#[test]
+fn only_the_new_records_of_a_grown_file_are_appended() {
+    let fixture = fixture(KEY, "since=last", "append");
+    let first = "1,,1\nx,,1\nmalformed\n2,,1";
+    load(&fixture, first);
+    load(&fixture, &format!("{first}\n3,,1\ny,,1\n4,,1"));
+    assert_eq!(stored(&fixture, "id"), [1, 2, 3, 4]);
+    assert_eq!(fixture.table("out/bad").len(), 3);
+
+    // The last record was not complete.
+    let rewritten = format!("{first}\n3,,1\ny,,1\n4,,15\n5,,1\n");
+    assert_fails(&fixture, &rewritten, "E0848");
+    fixture.request().accept_gaps().run().succeeds();
+    load(&fixture, &format!("{rewritten}6,,1\n"));
+    assert_eq!(stored(&fixture, "id"), [1, 2, 3, 4, 6]);
+}
+
+#[test]
+fn a_grown_file_is_read_in_full_for_a_total_of_its_rows() {
+    let fixture = Fixture::new(&[
+        (
+            CONTRACT,
+            "Contract: Line\n  id int64 @required\n  file string @required\n\n\
+             Contract: Total\n  @key(file)\n  file string @required\n  n int64\n",
+        ),
+        (
+            "features/load.dsl",
+            "Feature: Load\n\nScenario: Load\n  \
+             @source(type=csv, path=\"in/*.csv\", contract=Line, since=last, filename=file) as src\n  \
+             @step(name=Count)\n    @do select file, count(*) as n from src group by file\n  \
+             @sink(type=delta, path=\"out/dst\", contract=Total, mode=merge)\n",
+        ),
+    ]);
+
+    for rows in ["1\n2\n", "1\n2\n3\n"] {
+        fixture.write("in/a.csv", format!("id\n{rows}"));
+        fixture.run(1);
+    }
+    assert_eq!(stored(&fixture, "n"), [3]);
+}
+
+#[test]
+fn a_sensitive_file_name_is_stored_nowhere() {
+    let fixture = fixture("", "since=last, filename=email", "append");
+    fixture.write(
+        CONTRACT,
+        "Contract: Item\n  id int64 @required\n  email string @pii(email) @mask(hash)\n",
+    );
+    for rows in ["1\nx\n", "1\nx\n2\n"] {
+        fixture.write("in/one@example.com.csv", format!("id\n{rows}"));
+        fixture.run(1);
+    }
+    assert_eq!(stored(&fixture, "id"), [1, 2]);
+
+    fixture.write("in/one@example.com.csv", "id\n3\n");
+    let error = fixture.outcome(1).error.unwrap().to_string();
+    let quarantine = format!("{:?}", fixture.table("out/bad"));
+    let log = fixture.text(".runi/runs/log.jsonl");
+    for text in [&error, &quarantine, &log] {
+        assert!(text.contains("in/***") && !text.contains("one@"), "{text}");
+    }
+    assert!(!checkpoints(&fixture).contains("one@"));
+}

@@ -1,0 +1,554 @@
+//! A run compares its sinks with the state of their datasets, and the flags that repair them.
+
+use super::support::Fixture;
+use crate::sink::tables::{active_files, ids};
+use runi_connectors::file_connectors;
+use runi_engine::replay::QuarantineReplay;
+use runi_engine::run::{RunOptions, RunOutcome, run};
+use runi_io::connector::StateTarget;
+use runi_io::dataset::{DatasetState, Resolution};
+use runi_io::secret::SecretOrigin;
+use runi_model::interval::Interval;
+use runi_model::ir::Pipeline;
+use runi_model::record::{RowChanges, RunRecord, RunStatus};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+
+const CONTRACTS: &str = "contracts/item.contract";
+const FEATURE: &str = "features/load.dsl";
+
+const ITEM: &str = "Contract: Item\n  id int64 @required\n";
+const KEYED_ITEM: &str = "Contract: Item\n  @key(id)\n  id int64 @required\n";
+
+const ONE_FILE: &str = r#"@source(type=csv, path="in/a.csv", contract=Item) as src"#;
+const NEW_FILES: &str = r#"@source(type=csv, path="in/*.csv", contract=Item, since=last) as src"#;
+const NEW_ROWS: &str = r#"@source(type=csv, path="in/a.csv", contract=Item, since=id) as src"#;
+const STREAM: &str = r#"@source(type=csv, path="in/*.csv", contract=Item, stream=true) as src"#;
+const DAYS: &str =
+    "@source(type=csv, path=\"in/${start}.csv\", contract=Item) as src\n  @interval(day)";
+
+fn table(name: &str, arguments: &str) -> String {
+    format!("@sink(type=delta, path=\"out/{name}\", name={name}, contract=Item, {arguments})")
+}
+
+fn feature(scenario: &str, lines: &[&str]) -> String {
+    format!(
+        "Feature: {scenario}\n\nScenario: {scenario}\n  {}\n",
+        lines.join("\n  ")
+    )
+}
+
+/// A workspace with the scenario `load`.
+fn fixture(contracts: &str, lines: &[&str]) -> Fixture {
+    Fixture::new(&[(CONTRACTS, contracts), (FEATURE, &feature("Load", lines))])
+}
+
+fn arrive(fixture: &Fixture, name: &str, ids: &[i64]) {
+    let rows: String = ids.iter().map(|id| format!("{id}\n")).collect();
+    fixture.write(&format!("in/{name}.csv"), format!("id\n{rows}"));
+}
+
+fn rows(fixture: &Fixture, table: &str) -> Vec<i64> {
+    ids(&fixture.path(&format!("out/{table}")))
+}
+
+/// One run of a scenario, which no planner can skip.
+#[must_use]
+struct Load {
+    pipeline: Pipeline,
+    options: RunOptions,
+}
+
+fn scenario(fixture: &Fixture, slug: &str) -> Load {
+    let mut pipelines = fixture.pipelines().into_iter();
+    let pipeline = pipelines.find(|pipeline| pipeline.slug == slug).unwrap();
+    let mut options = RunOptions::new(fixture.root(), "test", file_connectors());
+    options.secrets = pipeline
+        .secrets()
+        .map(|reference| (reference.clone(), SecretOrigin::Generated))
+        .collect();
+    options.stream.batch_records = 1;
+    Load { pipeline, options }
+}
+
+fn load(fixture: &Fixture) -> Load {
+    scenario(fixture, "load")
+}
+
+impl Load {
+    /// Binds a day of January 2026.
+    fn day(mut self, day: i64) -> Self {
+        self.pipeline = self
+            .pipeline
+            .during(format!("2026-01-{day:02}").parse().unwrap());
+        self
+    }
+
+    fn force(mut self) -> Self {
+        self.options.force = true;
+        self
+    }
+
+    fn full_refresh(mut self) -> Self {
+        self.options.resolution = Resolution::FullRefresh;
+        self
+    }
+
+    fn adopt(mut self) -> Self {
+        self.options.resolution = Resolution::Adopt;
+        self
+    }
+
+    fn outcome(self) -> RunOutcome {
+        run(&self.pipeline, &self.options)
+    }
+
+    #[track_caller]
+    fn succeeds(self) -> RunRecord {
+        let outcome = self.outcome();
+        assert_eq!(
+            outcome.record.status,
+            RunStatus::Succeeded,
+            "{:?}",
+            outcome.error
+        );
+        outcome.record
+    }
+
+    /// Asserts an error with this code and these parts in its message.
+    #[track_caller]
+    fn fails(self, code: &str, parts: &[&str]) -> RunRecord {
+        let outcome = self.outcome();
+        let error = outcome.error.unwrap();
+        assert_eq!(error.code(), code, "{error}");
+        for part in parts {
+            assert!(error.to_string().contains(part), "{error}");
+        }
+        outcome.record
+    }
+
+    fn state(&self) -> DatasetState {
+        let location = self.pipeline.sinks[0].dataset_location();
+        let target = StateTarget {
+            root: &self.options.root,
+            location: &location,
+        };
+        let connector = self.options.connectors.get(&location).unwrap();
+        let stored = connector.state().unwrap().load(&target).unwrap();
+        stored.state.unwrap()
+    }
+}
+
+#[track_caller]
+fn assert_notice(record: &RunRecord, parts: &[&str]) {
+    let has_parts = |notice: &String| parts.iter().all(|part| notice.contains(part));
+    assert!(record.notices.iter().any(has_parts), "{:?}", record.notices);
+}
+
+/// Commits `version` as another tool would, and removes all files except those in `kept`.
+fn remove_files(fixture: &Fixture, version: u64, info: &Value, kept: &[String]) {
+    let mut entry = format!("{}\n", json!({ "commitInfo": info }));
+    for path in active_files(&fixture.path("out/dst")) {
+        if !kept.contains(&path) {
+            let file = json!({ "path": path, "dataChange": true, "deletionTimestamp": 0 });
+            entry += &format!("{}\n", json!({ "remove": file }));
+        }
+    }
+    fixture.write(&format!("out/dst/_delta_log/{version:020}.json"), entry);
+}
+
+#[test]
+fn a_run_reports_what_it_did_to_its_target() {
+    let fixture = fixture(KEYED_ITEM, &[ONE_FILE, &table("dst", "mode=merge")]);
+    arrive(&fixture, "a", &[1, 2]);
+    load(&fixture).succeeds();
+    arrive(&fixture, "a", &[2, 3, 4]);
+
+    let expected = RowChanges {
+        inserted: 2,
+        updated: 1,
+        deleted: 0,
+    };
+    assert_eq!(load(&fixture).succeeds().changes["dst"], expected);
+    assert!(load(&fixture).succeeds().changes.is_empty());
+}
+
+#[test]
+fn a_narrower_key_is_rejected_before_a_source_is_read() {
+    let contract =
+        "Contract: Item\n  @key(id, line)\n  id int64 @required\n  line int64 @required\n";
+    let fixture = fixture(contract, &[ONE_FILE, &table("dst", "mode=merge")]);
+    fixture.write("in/a.csv", "id,line\n1,1\n1,2\n2,1\n2,2\n");
+    load(&fixture).succeeds();
+
+    fixture.replace(CONTRACTS, "@key(id, line)", "@key(id)");
+    fixture.write("in/a.csv", "id,line\n1,3\n");
+    let record = load(&fixture).fails("E0840", &["`runi run load --full-refresh`"]);
+    assert!(record.stages.is_empty());
+    assert_eq!(rows(&fixture, "dst"), [1, 1, 2, 2]);
+
+    load(&fixture).full_refresh().succeeds();
+    load(&fixture).succeeds();
+    assert_eq!(rows(&fixture, "dst"), [1]);
+}
+
+#[test]
+fn another_mask_key_is_rejected_until_it_is_adopted() {
+    let contracts = "Contract: Item\n  id int64 @required\n  email string @pii(email)\n\n\
+        Contract: Masked\n  id int64 @required\n  email string @pii(email) @mask(hash)\n";
+
+    for (source, sink) in [(NEW_FILES, "delta"), (STREAM, "delta"), (STREAM, "json")] {
+        let sink = format!("@sink(type={sink}, path=\"out/dst\", contract=Masked, mode=append)");
+        let fixture = fixture(contracts, &[source, &sink]);
+        fixture.write("in/1.csv", "id,email\n1,a@example.com\n");
+        load(&fixture).succeeds();
+
+        std::fs::remove_dir_all(fixture.path(".runi")).unwrap();
+        fixture.write("in/2.csv", "id,email\n2,a@example.com\n");
+        let before = fixture.files("out");
+        load(&fixture).fails("E0840", &["`email` were masked with a different key"]);
+        assert_eq!(fixture.files("out"), before, "{sink}");
+
+        load(&fixture).adopt().succeeds();
+        load(&fixture).succeeds();
+    }
+}
+
+#[test]
+fn an_emptied_table_is_loaded_again() {
+    for (contract, mode) in [(KEYED_ITEM, "mode=merge"), (ITEM, "mode=append")] {
+        let fixture = fixture(contract, &[NEW_FILES, &table("dst", mode)]);
+        arrive(&fixture, "1", &[1, 2]);
+        load(&fixture).succeeds();
+
+        let info = json!({ "timestamp": 0, "operation": "DELETE" });
+        remove_files(&fixture, 1, &info, &[]);
+        arrive(&fixture, "2", &[3]);
+
+        assert_notice(&load(&fixture).succeeds(), &["`dst` was emptied"]);
+        assert_eq!(rows(&fixture, "dst"), [1, 2, 3], "{mode}");
+    }
+}
+
+#[test]
+fn repeating_one_day_after_a_foreign_restore_does_not_hide_the_others() {
+    let fixture = fixture(ITEM, &[DAYS, &table("dst", "mode=append")]);
+    let mut first_files = Vec::new();
+    for day in 1..=3 {
+        arrive(&fixture, &format!("2026-01-0{day}"), &[day]);
+        load(&fixture).day(day).succeeds();
+        if day == 1 {
+            first_files = active_files(&fixture.path("out/dst"));
+        }
+    }
+
+    let info = json!({
+        "timestamp": 0,
+        "operation": "RESTORE",
+        "operationParameters": { "version": "0" },
+    });
+    remove_files(&fixture, 3, &info, &first_files);
+    load(&fixture).day(2).force().succeeds();
+
+    let state = load(&fixture).state();
+    let writer = state.writers.values().next().unwrap();
+    let lost: Interval = "2026-01-03".parse().unwrap();
+    assert!(!writer.intervals.0.contains_key(&lost));
+    for day in 1..=3 {
+        load(&fixture).day(day).succeeds();
+    }
+    assert_eq!(rows(&fixture, "dst"), [1, 2, 3]);
+}
+
+#[test]
+fn all_intervals_record_the_same_code() {
+    let sink = r#"@sink(type=csv, path="out/${start}.csv")"#;
+    let fixture = fixture(ITEM, &[DAYS, sink]);
+    for day in 1..=2 {
+        arrive(&fixture, &format!("2026-01-0{day}"), &[day]);
+        load(&fixture).day(day).succeeds();
+    }
+
+    let state = load(&fixture).state();
+    let loads = &state.writers.values().next().unwrap().intervals.0;
+    let codes: BTreeSet<_> = loads.values().map(|load| load.code).collect();
+    assert_eq!((loads.len(), codes.len()), (2, 1));
+}
+
+#[test]
+fn a_day_does_not_replace_the_rows_of_another_day() {
+    let contract = "Contract: Item\n  id int64 @required\n  month date @required\n";
+    let sink = table("dst", "mode=replace, partition=month");
+    let fixture = fixture(contract, &[DAYS, &sink]);
+    for day in 1..=2 {
+        let text = format!("id,month\n{day},2026-01-01\n");
+        fixture.write(&format!("in/2026-01-0{day}.csv"), text);
+    }
+    load(&fixture).day(1).succeeds();
+    load(&fixture).day(1).force().succeeds();
+
+    load(&fixture)
+        .day(2)
+        .fails("E0842", &["`allow_overlap=true`"]);
+    assert_eq!(rows(&fixture, "dst"), [1]);
+
+    fixture.replace(FEATURE, "=month", "=month, allow_overlap=true");
+    load(&fixture).day(2).succeeds();
+    assert_eq!(rows(&fixture, "dst"), [2]);
+}
+
+#[test]
+fn a_table_is_only_emptied_on_request() {
+    let file = r#"@sink(type=csv, path="out/copy.csv")"#;
+    let fixture = fixture(ITEM, &[ONE_FILE, &table("dst", "mode=overwrite"), file]);
+    arrive(&fixture, "a", &[1, 2]);
+    load(&fixture).succeeds();
+
+    arrive(&fixture, "a", &[]);
+    load(&fixture).fails("E0842", &["all of its 2 rows", "`allow_empty=true`"]);
+    assert_eq!(rows(&fixture, "dst"), [1, 2]);
+    assert_eq!(fixture.text("out/copy.csv"), "id\n1\n2\n");
+
+    fixture.replace(FEATURE, "overwrite", "overwrite, allow_empty=true");
+    assert_eq!(load(&fixture).succeeds().changes["dst"].deleted, 2);
+    assert_eq!(fixture.text("out/copy.csv"), "id\n");
+}
+
+#[test]
+fn force_neither_duplicates_rows_nor_ignores_checkpoints() {
+    for source in [ONE_FILE, NEW_FILES, NEW_ROWS, STREAM] {
+        let fixture = fixture(ITEM, &[source, &table("dst", "mode=append")]);
+        arrive(&fixture, "a", &[1, 2]);
+        for _ in 0..3 {
+            load(&fixture).force().succeeds();
+            assert_eq!(rows(&fixture, "dst"), [1, 2], "{source}");
+        }
+    }
+}
+
+#[test]
+fn a_full_refresh_replaces_rows_and_checkpoints() {
+    for source in [NEW_FILES, NEW_ROWS, STREAM] {
+        let fixture = fixture(ITEM, &[source, &table("dst", "mode=append")]);
+        arrive(&fixture, "a", &[5, 6]);
+        load(&fixture).succeeds();
+
+        arrive(&fixture, "a", &[1, 5]);
+        load(&fixture).full_refresh().succeeds();
+        load(&fixture).succeeds();
+        assert_eq!(rows(&fixture, "dst"), [1, 5], "{source}");
+    }
+}
+
+#[test]
+fn only_the_first_batch_of_a_stream_is_a_full_refresh() {
+    let directory = r#"@sink(type=json, path="out/files", name=files, mode=append)"#;
+    let fixture = fixture(ITEM, &[STREAM, &table("dst", "mode=append"), directory]);
+    for id in 1..=3 {
+        arrive(&fixture, &id.to_string(), &[id]);
+        load(&fixture).succeeds();
+    }
+
+    std::fs::remove_file(fixture.path("in/1.csv")).unwrap();
+    load(&fixture).full_refresh().succeeds();
+    load(&fixture).succeeds();
+
+    let files = fixture.files("out/files");
+    let parts = files.iter().filter(|name| name.contains("part-"));
+    let lines: String = parts.map(|name| fixture.text(name)).collect();
+    assert_eq!(lines, "{\"id\":2}\n{\"id\":3}\n");
+    assert_eq!(rows(&fixture, "dst"), [2, 3]);
+}
+
+#[test]
+fn a_failed_full_refresh_changes_nothing() {
+    let lines = [
+        NEW_FILES,
+        &table("dst", "mode=append"),
+        r#"@sink(type=delta, path="out/bad", on=invalid, mode=append)"#,
+        "@quality(max_invalid=50%)",
+    ];
+    let fixture = fixture(ITEM, &lines);
+    fixture.write("in/a.csv", "id\n1\n2\nx\n");
+    load(&fixture).succeeds();
+
+    fixture.write("in/b.csv", "id\nx\nx\nx\nx\n");
+    let record = load(&fixture).full_refresh().outcome().record;
+    assert_eq!(record.status, RunStatus::Failed);
+
+    arrive(&fixture, "b", &[3]);
+    load(&fixture).succeeds();
+    assert_eq!(rows(&fixture, "dst"), [1, 2, 3]);
+    assert_eq!(fixture.table("out/bad").len(), 1 + 5);
+}
+
+#[test]
+fn a_full_refresh_does_not_build_on_the_previous_output() {
+    let lines = [
+        NEW_FILES,
+        "@source(type=previous, sink=dst, contract=Item) as known",
+        "@step(name=Sum)",
+        "  @do select coalesce(sum(id), 0) as id from (select id from src union all select id from known)",
+        &table("dst", "mode=overwrite"),
+    ];
+    let fixture = fixture(ITEM, &lines);
+    for id in [3, 4] {
+        arrive(&fixture, &id.to_string(), &[id]);
+        load(&fixture).succeeds();
+    }
+
+    load(&fixture).full_refresh().succeeds();
+    assert_eq!(rows(&fixture, "dst"), [7]);
+}
+
+#[test]
+fn a_full_refresh_makes_the_other_writers_and_intervals_load_again() {
+    let sink = table("dst", "mode=append");
+    let fixture = fixture(ITEM, &[DAYS, &sink]);
+    let source = NEW_FILES.replace("in/*", "other/*");
+    fixture.write("features/other.dsl", feature("Other", &[&source, &sink]));
+    fixture.write("other/a.csv", "id\n9\n");
+    let load_all = || {
+        for day in 1..=2 {
+            arrive(&fixture, &format!("2026-01-0{day}"), &[day]);
+            load(&fixture).day(day).succeeds();
+        }
+        scenario(&fixture, "other").succeeds();
+        assert_eq!(rows(&fixture, "dst"), [1, 2, 9]);
+    };
+    load_all();
+
+    load(&fixture).day(1).full_refresh().succeeds();
+    assert_eq!(rows(&fixture, "dst"), [1]);
+    load_all();
+}
+
+#[test]
+fn a_full_refresh_reopens_the_records_of_earlier_replays() {
+    let fixture = fixture(ITEM, &[NEW_FILES, &table("dst", "mode=append")]);
+    fixture.write("in/a.csv", "id\n1\nx\n");
+    let replay = || {
+        let Load { pipeline, options } = load(&fixture);
+        let replay = QuarantineReplay::open(&pipeline, &options).unwrap();
+        let corrected = replay.pending.iter().map(|record| {
+            let cells = vec![("id".to_owned(), Some("2".to_owned()))];
+            (record.id.clone(), cells)
+        });
+        replay.run(&corrected.collect()).unwrap().runs.len()
+    };
+
+    load(&fixture).succeeds();
+    assert_eq!([replay(), replay()], [1, 0]);
+    load(&fixture).full_refresh().succeeds();
+    assert_eq!([replay(), replay()], [1, 0]);
+    assert_eq!(rows(&fixture, "dst"), [1, 2]);
+}
+
+#[test]
+fn a_new_field_is_filled_by_reading_a_cursor_source_again() {
+    let fixture = fixture(KEYED_ITEM, &[NEW_ROWS, &table("dst", "mode=merge")]);
+    arrive(&fixture, "a", &[1, 1000]);
+    load(&fixture).succeeds();
+
+    fixture.write(CONTRACTS, format!("{KEYED_ITEM}  w int64\n"));
+    fixture.write("in/a.csv", "id,w\n1,7\n1000,7\n2000,7\n");
+    assert_notice(&load(&fixture).succeeds(), &["read from the start"]);
+
+    let stored = fixture.table("out/dst");
+    let values: Vec<_> = stored.iter().map(|row| row["w"].as_deref()).collect();
+    assert_eq!(values, [Some("7"); 3]);
+    assert_eq!(load(&fixture).succeeds().notices, Vec::<String>::new());
+}
+
+#[test]
+fn appended_rows_of_older_code_are_reported_until_they_are_adopted() {
+    let fixture = fixture(ITEM, &[NEW_FILES, &table("dst", "mode=append")]);
+    arrive(&fixture, "a", &[1]);
+    load(&fixture).succeeds();
+
+    fixture.write(CONTRACTS, format!("{ITEM}  w int64\n"));
+    fixture.write("in/b.csv", "id,w\n2,7\n");
+    let refresh = "`runi run load --full-refresh`";
+    assert_notice(&load(&fixture).succeeds(), &["gains `w`", refresh]);
+    assert_notice(&load(&fixture).succeeds(), &["earlier version", refresh]);
+
+    load(&fixture).adopt().succeeds();
+    assert_eq!(load(&fixture).succeeds().notices, Vec::<String>::new());
+    assert_eq!(rows(&fixture, "dst"), [1, 2]);
+}
+
+#[test]
+fn a_new_table_beside_an_upsert_is_filled_unless_its_files_are_gone() {
+    let contract = "Contract: Item\n  @key(id, duplicates=keep_last, order=n)\n  \
+        id int64 @required\n  n int64 @required\n";
+
+    for source in [NEW_FILES, STREAM] {
+        let (first, second) = (table("dst", "mode=merge"), table("new", "mode=merge"));
+        let fixture = fixture(contract, &[source, &first]);
+        for id in 1..=2 {
+            fixture.write(&format!("in/{id}.csv"), format!("id,n\n{id},1\n"));
+            load(&fixture).succeeds();
+        }
+        fixture.write(FEATURE, feature("Load", &[source, &first, &second]));
+
+        std::fs::rename(fixture.path("in/1.csv"), fixture.path("1.csv")).unwrap();
+        load(&fixture).fails("E1801", &["`in/1.csv`"]);
+        std::fs::rename(fixture.path("1.csv"), fixture.path("in/1.csv")).unwrap();
+
+        load(&fixture).succeeds();
+        assert_eq!(
+            [rows(&fixture, "dst"), rows(&fixture, "new")],
+            [[1, 2], [1, 2]],
+            "{source}"
+        );
+        let records = fixture.records();
+        let reread = records
+            .iter()
+            .find(|record| record.status == RunStatus::Succeeded && !record.notices.is_empty());
+        assert_notice(reread.unwrap(), &["no checkpoint in common"]);
+    }
+}
+
+#[test]
+fn a_renamed_scenario_continues_from_its_checkpoint() {
+    for source in [NEW_FILES, STREAM] {
+        let lines = [source, &table("dst", "mode=append")];
+        let fixture = fixture(ITEM, &lines);
+        arrive(&fixture, "a", &[1]);
+        load(&fixture).succeeds();
+
+        fixture.write(FEATURE, feature("Import", &lines));
+        arrive(&fixture, "b", &[2]);
+        assert_notice(&scenario(&fixture, "import").succeeds(), &["`load`"]);
+        assert_eq!(rows(&fixture, "dst"), [1, 2], "{source}");
+    }
+}
+
+#[test]
+fn rows_of_a_volatile_scenario_are_new_although_its_inputs_are_not() {
+    let contracts = format!("{ITEM}\nContract: Seen\n  id int64 @required\n  at timestamp(UTC)\n");
+    let lines = [
+        ONE_FILE,
+        "@step(name=Stamp)",
+        "  @do at = now()",
+        r#"@sink(type=parquet, path="out/mid.parquet", contract=Seen)"#,
+    ];
+    let fixture = fixture(&contracts, &lines);
+    let lines = [
+        r#"@source(type=parquet, path="out/mid.parquet", contract=Seen) as mid"#,
+        r#"@sink(type=delta, path="out/dst", mode=append)"#,
+    ];
+    fixture.write("features/keep.dsl", feature("Keep", &lines));
+    arrive(&fixture, "a", &[1]);
+
+    for slug in ["load", "keep", "keep", "load", "keep"] {
+        scenario(&fixture, slug).succeeds();
+    }
+    assert_eq!(rows(&fixture, "dst"), [1, 1]);
+}
+
+#[test]
+fn only_a_sink_that_replaces_rows_can_allow_an_overlap() {
+    let sink = table("dst", "mode=append, allow_overlap=true");
+    fixture(ITEM, &[DAYS, &sink]).assert_rejected(&["`allow_overlap=` needs `mode=replace`"]);
+}

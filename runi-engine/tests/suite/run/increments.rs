@@ -1,0 +1,541 @@
+//! Incremental runs write the rows of one run over everything, or the scenario does not compile.
+
+use super::support::{Fixture, counts};
+use proptest::prelude::*;
+use proptest::test_runner::TestRunner;
+use runi_connectors::file_connectors;
+use runi_engine::run::{RunOptions, run};
+use runi_model::ir::Pipeline;
+use runi_model::record::StageRecord;
+use serde_json::json;
+
+const FIELDS: &str = "
+  id      int64   @required
+  at      int64   @required
+  state   string  @required
+  amount  int64   @required
+  tags    list<string>
+  day     date
+";
+
+const OTHER_CONTRACTS: &str = "
+Contract: State
+  @key(state)
+  state  string  @required
+  label  string
+
+Contract: Total
+  @key(id)
+  id      int64  @required
+  amount  int64
+
+Contract: Pair
+  @key(id, state)
+  id     int64   @required
+  state  string  @required
+";
+
+/// Each row is the current version of an order.
+const ORDERS: &str = r#"@source(type=json, path="in/*.jsonl", contract=Order, since=last) as src"#;
+/// The same rows as a log without a key.
+const EVENTS: &str = r#"@source(type=json, path="in/*.jsonl", contract=Event, since=last) as src"#;
+const DAYS: &str = r#"@source(type=json, path="in/*.jsonl", contract=Event) as src
+  @interval(day)"#;
+const STATES: &str = r#"@source(type=csv, path="states.csv", contract=State) as states"#;
+const PREVIOUS: &str = "@source(type=previous, sink=rows, contract=Total) as before";
+
+const MERGE: &str = "contract=Order, mode=merge";
+const MERGE_TOTALS: &str = "contract=Total, mode=merge";
+const APPEND: &str = "mode=append";
+const OPEN: &str = "@do keep where state = 'open'";
+const LATEST: &str =
+    "@do select * from src qualify row_number() over (partition by id order by at desc) = 1";
+const SUMS: &str = "@do select id, sum(amount) as amount from src group by id";
+const TAGS: &str = "@do select id, unnest(tags) as tag from src\n    @then id is not null";
+
+/// A workspace whose scenario writes to the table `out/rows`. `sink` has its other arguments,
+/// and may end with ` when CONDITION`.
+fn workspace(sources: &[&str], steps: &[&str], sink: &str) -> Fixture {
+    let contracts = format!(
+        "Contract: Order\n  @key(id, duplicates=keep_last, order=at){FIELDS}\n\
+         Contract: Event{FIELDS}{OTHER_CONTRACTS}"
+    );
+
+    let mut lines: Vec<String> = sources.iter().map(|&source| source.to_owned()).collect();
+    for (number, step) in steps.iter().enumerate() {
+        lines.push(format!("@step(name=Step{number})\n    {step}"));
+    }
+    let table = r#"@sink(type=delta, path="out/rows", name=rows"#;
+    match sink.split_once(" when ") {
+        Some((arguments, condition)) => lines.extend([
+            format!("{table}, {arguments}) when {condition}"),
+            r#"@sink(type=delta, path="out/others", mode=append) otherwise"#.to_owned(),
+        ]),
+        None => lines.push(format!("{table}, {sink})")),
+    }
+    let feature = format!(
+        "Feature: Load\n\nScenario: Load\n  {}\n",
+        lines.join("\n  ")
+    );
+
+    let fixture = Fixture::new(&[
+        ("contracts/order.contract", &contracts),
+        ("features/load.dsl", &feature),
+        ("states.csv", "state,label\nopen,Open\nheld,Held\n"),
+    ]);
+    arrive(&fixture, 0, &[FIRST]);
+    fixture
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Change {
+    id: i64,
+    state: &'static str,
+    amount: i64,
+    tags: usize,
+}
+
+/// Every scenario writes this row, so that no table becomes empty.
+const FIRST: Change = open(0);
+
+const fn open(id: i64) -> Change {
+    Change {
+        id,
+        state: "open",
+        amount: 5,
+        tags: 2,
+    }
+}
+
+const fn closed(id: i64) -> Change {
+    Change {
+        state: "closed",
+        ..open(id)
+    }
+}
+
+/// Writes the file with this number. Later changes have a greater `at`.
+fn arrive(fixture: &Fixture, file: usize, changes: &[Change]) {
+    let line = |(row, change): (usize, &Change)| {
+        let tags: Vec<&str> = ["a", "b"].into_iter().take(change.tags).collect();
+        let record = json!({
+            "id": change.id,
+            "at": file * 100 + row,
+            "state": change.state,
+            "amount": change.amount,
+            "tags": tags,
+            "day": format!("2026-01-{:02}", file + 1),
+        });
+        record.to_string()
+    };
+    let lines: Vec<String> = changes.iter().enumerate().map(line).collect();
+    fixture.write(&format!("in/{file}.jsonl"), lines.join("\n") + "\n");
+}
+
+/// The sorted values of a column of the table.
+fn column(fixture: &Fixture, name: &str) -> Vec<String> {
+    let rows = fixture.table("out/rows");
+    let mut values: Vec<String> = rows.iter().map(|row| row[name].clone().unwrap()).collect();
+    values.sort();
+    values
+}
+
+/// Runs the scenario with a new file, and returns the IDs in the table.
+#[track_caller]
+fn load(fixture: &Fixture, file: usize, changes: &[Change]) -> Vec<String> {
+    arrive(fixture, file, changes);
+    fixture.run(1);
+    column(fixture, "id")
+}
+
+/// Runs a pipeline in another directory than the one in which it was compiled.
+fn run_in(fixture: &Fixture, pipeline: &Pipeline) {
+    let mut options = RunOptions::new(fixture.root(), "test", file_connectors());
+    options.workers = Some(1);
+
+    let outcome = run(pipeline, &options);
+    assert!(outcome.error.is_none(), "{:?}", outcome.error);
+    assert!(outcome.record.stages.iter().all(StageRecord::adds_up));
+}
+
+fn changes() -> impl Strategy<Value = Vec<Change>> {
+    let states = prop::sample::select(vec!["open", "held", "closed"]);
+    let change = (1..4_i64, states, 0..10_i64, 0..3_usize);
+    let change = change.prop_map(|(id, state, amount, tags)| Change {
+        id,
+        state,
+        amount,
+        tags,
+    });
+    prop::collection::vec(change, 2..6)
+}
+
+/// Compares one run for each file with one run for all files, for random changes.
+fn assert_incremental_equals_full(sources: &[&str], steps: &[&str], sink: &str) {
+    let pipeline = workspace(sources, steps, sink).pipelines().remove(0);
+    let config = ProptestConfig {
+        cases: 3,
+        max_shrink_iters: 0,
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    };
+
+    let batches = prop::collection::vec(changes(), 2..4);
+    let result = TestRunner::new(config).run(&batches, |batches| {
+        let [incremental, full] = [(); 2].map(|()| workspace(sources, steps, sink));
+        for (at, batch) in batches.iter().enumerate() {
+            arrive(&full, at + 1, batch);
+            arrive(&incremental, at + 1, batch);
+            run_in(&incremental, &pipeline);
+        }
+        run_in(&full, &pipeline);
+
+        let [incremental, full] = [incremental, full].map(|fixture| {
+            let mut rows = fixture.table("out/rows");
+            rows.sort();
+            rows
+        });
+        prop_assert_eq!(incremental, full);
+        Ok(())
+    });
+    assert!(result.is_ok(), "{steps:?} into {sink}: {result:?}");
+}
+
+#[test]
+fn updates_that_are_filtered_out_equal_a_full_run() {
+    assert_incremental_equals_full(&[ORDERS], &[OPEN], MERGE);
+    assert_incremental_equals_full(&[ORDERS], &[], "contract=Order, mode=merge when amount > 4");
+    assert_incremental_equals_full(
+        &[ORDERS],
+        &["@do amount = amount + 1\n    @then amount < 8"],
+        MERGE,
+    );
+}
+
+#[test]
+fn lookup_joins_equal_a_full_run() {
+    let inner = "@do select o.* from src o join states s on s.state = o.state";
+    assert_incremental_equals_full(&[ORDERS, STATES], &[inner], MERGE);
+    let left = "@do select o.id, o.at, s.label from src o left join states s on s.state = o.state";
+    assert_incremental_equals_full(&[EVENTS, STATES], &[left], APPEND);
+}
+
+#[test]
+fn whole_groups_equal_a_full_run() {
+    assert_incremental_equals_full(&[ORDERS], &[TAGS], "mode=replace, by=id");
+    let count = "@do select id, count(*) as amount from Step0 group by id";
+    assert_incremental_equals_full(&[ORDERS], &[TAGS, count], MERGE_TOTALS);
+}
+
+#[test]
+fn logs_equal_a_full_run() {
+    let union = "@do select id, amount from src where state = 'open' \
+                 union all select id, -amount as amount from src where amount > 4";
+    assert_incremental_equals_full(&[EVENTS], &[union], APPEND);
+    let distinct = "@do select distinct id, state from src";
+    assert_incremental_equals_full(&[EVENTS], &[distinct], "contract=Pair, mode=merge");
+}
+
+#[test]
+fn the_latest_rows_equal_a_full_run() {
+    assert_incremental_equals_full(&[EVENTS], &[LATEST], MERGE);
+    assert_incremental_equals_full(&[EVENTS], &[LATEST, OPEN], MERGE);
+}
+
+#[test]
+fn totals_that_continue_the_previous_output_equal_a_full_run() {
+    let totals = "@do select id, sum(amount) as amount from \
+                  (select id, amount from src union all select id, amount from before) t group by id";
+    assert_incremental_equals_full(&[EVENTS, PREVIOUS], &[totals], "contract=Total");
+}
+
+#[test]
+fn operators_that_need_earlier_rows_are_rejected() {
+    let payments = EVENTS.replace("as src", "as payments");
+    let join = "@do select o.id from src o join payments p on p.id = o.id";
+    workspace(&[EVENTS, &payments], &[join], APPEND).assert_rejected(&[
+        "E0420",
+        "both sides of this join have only new rows",
+        "load each source into its own table",
+    ]);
+
+    let unmatched = "@do select s.state, o.id from states s left join src o on s.state = o.state";
+    workspace(&[EVENTS, STATES], &[unmatched], APPEND).assert_rejected(&[
+        "E0420",
+        "`left join` with the source with `since=` on the left",
+    ]);
+
+    for (step, sink, reason) in [
+        (SUMS, APPEND, "this aggregate"),
+        (SUMS, MERGE_TOTALS, "this aggregate"),
+        ("@do select distinct id from src", APPEND, "distinct rows"),
+        (
+            "@do select * from src order by at limit 3",
+            APPEND,
+            "`limit`",
+        ),
+        (
+            "@do select id, sum(amount) over (order by at) as total from src",
+            APPEND,
+            "this window function",
+        ),
+        (
+            "@do select id from src where amount > (select avg(amount) from src)",
+            APPEND,
+            "only the new rows",
+        ),
+        (LATEST, APPEND, "write `mode=merge`"),
+        (
+            OPEN,
+            "mode=replace, by=state",
+            "would replace all earlier rows",
+        ),
+    ] {
+        workspace(&[EVENTS], &[step], sink).assert_rejected(&["E0420", reason]);
+    }
+}
+
+#[test]
+fn a_sink_can_describe_each_batch() {
+    let audit = "@do select count(*) as id from src";
+    workspace(&[EVENTS], &[audit], APPEND).assert_rejected(&["E0420", "`per_batch=true`"]);
+
+    let fixture = workspace(&[EVENTS], &[audit], "mode=append, per_batch=true");
+    assert_eq!(load(&fixture, 1, &[open(1), open(2)]), ["3"]);
+    assert_eq!(load(&fixture, 2, &[open(1)]), ["1", "3"]);
+}
+
+#[test]
+fn a_filtered_update_deletes_the_old_version() {
+    let source = ORDERS.replace("since=last", "since=at");
+    let fixture = workspace(&[&source], &[OPEN], MERGE);
+    assert_eq!(load(&fixture, 1, &[open(1), open(2)]), ["0", "1", "2"]);
+
+    arrive(&fixture, 2, &[closed(2), closed(3)]);
+    let record = fixture.run(1);
+    assert_eq!(column(&fixture, "id"), ["0", "1"]);
+    assert_eq!(counts(&record, "Step0"), [2, 0, 0, 2]);
+    assert_eq!(counts(&record, "sink:rows"), [0, 0, 0, 0]);
+    assert_eq!(record.changes["rows"].deleted, 1);
+
+    assert_eq!(load(&fixture, 3, &[open(2)]), ["0", "1", "2"]);
+}
+
+#[test]
+fn a_changed_filter_deletes_the_rows_that_it_now_drops() {
+    let fixture = workspace(&[ORDERS], &["@do keep where amount > 0"], MERGE);
+    assert_eq!(load(&fixture, 1, &[open(1), closed(2)]), ["0", "1", "2"]);
+
+    fixture.replace("features/load.dsl", "@do keep where amount > 0", OPEN);
+    fixture.run(1);
+    assert_eq!(column(&fixture, "id"), ["0", "1"]);
+}
+
+#[test]
+fn retractions_do_not_empty_a_table_by_accident() {
+    let fixture = workspace(&[ORDERS], &[OPEN], MERGE);
+    assert_eq!(load(&fixture, 1, &[open(1)]), ["0", "1"]);
+
+    arrive(&fixture, 2, &[closed(0), closed(1)]);
+    fixture.run_all().fails().errors_contain(&["E0842"]);
+    assert_eq!(column(&fixture, "id"), ["0", "1"]);
+}
+
+#[test]
+fn a_filtered_event_of_a_log_deletes_nothing() {
+    for (source, sink, expected) in [
+        (EVENTS, MERGE, ["0", "1"].as_slice()),
+        (
+            EVENTS,
+            "contract=Order, mode=merge, retract=true",
+            ["0"].as_slice(),
+        ),
+        (
+            ORDERS,
+            "contract=Order, mode=merge, retract=false",
+            ["0", "1"].as_slice(),
+        ),
+    ] {
+        let fixture = workspace(&[source], &[OPEN], sink);
+        load(&fixture, 1, &[open(1)]);
+        assert_eq!(load(&fixture, 2, &[closed(1)]), expected, "{sink}");
+    }
+}
+
+#[test]
+fn an_update_that_its_source_rejects_leaves_the_old_version() {
+    let fixture = workspace(&[ORDERS], &[OPEN], MERGE);
+    load(&fixture, 1, &[open(1)]);
+
+    fixture.write(
+        "in/2.jsonl",
+        r#"{"id":1,"at":200,"state":null,"amount":1,"tags":[],"day":null}"#.to_owned() + "\n",
+    );
+    assert_eq!(fixture.run(1).rows_quarantined(), 1);
+    assert_eq!(column(&fixture, "id"), ["0", "1"]);
+}
+
+#[test]
+fn a_group_that_loses_all_rows_is_deleted() {
+    let source = r#"@source(type=json, path="in/1.jsonl", contract=Event) as src"#;
+    let fixture = workspace(&[source], &[TAGS], "mode=replace, by=id");
+    assert_eq!(load(&fixture, 1, &[open(1), open(2)]), ["1", "1", "2", "2"]);
+
+    let with_tags = |id, tags| Change { tags, ..open(id) };
+    assert_eq!(
+        load(&fixture, 1, &[with_tags(1, 1), with_tags(2, 0)]),
+        ["1"]
+    );
+}
+
+#[test]
+fn a_masked_key_is_retracted() {
+    let steps = ["@do id = cast(id as string)", OPEN];
+    let sink = "contract=Hashed, mode=merge, retract=true";
+    let fixture = workspace(&[ORDERS], &steps, sink);
+    fixture.write(
+        "contracts/hashed.contract",
+        "Contract: Hashed\n  @key(id)\n  id  string  @required @mask(hash)\n  amount  int64\n",
+    );
+    let run_with = |file, changes: &[Change]| {
+        arrive(&fixture, file, changes);
+        fixture.run_all().succeeds();
+        fixture.table("out/rows").len()
+    };
+
+    assert_eq!(run_with(1, &[open(1), open(2)]), 3);
+    assert_eq!(run_with(2, &[closed(1)]), 2);
+}
+
+#[test]
+fn a_key_that_cannot_be_retracted_is_rejected() {
+    let fixture = workspace(&[ORDERS], &[OPEN, "@do id = id + 1"], MERGE_TOTALS);
+    fixture.assert_rejected(&["E0421", "before the first filter"]);
+
+    let fixture = workspace(
+        &[ORDERS],
+        &["@do id = id + 1", OPEN],
+        "contract=Total, mode=merge, retract=true",
+    );
+    assert_eq!(load(&fixture, 1, &[open(1)]), ["1", "2"]);
+    assert_eq!(load(&fixture, 2, &[closed(1)]), ["1"]);
+}
+
+#[test]
+fn an_interval_retracts_only_its_own_keys() {
+    let days = DAYS.replace("Event", "Order");
+    let fixture = workspace(
+        &[&days],
+        &["@do keep where day = $start and state = 'open'"],
+        MERGE,
+    );
+    arrive(&fixture, 1, &[open(1), open(2)]);
+    let backfill = |first: &str| {
+        let request = fixture.request().backfill(first, "2026-01-03");
+        request.force().run().succeeds();
+    };
+    backfill("2026-01-01");
+
+    arrive(&fixture, 2, &[closed(2)]);
+    backfill("2026-01-03");
+    assert_eq!(column(&fixture, "id"), ["0", "1"]);
+}
+
+#[test]
+fn intervals_that_overwrite_each_other_are_rejected() {
+    let of_day = "@do keep where day = $start";
+    let month = "@do month = cast(date_trunc('month', day) as date)";
+    let known = "@do keep where month is not null";
+    workspace(&[DAYS], &[of_day, month, known], "mode=replace, by=month")
+        .assert_rejected(&["E0408", "each day would replace the rows of other days"]);
+
+    let sums = SUMS.replace("src", "Step0");
+    workspace(&[DAYS], &[of_day, &sums], MERGE_TOTALS).assert_rejected(&["E0420"]);
+
+    // Each interval owns the rows that it appends, and the engine detects other overlaps.
+    workspace(&[DAYS], &[of_day, &sums], APPEND).assert_accepted();
+    workspace(&[DAYS], &[of_day], "mode=replace, by=id").assert_accepted();
+}
+
+#[test]
+fn a_source_is_confined_by_a_filter_before_any_set_level_step() {
+    for (step, is_confined) in [
+        ("@do keep where day = $start", true),
+        (
+            "@do select id from src where day >= $start and day < $end",
+            true,
+        ),
+        (
+            "@do select id, count(*) as n from src where day = $start group by id",
+            true,
+        ),
+        ("@do keep where day < $end", false),
+        ("@do keep where day = $start or amount > 3", false),
+        (
+            "@do select * from (select day, sum(amount) over (order by day) as total from src) t \
+             where day = $start",
+            false,
+        ),
+    ] {
+        let pipeline = workspace(&[DAYS], &[step], APPEND).pipelines().remove(0);
+        let (_, source) = pipeline.sources().next().unwrap();
+        assert_eq!(source.is_confined_to_interval, is_confined, "{step}");
+    }
+}
+
+#[test]
+fn duplicates_from_a_join_fail_the_run_unless_the_key_has_a_policy() {
+    let source = ORDERS.replace(", since=last", "");
+    let join = "@do select a.id, a.amount from src a join src b on b.id <= a.id";
+    let fixture = workspace(&[&source], &[join], "contract=Total");
+    arrive(&fixture, 1, &[open(1), open(2)]);
+    fixture.run_all().fails().errors_contain(&[
+        "E0852",
+        "the key (id) has duplicates for 2 of its values",
+        "the join in step `Step0`",
+    ]);
+
+    let key = "Contract: Total\n  @key(id";
+    let with_policy = format!("{key}, duplicates=reject_all");
+    fixture.replace("contracts/order.contract", key, &with_policy);
+    assert_eq!(fixture.run(1).rows_quarantined(), 5);
+    assert_eq!(column(&fixture, "id"), ["0"]);
+}
+
+#[test]
+fn duplicates_from_a_source_are_quarantined() {
+    let source = EVENTS.replace(", since=last", "");
+    let fixture = workspace(&[&source], &[OPEN], "contract=Total");
+    assert_eq!(load(&fixture, 1, &[open(1), open(1)]), ["0"]);
+}
+
+#[test]
+fn a_delete_needs_only_its_key() {
+    let source = r#"@source(type=csv, path="changes.csv", contract=Change) as src"#;
+    let fixture = workspace(
+        &[source],
+        &[],
+        "contract=Item, mode=merge, delete=\"op = 'd'\"",
+    );
+    fixture.write(
+        "contracts/item.contract",
+        "Contract: Change\n  id  int64  @required\n  name  string\n  op  string  @required\n\n\
+         Contract: Item\n  @key(id)\n  id  int64  @required\n  \
+         name  string  @required @length(min=2)\n\n  @rule \"has a name\": name is not null\n",
+    );
+    let load_changes = |rows: &str| {
+        fixture.write("changes.csv", format!("id,name,op\n{rows}"));
+        (
+            fixture.run(1).rows_quarantined(),
+            column(&fixture, "id").concat(),
+        )
+    };
+
+    assert_eq!(
+        load_changes("1,Ann,c\n2,Bob,c\n3,Cem,c\n"),
+        (0, "123".to_owned())
+    );
+    assert_eq!(load_changes("1,,d\n2,B,d\n"), (0, "3".to_owned()));
+    // Other rows must still satisfy the contract.
+    assert_eq!(load_changes("4,,c\n"), (1, "3".to_owned()));
+}

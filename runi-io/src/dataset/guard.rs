@@ -1,0 +1,64 @@
+//! The guard that every delete passes: a run may delete only what its write mode gives it.
+
+use super::{DatasetSpec, LoadId, Resolution, StateConflict};
+use runi_model::record::RowChanges;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// The options of a sink that relax the guard.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeletePolicy {
+    /// Whether a run may remove every row: `allow_empty=true`.
+    pub allows_empty: bool,
+    /// Whether an interval may replace rows of other intervals or writers: `allow_overlap=true`.
+    pub allows_overlap: bool,
+}
+
+impl DeletePolicy {
+    /// For a quarantine or a single file, which is often empty on purpose.
+    pub const UNRESTRICTED: Self = Self {
+        allows_empty: true,
+        allows_overlap: true,
+    };
+}
+
+/// What a commit does to its target, as measured by the connector before the commit decision.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TargetChanges {
+    pub rows: RowChanges,
+    /// Whether the target had rows, and has none afterwards.
+    pub is_emptied: bool,
+    /// The loads that lose rows. Only needed if [`DatasetSpec::tags_interval_rows`].
+    pub replaced_loads: BTreeSet<LoadId>,
+    /// A table whose rows a foreign key would delete or change as well.
+    pub cascades_to: Option<String>,
+    /// See [`DatasetState::witness`](super::DatasetState::witness).
+    pub witness: Option<String>,
+}
+
+impl TargetChanges {
+    pub(super) fn check(&self, spec: &DatasetSpec) -> Result<(), StateConflict> {
+        if let Some(table) = &self.cascades_to {
+            return Err(StateConflict::Cascade {
+                table: table.clone(),
+            });
+        }
+        if spec.resolution == Resolution::FullRefresh {
+            return Ok(());
+        }
+
+        let is_requested = spec.deletes.allows_empty || spec.mode.requested_delete().is_some();
+        if self.is_emptied && !is_requested {
+            return Err(StateConflict::WouldEmpty {
+                rows: self.rows.deleted,
+            });
+        }
+
+        let has_overlap = self.replaced_loads.iter().any(|load| *load != spec.load);
+        if has_overlap && spec.tags_interval_rows() && !spec.deletes.allows_overlap {
+            return Err(StateConflict::IntervalsOverlap);
+        }
+
+        Ok(())
+    }
+}

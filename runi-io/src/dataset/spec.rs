@@ -1,0 +1,109 @@
+//! What a run intends to store in a dataset.
+
+use super::{DatasetLayout, DeletePolicy, Fingerprint, LoadId};
+use runi_model::interval::Interval;
+use runi_model::ir::WriteMode;
+use runi_model::zone::Zone;
+use serde::{Deserialize, Serialize};
+
+/// The name of a dataset, and who writes it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DatasetOwner {
+    pub name: String,
+    pub workspace: String,
+    pub herd: Option<String>,
+}
+
+/// How the user resolves differences between a scenario and the stored state.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Resolution {
+    /// A difference that is not a safe migration is an error.
+    #[default]
+    Strict,
+    /// `--adopt`: keeps the rows, and records that they match the scenario.
+    Adopt,
+    /// `--full-refresh`: deletes all rows and checkpoints in the same commit.
+    FullRefresh,
+}
+
+/// One sink of one run, in the terms of [`DatasetState`](super::DatasetState).
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct DatasetSpec {
+    pub owner: DatasetOwner,
+    /// The slug of the scenario, for suggested commands.
+    pub scenario: String,
+    /// Identifies the workspace, the environment and the scenario.
+    pub writer: String,
+    /// The digest of the scenario and its contracts, before an interval is bound.
+    pub code: Fingerprint,
+    pub layout: DatasetLayout,
+    pub mode: WriteMode,
+    /// The interval that the run loads. `None` for a replay, whose rows replace nothing.
+    pub interval: Option<Interval>,
+    /// The time zone of the scenario's intervals. `None` is UTC.
+    pub zone: Option<Zone>,
+    /// Whether each interval has its own file or table, because the location contains `${start}`.
+    pub is_per_interval: bool,
+    /// Identifies the rows of this load. For an interval, use
+    /// [`Reconciled::load_id`](super::Reconciled::load_id).
+    pub load: LoadId,
+    pub deletes: DeletePolicy,
+    pub resolution: Resolution,
+    /// Set if the rows are not a load, but the stored rows of this
+    /// [`data_version`](super::DatasetState::data_version) with other values in some columns. The
+    /// mode is then an overwrite, and the rows bring their own [`LOAD_COLUMN`](super::LOAD_COLUMN).
+    pub rewrites: Option<Fingerprint>,
+}
+
+impl DatasetSpec {
+    /// A spec for a sink without a scenario, whose layout is unknown.
+    #[must_use]
+    pub fn anonymous(mode: WriteMode) -> Self {
+        Self {
+            owner: DatasetOwner::default(),
+            scenario: String::new(),
+            writer: String::new(),
+            code: Fingerprint::default(),
+            layout: DatasetLayout::default(),
+            mode,
+            interval: None,
+            zone: None,
+            is_per_interval: false,
+            load: LoadId::random(),
+            deletes: DeletePolicy::UNRESTRICTED,
+            resolution: Resolution::Strict,
+            rewrites: None,
+        }
+    }
+
+    /// Whether no scenario owns the output. An anonymous file is written without state.
+    #[must_use]
+    pub fn is_anonymous(&self) -> bool {
+        self.writer.is_empty()
+    }
+
+    /// Whether rows of earlier loads survive this one.
+    #[must_use]
+    pub fn keeps_rows(&self) -> bool {
+        self.is_per_interval
+            || self.mode.is_incremental() && self.resolution != Resolution::FullRefresh
+    }
+
+    /// Whether a table must store [`DatasetSpec::load`] in the column
+    /// [`LOAD_COLUMN`](super::LOAD_COLUMN), so that the rows of an interval can still be found
+    /// after other tools have rewritten them.
+    #[must_use]
+    pub fn tags_interval_rows(&self) -> bool {
+        let has_no_key = match &self.mode {
+            WriteMode::Append => true,
+            WriteMode::Replace { by, .. } => !by.is_empty() && self.layout.key.is_empty(),
+            WriteMode::History { .. } => false,
+        };
+        has_no_key && self.interval.is_some() && !self.is_per_interval
+    }
+
+    /// Whether loading the same input twice leaves the same rows.
+    pub(super) fn is_idempotent(&self) -> bool {
+        self.mode != WriteMode::Append || self.interval.is_some()
+    }
+}

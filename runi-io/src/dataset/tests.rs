@@ -1,0 +1,1067 @@
+use super::*;
+use crate::sink::{BatchIdentity, CheckpointChange, NO_CHECKPOINT, OutputSummary};
+use runi_model::contract::{Mask, PrivacyLabel};
+use runi_model::interval::Interval;
+use runi_model::ir::WriteMode;
+use runi_model::record::{BatchRecord, RowChanges};
+use runi_model::types::DataType;
+use std::collections::BTreeSet;
+
+const SINK: &str = "rows";
+const ADDS: Option<LoadAction> = Some(LoadAction::Write(ReplacedRows::None));
+
+/// A dataset whose connector commits every plan at once.
+#[derive(Debug, Clone, Default)]
+struct Table(StoredDataset);
+
+impl Table {
+    fn plan(
+        &self,
+        spec: &DatasetSpec,
+        batch: &BatchIdentity,
+        rows: u64,
+    ) -> Result<Option<LoadPlan>, StateConflict> {
+        let output = OutputSummary {
+            path: SINK.into(),
+            bytes: rows,
+            digest: format!("{rows} rows"),
+            rows,
+        };
+        let spec = DatasetSpec {
+            load: self.0.reconcile(spec)?.load_id(spec),
+            ..spec.clone()
+        };
+        self.0.plan(SINK, &spec, batch, &output)
+    }
+
+    fn commit(&mut self, plan: &LoadPlan) -> Result<(), UpdateError> {
+        // As in a journal.
+        let plan: LoadPlan = serde_json::from_value(serde_json::to_value(plan).unwrap()).unwrap();
+        let state = plan
+            .update
+            .apply(self.0.state.as_ref(), &TargetChanges::default())?;
+
+        self.0 = StoredDataset {
+            state: Some(DatasetState::decode(state.encode().as_bytes()).unwrap()),
+            integrity: RowIntegrity::Intact,
+            has_rows: true,
+        };
+        Ok(())
+    }
+
+    /// Plans and commits `rows` rows. Returns the action, or `None` if nothing was committed.
+    fn load_rows(
+        &mut self,
+        spec: &DatasetSpec,
+        batch: &BatchIdentity,
+        rows: u64,
+    ) -> Result<Option<LoadAction>, StateConflict> {
+        let plan = self.plan(spec, batch, rows)?;
+        plan.iter().for_each(|plan| self.commit(plan).unwrap());
+        Ok(plan.map(|plan| plan.action))
+    }
+
+    #[track_caller]
+    fn load(&mut self, spec: &DatasetSpec, batch: &BatchIdentity) -> Option<LoadAction> {
+        self.load_rows(spec, batch, 2).unwrap()
+    }
+
+    #[track_caller]
+    fn conflict(&self, spec: &DatasetSpec, batch: &BatchIdentity) -> StateConflict {
+        self.plan(spec, batch, 2).unwrap_err()
+    }
+
+    fn state(&self) -> &DatasetState {
+        self.0.state.as_ref().unwrap()
+    }
+
+    fn writer(&self, spec: &DatasetSpec) -> WriterState {
+        self.0.reconcile(spec).unwrap().writer
+    }
+
+    fn checkpoint(&self, spec: &DatasetSpec) -> Option<i64> {
+        self.writer(spec).checkpoint.map(|checkpoint| checkpoint.id)
+    }
+
+    fn notices(&self, spec: &DatasetSpec) -> Vec<StateNotice> {
+        self.0.reconcile(spec).unwrap().notices
+    }
+}
+
+#[test]
+fn a_load_fails_if_the_tombstones_have_changed_since_it_read_them() {
+    let deleting = |inputs: &str, found: Option<Fingerprint>| BatchIdentity {
+        tombstones: Some(TombstoneChange {
+            found,
+            next: Some(StoredTombstones(inputs.as_bytes().into())),
+            conflict: None,
+        }),
+        ..batch(inputs)
+    };
+    let (mut table, spec) = (Table::default(), merge(&["id"]));
+    table.load(&spec, &deleting("a", None));
+
+    let stale = table.plan(&spec, &deleting("b", None), 2).unwrap().unwrap();
+    assert!(matches!(table.commit(&stale), Err(UpdateError::Superseded)));
+
+    let stored = table.state().tombstones.as_ref();
+    let found = stored.map(StoredTombstones::fingerprint);
+    assert_eq!(table.load(&spec, &deleting("b", found)), ADDS);
+}
+
+fn column(name: &str) -> StoredColumn {
+    StoredColumn {
+        name: name.to_owned(),
+        former_names: Vec::new(),
+        ty: DataType::String,
+        labels: BTreeSet::new(),
+        mask: None,
+        mask_key: None,
+    }
+}
+
+fn names(names: &[&str]) -> Vec<String> {
+    names.iter().map(|name| (*name).to_owned()).collect()
+}
+
+fn layout(columns: &[&str], key: &[&str]) -> DatasetLayout {
+    DatasetLayout {
+        columns: columns.iter().map(|name| column(name)).collect(),
+        key: names(key),
+        partition: Vec::new(),
+    }
+}
+
+fn replace_by(by: &[&str]) -> WriteMode {
+    WriteMode::Replace {
+        by: names(by),
+        delete: None,
+        order: None,
+    }
+}
+
+/// The sink of a scenario with code of its own.
+fn append(scenario: &str) -> DatasetSpec {
+    DatasetSpec {
+        owner: DatasetOwner {
+            name: SINK.to_owned(),
+            workspace: "shop".to_owned(),
+            herd: None,
+        },
+        scenario: scenario.to_owned(),
+        writer: format!("shop\0dev\0{scenario}"),
+        code: Fingerprint::of([scenario]),
+        layout: layout(&["id", "line"], &[]),
+        deletes: DeletePolicy {
+            allows_empty: false,
+            allows_overlap: false,
+        },
+        ..DatasetSpec::anonymous(WriteMode::Append)
+    }
+}
+
+fn merge(key: &[&str]) -> DatasetSpec {
+    DatasetSpec {
+        mode: replace_by(key),
+        layout: layout(&["id", "line"], key),
+        ..append("load")
+    }
+}
+
+fn overwrite() -> DatasetSpec {
+    DatasetSpec {
+        mode: WriteMode::OVERWRITE,
+        ..append("load")
+    }
+}
+
+fn during(interval: &str, spec: DatasetSpec) -> DatasetSpec {
+    DatasetSpec {
+        interval: Some(interval.parse().unwrap()),
+        ..spec
+    }
+}
+
+fn day(number: u32) -> DatasetSpec {
+    during(&format!("2026-01-{number:02}"), append("load"))
+}
+
+fn resolving(resolution: Resolution, spec: DatasetSpec) -> DatasetSpec {
+    DatasetSpec { resolution, ..spec }
+}
+
+fn edited(spec: DatasetSpec) -> DatasetSpec {
+    DatasetSpec {
+        code: Fingerprint::of(["edited"]),
+        ..spec
+    }
+}
+
+fn batch_of(inputs: &str, scenario: &str) -> BatchIdentity {
+    BatchIdentity {
+        identity: Some(BatchRecord {
+            inputs: inputs.to_owned(),
+            scenario: scenario.to_owned(),
+        }),
+        ..BatchIdentity::default()
+    }
+}
+
+fn batch(inputs: &str) -> BatchIdentity {
+    batch_of(inputs, "first")
+}
+
+fn forced(inputs: &str) -> BatchIdentity {
+    BatchIdentity {
+        is_forced: true,
+        ..batch(inputs)
+    }
+}
+
+fn supplement() -> BatchIdentity {
+    BatchIdentity {
+        is_supplement: true,
+        ..BatchIdentity::default()
+    }
+}
+
+/// A batch that resumes from the checkpoint `start`, in a table that had the checkpoint `found`.
+/// Without a `next` one, it is idle.
+fn resumed(inputs: &str, start: i64, found: i64, next: Option<i64>) -> BatchIdentity {
+    BatchIdentity {
+        checkpoint: Some(CheckpointChange {
+            start,
+            found: [(SINK.to_owned(), found)].into(),
+            reads_all: false,
+            is_idle: next.is_none(),
+            is_stream: false,
+            next: next.map(|id| StoredCheckpoint {
+                id,
+                bytes: vec![0, 255, 10].into(),
+            }),
+        }),
+        ..batch(inputs)
+    }
+}
+
+/// A table that `spec` has loaded up to the checkpoint 2.
+fn checkpointed(spec: &DatasetSpec) -> Table {
+    let mut table = Table::default();
+    table.load(spec, &resumed("a", NO_CHECKPOINT, NO_CHECKPOINT, Some(1)));
+    table.load(spec, &resumed("b", 1, 1, Some(2)));
+    table
+}
+
+fn replaces_last(spec: &DatasetSpec) -> Option<LoadAction> {
+    Some(LoadAction::Write(ReplacedRows::LastLoad {
+        load: spec.load,
+        rows: 2,
+    }))
+}
+
+fn replaces_interval(spec: &DatasetSpec) -> Option<LoadAction> {
+    let load = LoadId::of_interval(Fingerprint::of([&spec.writer]), spec.interval.unwrap());
+    Some(LoadAction::Write(ReplacedRows::Interval(load)))
+}
+
+mod encoding {
+    use super::*;
+
+    #[test]
+    fn a_state_survives_a_round_trip_and_any_damage_is_noticed() {
+        let mut table = checkpointed(&append("stream"));
+        table.load(&day(1), &batch("a"));
+        let text = table.state().encode();
+
+        assert_eq!(
+            &DatasetState::decode(text.as_bytes()).unwrap(),
+            table.state()
+        );
+        assert!(!text.contains('\0'), "databases cannot store it as text");
+        for at in 0..text.len() {
+            let mut damaged = text.clone().into_bytes();
+            damaged[at] ^= 1;
+            assert!(DatasetState::decode(&damaged).is_err(), "byte {at}");
+            assert!(DatasetState::decode(&damaged[..at]).is_err(), "{at} bytes");
+        }
+    }
+
+    #[test]
+    fn another_version_is_not_read() {
+        let mut table = Table::default();
+        table.load(&overwrite(), &batch("a"));
+        let json = serde_json::to_string(table.state()).unwrap().replacen(
+            "\"version\":1",
+            "\"version\":2",
+            1,
+        );
+        let text = format!("{}\n{json}", blake3::hash(json.as_bytes()).to_hex());
+
+        let error = DatasetState::decode(text.as_bytes()).unwrap_err();
+        assert!(matches!(error, DamagedState::Format(_)), "{error}");
+    }
+
+    #[test]
+    fn consecutive_intervals_of_the_same_code_are_one_range() {
+        let load = |code: &str, rows: u64| LoadRecord {
+            code: Fingerprint::of([code]),
+            inputs: Some(Fingerprint::of([rows.to_string()])),
+            scenario: None,
+            input_versions: (rows > 1).then(|| Fingerprint::of(["versions"])),
+            output: Fingerprint::of(["output"]),
+            rows,
+        };
+        let loads = [
+            ("2025-12-31", load("a", 0)),
+            ("2026-01-01", load("a", 1)),
+            ("2026-01-02", load("a", u64::MAX)),
+            ("2026-01-04", load("a", 3)),
+            ("2026-01-05", load("b", 4)),
+            ("2026-02", load("b", 5)),
+        ];
+        let loads = IntervalLoads(
+            loads
+                .map(|(interval, load)| (interval.parse::<Interval>().unwrap(), load))
+                .into(),
+        );
+
+        let mut json = serde_json::to_value(&loads).unwrap();
+        let ranges = json.as_array().unwrap().iter();
+        let firsts: Vec<&str> = ranges
+            .map(|range| range["first"].as_str().unwrap())
+            .collect();
+        assert_eq!(
+            firsts,
+            ["2025-12-31", "2026-01-04", "2026-01-05", "2026-02"]
+        );
+        assert_eq!(
+            serde_json::from_value::<IntervalLoads>(json.clone()).unwrap(),
+            loads
+        );
+
+        json[0]["loads"] = "AAAA".into();
+        assert!(serde_json::from_value::<IntervalLoads>(json).is_err());
+    }
+
+    #[test]
+    fn a_fingerprint_depends_on_the_boundaries_of_its_parts() {
+        assert_ne!(Fingerprint::of(["ab", "c"]), Fingerprint::of(["a", "bc"]));
+    }
+}
+
+mod layouts {
+    use super::*;
+
+    fn masked(mask: Option<Mask>, key: Option<&str>) -> DatasetLayout {
+        DatasetLayout {
+            columns: vec![StoredColumn {
+                mask,
+                mask_key: key.map(|key| Fingerprint::of([key])),
+                ..column("email")
+            }],
+            ..DatasetLayout::default()
+        }
+    }
+
+    #[test]
+    fn a_key_may_grow_but_not_lose_a_column() {
+        let mut table = Table::default();
+        table.load(&merge(&["id"]), &batch("a"));
+        table.load(&merge(&["line", "id"]), &batch("b"));
+
+        for key in [["id"], ["line"]] {
+            let expected = StateConflict::KeyChanged {
+                stored: names(&["line", "id"]),
+                planned: names(&key),
+            };
+            assert_eq!(table.conflict(&merge(&key), &batch("c")), expected);
+        }
+
+        table.load(&resolving(Resolution::Adopt, merge(&["id"])), &batch("c"));
+        assert_eq!(table.load(&merge(&["id"]), &batch("d")), ADDS);
+    }
+
+    #[test]
+    fn a_layout_only_binds_rows_that_stay() {
+        let mut table = Table::default();
+        table.load(&merge(&["id", "line"]), &batch("a"));
+        let narrower = merge(&["id"]);
+
+        let refresh = resolving(Resolution::FullRefresh, narrower.clone());
+        assert!(table.0.reconcile(&refresh).is_ok());
+        table.0.has_rows = false;
+        assert!(table.0.reconcile(&narrower).is_ok());
+    }
+
+    #[test]
+    fn a_renamed_column_keeps_its_place_in_the_key_and_its_mask() {
+        let mut stored = masked(Some(Mask::Hash), Some("key"));
+        stored.key = names(&["email"]);
+        let mut planned = stored.clone();
+        planned.key = names(&["address"]);
+        planned.columns[0].name = "address".to_owned();
+        planned.columns[0].former_names = names(&["email"]);
+
+        assert_eq!(stored.check_compatible(&planned), Ok(()));
+        assert!(stored.added_columns(&planned).is_empty());
+
+        planned.columns[0].mask = None;
+        assert!(stored.check_compatible(&planned).is_err());
+    }
+
+    #[test]
+    fn masks_and_their_keys_must_stay() {
+        let column = || "email".to_owned();
+        let plain = masked(None, None);
+        let hashed = masked(Some(Mask::Hash), Some("one"));
+
+        for (stored, planned, expected) in [
+            (&hashed, hashed.clone(), Ok(())),
+            (&hashed, masked(Some(Mask::Hash), None), Ok(())),
+            (
+                &plain,
+                hashed.clone(),
+                Err(StateConflict::MaskAdded { column: column() }),
+            ),
+            (
+                &hashed,
+                plain.clone(),
+                Err(StateConflict::MaskChanged { column: column() }),
+            ),
+            (
+                &hashed,
+                masked(Some(Mask::Tokenise), Some("one")),
+                Err(StateConflict::MaskChanged { column: column() }),
+            ),
+            (
+                &hashed,
+                masked(Some(Mask::Hash), Some("two")),
+                Err(StateConflict::MaskKeyChanged { column: column() }),
+            ),
+        ] {
+            assert_eq!(stored.check_compatible(&planned), expected);
+        }
+        assert_eq!(hashed.merged(&masked(Some(Mask::Hash), None)), hashed);
+    }
+
+    fn labeled(mut spec: DatasetSpec) -> DatasetSpec {
+        let label = PrivacyLabel::Pii("name".to_owned());
+        spec.layout.columns[0].labels.insert(label);
+        spec
+    }
+
+    #[test]
+    fn adopting_removes_labels_only_from_columns_without_a_mask() {
+        let stored = labeled(append("load")).layout;
+        let mut planned = append("load").layout;
+        assert_eq!(stored.adopted(&planned), planned);
+
+        planned.columns[0].mask = Some(Mask::Hash);
+        let adopted = stored.adopted(&planned);
+        assert_eq!(adopted.columns[0].labels, stored.columns[0].labels);
+    }
+
+    #[test]
+    fn a_rewrite_changes_the_layout_but_not_the_loads() {
+        let mut table = Table::default();
+        let with_tombstones = BatchIdentity {
+            tombstones: Some(TombstoneChange {
+                found: None,
+                next: Some(StoredTombstones(b"deletes".as_slice().into())),
+                conflict: None,
+            }),
+            ..batch("a")
+        };
+        table.load(&labeled(merge(&["id"])), &with_tombstones);
+        let before = table.state().clone();
+
+        let rewrite = DatasetSpec {
+            rewrites: Some(before.data_version),
+            ..overwrite()
+        };
+        table.load(&rewrite, &BatchIdentity::default());
+        assert_eq!(table.state().layout, rewrite.layout);
+        assert_eq!(table.state().writers, before.writers);
+        assert_eq!(table.state().tombstones, before.tombstones);
+
+        let repeated = table.conflict(&rewrite, &BatchIdentity::default());
+        assert_eq!(repeated, StateConflict::ConcurrentRun);
+    }
+
+    #[test]
+    fn the_outputs_of_intervals_keep_their_labels_until_each_is_replaced() {
+        let own_file = |number: u32| DatasetSpec {
+            mode: WriteMode::OVERWRITE,
+            is_per_interval: true,
+            ..day(number)
+        };
+        let mut table = Table::default();
+        table.load(&labeled(own_file(1)), &batch("a"));
+        table.load(&labeled(own_file(2)), &batch("b"));
+
+        let refresh = resolving(Resolution::FullRefresh, own_file(1));
+        table.load(&refresh, &batch("a"));
+        let outdated = &table.state().outdated;
+        assert_eq!(outdated.intervals.first(), own_file(2).interval.as_ref());
+        assert!(!outdated.layout.columns[0].labels.is_empty());
+
+        table.load(&own_file(2), &batch("b"));
+        assert!(table.state().outdated.is_empty());
+    }
+
+    #[test]
+    fn labels_and_dropped_columns_stay_until_all_rows_are_replaced() {
+        let labelled = labeled(append("load"));
+        let narrow = |spec: DatasetSpec| DatasetSpec {
+            layout: layout(&["id"], &[]),
+            ..spec
+        };
+
+        let mut table = Table::default();
+        table.load(&labelled, &batch("a"));
+        table.load(&narrow(append("load")), &batch("b"));
+        table.load(&DatasetSpec::anonymous(WriteMode::Append), &batch("c"));
+        assert_eq!(table.state().layout, labelled.layout);
+        assert_eq!(table.state().owner, labelled.owner);
+
+        table.load(&narrow(overwrite()), &batch("d"));
+        assert_eq!(table.state().layout, layout(&["id"], &[]));
+    }
+}
+
+mod batches {
+    use super::*;
+
+    #[test]
+    fn only_the_last_batch_is_recognized() {
+        let (mut table, spec) = (Table::default(), append("load"));
+        let actions = ["a", "a", "b", "a", "a"].map(|inputs| table.load(&spec, &batch(inputs)));
+        assert_eq!(actions, [ADDS, None, ADDS, ADDS, None]);
+
+        let unknown = BatchIdentity::default();
+        assert_eq!([(); 2].map(|()| table.load(&spec, &unknown)), [ADDS; 2]);
+    }
+
+    #[test]
+    fn other_code_or_force_replaces_the_last_batch() {
+        let (mut table, spec) = (Table::default(), append("load"));
+        table.load(&spec, &batch("a"));
+
+        assert_eq!(table.load(&spec, &forced("a")), replaces_last(&spec));
+        assert_eq!(
+            table.load(&spec, &batch_of("a", "second")),
+            replaces_last(&spec)
+        );
+        assert_eq!(table.load(&spec, &forced("b")), ADDS);
+    }
+
+    #[test]
+    fn adopting_the_last_batch_does_not_add_it_again() {
+        let (mut table, spec) = (Table::default(), append("load"));
+        table.load(&spec, &batch("a"));
+
+        let (spec, changed) = (edited(spec), batch_of("a", "second"));
+        assert_eq!(
+            table.load(&resolving(Resolution::Adopt, spec.clone()), &changed),
+            Some(LoadAction::RecordOnly)
+        );
+        assert_eq!(table.load(&spec, &changed), None);
+    }
+
+    #[test]
+    fn new_input_versions_of_the_same_rows_are_only_recorded() {
+        let (mut table, spec) = (Table::default(), append("load"));
+        table.load(&spec, &batch("a"));
+        let data_version = table.state().data_version;
+        let touched = BatchIdentity {
+            input_versions: Some(Fingerprint::of(["touched"])),
+            ..batch("a")
+        };
+
+        assert_eq!(table.load(&spec, &touched), Some(LoadAction::RecordOnly));
+        assert_eq!(table.load(&spec, &touched), None);
+        assert_eq!(table.state().data_version, data_version);
+    }
+
+    #[test]
+    fn an_overwrite_with_the_same_bytes_keeps_the_data_version() {
+        let mut table = Table::default();
+        let versions = [2, 2, 3].map(|rows| {
+            let action = table.load_rows(&overwrite(), &batch("a"), rows);
+            assert_eq!(action, Ok(ADDS));
+            table.state().data_version
+        });
+
+        assert!(versions[0] == versions[1] && versions[1] != versions[2]);
+        assert_eq!(table.state().revision, 3);
+    }
+
+    #[test]
+    fn a_scenario_that_reads_itself_counts_a_batch_once_and_replaces_nothing() {
+        let reading = |batch| BatchIdentity {
+            reads_itself: true,
+            ..batch
+        };
+
+        for spec in [append("load"), overwrite()] {
+            let mut table = Table::default();
+            let actions = [batch("a"), batch("a"), forced("a"), batch_of("a", "second")]
+                .map(|batch| table.load(&spec, &reading(batch)));
+            assert_eq!(actions, [ADDS, None, None, ADDS]);
+        }
+    }
+
+    #[test]
+    fn a_supplement_is_always_written_and_changes_no_load() {
+        let spec = append("load");
+        let mut table = checkpointed(&spec);
+        let last = table.writer(&spec).last;
+
+        for spec in [
+            spec.clone(),
+            resolving(Resolution::FullRefresh, spec.clone()),
+        ] {
+            assert_eq!(table.load(&spec, &supplement()), ADDS);
+        }
+        assert_eq!(table.writer(&spec).last, last);
+        assert_eq!(table.checkpoint(&spec), Some(2));
+    }
+}
+
+mod intervals {
+    use super::*;
+
+    #[test]
+    fn an_interval_replaces_only_its_own_rows() {
+        let mut table = Table::default();
+        assert_eq!(table.load(&day(1), &batch("a")), ADDS);
+        assert_eq!(table.load(&day(2), &batch("b")), ADDS);
+
+        assert_eq!(table.load(&day(1), &batch("a")), None);
+        for batch in [forced("a"), batch("c")] {
+            assert_eq!(table.load(&day(1), &batch), replaces_interval(&day(1)));
+        }
+        assert_ne!(replaces_interval(&day(1)), replaces_interval(&day(2)));
+    }
+
+    #[test]
+    fn an_interval_is_not_appended_again_beside_upserted_versions_of_its_rows() {
+        let mut table = Table::default();
+        table.load(&merge(&["id"]), &batch("a"));
+        table.load(&day(1), &batch("b"));
+        let plan = table.plan(&day(1), &batch("c"), 2).unwrap().unwrap();
+
+        let is_accepted = |deleted| {
+            let changes = TargetChanges {
+                rows: RowChanges {
+                    deleted,
+                    ..RowChanges::default()
+                },
+                ..TargetChanges::default()
+            };
+            plan.update.apply(Some(table.state()), &changes).is_ok()
+        };
+        assert_eq!([1, 2].map(is_accepted), [false, true]);
+    }
+
+    #[test]
+    fn rows_that_lack_the_load_id_of_their_interval_are_not_appended_again() {
+        let mut upserted = Table::default();
+        upserted.load(&during("2026-01-01", merge(&["id"])), &batch("a"));
+        let mut monthly = Table::default();
+        monthly.load(&during("2026-01", append("load")), &batch("a"));
+
+        for mut table in [upserted, monthly] {
+            assert_eq!(
+                table.conflict(&day(1), &batch_of("a", "second")),
+                StateConflict::IntervalsChanged
+            );
+            let later = during("2026-02-01", append("load"));
+            assert_eq!(table.load(&later, &batch("b")), ADDS);
+        }
+    }
+}
+
+mod checkpoints {
+    use super::*;
+
+    #[test]
+    fn an_idle_run_writes_nothing_even_if_it_is_forced() {
+        let spec = append("load");
+        let mut table = checkpointed(&spec);
+        let idle = BatchIdentity {
+            is_forced: true,
+            ..resumed("", 2, 2, None)
+        };
+
+        assert_eq!(table.load_rows(&spec, &idle, 0), Ok(None));
+        assert_eq!(table.checkpoint(&spec), Some(2));
+    }
+
+    #[test]
+    fn a_table_that_is_ahead_replaces_its_last_batch_even_after_it_gained_a_column() {
+        let spec = append("load");
+        let mut table = checkpointed(&spec);
+        let wider = DatasetSpec {
+            layout: layout(&["id", "line", "note"], &[]),
+            load: LoadId::random(),
+            ..spec.clone()
+        };
+
+        let idle = resumed("", 2, 2, None);
+        assert_eq!(table.load_rows(&wider, &idle, 0), Ok(ADDS));
+        assert_eq!(table.load_rows(&wider, &idle, 0), Ok(None));
+
+        let redo = resumed("b and c", 1, 2, Some(3));
+        assert_eq!(table.load(&wider, &redo), replaces_last(&spec));
+        assert_eq!(table.checkpoint(&spec), Some(3));
+    }
+
+    #[test]
+    fn reading_the_same_input_without_finding_rows_keeps_the_last_batch() {
+        let spec = append("load");
+        let mut table = checkpointed(&spec);
+
+        let empty = resumed("b", 2, 2, Some(3));
+        assert_eq!(table.load_rows(&spec, &empty, 0), Ok(ADDS));
+    }
+
+    #[test]
+    fn a_checkpoint_that_moved_since_the_start_is_a_concurrent_run() {
+        let spec = append("load");
+        assert_eq!(
+            checkpointed(&spec).conflict(&spec, &resumed("b", 1, 1, Some(3))),
+            StateConflict::ConcurrentRun
+        );
+    }
+
+    #[test]
+    fn appended_rows_get_a_checkpoint_only_from_their_own_inputs() {
+        let (mut table, spec) = (Table::default(), append("load"));
+        table.load(&spec, &batch("a"));
+        let first = |inputs| resumed(inputs, NO_CHECKPOINT, NO_CHECKPOINT, Some(1));
+
+        assert_eq!(
+            table.conflict(&spec, &first("a and b")),
+            StateConflict::MissingCheckpoint
+        );
+        assert_eq!(table.clone().load(&spec, &first("a")), replaces_last(&spec));
+
+        let adopt = resolving(Resolution::Adopt, spec.clone());
+        assert_eq!(
+            table.load(&adopt, &first("a")),
+            Some(LoadAction::RecordOnly)
+        );
+        assert_eq!(table.checkpoint(&spec), Some(1));
+    }
+
+    #[test]
+    fn rows_of_older_code_stay_until_they_are_reread_or_adopted() {
+        let spec = edited(merge(&["id"]));
+        let mut table = checkpointed(&merge(&["id"]));
+        table.load_rows(&spec, &resumed("", 2, 2, None), 0).unwrap();
+        table.load(&spec, &resumed("c", 2, 2, Some(3)));
+        assert!(table.writer(&spec).has_rows_of_older_code);
+
+        let mut reread = resumed("all", NO_CHECKPOINT, 3, Some(4));
+        reread.checkpoint.as_mut().unwrap().reads_all = true;
+        let adopt = resolving(Resolution::Adopt, spec.clone());
+        for (resolved, batch) in [(&spec, reread), (&adopt, resumed("", 3, 3, None))] {
+            let mut table = table.clone();
+            table.load(resolved, &batch);
+            assert!(!table.writer(&spec).has_rows_of_older_code);
+        }
+    }
+}
+
+mod guard {
+    use super::*;
+
+    fn check(spec: &DatasetSpec, changes: &TargetChanges) -> Result<(), StateConflict> {
+        let plan = Table::default().plan(spec, &batch("a"), 0)?.unwrap();
+        plan.update.apply(None, changes)?;
+        Ok(())
+    }
+
+    fn unrestricted(spec: DatasetSpec) -> DatasetSpec {
+        DatasetSpec {
+            deletes: DeletePolicy::UNRESTRICTED,
+            ..spec
+        }
+    }
+
+    #[test]
+    fn a_table_is_only_emptied_on_request() {
+        let emptied = TargetChanges {
+            rows: RowChanges {
+                deleted: 7,
+                ..RowChanges::default()
+            },
+            is_emptied: true,
+            ..TargetChanges::default()
+        };
+        let deleting = DatasetSpec {
+            mode: WriteMode::Replace {
+                by: names(&["id"]),
+                delete: Some("gone".to_owned()),
+                order: None,
+            },
+            ..merge(&["id"])
+        };
+
+        assert_eq!(
+            check(&overwrite(), &emptied),
+            Err(StateConflict::WouldEmpty { rows: 7 })
+        );
+        for spec in [
+            unrestricted(overwrite()),
+            resolving(Resolution::FullRefresh, overwrite()),
+            deleting,
+        ] {
+            assert_eq!(check(&spec, &emptied), Ok(()));
+        }
+    }
+
+    #[test]
+    fn an_interval_only_deletes_its_own_rows() {
+        let spec = DatasetSpec {
+            mode: replace_by(&["line"]),
+            ..day(1)
+        };
+        let replacing = |spec: &DatasetSpec| TargetChanges {
+            replaced_loads: [Table::default().0.reconcile(spec).unwrap().load_id(spec)].into(),
+            ..TargetChanges::default()
+        };
+        let other = replacing(&day(2));
+
+        assert_eq!(check(&spec, &replacing(&spec)), Ok(()));
+        assert_eq!(check(&spec, &other), Err(StateConflict::IntervalsOverlap));
+        assert_eq!(check(&unrestricted(spec), &other), Ok(()));
+        assert_eq!(check(&during("2026-01-01", merge(&["id"])), &other), Ok(()));
+    }
+
+    #[test]
+    fn nothing_allows_a_cascade() {
+        let cascade = TargetChanges {
+            cascades_to: Some("child".to_owned()),
+            ..TargetChanges::default()
+        };
+        let spec = resolving(Resolution::FullRefresh, unrestricted(overwrite()));
+
+        let error = check(&spec, &cascade).unwrap_err().into_error(SINK, &spec);
+        assert_eq!(error.code(), "E0842");
+        assert!(error.to_string().contains("`child`"), "{error}");
+    }
+}
+
+mod concurrency {
+    use super::*;
+
+    /// Plans both loads for the same state, and returns whether the second commits after the first.
+    fn commutes(table: &Table, first: &DatasetSpec, second: &DatasetSpec) -> bool {
+        let mut table = table.clone();
+        let [first, second] =
+            [first, second].map(|spec| table.plan(spec, &batch("new"), 2).unwrap().unwrap());
+
+        table.commit(&first).unwrap();
+        assert!(first.update.is_applied(table.0.state.as_ref()));
+        assert!(!second.update.is_applied(table.0.state.as_ref()));
+        assert!(!second.update.is_next(table.0.state.as_ref()));
+
+        let commutes = table.commit(&second).is_ok();
+        assert!(first.update.is_applied(table.0.state.as_ref()));
+        commutes
+    }
+
+    #[test]
+    fn loads_of_different_writers_or_intervals_commute() {
+        let mut loaded = Table::default();
+        loaded.load(&day(1), &batch("a"));
+
+        for table in [Table::default(), loaded] {
+            assert!(commutes(&table, &append("one"), &append("two")));
+            assert!(commutes(&table, &day(1), &day(2)));
+
+            assert!(!commutes(&table, &append("one"), &append("one")));
+            assert!(!commutes(&table, &day(1), &day(1)));
+            assert!(!commutes(&table, &append("one"), &overwrite()));
+            for resolution in [Resolution::Adopt, Resolution::FullRefresh] {
+                assert!(!commutes(&table, &day(1), &resolving(resolution, day(2))));
+            }
+        }
+    }
+
+    #[test]
+    fn a_concurrent_load_with_another_mask_does_not_commute() {
+        let mut masked = append("two");
+        masked.layout.columns[0].mask = Some(Mask::Redact);
+        assert!(!commutes(&Table::default(), &append("one"), &masked));
+    }
+
+    #[test]
+    fn a_load_is_not_applied_to_a_table_that_was_created_again() {
+        let [mut table, mut recreated] = [Table::default(), Table::default()];
+        table.load(&day(1), &batch("a"));
+        recreated.load(&day(1), &batch("a"));
+        let plan = table.plan(&day(2), &batch("b"), 2).unwrap().unwrap();
+
+        for mut table in [Table::default(), recreated] {
+            assert!(matches!(table.commit(&plan), Err(UpdateError::Superseded)));
+        }
+    }
+}
+
+mod writers {
+    use super::*;
+
+    fn renamed(spec: &DatasetSpec) -> DatasetSpec {
+        DatasetSpec {
+            scenario: "import".to_owned(),
+            writer: append("import").writer,
+            ..spec.clone()
+        }
+    }
+
+    #[test]
+    fn a_scenario_with_the_same_code_continues_under_its_new_name() {
+        let mut table = checkpointed(&append("load"));
+        let spec = renamed(&append("load"));
+        let scenario = "load".to_owned();
+
+        assert_eq!(table.notices(&spec), [StateNotice::Renamed { scenario }]);
+        assert_eq!(table.load(&spec, &resumed("c", 2, 2, Some(3))), ADDS);
+        assert_eq!(table.state().writers.len(), 1);
+        assert!(table.notices(&spec).is_empty());
+    }
+
+    #[test]
+    fn intervals_keep_their_load_ids_after_a_rename() {
+        let mut table = Table::default();
+        table.load(&day(1), &batch("a"));
+        table.load(&renamed(&day(2)), &batch("b"));
+
+        assert_eq!(
+            table.load(&renamed(&day(1)), &batch("c")),
+            replaces_interval(&day(1))
+        );
+    }
+
+    #[test]
+    fn other_code_or_another_workspace_is_another_writer() {
+        let table = checkpointed(&append("load"));
+        let mut elsewhere = renamed(&append("load"));
+        elsewhere.owner.workspace = "other".to_owned();
+
+        for spec in [append("import"), elsewhere] {
+            let scenario = "load".to_owned();
+            assert_eq!(
+                table.notices(&spec),
+                [StateNotice::OtherWriter { scenario }]
+            );
+            assert_eq!(table.checkpoint(&spec), None);
+        }
+    }
+
+    #[test]
+    fn a_full_refresh_resets_all_writers() {
+        let other = append("other");
+        let mut table = checkpointed(&other);
+        table.load(&day(1), &batch("a"));
+        let id = table.state().id;
+
+        assert_eq!(
+            table.load(&resolving(Resolution::FullRefresh, day(2)), &batch("b")),
+            Some(LoadAction::Write(ReplacedRows::All))
+        );
+        assert_eq!(table.checkpoint(&other), None);
+        assert_eq!(table.load(&day(1), &batch("a")), ADDS);
+        assert_eq!(table.load(&day(2), &batch("b")), None);
+        assert_eq!(table.state().id, id);
+    }
+}
+
+mod divergence {
+    use super::*;
+
+    #[test]
+    fn an_emptied_table_is_loaded_from_the_start() {
+        let spec = append("load");
+        let mut table = checkpointed(&spec);
+        (table.0.integrity, table.0.has_rows) = (RowIntegrity::Emptied, false);
+
+        assert_eq!(table.notices(&spec), [StateNotice::Emptied]);
+        assert_eq!(table.checkpoint(&spec), None);
+        let reload = resumed("b", NO_CHECKPOINT, NO_CHECKPOINT, Some(3));
+        assert_eq!(table.load(&spec, &reload), ADDS);
+    }
+
+    #[test]
+    fn a_modified_table_keeps_its_checkpoint() {
+        let spec = append("load");
+        let mut table = checkpointed(&spec);
+        table.0.integrity = RowIntegrity::Modified;
+
+        assert_eq!(table.checkpoint(&spec), Some(2));
+    }
+
+    #[test]
+    fn a_restored_table_is_only_reloaded_if_that_duplicates_nothing() {
+        let restored = |spec: &DatasetSpec| {
+            let mut table = checkpointed(spec);
+            table.0.integrity = RowIntegrity::Diverged;
+            table
+        };
+
+        let upsert = merge(&["id"]);
+        assert_eq!(restored(&upsert).notices(&upsert), [StateNotice::Reloaded]);
+        assert_eq!(restored(&upsert).checkpoint(&upsert), None);
+
+        let (spec, next) = (append("load"), resumed("c", 2, 2, Some(3)));
+        let mut table = restored(&spec);
+        assert_eq!(table.conflict(&spec, &next), StateConflict::Diverged);
+        table.load(&resolving(Resolution::Adopt, spec.clone()), &next);
+        assert_eq!(table.checkpoint(&spec), Some(3));
+    }
+
+    #[test]
+    fn repeating_one_interval_after_a_restore_does_not_hide_the_others() {
+        let mut table = checkpointed(&append("other"));
+        for number in 1..=3 {
+            table.load(&day(number), &batch("a"));
+        }
+        table.0.integrity = RowIntegrity::Diverged;
+
+        for number in [2, 1, 3] {
+            let spec = day(number);
+            assert_eq!(table.load(&spec, &batch("a")), replaces_interval(&spec));
+        }
+        assert_eq!(table.load(&day(2), &batch("a")), None);
+        assert_eq!(
+            table.conflict(&append("other"), &batch("c")),
+            StateConflict::Diverged
+        );
+    }
+
+    #[test]
+    fn lost_state_is_rebuilt_without_deleting_rows() {
+        let mut table = Table(StoredDataset {
+            state: None,
+            integrity: RowIntegrity::Diverged,
+            has_rows: true,
+        });
+        assert_eq!(table.clone().load(&overwrite(), &batch("a")), ADDS);
+
+        let error = table
+            .conflict(&day(1), &batch("a"))
+            .into_error(SINK, &day(1));
+        assert_eq!(error.code(), "E0841");
+        assert!(
+            error.to_string().contains("`runi run load --adopt`"),
+            "{error}"
+        );
+
+        let adopt = resolving(Resolution::Adopt, day(1));
+        assert_eq!(table.load(&adopt, &batch("a")), replaces_interval(&day(1)));
+        assert_eq!(table.load(&day(2), &batch("b")), replaces_interval(&day(2)));
+    }
+}

@@ -1,0 +1,232 @@
+//! Decides whether a scenario that processes its input in batches writes the same rows as one run
+//! over everything. Streams, `since=` and `@interval` share this analysis.
+//!
+//! It traces each source through the outlines of the steps. An operator that needs rows of several
+//! batches leaves a *gap*. A stream allows none; in other scenarios, the write mode of a sink can
+//! close it. An operator that drops rows leaves a *loss*, from which a sink derives its retractions.
+//!
+//! The analysis sees only what a check sees of a reusable step, so a check and a build agree.
+
+mod flow;
+mod joins;
+mod operators;
+mod retractions;
+mod sinks;
+mod views;
+
+use super::api::StepEntry;
+use super::flow::RowEffects;
+use super::scenario::ScenarioChecker;
+use super::sinks::CheckedSink;
+use super::stream::StreamFacts;
+use flow::{RelationFlow, ValueId};
+use runi_model::contract::Contract;
+use runi_model::diagnostic::TextRange;
+use runi_model::interval::IntervalUnit;
+use runi_model::ir::{NodeKind, RowRoute, SinkNode};
+use runi_model::sql::{SqlBindings, StreamColumnRole};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// What the type check of a step has found out, in addition to its node.
+pub(crate) struct StepFacts {
+    /// The index of the view that it reads as `input`.
+    pub(crate) input: Option<usize>,
+    /// Whether it may quarantine rows.
+    pub(crate) quarantines: bool,
+    pub(crate) reusable: Option<ReusableUse>,
+}
+
+/// A use of a reusable step.
+pub(crate) struct ReusableUse {
+    pub(crate) entry: Arc<StepEntry>,
+    pub(crate) bindings: SqlBindings,
+    /// The columns of the input that the body may read.
+    pub(crate) read: Vec<String>,
+    pub(crate) written: Vec<String>,
+    /// `None` if the body has errors.
+    pub(crate) effects: Option<RowEffects>,
+}
+
+/// How a scenario divides its input into batches.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Batching {
+    Stream,
+    /// By the checkpoints of `since=`.
+    Checkpoint,
+    Interval(IntervalUnit),
+    /// Each run reads what its sources have at that time. Any of them may be a batch of changes.
+    Run,
+}
+
+impl Batching {
+    fn of(checker: &ScenarioChecker<'_, '_>) -> Self {
+        let has_since = checker
+            .endpoints
+            .iter()
+            .any(|source| source.since.is_some());
+        match &checker.scenario.interval {
+            _ if checker.streaming.is_some() => Self::Stream,
+            Some(unit) => Self::Interval(unit.value),
+            None if has_since => Self::Checkpoint,
+            None => Self::Run,
+        }
+    }
+}
+
+/// Columns of a source for whose values a batch has all rows: its key, or the name of its file.
+struct CompleteGroup {
+    source: usize,
+    values: BTreeSet<ValueId>,
+    /// Whether the columns are the `@key`, so that a later row with the same values is an update.
+    is_key: bool,
+    /// Whether a later batch can have the same values again.
+    can_repeat: bool,
+}
+
+/// The step that is being traced.
+#[derive(Default)]
+struct CurrentStep {
+    /// The index of its view. After the last step, the number of views.
+    view: usize,
+    range: TextRange,
+    /// Whether it reads a variable that can differ between runs.
+    reads_variable: bool,
+    /// The index of each view that its outline can name.
+    views: BTreeMap<String, usize>,
+    /// The columns that are passed for the parameters of a reusable step, by `$name`.
+    columns: BTreeMap<String, String>,
+}
+
+struct IncrementAnalysis<'c, 'w, 'a> {
+    checker: &'c ScenarioChecker<'w, 'a>,
+    batching: Batching,
+    stream: Option<StreamFacts>,
+    /// The values that identify the windows of a stream.
+    roles: BTreeMap<ValueId, StreamColumnRole>,
+    complete_groups: Vec<CompleteGroup>,
+    /// One for each view that was traced. `None` after an error.
+    flows: Vec<Option<RelationFlow>>,
+    step: CurrentStep,
+    last_id: usize,
+}
+
+/// Reports what cannot be maintained, and completes the sinks and sources with what the engine needs
+/// to maintain the rest. `inputs` has the view of each sink.
+pub(super) fn check(
+    checker: &mut ScenarioChecker<'_, '_>,
+    sinks: &mut [CheckedSink],
+    inputs: &[Option<usize>],
+) {
+    let batching = Batching::of(checker);
+    let needs_analysis = |sink: &SinkNode| {
+        let has_key = contract_of(sink).is_some_and(|contract| contract.primary_key().is_some());
+        !sink.mode.key().is_empty() || checker.builds_pipeline && has_key
+    };
+    let mut nodes = sinks.iter().filter_map(|sink| sink.node.as_ref());
+    if batching == Batching::Run && !nodes.any(needs_analysis) {
+        return;
+    }
+
+    let stream = checker.streaming.take();
+    let mut analysis = IncrementAnalysis {
+        checker: &*checker,
+        batching,
+        stream,
+        roles: BTreeMap::new(),
+        complete_groups: Vec::new(),
+        flows: Vec::new(),
+        step: CurrentStep::default(),
+        last_id: 0,
+    };
+    analysis.trace_views();
+    for (at, sink) in sinks.iter_mut().enumerate() {
+        analysis.check_sink(at, sink, inputs);
+    }
+
+    let confined = analysis.confined_sources(sinks, inputs);
+    checker.streaming = analysis.stream;
+    for node in &mut checker.nodes {
+        if let NodeKind::Source(source) = &mut node.kind {
+            source.is_confined_to_interval = confined.contains(&node.name);
+        }
+    }
+}
+
+fn contract_of(sink: &SinkNode) -> Option<&Contract> {
+    sink.contract.as_ref().map(|binding| &binding.contract)
+}
+
+impl<'c> IncrementAnalysis<'c, '_, '_> {
+    /// A number that is greater than all earlier ones.
+    fn next_id(&mut self) -> ValueId {
+        self.last_id += 1;
+        ValueId(self.last_id)
+    }
+
+    fn flow(&self, view: usize) -> Option<&RelationFlow> {
+        self.flows.get(view)?.as_ref()
+    }
+
+    fn view_name(&self, view: usize) -> &'c str {
+        let view = self.checker.views.get(view);
+        view.map_or("", |view| view.name.as_str())
+    }
+
+    fn source_contract(&self, source: usize) -> Option<&'c Contract> {
+        let name = self.view_name(source);
+        self.checker.nodes.iter().find_map(|node| match &node.kind {
+            NodeKind::Source(source) if node.name == name => {
+                Some(&source.contract.as_ref()?.contract)
+            }
+            _ => None,
+        })
+    }
+
+    /// The names of the sources whose rows outside of an interval cannot affect its outputs.
+    fn confined_sources(&self, sinks: &[CheckedSink], inputs: &[Option<usize>]) -> Vec<String> {
+        if !matches!(self.batching, Batching::Interval(_)) {
+            return Vec::new();
+        }
+
+        let data_sinks = || {
+            let nodes = sinks.iter().zip(inputs);
+            nodes
+                .filter_map(|(sink, input)| Some((sink.node.as_ref()?, *input)))
+                .filter(|(node, _)| node.route != RowRoute::Invalid)
+        };
+        let flows: Option<Vec<&RelationFlow>> =
+            data_sinks().map(|(_, input)| self.flow(input?)).collect();
+        let flows = flows.unwrap_or_default();
+
+        // `@references` checks against all rows of a source.
+        let sources = 0..self.checker.endpoints.len();
+        let of_steps = self.checker.nodes.iter();
+        let referenced: BTreeSet<&String> = sources
+            .filter_map(|source| self.source_contract(source))
+            .chain(of_steps.filter_map(|node| Some(&node.contract.as_ref()?.contract)))
+            .chain(data_sinks().filter_map(|(node, _)| contract_of(node)))
+            .flat_map(|contract| &contract.references)
+            .map(|reference| &reference.contract)
+            .collect();
+
+        let is_filtered = |source: usize| {
+            flows.iter().any(|flow| flow.increments.contains(&source))
+                && flows.iter().all(|flow| !flow.unconfined.contains(&source))
+                && self
+                    .source_contract(source)
+                    .is_none_or(|contract| !referenced.contains(&contract.name))
+        };
+
+        let endpoints = self.checker.endpoints.iter().enumerate();
+        endpoints
+            .filter(|(_, endpoint)| !endpoint.previous)
+            .filter(|(at, endpoint)| match &endpoint.location {
+                Some(location) if location.path.contains("${start}") => true,
+                Some(location) if location.path.contains("${end}") => false,
+                _ => is_filtered(*at),
+            })
+            .map(|(at, _)| self.view_name(at).to_owned())
+            .collect()
+    }
+}

@@ -1,0 +1,82 @@
+"""The state of a Delta table: its cost in S3, and its survival under `deltalake`."""
+
+import urllib.parse
+
+import pytest
+from deltalake import DeltaTable
+
+from support.proxies import Proxy, Request
+from support.workspace import Workspace, delta
+
+# What twelve appends of one row cost with the `deltalake` package.
+DELTALAKE_REQUESTS = 241
+
+NEW_FILES = """Feature: Load
+
+Scenario: Load
+  @source(type=csv, path="in/*.csv", contract=Row, since=last) as rows
+  @sink(type=delta, path="s3://bucket/small", contract=Row, mode=append)
+"""
+
+DAYS = """Feature: Load
+
+Scenario: Load
+  @source(type=csv, path="in/${start}.csv", contract=Row) as rows
+  @interval(day)
+  @sink(type=delta, path="out", contract=Row, mode=append)
+"""
+
+
+def files(feature):
+    return {
+        "Runi.toml": '[workspace]\nname = "state"\n',
+        "contracts/row.contract": "Contract: Row\n  id  int64  @required\n",
+        "features/load.dsl": feature,
+    }
+
+
+def ids(table, storage_options=None):
+    return sorted(delta(table, storage_options)["id"].to_pylist())
+
+
+@pytest.mark.fast
+def test_small_loads_make_few_requests(runi, s3, tmp_path):
+    endpoint = urllib.parse.urlparse(s3.endpoint)
+    proxy = Proxy(Request, (endpoint.hostname, endpoint.port))
+    settings = s3.settings | {"AWS_ENDPOINT_URL": f"http://127.0.0.1:{proxy.port}"}
+    workspace = Workspace(runi, tmp_path, files(NEW_FILES), settings)
+
+    requests = []
+    with proxy.following(
+        lambda request: requests.append(f"{request.command} {request.path}")
+    ):
+        for number in range(12):
+            workspace.write(f"in/{number}.csv", f"id\n{number}\n")
+            workspace.run("run")
+
+    assert ids("s3://bucket/small", s3.reader) == list(range(12))
+    assert 0 < len(requests) <= 1.5 * DELTALAKE_REQUESTS, "\n".join(requests)
+
+
+def test_days_survive_foreign_maintenance_and_restores(runi, tmp_path):
+    workspace, out = Workspace(runi, tmp_path, files(DAYS)), tmp_path / "out"
+
+    def backfill(first, last, *options):
+        days = ["--start", f"2026-01-0{first}", "--end", f"2026-01-0{last}"]
+        workspace.run("run", *days, *options)
+
+    for day in (1, 2, 3):
+        workspace.write(f"in/2026-01-0{day}.csv", f"id\n{day}\n")
+        backfill(day, day)
+
+    DeltaTable(out).restore(0)
+    DeltaTable(out).create_checkpoint()
+    backfill(2, 2)
+    backfill(1, 3)
+    assert ids(out) == [1, 2, 3]
+
+    DeltaTable(out).optimize.compact()
+    DeltaTable(out).vacuum(0, dry_run=False, enforce_retention_duration=False, full=True)
+    workspace.write("in/2026-01-01.csv", "id\n10\n")
+    backfill(1, 1, "--force")
+    assert ids(out) == [2, 3, 10]
