@@ -94,6 +94,11 @@ pub(crate) fn print_notice(
                 "older code has loaded {intervals} of `{slug}`; reload with `{reload}`"
             ));
         }
+        BackfillNotice::Overwritten { first, last } => shell.warn(&format!(
+            "an earlier {unit} of `{slug}` may have replaced rows of {}; `{}` brings them back",
+            interval_range(*first, *last),
+            command(&format!("--start {first} --end {last}"))
+        )),
         BackfillNotice::NotReloaded { interval } => shell.warn(&format!(
             "{interval} of `{slug}` is stale, but the scenario reads its own output and would \
              count its rows twice; `{refresh}` loads all {unit}s again"

@@ -180,7 +180,10 @@ pub(crate) fn run_options(
     pipelines: &[Pipeline],
 ) -> RunOptions {
     let connectors = connectors(global, workspace, root);
+    let slugs = workspace.scenarios().map(|(_, facts)| facts.slug.clone());
+
     RunOptions {
+        scenarios: Some(Arc::new(slugs.collect())),
         secrets: secrets(
             global,
             workspace,

@@ -65,7 +65,7 @@ fn all_links_work_and_all_pages_are_listed() {
     for highlighted in [
         r#""tag">@source<"#,
         r#""word">[vars]<"#,
-        r#""word">$ runi run<"#,
+        r#""word">$ runi run --verbose<"#,
         r#""text">+  large"#,
     ] {
         assert!(site["tutorial.html"].contains(highlighted), "{highlighted}");

@@ -67,6 +67,7 @@ pub(crate) fn sink(
         allow_empty: false,
         allow_overlap: false,
         allow_late: false,
+        allow_new_writer: false,
         retractions: Vec::new(),
         duplicates_from: None,
         partition: Vec::new(),

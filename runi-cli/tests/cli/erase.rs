@@ -676,7 +676,7 @@ fn rows_from_before_a_change_of_the_scenario_are_removed_or_reported() {
         readable,
         "  id  int64  @required\n  email  string  @pii(email) @mask(hash)\n",
     );
-    space.runi(&["run"]).exits(0);
+    space.runi(&["run", "--adopt"]).exits(0);
     space.runi(&["privacy", "erase", ANN, "--yes"]).exits(0);
     assert_eq!(column(&space, "out/customers", "id"), ["8", "9"]);
     for fields in [
@@ -731,7 +731,7 @@ fn a_key_from_before_its_mask_finds_rows_that_have_the_mask() {
             space.write("contracts/kept.contract", contracts("Kept", &tag));
             space.write("in/Customer.csv", format!("id,email\n{customers}\n"));
             space.write("in/Order.csv", format!("customer_id,amount\n{orders}\n"));
-            space.runi(&["run"]).exits(0);
+            space.runi(&["run", "--adopt"]).exits(0);
         }
         space.write("in/Order.csv", "customer_id,amount\n");
         space.runi(&["privacy", "erase", ANN, "--yes"]).exits(0);
@@ -760,8 +760,9 @@ fn a_damaged_input_of_a_reader_that_overwrites_does_not_stop_an_erasure() {
 
 #[test]
 fn a_partition_of_the_person_is_reported_when_only_the_log_has_it() {
-    let space =
-        table_of("@sink(type=delta, path=\"out/customers\", contract=Readable, partition=email)");
+    let space = table_of(
+        "@sink(type=delta, path=\"out/customers\", contract=Readable, partition=email, allow_empty=true)",
+    );
     space.runi(&["run", "--force"]).exits(0);
     space
         .runi(&["table", "vacuum", "out/customers", "--keep", "0s", "--yes"])
@@ -792,8 +793,9 @@ fn a_record_that_a_check_of_a_query_has_quarantined_is_removed() {
 
 #[test]
 fn errors_about_partitions_do_not_have_their_values() {
-    let space =
-        table_of("@sink(type=csv, path=\"out/customers\", contract=Readable, partition=email)");
+    let space = table_of(
+        "@sink(type=csv, path=\"out/customers\", contract=Readable, partition=email, allow_empty=true)",
+    );
     space.write("out/customers/email=eve@example.com", "");
     for email in [
         "eve@example.com".to_owned(),

@@ -537,7 +537,14 @@ fn a_changed_type_follows_its_drift_policy() {
             done.stdout_has(&["drift at `rows`"]);
             assert_eq!(space.table("out/second.csv")[1]["id"].as_deref(), Some("2"));
         } else {
-            done.stderr_has(&["E0804", "contract `Narrow`"]);
+            done.stderr_has(&["E0132", "reads `id` as string"]);
+
+            // Without the writer, only the file itself shows the type.
+            std::fs::remove_file(space.path("features/copy.dsl")).unwrap();
+            space
+                .runi(&["run", "second"])
+                .exits(1)
+                .stderr_has(&["E0804", "contract `Narrow`"]);
         }
     }
 }

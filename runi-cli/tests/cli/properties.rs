@@ -77,11 +77,18 @@ fn planted_bugs_are_found_and_their_examples_fail_when_pasted() {
         .runi(&["test", "--repeat", "1", "--format", "json"])
         .exits(1)
         .array();
-    let failed: Vec<bool> = pasted
-        .iter()
-        .map(|test| test["outcome"]["status"] == "failed")
-        .collect();
-    assert_eq!(failed, BUGS.iter().map(|bug| bug.2).collect::<Vec<_>>());
+    assert_eq!(pasted.len(), BUGS.len());
+    for ((scenario, _, fails), test) in BUGS.iter().zip(&pasted) {
+        let outcome = &test["outcome"];
+        if *scenario == "Locate" {
+            // A join that repeats a key stops the run, so there are no rows to compare.
+            let message = outcome["message"].as_str().unwrap();
+            assert!(message.starts_with("E0852"), "{test}");
+        } else {
+            assert_eq!(outcome["status"] == "failed", *fails, "{test}");
+        }
+    }
+
     space.write(PATH, right);
     space.runi(&["test"]).exits(0);
 }

@@ -251,6 +251,9 @@ fn a_day_stays_done_and_keeps_its_quarantine() {
         ),
         (quarantine, 4)
     );
+
+    // The changed contract makes the day stale, but the replay does not.
+    space.replace("contracts/order.contract", "max=1000", "max=100");
     assert!(space.runi(&day).exits(0).runs().is_empty());
 
     space.replace("features/shop.dsl", "mode=merge", "mode=append");

@@ -452,6 +452,7 @@ fn status_words_are_verbs() {
         "Ready",
         "Set",
         "Withdrew",
+        "Would mask",
         "Wrote",
     ];
     let mut problems = Vec::new();

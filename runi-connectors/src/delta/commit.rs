@@ -292,7 +292,7 @@ impl DeltaChange {
 
         let current = stored.state.as_ref();
         let mut witness = Witness::after(found, actions);
-        let retired = witness.retire_batch(current.and_then(Witness::of), self.is_stream);
+        let retired = witness.retire_batch(current, self.is_stream);
         let changes = TargetChanges {
             witness: Some(witness.encode()),
             ..pending.changes.clone()

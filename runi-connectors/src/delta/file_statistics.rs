@@ -44,6 +44,12 @@ impl FileStatistics {
         self.num_records
     }
 
+    /// Whether the column `name` may be null in a row of the file.
+    pub(crate) fn may_have_nulls(&self, name: &str) -> bool {
+        let nulls = self.null_count.get(name).and_then(Value::as_u64);
+        self.num_records != Some(0) && nulls != Some(0)
+    }
+
     /// Whether the comparison may be true for a row of the file. `name` and `ty` describe the
     /// table's column.
     pub(crate) fn allow(&self, comparison: &ColumnComparison, name: &str, ty: &DataType) -> bool {

@@ -3,6 +3,7 @@
 use super::cache::TableSnapshot;
 use super::commit::{CommitPurpose, DeltaChange, PendingState};
 use super::connector::DeltaCommit;
+use super::file_statistics::FileStatistics;
 use super::old_files::list;
 use super::replace::ReplacedFiles;
 use super::sink::StagedTable;
@@ -17,6 +18,14 @@ use runi_io::{StorageError, temp};
 use runi_model::ir::WriteMode;
 use runi_model::record::RowChanges;
 use std::io;
+
+/// Whether the statistics of a file allow a row without a load ID.
+fn may_have_untagged_rows(table: &DeltaTableState) -> bool {
+    let files = table.log_data();
+    files
+        .iter()
+        .any(|file| FileStatistics::new(file.stats().as_deref()).may_have_nulls(LOAD_COLUMN))
+}
 
 impl StagedTable {
     pub(super) fn plan(&mut self, batch: &BatchIdentity) -> Result<DeltaCommit, StorageError> {
@@ -43,8 +52,9 @@ impl StagedTable {
                 TargetChanges::default(),
             ),
             LoadAction::Write(replaced) => {
-                self.check_intervals_are_tagged(found, &stored, replaced)?;
-                self.plan_write(found, replaced)?
+                let (change, changes) = self.plan_write(found, replaced)?;
+                self.check_intervals_are_tagged(found, &stored, replaced, changes.rows.deleted)?;
+                (change, changes)
             }
         };
         change.is_stream = batch
@@ -79,6 +89,22 @@ impl StagedTable {
         };
 
         let (change, changes) = self.plan_write(found, replaced)?;
+
+        // Untagged rows may be those of an earlier load that another tool has rewritten.
+        let deleted = changes.rows.deleted;
+        let misses_rows = load
+            .previous
+            .map_or(deleted == 0, |previous| deleted < previous.rows);
+        if misses_rows
+            && matches!(replaced, ReplacedRows::Interval(_))
+            && self.dataset.resolution == Resolution::Strict
+            && found
+                .and_then(TableSnapshot::state)
+                .is_some_and(may_have_untagged_rows)
+        {
+            return Err(self.conflict(StateConflict::LoadNotFound));
+        }
+
         let state = Box::new(load.finish(changes)?);
         let table = Some(change.stage(found, stored, &mut self.staging)?);
         Ok(DeltaCommit::Interval { state, table })
@@ -88,28 +114,47 @@ impl StagedTable {
         conflict.into_error(&self.table.sink, &self.dataset)
     }
 
-    /// Rejects an append to a table whose intervals have no load IDs, because they were loaded with
-    /// another write mode or the column was dropped. Repeating one would duplicate its rows.
+    /// Rejects appending an interval if rows of the writer may have lost their load IDs, because
+    /// another tool has rewritten them or dropped the column. Repeating their interval would
+    /// duplicate them. `deleted` is the number of rows that the load has found by its ID.
     fn check_intervals_are_tagged(
         &self,
         found: Option<&TableSnapshot>,
         stored: &StoredDataset,
         replaced: ReplacedRows,
+        deleted: u64,
     ) -> Result<(), StorageError> {
         let spec = &self.dataset;
-        let appends_interval = spec.tags_interval_rows()
+        let is_checked = spec.tags_interval_rows()
             && spec.mode == WriteMode::Append
-            && replaced != ReplacedRows::All;
-        let lacks_column = found
-            .and_then(TableSnapshot::state)
-            .is_some_and(|state| state.schema().field(LOAD_COLUMN).is_none());
-        if !appends_interval || !lacks_column || spec.resolution != Resolution::Strict {
+            && spec.resolution == Resolution::Strict
+            && replaced != ReplacedRows::All
+            && stored.has_rows;
+        let Some(table) = found.and_then(TableSnapshot::state).filter(|_| is_checked) else {
             return Ok(());
-        }
+        };
 
+        // After a replacement, only the stored writer still has the intervals. This commit would
+        // forget them, and with them the evidence, so all of them count.
         let reconciled = stored.reconcile(spec);
-        let writer = reconciled.map_err(|error| self.conflict(error))?.writer;
-        if writer.intervals.0.values().any(|load| load.rows > 0) {
+        let trusted = reconciled.map_err(|error| self.conflict(error))?.writer;
+        let lacks_column = table.schema().field(LOAD_COLUMN).is_none();
+        let misses_rows = stored
+            .state
+            .iter()
+            .flat_map(|state| state.writers.values())
+            .filter(|writer| writer.seed == trusted.seed)
+            .flat_map(|writer| &writer.intervals.0)
+            .any(|(interval, load)| {
+                if lacks_column || trusted.intervals.0.is_empty() {
+                    return load.rows > 0;
+                }
+                let is_replaced = matches!(replaced, ReplacedRows::Interval(_));
+                is_replaced && spec.interval == Some(*interval) && deleted < load.rows
+            });
+
+        // Otherwise, an erasure or a retention job has deleted the missing rows.
+        if misses_rows && (lacks_column || may_have_untagged_rows(table)) {
             return Err(self.conflict(StateConflict::LoadNotFound));
         }
         Ok(())

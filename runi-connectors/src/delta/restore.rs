@@ -93,7 +93,7 @@ async fn restored_state(
     if stored.integrity == RowIntegrity::Diverged {
         return Err(CommitError::Rejected(format!(
             "it no longer knows what had been loaded at version {version}; choose a later \
-             version, or for a stream one with the operation `optimize`"
+             version, a multiple of 100, or for a stream one with the operation `optimize`"
         )));
     }
 

@@ -70,6 +70,7 @@ pub(crate) fn default_sink(location: DataLocation) -> SinkNode {
         allow_empty: false,
         allow_overlap: false,
         allow_late: false,
+        allow_new_writer: false,
         retractions: Vec::new(),
         duplicates_from: None,
         contract: None,

@@ -78,6 +78,7 @@ pub(crate) fn dataset_spec(
         },
         scenario: pipeline.slug.clone(),
         writer: writer_id(&options.project, pipeline),
+        former_writer: None,
         code: code_fingerprint(pipeline),
         layout: layout(sink),
         mode: options.connectors.written_mode(&sink.location, &sink.mode),
@@ -87,11 +88,29 @@ pub(crate) fn dataset_spec(
             .and_then(|interval| interval.parse().ok()),
         zone: pipeline.interval_zone,
         is_per_interval: path.contains("${start}") || path.contains("${end}"),
+        needs_checkpoint: needs_checkpoint(pipeline, sink),
         load: LoadId::random(),
         deletes: delete_policy(sink),
         resolution: options.resolution,
         rewrites: None,
     }
+}
+
+/// See [`DatasetSpec::needs_checkpoint`].
+fn needs_checkpoint(pipeline: &Pipeline, sink: &SinkNode) -> bool {
+    // Which rows are late depends on when they are read, and the oldest may have expired.
+    let has_windows = pipeline.stream.iter().any(|stream| stream.window.is_some());
+
+    sink.route != RowRoute::Invalid
+        && pipeline.has_checkpoints()
+        && (has_windows || reads_sink(pipeline, sink))
+}
+
+/// Whether a scenario has `sink` as a source with `type=previous`.
+fn reads_sink(pipeline: &Pipeline, sink: &SinkNode) -> bool {
+    pipeline
+        .sources()
+        .any(|(_, source)| source.previous && source.location.path == sink.location.path)
 }
 
 fn delete_policy(sink: &SinkNode) -> DeletePolicy {
@@ -198,6 +217,8 @@ struct Findings {
     added_columns: Vec<String>,
     /// Whether earlier code has processed rows that the checkpoint skips.
     has_older_code: bool,
+    /// Whether the stored rows have labels that the sink no longer declares.
+    has_more_labels: bool,
     /// Whether the checkpoint was stored under another name of the scenario.
     is_renamed: bool,
     /// Whether the dataset has loads of this scenario. `None` unless the sink is incremental.
@@ -343,6 +364,12 @@ impl Datasets {
                      them with {refresh}",
                     quoted(&findings.added_columns)
                 ));
+            } else if findings.has_older_code && findings.has_more_labels {
+                // Adopting would remove the labels from values that may still be sensitive.
+                notices.push(format!(
+                    "`{sink}` keeps what an earlier version of the scenario has loaded, and the \
+                     privacy labels of these rows; reload it with {refresh}"
+                ));
             } else if findings.has_older_code {
                 notices.push(format!(
                     "`{sink}` keeps what an earlier version of the scenario has loaded; reload it \
@@ -383,6 +410,16 @@ impl SinkDataset {
         };
         let is_known = stored.is_some() || spec.resolution == Resolution::FullRefresh;
         let stored = stored.unwrap_or_default();
+
+        // The other sinks follow one that appends, so that they keep a checkpoint in common.
+        if pipeline.sinks.iter().any(rejects_new_writer) {
+            spec.former_writer = match stored.former_writer(&spec, options.scenarios.as_deref()) {
+                Err(conflict) if rejects_new_writer(sink) => {
+                    return Err(conflict.into_error(&sink.name, &spec).into());
+                }
+                found => found.unwrap_or_default(),
+            };
+        }
 
         let reconciled = match stored.reconcile(&spec) {
             // Users may restore or edit a quarantine.
@@ -445,10 +482,19 @@ impl Findings {
             has_older_code: keeps_loads
                 && resumes
                 && (writer.has_rows_of_older_code || writer.code != spec.code),
+            has_more_labels: stored
+                .state
+                .as_ref()
+                .is_some_and(|state| state.layout.has_more_labels(&spec.layout)),
             is_renamed: resumes && writer.scenario != spec.scenario,
             has_loads: spec.mode.is_incremental().then_some(has_loads),
         }
     }
+}
+
+/// Whether a sink would duplicate its rows if a rename made it a new writer.
+fn rejects_new_writer(sink: &SinkNode) -> bool {
+    sink.mode == WriteMode::Append && sink.route != RowRoute::Invalid && !sink.allow_new_writer
 }
 
 /// Whether a scenario that builds on its own output would load its inputs again, on top of restored
@@ -460,11 +506,8 @@ fn would_count_twice(
     stored: &StoredDataset,
 ) -> bool {
     let has_earlier_loads = pipeline.has_checkpoints() || spec.interval.is_some();
-    let reads_sink = pipeline
-        .sources()
-        .any(|(_, source)| source.previous && source.location.path == sink.location.path);
 
-    reads_sink
+    reads_sink(pipeline, sink)
         && has_earlier_loads
         && spec.resolution == Resolution::Strict
         && stored.integrity == RowIntegrity::Diverged

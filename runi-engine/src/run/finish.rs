@@ -76,7 +76,7 @@ pub(crate) fn open_sinks(
         };
 
         let output = span.in_scope(|| context.connectors.write(&spec))?;
-        let mut output = tombstones::wrap(sink, schema, context, output)?;
+        let mut output = tombstones::wrap(pipeline, sink, schema, context, output)?;
         if let Some(replaced) = context
             .stream
             .as_ref()

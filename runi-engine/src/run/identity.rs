@@ -181,6 +181,7 @@ pub fn scenario_digest(pipeline: &Pipeline) -> String {
         sink.time_travel = None;
         sink.path_template = None;
         (sink.allow_empty, sink.allow_overlap, sink.allow_late) = (false, false, false);
+        sink.allow_new_writer = false;
         take(&mut sink.contract);
     }
 

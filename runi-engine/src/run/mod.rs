@@ -87,7 +87,7 @@ use runi_model::record::{DriftRecord, ReplayedRecord, RunError, RunRecord, RunSt
 use runi_sql::plugin::PluginCalls;
 use runi_sql::{EvaluationContext, QuerySession, RunClock, SessionOptions};
 use sink_writer::SinkThread;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -104,6 +104,9 @@ pub struct RunOptions {
     /// The workspace name. It is part of the writer ID that tables store, so a run with another
     /// name does not find the checkpoints and committed batches of earlier runs.
     pub project: String,
+    /// The slugs of all scenarios in the workspace, including those that do not run. If they are
+    /// known, an append notices that it may be a renamed and edited scenario.
+    pub scenarios: Option<Arc<BTreeSet<String>>>,
     /// The digest of the artifact that runs, for the run log.
     pub artifact: Option<String>,
     /// Whether an interval or a repeated batch replaces its own rows, even if nothing has changed.
@@ -163,6 +166,7 @@ impl RunOptions {
         Self {
             root: root.into(),
             project: project.to_owned(),
+            scenarios: None,
             artifact: None,
             force: false,
             resolution: Resolution::Strict,

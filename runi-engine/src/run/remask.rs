@@ -187,7 +187,10 @@ impl<'a> UnmaskedDataset<'a> {
         // If a file was replaced but its state was not, masking it again would hash the hashes.
         let is_single_file = !self.location.format.is_table() && self.layout.partition.is_empty();
         let is_described = self.integrity == RowIntegrity::Intact
-            || self.integrity == RowIntegrity::Modified && !is_single_file;
+            || matches!(
+                self.integrity,
+                RowIntegrity::Modified | RowIntegrity::Erased
+            ) && !is_single_file;
         if !is_described {
             return Err(self.needs_refresh(
                 "they were restored or replaced, so it is unknown which of them are masked",

@@ -111,6 +111,8 @@ pub enum BackfillNotice {
         last: Interval,
         count: usize,
     },
+    /// An earlier interval may have replaced rows of the intervals from `first` to `last`.
+    Overwritten { first: Interval, last: Interval },
     /// This interval is stale, but the scenario reads its own output, which already includes it.
     NotReloaded { interval: Interval },
     /// The scenario reads its own output, and later intervals were computed without this one.

@@ -211,7 +211,7 @@ impl Planner<'_> {
         let due: BTreeSet<Interval> = due.filter_map(|run| run.interval).collect();
         notices.extend(out_of_order(pipeline, &due, &loaded));
         if !has_range {
-            notices.extend(remaining_work(&due, &loaded, state.code()));
+            notices.extend(remaining_work(pipeline, state, &due, &loaded));
         }
         ScenarioPlan { runs, notices }
     }
@@ -306,18 +306,43 @@ fn out_of_order(
         })
 }
 
-/// The gaps and the intervals of older code that remain after the `due` runs.
+/// The ranges without a `present` interval, between the first and the last one that is present or
+/// was once `recorded`.
+fn missing_ranges(
+    mut present: BTreeSet<Interval>,
+    recorded: &BTreeSet<Interval>,
+) -> Vec<(Interval, Interval)> {
+    let known: BTreeSet<Interval> = present.union(recorded).copied().collect();
+    present.extend(known.first().map(|first| first.previous()));
+    present.extend(known.last().map(|last| last.next()));
+    gaps(&present)
+}
+
+/// The intervals that are missing, overwritten or of older code after the `due` runs.
 fn remaining_work(
+    pipeline: &Pipeline,
+    state: &ScenarioState<'_>,
     due: &BTreeSet<Interval>,
     loaded: &LoadedIntervals,
-    code: Fingerprint,
 ) -> Vec<BackfillNotice> {
     let mut notices = Vec::new();
-    let gaps = gaps(&loaded.keys().chain(due).copied().collect());
+    let mut recorded = state.recorded_intervals();
+    recorded.retain(|interval| Some(interval.unit) == pipeline.interval);
+    let gaps = missing_ranges(loaded.keys().chain(due).copied().collect(), &recorded);
     if !gaps.is_empty() {
         notices.push(BackfillNotice::Gaps(gaps));
     }
 
+    // Repeating an interval overwrites all later ones in turn.
+    let is_overwritten =
+        |interval: &Interval| state.is_overwritten(*interval) && !due.contains(interval);
+    let first = loaded.keys().copied().find(is_overwritten);
+    let last = loaded.keys().chain(due).copied().max();
+    if let (Some(first), Some(last)) = (first, last) {
+        notices.push(BackfillNotice::Overwritten { first, last });
+    }
+
+    let code = state.code();
     let older: Vec<Interval> = loaded
         .iter()
         .filter(|(interval, other)| **other != code && !due.contains(*interval))

@@ -209,13 +209,11 @@ impl<'a> ScenarioInputs<'a> {
 
         let (observed, dataset) = observe(location, has_interval, self.options);
         let dataset = dataset.filter(|dataset| has_interval && has_intervals(dataset));
-        let is_covered = !location.format.is_database()
-            && others.is_empty()
-            && dataset.as_ref().is_some_and(has_only_intervals);
-        if !is_covered {
-            let name = name.clone();
-            self.common.shared.push(Input { name, observed });
-        }
+        // Any upstream load can hold late rows of this interval, for which the lookback waits.
+        self.common.shared.push(Input {
+            name: name.clone(),
+            observed,
+        });
 
         let datasets: Vec<StoredDataset> = dataset.into_iter().chain(others).collect();
         if datasets.is_empty() {
@@ -293,14 +291,6 @@ fn has_intervals(dataset: &StoredDataset) -> bool {
         .iter()
         .flat_map(|state| state.writers.values());
     writers.any(|writer| !writer.intervals.0.is_empty())
-}
-
-/// Whether the recorded intervals account for all rows.
-fn has_only_intervals(dataset: &StoredDataset) -> bool {
-    dataset.integrity == RowIntegrity::Intact
-        && dataset.state.as_ref().is_some_and(|state| {
-            !state.has_untracked_rows && state.writers.values().all(|writer| writer.last.is_none())
-        })
 }
 
 /// The keys for masks and encrypted files.

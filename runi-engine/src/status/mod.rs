@@ -68,7 +68,7 @@ pub enum StaleReason {
     Unreadable(String),
     /// This upstream scenario is not fresh. Only a preview has this reason.
     Upstream(String),
-    /// An earlier interval runs, whose rows could replace the newer ones of this interval.
+    /// An earlier interval runs or has run since, whose rows could replace the newer ones of this interval.
     EarlierInterval,
 }
 
@@ -226,6 +226,10 @@ impl<'a> ScenarioState<'a> {
             return Status::Stale(StaleReason::UnfinishedCommit);
         }
 
+        if interval.is_some_and(|interval| self.is_overwritten(interval)) {
+            return Status::Stale(StaleReason::EarlierInterval);
+        }
+
         let versions = self.inputs().versions(interval);
         let changed = || {
             let earlier = history.input_versions(self.pipeline, interval);
@@ -258,6 +262,15 @@ impl<'a> ScenarioState<'a> {
             .filter_map(|output| output.writer.as_ref())
             .any(|writer| writer.scenario != self.pipeline.slug)
             .then_some(StaleReason::CodeChanged)
+    }
+
+    /// Whether an earlier interval may have replaced rows of `interval`. A scenario that reads its
+    /// own output cannot repeat an interval, so this does not apply to it.
+    pub(crate) fn is_overwritten(&self, interval: Interval) -> bool {
+        let mut writers = self.tracked().filter_map(|output| output.writer.as_ref());
+
+        writers.any(|writer| writer.overwritten.contains(&interval))
+            && !self.pipeline.sources().any(|(_, source)| source.previous)
     }
 
     /// Whether late rows are still expected for `interval`.
@@ -298,6 +311,8 @@ impl<'a> ScenarioState<'a> {
         for output in self.tracked() {
             let state = output.stored.state.as_ref();
             let stored = state.and_then(|state| state.writers.get(&id));
+            let forgotten = state.and_then(|state| state.forgotten.get(&id));
+            intervals.extend(forgotten.into_iter().flatten().copied());
             for writer in stored.into_iter().chain(&output.writer) {
                 intervals.extend(writer.intervals.0.keys().copied());
             }

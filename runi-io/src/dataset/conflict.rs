@@ -20,6 +20,9 @@ pub enum StateConflict {
         planned: Vec<String>,
     },
 
+    #[error("`{column}` is now part of the key, but is null in the rows from before it was added")]
+    KeyIncomplete { column: String },
+
     #[error("`{column}` now has a mask, but the stored rows are not masked")]
     MaskAdded { column: String },
 
@@ -32,7 +35,10 @@ pub enum StateConflict {
     #[error("Runi has loaded rows into it, but its state is missing or damaged")]
     StateLost,
 
-    #[error("it was restored, renamed or replaced, so its state no longer describes its rows")]
+    #[error(
+        "it was restored, renamed or replaced, or has lost its last load, so its state no longer \
+         describes its rows"
+    )]
     Diverged,
 
     #[error("its rows were loaded without `since=`, so it has no checkpoint")]
@@ -45,6 +51,22 @@ pub enum StateConflict {
         "this interval was loaded with another `mode` or `@interval`, so its rows cannot be replaced"
     )]
     IntervalsChanged,
+
+    #[error(
+        "its rows were appended before `since=` or `@interval` was added or removed, so they \
+         would be appended again"
+    )]
+    BatchingChanged,
+
+    #[error(
+        "it has rows of {}, which may be an earlier name of this scenario, so they could be \
+         appended again",
+        quoted(writers)
+    )]
+    NewWriter { writers: Vec<String> },
+
+    #[error("its intervals were loaded in another time zone, so new ones would not adjoin them")]
+    ZoneChanged,
 
     #[error("some rows are older than the deletes that it remembers, and could undo one")]
     TombstonesExpired,
@@ -65,6 +87,12 @@ pub enum StateConflict {
     IntervalsOverlap,
 
     #[error(
+        "this interval has {stored} rows that the state does not record, and this run would \
+         replace them with only {loaded}"
+    )]
+    WouldShrink { stored: u64, loaded: u64 },
+
+    #[error(
         "this run deletes rows, and a foreign key with `on delete` would also delete or change \
          rows of the table `{table}`"
     )]
@@ -82,18 +110,23 @@ impl StateConflict {
                 };
             }
             Self::KeyChanged { .. }
+            | Self::KeyIncomplete { .. }
             | Self::MaskAdded { .. }
             | Self::MaskChanged { .. }
             | Self::MaskKeyChanged { .. } => LAYOUT_CHANGED.id,
             Self::StateLost
+            | Self::BatchingChanged
+            | Self::ZoneChanged
+            | Self::NewWriter { .. }
             | Self::Diverged
             | Self::MissingCheckpoint
             | Self::LoadNotFound
             | Self::IntervalsChanged => STATE_DIVERGED.id,
             Self::TombstonesExpired | Self::TombstonesUnusable => CHANGE_TOO_LATE.id,
-            Self::WouldEmpty { .. } | Self::IntervalsOverlap | Self::Cascade { .. } => {
-                DELETE_REJECTED.id
-            }
+            Self::WouldEmpty { .. }
+            | Self::IntervalsOverlap
+            | Self::WouldShrink { .. }
+            | Self::Cascade { .. } => DELETE_REJECTED.id,
         };
 
         StorageError::External {
@@ -116,6 +149,20 @@ impl StateConflict {
             Self::KeyChanged { .. } | Self::MaskChanged { .. } => {
                 format!("undo the change, or {refresh}")
             }
+            Self::KeyIncomplete { .. } => {
+                format!("undo the change, or {refresh}; if all rows have a value, use {adopt}")
+            }
+            Self::BatchingChanged | Self::ZoneChanged => format!(
+                "undo the change, or {refresh}; `--adopt` keeps the rows instead, but may \
+                 duplicate or miss some"
+            ),
+            Self::NewWriter { writers } if writers.len() == 1 => format!(
+                "continue its loads with {adopt}, or add `allow_new_writer=true` to the sink if \
+                 this scenario has other rows"
+            ),
+            Self::NewWriter { .. } => "change only one name between two runs, or add \
+                 `allow_new_writer=true` to the sink if this scenario has other rows"
+                .to_owned(),
             Self::MaskAdded { .. } if spec.is_per_interval => refresh,
             Self::MaskAdded { .. } => {
                 format!("mask them with `runi table mask {scenario}`, or {refresh}")
@@ -124,11 +171,14 @@ impl StateConflict {
                 "a generated key exists only in one `.runi`, so name the earlier key in \
                  `[env.NAME.secrets]`, or {refresh}"
             ),
-            Self::StateLost if spec.is_idempotent() => {
+            Self::StateLost if spec.can_reload() => {
                 format!("keep the rows and rebuild the state with {adopt}, or {refresh}")
             }
+            Self::Diverged => format!(
+                "if its latest rows were deleted on purpose, continue with `--adopt`; after a \
+                 restore, that may duplicate or miss rows, so {refresh}"
+            ),
             Self::StateLost
-            | Self::Diverged
             | Self::MissingCheckpoint
             | Self::LoadNotFound
             | Self::IntervalsChanged => {
@@ -144,12 +194,20 @@ impl StateConflict {
                 format!("undo the change, {refresh}, or forget the deletes with {adopt}")
             }
             Self::ConcurrentRun => "run again to continue from there".to_owned(),
+            Self::WouldEmpty { .. } if spec.mode.delete().is_some() => {
+                "a row is retracted if its new version is filtered out or quarantined; if that may \
+                 happen to all rows, add `allow_empty=true` to the sink"
+                    .to_owned()
+            }
             Self::WouldEmpty { .. } => {
                 "check the sources, or add `allow_empty=true` to the sink".to_owned()
             }
             Self::IntervalsOverlap => "replace by a column that differs between intervals, or \
                  add `allow_overlap=true` to the sink"
                 .to_owned(),
+            Self::WouldShrink { .. } => {
+                "if the sources still have all of its rows, add `--force`".to_owned()
+            }
             Self::Cascade { .. } => "write `mode=merge`, with a unique key of the table as the \
                  `@key` of the contract"
                 .to_owned(),
@@ -180,4 +238,7 @@ pub enum StateNotice {
          their labels"
     )]
     Unmasked { column: String },
+
+    #[error("no longer has the label `{label}` on `{column}`, not even in its earlier rows")]
+    LabelRemoved { column: String, label: String },
 }

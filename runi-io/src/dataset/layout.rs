@@ -143,8 +143,25 @@ impl DatasetLayout {
             .collect()
     }
 
+    /// The labels that [`DatasetLayout::adopted`] removes, each after the name of its column.
+    pub(super) fn removed_labels(&self, planned: &Self) -> Vec<(String, String)> {
+        let (merged, adopted) = (self.merged(planned), self.adopted(planned));
+        let names = |column: &StoredColumn| -> BTreeSet<String> {
+            column.labels.iter().map(ToString::to_string).collect()
+        };
+
+        let mut removed = Vec::new();
+        for (before, after) in merged.columns.iter().zip(&adopted.columns) {
+            for label in names(before).difference(&names(after)) {
+                removed.push((before.name.clone(), label.clone()));
+            }
+        }
+        removed
+    }
+
     /// Whether a column has a label that it lacks in `planned`.
-    pub(super) fn has_more_labels(&self, planned: &Self) -> bool {
+    #[must_use]
+    pub fn has_more_labels(&self, planned: &Self) -> bool {
         self.columns.iter().any(|stored| {
             let next = planned.column(&stored.name);
             !stored.labels.is_empty()

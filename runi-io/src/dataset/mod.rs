@@ -36,8 +36,9 @@ pub use tombstones::{StoredTombstones, TombstoneChange};
 pub use update::{StateUpdate, UpdateError};
 
 use runi_model::document::DocumentVersion;
+use runi_model::interval::Interval;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
 /// Everything that Runi knows about the rows of one dataset. It holds no sensitive value.
@@ -54,6 +55,16 @@ pub struct DatasetState {
     pub layout: DatasetLayout,
     #[serde(default, skip_serializing_if = "OutdatedIntervals::is_empty")]
     pub outdated: OutdatedIntervals,
+    /// The columns that are null in some rows, because they were added after those were loaded.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    incomplete_columns: BTreeSet<String>,
+    /// The intervals whose own file or table dates from before the last full refresh.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    unrefreshed: BTreeSet<Interval>,
+    /// The intervals that a full refresh, a restore or a truncation has undone, and that have not
+    /// been loaded since, by writer ID.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub forgotten: BTreeMap<String, BTreeSet<Interval>>,
     /// By writer ID; see [`DatasetSpec::writer`].
     pub writers: BTreeMap<String, WriterState>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

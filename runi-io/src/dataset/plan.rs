@@ -7,7 +7,9 @@ use super::{
 };
 use crate::sink::{BatchIdentity, NO_CHECKPOINT, OutputSummary};
 use runi_model::ir::WriteMode;
+use runi_model::record::BatchRecord;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// Whether the state still describes the rows. The connector derives this from the storage.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,6 +19,8 @@ pub enum RowIntegrity {
     Intact,
     /// Another tool has added, changed or deleted rows, but has not undone a load.
     Modified,
+    /// The only changes are erasures, whose rows must not be loaded again.
+    Erased,
     /// The target had rows after the last commit, and is now empty or missing.
     Emptied,
     /// The rows were rolled back or replaced, or Runi has loaded them and their state is lost.
@@ -102,13 +106,14 @@ impl StoredDataset {
             && baseline.keeps_layout
         {
             state.layout.check_compatible(&spec.layout)?;
+            check_new_key_columns(state, spec)?;
         }
 
         let stored = baseline.stored_writer(self.state.as_ref(), spec);
         let has_diverged =
             stored.is_some_and(|writer| writer.has_diverged) || baseline.has_diverged;
         let has_diverged = has_diverged && stored.is_some() && !baseline.forgets_loads;
-        if has_diverged && is_strict && !spec.is_idempotent() {
+        if has_diverged && is_strict && !spec.can_reload() {
             return Err(StateConflict::Diverged);
         }
 
@@ -127,6 +132,9 @@ impl StoredDataset {
         {
             let columns = state.layout.unmasked_columns(&spec.layout).into_iter();
             notices.extend(columns.map(|column| StateNotice::Unmasked { column }));
+            for (column, label) in state.layout.removed_labels(&spec.layout) {
+                notices.push(StateNotice::LabelRemoved { column, label });
+            }
         }
 
         Ok(Reconciled {
@@ -135,6 +143,51 @@ impl StoredDataset {
             tombstones: baseline.tombstones(self.state.as_ref()).cloned(),
             baseline,
         })
+    }
+
+    /// The value for [`DatasetSpec::former_writer`] of a scenario that must not load its rows twice.
+    /// `scenarios` has the slugs of all scenarios in the workspace, if they are known.
+    ///
+    /// # Errors
+    /// If the writer is new, and a stored one may be the same under another name: it has the same
+    /// slug or code, or its scenario is gone. `--adopt` resolves this, unless there are several.
+    pub fn former_writer(
+        &self,
+        spec: &DatasetSpec,
+        scenarios: Option<&BTreeSet<String>>,
+    ) -> Result<Option<String>, StateConflict> {
+        let Some(state) = &self.state else {
+            return Ok(None);
+        };
+        let baseline = Baseline::choose(self, spec);
+        if baseline.forgets_loads || baseline.stored_writer(Some(state), spec).is_some() {
+            return Ok(None);
+        }
+
+        let mut candidates: Vec<&str> = Vec::new();
+        for (id, writer) in state.writers.iter().filter(|(id, _)| !id.is_empty()) {
+            let is_gone = id.split('\0').next() == Some(spec.owner.workspace.as_str())
+                && scenarios.is_some_and(|slugs| !slugs.contains(&writer.scenario));
+            if is_gone || writer.scenario == spec.scenario || writer.code == spec.code {
+                candidates.push(id);
+            }
+        }
+
+        // After a rename, the writers of other environments differ in more than one name.
+        let changed_names = |id: &str| {
+            let names = id.split('\0').zip(spec.writer.split('\0'));
+            names.filter(|(stored, own)| stored != own).count()
+        };
+        let fewest = candidates.iter().copied().map(changed_names).min();
+        candidates.retain(|id| Some(changed_names(id)) == fewest);
+
+        match candidates.as_slice() {
+            [] => Ok(None),
+            [id] if spec.resolution == Resolution::Adopt => Ok(Some((*id).to_owned())),
+            ids => Err(StateConflict::NewWriter {
+                writers: ids.iter().map(|id| id.replace('\0', "/")).collect(),
+            }),
+        }
     }
 
     /// Points out a writer that this scenario continues, or may be mistaken for.
@@ -168,6 +221,9 @@ impl StoredDataset {
         output: &OutputSummary,
     ) -> Result<Option<LoadPlan>, StateConflict> {
         let mut plan = self.plan_rows(sink, spec, batch, output)?;
+        if let Some(plan) = &mut plan {
+            plan.update.is_forced = batch.is_forced;
+        }
 
         if let (Some(plan), Some(change)) = (&mut plan, &batch.tombstones)
             && plan.action != LoadAction::RecordOnly
@@ -203,7 +259,8 @@ impl StoredDataset {
             writer, baseline, ..
         } = self.reconcile(spec)?;
         let plan = |action, change| {
-            let update = StateUpdate::new(self, spec, baseline.clone(), change);
+            let mut update = StateUpdate::new(self, spec, baseline.clone(), change);
+            update.changes_batching = changes_batching(&writer, spec, batch);
             Ok(Some(LoadPlan { action, update }))
         };
 
@@ -247,7 +304,7 @@ impl StoredDataset {
         let is_recorded = previous.is_none_or(|previous| {
             previous.input_versions == record.input_versions && previous.code == record.code
         });
-        if is_recorded && !baseline.is_exclusive() {
+        if is_recorded && !baseline.is_exclusive() && self.integrity == RowIntegrity::Intact {
             return Ok(None);
         }
         plan(
@@ -296,6 +353,38 @@ impl StoredDataset {
     }
 }
 
+/// Rejects a wider key if stored rows lack its new column, because no update would match them.
+fn check_new_key_columns(state: &DatasetState, spec: &DatasetSpec) -> Result<(), StateConflict> {
+    let key = spec.layout.key.iter();
+    let incomplete = key
+        .filter_map(|name| spec.layout.column(name))
+        .filter_map(|column| state.layout.predecessor(column))
+        .filter(|stored| !state.layout.key.contains(&stored.name))
+        .find(|stored| state.incomplete_columns.contains(&stored.name));
+
+    match incomplete {
+        Some(stored) => Err(StateConflict::KeyIncomplete {
+            column: stored.name.clone(),
+        }),
+        None => Ok(()),
+    }
+}
+
+/// Whether an append has lost its checkpoint, or has gained or lost its intervals. Its earlier loads
+/// then do not tell which rows are new.
+fn changes_batching(writer: &WriterState, spec: &DatasetSpec, batch: &BatchIdentity) -> bool {
+    let has_other_loads = match spec.interval {
+        Some(_) => writer.last.is_some(),
+        None => writer.intervals.0.values().any(|load| load.rows > 0),
+    };
+    let ignores_checkpoint = writer.checkpoint.is_some() && batch.checkpoint.is_none();
+
+    spec.mode == WriteMode::Append
+        && !spec.only_collects()
+        && !batch.reads_itself
+        && (has_other_loads || ignores_checkpoint)
+}
+
 /// A new load, and the previous one of the same writer and interval.
 struct LoadComparison<'a> {
     stored: &'a StoredDataset,
@@ -311,6 +400,10 @@ impl LoadComparison<'_> {
     fn decide(&self, sink: &str) -> Result<Option<ReplacedRows>, StateConflict> {
         let Self { spec, batch, .. } = self;
         if spec.resolution == Resolution::FullRefresh {
+            return Ok(Some(ReplacedRows::All));
+        }
+        self.check_batching()?;
+        if self.replaces_unrefreshed_output() {
             return Ok(Some(ReplacedRows::All));
         }
         if self.is_idle() {
@@ -329,7 +422,11 @@ impl LoadComparison<'_> {
             let is_forced = batch.is_forced && spec.interval.is_some();
             return Ok((!is_repeated || is_forced).then_some(ReplacedRows::None));
         }
-        if is_repeated && spec.mode.is_incremental() && !batch.is_forced {
+        let is_overwritten = spec
+            .interval
+            .is_some_and(|interval| self.writer.overwritten.contains(&interval));
+        let must_write = batch.is_forced || is_overwritten || self.has_other_rows();
+        if is_repeated && spec.mode.is_incremental() && !must_write {
             return Ok(None);
         }
 
@@ -349,6 +446,62 @@ impl LoadComparison<'_> {
         Ok((!adopts_last_load).then(|| self.previous_rows()))
     }
 
+    /// Rejects a load that divides the input differently from the stored ones.
+    fn check_batching(&self) -> Result<(), StateConflict> {
+        let Self { spec, writer, .. } = self;
+        if spec.resolution != Resolution::Strict || !spec.keeps_rows() || spec.only_collects() {
+            return Ok(());
+        }
+        if self.stored.has_rows && changes_batching(writer, spec, self.batch) {
+            return Err(StateConflict::BatchingChanged);
+        }
+
+        let has_intervals = spec.interval.is_some() && !writer.intervals.0.is_empty();
+        if has_intervals && writer.zone.unwrap_or_default() != spec.zone.unwrap_or_default() {
+            return Err(StateConflict::ZoneChanged);
+        }
+        Ok(())
+    }
+
+    /// Whether the load continues a full refresh, with an interval that has a table of its own.
+    fn replaces_unrefreshed_output(&self) -> bool {
+        let Self { spec, stored, .. } = self;
+        let is_unrefreshed = stored
+            .state
+            .as_ref()
+            .zip(spec.interval)
+            .is_some_and(|(state, interval)| state.unrefreshed.contains(&interval));
+
+        is_unrefreshed && stored.has_rows && spec.resolution == Resolution::Strict
+    }
+
+    /// Whether a batch with the same identity has other rows that can replace the earlier ones. The
+    /// identity leaves out the clock, and what an upstream plugin or mask key has contributed. An
+    /// upsert also restores the rows that another tool has changed or deleted.
+    fn has_other_rows(&self) -> bool {
+        let Self {
+            spec,
+            batch,
+            record,
+            ..
+        } = self;
+        let is_replaceable =
+            spec.is_idempotent() && !spec.only_collects() && batch.checkpoint.is_none();
+        let is_volatile = batch
+            .identity
+            .as_ref()
+            .is_some_and(BatchRecord::is_volatile);
+
+        let has_changed = self.previous.is_some_and(|previous| {
+            previous.output != record.output
+                && (is_volatile || previous.input_versions != record.input_versions)
+        });
+        let restores_rows =
+            self.stored.integrity == RowIntegrity::Modified && !spec.layout.key.is_empty();
+
+        is_replaceable && (has_changed || restores_rows)
+    }
+
     /// Rejects appending an interval whose earlier rows cannot be found by their [`LoadId`].
     fn check_intervals(&self) -> Result<(), StateConflict> {
         let Self { spec, writer, .. } = self;
@@ -362,6 +515,7 @@ impl LoadComparison<'_> {
 
         let is_ambiguous = match self.previous {
             Some(previous) => writer.has_untagged_intervals && previous.rows > 0,
+            None if spec.is_per_interval => false,
             None => writer
                 .intervals
                 .0
@@ -449,15 +603,11 @@ impl LoadComparison<'_> {
         // After another tool has changed the rows, `--adopt` gives up the search for them.
         let is_searched =
             spec.resolution == Resolution::Strict || stored.integrity == RowIntegrity::Intact;
-        match (spec.interval, self.previous, self.writer.last) {
-            // This interval has a table of its own.
-            (Some(_), Some(_), _) => ReplacedRows::All,
-            (None, _, Some((load, record))) if record.rows > 0 && is_searched => {
-                ReplacedRows::LastLoad {
-                    load,
-                    rows: record.rows,
-                }
-            }
+        match self.writer.last {
+            Some((load, record)) if record.rows > 0 && is_searched => ReplacedRows::LastLoad {
+                load,
+                rows: record.rows,
+            },
             _ => ReplacedRows::None,
         }
     }

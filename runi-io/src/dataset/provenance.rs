@@ -6,7 +6,7 @@ use runi_model::interval::Interval;
 use runi_model::zone::Zone;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use uuid::Uuid;
@@ -152,6 +152,9 @@ pub struct WriterState {
     /// The latest load without an interval.
     pub last: Option<(LoadId, LoadRecord)>,
     pub intervals: IntervalLoads,
+    /// The intervals after which an earlier one was upserted, which may have replaced their rows.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub overwritten: BTreeSet<Interval>,
     /// The time zone of the intervals, as of the latest load. `None` is UTC.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<Zone>,
@@ -168,13 +171,14 @@ pub struct WriterState {
 }
 
 impl WriterState {
-    pub(super) fn new(writer: &str) -> Self {
+    pub(super) fn new(seed: Fingerprint) -> Self {
         Self {
             scenario: String::new(),
             code: Fingerprint::default(),
-            seed: Fingerprint::of([writer]),
+            seed,
             last: None,
             intervals: IntervalLoads::default(),
+            overwritten: BTreeSet::new(),
             zone: None,
             checkpoint: None,
             last_supplement: None,
@@ -188,6 +192,7 @@ impl WriterState {
     pub(super) fn forget_loads(&mut self) {
         self.last = None;
         self.intervals.0.clear();
+        self.overwritten.clear();
         self.checkpoint = None;
         self.has_rows_of_older_code = false;
         self.has_diverged = false;

@@ -34,6 +34,9 @@ pub struct DatasetSpec {
     pub scenario: String,
     /// Identifies the workspace, the environment and the scenario.
     pub writer: String,
+    /// The stored writer whose loads this one takes over with `--adopt`; see
+    /// [`StoredDataset::former_writer`](super::StoredDataset::former_writer).
+    pub former_writer: Option<String>,
     /// The digest of the scenario and its contracts, before an interval is bound.
     pub code: Fingerprint,
     pub layout: DatasetLayout,
@@ -44,6 +47,9 @@ pub struct DatasetSpec {
     pub zone: Option<Zone>,
     /// Whether each interval has its own file or table, because the location contains `${start}`.
     pub is_per_interval: bool,
+    /// Whether reading the sources from the start would give other rows than resuming from the
+    /// checkpoint, because the scenario has windows or reads its previous output.
+    pub needs_checkpoint: bool,
     /// Identifies the rows of this load. For an interval, use
     /// [`Reconciled::load_id`](super::Reconciled::load_id).
     pub load: LoadId,
@@ -63,12 +69,14 @@ impl DatasetSpec {
             owner: DatasetOwner::default(),
             scenario: String::new(),
             writer: String::new(),
+            former_writer: None,
             code: Fingerprint::default(),
             layout: DatasetLayout::default(),
             mode,
             interval: None,
             zone: None,
             is_per_interval: false,
+            needs_checkpoint: false,
             load: LoadId::random(),
             deletes: DeletePolicy::UNRESTRICTED,
             resolution: Resolution::Strict,
@@ -94,12 +102,32 @@ impl DatasetSpec {
     /// after other tools have rewritten them.
     #[must_use]
     pub fn tags_interval_rows(&self) -> bool {
-        let has_no_key = match &self.mode {
+        let needs_tags = match &self.mode {
+            // Other writers may also append to the table of a single interval.
             WriteMode::Append => true,
-            WriteMode::Replace { by, .. } => !by.is_empty() && self.layout.key.is_empty(),
+            WriteMode::Replace { by, .. } => {
+                !by.is_empty() && self.layout.key.is_empty() && !self.is_per_interval
+            }
             WriteMode::History { .. } => false,
         };
-        has_no_key && self.interval.is_some() && !self.is_per_interval
+        needs_tags && self.interval.is_some()
+    }
+
+    /// Whether a writer whose loads are in doubt may start over, on top of the stored rows.
+    pub(super) fn can_reload(&self) -> bool {
+        self.is_idempotent() && !self.needs_checkpoint
+    }
+
+    /// Whether the sink only collects whatever rows come next, as a quarantine does.
+    pub(super) fn only_collects(&self) -> bool {
+        self.mode == WriteMode::Append && self.deletes == DeletePolicy::UNRESTRICTED
+    }
+
+    /// Whether a load replaces the rows with its keys, even if they are newer.
+    pub(super) fn last_write_wins(&self) -> bool {
+        matches!(self.mode, WriteMode::Replace { order: None, .. })
+            && !self.layout.key.is_empty()
+            && !self.is_per_interval
     }
 
     /// Whether loading the same input twice leaves the same rows.

@@ -1,3 +1,5 @@
+//! Tests of the state of a dataset, and of the decisions that are derived from it.
+
 use super::*;
 use crate::sink::{BatchIdentity, CheckpointChange, NO_CHECKPOINT, OutputSummary};
 use runi_model::contract::{Mask, PrivacyLabel};
@@ -462,6 +464,20 @@ mod layouts {
     }
 
     #[test]
+    fn adopting_names_each_label_that_it_removes() {
+        let mut table = Table::default();
+        table.load(&labeled(append("load")), &batch("a"));
+
+        assert_eq!(
+            table.notices(&resolving(Resolution::Adopt, append("load"))),
+            [StateNotice::LabelRemoved {
+                column: "id".to_owned(),
+                label: "@pii(name)".to_owned(),
+            }]
+        );
+    }
+
+    #[test]
     fn a_rewrite_changes_the_layout_but_not_the_loads() {
         let mut table = Table::default();
         let with_tombstones = BatchIdentity {
@@ -647,7 +663,12 @@ mod intervals {
     #[test]
     fn an_interval_is_not_appended_again_beside_upserted_versions_of_its_rows() {
         let mut table = Table::default();
-        table.load(&merge(&["id"]), &batch("a"));
+        let corrections = DatasetSpec {
+            mode: replace_by(&["id"]),
+            layout: layout(&["id", "line"], &["id"]),
+            ..append("corrections")
+        };
+        table.load(&corrections, &batch("a"));
         table.load(&day(1), &batch("b"));
         let plan = table.plan(&day(1), &batch("c"), 2).unwrap().unwrap();
 
@@ -679,6 +700,101 @@ mod intervals {
             let later = during("2026-02-01", append("load"));
             assert_eq!(table.load(&later, &batch("b")), ADDS);
         }
+    }
+}
+
+mod changed_scenarios {
+    use super::*;
+
+    #[test]
+    fn an_append_that_is_batched_differently_is_not_appended_again() {
+        let plain = append("load");
+        let [mut whole, mut daily] = [Table::default(), Table::default()];
+        whole.load(&plain, &batch("a"));
+        daily.load(&day(1), &batch("a"));
+        let first = resumed("all", NO_CHECKPOINT, NO_CHECKPOINT, Some(1));
+
+        for (mut table, spec, next) in [
+            (daily, plain.clone(), first),
+            (checkpointed(&plain), plain.clone(), batch("all")),
+            (whole, day(1), batch("b")),
+        ] {
+            assert_eq!(table.conflict(&spec, &next), StateConflict::BatchingChanged);
+
+            table.load(&resolving(Resolution::Adopt, spec.clone()), &next);
+            let later = match table.checkpoint(&spec) {
+                Some(id) => resumed("later", id, id, Some(id + 1)),
+                None => batch("later"),
+            };
+            assert!(table.plan(&spec, &later, 2).is_ok());
+        }
+    }
+
+    #[test]
+    fn intervals_keep_their_time_zone() {
+        let mut table = Table::default();
+        table.load(&day(1), &batch("a"));
+        let moved = DatasetSpec {
+            zone: Some(serde_json::from_str("\"America/New_York\"").unwrap()),
+            ..day(2)
+        };
+
+        assert_eq!(
+            table.conflict(&moved, &batch("b")),
+            StateConflict::ZoneChanged
+        );
+    }
+
+    #[test]
+    fn a_column_that_stored_rows_lack_cannot_join_the_key() {
+        let with_region = |key: &[&str]| DatasetSpec {
+            layout: layout(&["id", "line", "region"], key),
+            ..merge(key)
+        };
+        let mut table = Table::default();
+        table.load(&merge(&["id"]), &batch("a"));
+        table.load(&with_region(&["id"]), &batch("b"));
+
+        let column = "region".to_owned();
+        assert_eq!(
+            table.conflict(&with_region(&["id", "region"]), &batch("c")),
+            StateConflict::KeyIncomplete { column }
+        );
+    }
+
+    #[test]
+    fn a_full_refresh_replaces_the_table_of_each_interval_once() {
+        let own_table = |interval: &str| DatasetSpec {
+            is_per_interval: true,
+            ..during(interval, merge(&["id"]))
+        };
+        let [first, second] = ["2026-01-01", "2026-01-02"].map(own_table);
+        let mut table = Table::default();
+        table.load(&first, &batch("a"));
+        table.load(&second, &batch("b"));
+
+        table.load(&resolving(Resolution::FullRefresh, first), &batch("a"));
+        assert_eq!(
+            table.load(&second, &batch("b")),
+            Some(LoadAction::Write(ReplacedRows::All))
+        );
+        assert_eq!(table.load(&second, &batch("c")), ADDS);
+    }
+
+    #[test]
+    fn an_upsert_of_other_rows_is_not_a_repeated_batch() {
+        let (mut table, spec) = (Table::default(), merge(&["id"]));
+        let at_version = |version: &str| BatchIdentity {
+            input_versions: Some(Fingerprint::of([version])),
+            ..batch("a")
+        };
+        table.load(&spec, &at_version("1"));
+
+        assert_eq!(
+            table.load(&spec, &at_version("2")),
+            Some(LoadAction::RecordOnly)
+        );
+        assert_eq!(table.load_rows(&spec, &at_version("3"), 3), Ok(ADDS));
     }
 }
 
@@ -963,6 +1079,48 @@ mod writers {
     }
 
     #[test]
+    fn a_new_writer_must_adopt_one_that_may_be_its_earlier_name() {
+        let table = checkpointed(&append("load"));
+        let slugs = BTreeSet::from(["import".to_owned()]);
+        let other_environment = DatasetSpec {
+            writer: "shop\0prod\0load".to_owned(),
+            ..edited(append("load"))
+        };
+
+        for spec in [append("import"), other_environment] {
+            let writers = names(&["shop/dev/load"]);
+            assert_eq!(
+                table.0.former_writer(&spec, Some(&slugs)),
+                Err(StateConflict::NewWriter { writers })
+            );
+
+            let mut spec = resolving(Resolution::Adopt, spec);
+            spec.former_writer = table.0.former_writer(&spec, Some(&slugs)).unwrap();
+            let mut adopted = table.clone();
+            assert_eq!(adopted.load(&spec, &resumed("c", 2, 2, Some(3))), ADDS);
+            assert_eq!(adopted.state().writers.len(), 1);
+        }
+
+        let both = BTreeSet::from(["import".to_owned(), "load".to_owned()]);
+        let second = append("import");
+        assert_eq!(table.0.former_writer(&second, Some(&both)), Ok(None));
+    }
+
+    #[test]
+    fn a_new_scenario_with_a_former_name_has_its_own_load_ids() {
+        let mut table = Table::default();
+        table.load(&day(1), &batch("a"));
+        table.load(&renamed(&day(2)), &batch("b"));
+
+        let successor = edited(day(1));
+        let seed = table.writer(&successor).seed;
+        assert_ne!(seed, table.writer(&renamed(&day(1))).seed);
+
+        table.load(&successor, &batch("c"));
+        assert_eq!(table.writer(&successor).seed, seed);
+    }
+
+    #[test]
     fn a_full_refresh_resets_all_writers() {
         let other = append("other");
         let mut table = checkpointed(&other);
@@ -1005,6 +1163,45 @@ mod divergence {
     }
 
     #[test]
+    fn a_repeated_batch_records_a_modification_and_only_an_upsert_undoes_it() {
+        let recorded = Some(LoadAction::RecordOnly);
+        for (spec, integrity, action) in [
+            (append("load"), RowIntegrity::Modified, recorded),
+            (merge(&["id"]), RowIntegrity::Modified, ADDS),
+            (merge(&["id"]), RowIntegrity::Erased, recorded),
+        ] {
+            let mut table = Table::default();
+            table.load(&spec, &batch("a"));
+            table.0.integrity = integrity;
+
+            assert_eq!(table.load(&spec, &batch("a")), action);
+            assert_eq!(table.load(&spec, &batch("a")), None);
+        }
+    }
+
+    #[test]
+    fn an_append_to_the_table_of_an_interval_replaces_only_its_own_rows() {
+        let spec = DatasetSpec {
+            is_per_interval: true,
+            ..day(1)
+        };
+        let mut table = Table::default();
+        table.load(&spec, &batch("a"));
+
+        assert_eq!(table.load(&spec, &forced("a")), replaces_interval(&spec));
+        let adopt = resolving(Resolution::Adopt, spec.clone());
+        assert_eq!(table.load(&adopt, &batch("b")), replaces_interval(&spec));
+    }
+
+    #[test]
+    fn adopting_is_suggested_first_because_the_last_load_may_have_been_deleted() {
+        let error = StateConflict::Diverged.into_error(SINK, &append("load"));
+        let message = error.to_string();
+
+        assert!(message.find("--adopt").unwrap() < message.find("--full-refresh").unwrap());
+    }
+
+    #[test]
     fn a_restored_table_is_only_reloaded_if_that_duplicates_nothing() {
         let restored = |spec: &DatasetSpec| {
             let mut table = checkpointed(spec);
@@ -1021,6 +1218,21 @@ mod divergence {
         assert_eq!(table.conflict(&spec, &next), StateConflict::Diverged);
         table.load(&resolving(Resolution::Adopt, spec.clone()), &next);
         assert_eq!(table.checkpoint(&spec), Some(3));
+    }
+
+    #[test]
+    fn an_upsert_that_needs_its_checkpoint_is_not_reloaded() {
+        let spec = DatasetSpec {
+            needs_checkpoint: true,
+            ..merge(&["id"])
+        };
+        let mut table = checkpointed(&spec);
+        table.0.integrity = RowIntegrity::Diverged;
+
+        let next = resumed("c", 2, 2, Some(3));
+        assert_eq!(table.conflict(&spec, &next), StateConflict::Diverged);
+        let adopt = resolving(Resolution::Adopt, spec);
+        assert_eq!(table.checkpoint(&adopt), Some(2));
     }
 
     #[test]

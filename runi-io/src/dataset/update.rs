@@ -4,14 +4,14 @@
 //! writers or intervals commute, and a connector can apply an update again after it lost a race.
 
 use super::{
-    DatasetLayout, DatasetSpec, DatasetState, Fingerprint, LoadId, LoadRecord, OutdatedIntervals,
-    Resolution, RowIntegrity, StateConflict, StoredCheckpoint, StoredDataset, StoredTombstones,
-    TargetChanges, TombstoneChange, WriterState,
+    DatasetLayout, DatasetSpec, DatasetState, DeletePolicy, Fingerprint, LoadId, LoadRecord,
+    OutdatedIntervals, Resolution, RowIntegrity, StateConflict, StoredCheckpoint, StoredDataset,
+    StoredTombstones, TargetChanges, TombstoneChange, WriterState,
 };
 use runi_model::document::DocumentVersion;
 use runi_model::ir::WriteMode;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
 /// How many commits a state remembers. An older one that recovery repeats is reported as a conflict.
@@ -42,6 +42,12 @@ impl Baseline {
             .flat_map(|state| &state.writers)
             .find(|(_, writer)| writer.code == spec.code && writer.scenario != spec.scenario)
             .map(|(id, _)| id.clone());
+        let is_pending = |former: &String| {
+            stored.state.as_ref().is_some_and(|state| {
+                state.writers.contains_key(former) && !state.writers.contains_key(&spec.writer)
+            })
+        };
+        let former_writer = former_writer.or_else(|| spec.former_writer.clone().filter(is_pending));
 
         Self {
             keeps_layout: spec.keeps_rows() && (stored.has_rows || spec.is_per_interval),
@@ -80,10 +86,10 @@ impl Baseline {
         let mut writer = self
             .stored_writer(state, spec)
             .cloned()
-            .unwrap_or_else(|| WriterState::new(&spec.writer));
+            .unwrap_or_else(|| WriterState::new(unused_seed(state, &spec.writer)));
 
         let has_diverged = self.has_diverged || writer.has_diverged;
-        if self.forgets_loads || has_diverged && spec.is_idempotent() {
+        if self.forgets_loads || has_diverged && spec.can_reload() {
             writer.forget_loads();
         } else if has_diverged {
             // The user has adopted the rows. The checkpoint stays, but its load cannot be found.
@@ -92,6 +98,20 @@ impl Baseline {
         }
         writer
     }
+}
+
+/// The [`WriterState::seed`] of a new writer. A renamed scenario may still have the seed of this
+/// name, and sharing it would let each delete the rows of the other.
+fn unused_seed(state: Option<&DatasetState>, writer: &str) -> Fingerprint {
+    let is_used = |seed: Fingerprint| {
+        state.is_some_and(|state| state.writers.values().any(|other| other.seed == seed))
+    };
+
+    let mut seed = Fingerprint::of([writer]);
+    while is_used(seed) {
+        seed = Fingerprint::of([seed.to_string()]);
+    }
+    seed
 }
 
 /// What an update records for its writer.
@@ -162,6 +182,10 @@ pub struct StateUpdate {
     /// Whether another tool had changed the rows, which the new witness no longer shows.
     was_modified: bool,
     pub(super) tombstones: Option<TombstoneChange>,
+    /// Whether the writer's loads from before a change of `since=` or `@interval` are given up.
+    pub(super) changes_batching: bool,
+    /// See [`BatchIdentity::is_forced`](crate::sink::BatchIdentity::is_forced).
+    pub(super) is_forced: bool,
 }
 
 /// Why a [`StateUpdate`] cannot be applied.
@@ -200,8 +224,10 @@ impl StateUpdate {
             precondition: Precondition::of(state, spec, &change),
             change,
             had_rows: stored.has_rows,
+            changes_batching: false,
             was_modified: stored.integrity != RowIntegrity::Intact,
             tombstones: None,
+            is_forced: false,
         }
     }
 
@@ -241,6 +267,10 @@ impl StateUpdate {
     ) -> Result<DatasetState, UpdateError> {
         let spec = &self.spec;
         changes.check(spec)?;
+        if self.shrinks_unrecorded_interval(current, changes) {
+            let (stored, loaded) = (changes.rows.deleted, changes.rows.inserted);
+            return Err(StateConflict::WouldShrink { stored, loaded }.into());
+        }
         if self.misses_upserted_rows(current, changes) {
             return Err(StateConflict::LoadNotFound.into());
         }
@@ -262,7 +292,9 @@ impl StateUpdate {
         let replaces_all = is_batch && !spec.keeps_rows();
         if is_batch && spec.is_per_interval {
             self.update_outdated(&mut state);
+            self.update_unrefreshed(&mut state);
         }
+        self.update_incomplete_columns(&mut state);
         state.layout = self.next_layout(&state.layout, current);
 
         state.data_version = match &self.change {
@@ -272,6 +304,7 @@ impl StateUpdate {
         };
         state.tombstones = self.next_tombstones(current)?;
         if !matches!(self.change, LoadChange::Rewrite) {
+            self.update_forgotten(&mut state);
             self.update_writers(&mut state, current, replaces_all);
         }
         Ok(state)
@@ -320,6 +353,77 @@ impl StateUpdate {
         }
     }
 
+    /// Tracks the tables of intervals whose rows must not be kept after a full refresh.
+    fn update_unrefreshed(&self, state: &mut DatasetState) {
+        let spec = &self.spec;
+        if spec.mode.is_incremental() && spec.resolution == Resolution::FullRefresh {
+            for writer in state.writers.values() {
+                state.unrefreshed.extend(writer.intervals.0.keys());
+            }
+        }
+
+        if let Some(interval) = spec.interval {
+            state.unrefreshed.remove(&interval);
+        }
+    }
+
+    /// Tracks the columns that earlier rows lack. `state` must still have its earlier layout.
+    fn update_incomplete_columns(&self, state: &mut DatasetState) {
+        let Self { spec, baseline, .. } = self;
+        if matches!(self.change, LoadChange::Rewrite) {
+            return;
+        }
+
+        let rereads_all = matches!(
+            self.change,
+            LoadChange::Batch {
+                checkpoint: Some(_),
+                keeps_older_rows: false,
+                ..
+            }
+        );
+        let keeps_rows = baseline.keeps_layout && spec.resolution == Resolution::Strict;
+        if !keeps_rows || rereads_all {
+            state.incomplete_columns.clear();
+            return;
+        }
+
+        // An empty layout is unknown.
+        let is_known = !state.layout.columns.is_empty();
+        for column in &spec.layout.columns {
+            let is_incomplete = match state.layout.predecessor(column) {
+                Some(stored) => state.incomplete_columns.contains(&stored.name),
+                None => is_known,
+            };
+            if is_incomplete {
+                state.incomplete_columns.insert(column.name.clone());
+            }
+        }
+    }
+
+    /// Tracks the intervals that a full refresh must load although they have no record any more.
+    /// `state` must still have its earlier writers.
+    fn update_forgotten(&self, state: &mut DatasetState) {
+        let Self { spec, baseline, .. } = self;
+        if !spec.mode.is_incremental() && !spec.is_per_interval {
+            state.forgotten.clear();
+            return;
+        }
+
+        if baseline.forgets_loads || baseline.has_diverged {
+            for (id, writer) in &state.writers {
+                let forgotten = state.forgotten.entry(id.clone()).or_default();
+                forgotten.extend(writer.intervals.0.keys());
+            }
+        }
+
+        let id = baseline.former_writer.as_ref().unwrap_or(&spec.writer);
+        let mut own = state.forgotten.remove(id).unwrap_or_default();
+        own.retain(|interval| Some(*interval) != spec.interval);
+        state.forgotten.insert(spec.writer.clone(), own);
+        state.forgotten.retain(|_, intervals| !intervals.is_empty());
+    }
+
     fn next_tombstones(
         &self,
         current: Option<&DatasetState>,
@@ -354,6 +458,32 @@ impl StateUpdate {
             && changes.rows.deleted < previous_rows
     }
 
+    /// Whether an interval that only runs because its record is lost would lose rows. The table may
+    /// be an archive of a source that no longer has them.
+    fn shrinks_unrecorded_interval(
+        &self,
+        current: Option<&DatasetState>,
+        changes: &TargetChanges,
+    ) -> bool {
+        let spec = &self.spec;
+        let is_checked = matches!(self.change, LoadChange::Batch { .. })
+            && spec.tags_interval_rows()
+            && spec.resolution != Resolution::FullRefresh
+            && spec.deletes != DeletePolicy::UNRESTRICTED
+            && !self.is_forced;
+        let deletes_own_rows =
+            spec.mode == WriteMode::Append || changes.replaced_loads.contains(&spec.load);
+        if !is_checked || !deletes_own_rows || changes.rows.deleted <= changes.rows.inserted {
+            return false;
+        }
+
+        let loads = self.baseline.writer(current, spec).intervals.0;
+        spec.interval.is_some_and(|interval| {
+            let is_refreshed = current.is_some_and(|state| state.unrefreshed.contains(&interval));
+            !is_refreshed && !loads.contains_key(&interval)
+        })
+    }
+
     fn commutes_with(&self, current: Option<&DatasetState>) -> bool {
         let Some(state) = current else {
             return false;
@@ -376,6 +506,9 @@ impl StateUpdate {
             data_version: Fingerprint::of([self.commit]),
             layout: DatasetLayout::default(),
             outdated: OutdatedIntervals::default(),
+            incomplete_columns: BTreeSet::new(),
+            unrefreshed: BTreeSet::new(),
+            forgotten: BTreeMap::new(),
             writers: BTreeMap::new(),
             tombstones: None,
             has_untracked_rows: self.had_rows,
@@ -392,6 +525,14 @@ impl StateUpdate {
     ) {
         let Self { spec, baseline, .. } = self;
         let mut writer = baseline.writer(current, spec);
+        if self.changes_batching {
+            state.has_untracked_rows = true;
+            writer.checkpoint = None;
+            match spec.interval {
+                Some(_) => writer.last = None,
+                None => writer.intervals.0.clear(),
+            }
+        }
         self.record_load(&mut writer);
 
         if let Some(former) = &baseline.former_writer {
@@ -420,7 +561,6 @@ impl StateUpdate {
     fn record_load(&self, writer: &mut WriterState) {
         let spec = &self.spec;
         writer.scenario.clone_from(&spec.scenario);
-        writer.zone = spec.zone;
 
         let (checkpoint, keeps_older_rows) = match &self.change {
             LoadChange::Rewrite => return,
@@ -454,6 +594,11 @@ impl StateUpdate {
                     Some(interval) => {
                         writer.intervals.0.insert(interval, *record);
                         writer.has_untagged_intervals |= !spec.tags_interval_rows();
+                        writer.overwritten.remove(&interval);
+                        if spec.last_write_wins() {
+                            let later = writer.intervals.0.range(interval.next()..);
+                            writer.overwritten.extend(later.map(|(other, _)| *other));
+                        }
                     }
                     None if is_empty && writer.last.is_some() => self.confirm_load(writer, record),
                     None => writer.last = Some((spec.load, *record)),
@@ -467,6 +612,7 @@ impl StateUpdate {
         writer.has_rows_of_older_code =
             has_older_code && keeps_older_rows && spec.keeps_rows() && !self.baseline.is_adopted;
         writer.code = spec.code;
+        writer.zone = spec.zone;
         if checkpoint.is_some() {
             writer.checkpoint.clone_from(checkpoint);
         }

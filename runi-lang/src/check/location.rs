@@ -284,6 +284,8 @@ pub(crate) struct ResolvedEndpoint {
     pub(crate) allow_overlap: bool,
     /// Whether a sink applies rows that are older than its tombstones.
     pub(crate) allow_late: bool,
+    /// Whether an append may start beside a stored writer that could be its earlier name.
+    pub(crate) allow_new_writer: bool,
     /// For a sink, whether its rows describe each batch, and so may differ from those of one run.
     pub(crate) per_batch: bool,
     /// For a sink, whether it deletes the old versions of filtered rows. `None` lets the compiler
@@ -394,6 +396,7 @@ pub(crate) fn resolve_endpoint(
     let allow_empty = arguments.sink_flag("allow_empty");
     let allow_overlap = arguments.sink_flag("allow_overlap");
     let allow_late = arguments.sink_flag("allow_late");
+    let allow_new_writer = arguments.sink_flag("allow_new_writer");
     let per_batch = arguments.sink_flag("per_batch");
     let retract = arguments.sink_flag("retract");
     let time_travel = arguments.time_travel(location.as_ref());
@@ -425,6 +428,7 @@ pub(crate) fn resolve_endpoint(
         allow_empty,
         allow_overlap,
         allow_late,
+        allow_new_writer,
         per_batch,
         retract: values.contains_key("retract").then_some(retract),
         since,

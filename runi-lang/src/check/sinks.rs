@@ -477,6 +477,7 @@ fn check_sink(
             allow_empty: endpoint.allow_empty,
             allow_overlap: endpoint.allow_overlap,
             allow_late: endpoint.allow_late,
+            allow_new_writer: endpoint.allow_new_writer,
             retractions: Vec::new(),
             duplicates_from: None,
             partition,

@@ -43,7 +43,7 @@ const TAGS: &[TagHelp] = &[
     tag_help(
         "sink",
         "type contract name on mode key by delete partition metadata allow_empty allow_overlap \
-         allow_late per_batch retract",
+         allow_late allow_new_writer per_batch retract",
         "Writes the rows of the step above it.",
     ),
     tag_help(
@@ -255,6 +255,7 @@ pub(super) fn values(tag: &str, argument: &str) -> Vec<String> {
         ("source" | "sink", "compression") => &["auto", "none", "gzip", "zstd"],
         ("source" | "sink", "header" | "stream" | "metadata" | "stop_at_empty")
         | ("sink", "allow_empty" | "allow_overlap" | "allow_late" | "per_batch" | "retract")
+        | ("sink", "allow_new_writer")
         | ("range", "exclusive") => &["true", "false"],
         _ => &[],
     };

@@ -30,7 +30,7 @@ Contract: Contact
 Contract: Hashed
   id     int64   @required
   email  string  @pii(email) @mask(hash) @format(email)
-  phone  int64   @pii(phone) @mask(hash)
+  phone  int64   @pii(phone) @mask(null)
 ";
 
 const ROWS: &str = "@source(type=csv, path=\"rows.csv\", contract=Row) as rows";
@@ -306,7 +306,8 @@ fn a_reader_gets_masked_fields_as_they_are_stored() {
         ("b", &["@source(a)", "@sink"]),
     ]));
     let stored = contract(&source);
-    assert_eq!(stored.field("phone").unwrap().ty, DataType::String);
+    assert_eq!(stored.field("phone").unwrap().ty, DataType::Int64);
+    assert!(stored.field("id").unwrap().is_required());
     assert_eq!(stored.field("email").unwrap().rules.format, None);
     assert!(stored.sensitive_fields().is_empty());
 }

@@ -147,6 +147,7 @@ pub fn is_default_argument(name: &str, value: &str) -> bool {
                     | "allow_empty"
                     | "allow_overlap"
                     | "allow_late"
+                    | "allow_new_writer"
                     | "per_batch",
                 "false"
             )

@@ -33,6 +33,9 @@ pub struct SinkNode {
     /// Whether a row is applied even if the tombstones cannot rule out a newer delete.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_late: bool,
+    /// Whether an append may start beside a stored writer that could be its earlier name.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_new_writer: bool,
     /// The nodes whose keys are deleted from the target unless the run writes a row for them. If
     /// there are any, [`SinkNode::mode`] has a `delete` condition, so that it accepts deletes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

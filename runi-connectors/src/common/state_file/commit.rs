@@ -1,7 +1,7 @@
 //! Plans the change of a state file in phase one, and commits it in phase two.
 
 use super::claim::{Claim, ClaimScope};
-use super::witness::{Witness, WitnessChange};
+use super::witness::{Witness, WitnessChange, forget_loads};
 use super::{StateDocument, StateFile};
 use crate::object::ObjectStores;
 use runi_io::StorageError;
@@ -71,8 +71,8 @@ impl StateWriter {
             forget_interval(state.as_mut(), &self.spec);
         }
 
-        // Appending could duplicate the rows of a table that no state accounts for, and replacing
-        // them could lose some. A quarantine may have those of a failed run.
+        // Appending could duplicate the rows of a table that no state accounts for. A quarantine
+        // may have those of a failed run.
         let is_unaccounted = has_output
             && self.appends_to_own_table()
             && !self.is_recorded(&document)
@@ -146,10 +146,8 @@ impl StateWriter {
 
     /// The rows that an earlier load of this interval may have written without recording them.
     fn unrecorded_rows(&self, document: &StateDocument) -> ReplacedRows {
-        let was_interrupted = self.was_interrupted(document);
-        if self.appends_to_own_table() && (was_interrupted || !self.is_recorded(document)) {
-            ReplacedRows::All
-        } else if self.spec.tags_interval_rows() && was_interrupted {
+        let is_unrecorded = self.appends_to_own_table() && !self.is_recorded(document);
+        if is_unrecorded || self.spec.tags_interval_rows() && self.was_interrupted(document) {
             ReplacedRows::Interval(self.spec.load)
         } else {
             ReplacedRows::None
@@ -184,7 +182,7 @@ pub(crate) struct PlannedLoad {
     sink: String,
     document: StateDocument,
     /// The last load of the same interval, if its rows are still there.
-    pub(super) previous: Option<LoadRecord>,
+    pub(crate) previous: Option<LoadRecord>,
     commit: StateCommit,
 }
 
@@ -211,7 +209,17 @@ impl PlannedLoad {
     ) -> Result<StateCommit, StorageError> {
         let mut commit = self.commit;
         commit.changes = changes;
-        if commit.plan.action != LoadAction::RecordOnly {
+        if commit.plan.action == LoadAction::RecordOnly {
+            // Otherwise, the changes of other tools would keep the scenario stale.
+            commit.witness =
+                witness
+                    .filter(|change| !change.corrections.is_empty())
+                    .map(|change| WitnessChange {
+                        written: Vec::new(),
+                        removed: Vec::new(),
+                        ..change
+                    });
+        } else {
             commit.witness = witness;
             if let Some(scope) = scope {
                 commit.plan_claim(scope, &self.document.claims);
@@ -323,16 +331,14 @@ impl StateCommit {
             return Ok(outcome);
         }
 
-        let stamps = match self.witness {
-            Some(_) => stamps()?,
-            None => Vec::new(),
-        };
+        let has_files = self.witness.is_some() && self.plan.action != LoadAction::RecordOnly;
+        let stamps = if has_files { stamps()? } else { Vec::new() };
         let is_recorded = self
             .file
             .update(stores, |document| self.record(document, &stamps))?;
 
         // A single file is complete without its state, whose witness is now out of date.
-        let is_single_file = self.claim.is_none() && self.witness.is_some();
+        let is_single_file = self.claim.is_none() && has_files;
         if is_recorded || is_single_file {
             return Ok(outcome);
         }
@@ -396,7 +402,7 @@ impl StateCommit {
         stamps: &[Option<Fingerprint>],
     ) -> Result<DatasetState, UpdateError> {
         let update = &self.plan.update;
-        let current = self.state_as_planned(document);
+        let mut current = self.state_as_planned(document);
         let mut changes = self.changes.clone();
 
         let Some(change) = &self.witness else {
@@ -407,6 +413,7 @@ impl StateCommit {
         let mut witness = Witness::of(current.as_ref());
         if update.is_next(current.as_ref()) {
             change.correct(&mut witness);
+            forget_loads(current.as_mut(), &change.lost_loads);
         }
         changes
             .replaced_loads

@@ -4,7 +4,9 @@ use super::claim::ClaimScope;
 use super::commit::PlannedLoad;
 use super::intervals::read_template;
 use super::listing::{ListedFile, find_file};
-use super::witness::{FileContent, FileEntry, Survey, Witness, WitnessChange, key_of};
+use super::witness::{
+    FileContent, FileEntry, Survey, Witness, WitnessChange, forget_loads, key_of,
+};
 use super::{
     StateCommit, StateDocument, StateFile, StateWriter, count_interval_rows, is_template,
     list_directory, load_intervals, locate,
@@ -63,7 +65,9 @@ impl Observation {
         loop {
             let survey = Survey::of(stores, output, kind.list(stores, output)?, &document)?;
             // A commit between the two reads looks like lost partitions, or like a lost state.
-            if survey.integrity == RowIntegrity::Diverged && listings < MAX_LISTINGS {
+            let has_loss =
+                survey.integrity == RowIntegrity::Diverged || !survey.lost_loads.is_empty();
+            if has_loss && listings < MAX_LISTINGS {
                 let latest = file.read(stores)?;
                 if latest != document {
                     (document, listings) = (latest, listings + 1);
@@ -99,8 +103,11 @@ impl Observation {
     }
 
     fn stored(&self) -> StoredDataset {
+        let mut state = self.document.trusted_state();
+        forget_loads(state.as_mut(), &self.survey.lost_loads);
+
         StoredDataset {
-            state: self.document.trusted_state(),
+            state,
             integrity: self.survey.integrity,
             has_rows: self.survey.has_rows(),
         }
@@ -436,7 +443,10 @@ impl FileLoad<'_> {
         }
 
         let Survey {
-            files, corrections, ..
+            files,
+            corrections,
+            lost_loads,
+            ..
         } = self.survey;
         let entry = |file: &NewFile| {
             let (key, mut entry) = file.entry(spec);
@@ -448,6 +458,7 @@ impl FileLoad<'_> {
         };
         let witness = WitnessChange {
             corrections,
+            lost_loads,
             written: written.iter().map(entry).collect(),
             removed,
         };

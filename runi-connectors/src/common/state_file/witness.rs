@@ -101,6 +101,8 @@ impl Witness {
 pub(super) struct WitnessChange {
     /// See [`Survey::corrections`].
     pub(super) corrections: BTreeMap<Fingerprint, Option<FileEntry>>,
+    /// See [`Survey::lost_loads`].
+    pub(super) lost_loads: BTreeSet<LoadId>,
     /// In the order of their names. Their stamps are only known once they are committed.
     pub(super) written: Vec<(Fingerprint, FileEntry)>,
     pub(super) removed: Vec<Fingerprint>,
@@ -152,6 +154,8 @@ pub(super) struct Survey {
     pub(super) files: BTreeMap<String, FileEntry>,
     /// The entries in which the witness is out of date. `None` stands for a missing file.
     pub(super) corrections: BTreeMap<Fingerprint, Option<FileEntry>>,
+    /// The intervals whose files are all gone, as after a retention job.
+    pub(super) lost_loads: BTreeSet<LoadId>,
     pub(super) integrity: RowIntegrity,
 }
 
@@ -188,16 +192,22 @@ impl Survey {
         }
 
         // A load that has claimed a file may also have deleted it.
-        let has_lost_load = missing
+        let lost: BTreeSet<Option<LoadId>> = missing
             .0
             .iter()
-            .any(|(key, entry)| entry.is_loaded && claim_of(*key).is_none());
+            .filter(|(key, entry)| entry.is_loaded && claim_of(**key).is_none())
+            .map(|(_, entry)| entry.load)
+            .collect();
+        let is_partial = |entry: &FileEntry| entry.load.is_some() && lost.contains(&entry.load);
+        if !lost.contains(&None) && !survey.files.values().any(is_partial) {
+            survey.lost_loads = lost.iter().flatten().copied().collect();
+        }
         is_modified |= !missing.0.is_empty();
         survey
             .corrections
             .extend(missing.0.into_keys().map(|key| (key, None)));
 
-        survey.integrity = survey.judge(document, has_lost_load, is_modified);
+        survey.integrity = survey.judge(document, !lost.is_empty(), is_modified);
         Ok(survey)
     }
 
@@ -221,9 +231,11 @@ impl Survey {
             };
         }
 
+        // If only whole intervals are gone, the state still describes the others.
+        let has_unknown_loss = has_lost_load && self.lost_loads.is_empty();
         if has_lost_load && self.files.is_empty() {
             RowIntegrity::Emptied
-        } else if has_lost_load || claims.iter().any(|claim| claim.scope == ClaimScope::All) {
+        } else if has_unknown_loss || claims.iter().any(|claim| claim.scope == ClaimScope::All) {
             RowIntegrity::Diverged
         } else if is_modified {
             RowIntegrity::Modified
@@ -234,6 +246,19 @@ impl Survey {
 
     pub(super) fn has_rows(&self) -> bool {
         self.files.iter().any(|(name, entry)| entry.has_rows(name))
+    }
+}
+
+/// Removes the intervals with these IDs from all writers, so that they are missing again.
+pub(super) fn forget_loads(state: Option<&mut DatasetState>, loads: &BTreeSet<LoadId>) {
+    let Some(state) = state.filter(|_| !loads.is_empty()) else {
+        return;
+    };
+
+    for writer in state.writers.values_mut() {
+        let seed = writer.seed;
+        let intervals = &mut writer.intervals.0;
+        intervals.retain(|interval, _| !loads.contains(&LoadId::of_interval(seed, *interval)));
     }
 }
 

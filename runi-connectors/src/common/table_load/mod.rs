@@ -121,8 +121,8 @@ struct PlannedLoad {
     plan: LoadPlan,
     /// `None` if the rows are not tagged.
     tag: Option<LoadTag>,
-    /// Whether the state records rows for the load that this one replaces.
-    replaces_known_rows: bool,
+    /// The number of rows that the state records for the load that this one replaces.
+    recorded_rows: u64,
     integrity: RowIntegrity,
     table_existed: bool,
 }
@@ -357,7 +357,7 @@ impl<'a> DefinedTable<'a> {
         Ok(Some(PlannedLoad {
             plan,
             tag,
-            replaces_known_rows: previous.is_some_and(|previous| previous.rows > 0),
+            recorded_rows: previous.map_or(0, |previous| previous.rows),
             integrity: stored.integrity,
             table_existed: self.observed.catalog.tables.contains(&name),
         }))
@@ -447,13 +447,15 @@ impl<'a> DefinedTable<'a> {
 
         let is_by_tag = !matches!(replaced, ReplacedRows::None | ReplacedRows::All);
         let is_strict = spec.resolution == Resolution::Strict;
-        if is_by_tag && is_strict && cleared.count == 0 && self.may_have_lost_tags(planned)? {
+        let misses_rows = cleared.count == 0
+            || spec.mode == WriteMode::Append && cleared.count < planned.recorded_rows;
+        if is_by_tag && is_strict && misses_rows && self.may_have_lost_tags(planned)? {
             return Err(StateConflict::LoadNotFound.into());
         }
         Ok(cleared)
     }
 
-    /// Whether the rows to replace may still be in the table, although none has their tag.
+    /// Whether the rows to replace may still be in the table, but without their tag.
     /// Otherwise, an erasure or a retention job has deleted them.
     fn may_have_lost_tags(&mut self, planned: &PlannedLoad) -> Result<bool, StorageError> {
         let stored = &self.observed.stored;
@@ -463,8 +465,8 @@ impl<'a> DefinedTable<'a> {
         if stored.integrity == RowIntegrity::Diverged {
             return Ok(self.observed.greatest_tag.is_none());
         }
-        if !planned.replaces_known_rows || !self.has_load_column {
-            return Ok(planned.replaces_known_rows);
+        if planned.recorded_rows == 0 || !self.has_load_column {
+            return Ok(planned.recorded_rows > 0);
         }
 
         let table = self.writer.table();

@@ -77,8 +77,10 @@ pub(in crate::delta) async fn stored_dataset(
         (RowIntegrity::Emptied, Some(snapshot.version()))
     } else if is_diverged {
         (RowIntegrity::Diverged, Some(snapshot.version()))
-    } else if later.last_change.is_some() {
+    } else if later.has_foreign_change {
         (RowIntegrity::Modified, later.last_change)
+    } else if later.last_change.is_some() {
+        (RowIntegrity::Erased, later.last_change)
     } else {
         (RowIntegrity::Intact, None)
     };

@@ -10,8 +10,14 @@ use runi_io::dataset::DatasetState;
 use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
 
-/// The number of a stream's latest batches whose states are kept for restores.
+/// The number of the latest short-lived states that are kept for restores.
 const RETAINED_BATCHES: usize = 20;
+
+/// States above this size are short-lived, because keeping one for each load takes quadratic space.
+const LARGE_STATE_BYTES: usize = 16 * 1024;
+
+/// The number of versions between the large states that are kept nonetheless.
+const RESTORE_POINT_INTERVAL: u64 = 100;
 
 /// The content of [`DatasetState::witness`].
 #[derive(Debug, Serialize, Deserialize)]
@@ -22,7 +28,7 @@ pub(in crate::delta) struct Witness {
     /// In milliseconds since 1970.
     pub(super) committed_at: i64,
     pub(super) contents: TableContents,
-    /// The states of a stream's latest batches, oldest first. Later batches delete them.
+    /// The latest short-lived states, oldest first. Later loads delete them.
     batch_states: Vec<StateNumber>,
 }
 
@@ -66,14 +72,18 @@ impl Witness {
         }
     }
 
-    /// Takes over the batches of the `previous` state. Returns the state that drops out of them, to
-    /// be deleted after the commit.
+    /// Takes over the short-lived states of the `previous` one: those of a stream's batches, and
+    /// large ones. Returns the state that drops out of them, to be deleted after the commit.
     pub(in crate::delta) fn retire_batch(
         &mut self,
-        previous: Option<Self>,
-        is_batch: bool,
+        previous: Option<&DatasetState>,
+        is_stream: bool,
     ) -> Option<StateNumber> {
-        if let Some(previous) = previous {
+        let is_short_lived = is_stream
+            || !self.version.is_multiple_of(RESTORE_POINT_INTERVAL)
+                && previous.is_some_and(|state| state.encode().len() > LARGE_STATE_BYTES);
+
+        if let Some(previous) = previous.and_then(Self::of) {
             self.batch_states = previous.batch_states;
             // A state that also belongs to later versions, such as a compaction, expires with them.
             if previous.version + 1 != self.version {
@@ -82,7 +92,8 @@ impl Witness {
             }
         }
 
-        self.batch_states.extend(is_batch.then_some(self.number));
+        self.batch_states
+            .extend(is_short_lived.then_some(self.number));
         (self.batch_states.len() > RETAINED_BATCHES).then(|| self.batch_states.remove(0))
     }
 

@@ -178,6 +178,33 @@ fn a_load_is_replaced_after_some_of_its_rows_were_deleted() {
 }
 
 #[test]
+fn a_load_is_not_replaced_after_some_of_its_rows_have_lost_their_tags() {
+    let fixture = table();
+    fixture.load_of("a", &[1, 2]).run();
+    execute(&fixture, "update orders set _runi_load = null where id = 1");
+
+    let edited = fixture.load_of("a", &[1, 2]).with_code("second");
+
+    assert_eq!(edited.rejection(), "E0841");
+}
+
+#[test]
+fn a_forgotten_day_only_loses_rows_if_it_is_forced() {
+    let fixture = table();
+    for day in [2, 3, 1] {
+        load_day(&fixture, day);
+    }
+    execute(&fixture, "delete from orders where id = 1");
+    assert_eq!(integrity(&fixture), Diverged);
+
+    let mut expired = fixture.load_of("expired", &[]).during(DAYS[1]);
+    assert_eq!(expired.rejection(), "E0842");
+
+    expired.batch.is_forced = true;
+    assert_eq!(expired.run(), [0, 0, 1]);
+}
+
+#[test]
 fn a_swapped_keyed_table_has_diverged() {
     let fixture = table();
     fixture.load_of("a", &[1]).with_key("id").run();

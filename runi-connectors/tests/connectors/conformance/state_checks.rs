@@ -302,10 +302,13 @@ pub(super) fn a_changed_mask_is_rejected_if_rows_are_kept(fixture: &Fixture) {
 }
 
 pub(super) fn a_full_refresh_deletes_all_rows_and_checkpoints(fixture: &Fixture) {
-    let mut first = fixture.load_of("a", &[1, 2]);
-    first.batch.checkpoint = Some(first_checkpoint());
-    first.run();
-    fixture.load_of("b", &[3]).run();
+    fixture.load_of("a", &[1, 2]).run();
+    let mut last = fixture.load_of("b", &[3]);
+    last.batch.checkpoint = Some(CheckpointChange {
+        found: [].into(),
+        ..first_checkpoint()
+    });
+    last.run();
     let rows = fixture.count_rows();
     assert_eq!(rows, fixture.ids().len() as u64);
 

@@ -121,11 +121,52 @@ fn a_missing_partition_is_loaded_again() {
     fixture.load_of("b", &[2]).during(DAYS[1]).run();
 
     fs::remove_file(partition(&fixture, 1)).unwrap();
-    assert_eq!(fixture.stored().integrity, RowIntegrity::Diverged);
+    assert_eq!(fixture.stored().integrity, RowIntegrity::Modified);
+    assert_eq!(intervals(fixture.stored()), DAYS[1..]);
 
     first.run();
     assert_eq!(fixture.ids(), [1, 2]);
     assert_eq!(fixture.stored().integrity, RowIntegrity::Intact);
+    assert_eq!(intervals(fixture.stored()), DAYS);
+}
+
+#[test]
+fn a_repeated_batch_records_a_foreign_change() {
+    let fixture = partitions();
+    fixture.load_of("a", &[1]).during(DAYS[0]).run();
+    let second = fixture.load_of("b", &[2]).during(DAYS[1]);
+    second.run();
+
+    fs::remove_file(partition(&fixture, 1)).unwrap();
+    commit(&fixture.reconnect(), &second.prepare_and_crash());
+
+    assert_eq!(fixture.stored().integrity, RowIntegrity::Intact);
+    assert_eq!(intervals(fixture.stored()), DAYS[1..]);
+}
+
+#[test]
+fn an_expired_partition_stays_missing_after_the_next_load() {
+    let fixture = partitions();
+    fixture.load_of("a", &[1]).during(DAYS[0]).run();
+    fixture.load_of("b", &[2]).during(DAYS[1]).run();
+
+    fs::remove_file(partition(&fixture, 1)).unwrap();
+    fixture.load_of("c", &[3]).during("2026-01-03").run();
+
+    assert_eq!(intervals(fixture.stored()), [DAYS[1], "2026-01-03"]);
+}
+
+#[test]
+fn a_partly_missing_interval_does_not_lose_its_other_partitions() {
+    let fixture = partitions();
+    fixture.load_of("a", &[1, 2]).during(DAYS[0]).run();
+    fixture.load_of("b", &[3]).during(DAYS[1]).run();
+
+    fs::remove_file(partition(&fixture, 1)).unwrap();
+    assert_eq!(fixture.stored().integrity, RowIntegrity::Diverged);
+
+    let expired = fixture.load_of("c", &[]).during(DAYS[0]);
+    assert_eq!(expired.rejection(), "E0842");
 }
 
 #[test]

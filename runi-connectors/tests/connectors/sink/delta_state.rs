@@ -34,6 +34,7 @@ type ForeignChange = fn(&Table);
 /// One run of the only writer.
 #[derive(Clone)]
 struct Load {
+    scenario: &'static str,
     mode: WriteMode,
     /// A day in January.
     day: Option<u32>,
@@ -47,6 +48,7 @@ struct Load {
 
 fn append(inputs: &'static str) -> Load {
     Load {
+        scenario: "load",
         mode: WriteMode::Append,
         day: None,
         inputs,
@@ -142,7 +144,7 @@ impl Table {
         let path = interval.map_or(self.template.to_owned(), |day| day.in_path(self.template));
         let is_per_interval = path != self.template;
         let dataset = DatasetSpec {
-            scenario: "load".to_owned(),
+            scenario: load.scenario.to_owned(),
             writer: "writer".to_owned(),
             interval,
             is_per_interval,
@@ -444,6 +446,23 @@ fn intervals_without_load_ids_are_not_appended_again() {
 }
 
 #[test]
+fn intervals_that_were_rewritten_without_load_ids_are_not_appended_again() {
+    // After a replacement, even a new day fails, because its commit would forget the others.
+    for (operation, number) in [
+        ("MERGE", 1),
+        ("CREATE OR REPLACE TABLE", 1),
+        ("CREATE OR REPLACE TABLE", 3),
+    ] {
+        let table = Table::with_days(2);
+        let mut actions = table.removals(&[0, 1]);
+        actions.push(table.foreign_file("copy.parquet", &ids(&[1, 2]), true));
+        table.foreign(operation, json!({}), actions);
+
+        table.assert_fails(&day(number, "b"), &ids(&[number.into()]), "E0841");
+    }
+}
+
+#[test]
 fn the_last_load_is_replaced_after_a_compaction_but_not_after_a_foreign_one() {
     let table = Table::at("t");
     table.load(&append("a"), &ids(&[1]));
@@ -687,6 +706,40 @@ fn tables_of_single_intervals_share_one_state() {
     assert_eq!(table.load(&day(1, "b"), &ids(&[3, 4])), changes(2, 0, 1));
     assert_eq!(table.rows_at("days/2026-01-01"), ["3", "4"]);
     assert_eq!(table.count_rows(), 3);
+}
+
+#[test]
+fn the_table_of_an_interval_keeps_the_rows_of_other_tools() {
+    let table = Table::at("days/${start}");
+    table.load(&day(1, "a"), &ids(&[1]));
+    // Foreign commits go to `t`.
+    std::os::unix::fs::symlink("days/2026-01-01", table.root.path().join("t")).unwrap();
+    table.foreign_append(9);
+
+    assert_eq!(table.load(&day(1, "b"), &ids(&[2])), changes(1, 0, 1));
+    assert_eq!(table.rows_at("days/2026-01-01"), ["2", "9"]);
+
+    let mut actions = table.removals(&[2]);
+    actions.push(table.foreign_file("copy.parquet", &ids(&[2]), true));
+    table.foreign("MERGE", json!({}), actions);
+    table.assert_fails(&day(1, "c"), &ids(&[2]), "E0841");
+}
+
+#[test]
+fn only_the_latest_large_states_are_kept() {
+    let table = Table::at("t");
+    let scenario: &'static str = "long name ".repeat(2000).leak();
+    for number in 1..=22 {
+        let load = Load {
+            scenario,
+            ..day(number, "a")
+        };
+        table.load(&load, &ids(&[number.into()]));
+    }
+
+    let exists = [0, 1, 2].map(|version| table.state_file(version).exists());
+    assert_eq!(exists, [true, false, true]);
+    assert_eq!(table.status(), (RowIntegrity::Intact, 22));
 }
 
 #[test]

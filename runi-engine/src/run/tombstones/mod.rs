@@ -20,7 +20,7 @@ use arrow::datatypes::SchemaRef;
 use markers::{HistoryWriter, end_open_versions};
 use runi_io::dataset::{Resolution, StoredTombstones};
 use runi_io::sink::SinkWriter;
-use runi_model::ir::{SinkNode, WriteMode};
+use runi_model::ir::{Pipeline, SinkNode, SourceNode, WriteMode};
 use std::sync::{Arc, Mutex};
 use writer::TombstoneWriter;
 
@@ -33,13 +33,24 @@ pub(super) type SharedTombstones = Arc<Mutex<Option<StoredTombstones>>>;
 /// # Errors
 /// If a CDC snapshot cannot read the versions that it has to end.
 pub(super) fn wrap(
+    pipeline: &Pipeline,
     sink: &SinkNode,
     schema: &SchemaRef,
     context: &RunContext,
     mut output: Box<dyn SinkWriter>,
 ) -> Result<Box<dyn SinkWriter>, EngineError> {
     if let Some(shared) = context.datasets.tombstones(sink) {
-        output = Box::new(TombstoneWriter::new(sink, context, shared, output));
+        // A retraction only guards against older versions that arrive later. If there can be none,
+        // its tombstone would merely hide a version whose ordering value has been corrected.
+        let adds_deletes =
+            sink.mode.requested_delete().is_some() || !reads_current_versions(pipeline);
+        output = Box::new(TombstoneWriter::new(
+            sink,
+            context,
+            shared,
+            adds_deletes,
+            output,
+        ));
     }
 
     let mode = context.connectors.written_mode(&sink.location, &sink.mode);
@@ -54,4 +65,23 @@ pub(super) fn wrap(
         end_open_versions(sink, schema, time, context, &mut *output)?;
     }
     Ok(Box::new(HistoryWriter(output)))
+}
+
+/// Whether each source is read as a whole, or is a cursor over a table with one row for each key.
+fn reads_current_versions(pipeline: &Pipeline) -> bool {
+    let is_current = |source: &SourceNode| {
+        let format = &source.location.format;
+        let is_table = format.is_database() || format.is_versioned();
+        let has_unique_key = source
+            .contract
+            .iter()
+            .flat_map(|binding| &binding.contract.keys)
+            .any(|key| key.primary && key.order.is_none());
+
+        !source.only_new && (source.since.is_none() || is_table && has_unique_key)
+    };
+
+    pipeline.stream.is_none()
+        && pipeline.interval.is_none()
+        && pipeline.sources().all(|(_, source)| is_current(source))
 }

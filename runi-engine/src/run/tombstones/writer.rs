@@ -40,6 +40,8 @@ pub(super) struct TombstoneWriter {
     is_reset: bool,
     conflict: Option<StateConflict>,
     accepts_conflicts: bool,
+    /// Whether the deletes of an upsert become tombstones.
+    adds_deletes: bool,
     is_history: bool,
     capacity: usize,
     /// Set if a key or an ordering value is sensitive.
@@ -59,6 +61,7 @@ impl TombstoneWriter {
         sink: &SinkNode,
         context: &RunContext,
         shared: SharedTombstones,
+        adds_deletes: bool,
         output: Box<dyn SinkWriter>,
     ) -> Self {
         let mask_key = context.mask_keys.hashes.as_ref();
@@ -85,6 +88,7 @@ impl TombstoneWriter {
             is_reset,
             conflict: (is_reset && may_have_deletes).then_some(StateConflict::TombstonesUnusable),
             accepts_conflicts: sink.allow_late || context.resolution == Resolution::Adopt,
+            adds_deletes,
             is_history: matches!(sink.mode, WriteMode::History { .. }),
             capacity: match context.stream {
                 Some(_) => STREAM_CAPACITY,
@@ -126,7 +130,7 @@ impl TombstoneWriter {
                 .is_some();
             is_kept.push(!is_obsolete);
 
-            if change.is_delete && change.position != NULL {
+            if self.adds_deletes && change.is_delete && change.position != NULL {
                 self.next.add_latest_delete(change.key, change.position);
             }
             if !is_obsolete {

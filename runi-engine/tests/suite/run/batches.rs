@@ -230,7 +230,17 @@ fn externally_moved_rows_are_not_replaced() {
 #[test]
 fn two_projects_and_two_sinks_have_their_own_batches() {
     let fixture = fixture();
-    let pipeline = &fixture.pipelines()[0];
+    let pipeline = &mut fixture.pipelines()[0];
+    let run_in = |project: &str| {
+        let options = RunOptions::new(fixture.root(), project, file_connectors());
+        run(pipeline, &options).error
+    };
+    assert!(run_in("one").is_none());
+    assert_eq!(run_in("two").unwrap().code(), "E0841");
+
+    for sink in &mut pipeline.sinks {
+        sink.allow_new_writer = true;
+    }
     for (project, rows) in [("one", 2), ("two", 4), ("one", 4), ("two", 4)] {
         let options = RunOptions {
             project: project.to_owned(),

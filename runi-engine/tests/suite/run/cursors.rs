@@ -221,9 +221,9 @@ fn too_many_rows_to_list_are_verified_as_a_whole() {
 fn fingerprints_of_sensitive_rows_are_keyed() {
     let fixture = fixture(KEY, "since=at", "merge");
     fixture.replace(CONTRACT, "v int64", "v string @pii(pay) @mask(redact)");
+    load(&fixture, &format!("1,{NOON},secret-1111\n"));
     assert!(fixture.pipelines()[0].mask_key.is_some());
 
-    load(&fixture, &format!("1,{NOON},secret-1111\n"));
     let record = load(&fixture, &format!("1,{NOON},secret-2222\n"));
     assert_eq!(counts(&record, "src#since"), [1, 1, 0, 0]);
     assert!(!checkpoints(&fixture).contains("\"key\":null"));

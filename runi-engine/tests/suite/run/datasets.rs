@@ -480,9 +480,12 @@ fn appended_rows_of_older_code_are_reported_until_they_are_adopted() {
 #[test]
 fn a_new_table_beside_an_upsert_is_filled_unless_its_files_are_gone() {
     let contract = "Contract: Item\n  @key(id, duplicates=keep_last, order=n)\n  \
-        id int64 @required\n  n int64 @required\n";
+        id int64 @required\n  n int64 @required\n\n\
+        Contract: Event\n  id int64 @required\n  n int64 @required\n";
+    // The source of a stream cannot have a key without a window.
+    let stream = STREAM.replace("Item", "Event");
 
-    for source in [NEW_FILES, STREAM] {
+    for source in [NEW_FILES, stream.as_str()] {
         let (first, second) = (table("dst", "mode=merge"), table("new", "mode=merge"));
         let fixture = fixture(contract, &[source, &first]);
         for id in 1..=2 {

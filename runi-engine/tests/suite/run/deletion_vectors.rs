@@ -112,10 +112,11 @@ fn only_a_sink_that_asks_for_them_enables_vectors() {
 }
 
 #[test]
-fn a_deleted_row_is_not_newer_than_a_late_one() {
+fn a_deleted_row_only_returns_with_a_newer_version() {
     let fixture = fixture(FEATURE);
     assert_eq!(load(&fixture, "0,6,-1\n"), "99,99");
-    assert_eq!(load(&fixture, "0,1,10\n1,1,10\n"), "100,109");
+    assert_eq!(load(&fixture, "0,1,10\n1,1,10\n"), "99,99");
+    assert_eq!(load(&fixture, "0,7,10\n1,1,10\n"), "100,109");
 }
 
 #[test]

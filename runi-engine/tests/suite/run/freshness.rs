@@ -120,6 +120,7 @@ fn describe(notice: &BackfillNotice) -> String {
         BackfillNotice::Gaps(gaps) => format!("missing {} to {}", gaps[0].0, gaps[0].1),
         BackfillNotice::OlderCode { count, .. } => format!("{count} of older code"),
         BackfillNotice::NotReloaded { interval } => format!("{interval} is not reloaded"),
+        BackfillNotice::Overwritten { first, last } => format!("overwritten {first} to {last}"),
         other => format!("{other:?}"),
     }
 }
@@ -219,8 +220,8 @@ fn what_depends_on_the_clock_is_never_fresh() {
         (FEATURE, "v = least(v, 10)", "day = current_date", "clock"),
         (
             "contracts/item.contract",
-            "Item\n",
-            "Item\n  @rule \"past\": day < current_date\n",
+            "int64  @required\n",
+            "int64  @required\n  @rule \"past\": day < current_date\n",
             "clock",
         ),
     ] {
@@ -308,6 +309,19 @@ fn a_confined_reader_repeats_only_the_corrected_day() {
 }
 
 #[test]
+fn the_lookback_finds_late_rows_in_a_later_upstream_day() {
+    let totals = TOTALS
+        .replace("day <= $start", "day >= $start and day < $end")
+        .replace("@interval(day)", "@interval(day, lookback=1)");
+    let fixture = workspace(&format!("{LOAD}{totals}"));
+    Command::new(&fixture).days(3, 3).run();
+
+    fixture.write("in/2026-01-04.csv", "day,v\n2026-01-03,5\n2026-01-04,1\n");
+    Command::new(&fixture).run();
+    assert_eq!(values(&fixture, "out/totals", "total"), ["6", "1"]);
+}
+
+#[test]
 fn gaps_and_older_code_are_named_but_only_a_range_loads_them() {
     let fixture = workspace(LOAD);
     Command::new(&fixture).days(1, 1).run();
@@ -387,6 +401,32 @@ fn later_days_of_an_upsert_win_again_after_a_correction() {
 }
 
 #[test]
+fn later_days_of_an_upsert_stay_stale_until_they_are_repeated() {
+    let fixture = workspace(&LOAD.replace("mode=append", "mode=merge"));
+    fixture.replace("contracts/item.contract", "Item\n", "Item\n  @key(v)\n");
+    Command::new(&fixture).days(1, 4).run();
+
+    fixture.write("in/2026-01-02.csv", "day,v\n2026-01-02,1\n2026-01-02,2\n");
+    assert_eq!(Command::new(&fixture).days(2, 2).run(), ["load 02"]);
+    let (_, notices) = Command::new(&fixture).run_with_notices();
+    assert_eq!(notices, ["overwritten 2026-01-03 to 2026-01-04"]);
+
+    let backfill = Command::new(&fixture).days(3, 4);
+    assert_eq!(backfill.run(), ["load 03", "load 04"]);
+    assert_eq!(backfill.run(), NOTHING);
+}
+
+#[test]
+fn the_days_that_a_full_refresh_has_not_reached_are_named() {
+    let fixture = workspace(LOAD);
+    Command::new(&fixture).days(1, 4).run();
+    Command::new(&fixture).days(3, 3).full_refresh().run();
+
+    let (_, notices) = Command::new(&fixture).run_with_notices();
+    assert_eq!(notices, ["missing 2026-01-01 to 2026-01-02"]);
+}
+
+#[test]
 fn a_full_refresh_loads_all_days_that_the_table_has() {
     let fixture = workspace(LOAD);
     Command::new(&fixture).days(1, 1).run();
@@ -397,6 +437,16 @@ fn a_full_refresh_loads_all_days_that_the_table_has() {
     refresh.options.jobs = 4;
     assert_eq!(refresh.run(), ["load 01", "load 03"]);
     assert_eq!(values(&fixture, "out/mid", "v"), ["5", "1"]);
+}
+
+#[test]
+fn a_full_refresh_loads_the_days_that_an_earlier_one_has_not_reached() {
+    let fixture = workspace(LOAD);
+    Command::new(&fixture).days(1, 2).run();
+    Command::new(&fixture).days(1, 1).full_refresh().run();
+
+    let refresh = Command::new(&fixture).full_refresh();
+    assert_eq!(refresh.run(), ["load 01", "load 02"]);
 }
 
 #[test]

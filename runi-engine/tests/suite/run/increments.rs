@@ -322,8 +322,20 @@ fn a_filtered_update_deletes_the_old_version() {
 }
 
 #[test]
+fn a_retraction_does_not_hide_the_correction_of_a_snapshot() {
+    let source = ORDERS.replace(", since=last", "");
+    let fixture = workspace(&[&source], &["@do keep where at < 900"], MERGE);
+    assert_eq!(load(&fixture, 9, &[open(1)]), ["0"]);
+
+    std::fs::remove_file(fixture.path("in/9.jsonl")).unwrap();
+    assert_eq!(load(&fixture, 1, &[open(1)]), ["0", "1"]);
+}
+
+#[test]
 fn a_changed_filter_deletes_the_rows_that_it_now_drops() {
-    let fixture = workspace(&[ORDERS], &["@do keep where amount > 0"], MERGE);
+    // Only a cursor column makes a changed scenario read everything again.
+    let source = ORDERS.replace("since=last", "since=at");
+    let fixture = workspace(&[&source], &["@do keep where amount > 0"], MERGE);
     assert_eq!(load(&fixture, 1, &[open(1), closed(2)]), ["0", "1", "2"]);
 
     fixture.replace("features/load.dsl", "@do keep where amount > 0", OPEN);

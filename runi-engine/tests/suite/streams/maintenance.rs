@@ -37,8 +37,8 @@ fn ids(fixture: &Fixture, table: &str) -> Vec<u64> {
 
 fn count(fixture: &Fixture, table: &str, part: &str) -> usize {
     fixture
-        .files(table)
-        .iter()
+        .contents(table)
+        .keys()
         .filter(|name| name.contains(part))
         .count()
 }

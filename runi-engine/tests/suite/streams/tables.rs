@@ -166,8 +166,8 @@ fn a_table_gets_log_checkpoints_and_loses_old_stream_checkpoints() {
     }
     let count = |part: &str| {
         fixture
-            .files("out/table")
-            .iter()
+            .contents("out/table")
+            .keys()
             .filter(|name| name.contains(part))
             .count()
     };

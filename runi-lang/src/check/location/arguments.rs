@@ -54,6 +54,7 @@ impl EndpointArguments<'_, '_> {
                 "allow_empty",
                 "allow_overlap",
                 "allow_late",
+                "allow_new_writer",
                 "per_batch",
                 "retract",
             ]
@@ -641,6 +642,7 @@ impl EndpointArguments<'_, '_> {
                 "`mode=merge` or `mode=replace`",
             ),
             ("allow_overlap", &[SinkMode::Replace], "`mode=replace`"),
+            ("allow_new_writer", &[SinkMode::Append], "`mode=append`"),
             (
                 "allow_late",
                 &[SinkMode::Merge, SinkMode::History],
@@ -722,6 +724,7 @@ impl EndpointArguments<'_, '_> {
                 "allow_empty",
                 "allow_overlap",
                 "allow_late",
+                "allow_new_writer",
                 "per_batch",
                 "retract",
             ],

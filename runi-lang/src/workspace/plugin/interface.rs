@@ -34,6 +34,7 @@ const RESERVED: &[&str] = &[
     "allow_empty",
     "allow_overlap",
     "allow_late",
+    "allow_new_writer",
     "per_batch",
     "retract",
     "cursor",

@@ -262,6 +262,14 @@ impl History {
             "runi run load --full-refresh" => vec![Step::Run(Command::FullRefresh)],
             "--adopt" if message.contains("may duplicate") => vec![Step::AdoptAtRisk],
             "--adopt" | "runi run load --adopt" => vec![Step::Run(Command::Adopt)],
+            "--force" => vec![Step::Run(match failed {
+                Command::Backfill { first, last, .. } => Command::Backfill {
+                    first,
+                    last,
+                    is_forced: true,
+                },
+                _ => Command::Force,
+            })],
             "allow_empty=true" => {
                 let settings = Settings {
                     allows_empty: true,

@@ -249,6 +249,10 @@ impl Model {
             "E0840" | "E0841" if command == Command::Adopt => false,
             "E0840" => self.table.has_rows() && earlier.any(|old| self.conflicts(*old)),
             "E0841" => self.table.is_disturbed,
+            // A directory also forgets the day of a load that has crashed.
+            "E0842" if message.contains("does not record") => {
+                self.table.is_disturbed || self.storage == Storage::Parquet
+            }
             "E0842" => !self.settings.allows_empty && self.empties(&[day]),
             _ => {
                 let is_wide = self.settings.code.has_wide_type;
