@@ -72,6 +72,11 @@ impl<'a> GapCollector<'a> {
                 sink.contract.is_some() && sink.mode.requested_delete().is_some(),
                 "deletes that have only their key: each delete must satisfy the whole contract",
             ),
+            (
+                sink.writes_tombstones(),
+                "tombstones: a late change can undo an earlier run's delete, or its update that \
+                 changed nothing",
+            ),
         ]);
     }
 

@@ -103,6 +103,32 @@ fn a_source_that_the_database_cannot_read_names_its_table() {
 }
 
 #[test]
+fn an_ordered_merge_with_deletes_warns_about_late_changes() {
+    let space = Space::rows_with(
+        ROWS,
+        &[
+            (
+                "name  string",
+                "name  string @required\n  version  int64 @required",
+            ),
+            (
+                "@version(1.0.0)",
+                "@version(1.0.0)\n  @key(id, duplicates=keep_last, order=version)",
+            ),
+            (
+                r#"type=csv, path="out/rows.csv""#,
+                r#"type=delta, path="out/rows", contract=Row, mode=merge, delete="name = 'gone'""#,
+            ),
+        ],
+    );
+
+    space
+        .runi(&DUCKDB)
+        .exits(0)
+        .stderr_has(&["warning[W1704]", "leaves out tombstones"]);
+}
+
+#[test]
 fn sql_and_its_dialect_need_each_other() {
     let space = Space::rows(ROWS);
     space

@@ -62,6 +62,7 @@ fn the_files_of_earlier_versions_are_understood() {
         }
         runi(&["privacy", "decrypt", "tables/new", "--contract", "Visit"]).stdout_has(&["Grace"]);
         runi(&["runs", "--verify"]);
-        assert_eq!(space.records().len(), 8);
+        // Unpacking gave the input of the first day a new timestamp, so that day was checked again.
+        assert_eq!(space.records().len(), 9);
     }
 }

@@ -248,6 +248,11 @@ fn local_table(spec: &SourceSpec<'_>) -> Result<PathBuf, StorageError> {
     }
     check_inside(spec, &root)?;
     if !is_directory(&root.join("_delta_log"))? {
+        // The first load creates the directory for its staged files before it creates the table.
+        if has_only_hidden_entries(&root).map_err(StorageError::io("read", &root))? {
+            return Err(no_input(spec));
+        }
+
         let display_name = display_path(spec.root, &root);
         return Err(spec.bad_input(
             &display_name,
@@ -255,6 +260,15 @@ fn local_table(spec: &SourceSpec<'_>) -> Result<PathBuf, StorageError> {
         ));
     }
     root.canonicalize().map_err(StorageError::io("read", &root))
+}
+
+fn has_only_hidden_entries(directory: &Path) -> std::io::Result<bool> {
+    for entry in std::fs::read_dir(directory)? {
+        if !entry?.file_name().as_encoded_bytes().starts_with(b".") {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// A file of the log. It must be inside the directory of the table.

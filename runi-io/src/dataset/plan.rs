@@ -265,12 +265,14 @@ impl StoredDataset {
         };
 
         let identity = batch.identity.as_ref();
+        let tombstones = batch.tombstones.as_ref();
+        let original_rows = tombstones.and_then(|change| change.original_rows);
         let record = LoadRecord {
             code: spec.code,
             inputs: identity.map(|batch| Fingerprint::of([&batch.inputs])),
             scenario: identity.map(|batch| Fingerprint::of([&batch.scenario])),
             input_versions: batch.input_versions,
-            output: Fingerprint::of([&output.digest]),
+            output: original_rows.unwrap_or_else(|| Fingerprint::of([&output.digest])),
             rows: output.rows,
         };
         let previous = match spec.interval {

@@ -97,6 +97,7 @@ fn a_load_fails_if_the_tombstones_have_changed_since_it_read_them() {
             found,
             next: Some(StoredTombstones(inputs.as_bytes().into())),
             conflict: None,
+            original_rows: None,
         }),
         ..batch(inputs)
     };
@@ -485,6 +486,7 @@ mod layouts {
                 found: None,
                 next: Some(StoredTombstones(b"deletes".as_slice().into())),
                 conflict: None,
+                original_rows: None,
             }),
             ..batch("a")
         };

@@ -29,4 +29,8 @@ pub struct TombstoneChange {
     /// Why the rows might undo a delete, if the tombstones cannot rule that out.
     #[serde(skip)]
     pub conflict: Option<StateConflict>,
+    /// Identifies the rows before the tombstones have added markers to them. It replaces the digest
+    /// of the output, which differs when a load is repeated and finds its own tombstones.
+    #[serde(skip)]
+    pub original_rows: Option<Fingerprint>,
 }

@@ -611,16 +611,17 @@ def test_replication_slots(follower, tmp_path):
         rival.wait()
 
 
-def test_history_has_a_version_for_each_commit(follower):
+def test_history_has_a_version_for_each_commit(follower, tmp_path):
     publish(ORDERS, "insert into shop.orders values (1, 10, 'a'), (2, 20, 'a')")
     keeps = 'contract=Version, mode=history, delete="_deleted"'
     workspace = follower(
+        tmp_path,
         lines=[
             "@step(name=Versions)",
             "  @do rename _committed_at to valid_from",
             f'@sink(type=delta, path="out/versions", name=lake, {keeps})',
             f'@sink(type=postgres, connection=shop, table="shop.versions", name=copy, {keeps})',
-        ]
+        ],
     )
     workspace.write(
         "contracts/orders.contract",
@@ -633,9 +634,12 @@ def test_history_has_a_version_for_each_commit(follower):
     def assert_versions(expected):
         """Each version as its ID, its amount, and whether it is open."""
         workspace.run("run")
-        assert expected == sql(
-            "select id, amount, valid_to is null from shop.versions order by id, valid_from"
-        ).split()
+        assert (
+            expected
+            == sql(
+                "select id, amount, valid_to is null from shop.versions order by id, valid_from"
+            ).split()
+        )
         rows = delta(workspace.root / "out/versions").to_pylist()
         assert expected == [
             f"{row['id']}|{row['amount']}|{'f' if row['valid_to'] else 't'}"

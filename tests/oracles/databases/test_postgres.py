@@ -288,7 +288,7 @@ def test_every_value(workspace):
 
 Scenario: Copy
   @source(type=postgres, connection=shop, table="tests.given", contract=Value) as rows
-  @sink(type=postgres, connection=shop, table="tests.copied", contract=Value)
+  @sink(type=postgres, connection=shop, table="tests.copied", contract=Value, allow_empty=true)
   @sink(type=json, path="invalid.jsonl", on=invalid)
 """
     workspace.write_all(
@@ -832,7 +832,9 @@ Scenario: Load
         workspace.run("run")
 
     def summary(table, *times):
-        days = ", ".join(f"extract(day from {time} at time zone 'UTC')" for time in times)
+        days = ", ".join(
+            f"extract(day from {time} at time zone 'UTC')" for time in times
+        )
         groups = ", ".join(str(column + 1) for column in range(len(times) + 2))
         return sql(
             f"select left(symbol, 4), tier, {days}, count(*) from tests.{table} "

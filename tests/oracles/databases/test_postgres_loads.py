@@ -305,9 +305,10 @@ def test_late_recovery_adds_no_duplicates(workspace, postgres):
     scenario = COPY.replace('path="in.csv"', 'path="in/*.csv", since=last').split(
         "  @sink(type=csv"
     )[0]
+    # The trigger on `orders` reads `first`, which would block the load from adding its column.
     sql(
         "create table tests.orders (id bigint, amount bigint); "
-        f"create table tests.first (like tests.orders); {LOSE_TRANSACTION}"
+        f"create table tests.first (like tests.orders, _runi_load bigint); {LOSE_TRANSACTION}"
     )
     scenario += '  @sink(type=postgres, connection=first, table="tests.first", contract=Order, name=first, mode=append)\n'
     files = {

@@ -394,7 +394,7 @@ def test_concurrent_commit(start_case, mode):
         if mode == "append":
             case.run("run")
         else:
-            case.fails(5, "E0816", "another writer", "`runi run copy`")
+            case.fails(5, "E0816", "another writer", "`runi run copy --force`")
             assert case.rows() == case.old + [theirs]
     case.all = case.all + [theirs] * (mode != "overwrite")
     case.recovers()

@@ -76,7 +76,8 @@ MODES = {
         "select id, shop, amount, changed_at, gone from kept",
     ),
     "replace": (
-        'contract=Change, by="shop"',
+        # A shop has rows on many days, and the last load is meant to replace them.
+        'contract=Change, by="shop", allow_overlap=true',
         "select id, shop, amount, changed_at, gone from inputs qualify load = max(load) over (partition by shop)",
     ),
     "merge": (
@@ -314,14 +315,14 @@ class Month(Proxied):
 
 
 def counted(rows):
-    """How often each row is there."""
+    """How often each row is there. Columns are sorted, because `jsonb` does not keep their order."""
 
     def text(value):
         value = datetime.fromisoformat(value) if isinstance(value, str) else value
         return str(value.astimezone(UTC) if isinstance(value, datetime) else value)
 
     return Counter(
-        " ".join(f"{name}={text(value)}" for name, value in row.items()) for row in rows
+        " ".join(f"{name}={text(row[name])}" for name in sorted(row)) for row in rows
     )
 
 

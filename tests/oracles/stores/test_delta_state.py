@@ -76,7 +76,9 @@ def test_days_survive_foreign_maintenance_and_restores(runi, tmp_path):
     assert ids(out) == [1, 2, 3]
 
     DeltaTable(out).optimize.compact()
-    DeltaTable(out).vacuum(0, dry_run=False, enforce_retention_duration=False, full=True)
+    DeltaTable(out).vacuum(
+        0, dry_run=False, enforce_retention_duration=False, full=True
+    )
     workspace.write("in/2026-01-01.csv", "id\n10\n")
     backfill(1, 1, "--force")
     assert ids(out) == [2, 3, 10]

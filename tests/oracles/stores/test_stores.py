@@ -397,10 +397,10 @@ def test_server_side_encryption(runi, bucket, tmp_path):
         ), (key, found)
 
 
-def changes(draw, count):
+def changes(draw, count, start=0):
     rows = (
         f"{draw.randrange(60)},{draw.choice(['Rome', 'São Paulo', 'a/b%', '='])},{at},{draw.choice(['true', 'false', ''])}\n"
-        for at in range(count)
+        for at in range(start, start + count)
     )
     return "id,city,at,gone\n" + "".join(rows)
 
@@ -436,10 +436,13 @@ def test_every_mode(runi, bucket, tmp_path):
     assert remote.rows(f"{location}/append") == before
 
     merged = remote.rows(f"{location}/merge")
-    remote.write("in/rows.csv", changes(draw, 10))
+    version = DeltaTable(f"{location}/merge", storage_options=bucket.reader).version()
+
+    # A merge ignores changes that are older than its rows and its deletes.
+    remote.write("in/rows.csv", changes(draw, 10, start=40))
     remote.run("run")
     assert remote.rows(f"{location}/merge") != merged
-    remote.run("table", "restore", f"{location}/merge", "--to", "4", "--yes")
+    remote.run("table", "restore", f"{location}/merge", "--to", str(version), "--yes")
     assert remote.rows(f"{location}/merge") == merged
     assert "restore" in remote.run("table", "history", f"{location}/merge")
 
@@ -466,14 +469,21 @@ def test_concurrent_writers(runi, bucket, tmp_path):
             runi,
             bucket,
             f"{tmp_path}/{n}",
-            APPEND.replace("TABLE", "shared").replace("Load", f"Load {n}"),
+            APPEND.replace("TABLE", "shared")
+            .replace("Load", f"Load {n}")
+            .replace("in/rows.csv", f"in/rows-{n}.csv"),
         )
         for n in range(4)
     ]
+
+    # With the same code or workspace, a writer would look like another one that was renamed.
+    for n, workspace in enumerate(workspaces):
+        workspace.write("Runi.toml", f'[workspace]\nname = "machine-{n}"\n')
+
     for batch in range(5):
         for n, workspace in enumerate(workspaces):
             workspace.write(
-                "in/rows.csv",
+                f"in/rows-{n}.csv",
                 "id,name\n"
                 + "".join(f"{(batch * 4 + n) * 100 + row},x\n" for row in range(100)),
             )

@@ -455,9 +455,9 @@ def test_local_runs_send_traces_logs_and_metrics(trades, servers, tmp_path):
     }
 
     trades.check_run(
-        json.loads(trades.run("run", "--force", "--format", "json", **laptop))["runs"][0][
-            "run_id"
-        ],
+        json.loads(trades.run("run", "--force", "--format", "json", **laptop))["runs"][
+            0
+        ]["run_id"],
         TRACE,
     )
     assert SPAN in trades.collected.read_text()

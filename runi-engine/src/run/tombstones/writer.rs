@@ -43,6 +43,8 @@ pub(super) struct TombstoneWriter {
     /// Whether the deletes of an upsert become tombstones.
     adds_deletes: bool,
     is_history: bool,
+    /// The sum of the hashes of a history's rows, without the markers that this writer adds.
+    row_hash_sum: u64,
     capacity: usize,
     /// Set if a key or an ordering value is sensitive.
     encryption: Option<EncryptionKey>,
@@ -90,6 +92,7 @@ impl TombstoneWriter {
             accepts_conflicts: sink.allow_late || context.resolution == Resolution::Adopt,
             adds_deletes,
             is_history: matches!(sink.mode, WriteMode::History { .. }),
+            row_hash_sum: 0,
             capacity: match context.stream {
                 Some(_) => STREAM_CAPACITY,
                 None => CAPACITY,
@@ -149,6 +152,12 @@ impl TombstoneWriter {
         batch: &RecordBatch,
         changes: &[RowChange],
     ) -> Result<(), StorageError> {
+        let columns: Vec<usize> = (0..batch.num_columns()).collect();
+        let hashes = hash_columns(batch, &columns, None).map_err(StorageError::context(CONTEXT))?;
+        self.row_hash_sum = hashes
+            .into_iter()
+            .fold(self.row_hash_sum, u64::wrapping_add);
+
         let (mut late_rows, mut times) = (Vec::new(), Vec::new());
         for (row, change) in changes.iter().enumerate() {
             if let Some(time) = self.stored.next_change(change.key, change.position) {
@@ -208,6 +217,10 @@ impl SinkWriter for TombstoneWriter {
             None
         };
 
+        let original_rows = self
+            .is_history
+            .then(|| Fingerprint::of([self.row_hash_sum.to_be_bytes()]));
+
         let Self {
             output,
             shared,
@@ -223,6 +236,7 @@ impl SinkWriter for TombstoneWriter {
                 found,
                 next,
                 conflict: conflict.filter(|_| !accepts_conflicts),
+                original_rows,
             },
         }))
     }
