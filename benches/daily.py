@@ -26,7 +26,7 @@ Scenario: Files
 Scenario: Days
   @source(type=csv, path="day.csv", contract=Row) as rows
   @interval(day)
-  @sink(type=delta, path="out/days", contract=Row, mode=append)
+  @sink(type=delta, path="out/days", contract=Row, mode=append, per_batch=true)
 """
 
 

@@ -2,12 +2,16 @@
 
 import argparse
 import datetime
+import importlib.util
 import json
+import resource
 import shutil
 import statistics
 import subprocess
+import sys
 import time
 from pathlib import Path
+from typing import NamedTuple
 
 CONTRACT = "Contract: Item\n  id  int64\n  n   int64\n"
 
@@ -24,11 +28,53 @@ DAYS = """Feature: Days
 Scenario: Days
   @source(type=csv, path="in.csv", contract=Item) as items
   @interval(day)
-  @sink(type=delta, path="out/days", contract=Item, mode=append)
+  @step(name=Date)
+    @do  select id, n, $start as day from items
+  @sink({sink})
+"""
+
+SINKS = {
+    "Delta": 'type=delta, path="out/days", mode=append',
+    "SQLite": 'type=sqlite, path="days.db", table=days, mode=append',
+    "partitioned Parquet": 'type=parquet, path="out/days/", partition=day, mode=replace',
+}
+
+# Appends ten rows in each of several commits, and prints the wall and CPU time without the imports.
+DELTALAKE = """
+import sys, time
+import deltalake, pyarrow
+
+rows = pyarrow.table({"id": range(10), "n": range(10)})
+wall, cpu = time.perf_counter(), time.process_time()
+table = deltalake.DeltaTable("days") if deltalake.DeltaTable.is_deltatable("days") else None
+for _ in range(int(sys.argv[1])):
+    deltalake.write_deltalake("days" if table is None else table, rows, mode="append")
+    if table is None:
+        table = deltalake.DeltaTable("days")
+print(time.perf_counter() - wall, time.process_time() - cpu)
 """
 
 CHAINS, LINKS = 20, 10
 FIRST_DAY = datetime.date(1990, 1, 1)
+
+
+class Cost(NamedTuple):
+    """In seconds."""
+
+    wall: float
+    cpu: float
+
+    def __str__(self):
+        return f"{self.wall:.3f} s ({self.cpu:.3f} s CPU)"
+
+
+def median(costs):
+    return Cost(*map(statistics.median, zip(*costs)))
+
+
+def child_cpu_time():
+    usage = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return usage.ru_utime + usage.ru_stime
 
 
 def workspace(work, features, rows):
@@ -44,10 +90,10 @@ def workspace(work, features, rows):
 
 
 def run(runi, work, *arguments):
-    """The seconds that `runi run` takes, and the number of its runs."""
-    start = time.perf_counter()
+    """The cost of `runi run`, and the number of its runs."""
+    wall, cpu = time.perf_counter(), child_cpu_time()
     done = subprocess.run([runi, "run", *arguments, "--format", "json"], cwd=work, check=True, stdout=subprocess.PIPE)
-    return time.perf_counter() - start, len(json.loads(done.stdout)["runs"])
+    return Cost(time.perf_counter() - wall, child_cpu_time() - cpu), len(json.loads(done.stdout)["runs"])
 
 
 def chain(number):
@@ -62,28 +108,45 @@ def scenarios(runi, work, rounds):
 
     again = [run(runi, work) for _ in range(rounds)]
     assert all(runs == 0 for _, runs in again)
-    fresh = statistics.median(seconds for seconds, _ in again)
-    print(f"{count} scenarios: {first:.2f} s; nothing changed: {fresh:.3f} s, {fresh / first:.1%} (goal 5%)", flush=True)
+    fresh = median(cost for cost, _ in again)
+    print(f"{count} scenarios: {first}; nothing changed: {fresh}, {fresh.wall / first.wall:.1%} (goal 5%)", flush=True)
 
     before, _, after = chain(3).partition("Scenario: C3 L7")
     (work / "features/c03.dsl").write_text(f"{before}Scenario: C3 L7{after.replace('n + 1', 'n + 2', 1)}")
-    seconds, count = run(runi, work)
+    cost, count = run(runi, work)
     assert count == 3
-    print(f"after one edit: {count} runs in {seconds:.2f} s", flush=True)
+    print(f"after one edit: {count} runs in {cost}", flush=True)
 
-    seconds, count = run(runi, work, "--force", "--jobs", "8")
-    print(f"{count} scenarios with 8 jobs: {seconds:.2f} s", flush=True)
+    cost, count = run(runi, work, "--force", "--jobs", "8")
+    print(f"{count} scenarios with 8 jobs: {cost}", flush=True)
 
 
-def next_load(runi, work, earlier, rounds):
-    """The median seconds for one more day, after this many earlier ones."""
-    workspace(work, {"features/days.dsl": DAYS}, 10)
+def next_load(runi, work, sink, earlier, rounds):
+    """The median cost of one more day, after this many earlier ones."""
+    workspace(work, {"features/days.dsl": DAYS.format(sink=sink)}, 10)
     day = lambda number: str(FIRST_DAY + datetime.timedelta(number))
     assert run(runi, work, "--start", day(0), "--end", day(earlier - 1))[1] == earlier
 
     loads = [run(runi, work, "--start", day(number), "--end", day(number)) for number in range(earlier, earlier + rounds)]
     assert all(runs == 1 for _, runs in loads)
-    return statistics.median(seconds for seconds, _ in loads)
+    return median(cost for cost, _ in loads)
+
+
+def next_deltalake_append(work, earlier, rounds):
+    """As `next_load`, for an append with the `deltalake` package in a new process."""
+    workspace(work, {}, 0)
+
+    def append(commits):
+        done = subprocess.run([sys.executable, "-c", DELTALAKE, str(commits)], cwd=work, check=True, stdout=subprocess.PIPE)
+        return Cost(*map(float, done.stdout.split()))
+
+    append(earlier)
+    return median([append(1) for _ in range(rounds)])
+
+
+def report_growth(name, intervals, few, many):
+    ratios = f"{many.wall / few.wall:.2f} times the wall time, {many.cpu / few.cpu:.2f} times the CPU time"
+    print(f"{name}: a load after 10 intervals: {few}; after {intervals:,}: {many}; {ratios}", flush=True)
 
 
 def main():
@@ -96,8 +159,14 @@ def main():
     runi, work = args.runi.resolve(), args.work.resolve()
 
     scenarios(runi, work, args.rounds)
-    few, many = (next_load(runi, work, earlier, args.rounds) for earlier in (10, args.intervals))
-    print(f"a load after 10 intervals: {few:.3f} s; after {args.intervals:,}: {many:.3f} s, {many / few:.2f} times (goal 1.2)", flush=True)
+
+    print("goal: a load takes at most 1.2 times as long after many intervals", flush=True)
+    sizes = (10, args.intervals)
+    for name, sink in SINKS.items():
+        report_growth(name, args.intervals, *(next_load(runi, work, sink, earlier, args.rounds) for earlier in sizes))
+
+    if all(importlib.util.find_spec(package) for package in ("deltalake", "pyarrow")):
+        report_growth("deltalake", args.intervals, *(next_deltalake_append(work, earlier, args.rounds) for earlier in sizes))
 
 
 if __name__ == "__main__":

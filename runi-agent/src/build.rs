@@ -68,7 +68,6 @@ impl Agent {
             files: BTreeMap::from([(Path::new(STATE).join("runi").join("key"), vec![0; 32])]),
             arguments,
             steps: BTreeMap::new(),
-            written: Vec::new(),
             secrets: BTreeMap::new(),
         };
 

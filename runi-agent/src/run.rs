@@ -493,7 +493,6 @@ fn slice(
         files,
         arguments,
         steps: BTreeMap::new(),
-        written: start.written,
         secrets: start
             .secrets
             .into_iter()
@@ -529,7 +528,8 @@ fn command_line(run: &Run, limits: &Resources) -> Vec<String> {
         command.extend(["--full-refresh", "--yes"]);
     } else if run.adopt {
         command.push("--adopt");
-    } else if run.force {
+    }
+    if run.force && !run.full_refresh {
         command.push("--force");
     }
     if run.following.is_some() {

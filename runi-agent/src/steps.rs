@@ -64,7 +64,6 @@ impl StepSlice {
             files: BTreeMap::new(),
             arguments: Vec::new(),
             steps: BTreeMap::new(),
-            written: Vec::new(),
             secrets: BTreeMap::new(),
         };
 

@@ -49,6 +49,14 @@ impl From<BackfillError> for CommandError {
             BackfillError::SharedDataset { second, .. } => usage.hint(format!(
                 "refresh only `{second}`, and then load the rows of the other writers again"
             )),
+            BackfillError::UnknownIntervals { first_recorded, .. } => {
+                let recorded = first_recorded
+                    .map(|first| format!("; the first recorded one is {first}"))
+                    .unwrap_or_default();
+                usage.hint(format!(
+                    "add `--start` with the first interval to load{recorded}"
+                ))
+            }
             BackfillError::Engine(error) => error.into(),
         }
     }
@@ -76,6 +84,14 @@ pub(crate) fn print_notice(
     let unit = pipeline.interval.map_or("interval", |unit| unit.as_str());
     let command = |flags: &str| run_command(&format!("{slug} {flags}"), global);
     let refresh = command("--full-refresh");
+    let reload = |first: &Interval, last: &Interval| {
+        // Such a scenario cannot replace the rows of one interval.
+        if pipeline.reads_previous() {
+            refresh.clone()
+        } else {
+            command(&format!("--start {first} --end {last}"))
+        }
+    };
 
     match notice {
         BackfillNotice::UnreadableState(error) => shell.warn(&format!(
@@ -83,15 +99,45 @@ pub(crate) fn print_notice(
         )),
         BackfillNotice::Gaps(gaps) => print_gaps(slug, gaps, global, shell),
         BackfillNotice::OlderCode { first, last, count } => {
-            // Such a scenario cannot replace the rows of one interval.
-            let reload = if pipeline.sources().any(|(_, source)| source.previous) {
-                refresh
-            } else {
-                command(&format!("--start {first} --end {last}"))
-            };
+            let reload = reload(first, last);
             let intervals = plural(*count as u64, unit);
             shell.note(&format!(
                 "older code has loaded {intervals} of `{slug}`; reload with `{reload}`"
+            ));
+        }
+        BackfillNotice::Adopted { first, last, count } => shell.note(&format!(
+            "`--adopt` keeps the rows of {} of `{slug}` ({}), and accepts them as current",
+            plural(*count as u64, unit),
+            interval_range(*first, *last)
+        )),
+        BackfillNotice::Discarded(ranges) => {
+            let ranges: Vec<String> = ranges
+                .iter()
+                .map(|(first, last)| interval_range(*first, *last))
+                .collect();
+            shell.warn(&format!(
+                "this full refresh of `{slug}` does not load {} again, so these {unit}s will be \
+                 missing; leave out `--start` and `--end` to reload all of them",
+                ranges.join(", ")
+            ));
+        }
+        BackfillNotice::PossiblyStale { first, last, count } => {
+            let intervals = plural(*count as u64, unit);
+            shell.warn(&format!(
+                "{intervals} of `{slug}` may be stale, because an input has changed; reload with \
+                 `{}`",
+                reload(first, last)
+            ));
+        }
+        BackfillNotice::WaitsForUpstream { interval } => shell.note(&format!(
+            "{interval} of `{slug}` waits for an upstream interval that has not ended in its time \
+             zone"
+        )),
+        BackfillNotice::Overwritten { first, last } if pipeline.reads_previous() => {
+            shell.warn(&format!(
+                "`{slug}` has computed {} before an earlier {unit} was loaded; rebuild it with \
+                 `{refresh}`, or use `--adopt` if the order does not matter",
+                interval_range(*first, *last)
             ));
         }
         BackfillNotice::Overwritten { first, last } => shell.warn(&format!(

@@ -34,7 +34,7 @@ pub(crate) fn recover(
                 Exit::Conflict,
                 "another writer changed the outputs of a killed run",
             )
-            .hint("review them; the next run overwrites them")
+            .hint("review them; a run with `--force` overwrites them")
         }),
         RecoveryPolicy::StopOnUnfinished => {
             let unfinished = report.commits.unfinished.pop();
@@ -67,7 +67,9 @@ fn has_conflict(recovered: &RecoveredCommits) -> bool {
 }
 
 fn print_report(report: &SweepReport, shell: &Shell) {
-    if !report.commits.completed.is_empty() {
+    let commits = &report.commits;
+    let is_published = |slug: &String| commits.conflicts.iter().all(|(other, _)| other != slug);
+    if commits.completed.iter().any(is_published) {
         shell.status(
             StatusTone::Note,
             "Completed",
@@ -75,7 +77,7 @@ fn print_report(report: &SweepReport, shell: &Shell) {
         );
     }
 
-    for unfinished in &report.commits.unfinished {
+    for unfinished in &commits.unfinished {
         // The scenarios that use these outputs report this as their error.
         shell.warn(&format!(
             "an earlier run has not published all of its outputs: {}",
@@ -83,10 +85,12 @@ fn print_report(report: &SweepReport, shell: &Shell) {
         ));
     }
 
-    for (slug, output) in &report.commits.conflicts {
+    for (slug, output) in &commits.conflicts {
         if let Some(message) = output.reason.message() {
             let error = CommandError::new(Exit::Conflict, format!("`{}` {message}", output.path))
-                .hint(format!("`runi run {slug}` writes it again"));
+                .hint(format!(
+                    "`runi run {slug}` writes it again; add `--force` if it is skipped as fresh"
+                ));
             shell.error(&CommandError {
                 code: Some(OUTPUT_CONFLICT.id.to_owned()),
                 ..error

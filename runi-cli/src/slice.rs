@@ -14,8 +14,6 @@ pub(crate) struct SliceRequest {
     pub secrets: BTreeMap<String, GivenSecret>,
     /// The encoded request of an erasure or a replay.
     pub job: Option<Zeroizing<Vec<u8>>>,
-    /// What the upstream scenarios wrote in their latest runs.
-    pub upstream_outputs: Vec<String>,
     /// The steps that run in slices of their own, by name.
     pub steps: BTreeMap<String, StepSlice>,
 }

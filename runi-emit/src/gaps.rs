@@ -4,7 +4,7 @@ use crate::{EmitGap, EmitResult};
 use runi_model::contract::{Contract, DriftPolicy};
 use runi_model::diagnostic::DiagnosticCode;
 use runi_model::diagnostics::emit::{INEXPRESSIBLE, LEFT_OUT, MASK};
-use runi_model::ir::{Pipeline, SinkNode, SourceOrigin};
+use runi_model::ir::{Pipeline, SourceOrigin};
 
 pub(crate) struct GapCollector<'a> {
     /// `script` or `crate`.
@@ -59,25 +59,6 @@ impl<'a> GapCollector<'a> {
         if contract.drift != DriftPolicy::default() {
             self.report_omission(&format!("`@drift` of `{}`", contract.name));
         }
-    }
-
-    /// Reports what only Runi's engine does with the keys of a sink.
-    pub(crate) fn report_sink_omissions(&mut self, sink: &SinkNode) {
-        self.report_omissions(&[
-            (
-                !sink.retractions.is_empty(),
-                "retractions: if a filter drops an updated row, its old version stays",
-            ),
-            (
-                sink.contract.is_some() && sink.mode.requested_delete().is_some(),
-                "deletes that have only their key: each delete must satisfy the whole contract",
-            ),
-            (
-                sink.writes_tombstones(),
-                "tombstones: a late change can undo an earlier run's delete, or its update that \
-                 changed nothing",
-            ),
-        ]);
     }
 
     /// Reports the run-level tags, and the cases in `more` that apply.

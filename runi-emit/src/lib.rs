@@ -50,7 +50,10 @@ use runi_model::contract::OnFail;
 use runi_model::diagnostic::{DiagnosticCode, Severity};
 use runi_model::diagnostics::emit::REJECTED_INPUT;
 use runi_model::graph::ScenarioGraph;
-use runi_model::ir::{NodeId, Pipeline, RowCondition, RowsNode, SourceNode, SourceOrigin};
+use runi_model::ir::{
+    NodeId, Pipeline, RetractionInput, RowCondition, RowRoute, RowsNode, SinkNode, SourceNode,
+    SourceOrigin, WriteMode,
+};
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::SqlBindings;
 use runi_model::types::DataType;
@@ -272,4 +275,33 @@ fn nullable_schema<'a>(columns: impl Iterator<Item = (&'a str, &'a DataType)>) -
 /// Candidates for a unique name: `name`, `name_2`, `name_3`, …
 fn numbered(name: &str) -> impl Iterator<Item = String> {
     std::iter::once(name.to_owned()).chain((2..).map(move |number| format!("{name}_{number}")))
+}
+
+fn retraction_node(pipeline: &Pipeline, input: &RetractionInput) -> EmitResult<NodeId> {
+    let node = pipeline.nodes.iter().find(|node| node.name == input.node);
+    node.map(|node| node.id)
+        .ok_or_else(|| Unsupported::new(format!("the missing step `{}`", input.node)))
+}
+
+/// The name of the scenario's interval, if `sink` appends it. Emitted code records it, and fails
+/// instead of appending it twice. A quarantine is exempt, so that it blocks no other output.
+fn appended_interval(pipeline: &Pipeline, sink: &SinkNode) -> Option<String> {
+    let interval = pipeline.during.as_ref()?;
+    (sink.mode == WriteMode::Append && sink.route != RowRoute::Invalid)
+        .then(|| format!("{}/{interval}", pipeline.slug))
+}
+
+/// What emitted code leaves out of a sink with `mode=append`.
+fn append_omission(pipeline: &Pipeline, sink: &SinkNode) -> &'static str {
+    if appended_interval(pipeline, sink).is_some() {
+        "reruns of `mode=append`: if it runs twice for the same interval, it fails"
+    } else {
+        "the idempotency of `mode=append`: if it runs twice, it adds the rows twice"
+    }
+}
+
+/// Whether the retractions of a sink leave tombstones. Those of an upsert do not if each run reads
+/// its sources as a whole, because it then has the current version of each row.
+fn remembers_retractions(pipeline: &Pipeline, sink: &SinkNode) -> bool {
+    matches!(sink.mode, WriteMode::History { .. }) || pipeline.interval.is_some()
 }

@@ -16,9 +16,14 @@ pub(crate) fn one_line(text: &str) -> String {
     text.replace(is_unprintable, " ")
 }
 
-/// Quotes an identifier. One that is too long or has control characters gets a hash suffix, so that
-/// distinct names stay distinct.
+/// Quotes an identifier.
 pub(crate) fn name(name: &str) -> String {
+    format!("\"{}\"", catalog_name(name).replace('"', "\"\""))
+}
+
+/// An identifier as the database stores it. One that is too long or has control characters gets a
+/// hash suffix, so that distinct names stay distinct.
+pub(crate) fn catalog_name(name: &str) -> String {
     let mut shown = one_line(name);
     if shown != name || shown.len() > NAME_BYTES || shown.is_empty() {
         let hash = name.bytes().fold(0x811c_9dc5_u32, |hash, byte| {
@@ -29,7 +34,7 @@ pub(crate) fn name(name: &str) -> String {
         }
         shown = format!("{shown}~{hash:08x}");
     }
-    format!("\"{}\"", shown.replace('"', "\"\""))
+    shown
 }
 
 pub(crate) fn text(text: &str) -> String {

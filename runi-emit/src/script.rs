@@ -1,7 +1,10 @@
 //! Writes the statements of all scenarios as one transaction.
 
 use crate::dialect::{HELPER_SCHEMA, ScriptDialect};
-use crate::lower::{DATA_SCHEMA, DELETED, LoweredScenario, OutputTable, ScriptStatement};
+use crate::lower::{
+    DATA_SCHEMA, DELETED, LoweredScenario, OutputColumn, OutputTable, STATE_SCHEMA,
+    ScriptStatement, TombstoneTable, is_missing,
+};
 use crate::quote::{indented, name, names, one_line};
 use crate::{EmitGap, quote};
 use runi_model::ir::{VALID_FROM, VALID_TO, WriteMode};
@@ -111,20 +114,49 @@ fn statements(scenario: &LoweredScenario, dialect: &dyn ScriptDialect) -> String
 }
 
 fn publish(output: &OutputTable) -> String {
-    let OutputTable {
-        table, rows, mode, ..
-    } = output;
-    let columns = names(output.columns.iter().map(|column| column.name.as_str()));
-    let definitions: Vec<String> = output
-        .columns
-        .iter()
+    let Some(tombstones) = &output.tombstones else {
+        return write_rows(output);
+    };
+    let TombstoneTable { table, changes, .. } = tombstones;
+
+    let is_remembered = |column: &&OutputColumn| {
+        let mut remembered = output.mode.tombstone_columns();
+        remembered.any(|name| name == column.name)
+    };
+    let create = create_table(table, output.columns.iter().filter(is_remembered));
+    let columns = names(output.mode.tombstone_columns());
+    let filter = match output.mode.order() {
+        Some(order) => format!(" where {} and {} is not null", name(DELETED), name(order)),
+        None => String::new(),
+    };
+
+    // Dropping an output starts it over, so its tombstones go with it.
+    format!(
+        "create schema if not exists {STATE_SCHEMA};\n{create}\n\
+         delete from {table} where {};\n\
+         {}\n\
+         insert into {table} ({columns})\n\
+         select {columns} from {changes}{filter}\n\
+         except select {columns} from {table};",
+        is_missing(&tombstones.output),
+        write_rows(output)
+    )
+}
+
+fn create_table<'a>(table: &str, columns: impl Iterator<Item = &'a OutputColumn>) -> String {
+    let definitions: Vec<String> = columns
         .map(|column| format!("{} {}", name(&column.name), column.ty))
         .collect();
-    let create = format!(
+    format!(
         "create table if not exists {table} (\n{}\n);",
         indented(&definitions.join(",\n"))
-    );
-    let insert = format!("insert into {table} ({columns})\nselect {columns}\nfrom {rows} as added");
+    )
+}
+
+fn write_rows(output: &OutputTable) -> String {
+    let OutputTable { table, mode, .. } = output;
+    let columns = names(output.columns.iter().map(|column| column.name.as_str()));
+    let create = create_table(table, output.columns.iter());
 
     let same = |key: &String| {
         let is_nullable = output
@@ -148,6 +180,19 @@ fn publish(output: &OutputTable) -> String {
         .collect::<Vec<_>>()
         .join(" and ");
     let deleted = name(DELETED);
+
+    // An upsert ignores the rows that are older than a delete of their key.
+    let mut rows = output.rows.clone();
+    if let (Some(order), Some(tombstones)) = (mode.order(), &output.tombstones) {
+        rows = format!(
+            "(select * from {rows} as added where not exists (\n  \
+             select 1 from {0} as kept\n  \
+             where {same_key} and (added.{1} is null or kept.{1} > added.{1})\n))",
+            tombstones.table,
+            name(order)
+        );
+    }
+    let insert = format!("insert into {table} ({columns})\nselect {columns}\nfrom {rows} as added");
 
     match mode {
         WriteMode::Append => format!("{create}\n{insert};"),
@@ -201,13 +246,18 @@ fn history(output: &OutputTable, by: &[String]) -> String {
         .map(name)
         .map(|column| format!("\n      or {column} is distinct from lag({column}) over earlier"))
         .collect();
+    let confirmations = output
+        .tombstones
+        .as_ref()
+        .map(|tombstones| confirmations(table, &tombstones.table, by, values()))
+        .unwrap_or_default();
 
     format!(
         r#"create temporary table "runi:versions" as
 with events as (
   select {all}, {from}, {deleted}, 1 as "runi:rank" from {rows}
   union all select {all}, {from}, false, 2 from {table}
-  union all select {all}, {to}, true, 3 from {table} where {to} is not null
+  union all select {all}, {to}, true, 3 from {table} where {to} is not null{confirmations}
 ), ranked as (
   select *, row_number() over (partition by {key}, {from} order by "runi:rank") as "runi:place"
   from events
@@ -222,5 +272,32 @@ delete from {table};
 insert into {table} ({all}, {from}, {to})
 select {all}, {from}, {to} from "runi:versions" where not {deleted};
 drop table "runi:versions";"#
+    )
+}
+
+/// The events that repeat the state of each key at the times of its earlier changes. They end a late
+/// version even if such a change has left no row. `columns` are those without the two times.
+fn confirmations<'a>(
+    table: &str,
+    tombstones: &str,
+    key: &[String],
+    columns: impl Iterator<Item = &'a str>,
+) -> String {
+    let qualified = |column: &str| {
+        let is_key = key.iter().any(|name| name == column);
+        format!("{}.{}", if is_key { "known" } else { "kept" }, name(column))
+    };
+    let all = columns.map(qualified).collect::<Vec<_>>().join(", ");
+    let same_key: String = key
+        .iter()
+        .map(|column| format!("kept.{0} = known.{0} and ", name(column)))
+        .collect();
+
+    let (from, to) = (name(VALID_FROM), name(VALID_TO));
+    format!(
+        "
+  union all select {all}, known.{from}, kept.{from} is null, 4
+    from {tombstones} as known left join {table} as kept
+      on {same_key}kept.{from} <= known.{from} and (kept.{to} is null or kept.{to} > known.{from})"
     )
 }

@@ -37,8 +37,22 @@ pub enum EngineError {
         /// The columns, separated by commas.
         key: String,
         count: usize,
-        /// The operator, as a noun phrase.
+        /// What may have produced them, as a noun phrase.
         cause: String,
+    },
+
+    /// A key repeats in a run over several new files, and no version of it can be chosen.
+    #[error(
+        "stage `{stage}`: the key ({key}) repeats for {count} of its values in a run over several \
+         files, whose rows separate runs may have accepted; nothing was published. Let the \
+         contract choose a row with `@key({key}, duplicates=keep_last)`, or reject all of them \
+         with `@key({key}, on_fail=quarantine)`"
+    )]
+    KeyInSeveralFiles {
+        stage: String,
+        /// The columns, separated by commas.
+        key: String,
+        count: usize,
     },
 
     #[error(
@@ -141,6 +155,10 @@ pub enum EngineError {
         redelivery: Redelivery,
     },
 
+    /// Ends an attempt that has skipped rules. The run then starts again.
+    #[error("source `{source_name}`: its validation record does not cover its files")]
+    ValidationVoid { source_name: String },
+
     #[error(
         "source `{source_name}` holds more than {limit} rows for open windows; increase \
          `--memory`, or use a shorter window, watermark or lateness"
@@ -177,7 +195,7 @@ impl EngineError {
             Self::Storage(error) => error.code(),
             Self::Sql(error) => error.code(),
             Self::RuleFailed { .. } => "E0805",
-            Self::DuplicateKeys { .. } => "E0852",
+            Self::DuplicateKeys { .. } | Self::KeyInSeveralFiles { .. } => "E0852",
             Self::SliceLost { .. } => "E0821",
             Self::RowsLost { .. } => "E0807",
             Self::Unreadable { .. } => "E0818",
@@ -192,7 +210,7 @@ impl EngineError {
             Self::HeldFilesFull { .. } => "E1804",
             Self::TimedOut { .. } => "E0819",
             Self::Interrupted => "E0810",
-            Self::Other { .. } => "E0811",
+            Self::ValidationVoid { .. } | Self::Other { .. } => "E0811",
         }
     }
 

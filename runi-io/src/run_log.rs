@@ -4,22 +4,22 @@
 //! contains its own hash and the hash of the previous line, so [`RunLog::verify`] detects changed,
 //! removed and reordered lines. Anyone with write access can still rewrite the whole chain. To
 //! detect that, keep a copy of the newest hash elsewhere.
+//!
+//! `.runi/runs/failed` has an empty file for each scenario or interval whose last run has failed, so
+//! that no run needs to read the log.
 
+use crate::dataset::Fingerprint;
 use crate::digests::digest;
 use crate::error::{StorageError, if_found};
-use crate::rewrites::InputRewrites;
 use chrono::{DateTime, SecondsFormat, Utc};
-use runi_model::record::{
-    AlertRecord, BatchRecord, FileRecord, RunRecord, RunStatus, WrittenOutput,
-};
+use runi_model::record::{AlertRecord, RunRecord, RunStatus};
 use runi_state as state;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, OpenOptions};
 use std::io::{BufRead, BufReader, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard};
 
 /// The previous hash of the first line.
 const GENESIS: &str = "blake3:0000000000000000000000000000000000000000000000000000000000000000";
@@ -33,8 +33,7 @@ pub struct RunLog {
 
 /// Relative to `.runi`.
 const LOG: &str = "runs/log.jsonl";
-/// The outputs of other scenarios, for a scenario that does not share their log.
-const WRITERS: &str = "runs/writers.json";
+const FAILED: &str = "runs/failed";
 
 /// The alerts of a run. They have their own line because they are sent after the run is logged.
 #[derive(Debug, Serialize, Deserialize)]
@@ -58,6 +57,24 @@ pub struct RunKey {
     pub slug: String,
     pub environment: String,
     pub interval: Option<String>,
+}
+
+impl RunKey {
+    fn file_name(&self) -> String {
+        let interval = self.interval.as_deref().unwrap_or_default();
+        Fingerprint::of([self.slug.as_str(), self.environment.as_str(), interval]).to_string()
+    }
+}
+
+/// The result of [`RunLog::failed_runs`].
+#[derive(Debug, Default)]
+pub struct FailedRuns(BTreeSet<String>);
+
+impl FailedRuns {
+    #[must_use]
+    pub fn contains(&self, key: &RunKey) -> bool {
+        !self.0.is_empty() && self.0.contains(&key.file_name())
+    }
 }
 
 /// The parts of a [`RunRecord`] that bear on the status of its outputs.
@@ -143,7 +160,51 @@ impl RunLog {
     /// # Errors
     /// When the log cannot be locked, read or written.
     pub fn append(&self, record: &RunRecord) -> Result<(), StorageError> {
+        self.update_failed_runs(record)?;
         self.write(record)
+    }
+
+    fn update_failed_runs(&self, record: &RunRecord) -> Result<(), StorageError> {
+        if !record.replayed.is_empty() {
+            return Ok(());
+        }
+
+        let key = RunKey {
+            slug: record.slug.clone(),
+            environment: record.environment.clone(),
+            interval: record.interval.clone(),
+        };
+        let marker = format!("{FAILED}/{}", key.file_name());
+        match record.status {
+            RunStatus::Failed => {
+                let path = state::writable_path(&self.root, &marker)?;
+                File::create(&path).map_err(StorageError::io("create", &path))?;
+            }
+            RunStatus::Succeeded => {
+                let path = state::readable_path(&self.root, &marker)?;
+                if_found(std::fs::remove_file(&path)).map_err(StorageError::io("remove", &path))?;
+            }
+            // It has changed nothing.
+            RunStatus::Interrupted => {}
+        }
+        Ok(())
+    }
+
+    /// The scenarios and intervals whose last run has failed. Replays do not count.
+    ///
+    /// # Errors
+    /// When their directory cannot be read.
+    pub fn failed_runs(&self) -> Result<FailedRuns, StorageError> {
+        let path = state::readable_path(&self.root, FAILED)?;
+        let failed = |error: std::io::Error| StorageError::io("read", &path)(error);
+
+        let entries = if_found(std::fs::read_dir(&path)).map_err(failed)?;
+        let mut names = BTreeSet::new();
+        for entry in entries.into_iter().flatten() {
+            let name = entry.map_err(failed)?.file_name();
+            names.insert(name.to_string_lossy().into_owned());
+        }
+        Ok(FailedRuns(names))
     }
 
     /// Appends the alerts of a run that is already in the log.
@@ -157,15 +218,27 @@ impl RunLog {
         })
     }
 
-    fn write(&self, entry: &impl Serialize) -> Result<(), StorageError> {
+    /// Checks that records can be appended, so that a run publishes nothing that it cannot log.
+    ///
+    /// # Errors
+    /// When the log cannot be opened.
+    pub fn check_writable(&self) -> Result<(), StorageError> {
+        self.open().map(drop)
+    }
+
+    fn open(&self) -> Result<File, StorageError> {
         state::writable_path(&self.root, LOG)?;
-        let io = |action| StorageError::io(action, &self.path);
-        let mut file = OpenOptions::new()
+        OpenOptions::new()
             .create(true)
             .read(true)
             .append(true)
             .open(&self.path)
-            .map_err(io("open"))?;
+            .map_err(StorageError::io("open", &self.path))
+    }
+
+    fn write(&self, entry: &impl Serialize) -> Result<(), StorageError> {
+        let io = |action| StorageError::io(action, &self.path);
+        let mut file = self.open()?;
         file.lock().map_err(io("lock"))?;
 
         let (start, text) = last_line(&mut file).map_err(io("read"))?;
@@ -242,26 +315,21 @@ impl RunLog {
         Ok(contents)
     }
 
-    /// The runs from the first one with this status on, oldest first and without replays. The lines
-    /// before it are not parsed.
+    /// All runs, oldest first and without replays. This is faster than [`RunLog::records`].
     ///
     /// # Errors
     /// When the log cannot be read.
-    pub fn summaries_from(&self, status: RunStatus) -> Result<Vec<RunSummary>, StorageError> {
+    pub fn summaries(&self) -> Result<Vec<RunSummary>, StorageError> {
         let failed = |error: std::io::Error| StorageError::io("read", &self.path)(error);
         let file = File::open(state::readable_path(&self.root, LOG)?);
         let Some(file) = if_found(file).map_err(failed)? else {
             return Ok(Vec::new());
         };
 
-        let field = format!("\"status\":\"{status}\"");
-        let finder = memchr::memmem::Finder::new(&field);
         let mut reader = BufReader::with_capacity(1 << 16, file);
         let (mut line, mut summaries) = (Vec::new(), Vec::new());
         while reader.read_until(b'\n', &mut line).map_err(failed)? > 0 {
-            if !summaries.is_empty() || finder.find(&line).is_some() {
-                summaries.extend(RunSummary::parse(&line));
-            }
+            summaries.extend(RunSummary::parse(&line));
             line.clear();
         }
         Ok(summaries)
@@ -301,18 +369,9 @@ impl RunLog {
     }
 
     fn text(&self) -> Result<String, StorageError> {
-        Ok(String::from_utf8_lossy(&self.bytes(0)?).into_owned())
-    }
-
-    fn bytes(&self, start: u64) -> Result<Vec<u8>, StorageError> {
-        let mut bytes = Vec::new();
-        let file = File::open(state::readable_path(&self.root, LOG)?);
-        let read = file.and_then(|mut file| {
-            file.seek(SeekFrom::Start(start))
-                .and_then(|_| file.read_to_end(&mut bytes))
-        });
-        if_found(read).map_err(StorageError::io("read", &self.path))?;
-        Ok(bytes)
+        let bytes = if_found(std::fs::read(state::readable_path(&self.root, LOG)?))
+            .map_err(StorageError::io("read", &self.path))?;
+        Ok(String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned())
     }
 }
 
@@ -329,107 +388,6 @@ fn last_line(file: &mut File) -> std::io::Result<(u64, Vec<u8>)> {
             return Ok((start, text));
         }
         wanted *= 8;
-    }
-}
-
-/// The latest output at each path. The log is read incrementally, so a backfill of thousands of
-/// intervals parses each line only once.
-#[derive(Debug, Default)]
-pub struct LastOutputs(Mutex<KnownOutputs>);
-
-#[derive(Debug, Default)]
-pub struct KnownOutputs {
-    /// The number of bytes of the log that were read.
-    read: u64,
-    /// For each path, the digest of the latest output and the batch of its run.
-    pub by_path: HashMap<String, (String, BatchRecord)>,
-}
-
-impl LastOutputs {
-    /// Loads upstream outputs for a cluster run, whose log contains no other scenarios. Each string
-    /// is a JSON list of [`WrittenOutput`], and later ones take precedence.
-    ///
-    /// The same bytes must keep their identity, or their rows would be appended again. The scenario
-    /// therefore retains entries that the cluster drops, and ignores the writer of bytes that it
-    /// has already read without one.
-    ///
-    /// # Errors
-    /// When the state at `root` cannot be read or written.
-    pub fn from_upstream(root: &Path, lists: &[String]) -> Result<Self, StorageError> {
-        let path = state::writable_path(root, WRITERS)?;
-        let stored = if_found(std::fs::read(&path))
-            .map_err(StorageError::io("read", &path))?
-            .unwrap_or_default();
-        let mut by_path: HashMap<String, (String, BatchRecord)> =
-            serde_json::from_slice(&stored).unwrap_or_default();
-
-        if !lists.is_empty() {
-            let last = RunLog::at(root)
-                .records()?
-                .into_iter()
-                .rfind(|record| record.batch.is_some());
-            let inputs = last.map(|last| last.inputs).unwrap_or_default();
-            let rewrites = InputRewrites::load(root)?;
-            let was_read = |digest: &String| {
-                inputs
-                    .iter()
-                    .any(|input| rewrites.history(&input.digest).any(|read| read == digest))
-            };
-
-            for (output, digest, batch) in lists
-                .iter()
-                .filter_map(|list| serde_json::from_str::<Vec<WrittenOutput>>(list).ok())
-                .flatten()
-            {
-                if !was_read(&digest)
-                    || by_path
-                        .get(&output)
-                        .is_some_and(|(known, _)| *known == digest)
-                {
-                    by_path.insert(output, (digest, batch));
-                }
-            }
-            state::write_file(&path, &serde_json::to_vec(&by_path).unwrap_or_default())
-                .map_err(StorageError::io("write", &path))?;
-        }
-
-        Ok(Self(Mutex::new(KnownOutputs { read: 0, by_path })))
-    }
-
-    /// Reads the new lines in the log of the workspace at `root`.
-    pub fn update(&self, root: &Path) -> Result<MutexGuard<'_, KnownOutputs>, StorageError> {
-        #[derive(Deserialize)]
-        struct Outputs {
-            #[serde(default)]
-            outputs: Vec<FileRecord>,
-            batch: Option<BatchRecord>,
-        }
-
-        let mut known = runi_model::lock(&self.0);
-        let text = RunLog::at(root).bytes(known.read)?;
-        for line in text
-            .split_inclusive(|byte| *byte == b'\n')
-            .filter_map(|line| line.strip_suffix(b"\n"))
-        {
-            known.read += line.len() as u64 + 1;
-            let record = std::str::from_utf8(line)
-                .ok()
-                .and_then(RunLogLine::parse)
-                .map(|line| serde_json::from_str(line.record));
-            if let Some(Ok(Outputs {
-                outputs,
-                batch: Some(batch),
-            })) = record
-            {
-                known.by_path.extend(
-                    outputs
-                        .into_iter()
-                        .map(|output| (output.path, (output.digest, batch.clone()))),
-                );
-            }
-        }
-
-        Ok(known)
     }
 }
 
@@ -491,6 +449,7 @@ mod tests {
             changes: BTreeMap::new(),
             unwritten: Vec::new(),
             notices: Vec::new(),
+            skipped_rules: std::collections::BTreeMap::new(),
             is_first_load: false,
             artifact: None,
             promoted: None,
@@ -500,28 +459,28 @@ mod tests {
     }
 
     #[test]
-    fn summaries_begin_at_a_status() {
+    fn a_run_counts_as_failed_until_it_succeeds() {
         let dir = tempfile::tempdir().unwrap();
         let log = RunLog::at(dir.path());
-        assert!(log.summaries_from(RunStatus::Failed).unwrap().is_empty());
+        assert!(log.summaries().unwrap().is_empty());
 
-        let statuses = [
-            RunStatus::Succeeded,
-            RunStatus::Failed,
-            RunStatus::Succeeded,
-        ];
-        for status in statuses {
+        for (status, is_failed) in [
+            (RunStatus::Succeeded, false),
+            (RunStatus::Failed, true),
+            (RunStatus::Interrupted, true),
+            (RunStatus::Succeeded, false),
+        ] {
             log.append(&RunRecord {
                 status,
                 ..record("a")
             })
             .unwrap();
             log.append_alerts("a", &[]).unwrap();
-        }
 
-        let summaries = log.summaries_from(RunStatus::Failed).unwrap();
-        let found: Vec<RunStatus> = summaries.iter().map(|run| run.status).collect();
-        assert_eq!(found, statuses[1..]);
+            let last = log.summaries().unwrap().pop().unwrap();
+            assert_eq!(last.status, status);
+            assert_eq!(log.failed_runs().unwrap().contains(&last.key), is_failed);
+        }
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! trades            the scenario with this slug or exact name; globs such as `trades-*` are allowed
+//! all_trades        if no scenario has this name, those that write the dataset
 //! tag:nightly       every scenario with the tag `@nightly` (also written `@nightly`)
 //! layer:silver      every scenario in the layer
 //! domain:finance    every scenario in the domain
@@ -31,7 +32,7 @@ pub struct ScenarioSelector {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SelectorTarget {
-    /// A slug, an exact name, or a glob over slugs.
+    /// A slug, an exact name, a glob over slugs, or the name of a dataset.
     Name(String),
     Tag(String),
     Layer(String),
@@ -91,6 +92,24 @@ impl ScenarioSelector {
         })
     }
 
+    /// The indexes of the matching scenarios. A scenario's name takes precedence over a dataset's.
+    fn find(&self, scenarios: &[&ScenarioFacts]) -> Vec<usize> {
+        let indexes = |matches: &dyn Fn(&ScenarioFacts) -> bool| -> Vec<usize> {
+            let all = scenarios.iter().enumerate();
+            all.filter(|(_, scenario)| matches(scenario))
+                .map(|(index, _)| index)
+                .collect()
+        };
+
+        let found = indexes(&|scenario| self.matches(scenario));
+        match &self.target {
+            SelectorTarget::Name(name) if found.is_empty() => {
+                indexes(&|scenario| scenario.sinks.iter().any(|sink| sink.view == *name))
+            }
+            _ => found,
+        }
+    }
+
     fn matches(&self, scenario: &ScenarioFacts) -> bool {
         match &self.target {
             SelectorTarget::Name(name) => {
@@ -137,12 +156,7 @@ pub fn select(
             None => (text.as_str(), &mut selected),
         };
         let selector = ScenarioSelector::parse(text)?;
-        let found: Vec<usize> = scenarios
-            .iter()
-            .enumerate()
-            .filter(|(_, scenario)| selector.matches(scenario))
-            .map(|(i, _)| i)
-            .collect();
+        let found = selector.find(scenarios);
 
         if found.is_empty() {
             let near = match &selector.target {
@@ -213,6 +227,8 @@ mod tests {
             scenario("ingest", &["data/trades.csv"], &["bronze/trades.jsonl"]),
             scenario("other", &["data/other.csv"], &["out/other.csv"]),
         ];
+        scenarios[1].sinks[0].view = "trades".to_owned();
+        scenarios[2].sinks[0].view = "other".to_owned();
         scenarios[3].labels = vec!["nightly".to_owned()];
         scenarios[1].layer = Some("silver".to_owned());
         scenarios
@@ -243,6 +259,12 @@ mod tests {
         assert_eq!(slugs(&["@nightly", "layer:silver"]), ["clean", "other"]);
         assert_eq!(slugs(&["tag:nightly"]), ["other"]);
         assert_eq!(slugs(&["*e*"]), ["ingest", "clean", "report", "other"]);
+    }
+
+    #[test]
+    fn a_dataset_selects_its_writer_unless_a_scenario_has_its_name() {
+        assert_eq!(slugs(&["+trades"]), ["ingest", "clean"]);
+        assert_eq!(slugs(&["other"]), ["other"]);
     }
 
     #[test]

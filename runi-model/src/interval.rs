@@ -51,6 +51,12 @@ impl IntervalUnit {
         self.containing_in(now, zone).previous()
     }
 
+    /// The end of [`IntervalUnit::last_complete`]. Both times are Unix timestamps in seconds.
+    #[must_use]
+    pub fn complete_until(self, now: i64, zone: Zone) -> i64 {
+        self.containing_in(now, zone).period(zone).start
+    }
+
     /// The interval that contains a Unix timestamp in seconds, in UTC.
     #[must_use]
     pub fn containing(self, time: i64) -> Interval {
@@ -67,7 +73,7 @@ impl IntervalUnit {
 }
 
 /// The instants of an interval, as Unix timestamps in seconds.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Period {
     pub start: i64,
     /// Exclusive.
@@ -78,6 +84,15 @@ impl Period {
     #[must_use]
     pub fn overlaps(self, other: Self) -> bool {
         self.start < other.end && other.start < self.end
+    }
+
+    /// The shortest period that includes both.
+    #[must_use]
+    pub fn hull(self, other: Self) -> Self {
+        Self {
+            start: self.start.min(other.start),
+            end: self.end.max(other.end),
+        }
     }
 }
 

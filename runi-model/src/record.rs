@@ -73,9 +73,12 @@ pub struct UnwrittenRecord {
 /// a different order, unless it [is volatile](BatchRecord::is_volatile).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BatchRecord {
-    /// The digest of the run's inputs. An input written by another run is represented by that run's
-    /// inputs.
+    /// The digest of the run's inputs. The output of another scenario is represented by the batch
+    /// in the state of its dataset, so that an upstream retry does not change it.
     pub inputs: String,
+    /// What `inputs` would be if no input had a state.
+    #[serde(default)]
+    pub contents: String,
     /// The digest of the compiled scenario and of the upstream scenarios that wrote its inputs.
     pub scenario: String,
 }
@@ -84,7 +87,7 @@ impl BatchRecord {
     /// Begins the scenario digest of a volatile batch.
     const VOLATILE: &str = "volatile:";
 
-    /// Marks the batch of a scenario that reads the clock or is random.
+    /// Marks the batch of a scenario that reads the clock, is random, or uses a process plugin.
     #[must_use]
     pub fn into_volatile(self) -> Self {
         Self {
@@ -99,9 +102,6 @@ impl BatchRecord {
         self.scenario.starts_with(Self::VOLATILE)
     }
 }
-
-/// The path and the digest of an output, and the batch of the run that has written it.
-pub type WrittenOutput = (String, String, BatchRecord);
 
 /// The result of running one scenario.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -166,6 +166,10 @@ pub struct RunRecord {
     /// Differences from the stored state that the run resolved by itself, as whole sentences.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub notices: Vec<String>,
+    /// The rules that were not evaluated because the validation record of a dataset proves them, by
+    /// source.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
+    pub skipped_rules: BTreeMap<String, Vec<String>>,
     /// Whether the incremental sinks had no rows of this scenario, as after a full refresh.
     #[serde(skip_serializing_if = "std::ops::Not::not", default)]
     pub is_first_load: bool,

@@ -46,6 +46,11 @@ impl Zone {
 
     /// The UTC offset in seconds. It is 0 outside of the years that a calendar can represent.
     fn offset_at(self, instant: i64) -> i64 {
+        // The common case needs no calendar.
+        if self == Self::UTC {
+            return 0;
+        }
+
         let Some(time) = DateTime::from_timestamp(instant, 0) else {
             return 0;
         };

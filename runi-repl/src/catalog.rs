@@ -370,6 +370,7 @@ fn output(pipeline: &Pipeline, sink: &SinkNode, labels: &DeclaredLabels) -> Pipe
         since: None,
         previous: false,
         is_confined_to_interval: false,
+        time_columns: Vec::new(),
     };
 
     PipelineNode {

@@ -12,7 +12,7 @@ pub enum QueryError {
 
     #[error(
         "step `{stage}` needs more memory than this run may use: {details}; increase `--memory`, \
-         or reduce the number of parallel workers with `--workers`"
+         or reduce `--jobs` or `--workers`"
     )]
     OutOfMemory {
         stage: String,

@@ -8,7 +8,7 @@ use chrono::{DateTime, Utc};
 use datafusion::arrow::datatypes::DataType as ArrowType;
 use datafusion::common::alias::AliasGenerator;
 use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::{Transformed, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{DFSchema, DataFusionError, Result, TableReference};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::planner::{ContextProvider, ExprPlanner, TypePlanner};
@@ -212,9 +212,14 @@ pub(crate) fn rewrite_expressions(
         }
 
         let names = NamePreserver::new(&plan);
-        let plan = plan.map_expressions(|expr| {
+        let mut rewrite_column = |expr: Expr| -> Result<Transformed<Expr>> {
             let name = names.save(&expr);
             Ok(rewrite(expr, &schema)?.update_data(|expr| name.restore(expr)))
+        };
+        // Each part of a `rollup` or a `cube` is a column of its own.
+        let plan = plan.map_expressions(|expr| match expr {
+            Expr::GroupingSet(_) => expr.map_children(&mut rewrite_column),
+            _ => rewrite_column(expr),
         })?;
         if plan.transformed {
             plan.map_data(LogicalPlan::recompute_schema)

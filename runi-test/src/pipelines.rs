@@ -38,6 +38,7 @@ pub(crate) fn source(
         since: None,
         previous: false,
         is_confined_to_interval: false,
+        time_columns: Vec::new(),
     });
     PipelineNode {
         id: NodeId(0),
@@ -70,6 +71,7 @@ pub(crate) fn sink(
         allow_new_writer: false,
         retractions: Vec::new(),
         duplicates_from: None,
+        has_inferred_contract: false,
         partition: Vec::new(),
         deletion_vectors: false,
         time_travel: None,

@@ -11,7 +11,8 @@ from pathlib import Path
 import pytest
 
 from support import servers
-from support.buckets import S3
+from support.buckets import MinIo
+from support.trino import run_trino
 from support.workspace import Workspace, manifest, runi_binary, sql
 
 
@@ -57,6 +58,8 @@ def isolated_environment(tmp_path_factory):
             ):
                 patch.delenv(name)
         patch.setenv("XDG_STATE_HOME", str(tmp_path_factory.mktemp("state")))
+        # Independent scenarios would end in any order.
+        patch.setenv("RUNI_JOBS", "1")
         yield
 
 
@@ -129,26 +132,37 @@ def mariadb(tmp_path_factory):
 
 
 @pytest.fixture(scope="session")
-def s3_server():
+def minio(tmp_path_factory):
+    """The URL of a MinIO server."""
+    with servers.run_minio(tmp_path_factory.mktemp("minio")) as endpoint:
+        yield endpoint
+
+
+@pytest.fixture
+def s3(minio):
+    """The empty bucket `s3://bucket`. Add `s3.settings` to a workspace's `env`."""
+    return MinIo(minio)
+
+
+@pytest.fixture(scope="session")
+def trino(minio, tmp_path_factory):
+    """A Trino server with access to `s3`. It is too heavy for tests marked `fast`."""
+    with run_trino(tmp_path_factory.mktemp("trino"), minio) as server:
+        yield server
+
+
+@pytest.fixture(scope="session")
+def moto_server():
     port = servers.free_port()
-    script = Path(__file__).parent / "support/s3_server.py"
-    with servers.serve(
-        port, [sys.executable, script, "-H", "127.0.0.1", "-p", str(port)]
-    ):
+    with servers.serve(port, ["moto_server", "--host=127.0.0.1", f"--port={port}"]):
         yield f"http://127.0.0.1:{port}"
 
 
 @pytest.fixture
-def s3_endpoint(s3_server):
-    """The URL of an S3-compatible server without any buckets."""
-    urllib.request.urlopen(f"{s3_server}/moto-api/reset", b"").close()
-    return s3_server
-
-
-@pytest.fixture
-def s3(s3_endpoint):
-    """The empty bucket `s3://bucket`. Add `s3.settings` to a workspace's `env`."""
-    return S3(s3_endpoint)
+def moto(moto_server):
+    """The URL of an S3 emulator without any buckets. It accepts any credentials and KMS keys."""
+    urllib.request.urlopen(f"{moto_server}/moto-api/reset", b"").close()
+    return moto_server
 
 
 @pytest.fixture(scope="session")

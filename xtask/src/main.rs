@@ -38,7 +38,7 @@ enum Task {
     },
     /// Run benchmarks beside other tools, and record the results
     Bench(bench::BenchArgs),
-    /// Install the system packages that the checks need, using sudo
+    /// Install the programs that the checks need, using sudo for system packages
     Setup(Selection),
     /// List all checks
     List,

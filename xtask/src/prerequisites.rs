@@ -7,9 +7,11 @@ use anyhow::{Context, Result, ensure};
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::Path;
+use std::process::Command;
 
 const POSTGRES_CHECKS: &str =
     "smoke cdc databases emit erasure faults incremental sql streams tutorial";
+const S3_CHECKS: &str = "smoke databases erasure faults incremental lakehouse stores streams";
 const NODE_CHECKS: &str = "artifacts cluster dashboard editors stores telemetry";
 
 /// A program, its Debian package, and the checks that need it (`*` for all).
@@ -41,15 +43,27 @@ const SYSTEM_PACKAGES: &[(&str, &str, &str)] = &[
     ("skopeo", "skopeo", "artifacts"),
 ];
 
+/// A program, its conda-forge package and version, and the checks that need it.
+const CONDA_PACKAGES: &[(&str, &str, &str, &str)] = &[
+    ("minio", "minio-server", "2025.01.20.14.49.07", S3_CHECKS),
+    ("trino-server", "trino-server", "434", "lakehouse"),
+];
+
+/// The programs that can install from conda-forge, in order of preference.
+const CONDA_CLIENTS: [&str; 3] = ["micromamba", "mamba", "conda"];
+
 const CARGO_TOOLS: &[(&str, &str)] = &[("cargo-deny", "0.19.0"), ("cargo-fuzz", "0.13.2")];
 const UV: &str = "uv==0.13.15";
 const WASM_TARGET: &str = "wasm32-unknown-unknown";
 
 /// Installs what is missing if that needs no password. Otherwise the affected tests are skipped.
 pub(crate) fn prepare(project: &Project, checks: &[Check]) {
-    if is_privileged()
-        && let Err(error) = install(project, checks)
-    {
+    let installed = if is_privileged() {
+        install(project, checks)
+    } else {
+        conda_packages(project, checks)
+    };
+    if let Err(error) = installed {
         eprintln!("warning: {error:#}");
     }
 
@@ -70,7 +84,40 @@ pub(crate) fn install(project: &Project, checks: &[Check]) -> Result<()> {
             .arg(WASM_TARGET)
             .run()?;
     }
+    conda_packages(project, checks)
+}
+
+/// Installs the servers that Debian lacks into the target directory, which needs no root.
+fn conda_packages(project: &Project, checks: &[Check]) -> Result<()> {
+    for &(program, package, version, needed_by) in CONDA_PACKAGES {
+        if is_needed(needed_by, checks) && !project.has_program(program) {
+            let prefix = project.tools.join(package);
+            conda_create(project, package, version, &prefix)?.run()?;
+            add_to_path(project, &prefix, program)?;
+        }
+    }
     Ok(())
+}
+
+/// The command that installs a package from conda-forge into a new environment.
+fn conda_create(project: &Project, package: &str, version: &str, prefix: &Path) -> Result<Command> {
+    let client = CONDA_CLIENTS
+        .into_iter()
+        .find(|client| project.has_program(client))
+        .with_context(|| {
+            format!("`{package}` comes from conda-forge; install micromamba, mamba or conda")
+        })?;
+
+    // An interrupted installation leaves a directory that the clients refuse to use.
+    if prefix.exists() {
+        fs::remove_dir_all(prefix)?;
+    }
+
+    let mut command = project.command(&format!(
+        "{client} create -y -q --override-channels -c conda-forge {package}={version} -p"
+    ));
+    command.arg(prefix);
+    Ok(command)
 }
 
 fn apt_install(project: &Project, packages: &str) -> Result<()> {
@@ -91,11 +138,15 @@ fn apt_install(project: &Project, packages: &str) -> Result<()> {
         .run()
 }
 
-fn missing_packages(project: &Project, checks: &[Check]) -> Vec<&'static str> {
+fn is_needed(needed_by: &str, checks: &[Check]) -> bool {
     let is_selected = |name| name == "*" || checks.iter().any(|check| check.name == name);
+    needed_by.split(' ').any(is_selected)
+}
+
+fn missing_packages(project: &Project, checks: &[Check]) -> Vec<&'static str> {
     SYSTEM_PACKAGES
         .iter()
-        .filter(|(_, _, needed_by)| needed_by.split(' ').any(is_selected))
+        .filter(|(_, _, needed_by)| is_needed(needed_by, checks))
         .filter(|(program, _, _)| !project.has_program(program) && !is_postgres_program(program))
         .map(|&(_, package, _)| package)
         .collect()
@@ -135,9 +186,8 @@ pub(crate) fn cargo_tool(project: &Project, name: &str) -> Result<()> {
         .find(|(tool, _)| *tool == name)
         .with_context(|| format!("`{name}` has no pinned version"))?;
     let prefix = project.tools.join(name);
-    let prebuilt =
-        format!("micromamba create -y --override-channels -c conda-forge {name}={version} -p");
-    if !project.command(&prebuilt).arg(&prefix).succeeds() {
+    let prebuilt = conda_create(project, name, version, &prefix);
+    if !prebuilt.is_ok_and(|mut command| command.succeeds()) {
         project
             .command(&format!("cargo install --locked {name}@{version} --root"))
             .arg(&prefix)

@@ -85,9 +85,6 @@ pub struct Slice {
     /// The steps that run in their own slices, by name.
     #[serde(default)]
     pub steps: BTreeMap<String, StepSocket>,
-    /// The latest outputs of the upstream scenarios.
-    #[serde(default)]
-    pub written: Vec<String>,
     /// Secret values by reference, such as `secret://finance/mask-key`.
     pub(crate) secrets: BTreeMap<String, Vec<u8>>,
 }

@@ -11,14 +11,15 @@ use crate::workspace;
 use clap::Args;
 use runi_engine::run::RunOptions;
 use runi_engine::runner::{BackfillNotice, Runner, RunnerRequest, ScenarioPlan};
-use runi_engine::status::{DatasetSummary, IntervalSpan, ScenarioState, Status};
+use runi_engine::status::{DatasetSummary, IntervalSpan, ScenarioState, StaleReason, Status};
+use runi_model::interval::Interval;
 use runi_model::ir::Pipeline;
 use serde::Serialize;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Accepts the same selectors as `runi run`. A dataset is fresh, stale, missing or failed. With \
-`@interval`, this is the status of the first interval that `runi run` would load.
+`@interval`, this is the status of the first interval that needs a run.
 
 Examples:
   runi ls
@@ -101,9 +102,12 @@ fn list(
     let intervals = state.spans();
 
     let first_due = plan.due().next();
-    let status = first_due.and_then(|run| run.status.clone());
+    let (interval, status) = match first_due {
+        Some(run) => (run.interval, run.status.clone()),
+        None => plan.notices.iter().find_map(stale_interval).unzip(),
+    };
     let status = status.unwrap_or(Status::Fresh);
-    let reason = match (first_due.and_then(|run| run.interval), status.reason()) {
+    let reason = match (interval, status.reason()) {
         (Some(interval), Some(reason)) => Some(format!("{interval}: {reason}")),
         (_, reason) => reason,
     };
@@ -116,6 +120,18 @@ fn list(
         intervals: intervals.clone(),
     });
     Ok(listed.collect())
+}
+
+/// The first interval that a notice reports as stale, although no run would load it.
+fn stale_interval(notice: &BackfillNotice) -> Option<(Interval, Status)> {
+    let (interval, reason) = match notice {
+        BackfillNotice::PossiblyStale { first, .. } => {
+            (first, StaleReason::InputsChanged(Vec::new()))
+        }
+        BackfillNotice::Overwritten { first, .. } => (first, StaleReason::EarlierInterval),
+        _ => return None,
+    };
+    Some((*interval, Status::Stale(reason)))
 }
 
 fn to_text(datasets: &[ListedDataset]) -> String {

@@ -99,7 +99,7 @@ pub(super) fn exec(
         source_keys: environment_keys(global, &from, &selected.pipelines),
         target_keys: environment_keys(global, &workspace, &selected.pipelines),
     };
-    let plan = PromotionPlan::new(&request, &root)?;
+    let plan = PromotionPlan::new(&request, &options)?;
     let promotions = plan.promotions();
     if !is_json && !promotions.is_empty() {
         shell.print(&list(promotions));

@@ -27,10 +27,10 @@ Examples:
   runi show clean-orders.orders --limit 5 --format json
   runi show sizes --output --all --format arrow > sizes.arrow")]
 pub(crate) struct ShowArgs {
-    /// Name of a source or a step; write SCENARIO.STEP if several scenarios have it
+    /// Name of a source, a step or a dataset; write SCENARIO.STEP if several scenarios have it
     #[arg(value_name = "STEP")]
     pub step: String,
-    /// Read a sink's output instead of computing a step
+    /// Read a sink's output, even if a source or a step has the same name
     #[arg(long)]
     pub output: bool,
     /// Print all rows
@@ -74,7 +74,8 @@ pub(super) fn exec(
     let selectors: Vec<String> = scenario.map(str::to_owned).into_iter().collect();
     let (workspace, pipelines) =
         workspace::select_pipelines(global, &selectors, error_format, shell)?;
-    let (pipeline, at) = find(&pipelines, step, args.output)?;
+    let is_output = args.output || names_dataset(&pipelines, step);
+    let (pipeline, at) = find(&pipelines, step, is_output)?;
 
     let interval = IntervalRange {
         start: args.start,
@@ -96,8 +97,7 @@ pub(super) fn exec(
     }
 
     let mut options = workspace::run_options(global, &workspace, &workspace::root(global)?, &[]);
-    let reader = args
-        .output
+    let reader = is_output
         .then(|| output_reader(&workspace, pipeline, at, step, &options))
         .transpose()?;
     let (pipeline, at) = reader.as_ref().map_or((pipeline, at), |reader| (reader, 0));
@@ -157,6 +157,17 @@ pub(super) fn exec(
     Ok(Exit::Ok)
 }
 
+/// Whether `name` is that of a sink, and does not identify a source or a step. Each reader of a
+/// dataset has a source with its name.
+fn names_dataset(pipelines: &[Pipeline], name: &str) -> bool {
+    let mut sinks = pipelines.iter().flat_map(|pipeline| &pipeline.sinks);
+    let with_step = pipelines
+        .iter()
+        .filter(|pipeline| pipeline.nodes.iter().any(|node| node.name == name));
+
+    sinks.any(|sink| sink.name == name) && with_step.count() != 1
+}
+
 /// Finds the scenario with a source or step called `step`, or a sink if `is_output` is set, and its
 /// index in the pipeline.
 fn find<'p>(
@@ -191,16 +202,6 @@ fn find<'p>(
                 ("a source or a step", "steps")
             };
             let error = CommandError::usage(format!("no scenario has {one} `{step}`"));
-            if !is_output
-                && pipelines
-                    .iter()
-                    .flat_map(|pipeline| &pipeline.sinks)
-                    .any(|sink| sink.name == step)
-            {
-                return Err(error.hint(format!(
-                    "`{step}` is a sink; add `--output` to read what it has written"
-                )));
-            }
             Err(error.suggest(
                 nearest(step, pipelines.iter().flat_map(names)),
                 format!("`runi compile --emit plan` lists all {all}"),

@@ -31,7 +31,6 @@ pub(crate) fn enter_slice() -> Result<SliceRequest, ExitCode> {
             .map(|(reference, value)| (reference, GivenSecret::new(value)))
             .collect(),
         job,
-        upstream_outputs: std::mem::take(&mut slice.written),
         #[cfg(unix)]
         steps: slice
             .steps

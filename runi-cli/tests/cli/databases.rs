@@ -42,6 +42,17 @@ fn scenarios_pass_rows_through_the_tables_of_one_file() {
 }
 
 #[test]
+fn an_append_that_cannot_replace_an_upserted_batch_names_the_mode() {
+    let upsert = "mode=replace, by=id";
+    let space = Space::rows_with(ROWS, &[(FILE, &format!("{TABLE}, {upsert}"))]);
+    space.runi(&["run"]).exits(0);
+
+    space.replace("features/copy.dsl", upsert, "mode=append");
+    let done = space.runi(&["run"]);
+    done.exits(1).stderr_has(&["E0841", "another `mode`"]);
+}
+
+#[test]
 #[cfg(unix)]
 fn two_sinks_that_a_link_leads_to_one_table_are_rejected() {
     for sink in [

@@ -44,6 +44,7 @@ fn a_project_becomes_a_formatted_workspace() {
         "features/staging/stg_sales.dsl",
         "contracts/buyers.contract",
         "features/buyers.dsl",
+        "features/order.dsl",
     ];
     test_support::assert_snapshot!(
         done.stdout + "\n" + &files.map(|file| space.text(file)).join("\n")
@@ -77,11 +78,7 @@ fn each_dialect_keeps_its_meaning() {
             ("models/m.sql", common),
         ]);
         import(&space, &["--dialect", dialect], 0);
-        space.replace(
-            "features/m.dsl",
-            "type=parquet, path=\"out/m.parquet\"",
-            "type=csv, path=\"out/m.csv\"",
-        );
+        space.replace("features/m.dsl", "@sink", "@sink(m, type=csv)");
         space.runi(&["run"]).exits(0);
         let cell = |text: &str| {
             text.parse::<f64>()
@@ -144,10 +141,57 @@ fn the_macros_of_packages_are_used() {
     import(&space, &["--var", "n=21"], 0);
     space.runi(&["run"]).exits(0);
     space
-        .runi(&["show", "M"])
+        .runi(&["show", "m", "--output"])
         .exits(0)
         .stdout_has(&["951ebf3d84016150c6241fb72a055f79", "42"]);
+    space.runi(&["contract", "gen", "--sink", "m"]).exits(0);
     assert!(!space.text("contracts/m.contract").contains("  b "));
+}
+
+#[test]
+fn a_model_has_a_contract_only_if_dbt_declares_something_about_it() {
+    let properties = "models:
+- {name: enforced, config: {contract: {enforced: true}}}
+- {name: described, columns: [{name: n, description: A number.}]}
+- {name: tested, columns: [{name: n, tests: [relationships: {to: ref('referred'), field: n}]}]}
+";
+    let copy = "select * from {{ ref('plain_copy') }}";
+    let space = project(&[
+        ("seeds/s.csv", "n\n1\n"),
+        ("models/properties.yml", properties),
+        ("models/plain_copy.sql", "select * from {{ ref('s') }}"),
+        ("models/enforced.sql", copy),
+        ("models/described.sql", copy),
+        ("models/tested.sql", copy),
+        ("models/referred.sql", copy),
+    ]);
+
+    import(&space, &[], 0);
+
+    for model in ["enforced", "described", "tested", "referred"] {
+        let path = format!("contracts/{model}.contract");
+        assert!(space.exists(&path), "{path}");
+    }
+    assert!(!space.exists("contracts/plain_copy.contract"));
+    assert!(
+        space
+            .text("features/plain_copy.dsl")
+            .ends_with("Scenario: plain_copy\n  @do   select * from s\n  @sink\n")
+    );
+    space.runi(&["run"]).exits(0);
+}
+
+#[test]
+fn models_named_like_keywords_can_be_read() {
+    let space = project(&[
+        ("models/input.sql", "select 1 as n"),
+        ("models/query.sql", "select * from {{ ref('input') }}"),
+        ("models/m.sql", "select * from {{ ref('query') }}"),
+    ]);
+
+    import(&space, &[], 0);
+
+    space.runi(&["run"]).exits(0);
 }
 
 #[test]
@@ -363,6 +407,30 @@ fn a_reference_finds_its_version() {
         ),
     ]);
     import(&space, &[], 0);
+}
+
+#[test]
+fn an_empty_unique_key_is_no_key() {
+    for key in ["[]", "''", "none"] {
+        let model = format!(
+            "{{{{ config(materialized='incremental', unique_key={key}) }}}}\nselect 1 as id\n"
+        );
+        let space = project(&[("models/m.sql", &model)]);
+        let report = import(&space, &[], 0);
+        assert!(report.contains("each run replaces all rows"), "{report}");
+    }
+}
+
+#[test]
+fn a_snapshot_reports_how_its_history_differs() {
+    let snapshot = "{% snapshot s %}\n{{ config(unique_key='id', strategy='check', \
+                    check_cols=['v'], invalidate_hard_deletes=true) }}\n\
+                    select 1 as id, 2 as v\n{% endsnapshot %}\n";
+    let report = import(&project(&[("snapshots/s.sql", snapshot)]), &[], 0);
+
+    assert!(report.contains("`check_cols` is ignored"), "{report}");
+    assert!(report.contains("`type=previous`"), "{report}");
+    assert!(!report.contains("overwrites its current"), "{report}");
 }
 
 #[test]

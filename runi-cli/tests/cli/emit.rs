@@ -103,7 +103,7 @@ fn a_source_that_the_database_cannot_read_names_its_table() {
 }
 
 #[test]
-fn an_ordered_merge_with_deletes_warns_about_late_changes() {
+fn an_ordered_merge_remembers_its_deletes() {
     let space = Space::rows_with(
         ROWS,
         &[
@@ -125,7 +125,7 @@ fn an_ordered_merge_with_deletes_warns_about_late_changes() {
     space
         .runi(&DUCKDB)
         .exits(0)
-        .stderr_has(&["warning[W1704]", "leaves out tombstones"]);
+        .stdout_has(&["insert into runi_state.\"out/rows\""]);
 }
 
 #[test]

@@ -144,6 +144,13 @@ fn only_the_data_subject_is_removed_under_masks_and_through_keys() {
     let space = shop("");
     // The table gets an old version.
     space.runi(&["run", "customers", "--force"]).exits(0);
+    // Unlike Runi, other writers store statistics of sensitive columns.
+    let entry = "out/customers/_delta_log/00000000000000000000.json";
+    let with_email = r#"minValues\":{\"email\":\"ann@example.com\","#;
+    space.write(
+        entry,
+        space.text(entry).replace(r#"minValues\":{"#, with_email),
+    );
     let before = space.contents("out");
     let preview = space
         .runi(&["privacy", "erase", ANN])
@@ -697,6 +704,27 @@ fn rows_from_before_a_change_of_the_scenario_are_removed_or_reported() {
 }
 
 #[test]
+fn a_dropped_column_is_searched_in_databases_and_partitions() {
+    let readable = "  id     int64   @required\n  email  string  @pii(email) @access(support)\n";
+    for location in [
+        "type=sqlite, path=\"shop.db\", table=customers, mode=append",
+        "type=parquet, path=\"out/customers\", mode=replace, partition=id",
+    ] {
+        let space = table_of(&format!("@sink({location}, contract=Readable)"));
+        space.replace(
+            "contracts/shop.contract",
+            readable,
+            "  id  int64  @required\n  age  int64\n",
+        );
+
+        space
+            .runi(&["privacy", "erase", ANN, "--yes"])
+            .exits(1)
+            .stdout_has(&["the person may be in the column `email`"]);
+    }
+}
+
+#[test]
 fn a_key_from_before_its_mask_finds_rows_that_have_the_mask() {
     for mask in ["hash", "tokenise"] {
         let space = Space::empty();
@@ -873,4 +901,12 @@ Scenario: Daily
     space.runi(&["privacy", "erase", ANN, "--yes"]);
 
     assert_eq!(customers(), ["8"]);
+
+    // The source still has the erased rows.
+    std::fs::remove_dir_all(space.path("out/daily-2026-01-01")).unwrap();
+    let day = "2026-01-01";
+    space
+        .runi(&["run", "daily", "--start", day, "--end", day])
+        .exits(1)
+        .stderr_has(&["E0841", "rows were erased"]);
 }

@@ -207,7 +207,7 @@ fn killed_with(rows: &str, more: &str) -> Space {
 fn a_recovered_publish_is_logged() {
     let space = killed_between_renames();
     assert!(
-        !space.exists(".runi/runs/log.jsonl"),
+        space.text(".runi/runs/log.jsonl").is_empty(),
         "a killed run writes no record"
     );
     space
@@ -601,10 +601,12 @@ fn an_externally_modified_output_is_not_overwritten() {
         .find(|path| !space.exists(path))
         .unwrap();
     space.write(&last, "newer");
-    space.runi(&["run", "-q"]).exits(5).stderr_has(&[
+    let done = space.runi(&["run"]);
+    assert!(!done.stderr.contains("Completed"), "{}", done.stderr);
+    done.exits(5).stderr_has(&[
         "error[E0816]",
         &format!("`{last}` was not written: another writer changed it"),
-        "runi run copy-rows",
+        "`runi run copy-rows` writes it again",
     ]);
     assert_eq!(space.text(&last), "newer");
     let records = space.records();

@@ -98,6 +98,16 @@ fn the_outputs_are_those_of_one_job() {
 }
 
 #[test]
+fn the_default_number_of_jobs_can_be_set_by_a_variable() {
+    let space = space();
+    let run = |jobs: &str| {
+        let output = space.command(&DAYS).env("RUNI_JOBS", jobs).output();
+        output.unwrap().status.code()
+    };
+    assert_eq!([run("many"), run("")], [Some(2), Some(0)]);
+}
+
+#[test]
 fn a_failure_stops_the_same_runs() {
     for more in [&[][..], &["--keep-going"]] {
         let (one, many) = (space(), space());

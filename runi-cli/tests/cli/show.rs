@@ -98,6 +98,7 @@ fn an_output_is_read_with_its_types_and_without_sensitive_values() {
             .iter()
             .all(|email| email == Some("***"))
     );
+    space.runi(&["show", "order"]).exits(0);
     space
         .runi(&["show", "bad", "--output"])
         .exits(2)
@@ -105,7 +106,7 @@ fn an_output_is_read_with_its_types_and_without_sensitive_values() {
     space
         .runi(&["show", "bad"])
         .exits(2)
-        .stderr_has(&["add `--output`"]);
+        .stderr_has(&["is a quarantine"]);
     space.write("out/all.csv", "id,amount,email\n1,1,a@b.co,more\n2,1,\n");
     space
         .runi(&["show", "order", "--output"])

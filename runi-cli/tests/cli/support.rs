@@ -108,6 +108,8 @@ impl Space {
         command
             .args(args)
             .current_dir(self.root())
+            // Independent scenarios would end in any order.
+            .env("RUNI_JOBS", "1")
             .stdin(Stdio::null());
         for name in [
             "RUNI_ENV",

@@ -5,9 +5,8 @@ use crate::deploy::deployment::{DeployedScenario, Deployment};
 use crate::store::keys::{ScenarioPath, TrackId};
 use crate::store::table::{Protobuf, Table, TableRow};
 use crate::store::{Barn, BarnError, Transaction};
-use runi_api::v1::{self as api, Run, RunSummary};
+use runi_api::v1::{self as api, RunSummary};
 use runi_catalog::{Catalog, Dataset, RunOutcomes};
-use runi_model::record::{RunRecord, WrittenOutput};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -15,11 +14,6 @@ use std::time::SystemTime;
 
 pub(crate) const DELIVERED: Table<TrackId, DeliveryRecord> = Table::new("delivered/");
 pub(crate) const RESULTS: Table<TrackId, RunSummary, Protobuf> = Table::new("results/");
-const WRITTEN: Table<ScenarioPath, Vec<WrittenOutput>> = Table::new("written/");
-
-/// The number of recent outputs to remember per scenario. A scenario with intervals can write a new
-/// path in each run.
-const KNOWN_OUTPUTS: usize = 100;
 
 /// The last successful run of a scenario. It outlives the run record.
 #[derive(Serialize, Deserialize)]
@@ -51,66 +45,6 @@ pub(crate) fn deliver(
     tracks.iter().try_fold(transaction, |transaction, track| {
         transaction.try_put(&DELIVERED.key(track), &delivered)
     })
-}
-
-/// Records a run's outputs for downstream runs, which cannot read its record and would otherwise
-/// mistake reordered rows for new ones.
-pub(crate) fn record_outputs(
-    barn: &Barn,
-    transaction: Transaction,
-    run: &Run,
-) -> Result<Transaction, BarnError> {
-    let record = serde_json::from_str(&run.record)
-        .ok()
-        .filter(|_| run.following.is_none());
-    let Some(RunRecord {
-        outputs,
-        batch: Some(batch),
-        ..
-    }) = record
-    else {
-        return Ok(transaction);
-    };
-
-    let key = WRITTEN.key(&ScenarioPath::of(run));
-    let (mut all, _) = key.get(barn)?.unwrap_or_default();
-
-    all.retain(|(path, ..)| outputs.iter().all(|output| output.path != *path));
-    all.extend(
-        outputs
-            .into_iter()
-            .map(|output| (output.path, output.digest, batch.clone())),
-    );
-    all.drain(..all.len().saturating_sub(KNOWN_OUTPUTS));
-    transaction.try_put(&key, &all)
-}
-
-/// The latest outputs of a scenario's upstream scenarios, oldest first.
-pub(crate) fn written_for(
-    barn: &Barn,
-    deployment: &Deployment,
-    reader: &DeployedScenario,
-) -> Result<Vec<String>, BarnError> {
-    let mut entries = Vec::new();
-    for (name, writer) in reader
-        .after
-        .iter()
-        .filter_map(|name| deployment.scenarios.get_key_value(name))
-    {
-        let path = ScenarioPath::new(
-            &deployment.workspace,
-            &deployment.environment,
-            &writer.herd,
-            name,
-        );
-        entries.extend(WRITTEN.key(&path).row(barn)?);
-    }
-
-    entries.sort_by_key(|entry| entry.revision);
-    Ok(entries
-        .iter()
-        .map(|entry| String::from_utf8_lossy(&entry.bytes).into_owned())
-        .collect())
 }
 
 impl DeliveryRecord {
@@ -151,7 +85,6 @@ pub(crate) fn forget(
                 ScenarioPath::new(&current.workspace, &current.environment, &before.herd, name);
             transaction = remove_tracks(barn, transaction, &DELIVERED, &path)?;
             transaction = remove_tracks(barn, transaction, &RESULTS, &path)?;
-            transaction = transaction.remove(WRITTEN.key(&path));
         }
     }
     Ok(transaction)

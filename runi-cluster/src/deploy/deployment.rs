@@ -357,8 +357,8 @@ impl Deployment {
         })
     }
 
-    /// An error message if a new stream shares an output with a removed one. The run itself cannot
-    /// detect this, because it sees only its own state.
+    /// An error message if a new stream shares an output with a removed one. The run itself may not
+    /// detect this, because it does not know which scenarios were removed.
     pub(crate) fn renamed_stream(&self, before: &Self) -> Option<String> {
         let removed_streams = before
             .scenarios

@@ -25,7 +25,6 @@ pub(crate) struct RunAssignment {
     pub outputs: String,
     pub network: NetworkPolicy,
     pub doubts: Vec<String>,
-    pub written: Vec<String>,
 }
 
 /// Sends a run to its agent, unless it was changed concurrently or cannot start.
@@ -42,7 +41,6 @@ pub(crate) async fn dispatch(
         outputs,
         network,
         doubts,
-        written,
     } = assignment;
 
     let secrets = match controller.secrets.resolve_for_run(&run, &secrets).await {
@@ -128,7 +126,6 @@ pub(crate) async fn dispatch(
         job,
         directories,
         doubts,
-        written,
     };
 
     send_order(controller, run, order).await

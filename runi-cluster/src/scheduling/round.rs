@@ -14,7 +14,6 @@ use super::streams::{self, StreamSupervision};
 use super::{backfill, jobs};
 use crate::auth::rbac::find_herd;
 use crate::catalog::budgets::{self, budgets};
-use crate::catalog::deliveries::written_for;
 use crate::deploy::deployment::{DEPLOYMENTS, DeployedScenario, Deployment};
 use crate::deploy::overrides;
 use crate::store::keys::{EnvironmentId, ScenarioId};
@@ -374,7 +373,6 @@ impl<'c> SchedulingRound<'c> {
                 .map(|herd| herd.isolation.network.clone())
                 .unwrap_or_default(),
             doubts: self.holds.doubts(&run),
-            written: written_for(barn, deployment, deployed)?,
             run,
         });
         Ok(())

@@ -60,7 +60,7 @@ impl RunFlags {
 
         let has_checkpoints =
             named().any(|(_, scenario)| scenario.is_stream || scenario.is_incremental);
-        if self.accept_gaps && !has_checkpoints {
+        if self.accept_gaps && !self.full_refresh && !has_checkpoints {
             return Err(RunFlagsError::NoCheckpoints);
         }
         if self.full_refresh && self.adopt {

@@ -3,7 +3,6 @@
 use super::agents::AgentPool;
 use crate::auth::vault::Vault;
 use crate::catalog::cache::CatalogCache;
-use crate::catalog::deliveries::record_outputs;
 use crate::deploy::drift;
 use crate::store::runs::{RUNS, has_ended, put_run};
 use crate::store::{Barn, BarnError, Transaction};
@@ -46,7 +45,7 @@ impl RunManager {
         if has_ended(run) && run.job().is_some() {
             transaction = self.end_job(transaction, run, output)?;
         } else if has_ended(run) {
-            transaction = record_outputs(&self.barn, self.catalogs.credit(transaction, run)?, run)?;
+            transaction = self.catalogs.credit(transaction, run)?;
             if run.state() == State::Succeeded && !drift::is_outdated(&self.barn, run)? {
                 transaction = drift::mark_succeeded(&self.barn, transaction, run)?;
             }

@@ -23,6 +23,7 @@ use crate::membership::leave::is_leaving;
 use crate::membership::local_node::{LocalNode, STORE_DIRECTORY, request_join, store_directory};
 use crate::membership::registry::{NODES, NodeRecord};
 use crate::scheduling::autoscaler::AutoscalerConfig;
+use crate::scheduling::schedules;
 use crate::store::table::{Key, Plain};
 use crate::store::tls::{CertificateAuthority, NodeIdentity, NodeRole};
 use crate::store::{Barn, BarnError, Transaction};
@@ -346,6 +347,9 @@ async fn write_initial_state(
     is_new: bool,
 ) -> Result<(), BarnError> {
     barn.wait_for_leader(STARTUP_TIMEOUT).await?;
+    if !is_new {
+        schedules::resume_after_restore(barn).await?;
+    }
 
     let record = NodeRecord {
         raft_id: node.raft_id,

@@ -1,11 +1,12 @@
 //! Splits rows into partitions, which are stored in directories such as `day=2026-01-05`.
 
-use arrow::array::{Array, ArrayRef, AsArray, StringArray};
-use arrow::compute::cast;
+use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, StringArray};
+use arrow::compute::{cast, filter_record_batch};
 use arrow::datatypes::{DataType, FieldRef};
 use arrow::error::ArrowError;
 use runi_io::display::check_range;
 use runi_io::hive;
+use runi_io::rows::DELETED;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -40,6 +41,34 @@ impl PartitionValues {
         ]);
         Some(cast(&texts, field.data_type()))
     }
+}
+
+/// The [directory](PartitionValues::directory) of each row that [`DELETED`] marks.
+pub(crate) fn deleted_directories(
+    batch: &RecordBatch,
+    partitioned_by: &[String],
+) -> Result<Vec<String>, ArrowError> {
+    let is_deleted = batch.column_by_name(DELETED);
+    let Some(is_deleted) = is_deleted.and_then(|column| column.as_boolean_opt()) else {
+        return Ok(Vec::new());
+    };
+    let rows = filter_record_batch(batch, is_deleted)?;
+
+    let mut partitions = vec![PartitionValues::default(); rows.num_rows()];
+    for name in partitioned_by {
+        let column = rows.column(rows.schema_ref().index_of(name)?);
+        let texts = cast(column, &DataType::Utf8)?;
+        for (partition, text) in partitions.iter_mut().zip(texts.as_string::<i32>()) {
+            partition.0.push((name.clone(), text.map(str::to_owned)));
+        }
+    }
+
+    // No row is stored with these values, but they could name the partition of null.
+    partitions.retain(|partition| {
+        let mut values = partition.0.iter().filter_map(|(_, value)| value.as_deref());
+        values.all(|value| !value.is_empty() && value != hive::NULL)
+    });
+    Ok(partitions.iter().map(PartitionValues::directory).collect())
 }
 
 /// Row indices into a batch. `None` means all rows.

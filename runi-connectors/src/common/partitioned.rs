@@ -4,8 +4,10 @@
 //! replaces the files one by one, then removes the outdated ones, and then records the state.
 
 use super::data_files::{DataFiles, WrittenFile};
+use super::new_keys::without_deleted;
+use super::partition::deleted_directories;
 use super::staging::StagingArea;
-use super::state_file::{FileCommit, FileLoad, FileTarget, NewFile, list_directory};
+use super::state_file::{FileCommit, FileLoad, FileTarget, NewFile, find_partition};
 use crate::object::ObjectStores;
 use arrow::array::RecordBatch;
 use runi_formats::FileEncoding;
@@ -16,7 +18,7 @@ use runi_io::sink::{
     StagedOutput,
 };
 use runi_io::{StorageError, hive};
-use runi_model::ir::{WriteMode, is_partition_file};
+use runi_model::ir::WriteMode;
 use runi_model::record::{NotWritten, RowChanges};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -44,6 +46,9 @@ struct PartitionedTarget<P> {
     file_name: String,
     /// Whether partitions without new rows are kept.
     keeps_others: bool,
+    /// The directories of the partitions that are removed unless they get new rows, each with a
+    /// trailing `/`. `None` if the write mode accepts no deletes.
+    deleted: Option<BTreeSet<String>>,
     store: Box<dyn PartitionStore<P>>,
     staging: StagingArea,
 }
@@ -81,7 +86,7 @@ pub(crate) fn open<P: Debug + 'static>(
 ) -> Result<Box<dyn SinkWriter<FileCommit<P>>>, StorageError> {
     let is_supported = matches!(
         spec.mode,
-        WriteMode::Replace { by, delete: None, order: None }
+        WriteMode::Replace { by, order: None, .. }
             if by.is_empty() || by == spec.partition
     );
     let Some(file_name) = spec.location.partition_file().filter(|_| is_supported) else {
@@ -97,13 +102,13 @@ pub(crate) fn open<P: Debug + 'static>(
         columns: spec.partition.to_vec(),
         file_name,
         keeps_others: keeps_other_partitions(spec),
+        deleted: spec.mode.delete().map(|_| BTreeSet::new()),
         store,
         staging,
     };
     // Fail on a wrong URL or different partition columns before any row is read.
-    let listed = list_directory(stores, path)?;
-    let names = listed.iter().map(|file| file.name.as_str());
-    target.check_columns(names.filter(|name| is_partition_file(name)))?;
+    let existing = find_partition(stores, path)?;
+    target.check_columns(existing.iter().map(|file| file.name.as_str()))?;
 
     let encoding = FileEncoding::of(spec);
     let files = DataFiles::new(
@@ -151,6 +156,12 @@ impl<P> PartitionedTarget<P> {
         file.partition.directory() + &self.file_name
     }
 
+    /// Whether an existing file is removed although its partition gets no new rows.
+    fn deletes(&self, load: &FileLoad<'_>, name: &str) -> bool {
+        let directory = format!("{}/", partition_of(name));
+        load.deletes(name) || self.deleted.iter().any(|all| all.contains(&directory))
+    }
+
     /// The existing files to remove when `files` are committed.
     fn outdated(&self, load: &FileLoad<'_>, files: &BTreeMap<String, PathBuf>) -> Vec<String> {
         let written: BTreeSet<&str> = files.keys().map(|name| partition_of(name)).collect();
@@ -162,7 +173,7 @@ impl<P> PartitionedTarget<P> {
         load.existing()
             .filter(|name| !files.contains_key(*name))
             .filter(|name| {
-                !self.keeps_others || is_replaced(partition_of(name)) || load.deletes(name)
+                !self.keeps_others || is_replaced(partition_of(name)) || self.deletes(load, name)
             })
             .map(str::to_owned)
             .collect()
@@ -177,7 +188,17 @@ fn partition_of(name: &str) -> &str {
 
 impl<P: Debug + 'static> SinkWriter<FileCommit<P>> for OpenPartitions<P> {
     fn write(&mut self, batch: &RecordBatch) -> Result<(), StorageError> {
-        self.files.write(batch, &mut self.target.staging)
+        let target = &mut self.target;
+        let Some(deleted) = &mut target.deleted else {
+            return self.files.write(batch, &mut target.staging);
+        };
+
+        let directories = deleted_directories(batch, &target.columns).map_err(
+            StorageError::context("cannot find the partitions to remove"),
+        )?;
+        deleted.extend(directories);
+        self.files
+            .write(&without_deleted(batch)?, &mut target.staging)
     }
 
     fn finish(self: Box<Self>) -> Result<BoxedStagedOutput<FileCommit<P>>, StorageError> {
@@ -235,11 +256,12 @@ impl<P: Debug + 'static> StagedOutput<FileCommit<P>> for StagedPartitions<P> {
     fn prepare(&mut self, batch: &BatchIdentity) -> Result<FileCommit<P>, StorageError> {
         let target = &mut self.target;
         target.staging.prepare()?;
-        let load = self.dataset.plan(batch, &self.summary)?;
+        let names: Vec<String> = self.files.iter().map(|file| target.name_of(file)).collect();
+        let load = self.dataset.plan(batch, &self.summary, &names)?;
         target.check_columns(load.existing())?;
 
         if let Some(unused) = self.unused.take()
-            && load.existing().all(|name| load.deletes(name))
+            && load.existing().all(|name| target.deletes(&load, name))
         {
             self.files = unused.empty_file(&mut target.staging)?;
         }

@@ -34,22 +34,29 @@ mod commit;
 mod files;
 mod intervals;
 mod listing;
+mod partitions;
+mod rewrite;
 mod storage;
 mod witness;
 
 pub(crate) use commit::{StateCommit, StateWriter};
 pub(crate) use files::{
-    FileCommit, FileLoad, FileTarget, NewFile, RowCommit, count_rows, load, read_state,
+    FileCommit, FileLoad, FileTarget, NewFile, RowCommit, count_rows, load, load_for, read_state,
 };
-pub(crate) use intervals::{count_interval_rows, is_template, load_intervals};
-pub(crate) use listing::{list_directory, local_stamp, object_stamp};
+pub(crate) use intervals::{
+    count_interval_rows, is_template, load_intervals, record_erasure, shared_directory,
+};
+pub(crate) use listing::{find_partition, list_directory, local_stamp, object_stamp};
+pub(crate) use storage::download_state;
 
 use claim::Claim;
-use runi_io::connector::STATE_DIRECTORY;
+use runi_io::connector::{STATE_DIRECTORY, StoredState};
 use runi_io::dataset::{DatasetState, Fingerprint};
 use runi_io::path::remote_address;
+use runi_model::interval::Interval;
 use serde::{Deserialize, Serialize};
 use std::ffi::{OsStr, OsString};
+use std::io;
 use std::path::{Path, PathBuf};
 
 /// A longer file name is hashed, so that it can take a suffix. In bytes.
@@ -89,6 +96,8 @@ struct StateDocument {
     state: Option<DatasetState>,
     /// The loads that have begun to change rows, and that the state does not include.
     claims: Vec<Claim>,
+    /// Whether there was a file that could not be decoded. This is not stored.
+    is_damaged: bool,
 }
 
 impl StateDocument {
@@ -104,19 +113,56 @@ impl StateDocument {
         format!("{CLAIMS}{claims}\n{state}")
     }
 
-    /// Returns `None` for a damaged file.
-    fn decode(bytes: &[u8]) -> Option<Self> {
-        let text = str::from_utf8(bytes).ok()?;
-        let (claims, state) = match text.strip_prefix(CLAIMS) {
-            Some(rest) => rest.split_once('\n')?,
-            None => ("[]", text),
+    /// Fails only if a later version of Runi wrote the state.
+    fn decode(bytes: &[u8]) -> io::Result<Self> {
+        let damaged = Self {
+            is_damaged: true,
+            ..Self::default()
+        };
+        let Some((claims, text)) = Self::split(bytes) else {
+            return Ok(damaged);
         };
 
-        let state = (!state.is_empty()).then(|| DatasetState::decode(state.as_bytes()));
-        Some(Self {
-            state: state.transpose().ok()?,
-            claims: serde_json::from_str(claims).ok()?,
+        let state = DatasetState::decode_unless_damaged(text.as_bytes())?;
+        Ok(match serde_json::from_str(claims) {
+            Ok(claims) if state.is_some() || text.is_empty() => Self {
+                state,
+                claims,
+                is_damaged: false,
+            },
+            _ => damaged,
         })
+    }
+
+    /// The encoded claims and the encoded state.
+    fn split(bytes: &[u8]) -> Option<(&str, &str)> {
+        let text = str::from_utf8(bytes).ok()?;
+        match text.strip_prefix(CLAIMS) {
+            Some(rest) => rest.split_once('\n'),
+            None => Some(("[]", text)),
+        }
+    }
+
+    /// Whether there is a state, and no load of these intervals has begun.
+    fn lacks_intervals(&self, intervals: &[Interval]) -> bool {
+        let Some(state) = self.state.as_ref().filter(|_| self.claims.is_empty()) else {
+            return false;
+        };
+
+        state.writers.values().all(|writer| {
+            let loads = &writer.intervals.0;
+            !intervals
+                .iter()
+                .any(|interval| loads.contains_key(interval))
+        })
+    }
+
+    fn stored_state(&self) -> StoredState {
+        match self.trusted_state() {
+            Some(state) => StoredState::Found(Box::new(state)),
+            None if self.is_damaged => StoredState::Lost,
+            None => StoredState::Absent,
+        }
     }
 
     /// The state without the loads whose rows a claim may have replaced.

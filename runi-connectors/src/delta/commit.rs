@@ -23,15 +23,20 @@ use deltalake_core::table::config::TablePropertiesExt;
 use deltalake_core::table::state::DeltaTableState;
 use deltalake_core::{DeltaResult, DeltaTable, DeltaTableError};
 use runi_io::StorageError;
-use runi_io::dataset::{RowIntegrity, StateUpdate, StoredDataset, TargetChanges, UpdateError};
+use runi_io::dataset::{
+    DatasetState, RowIntegrity, StateUpdate, StoredDataset, TargetChanges, UpdateError,
+};
 use runi_model::ir::WriteMode;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
 use uuid::Uuid;
 
 /// The key of [`DeltaChange::id`] in the `commitInfo` action.
 pub(super) const COMMIT_ID: &str = "runi.commit";
+
+/// The key of the run's ID in the `commitInfo` action. Maintenance has none.
+pub(super) const RUN_ID: &str = "runi.run";
 
 /// Files by their path in the table, with the deletion vectors that they had when they were read.
 pub(super) type RemovedFiles = BTreeMap<String, Option<DeletionVectorDescriptor>>;
@@ -91,8 +96,24 @@ pub(super) struct DeltaLogEntry {
 pub(super) struct NewState {
     pub(super) number: StateNumber,
     pub(super) text: String,
-    /// See [`Witness::retire_batch`].
-    pub(super) retired: Option<StateNumber>,
+    /// See [`Witness::retire_states`].
+    pub(super) retired: Vec<StateNumber>,
+}
+
+impl NewState {
+    /// For a commit that is not a load, and so has no [`StateUpdate`].
+    fn of_maintenance(
+        mut state: DatasetState,
+        witness: &Witness,
+        retired: Vec<StateNumber>,
+    ) -> Self {
+        state.witness = Some(witness.encode());
+        Self {
+            number: witness.number,
+            text: state.encode(),
+            retired,
+        }
+    }
 }
 
 pub(super) enum CommitError {
@@ -144,6 +165,22 @@ impl DeltaChange {
         self.purpose == CommitPurpose::Record
     }
 
+    /// The `add` actions of the new files. They may also have rows of the `stored` dataset.
+    fn additions(&self, stored: &StoredDataset) -> Vec<Add> {
+        let earlier = stored
+            .state
+            .iter()
+            .flat_map(DatasetState::sensitive_columns);
+        let sensitive: BTreeSet<String> = earlier
+            .chain(&self.table.labeled_columns)
+            .cloned()
+            .collect();
+        self.files
+            .iter()
+            .map(|file| file.action(&sensitive))
+            .collect()
+    }
+
     /// Whether the commit is only valid for the version of the table for which it was planned. An
     /// append only needs the files that it removes to be unchanged.
     pub(super) fn needs_same_version(&self) -> bool {
@@ -171,12 +208,12 @@ impl DeltaChange {
 
         let (actions, operation, restored) = match self.purpose {
             CommitPurpose::Write => {
-                let (actions, operation) = self.write(state)?;
+                let (actions, operation) = self.write(state, stored)?;
                 (actions, operation, None)
             }
             CommitPurpose::Record => (Vec::new(), write_operation(SaveMode::Append), None),
             CommitPurpose::Compact | CommitPurpose::Erase => {
-                let (actions, operation) = self.rewrite(state)?;
+                let (actions, operation) = self.rewrite(state, stored)?;
                 (actions, operation, None)
             }
             CommitPurpose::Restore(target) => {
@@ -195,15 +232,18 @@ impl DeltaChange {
 
         let new_state = match restored {
             Some(mut restored) => {
-                let witness = Witness::after(Some(found), &actions);
+                let current = stored.state.as_ref();
+                let mut witness = Witness::after(Some(found), current, &actions);
+                // The restored files are also in earlier versions.
+                witness.added_file = None;
+
+                if let Some(current) = current {
+                    restored.restore_over(current);
+                }
                 mark_restored(&mut restored, version);
-                restored.witness = Some(witness.encode());
-                Some(NewState {
-                    number: witness.number,
-                    text: restored.encode(),
-                    retired: None,
-                })
+                Some(NewState::of_maintenance(restored, &witness, Vec::new()))
             }
+            None if self.purpose == CommitPurpose::Erase => erased_state(found, stored, &actions),
             None => self.next_state(Some(found), stored, &actions)?,
         };
 
@@ -251,7 +291,7 @@ impl DeltaChange {
             Action::Protocol(protocol.clone()),
             Action::Metadata(metadata.clone()),
         ];
-        actions.extend(self.files.iter().map(NewFile::action).map(Action::Add));
+        actions.extend(self.additions(stored).into_iter().map(Action::Add));
         let operation = DeltaOperation::Create {
             mode: SaveMode::ErrorIfExists,
             location: url(&self.table.path)?,
@@ -291,8 +331,8 @@ impl DeltaChange {
         }
 
         let current = stored.state.as_ref();
-        let mut witness = Witness::after(found, actions);
-        let retired = witness.retire_batch(current, self.is_stream);
+        let mut witness = Witness::after(found, current, actions);
+        let retired = witness.retire_states(current, self.is_stream);
         let changes = TargetChanges {
             witness: Some(witness.encode()),
             ..pending.changes.clone()
@@ -322,7 +362,11 @@ impl DeltaChange {
     }
 
     /// The actions and the operation of a sink's write.
-    fn write(&self, state: &DeltaTableState) -> Result<(Vec<Action>, DeltaOperation), CommitError> {
+    fn write(
+        &self,
+        state: &DeltaTableState,
+        stored: &StoredDataset,
+    ) -> Result<(Vec<Action>, DeltaOperation), CommitError> {
         let mut actions = self.removals(state, true)?;
         let mode = if self.table.keeps_rows && actions.is_empty() {
             SaveMode::Append
@@ -332,7 +376,7 @@ impl DeltaChange {
 
         actions.extend(self.settings(state)?);
         actions.extend(self.vectors.actions(state).into_iter().map(Action::Add));
-        actions.extend(self.files.iter().map(NewFile::action).map(Action::Add));
+        actions.extend(self.additions(stored).into_iter().map(Action::Add));
         Ok((actions, write_operation(mode)))
     }
 
@@ -340,13 +384,14 @@ impl DeltaChange {
     fn rewrite(
         &self,
         state: &DeltaTableState,
+        stored: &StoredDataset,
     ) -> Result<(Vec<Action>, DeltaOperation), CommitError> {
         let mut actions = self.removals(state, false)?;
         actions.extend(self.settings(state)?);
-        actions.extend(self.files.iter().map(|file| {
+        actions.extend(self.additions(stored).into_iter().map(|file| {
             Action::Add(Add {
                 data_change: false,
-                ..file.action()
+                ..file
             })
         }));
 
@@ -394,6 +439,10 @@ impl DeltaChange {
         data_change: bool,
     ) -> Result<Vec<Action>, CommitError> {
         let mut actions = Vec::new();
+        if self.removed.is_empty() && self.table.keeps_rows {
+            return Ok(actions);
+        }
+
         for file in state.log_data().iter() {
             match self.removed.get(&*file.path()) {
                 Some(vector) if *vector == file.deletion_vector_descriptor() => {
@@ -417,6 +466,21 @@ impl DeltaChange {
         let why = "another writer has changed the table in the meantime; try again";
         CommitError::Rejected(why.to_owned())
     }
+}
+
+/// The state after an erasure with these actions. `None` if the table has none.
+fn erased_state(
+    found: &TableSnapshot,
+    stored: &StoredDataset,
+    actions: &[Action],
+) -> Option<NewState> {
+    let mut state = stored.state.clone()?;
+    let mut witness = Witness::after(Some(found), Some(&state), actions);
+    let retired = witness.retire_states(Some(&state), false);
+    witness.unresolved = stored.integrity;
+
+    state.record_erasure();
+    Some(NewState::of_maintenance(state, &witness, retired))
 }
 
 fn write_operation(mode: SaveMode) -> DeltaOperation {

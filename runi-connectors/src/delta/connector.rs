@@ -8,7 +8,9 @@ use super::old_files::list;
 use super::step::TableStep;
 use super::{ACCESS, sink};
 use crate::common::staging::{StagingArea, remote_staging};
-use crate::common::state_file::{StateCommit, count_interval_rows, is_template, load_intervals};
+use crate::common::state_file::{
+    self, StateCommit, count_interval_rows, is_template, load_intervals,
+};
 use crate::object::ObjectStores;
 use runi_io::StorageError;
 use runi_io::connector::{
@@ -22,6 +24,7 @@ use runi_io::sink::{CommitOutcome, LocalEffect, SinkSpec, SinkWriter, Transactio
 use runi_io::source::{
     CursorColumn, DataFile, OpenSource, ReadOptions, Source, SourceSpec, SourceStatus,
 };
+use runi_model::interval::Interval;
 use runi_model::ir::{DataLocation, OBJECT_SCHEMES, StorageFormat};
 use runi_model::record::NotWritten;
 use serde::{Deserialize, Serialize};
@@ -176,6 +179,21 @@ impl StateStore for DeltaConnector {
                 None => StorageError::sink(&target.location.path, message(&error)),
             }),
         }
+    }
+
+    fn load_for(
+        &self,
+        target: &StateTarget<'_>,
+        intervals: &[Interval],
+    ) -> Result<StoredDataset, StorageError> {
+        if is_template(&target.location.path) {
+            return state_file::load_for(&self.stores, target, intervals);
+        }
+        self.load(target)
+    }
+
+    fn record_erasure(&self, target: &StateTarget<'_>) -> Result<(), StorageError> {
+        state_file::record_erasure(&self.stores, target)
     }
 
     fn count_rows(&self, target: &StateTarget<'_>) -> Result<u64, StorageError> {

@@ -1,7 +1,7 @@
 //! The data files of a table, as its log describes them.
 
 use super::log::actions;
-use super::statistics::statistics;
+use super::statistics::{ColumnStatistics, encode_statistics, statistics};
 use crate::common::partition::PartitionValues;
 use arrow::array::AsArray;
 use arrow::compute::cast;
@@ -12,7 +12,7 @@ use deltalake_core::table::state::DeltaTableState;
 use runi_io::dataset::LoadId;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::path::PathBuf;
 use uuid::Uuid;
 
@@ -28,8 +28,7 @@ pub(super) struct NewFile {
     pub(super) bytes: u64,
     /// The path of the file before the commit.
     pub(super) staged: PathBuf,
-    /// The `stats` of the `add` action, as JSON.
-    pub(super) statistics: Option<String>,
+    pub(super) statistics: Vec<ColumnStatistics>,
 }
 
 impl NewFile {
@@ -41,7 +40,7 @@ impl NewFile {
         bytes: u64,
         staged: PathBuf,
     ) -> Self {
-        let statistics = Some(statistics(&staged, rows));
+        let statistics = statistics(&staged);
         Self {
             id,
             part,
@@ -62,14 +61,15 @@ impl NewFile {
         )
     }
 
-    pub(super) fn action(&self) -> Add {
+    /// The `add` action, without any value of the `sensitive` columns in its statistics.
+    pub(super) fn action(&self, sensitive: &BTreeSet<String>) -> Add {
         Add {
             path: self.name(),
             partition_values: self.partition.0.iter().cloned().collect(),
             size: i64::try_from(self.bytes).unwrap_or(i64::MAX),
             modification_time: chrono::Utc::now().timestamp_millis(),
             data_change: true,
-            stats: self.statistics.clone(),
+            stats: Some(encode_statistics(&self.statistics, self.rows, sensitive)),
             tags: None,
             deletion_vector: None,
             base_row_id: None,

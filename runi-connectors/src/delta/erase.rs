@@ -4,12 +4,14 @@
 use super::checkpoint::create_full;
 use super::commit::{CommitPurpose, DeltaChange};
 use super::data_file::NewFile;
+use super::file_statistics::FileStatistics;
 use super::log::{actions, wrapped};
 use super::maintenance::ExistingTable;
 use super::old_files::{ListedFile, OldFile, RowSubset, list};
 use super::parts::{parts_metadata, parts_without};
 use super::references::is_canonical;
 use super::replace::write_rows;
+use super::state::state_of;
 use super::vacuum;
 use crate::common::staging::StagingArea;
 use crate::object::ObjectStores;
@@ -20,7 +22,7 @@ use deltalake_core::{DeltaResult, DeltaTable, DeltaTableError};
 use futures::TryStreamExt;
 use object_store::{ObjectMeta, ObjectStoreExt};
 use runi_io::connector::{ErasureFilter, ErasureMatches};
-use runi_io::dataset::LOAD_COLUMN;
+use runi_io::dataset::{DatasetState, LOAD_COLUMN};
 use runi_io::path::remote_address;
 use runi_io::{StorageError, hive};
 use serde_json::{Value, json};
@@ -231,6 +233,16 @@ impl ExistingTable {
         )))
     }
 
+    /// Deletes the `files` of a vacuum, and purges them if the log has sensitive values of theirs.
+    pub(super) async fn delete_outdated(&self, files: Vec<String>) -> DeltaResult<()> {
+        let table = self.load().await?;
+        let files: BTreeSet<String> = files.into_iter().collect();
+        if has_sensitive_bounds(&table, &files).await? {
+            return self.purge(files).await;
+        }
+        vacuum::delete(&table, files.into_iter().collect()).await
+    }
+
     /// Deletes files that are not in the current version. The log holds each file's minimum and
     /// maximum values, so the statistics of all deleted files are scrubbed too.
     async fn purge(&self, files: BTreeSet<String>) -> DeltaResult<()> {
@@ -376,6 +388,37 @@ impl ExistingTable {
         }
         Ok(true)
     }
+}
+
+/// Whether the statistics of one of the `files` have a value of a column that is sensitive, or was
+/// before its mask. They do if the file was written before the column got its label.
+async fn has_sensitive_bounds(table: &DeltaTable, files: &BTreeSet<String>) -> DeltaResult<bool> {
+    let state = state_of(table).await?.state;
+    let sensitive: Vec<&String> = state
+        .iter()
+        .flat_map(DatasetState::sensitive_columns)
+        .collect();
+    if sensitive.is_empty() || files.is_empty() {
+        return Ok(false);
+    }
+
+    for version in (0..=table.snapshot()?.version()).rev() {
+        let Some(entry) = table.log_store().read_commit_entry(version).await? else {
+            break;
+        };
+
+        for action in actions(&entry, version)? {
+            let Some(file) = action.get("add").filter(|file| file.is_object()) else {
+                continue;
+            };
+            let statistics = FileStatistics::new(file.get("stats").and_then(Value::as_str));
+            let has_bounds = sensitive.iter().any(|name| statistics.has_bounds(name));
+            if has_bounds && files.contains(&name_of(file)?) {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
 }
 
 /// The decoded path of the file that an action adds or removes.

@@ -44,6 +44,11 @@ impl FileStatistics {
         self.num_records
     }
 
+    /// Whether the statistics have a value of the column `name`.
+    pub(crate) fn has_bounds(&self, name: &str) -> bool {
+        self.min_values.contains_key(name) || self.max_values.contains_key(name)
+    }
+
     /// Whether the column `name` may be null in a row of the file.
     pub(crate) fn may_have_nulls(&self, name: &str) -> bool {
         let nulls = self.null_count.get(name).and_then(Value::as_u64);

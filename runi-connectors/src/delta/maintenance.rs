@@ -4,7 +4,7 @@ use super::cache::TableCache;
 use super::commit::{CommitPurpose, DeltaChange};
 use super::compact::groups;
 use super::connector::DeltaCommit;
-use super::log::{io_error, load, message, unloaded};
+use super::log::{io_error, load, message};
 use super::old_files::{ListedFile, removed};
 use super::parts::last_loads;
 use super::restore::RestoreActions;
@@ -17,7 +17,6 @@ use deltalake_core::table::state::DeltaTableState;
 use deltalake_core::{DeltaResult, DeltaTable};
 use runi_io::StorageError;
 use runi_io::commit::{OutputLocks, commit_outputs};
-use runi_io::dataset::StoredDataset;
 use runi_io::path::remote_address;
 use runi_io::redaction::without_partition_values;
 use runi_io::run_log::rfc3339;
@@ -145,6 +144,7 @@ impl ExistingTable {
         let state = found.snapshot().map_err(StorageError::context(ACCESS))?;
 
         let table = DeltaSinkTable {
+            labeled_columns: Vec::new(),
             sink: display_name,
             path,
             stores: stores.clone(),
@@ -286,10 +286,7 @@ impl ExistingTable {
                 return Ok(change);
             }
             MaintenanceTask::Vacuum(_) => {
-                self.table.wait(async {
-                    let table = unloaded(&self.table.stores, &self.table.path)?;
-                    vacuum::delete(&table, outdated).await
-                })?;
+                self.table.wait(self.delete_outdated(outdated))?;
                 return Ok(change);
             }
             MaintenanceTask::Compact => {
@@ -505,13 +502,7 @@ impl StagedOutput<DeltaCommit> for StagedMaintenance {
         })?;
 
         let table = &self.table;
-        // Other maintenance than a rewrite does not build on the current state.
-        let (found, stored) = if change.state.is_some() {
-            table.wait(table.load_with_state())?
-        } else {
-            let found = table.wait(table.cache.load(&table.stores, &table.path))?;
-            (found, StoredDataset::default())
-        };
+        let (found, stored) = table.wait(table.load_with_state())?;
         let step = change.stage(found.as_deref(), &stored, &mut self.staging)?;
         Ok(DeltaCommit::Table(step))
     }

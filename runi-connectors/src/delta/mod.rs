@@ -82,6 +82,8 @@ pub struct DeltaSinkTable {
     #[serde(skip)]
     counts_updates: bool,
     partitioned_by: Vec<String>,
+    /// The columns in which the sink writes sensitive values.
+    labeled_columns: Vec<String>,
     /// Whether the commit enables deletion vectors.
     deletion_vectors: bool,
     /// The retention period that the commit sets for old versions.
@@ -123,7 +125,7 @@ impl DeltaSinkTable {
             .iter()
             .map(|(key, value)| (key.clone(), value.clone().into()))
             .collect();
-        notes.insert("runi.run".to_owned(), spec.run_id.into());
+        notes.insert(commit::RUN_ID.to_owned(), spec.run_id.into());
 
         // A repeated append replaces the table of its interval. Phase one checks the final choice.
         let appends_own_table = spec.path_template.is_some() && *spec.mode == WriteMode::Append;
@@ -138,6 +140,7 @@ impl DeltaSinkTable {
             keeps_rows: spec.mode.is_incremental() && !is_replaced,
             counts_updates: is_upsert && spec.key_is_unique,
             partitioned_by: spec.partition.to_vec(),
+            labeled_columns: spec.dataset.layout.labeled_columns().cloned().collect(),
             deletion_vectors: spec.deletion_vectors,
             time_travel: spec.time_travel,
             query_engine: spec.query_engine.clone(),

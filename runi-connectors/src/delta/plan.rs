@@ -7,11 +7,12 @@ use super::file_statistics::FileStatistics;
 use super::old_files::list;
 use super::replace::ReplacedFiles;
 use super::sink::StagedTable;
+use super::state::was_loaded;
 use crate::common::state_file::StateWriter;
 use deltalake_core::table::state::DeltaTableState;
 use runi_io::dataset::{
-    LOAD_COLUMN, LoadAction, LoadPlan, ReplacedRows, Resolution, StateConflict, StoredDataset,
-    TargetChanges,
+    LOAD_COLUMN, LoadAction, LoadPlan, ReplacedRows, Resolution, RowIntegrity, StateConflict,
+    StoredDataset, TargetChanges,
 };
 use runi_io::sink::BatchIdentity;
 use runi_io::{StorageError, temp};
@@ -34,10 +35,16 @@ impl StagedTable {
             return Err(StorageError::io("write", &self.table.path)(missing));
         }
 
-        let (found, stored) = self.table.wait(self.table.load_with_state())?;
+        let (found, mut stored) = self.table.wait(self.table.load_with_state())?;
         let found = found.as_deref();
         if let Some(intervals) = self.intervals.take() {
             return self.plan_interval(&intervals, batch, found, &stored);
+        }
+
+        if let Some(found) = found
+            && self.has_lost_state(found, &stored)?
+        {
+            stored.integrity = RowIntegrity::Diverged;
         }
 
         let planned = stored.plan(&self.table.sink, &self.dataset, batch, &self.summary);
@@ -110,6 +117,30 @@ impl StagedTable {
         Ok(DeltaCommit::Interval { state, table })
     }
 
+    /// Whether a table without any state has rows that Runi has loaded, and that this load would
+    /// keep. Finding out is slow, so readers leave it to the first load.
+    fn has_lost_state(
+        &self,
+        found: &TableSnapshot,
+        stored: &StoredDataset,
+    ) -> Result<bool, StorageError> {
+        let spec = &self.dataset;
+        let is_checked = found.state_number.is_none() && stored.has_rows && spec.keeps_rows();
+        if !is_checked || !self.table.wait(was_loaded(&found.table))? {
+            return Ok(false);
+        }
+
+        // The usual advice, to adopt the rows, would duplicate the intervals without load IDs.
+        let needs_tags = spec.mode == WriteMode::Append && spec.resolution == Resolution::Strict;
+        if needs_tags
+            && spec.tags_interval_rows()
+            && found.state().is_some_and(may_have_untagged_rows)
+        {
+            return Err(self.conflict(StateConflict::LoadNotFound));
+        }
+        Ok(true)
+    }
+
     fn conflict(&self, conflict: StateConflict) -> StorageError {
         conflict.into_error(&self.table.sink, &self.dataset)
     }
@@ -144,7 +175,7 @@ impl StagedTable {
             .iter()
             .flat_map(|state| state.writers.values())
             .filter(|writer| writer.seed == trusted.seed)
-            .flat_map(|writer| &writer.intervals.0)
+            .flat_map(|writer| writer.intervals.0.iter())
             .any(|(interval, load)| {
                 if lacks_column || trusted.intervals.0.is_empty() {
                     return load.rows > 0;
@@ -224,7 +255,10 @@ impl StagedTable {
                 let removal = self
                     .table
                     .remove_load(state, load, rows, &mut self.staging)?;
-                return removal.ok_or_else(|| self.conflict(StateConflict::LoadNotFound));
+                if removal.is_some() || self.dataset.resolution != Resolution::Adopt {
+                    return removal.ok_or_else(|| self.conflict(StateConflict::LoadNotFound));
+                }
+                None
             }
             ReplacedRows::Interval(load) => Some(load),
             ReplacedRows::None | ReplacedRows::All => None,

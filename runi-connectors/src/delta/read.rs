@@ -223,8 +223,9 @@ fn table(stores: &ObjectStores, spec: &SourceSpec<'_>) -> Result<DeltaSourceTabl
 
     if let Some(why) = log.history_gap {
         return Err(bad(format!(
-            "{why}, so its new rows cannot be told apart; name a column that tells how new a row \
-             is, such as `since=updated_at`, or reload everything with `--full-refresh`"
+            "{why}, so its new rows cannot be told apart; reload everything with \
+             `--full-refresh`; to avoid this in the future, switch to a cursor such as \
+             `since=updated_at` before that reload"
         )));
     }
     if log.column_mapping {

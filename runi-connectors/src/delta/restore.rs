@@ -102,6 +102,12 @@ async fn restored_state(
     {
         state.writers.clear();
     }
+    // The new witness will not show that another tool had changed these rows.
+    if let Some(state) = &mut stored.state
+        && stored.integrity != RowIntegrity::Intact
+    {
+        state.validation = None;
+    }
     Ok(stored.state)
 }
 

@@ -8,6 +8,8 @@ use chrono::DateTime;
 use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions};
 use runi_formats::parquet::column_statistics;
 use runi_io::dataset::LOAD_COLUMN;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::Path;
 
@@ -20,31 +22,62 @@ enum Extreme {
     Max,
 }
 
-/// The `stats` of a file with `rows` rows, as JSON. Column statistics come from its footer.
-pub(super) fn statistics(file: &Path, rows: u64) -> String {
+/// The statistics of one column of a file. The values are JSON.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct ColumnStatistics {
+    name: String,
+    nulls: String,
+    lowest: Option<String>,
+    highest: Option<String>,
+}
+
+/// Reads the statistics of a file from its footer.
+pub(super) fn statistics(file: &Path) -> Vec<ColumnStatistics> {
     let options = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
     let footer = File::open(file)
         .ok()
         .and_then(|file| ArrowReaderMetadata::load(&file, options).ok());
-    let [mut lowest, mut highest, mut nulls] = [const { Vec::new() }; 3];
+    let Some(footer) = footer else {
+        return Vec::new();
+    };
 
-    if let Some(footer) = &footer {
-        for (index, field) in footer.schema().fields().iter().enumerate() {
-            let name = field.name();
-            if index >= COLUMNS && name != LOAD_COLUMN {
-                continue;
-            }
-            let Some(found) = column_statistics(footer, name) else {
-                continue;
-            };
-            let entry = |value: String| format!("{}:{value}", quoted(name));
-            nulls.push(entry(found.nulls.to_string()));
-            lowest.extend(extreme(&found.extremes, Extreme::Min).map(entry));
-            highest.extend(extreme(&found.extremes, Extreme::Max).map(entry));
+    let mut columns = Vec::new();
+    for (index, field) in footer.schema().fields().iter().enumerate() {
+        let name = field.name();
+        if index >= COLUMNS && name != LOAD_COLUMN {
+            continue;
+        }
+        if let Some(found) = column_statistics(&footer, name) {
+            columns.push(ColumnStatistics {
+                name: name.clone(),
+                nulls: found.nulls.to_string(),
+                lowest: extreme(&found.extremes, Extreme::Min),
+                highest: extreme(&found.extremes, Extreme::Max),
+            });
+        }
+    }
+    columns
+}
+
+/// The `stats` of a file with `rows` rows, as JSON. The `sensitive` columns get no bounds, because
+/// the log outlives the rows and has no labels.
+pub(super) fn encode_statistics(
+    columns: &[ColumnStatistics],
+    rows: u64,
+    sensitive: &BTreeSet<String>,
+) -> String {
+    let [mut lowest, mut highest, mut nulls] = [const { Vec::new() }; 3];
+    for column in columns {
+        let entry = |value: &String| format!("{}:{value}", quoted(&column.name));
+        nulls.push(entry(&column.nulls));
+        if !sensitive.contains(&column.name) {
+            lowest.extend(column.lowest.as_ref().map(entry));
+            highest.extend(column.highest.as_ref().map(entry));
         }
     }
 
-    let [lowest, highest, nulls] = [lowest, highest, nulls].map(|entries| entries.join(","));
+    let [lowest, highest, nulls] =
+        [lowest, highest, nulls].map(|entries: Vec<String>| entries.join(","));
     format!(
         r#"{{"numRecords":{rows},"minValues":{{{lowest}}},"maxValues":{{{highest}}},"nullCount":{{{nulls}}}}}"#
     )

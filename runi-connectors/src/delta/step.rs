@@ -43,8 +43,8 @@ pub(crate) struct TableStep {
 struct StagedState {
     staged: PathBuf,
     number: StateNumber,
-    /// The state to delete after the commit.
-    retired: Option<StateNumber>,
+    /// The states to delete after the commit.
+    retired: Vec<StateNumber>,
 }
 
 impl StagedState {
@@ -109,7 +109,7 @@ impl DeltaChange {
             Some(state) => Some(StagedState {
                 staged: write(state.text.as_bytes())?,
                 number: state.number,
-                retired: state.retired,
+                retired: state.retired.clone(),
             }),
             None => None,
         };
@@ -169,8 +169,9 @@ impl TableStep {
         files
     }
 
-    fn retired_state(&self) -> Option<String> {
-        self.state.as_ref()?.retired.map(StateNumber::file)
+    fn retired_states(&self) -> impl Iterator<Item = String> {
+        let numbers = self.state.iter().flat_map(|state| &state.retired);
+        numbers.copied().map(StateNumber::file)
     }
 
     /// The staged files, including the log entry, and their destinations.
@@ -180,7 +181,7 @@ impl TableStep {
             .into_iter()
             .chain([(self.entry.clone(), entry_name(self.version))])
             .unzip();
-        names.extend(self.retired_state());
+        names.extend(self.retired_states());
 
         LocalEffect {
             target: self.table().to_owned(),
@@ -278,7 +279,7 @@ impl TableStep {
                 let state = StagedState {
                     staged: old.staged,
                     number: new.number,
-                    retired: new.retired,
+                    retired: new.retired.clone(),
                 };
                 storage.place_files(&[state.placement()])?;
                 self.state = Some(state);
@@ -306,9 +307,8 @@ impl TableStep {
     ) -> Result<CommitOutcome, StorageError> {
         storage.sync(version)?;
 
-        if let Some(retired) = self.retired_state()
-            && let Err(error) = storage.remove(&retired)
-        {
+        let mut retired = self.retired_states();
+        if let Err(error) = retired.try_for_each(|name| storage.remove(&name)) {
             tracing::warn!(table = %self.table().display(), %error, "cannot delete an old state");
         }
 

@@ -42,6 +42,10 @@ impl DeletionVectors {
 
     /// Adds the files again, with their new vectors.
     pub(super) fn actions(&self, state: &DeltaTableState) -> Vec<Add> {
+        if self.of_files.is_empty() {
+            return Vec::new();
+        }
+
         let files = state.log_data();
         let changed = files.iter().filter_map(|file| {
             let (vector, rows) = self.of_files.get(&*file.path())?;

@@ -371,6 +371,7 @@ impl SourceReader for TopicReader {
             path: pass.log.address(),
             bytes: pass.bytes,
             digest: runi_io::digests::digest(pass.hasher.finalize()),
+            parts: Vec::new(),
             records: pass.records,
         }])
     }

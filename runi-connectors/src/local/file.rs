@@ -4,7 +4,7 @@ use super::permissions::check_replace;
 use crate::common::state_file::local_stamp;
 use runi_io::StorageError;
 use runi_io::dataset::Fingerprint;
-use runi_io::path::{FileId, exists, relocate};
+use runi_io::path::{FileId, exists, relocate, stat};
 use runi_io::sink::CommitOutcome;
 use runi_model::record::NotWritten;
 use serde::{Deserialize, Serialize};
@@ -43,9 +43,11 @@ impl FileStep {
         relocate(&mut self.target, from, to);
     }
 
-    /// Identifies the committed file in the witness of its dataset.
-    pub(crate) fn stamp(&self) -> Fingerprint {
-        local_stamp(self.new)
+    /// Identifies the committed file in the witness of its dataset. `None` if it has been replaced.
+    pub(crate) fn stamp(&self) -> Result<Option<Fingerprint>, StorageError> {
+        // The rename has updated the change time, so it is not known before the commit.
+        let committed = stat(&self.target)?.filter(|found| FileId::from(found) == self.new);
+        Ok(committed.as_ref().map(local_stamp))
     }
 
     /// Whether another writer has changed the target while the staged file is still pending.

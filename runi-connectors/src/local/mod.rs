@@ -13,8 +13,8 @@ use arrow::array::RecordBatch;
 use directory::DirectoryStep;
 use file::FileStep;
 use runi_formats::{FormatWriter, open_files};
-use runi_io::connector::{Connector, DeliveryGuarantee, StateStore, StateTarget};
-use runi_io::dataset::{DatasetState, Fingerprint, StoredDataset};
+use runi_io::connector::{Connector, DeliveryGuarantee, StateStore, StateTarget, StoredState};
+use runi_io::dataset::{Fingerprint, StoredDataset};
 use runi_io::path::{self, sync_directory};
 use runi_io::sink::{
     BatchIdentity, BoxedStagedOutput, CommitOutcome, LocalEffect, OutputSummary, SinkSpec,
@@ -23,6 +23,7 @@ use runi_io::sink::{
 use runi_io::source::local::list_files;
 use runi_io::source::{DataFile, OpenSource, ReadOptions, Source, SourceSpec};
 use runi_io::{StorageError, if_found};
+use runi_model::interval::Interval;
 use runi_model::record::RowChanges;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -86,7 +87,7 @@ impl RowCommit for LocalStep {
             Self::File(file) => std::slice::from_ref(file),
             Self::Directory(directory) => directory.files.as_slice(),
         };
-        Ok(files.iter().map(|file| Some(file.stamp())).collect())
+        files.iter().map(FileStep::stamp).collect()
     }
 }
 
@@ -210,8 +211,20 @@ impl StateStore for LocalConnector {
         state_file::load(&self.stores, target)
     }
 
-    fn read_state(&self, target: &StateTarget<'_>) -> Result<Option<DatasetState>, StorageError> {
+    fn load_for(
+        &self,
+        target: &StateTarget<'_>,
+        intervals: &[Interval],
+    ) -> Result<StoredDataset, StorageError> {
+        state_file::load_for(&self.stores, target, intervals)
+    }
+
+    fn read_state(&self, target: &StateTarget<'_>) -> Result<StoredState, StorageError> {
         state_file::read_state(&self.stores, target)
+    }
+
+    fn record_erasure(&self, target: &StateTarget<'_>) -> Result<(), StorageError> {
+        state_file::record_erasure(&self.stores, target)
     }
 
     fn count_rows(&self, target: &StateTarget<'_>) -> Result<u64, StorageError> {

@@ -6,6 +6,7 @@ mod partitions;
 mod parts;
 mod precedence;
 mod read;
+mod staging;
 mod stores;
 mod transport;
 mod write;
@@ -22,10 +23,11 @@ use errors::to_io_error;
 use partitions::{ObjectPrefix, PrefixPlan, for_all};
 use runi_formats::open_files;
 use runi_io::StorageError;
-use runi_io::connector::{Connector, DeliveryGuarantee, StateStore, StateTarget};
-use runi_io::dataset::{DatasetState, Fingerprint, StoredDataset};
+use runi_io::connector::{Connector, DeliveryGuarantee, StateStore, StateTarget, StoredState};
+use runi_io::dataset::{Fingerprint, StoredDataset};
 use runi_io::sink::{CommitOutcome, SinkSpec, SinkWriter, TransactionalSink};
 use runi_io::source::{DataFile, OpenSource, ReadOptions, Source, SourceSpec};
+use runi_model::interval::Interval;
 use runi_model::ir::OBJECT_SCHEMES;
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -113,11 +115,7 @@ impl TransactionalSink for ObjectStoreConnector {
         }
 
         let target = std::path::Path::new(&spec.location.path);
-        let prefix = Box::new(ObjectPrefix::new(
-            &self.stores,
-            &spec.location.path,
-            !partitioned::keeps_other_partitions(spec),
-        ));
+        let prefix = Box::new(ObjectPrefix::new(&self.stores, spec));
         partitioned::open(
             &self.stores,
             spec,
@@ -141,8 +139,20 @@ impl StateStore for ObjectStoreConnector {
         state_file::load(&self.stores, target)
     }
 
-    fn read_state(&self, target: &StateTarget<'_>) -> Result<Option<DatasetState>, StorageError> {
+    fn load_for(
+        &self,
+        target: &StateTarget<'_>,
+        intervals: &[Interval],
+    ) -> Result<StoredDataset, StorageError> {
+        state_file::load_for(&self.stores, target, intervals)
+    }
+
+    fn read_state(&self, target: &StateTarget<'_>) -> Result<StoredState, StorageError> {
         state_file::read_state(&self.stores, target)
+    }
+
+    fn record_erasure(&self, target: &StateTarget<'_>) -> Result<(), StorageError> {
+        state_file::record_erasure(&self.stores, target)
     }
 
     fn count_rows(&self, target: &StateTarget<'_>) -> Result<u64, StorageError> {

@@ -1,11 +1,14 @@
 //! Partitions in an object store. Each file is staged and committed like a single object.
 
+use super::staging::{remove_abandoned, staging_directory};
 use super::write::{StagedCopy, UploadPlan, UploadedVersion, remove_object, version};
 use super::{ObjectStep, ObjectStores};
-use crate::common::partitioned::{PartitionStore, combined_outcome, conflict_outcome};
+use crate::common::partitioned::{
+    PartitionStore, combined_outcome, conflict_outcome, keeps_other_partitions,
+};
 use crate::common::state_file::list_directory;
 use runi_io::StorageError;
-use runi_io::sink::CommitOutcome;
+use runi_io::sink::{CommitOutcome, SinkSpec};
 use runi_model::ir::is_partition_file;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,6 +24,7 @@ pub(super) struct ObjectPrefix {
     stores: ObjectStores,
     /// The URL, without a trailing `/`.
     address: String,
+    staging_directory: String,
     /// Whether the sink replaces all partitions.
     overwrites: bool,
     staged: Vec<StagedCopy>,
@@ -37,11 +41,12 @@ pub(crate) struct PrefixPlan {
 }
 
 impl ObjectPrefix {
-    pub(super) fn new(stores: &ObjectStores, address: &str, overwrites: bool) -> Self {
+    pub(super) fn new(stores: &ObjectStores, spec: &SinkSpec<'_>) -> Self {
         Self {
             stores: stores.clone(),
-            address: address.trim_end_matches('/').to_owned(),
-            overwrites,
+            address: spec.location.path.trim_end_matches('/').to_owned(),
+            staging_directory: staging_directory(spec),
+            overwrites: !keeps_other_partitions(spec),
             staged: Vec::new(),
         }
     }
@@ -59,14 +64,20 @@ impl PartitionStore<ObjectStep> for ObjectPrefix {
     ) -> Result<ObjectStep, StorageError> {
         let stage = |(name, path): &(&String, &PathBuf)| {
             let rows = File::open(path).map_err(StorageError::io("read", path))?;
-            let mut staged =
-                StagedCopy::upload(&self.stores, &self.address_of(name), &self.address, rows)?;
+            let mut staged = StagedCopy::upload(
+                &self.stores,
+                &self.address_of(name),
+                &self.staging_directory,
+                rows,
+            )?;
             Ok((staged.prepare()?, staged))
         };
         let (objects, staged) = for_all(&files.iter().collect::<Vec<_>>(), stage)?
             .into_iter()
             .unzip();
         self.staged = staged;
+        remove_abandoned(&self.stores, &self.staging_directory);
+
         let outdated = for_all(outdated, |name| {
             Ok((
                 self.address_of(name),

@@ -7,7 +7,9 @@ use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt};
 use runi_io::StorageError;
 use runi_io::source::local::no_input;
-use runi_io::source::{Blob, DELTA_LOG, DataFile, ReadAt, SourceSpec, reject_delta_files};
+use runi_io::source::{
+    Blob, DELTA_LOG, DataFile, ReadAt, SourceSpec, reject_delta_files, reject_delta_log,
+};
 use runi_model::glob::{is_glob, literal_prefix, matcher};
 use runi_model::ir::{Compression, is_bucket};
 use std::collections::HashSet;
@@ -121,6 +123,9 @@ pub(crate) fn list(
     if found.is_empty() {
         return Err(no_input(spec));
     }
+
+    let keys = found.iter().map(|meta| meta.location.as_ref());
+    reject_delta_log(spec, keys.map(std::path::Path::new::<str>))?;
 
     let base = std::path::Path::new(path.as_ref());
     let listed = found

@@ -1,6 +1,7 @@
 //! Writes objects. The rows are first stored under a name that no reader looks for, and then copied
 //! in the store, which is atomic.
 
+use super::staging::{remove_abandoned, staging_directory};
 use super::{ObjectCommit, ObjectStep, ObjectStores, wait};
 use crate::common::state_file::{FileTarget, object_stamp};
 use arrow::array::RecordBatch;
@@ -36,6 +37,7 @@ const ID: Attribute = Attribute::Metadata(std::borrow::Cow::Borrowed("runi"));
 struct ObjectWriter {
     stores: ObjectStores,
     address: String,
+    staging_directory: String,
     writer: FormatWriter,
     /// The same file, to read it later.
     rows: File,
@@ -85,6 +87,7 @@ pub(super) fn open(
         writer: FormatWriter::new(spec, &address, file)?,
         dataset: FileTarget::open(stores, spec, std::path::Path::new(&address))?,
         address,
+        staging_directory: staging_directory(spec),
         rows,
     }))
 }
@@ -127,26 +130,27 @@ impl SinkWriter<ObjectCommit> for ObjectWriter {
         let Self {
             stores,
             address,
+            staging_directory,
             writer,
             mut rows,
             dataset,
         } = *self;
         let summary = writer.finish()?;
         rows.rewind().map_err(StorageError::io("read", &address))?;
-        let directory = address
-            .rsplit_once('/')
-            .map_or("", |(directory, _)| directory);
+
+        let copy = StagedCopy::upload(&stores, &address, &staging_directory, rows)?;
+        remove_abandoned(&stores, &staging_directory);
         Ok(Box::new(StagedObject {
             summary,
             changes: RowChanges::default(),
-            copy: StagedCopy::upload(&stores, &address, directory, rows)?,
+            copy,
             dataset,
         }))
     }
 }
 
 impl StagedCopy {
-    /// Uploads the rows for `address` to a hidden object below the address `directory`. It has no
+    /// Uploads the rows for `address` to an object in a [`staging_directory`]. It has no
     /// extension, so no pattern finds it.
     pub(super) fn upload(
         stores: &ObjectStores,
@@ -155,7 +159,7 @@ impl StagedCopy {
         rows: File,
     ) -> Result<Self, StorageError> {
         let id = Uuid::now_v7().to_string();
-        let (store, staged) = stores.get(&format!("{directory}/.runi/{id}"))?;
+        let (store, staged) = stores.get(&format!("{directory}/{id}"))?;
         let plan = UploadPlan {
             address: address.to_owned(),
             staged: staged.to_string(),

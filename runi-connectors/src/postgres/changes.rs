@@ -7,10 +7,14 @@ use super::PgTableName;
 use super::catalog::{PgRelation, TableColumn};
 use super::columns::NewColumn;
 use super::session::PgSession;
-use crate::common::table_load::{LoadRows, Upsert, UpsertStrategy, WriteEffect, clear_columns};
+use super::tagging::{WRITTEN_ROWS, inserted_tag, updated_tag};
+use crate::common::table_load::{
+    LoadRows, LoadTag, Upsert, UpsertStrategy, WriteEffect, clear_columns,
+};
 use crate::common::transaction::rejection_reason;
 use crate::common::versions::versions_query;
 use runi_io::StorageError;
+use runi_io::dataset::LOAD_COLUMN;
 use runi_io::rows::DELETED;
 use runi_model::ir::{VALID_FROM, WriteMode};
 use runi_model::record::RowChanges;
@@ -35,6 +39,8 @@ pub(super) struct PgChanges<'a> {
     pub(super) deletes_other_keys: bool,
     pub(super) has_staged_rows: bool,
     pub(super) columns: Vec<NewColumn>,
+    /// The value for [`LOAD_COLUMN`], which is not among the `columns`.
+    pub(super) tag: Option<LoadTag>,
 }
 
 impl PgChanges<'_> {
@@ -68,17 +74,19 @@ impl PgChanges<'_> {
         self.is_direct() && self.has_staged_rows
     }
 
-    /// Gives a new table its primary key.
+    /// Gives a new table its primary key, or else an index by which loads find the rows of a key.
     fn add_key(&self) -> Result<(), StorageError> {
-        if self.target.is_some() || !self.key_is_unique {
+        if self.target.is_some() || self.mode.key().is_empty() {
             return Ok(());
         }
 
+        let table = self.table;
         let key = join(self.mode.key().iter().map(|name| quote_name(name)));
-        self.session.execute(format!(
-            "alter table {} add primary key ({key})",
-            self.table
-        ))
+        self.session.execute(if self.key_is_unique {
+            format!("alter table {table} add primary key ({key})")
+        } else {
+            format!("create index on {table} ({key})")
+        })
     }
 
     /// A unique key by which an overwrite could match the new rows with the existing ones.
@@ -143,13 +151,15 @@ impl PgChanges<'_> {
             if self.target.is_some() && self.mode != WriteMode::Append {
                 session.execute(format!("delete from {table}"))?;
             }
-            let copy = format!("copy {table} ({}) from stdin (format binary)", self.names());
-            session.copy_in(copy, rows)?;
+            let names = self.inserted_names();
+            let copy = format!("copy {table} ({names}) from stdin (format binary)");
+            session.copy_in(copy, rows, self.tag)?;
         } else {
+            session.execute(format!("create temp sequence {WRITTEN_ROWS} cache 1000"))?;
             for statement in self.statements() {
                 session.execute(statement)?;
             }
-            session.execute(format!("drop table {ROWS}"))?;
+            session.execute(format!("drop table {ROWS}; drop sequence {WRITTEN_ROWS}"))?;
         }
 
         if self.defers_key() {
@@ -215,6 +225,7 @@ impl PgChanges<'_> {
                 self.names()
             ),
             rows,
+            None,
         )?;
         if !self.mode.key().is_empty() {
             // The planner needs statistics for the join, and autovacuum never analyzes temporary
@@ -326,14 +337,36 @@ impl PgChanges<'_> {
         join(self.columns.iter().map(|column| column.value("s")))
     }
 
+    /// The columns that an inserted row gets, starting with its tag.
+    fn inserted_names(&self) -> String {
+        match self.tag {
+            Some(_) => format!("{LOAD_COLUMN}, {}", self.names()),
+            None => self.names(),
+        }
+    }
+
+    /// Adds the tag to the `values` of the columns, for [`PgChanges::inserted_names`].
+    fn inserted_values(&self, values: String) -> String {
+        match self.tag {
+            Some(tag) => format!("{}, {values}", inserted_tag(tag)),
+            None => values,
+        }
+    }
+
+    /// The part of a `set` clause that tags the row `t`.
+    fn tag_assignment(&self) -> Option<String> {
+        self.tag
+            .map(|tag| format!("{LOAD_COLUMN} = {}", updated_tag(tag)))
+    }
+
     /// Adds the staged rows for which `condition` is true.
     fn insert(&self, condition: &str) -> String {
         format!(
             "insert into {} ({}) overriding system value select {} from {ROWS} s where {} and \
              {condition}",
             self.table,
-            self.names(),
-            self.values(),
+            self.inserted_names(),
+            self.inserted_values(self.values()),
             is_kept()
         )
     }
@@ -356,7 +389,7 @@ impl PgChanges<'_> {
                     format!("{old} is distinct from ({value})::text")
                 }
                 Some(old) => format!("{old} is distinct from {value}"),
-                // The column is new, or has the tag of the load.
+                // The column is new, or has the tags that a rewrite keeps.
                 None => format!("{value} is not null"),
             }
         });
@@ -371,7 +404,7 @@ impl PgChanges<'_> {
             format!(
                 " when matched{not_newer} and ({}) then update set {}",
                 differs.join(" or "),
-                sets.join(", ")
+                join(sets.into_iter().chain(self.tag_assignment()))
             )
         };
 
@@ -379,8 +412,8 @@ impl PgChanges<'_> {
             "merge into {table} t using {ROWS} s on {same_key} when matched and \
              {deleted}{not_newer} then delete{update} when not matched and {deleted} is not true \
              then insert ({}) overriding system value values ({})",
-            self.names(),
-            self.values()
+            self.inserted_names(),
+            self.inserted_values(self.values())
         )
     }
 
@@ -468,7 +501,8 @@ impl PgChanges<'_> {
 
     /// Changes versions in place, so that they keep their surrogate keys.
     fn history_statements(&self) -> Vec<String> {
-        let (table, names) = (self.table, self.names());
+        let (table, names) = (self.table, self.inserted_names());
+        let values = self.inserted_values(self.names());
         let VersionDifferences {
             obsolete,
             missing,
@@ -476,14 +510,15 @@ impl PgChanges<'_> {
         } = self.version_differences();
         let sets = join(
             self.version_values()
-                .map(|name| format!("{name} = s.{name}")),
+                .map(|name| format!("{name} = s.{name}"))
+                .chain(self.tag_assignment()),
         );
 
         vec![
             format!("delete from {obsolete}"),
             format!("update {table} t set {sets} from {VERSIONS} s where {is_changed}"),
             format!(
-                "insert into {table} ({names}) overriding system value select {names} from \
+                "insert into {table} ({names}) overriding system value select {values} from \
                  {missing} order by {VALID_FROM}"
             ),
             format!("drop table {VERSIONS}"),

@@ -136,7 +136,7 @@ pub(super) fn check_zones(schema: &Schema, target: &PgRelation) -> Result<(), Co
 
 impl NewColumn {
     /// [`LOAD_COLUMN`], once the target has it.
-    pub(super) fn load_tag() -> Self {
+    fn load_tag() -> Self {
         Self {
             name: LOAD_COLUMN.to_owned(),
             own: "bigint".to_owned(),

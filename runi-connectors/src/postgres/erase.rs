@@ -54,7 +54,7 @@ pub(super) fn erase(
         .columns
         .iter()
         .map(|column| column.name.as_str())
-        .filter(|name| filter.needs(name));
+        .filter(|name| filter.needs(name) || filter.suspects(name));
     let names: Vec<&str> = ROW_ID_COLUMNS.into_iter().chain(needed).collect();
     let texts: Vec<String> = names
         .iter()

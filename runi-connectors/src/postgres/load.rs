@@ -3,20 +3,40 @@
 use super::PgTableName;
 use super::catalog::{self, UNDERLYING_RELATIONS};
 use super::changes::PgChanges;
-use super::columns::{self, NewColumn, PgStagedColumn};
+use super::columns::{self, PgStagedColumn};
 use super::session::PgSession;
 use super::state::PgDataset;
 use crate::common::table_load::{
-    DatasetTable, DeleteScope, LoadRows, TableLoad, TableWriter, WriteEffect,
+    DatasetTable, DeleteScope, DeletedRows, LoadRows, TableLoad, TableWriter, WriteEffect,
 };
 use runi_io::StorageError;
 use runi_io::dataset::LOAD_COLUMN;
 use runi_model::ir::WriteMode;
 use serde::{Deserialize, Serialize};
 
-/// The conditions for [`PgWriter::referencing_table`].
+/// The conditions for [`PgWriter::foreign_keys`].
 const CASCADES: &str = "confdeltype in ('c', 'n', 'd')";
 const IS_OTHER_TABLE: &str = "conrelid not in (table underlying)";
+
+/// The SQL for [`ForeignKey::referrers`], from a row of `pg_constraint`.
+const REFERRERS: &str = "
+    case when confrelid = to_regclass($1) and has_table_privilege(confrelid, 'update')
+        and has_schema_privilege(connamespace, 'usage') and has_table_privilege(conrelid, 'select')
+        and not row_security_active(conrelid)
+    then conrelid::regclass::text || ' c where ' || (
+        select string_agg(format('t.%I = c.%I', parent.attname, child.attname), ' and ')
+        from unnest(confkey, conkey) pair(parent_number, child_number)
+        join pg_attribute parent on parent.attrelid = confrelid and parent.attnum = parent_number
+        join pg_attribute child on child.attrelid = conrelid and child.attnum = child_number
+    ) end";
+
+/// A foreign key that refers to the table of a load.
+struct ForeignKey {
+    table: String,
+    /// Continues a `select` after `from`, with the rows that refer to the row `t`. `None` if the key
+    /// refers to an underlying table, or if the user cannot lock `t` or see all of these rows.
+    referrers: Option<String>,
+}
 
 /// A prepared load of a PostgreSQL table.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -70,6 +90,7 @@ impl<'a> PgWriter<'a> {
                 deletes_other_keys: false,
                 has_staged_rows: rows > 0,
                 columns: Vec::new(),
+                tag: None,
             },
         })
     }
@@ -96,19 +117,35 @@ impl<'a> PgWriter<'a> {
         Ok(true)
     }
 
-    /// A table with a foreign key to this one for which the SQL `condition` holds.
-    fn referencing_table(&self, condition: &str) -> Result<Option<String>, StorageError> {
+    /// The foreign keys to this table for which the SQL `condition` holds.
+    fn foreign_keys(&self, condition: &str) -> Result<Vec<ForeignKey>, StorageError> {
         let session = self.dataset.session;
         let query = format!(
-            "{UNDERLYING_RELATIONS} select conrelid::regclass::text from pg_constraint \
-             where confrelid in (table underlying) and {condition} order by 1 limit 1"
+            "{UNDERLYING_RELATIONS} select conrelid::regclass::text, {REFERRERS} from pg_constraint \
+             where confrelid in (table underlying) and {condition} order by 1"
         );
 
-        let found = session.query(query, &[&self.dataset.name()])?.pop();
-        found
-            .map(|row| row.try_get(0))
-            .transpose()
-            .map_err(|error| session.failed(&error))
+        let mut keys = Vec::new();
+        for row in session.query(query, &[&self.dataset.name()])? {
+            keys.push(ForeignKey {
+                table: row.try_get(0).map_err(|error| session.failed(&error))?,
+                referrers: row.try_get(1).map_err(|error| session.failed(&error))?,
+            });
+        }
+        Ok(keys)
+    }
+
+    /// Whether one of the `deleted` rows has any of these [`ForeignKey::referrers`].
+    fn is_referenced(&self, deleted: &DeletedRows, referrers: &str) -> Result<bool, StorageError> {
+        let session = self.dataset.session;
+        let rows = format!("{} t where ({})", self.dataset.name(), deleted.predicate);
+
+        // The lock waits for the transactions that are adding a reference, and blocks later ones.
+        session.execute(format!(
+            "select count(*) from (select from {rows} for update) locked"
+        ))?;
+        let query = format!("select from {rows} and exists (select from {referrers}) limit 1");
+        Ok(!session.query(query, &[])?.is_empty())
     }
 }
 
@@ -128,11 +165,9 @@ impl TableWriter for PgWriter<'_> {
     }
 
     fn stage(&mut self, rows: &LoadRows) -> Result<WriteEffect, StorageError> {
-        if rows.tag.is_some() {
-            self.changes.columns.insert(0, NewColumn::load_tag());
-        }
+        self.changes.tag = rows.tag;
         if let Some(key) = self.changes.overwrite_key()
-            && self.referencing_table(IS_OTHER_TABLE)?.is_some()
+            && !self.foreign_keys(IS_OTHER_TABLE)?.is_empty()
         {
             self.changes.overwrite_in_place(key);
         }
@@ -140,13 +175,26 @@ impl TableWriter for PgWriter<'_> {
         self.changes.stage(rows)
     }
 
-    fn cascading_table(&mut self, scope: DeleteScope) -> Result<Option<String>, StorageError> {
+    fn cascading_table(&mut self, deleted: &DeletedRows) -> Result<Option<String>, StorageError> {
         // Views, rules and row-level security can hide rows from a `delete`.
         let target = self.changes.target.as_ref();
-        if scope == DeleteScope::AllRows && target.is_some_and(|target| target.takes_copy) {
-            return self.referencing_table(&format!("{CASCADES} and {IS_OTHER_TABLE}"));
+        let is_plain = target.is_some_and(|target| target.takes_copy);
+        let keys = if is_plain && deleted.scope == DeleteScope::AllRows {
+            self.foreign_keys(&format!("{CASCADES} and {IS_OTHER_TABLE}"))?
+        } else {
+            self.foreign_keys(CASCADES)?
+        };
+
+        for key in keys {
+            let cascades = match key.referrers.filter(|_| is_plain) {
+                Some(referrers) => self.is_referenced(deleted, &referrers)?,
+                None => true,
+            };
+            if cascades {
+                return Ok(Some(key.table));
+            }
         }
-        self.referencing_table(CASCADES)
+        Ok(None)
     }
 
     fn apply(&mut self, rows: &LoadRows) -> Result<(), StorageError> {

@@ -30,9 +30,9 @@ use load::PgLoad;
 use runi_io::StorageError;
 use runi_io::connector::{
     Connector, DeliveryGuarantee, Eraser, ErasureFilter, ErasureMatches, ErasureSpec, StateStore,
-    StateTarget,
+    StateTarget, StoredState,
 };
-use runi_io::dataset::{DatasetState, StoredDataset};
+use runi_io::dataset::StoredDataset;
 use runi_io::secret::SecretOrigins;
 use runi_io::sink::{CommitOutcome, SinkSpec, SinkWriter, TransactionalSink};
 use runi_io::source::{
@@ -255,7 +255,7 @@ impl StateStore for PostgresConnector {
         Ok(Observation::of(&mut dataset)?.stored)
     }
 
-    fn read_state(&self, target: &StateTarget<'_>) -> Result<Option<DatasetState>, StorageError> {
+    fn read_state(&self, target: &StateTarget<'_>) -> Result<StoredState, StorageError> {
         let (connection, table) = parts(target.location)?;
         let session = self
             .databases

@@ -4,7 +4,7 @@ use super::messages::message;
 use super::stream::PgConnect;
 use super::tagging::RowTagger;
 use crate::common::connections::DatabaseLogin;
-use crate::common::table_load::LoadRows;
+use crate::common::table_load::{LoadRows, LoadTag};
 use crate::common::tls;
 use bytes::Bytes;
 use futures::SinkExt;
@@ -225,13 +225,18 @@ impl PgSession {
         Ok(rows.collect())
     }
 
-    /// Sends a file in the binary format of `copy` to a `copy` statement. The tag of the rows, if
-    /// they have one, becomes their first column.
-    pub(super) fn copy_in(&self, sql: String, rows: &LoadRows) -> Result<(), StorageError> {
+    /// Sends a file in the binary format of `copy` to a `copy` statement. The `tag`, if there is
+    /// one, becomes the first column.
+    pub(super) fn copy_in(
+        &self,
+        sql: String,
+        rows: &LoadRows,
+        tag: Option<LoadTag>,
+    ) -> Result<(), StorageError> {
         let client = Arc::clone(&self.client);
         let file = File::open(&rows.path).map_err(StorageError::io("read", &rows.path))?;
         let interrupt = Arc::clone(&rows.interrupt);
-        let mut tagger = rows.tag.map(RowTagger::new);
+        let mut tagger = tag.map(RowTagger::new);
 
         let copy = async move {
             let failed = |error| io_error(&error);

@@ -4,13 +4,15 @@
 //! the name that the table had at the last commit, because the OID of a dropped table says nothing,
 //! and may even be reused. Unless both agree, only the witness can prove that the state applies.
 
+use super::PgTableName;
+use super::catalog::{self, UNDERLYING_RELATIONS};
 use super::session::PgSession;
-use super::{PgTableName, catalog};
 use crate::common::table_load::{
     DatasetTable, StateRow, TableCatalog, WITNESS_COLUMNS, witness_definitions,
 };
 use runi_io::StorageError;
 use runi_io::dataset::LOAD_COLUMN;
+use runi_model::sql::literal;
 use std::io::ErrorKind;
 use tokio_postgres::Row;
 
@@ -36,7 +38,7 @@ pub(super) fn create(session: &PgSession, sink: &str) -> Result<(), StorageError
          end $$; \
          create table if not exists {DATASETS} (id bigint generated always as identity primary \
          key, target regclass, name text, document text not null, {})",
-        witness_definitions("text")
+        witness_definitions()
     ));
     created.map_err(|error| {
         let is_rejection = matches!(&error, StorageError::Io { source, .. } if matches!(
@@ -148,21 +150,29 @@ impl DatasetTable for PgDataset<'_> {
         })
     }
 
-    /// The file of a table changes with `truncate`, which a restore of only its rows needs.
-    fn storage_ids(&mut self) -> Result<Option<[String; 2]>, StorageError> {
-        let id =
-            |table: &str| format!("concat(coalesce(pg_relation_filenode({table}), {table}::oid))");
+    fn has_update_effects(&mut self) -> Result<bool, StorageError> {
+        // Bit 4 of `tgtype` stands for `update`.
         let query = format!(
-            "select {}, {}",
-            id("to_regclass($1)"),
-            id("to_regclass($2)")
+            "{UNDERLYING_RELATIONS} select from pg_class c join pg_namespace n on n.oid = \
+             relnamespace where c.oid in (table underlying) and (relhasrules or exists (select \
+             from pg_trigger where tgrelid = c.oid and not tgisinternal and tgtype & 16 <> 0) or \
+             (nspname, relname) in (select schemaname, tablename from pg_publication_tables))"
         );
-        let rows = self.session.query(query, &[DATASETS, &self.name()])?;
+        Ok(!self.session.query(query, &[&self.name()])?.is_empty())
+    }
 
-        let mut ids = self.decode(&rows, |row| {
-            Ok([row.try_get::<_, String>(0)?, row.try_get::<_, String>(1)?])
-        })?;
-        Ok(ids.pop())
+    fn retag(&mut self, predicate: &str, value: &str, rows: u64) -> Result<(), StorageError> {
+        let table = self.table;
+        // A view has no `ctid`, and a published table may lack a replica identity.
+        let block = format!(
+            "begin update {table} set {LOAD_COLUMN} = {value} where {predicate} and ctid = \
+             any(array(select ctid from {table} where {predicate} order by {LOAD_COLUMN} desc \
+             limit {rows} for no key update skip locked)); exception when \
+             syntax_error_or_access_rule_violation or integrity_constraint_violation or \
+             object_not_in_prerequisite_state or feature_not_supported or raise_exception then \
+             null; end"
+        );
+        self.session.execute(format!("do {}", literal(&block)))
     }
 
     fn read_state(&mut self) -> Result<Option<StateRow>, StorageError> {

@@ -1,5 +1,5 @@
-//! Adds the tag of a load to its rows while they are sent, so that the staged file and its digest do
-//! not depend on the tag.
+//! Adds the tag of a load to its rows while they are written, so that the staged file and its digest
+//! do not depend on the tag.
 //!
 //! Indexing every row would double the time of a `copy`. So the index is partial, and most rows of a
 //! large batch get the negated tag, which it leaves out. A sample is enough to tell that the table
@@ -7,6 +7,7 @@
 
 use crate::common::table_load::LoadTag;
 use runi_formats::pgcopy::row_end;
+use runi_io::dataset::LOAD_COLUMN;
 
 /// The size of what precedes the rows in the binary format of `copy`.
 const HEADER: usize = 19;
@@ -14,6 +15,31 @@ const HEADER: usize = 19;
 /// A batch has this many indexed rows at its start, and then one per [`SAMPLE_INTERVAL`].
 const INDEXED_ROWS: u64 = 10_000;
 const SAMPLE_INTERVAL: u64 = 256;
+
+/// A temporary sequence that counts the rows that the statements of a load write.
+pub(super) const WRITTEN_ROWS: &str = "pg_temp.runi_written";
+
+/// The SQL expression for the tag of a row that a statement inserts.
+pub(super) fn inserted_tag(tag: LoadTag) -> String {
+    sampled_tag(tag, &format!("-{tag}"))
+}
+
+/// The SQL expression for the tag of the row `t` that a statement updates. Outside of the sample, it
+/// keeps its tag, so that the update need not touch any index.
+pub(super) fn updated_tag(tag: LoadTag) -> String {
+    sampled_tag(tag, &format!("t.{LOAD_COLUMN}"))
+}
+
+fn sampled_tag(tag: LoadTag, otherwise: &str) -> String {
+    if !tag.is_batch() {
+        return tag.to_string();
+    }
+
+    format!(
+        "case when nextval('{WRITTEN_ROWS}') <= {INDEXED_ROWS} or random() * {SAMPLE_INTERVAL} < 1 \
+         then {tag} else {otherwise} end"
+    )
+}
 
 /// Converts a stream in the binary format of `copy`, part by part.
 pub(super) struct RowTagger {

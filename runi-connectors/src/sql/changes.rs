@@ -1,7 +1,8 @@
 //! Applies staged rows to their table, through a temporary table with the rows' own types.
 
 use super::session::{
-    ColumnDomain, SqlRelation, SqlSession, StagedColumn, StagedRows, has_row, list, rejected,
+    ColumnDomain, SqlRelation, SqlSession, StagedColumn, StagedRows, column_name, has_row, list,
+    rejected,
 };
 use crate::common::table_load::{LoadTag, Upsert, UpsertStrategy, WriteEffect, clear_columns};
 use runi_io::dataset::LOAD_COLUMN;
@@ -158,7 +159,7 @@ impl SqlChanges {
         rows: &StagedRows<'_>,
     ) -> io::Result<()> {
         let columns = self.columns.iter().map(|it| StagedColumn {
-            name: quote_name(&it.name),
+            name: column_name(&it.name),
             ty: &it.ty,
             target: target.column(&it.name),
         });
@@ -194,7 +195,7 @@ impl SqlChanges {
             return Ok(());
         };
 
-        let name = quote_name(&own.name);
+        let name = column_name(&own.name);
         let kept = self.is_kept();
         let staged = session.rows();
         // A key with `auto_increment` would get another value instead.
@@ -299,7 +300,7 @@ impl SqlChanges {
             UpsertStrategy::Synchronize
         } else if !self.key_is_unique {
             UpsertStrategy::ReplaceGroups
-        } else if target.is_unique(key) && tag.is_none() {
+        } else if target.is_unique(key) && tag.is_none_or(LoadTag::is_batch) {
             UpsertStrategy::InPlace
         } else {
             UpsertStrategy::Reinsert
@@ -339,7 +340,7 @@ impl SqlChanges {
 
         match self.effect(session, target, tag) {
             WriteEffect::Upsert(upsert) => {
-                self.upsert_statements(session, table, target, &upsert, &insert)
+                self.upsert_statements(session, table, target, &upsert, &insert, tag)
             }
             WriteEffect::Overwrite => vec![format!("delete from {table}"), insert],
             _ => vec![insert],
@@ -354,6 +355,7 @@ impl SqlChanges {
         target: &SqlRelation,
         upsert: &Upsert,
         insert: &str,
+        tag: Option<LoadTag>,
     ) -> Vec<String> {
         let Upsert {
             staged,
@@ -410,7 +412,19 @@ impl SqlChanges {
         others.retain(|name| !key.contains(name));
         if !others.is_empty() {
             let condition = format!("{is_replaced} and {is_kept}");
-            statements.push(session.update_matching(table, &others, &condition));
+            let update = |tag: Option<LoadTag>, condition: &str| {
+                session.update_matching(table, &others, tag, condition)
+            };
+
+            if tag.is_some() && session.skips_unchanged_rows() {
+                // A new tag would be a change. Values that compare as equal are still written,
+                // because the comparison may have rounded them.
+                let is_same = has_same_values(session, target, &others);
+                statements.push(update(None, &format!("{condition} and {is_same}")));
+                statements.push(update(tag, &format!("{condition} and not {is_same}")));
+            } else {
+                statements.push(update(tag, &condition));
+            }
         }
         statements.push(insert_new);
         statements
@@ -429,9 +443,23 @@ impl SqlChanges {
             .iter()
             .filter(|column| !column.is_required && !column.has_default && !column.is_generated)
             .filter(|column| !self.writes(&column.name) && !is_key(&column.name))
+            .filter(|column| column.name != LOAD_COLUMN)
             .map(|column| column.name.as_str())
             .collect()
     }
+}
+
+/// The predicate that `t` and `s` are equal in these columns. It is never null.
+fn has_same_values(session: &dyn SqlSession, target: &SqlRelation, names: &[String]) -> String {
+    let equal = names.iter().filter_map(|name| {
+        let [old, new] = ["t", "s"].map(|row| format!("{row}.{}", column_name(name)));
+        let equal = session.equal(target.column(name)?, &old, &new);
+        Some(format!("({equal} or {old} is null and {new} is null)"))
+    });
+    format!(
+        "coalesce({}, false)",
+        equal.collect::<Vec<_>>().join(" and ")
+    )
 }
 
 /// A number without the zeros at the end of its fraction.

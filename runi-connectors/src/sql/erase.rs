@@ -87,22 +87,30 @@ fn search_and_delete(
     };
 
     let names = spelling::fields(address.system, &relation, &filter.columns());
-    let (columns, names): (Vec<&RelationColumn>, Vec<String>) = relation
-        .columns
-        .iter()
-        .zip(names)
-        .filter(|(_, name)| filter.needs(name))
-        .unzip();
-    if columns.is_empty() {
+    let mut needed: Vec<&RelationColumn> = Vec::new();
+    let mut searched: Vec<(String, String)> = Vec::new();
+    for (column, name) in relation.columns.iter().zip(names) {
+        if filter.needs(&name) {
+            needed.push(column);
+            searched.push((name, session.selected(column)?));
+        } else if filter.suspects(&name)
+            // No sink can have written a column whose type is not supported.
+            && let Ok(selected) = session.selected(column)
+        {
+            searched.push((name, selected));
+        }
+    }
+    if searched.is_empty() {
         return Ok(ErasureMatches::default());
     }
 
+    let (names, selected): (Vec<String>, Vec<String>) = searched.into_iter().unzip();
     let table = session.name(&address.table);
-    let fingerprint = session.fingerprint(&columns);
-    let selected = columns
-        .iter()
-        .map(|column| session.selected(column))
-        .collect::<io::Result<Vec<_>>>()?;
+    let fingerprint = if needed.is_empty() {
+        literal("")
+    } else {
+        session.fingerprint(&needed)
+    };
 
     let cells = std::iter::repeat_with(StringBuilder::new)
         .take(names.len() + 1)

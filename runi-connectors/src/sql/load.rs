@@ -2,14 +2,14 @@
 
 use super::changes::SqlChanges;
 use super::endpoint::TableAddress;
-use super::session::{SqlRelation, SqlSession, StagedRows, rejected};
+use super::session::{SqlRelation, SqlSession, StagedRows, has_row, list, number, rejected};
 use super::state::SqlDataset;
 use crate::common::table_load::{
-    DatasetTable, DeleteScope, LoadRows, TableLoad, TableWriter, WriteEffect,
+    DatasetTable, DeletedRows, LoadRows, TableLoad, TableWriter, WriteEffect,
 };
 use runi_io::StorageError;
 use runi_io::dataset::LOAD_COLUMN;
-use runi_model::ir::DataLocation;
+use runi_model::ir::{DataLocation, DatabaseSystem};
 use serde::{Deserialize, Serialize};
 use std::io::{self, ErrorKind};
 
@@ -59,6 +59,10 @@ impl<'a> SqlWriter<'a> {
         for statement in &definitions {
             session.define(statement)?;
         }
+        let key = changes.mode.key();
+        if found.is_none() && !key.is_empty() && !changes.key_is_unique {
+            session.add_index(&address.table, &list(key, str::to_owned))?;
+        }
 
         let adds_tags = needs_tags
             && found
@@ -66,7 +70,7 @@ impl<'a> SqlWriter<'a> {
                 .is_none_or(|target| target.column(LOAD_COLUMN).is_none());
         if adds_tags {
             match session.add_load_column(&address.table) {
-                // Rows can be appended without tags, but not replaced.
+                // Only replacing appended rows is impossible without tags.
                 Err(error) if error.kind() == ErrorKind::PermissionDenied => {}
                 added => added?,
             }
@@ -97,6 +101,33 @@ impl<'a> SqlWriter<'a> {
         };
         self.changes.stage(session, &name, &self.target, &staged)?;
         Ok(self.changes.effect(session, &self.target, rows.tag))
+    }
+
+    fn find_cascade(&mut self, deleted: &DeletedRows) -> io::Result<Option<String>> {
+        let rows = format!("{} t where ({})", self.dataset.name(), deleted.predicate);
+        let address = self.dataset.address;
+        let session = &mut *self.dataset.session;
+
+        let mut tables = session.referencing_tables(&address.table)?;
+        tables.retain(|table| table.cascades);
+        // The lock keeps others from adding a reference. SQLite has only one writer anyway.
+        if !tables.is_empty() && address.system == DatabaseSystem::MySql {
+            number(session, &format!("select count(*) from {rows} for update"))?;
+        }
+
+        for table in tables {
+            let Some(referrers) = table.referrers else {
+                return Ok(Some(table.name));
+            };
+
+            let referenced = format!("{rows} and exists (select 1 from {referrers})");
+            match has_row(session, &referenced) {
+                Ok(false) => {}
+                Err(error) if error.kind() != ErrorKind::PermissionDenied => return Err(error),
+                _ => return Ok(Some(table.name)),
+            }
+        }
+        Ok(None)
     }
 
     fn change_rows(&mut self, rows: &LoadRows) -> io::Result<()> {
@@ -132,13 +163,9 @@ impl TableWriter for SqlWriter<'_> {
         self.stage_rows(rows).map_err(failed)
     }
 
-    fn cascading_table(&mut self, _: DeleteScope) -> Result<Option<String>, StorageError> {
+    fn cascading_table(&mut self, deleted: &DeletedRows) -> Result<Option<String>, StorageError> {
         let failed = self.dataset.failed();
-        let table = &self.dataset.address.table;
-        let found = self.dataset.session.referencing_tables(table);
-
-        let mut tables = found.map_err(failed)?.into_iter();
-        Ok(tables.find(|table| table.cascades).map(|table| table.name))
+        self.find_cascade(deleted).map_err(failed)
     }
 
     fn apply(&mut self, rows: &LoadRows) -> Result<(), StorageError> {

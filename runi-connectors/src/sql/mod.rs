@@ -39,9 +39,9 @@ use load::SqlLoad;
 use runi_io::StorageError;
 use runi_io::connector::{
     Connector, DeliveryGuarantee, Eraser, ErasureFilter, ErasureMatches, ErasureSpec, StateStore,
-    StateTarget,
+    StateTarget, StoredState,
 };
-use runi_io::dataset::{DatasetState, StoredDataset};
+use runi_io::dataset::StoredDataset;
 use runi_io::secret::SecretOrigins;
 use runi_io::sink::{CommitOutcome, SinkSpec, SinkWriter, TransactionalSink};
 use runi_io::source::{CursorColumn, OpenSource, ReadOptions, Source, SourceSpec, SourceStatus};
@@ -186,7 +186,7 @@ impl StateStore for SqlConnector {
         self.inspect(target, |table| Ok(Observation::of(table)?.stored))
     }
 
-    fn read_state(&self, target: &StateTarget<'_>) -> Result<Option<DatasetState>, StorageError> {
+    fn read_state(&self, target: &StateTarget<'_>) -> Result<StoredState, StorageError> {
         self.inspect(target, read_state)
     }
 

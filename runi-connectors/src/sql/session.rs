@@ -5,6 +5,7 @@
 //! value.
 
 use super::endpoint::TableAddress;
+use crate::common::table_load::LoadTag;
 use runi_io::dataset::LOAD_COLUMN;
 use runi_model::ir::TableName;
 use runi_model::sql::quote_name;
@@ -142,9 +143,19 @@ pub(super) trait SqlSession: Debug + Send {
         Ok(Vec::new())
     }
 
-    /// A value that changes when another table takes the place of this one, if the catalog has one.
-    fn storage_id(&mut self, _table: &TableName) -> io::Result<Option<String>> {
-        Ok(None)
+    /// Whether an update of the table runs a trigger, or changes a column by itself.
+    fn has_update_effects(&mut self, _table: &TableName) -> io::Result<bool> {
+        Ok(false)
+    }
+
+    /// Whether statements only run at the commit.
+    fn defers_changes(&self) -> bool {
+        false
+    }
+
+    /// Whether the system leaves a row alone if an update sets the values that it already has.
+    fn skips_unchanged_rows(&self) -> bool {
+        false
     }
 
     /// The name of a table in SQL.
@@ -166,6 +177,11 @@ pub(super) trait SqlSession: Debug + Send {
             "alter table {} add column if not exists {LOAD_COLUMN} bigint",
             self.name(table)
         ))
+    }
+
+    /// Indexes `columns`, as in SQL, if the system needs a statement of its own for that.
+    fn add_index(&mut self, _table: &TableName, _columns: &str) -> io::Result<()> {
+        Ok(())
     }
 
     /// The statement that creates a table. `index` has the columns by which loads find rows, unless
@@ -202,12 +218,39 @@ pub(super) trait SqlSession: Debug + Send {
         format!("delete from {table} t using {rows} s where {condition}")
     }
 
-    /// Updates columns from the matching row in [`ROWS`].
-    fn update_matching(&self, table: &str, columns: &[String], condition: &str) -> String {
+    /// Updates columns from the matching row in [`ROWS`]. `tag` is the value for [`LOAD_COLUMN`].
+    fn update_matching(
+        &self,
+        table: &str,
+        columns: &[String],
+        tag: Option<LoadTag>,
+        condition: &str,
+    ) -> String {
         format!(
             "update {table} as t set {} from {} s where {condition}",
-            list(columns, |name| format!("{name} = s.{name}")),
+            assignments("", columns, tag),
             self.rows()
+        )
+    }
+
+    /// Expressions that tell the rows of a table apart, separated by commas.
+    fn row_key(&self, _table: &SqlRelation) -> String {
+        "rowid".to_owned()
+    }
+
+    /// The statement for [`DatasetTable::retag`](crate::common::table_load::DatasetTable::retag).
+    fn retag(
+        &self,
+        table: &str,
+        relation: &SqlRelation,
+        predicate: &str,
+        value: &str,
+        rows: u64,
+    ) -> String {
+        let key = self.row_key(relation);
+        format!(
+            "update {table} set {LOAD_COLUMN} = {value} where {predicate} and ({key}) in (select \
+             {key} from {table} where {predicate} order by {LOAD_COLUMN} desc limit {rows})"
         )
     }
 
@@ -223,17 +266,21 @@ pub(super) struct ReferencingTable {
     pub(super) name: String,
     /// Whether deleting a referenced row deletes or changes rows of this table.
     pub(super) cascades: bool,
+    /// Continues a `select` after `from`, with the rows that refer to the row `t`. `None` if the
+    /// columns of the key are unknown.
+    pub(super) referrers: Option<String>,
 }
 
-/// Runs a query for [`SqlSession::referencing_tables`]: for each foreign key, the name of its table
-/// and its `on delete` action.
+/// Runs a query for [`SqlSession::referencing_tables`]: for each foreign key, the name of its table,
+/// its `on delete` action, and optionally [`ReferencingTable::referrers`].
 pub(super) fn query_references(
     session: &mut dyn SqlSession,
     sql: &str,
 ) -> io::Result<Vec<ReferencingTable>> {
-    let table = |[name, action]: [String; 2]| ReferencingTable {
+    let table = |[name, action, referrers]: [String; 3]| ReferencingTable {
         name,
         cascades: !["NO ACTION", "RESTRICT"].contains(&action.as_str()),
+        referrers: (!referrers.is_empty()).then_some(referrers),
     };
     Ok(query_strings(session, sql)?
         .into_iter()
@@ -341,11 +388,29 @@ pub(super) fn has_row(session: &mut dyn SqlSession, from: &str) -> io::Result<bo
     Ok(number(session, &format!("select 1 from {from} limit 1"))?.is_some())
 }
 
+/// The name of a column in SQL. Snowflake stores [`LOAD_COLUMN`] in upper case.
+pub(super) fn column_name(name: &str) -> String {
+    if name == LOAD_COLUMN {
+        name.to_owned()
+    } else {
+        quote_name(name)
+    }
+}
+
+/// The `set` clause that copies `columns` from `s`, and stores `tag`. Each name gets the `prefix`.
+pub(super) fn assignments(prefix: &str, columns: &[String], tag: Option<LoadTag>) -> String {
+    let values = list(columns, |name| format!("{prefix}{name} = s.{name}"));
+    match tag {
+        Some(tag) => format!("{values}, {prefix}{LOAD_COLUMN} = {tag}"),
+        None => values,
+    }
+}
+
 /// Applies `part` to each quoted name, and joins the results with commas.
 pub(super) fn list(names: &[String], part: impl Fn(&str) -> String) -> String {
     names
         .iter()
-        .map(|name| part(&quote_name(name)))
+        .map(|name| part(&column_name(name)))
         .collect::<Vec<_>>()
         .join(", ")
 }

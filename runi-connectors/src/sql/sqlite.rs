@@ -5,10 +5,11 @@
 
 use super::session::{
     ColumnDomain, ROWS, ReferencingTable, RelationColumn, RowCallback, SessionAccess, SqlRelation,
-    SqlSession, StagedColumn, StagedRows, create_rows, has_row, list, number, query_references,
-    query_strings, rejected,
+    SqlSession, StagedColumn, StagedRows, assignments, create_rows, has_row, list, number,
+    query_references, query_strings, rejected,
 };
 use super::values::{self, BoundValue};
+use crate::common::table_load::LoadTag;
 use runi_io::dataset::LOAD_COLUMN;
 use runi_model::ir::TableName;
 use runi_model::sql::literal;
@@ -276,33 +277,30 @@ impl SqlSession for SqliteSession {
 
     fn referencing_tables(&mut self, table: &TableName) -> io::Result<Vec<ReferencingTable>> {
         let query = format!(
-            "select t.name, f.on_delete from main.sqlite_schema t, \
-             pragma_foreign_key_list(t.name, 'main') f where t.type = 'table' and t.rootpage > 0 \
-             and f.\"table\" = {} collate nocase",
+            "select t.name, f.on_delete, printf('main.\"%w\" c where %s', t.name, group_concat(\
+             printf('t.\"%w\" = c.\"%w\"', coalesce(f.\"to\", (select name from \
+             pragma_table_info(f.\"table\", 'main') where pk = f.seq + 1)), f.\"from\"), ' and ')) \
+             from main.sqlite_schema t, pragma_foreign_key_list(t.name, 'main') f where t.type = \
+             'table' and t.rootpage > 0 and f.\"table\" = {} collate nocase group by t.name, f.id",
             literal(&table.name)
         );
         query_references(self, &query)
     }
 
-    fn storage_id(&mut self, table: &TableName) -> io::Result<Option<String>> {
-        let query = format!(
-            "select rootpage from main.sqlite_schema where type = 'table' and name = {} collate \
-             nocase",
-            literal(&table.name)
-        );
-        Ok(query_strings(self, &query)?.pop().map(|[page]| page))
+    fn add_load_column(&mut self, table: &TableName) -> io::Result<()> {
+        self.define(&format!(
+            "alter table {} add column {LOAD_COLUMN} integer",
+            self.name(table)
+        ))?;
+        self.add_index(table, LOAD_COLUMN)
     }
 
-    fn add_load_column(&mut self, table: &TableName) -> io::Result<()> {
-        let name = quote_name(&table.name);
-        self.define(&format!(
-            "alter table main.{name} add column {LOAD_COLUMN} integer"
-        ))?;
-
+    fn add_index(&mut self, table: &TableName, columns: &str) -> io::Result<()> {
         // An index keeps its name when its table is renamed, so the name must not be used again.
-        let index = format!("runi_load_{}", Uuid::now_v7().simple());
+        let index = format!("runi_index_{}", Uuid::now_v7().simple());
         self.define(&format!(
-            "create index main.{index} on {name} ({LOAD_COLUMN})"
+            "create index main.{index} on {} ({columns})",
+            quote_name(&table.name)
         ))
     }
 
@@ -366,11 +364,26 @@ impl SqlSession for SqliteSession {
         format!("delete from {table} where ({indexed}) in {found} and ({exact}) in {found}")
     }
 
-    fn update_matching(&self, table: &str, columns: &[String], condition: &str) -> String {
+    fn update_matching(
+        &self,
+        table: &str,
+        columns: &[String],
+        tag: Option<LoadTag>,
+        condition: &str,
+    ) -> String {
         format!(
             "update or abort {table} as t set {} from {ROWS} s where {condition}",
-            list(columns, |name| format!("{name} = s.{name}"))
+            assignments("", columns, tag)
         )
+    }
+
+    /// A table with a primary key may have no row IDs.
+    fn row_key(&self, table: &SqlRelation) -> String {
+        if table.primary_key.is_empty() {
+            "_rowid_".to_owned()
+        } else {
+            list(&table.primary_key, str::to_owned)
+        }
     }
 
     /// A table can say that conflicts replace or skip rows, which would lose them silently.

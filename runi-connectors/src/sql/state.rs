@@ -95,7 +95,7 @@ fn create_states(session: &mut dyn SqlSession, address: &TableAddress) -> io::Re
     let columns = format!(
         "target {key} not null, part bigint not null, document {text}, {}, \
          primary key (target, part)",
-        witness_definitions(&text)
+        witness_definitions()
     );
     let name = session.name(&address.own(DATASETS));
     session.define(&session.create_table(&name, &columns, None))
@@ -135,15 +135,28 @@ impl DatasetTable for SqlDataset<'_> {
         })
     }
 
-    fn storage_ids(&mut self) -> Result<Option<[String; 2]>, StorageError> {
-        let states = self.states();
-        let states = self.session.storage_id(&states).map_err(self.failed())?;
-        let table = self
-            .session
-            .storage_id(&self.address.table)
-            .map_err(self.failed())?;
+    fn defers_changes(&self) -> bool {
+        self.session.defers_changes()
+    }
 
-        Ok(states.zip(table).map(|(states, table)| [states, table]))
+    fn has_update_effects(&mut self) -> Result<bool, StorageError> {
+        let found = self.session.has_update_effects(&self.address.table);
+        found.map_err(self.failed())
+    }
+
+    fn retag(&mut self, predicate: &str, value: &str, rows: u64) -> Result<(), StorageError> {
+        let found = self.session.describe(&self.address.table);
+        let relation = found.map_err(self.failed())?.unwrap_or_default();
+        let statement = self
+            .session
+            .retag(&self.name(), &relation, predicate, value, rows);
+
+        // Such an error only undoes its own statement.
+        let rejections = [ErrorKind::PermissionDenied, ErrorKind::InvalidData];
+        match self.session.execute(&statement) {
+            Err(error) if rejections.contains(&error.kind()) => Ok(()),
+            result => result.map_err(self.failed()),
+        }
     }
 
     fn read_state(&mut self) -> Result<Option<StateRow>, StorageError> {
@@ -156,7 +169,7 @@ impl DatasetTable for SqlDataset<'_> {
             WITNESS_COLUMNS.join(", "),
             self.state_rows()
         );
-        let parts: Vec<[String; 7]> = query_strings(self.session, &query).map_err(self.failed())?;
+        let parts: Vec<[String; 6]> = query_strings(self.session, &query).map_err(self.failed())?;
 
         let mut parts = parts.into_iter();
         let Some([mut document, witness @ ..]) = parts.next() else {

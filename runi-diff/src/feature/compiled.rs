@@ -412,6 +412,7 @@ fn without_body(node: &PipelineNode) -> (PipelineNode, StepBody) {
         NodeKind::Source(source) => {
             source.contract = only_name(source.contract.as_ref());
             source.is_confined_to_interval = false;
+            source.time_columns.clear();
         }
         NodeKind::Rows(rows) => {
             (rows.input, rows.uses) = (NodeId(0), None);
@@ -484,9 +485,9 @@ fn own_sink(sink: &SinkNode, other: &SinkNode) -> SinkNode {
                 delete: sink.mode.requested_delete().map(|_| String::new()),
                 order,
             },
-            WriteMode::History { by, delete } => WriteMode::History {
+            WriteMode::History { by, .. } => WriteMode::History {
                 by,
-                delete: delete.map(|_| String::new()),
+                delete: sink.mode.requested_delete().map(|_| String::new()),
             },
             WriteMode::Append => WriteMode::Append,
         },
@@ -514,6 +515,8 @@ fn without_parts(pipeline: &Pipeline, other: &Pipeline) -> Pipeline {
         schedule: None,
         lookback: None,
         upstream_paths: Vec::new(),
+        written_sources: Vec::new(),
+        upstream_masks: Vec::new(),
         retry: None,
         timeout: None,
         resources: None,

@@ -8,6 +8,7 @@ mod assertions;
 pub(crate) mod cells;
 mod formats;
 mod masks;
+mod retractions;
 mod rules;
 mod sinks;
 mod sources;
@@ -15,9 +16,9 @@ mod steps;
 
 use crate::dialect::{ROW, ScriptDialect, second_digits};
 use crate::gaps::GapCollector;
-use crate::quote::{self, indented, item, name};
+use crate::quote::{self, catalog_name, indented, item, name};
 use crate::translate::{TranslationScope, TranslationState};
-use crate::{EmitGap, EmitResult, Unsupported};
+use crate::{EmitGap, EmitResult, Unsupported, appended_interval};
 use runi_model::contract::OnFail;
 use runi_model::ir::{NodeId, Pipeline, WriteMode};
 use runi_model::schema::Schema;
@@ -28,6 +29,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The schema of the outputs, and of the inputs that the user loads.
 pub(crate) const DATA_SCHEMA: &str = "runi_data";
+/// The schema of the tables of [`TombstoneTable`], and of the list of appended intervals.
+pub(crate) const STATE_SCHEMA: &str = "runi_state";
 /// The column that flags a row as a delete.
 pub(crate) const DELETED: &str = "runi:deleted";
 /// The prefix of all columns that the script adds.
@@ -71,6 +74,18 @@ pub(crate) struct OutputTable {
     /// The view with the new rows, which has the column [`DELETED`].
     pub(crate) rows: String,
     pub(crate) mode: WriteMode,
+    /// `None` unless the changes of the output have an order.
+    pub(crate) tombstones: Option<TombstoneTable>,
+}
+
+/// Remembers the changes that leave no row in an output, so that a late one cannot undo them. Its
+/// columns are [`WriteMode::tombstone_columns`].
+pub(crate) struct TombstoneTable {
+    pub(crate) table: String,
+    /// The unquoted name of the output in the catalog.
+    pub(crate) output: String,
+    /// The view with the changes to remember. For an upsert, only its deletes count.
+    pub(crate) changes: String,
 }
 
 pub(crate) struct OutputColumn {
@@ -228,9 +243,19 @@ pub(crate) fn lower(
 
 /// The table for the files or the table at a path.
 fn table_at(path: &str) -> String {
+    format!("{DATA_SCHEMA}.{}", name(table_name(path)))
+}
+
+fn table_name(path: &str) -> &str {
+    path.trim_start_matches("./").trim_end_matches('/')
+}
+
+/// The condition that the output with this name in the catalog does not exist.
+pub(crate) fn is_missing(output: &str) -> String {
     format!(
-        "{DATA_SCHEMA}.{}",
-        name(path.trim_start_matches("./").trim_end_matches('/'))
+        "not exists (\n  select 1 from information_schema.tables \
+         where table_schema = '{DATA_SCHEMA}' and table_name = {}\n)",
+        quote::text(output)
     )
 }
 
@@ -258,11 +283,43 @@ impl PipelineLowering<'_> {
         );
 
         self.comment("The outputs");
+        for sink in &pipeline.sinks {
+            if let Some(interval) = appended_interval(pipeline, sink) {
+                self.record_interval(&sink.location.path, &interval);
+            }
+        }
         self.out
             .statements
             .extend(outputs.into_iter().map(ScriptStatement::Output));
         self.gaps.report_run_omissions(pipeline, &[]);
         Ok(())
+    }
+
+    /// Records that the output at `path` has the rows of `interval`, and fails if it already does.
+    fn record_interval(&mut self, path: &str, interval: &str) {
+        let table = format!("{STATE_SCHEMA}.{}", name("runi:intervals"));
+        let output = catalog_name(table_name(path));
+        let (output_text, interval_text) = (quote::text(&output), quote::text(interval));
+
+        // Dropping an output starts it over.
+        self.out.statements.push(ScriptStatement::Native(format!(
+            "create schema if not exists {STATE_SCHEMA};\n\
+             create table if not exists {table} (path text, load_name text);\n\
+             delete from {table} where path = {output_text} and {};",
+            is_missing(&output)
+        )));
+        self.require(
+            format!(
+                "not exists (select 1 from {table} where path = {output_text} and load_name = \
+                 {interval_text})"
+            ),
+            &format!(
+                "`{path}` already has the rows of `{interval}`; to load them again, drop the table"
+            ),
+        );
+        self.out.statements.push(ScriptStatement::Native(format!(
+            "insert into {table} values ({output_text}, {interval_text});"
+        )));
     }
 
     fn comment(&mut self, text: impl Into<String>) {

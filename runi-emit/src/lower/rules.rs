@@ -1,13 +1,15 @@
 //! The rules of contracts, in the order of `ContractRules` in the engine.
 
 use super::formats::has_format;
-use super::{LayerKind, LayeredQuery, LoweredRule, PipelineLowering, ScriptRelation, any_broken};
+use super::{
+    DELETED, LayerKind, LayeredQuery, LoweredRule, PipelineLowering, ScriptRelation, any_broken,
+};
 use crate::dialect::ROW;
 use crate::quote::{self, name, names};
 use crate::translate::{is_float, is_nested, literal, matches};
 use crate::{EmitResult, Unsupported, range_limit};
 use runi_model::contract::{Contract, DuplicatePolicy, Field, OnFail, UniqueKey, ValueRange};
-use runi_model::ir::{PipelineNode, SourceNode};
+use runi_model::ir::{PipelineNode, SinkNode, SourceNode};
 use runi_model::sql::SqlBindings;
 use runi_model::types::DataType;
 
@@ -23,17 +25,40 @@ pub(super) struct StageChecks<'c> {
     late: Vec<usize>,
     /// True for rows without values, to which no further rule applies.
     unless: Option<String>,
+    /// The sink, if it has `delete=`.
+    deleting_sink: Option<&'c SinkNode>,
+    /// Whether the rules that are added next do not apply to deletes.
+    exempts_deletes: bool,
 }
 
 impl<'c> StageChecks<'c> {
+    /// For rows that have the column [`DELETED`].
+    pub(super) fn of_sink(sink: &'c SinkNode) -> Self {
+        Self {
+            deleting_sink: sink.mode.requested_delete().map(|_| sink),
+            ..Self::default()
+        }
+    }
+
+    /// Makes duplicates of the `@key` fail the script.
+    pub(super) fn fail_on_duplicates(&mut self) {
+        for (at, key) in &self.keys {
+            if let Some(rule) = self.rules.get_mut(*at).filter(|_| key.primary) {
+                rule.on_fail = OnFail::Fail;
+            }
+        }
+    }
+
     /// Adds a rule. A null `is_broken` counts as passing.
     pub(super) fn add(&mut self, rule: String, on_fail: OnFail, is_broken: &str) {
         let rule = LoweredRule::new(rule, on_fail, &self.rules);
-        let unless = self
+        let is_deleted = self.exempts_deletes.then(|| name(DELETED));
+        let unless: String = self
             .unless
-            .as_ref()
+            .iter()
+            .chain(&is_deleted)
             .map(|unless| format!("not {unless} and "))
-            .unwrap_or_default();
+            .collect();
         self.items
             .push(format!("{unless}({is_broken}) is true as {}", rule.column));
         self.rules.push(rule);
@@ -162,6 +187,9 @@ impl<'a> PipelineLowering<'a> {
                 .get(&field.name)
                 .ok_or_else(|| Unsupported::new(format!("the missing column `{}`", field.name)))?
                 .ty;
+            checks.exempts_deletes = checks
+                .deleting_sink
+                .is_some_and(|sink| !sink.is_needed_by_deletes(&field.name));
             self.field(
                 checks,
                 contract,
@@ -174,6 +202,7 @@ impl<'a> PipelineLowering<'a> {
             )?;
         }
 
+        checks.exempts_deletes = false;
         contract
             .keys
             .iter()
@@ -199,6 +228,7 @@ impl<'a> PipelineLowering<'a> {
             );
         }
 
+        checks.exempts_deletes = checks.deleting_sink.is_some();
         for rule in &contract.rules {
             let value = self.value(
                 &rule.sql,

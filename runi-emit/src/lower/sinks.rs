@@ -8,7 +8,7 @@ use super::{
 use crate::dialect::ROW;
 use crate::quote::{self, item, name};
 use crate::translate::{TranslationScope, TranslationState, cast, is_float};
-use crate::{EmitResult, Unsupported, conditions, nullable_schema};
+use crate::{EmitResult, Unsupported, append_omission, conditions, nullable_schema};
 use runi_model::contract::{Mask, OnFail};
 use runi_model::ir::{
     NodeKind, PipelineNode, RowRoute, SinkColumn, SinkNode, StorageFormat, WriteMode,
@@ -79,7 +79,7 @@ impl<'a> PipelineLowering<'a> {
     }
 
     /// Translates a condition whose evaluation errors fail the run.
-    fn condition(&self, sql: &str, schema: &Schema) -> EmitResult<String> {
+    pub(super) fn condition(&self, sql: &str, schema: &Schema) -> EmitResult<String> {
         let columns = schema.names().map(name).collect::<Vec<_>>();
         let seen = TranslationState::default();
         TranslationScope::new(self.dialect, &columns, &seen).scalar(&resolve_expr(
@@ -127,7 +127,7 @@ impl<'a> PipelineLowering<'a> {
                     .name,
             );
         }
-        let mut checks = StageChecks::default();
+        let mut checks = StageChecks::of_sink(sink);
         // A source has already checked unchanged rows against its own contract.
         let checked = if let NodeKind::Source(source) = &node.kind {
             source.contract.as_ref().map(|binding| &binding.hash)
@@ -140,6 +140,9 @@ impl<'a> PipelineLowering<'a> {
             .filter(|binding| Some(&binding.hash) != checked)
         {
             self.contract(&mut checks, &binding.contract, &rows, &[])?;
+        }
+        if sink.duplicates_from.is_some() {
+            checks.fail_on_duplicates();
         }
         let rows = self.enforce_rules(
             &stage,
@@ -156,45 +159,40 @@ impl<'a> PipelineLowering<'a> {
             .unwrap_or_default();
         let masked = self.masked(sink, &rows.name)? + &order;
         self.gaps.set_origin(&sink.origin);
-        let table = table_at(&sink.location.path);
-        let columns = self.output_columns(sink)?;
-        Ok(OutputTable {
-            table,
-            columns,
-            rows: self.view(&stage, masked),
-            mode: sink.mode.clone(),
-        })
+        let written = self.view(&stage, masked);
+        self.output(sink, &rows, written)
     }
 
     /// The rows that `filter` routes to the sink, cast to its types and flagged if they are
-    /// deletes.
+    /// deletes. The values that a delete does not need become null.
     fn routed_rows(
         &mut self,
         sink: &SinkNode,
         input: &ScriptRelation,
         filter: &str,
     ) -> EmitResult<LayeredQuery> {
+        let is_deleted = sink
+            .mode
+            .requested_delete()
+            .map(|sql| self.condition(sql, &input.schema))
+            .transpose()?
+            .map(|sql| format!("{sql} is true"));
+
         let mut items: Vec<String> = input.source.map(|_| name(ROW)).into_iter().collect();
         for column in &sink.columns {
             let from = input
                 .schema
                 .get(&column.name)
                 .ok_or_else(|| Unsupported::new(format!("the missing column `{}`", column.name)))?;
-            items.push(item(
-                &cast(self.dialect, name(&column.name), &from.ty, &column.ty)?,
-                &column.name,
-            ));
+            let mut value = cast(self.dialect, name(&column.name), &from.ty, &column.ty)?;
+            if let Some(is_deleted) = &is_deleted
+                && !sink.is_needed_by_deletes(&column.name)
+            {
+                value = format!("case when not ({is_deleted}) then {value} end");
+            }
+            items.push(item(&value, &column.name));
         }
-
-        let is_deleted = sink
-            .mode
-            .requested_delete()
-            .map(|sql| self.condition(sql, &input.schema))
-            .transpose()?;
-        items.push(item(
-            &is_deleted.map_or_else(|| "false".to_owned(), |sql| format!("{sql} is true")),
-            DELETED,
-        ));
+        items.push(item(is_deleted.as_deref().unwrap_or("false"), DELETED));
 
         let mut layers = LayeredQuery::on(&input.name);
         if !filter.is_empty() {
@@ -232,13 +230,12 @@ impl<'a> PipelineLowering<'a> {
             ));
         }
 
-        self.gaps.report_sink_omissions(sink);
         self.gaps.report_omissions(&[
             (sink.metadata, "the columns of `metadata=true`"),
             (!sink.partition.is_empty(), "`partition=`"),
             (
                 sink.mode == WriteMode::Append,
-                "the idempotency of `mode=append`: if it runs twice, it adds the rows twice",
+                append_omission(self.pipeline, sink),
             ),
         ]);
         Ok(())
@@ -316,6 +313,7 @@ impl<'a> PipelineLowering<'a> {
                 columns: columns(),
                 rows: rows.clone(),
                 mode,
+                tombstones: None,
             })
             .collect())
     }

@@ -6,17 +6,17 @@ use super::sinks::format;
 use super::sql::{self, expression};
 use crate::gaps::GapCollector;
 use crate::quote::one_line;
-use crate::{EmitGap, EmitResult, Unsupported, check_source, nullable_schema};
+use crate::{EmitGap, EmitResult, Unsupported, append_omission, check_source, nullable_schema};
 use runi_model::contract::OnFail;
 use runi_model::ir::{
     NodeId, NodeKind, Pipeline, PipelineNode, QueryNode, RowAction, RowCondition, RowsNode,
-    SourceNode,
+    SourceNode, WriteMode,
 };
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::SqlBindings;
 use runi_model::types::DataType;
 use runi_sql::resolved::{resolve_assertion, resolve_expr, resolve_query};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) struct ScenarioModule {
     pub(super) slug: String,
@@ -59,8 +59,16 @@ pub(super) fn write(
     let gaps = writer.gaps.finish(pipeline, written)?;
 
     let title = one_line(&crate::title(pipeline));
+    let omissions: BTreeSet<String> = pipeline
+        .sinks
+        .iter()
+        .filter(|sink| sink.mode == WriteMode::Append)
+        .map(|sink| append_omission(pipeline, sink))
+        .map(|omission| format!("//!\n//! It leaves out {omission}.\n"))
+        .collect();
+    let omissions: String = omissions.into_iter().collect();
     let text = format!(
-        "//! {title}\n\n\
+        "//! {title}\n{omissions}\n\
          use crate::contracts;\n\
          use support::*;\n\n\
          pub fn run(run: &mut Run) -> Result<()> {{\n\

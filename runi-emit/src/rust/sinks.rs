@@ -3,7 +3,10 @@
 use super::code::{self, RustCode, text, texts};
 use super::scenario::{NodeView, ScenarioWriter};
 use super::sql::expression;
-use crate::{EmitResult, Unsupported, reject};
+use crate::{
+    EmitResult, Unsupported, append_omission, appended_interval, reject, remembers_retractions,
+    retraction_node,
+};
 use runi_model::contract::{Mask, OnFail};
 use runi_model::ir::{
     Compression, CsvDialect, DataLocation, NodeKind, PipelineNode, RowRoute, SinkColumn, SinkNode,
@@ -106,6 +109,7 @@ impl<'a> ScenarioWriter<'a> {
             sinks.sort_by_key(|sink| sink.route == RowRoute::Otherwise);
             for sink in sinks {
                 let mut calls = self.route(sink, &view)?;
+                calls.extend(self.retractions(sink)?);
                 calls.extend(self.columns(sink, node)?);
                 self.gaps.set_mask_origin(&sink.origin);
                 for (column, mask) in sink
@@ -137,29 +141,51 @@ impl<'a> ScenarioWriter<'a> {
 
     fn route(&mut self, sink: &'a SinkNode, view: &NodeView) -> EmitResult<Vec<RustCode>> {
         self.gaps.set_origin(&sink.origin);
-        let condition = |method: &str, sql: &str| {
-            Ok::<_, Unsupported>(RustCode::call(
-                method,
-                vec![text(
-                    &expression(sql, &view.schema, &self.pipeline.variables, None)?.0,
-                )],
-            ))
-        };
 
-        let route = match &sink.route {
-            RowRoute::When(sql) => Some(condition("sink.when", sql)?),
-            RowRoute::Otherwise => Some(RustCode::call("sink.otherwise", Vec::new())),
-            RowRoute::All | RowRoute::Invalid => None,
-        };
-        Ok(route
-            .into_iter()
-            .chain(
-                sink.mode
-                    .requested_delete()
-                    .map(|sql| condition("sink.delete", sql))
-                    .transpose()?,
-            )
-            .collect())
+        let mut calls = Vec::new();
+        match &sink.route {
+            RowRoute::When(sql) => {
+                let condition = self.sink_condition(sql, view)?;
+                calls.push(RustCode::call("sink.when", vec![condition]));
+            }
+            RowRoute::Otherwise => calls.push(RustCode::call("sink.otherwise", Vec::new())),
+            RowRoute::All | RowRoute::Invalid => {}
+        }
+
+        if let Some(sql) = sink.mode.requested_delete() {
+            let names = sink.columns.iter().map(|column| &column.name);
+            let needed = texts(names.filter(|name| sink.is_needed_by_deletes(name)));
+            let condition = self.sink_condition(sql, view)?;
+            calls.push(RustCode::call("sink.delete", vec![condition, needed]));
+        }
+        Ok(calls)
+    }
+
+    fn sink_condition(&self, sql: &str, view: &NodeView) -> EmitResult<RustCode> {
+        let (sql, _) = expression(sql, &view.schema, &self.pipeline.variables, None)?;
+        Ok(text(&sql))
+    }
+
+    fn retractions(&self, sink: &SinkNode) -> EmitResult<Vec<RustCode>> {
+        let mut calls = Vec::new();
+        for input in &sink.retractions {
+            let view = self.view(retraction_node(self.pipeline, input)?)?;
+            let condition = input
+                .condition()
+                .map(|sql| self.sink_condition(&sql, &view))
+                .transpose()?;
+            let arguments = vec![
+                text(&view.name),
+                texts(&input.columns),
+                RustCode::option(condition),
+            ];
+            calls.push(RustCode::call("sink.retract", arguments));
+        }
+
+        if !calls.is_empty() && remembers_retractions(self.pipeline, sink) {
+            calls.push(RustCode::call("sink.remember_retractions", Vec::new()));
+        }
+        Ok(calls)
     }
 
     fn columns(&mut self, sink: &SinkNode, node: &PipelineNode) -> EmitResult<Vec<RustCode>> {
@@ -218,6 +244,9 @@ impl<'a> ScenarioWriter<'a> {
                 "sink.check",
                 vec![self.contracts.contract_call(binding, None)?.into()],
             ));
+        }
+        if sink.duplicates_from.is_some() {
+            calls.push(RustCode::call("sink.fail_on_duplicates", Vec::new()));
         }
 
         Ok(calls)
@@ -289,13 +318,11 @@ impl<'a> ScenarioWriter<'a> {
                 "a quarantine with this `mode=`",
             ),
         ])?;
-        self.gaps.report_sink_omissions(sink);
 
         let mode = match &sink.mode {
             WriteMode::Append => {
-                self.gaps.report_omission(
-                    "the idempotency of `mode=append`: if it runs twice, it adds the rows twice",
-                );
+                self.gaps
+                    .report_omission(append_omission(self.pipeline, sink));
                 Some("Mode::Append".into())
             }
             WriteMode::Replace { by, .. } if by.is_empty() => None,
@@ -306,6 +333,9 @@ impl<'a> ScenarioWriter<'a> {
             WriteMode::History { by, .. } => Some(RustCode::call("Mode::History", vec![texts(by)])),
         };
         calls.extend(mode.map(|mode| RustCode::call("sink.mode", vec![mode])));
+        if let Some(interval) = appended_interval(self.pipeline, sink) {
+            calls.push(RustCode::call("sink.interval", vec![text(&interval)]));
+        }
         calls.extend(
             (!sink.partition.is_empty())
                 .then(|| RustCode::call("sink.partition", vec![texts(&sink.partition)])),

@@ -104,8 +104,27 @@ impl Contract {
         self.rules.push((format!("references:{field}"), Rule::References(field, contract, target), on_fail));
     }
 
+    pub(crate) fn fail_on_duplicates(&mut self) {
+        for (_, _, on_fail) in self.rules.iter_mut().filter(|(name, ..)| name.starts_with("key:")) {
+            *on_fail = OnFail::Fail;
+        }
+    }
+
     /// Adds its rules to those in `broken`, whose rows break no further one. For a source, `present` says which cells were not null.
-    pub(crate) fn check(&self, run: &Run, rows: &Rows, present: Option<&[Vec<bool>]>, mut broken: Vec<Broken>) -> Result<Vec<Broken>> {
+    pub(crate) fn check(&self, run: &Run, rows: &Rows, present: Option<&[Vec<bool>]>, broken: Vec<Broken>) -> Result<Vec<Broken>> {
+        self.check_changes(run, rows, present, broken, &[], &[])
+    }
+
+    /// As `check`. The rows that are `deleted` break no `@rule`, and only their `needed` fields are required.
+    pub(crate) fn check_changes(
+        &self,
+        run: &Run,
+        rows: &Rows,
+        present: Option<&[Vec<bool>]>,
+        mut broken: Vec<Broken>,
+        deleted: &[bool],
+        needed: &[&str],
+    ) -> Result<Vec<Broken>> {
         let applies: Vec<bool> = (0..rows.len()).map(|row| !broken.iter().any(|rule| rule.rows[row])).collect();
         let mut is_valid = applies.clone();
         let is_missing = |field: &str| -> Result<Vec<bool>> {
@@ -148,7 +167,12 @@ impl Contract {
                 },
                 Rule::Key(..) => vec![false; rows.len()],
             };
-            let found: Vec<bool> = found.iter().zip(&applies).map(|(found, applies)| *found && *applies).collect();
+            let exempts_deletes = match rule {
+                Rule::Required(field) => !needed.contains(field),
+                _ => name.starts_with("rule:"),
+            };
+            let is_exempt = |row: usize| exempts_deletes && deleted.get(row) == Some(&true);
+            let found: Vec<bool> = found.iter().enumerate().map(|(row, found)| *found && applies[row] && !is_exempt(row)).collect();
             is_valid.iter_mut().zip(&found).for_each(|(is_valid, found)| *is_valid &= !(counts_for_keys && *found));
             broken.push(Broken::new(name, *on_fail, found));
         }

@@ -195,7 +195,7 @@ impl Run {
         }
         let quarantine = self.quarantined()?;
         for sink in std::mem::take(&mut self.quarantine_sinks) {
-            self.outputs.push(Output::new(sink, &quarantine, vec![false; quarantine.num_rows()])?);
+            self.outputs.push(Output::new(sink, &quarantine)?);
         }
         let failed = |output: &Output| format!("cannot write `{}`", output.sink.path);
         let staged = self.outputs.iter().map(|output| output.stage(&self.engine).with_context(|| failed(output)));

@@ -8,7 +8,8 @@ use crate::run::Run;
 use crate::sql::Engine;
 use crate::{delta, paths};
 use anyhow::{Context, Result, ensure};
-use datafusion::arrow::array::{Array, ArrayRef, AsArray, RecordBatch};
+use datafusion::arrow::array::{Array, ArrayRef, AsArray, BooleanArray, RecordBatch};
+use datafusion::arrow::compute::nullif;
 use datafusion::arrow::datatypes::{DataType, Field, Float64Type, Schema};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -23,6 +24,24 @@ pub enum Mode {
     Merge(&'static [&'static str], Option<&'static str>),
     /// Keeps all versions of the rows that these columns identify, from `valid_from` until `valid_to`.
     History(&'static [&'static str]),
+}
+
+impl Mode {
+    /// The key, and the column that orders its changes.
+    pub(crate) fn change_columns(self) -> Vec<&'static str> {
+        match self {
+            Self::Overwrite | Self::Append => Vec::new(),
+            Self::Merge(key, order) => key.iter().copied().chain(order).collect(),
+            Self::History(key) => key.iter().copied().chain(["valid_from"]).collect(),
+        }
+    }
+}
+
+/// A view whose keys are deleted unless the sink gets a row for them.
+struct Retraction {
+    view: &'static str,
+    columns: &'static [&'static str],
+    condition: Option<&'static str>,
 }
 
 enum Route {
@@ -42,7 +61,11 @@ pub struct Sink {
     masks: Vec<(&'static str, Mask)>,
     pub(crate) mode: Mode,
     pub(crate) partition: &'static [&'static str],
+    pub(crate) interval: Option<&'static str>,
     delete: Option<&'static str>,
+    needed_by_deletes: &'static [&'static str],
+    retractions: Vec<Retraction>,
+    pub(crate) remembers_retractions: bool,
 }
 
 impl Sink {
@@ -59,7 +82,11 @@ impl Sink {
             masks: Vec::new(),
             mode,
             partition: &[],
+            interval: None,
             delete: None,
+            needed_by_deletes: &[],
+            retractions: Vec::new(),
+            remembers_retractions: false,
         }
     }
 
@@ -92,6 +119,11 @@ impl Sink {
         self.contract = contract;
     }
 
+    /// Duplicates of the key of the contract fail the scenario, because its own query has made them.
+    pub fn fail_on_duplicates(&mut self) {
+        self.contract.fail_on_duplicates();
+    }
+
     pub fn mask(&mut self, column: &'static str, mask: Mask) {
         self.masks.push((column, mask));
     }
@@ -105,9 +137,35 @@ impl Sink {
         self.partition = columns;
     }
 
-    /// A row for which the condition is true only removes or ends the rows with its key.
-    pub fn delete(&mut self, condition: &'static str) {
-        self.delete = Some(condition);
+    /// Names the scenario and the interval of an append. The table records it, and rejects a second run with the same name.
+    pub fn interval(&mut self, name: &'static str) {
+        self.interval = Some(name);
+    }
+
+    /// A row for which the condition is true only removes or ends the rows with its key. It needs no values but those in `needed`.
+    pub fn delete(&mut self, condition: &'static str, needed: &'static [&'static str]) {
+        (self.delete, self.needed_by_deletes) = (Some(condition), needed);
+    }
+
+    /// Removes or ends the rows whose key is in a view, but does not reach the sink. `columns` are the names of the key and of the
+    /// ordering column in that view, of which only the rows that meet the condition count.
+    pub fn retract(&mut self, view: &'static str, columns: &'static [&'static str], condition: Option<&'static str>) {
+        self.retractions.push(Retraction { view, columns, condition });
+    }
+
+    /// An older row of a later run does not undo a retraction.
+    pub fn remember_retractions(&mut self) {
+        self.remembers_retractions = true;
+    }
+
+    fn masked(&self, batch: &RecordBatch) -> Result<RecordBatch> {
+        let mut columns = rows::columns(batch);
+        for (name, values) in &mut columns {
+            for (_, mask) in self.masks.iter().filter(|(masked, _)| *masked == name.as_str()) {
+                *values = mask.apply(values).with_context(|| format!("cannot mask `{name}`"))?;
+            }
+        }
+        rows::batch(columns, batch.num_rows())
     }
 
     /// JSON has neither NaN nor infinity.
@@ -147,33 +205,52 @@ impl Run {
         let input = self.route(view, &sink.route).with_context(|| format!("the condition of `{stage}` failed"))?;
         let deleted = sink.delete.map_or_else(|| Ok(vec![false; input.len()]), |condition| self.engine.holds(condition, &input.batch));
         let deleted = deleted.with_context(|| format!("the condition for deletions of `{stage}` failed"))?;
-        let typed = |(name, ty): &(&str, DataType)| {
-            Ok(((*name).to_owned(), cast(input.column(name)?, ty).with_context(|| format!("`{name}` does not fit its type in `{stage}`"))?))
+        let is_deleted = BooleanArray::from(deleted.clone());
+        let typed = |(name, ty): &(&'static str, DataType)| -> Result<(String, ArrayRef)> {
+            let values = cast(input.column(name)?, ty).with_context(|| format!("`{name}` does not fit its type in `{stage}`"))?;
+            let is_ignored = sink.delete.is_some() && !sink.needed_by_deletes.contains(name);
+            Ok(((*name).to_owned(), if is_ignored { nullif(&values, &is_deleted)? } else { values }))
         };
         let rows = Rows { batch: rows::batch(sink.columns.iter().map(typed).collect::<Result<_>>()?, input.len())?, ..input };
 
         let finite = sink.not_finite(&rows)?;
         let is_finite: Vec<bool> = (0..rows.len()).map(|row| !finite.iter().any(|rule| rule.rows[row])).collect();
         let mut broken = finite;
-        for mut rule in sink.contract.check(self, &rows.filter(&is_finite)?, None, Vec::new())? {
+        let (checked, deletes) = (rows.filter(&is_finite)?, kept(&deleted, &is_finite));
+        for mut rule in sink.contract.check_changes(self, &checked, None, Vec::new(), &deletes, sink.needed_by_deletes)? {
             let mut found = rule.rows.into_iter();
             rule.rows = is_finite.iter().map(|is_finite| *is_finite && found.next() == Some(true)).collect();
             broken.push(rule);
         }
         let keep = self.gate(&stage, &rows, &broken, sink.contract.id, None)?;
 
+        let (masked, deleted) = (sink.masked(&rows::filter(&rows.batch, &keep)?)?, kept(&deleted, &keep));
+        let is_written: Vec<bool> = deleted.iter().map(|deleted| !deleted).collect();
         let (mut fields, mut columns) = (Vec::new(), Vec::new());
-        for (name, mut values) in rows::columns(&rows::filter(&rows.batch, &keep)?) {
-            for (_, mask) in sink.masks.iter().filter(|(masked, _)| *masked == name) {
-                values = mask.apply(&values).with_context(|| format!("cannot mask `{name}`"))?;
-            }
+        for (name, values) in rows::columns(&rows::filter(&masked, &is_written)?) {
             fields.push(Field::new(&name, values.data_type().clone(), !sink.not_null.contains(&name.as_str())));
             columns.push(values);
         }
         let batch = RecordBatch::try_new(Arc::new(Schema::new(fields)), columns)
             .with_context(|| format!("a column of `{stage}` must not be null"))?;
-        self.outputs.push(Output::new(sink, &batch, kept(&deleted, &keep))?);
+        let delivered = sink.retractions.iter().map(|retraction| self.delivered(&sink, retraction)).collect::<Result<_>>()?;
+        let deletes = vec![rows::filter(&masked, &deleted)?];
+        self.outputs.push(Output { deletes, delivered, ..Output::new(sink, &batch)? });
         Ok(())
+    }
+
+    /// The keys in the view of a retraction, with the names, the types and the masks that they have in the sink.
+    fn delivered(&self, sink: &Sink, retraction: &Retraction) -> Result<RecordBatch> {
+        let mut batch = self.view(retraction.view)?.batch.clone();
+        if let Some(condition) = retraction.condition {
+            batch = rows::filter(&batch, &self.engine.holds(condition, &batch)?)?;
+        }
+        let mut columns = Vec::new();
+        for (own, name) in retraction.columns.iter().zip(sink.mode.change_columns()) {
+            let (_, ty) = sink.columns.iter().find(|(column, _)| *column == name).with_context(|| format!("the sink lacks `{name}`"))?;
+            columns.push((name.to_owned(), cast(rows::column(&batch, own)?, ty)?));
+        }
+        sink.masked(&rows::batch(columns, batch.num_rows())?)
     }
 
     fn route(&mut self, view: &str, route: &Route) -> Result<Rows> {
@@ -196,23 +273,25 @@ impl Run {
 pub(crate) struct Output {
     pub sink: Sink,
     pub batch: RecordBatch,
-    pub deleted: Vec<bool>,
+    /// The rows that only remove or end others.
+    pub deletes: Vec<RecordBatch>,
+    /// The keys that are retracted unless one of the rows has them.
+    pub delivered: Vec<RecordBatch>,
 }
 
 /// An output that only has to be published.
 pub(crate) enum Staged {
     /// A temporary file, and its target.
     File(NamedTempFile, PathBuf),
-    /// The rows for the next commit.
-    Table(RecordBatch),
+    Table(delta::Commit),
 }
 
 impl Output {
-    pub fn new(sink: Sink, batch: &RecordBatch, deleted: Vec<bool>) -> Result<Self> {
+    pub fn new(sink: Sink, batch: &RecordBatch) -> Result<Self> {
         ensure!(matches!(sink.format, Format::Delta) || matches!(sink.mode, Mode::Overwrite), "only a Delta table can keep rows");
         let stored = |field: &Field| field.clone().with_data_type(map_type(field.data_type(), &|ty| sink.format.stored_type(ty)));
         let schema = Arc::new(Schema::new(batch.schema_ref().fields().iter().map(|field| stored(field)).collect::<Vec<_>>()));
-        Ok(Self { batch: rows::conform(batch, schema)?, sink, deleted })
+        Ok(Self { batch: rows::conform(batch, schema)?, sink, deletes: Vec::new(), delivered: Vec::new() })
     }
 
     /// Does all that can be done without a change of the output.
@@ -220,19 +299,14 @@ impl Output {
         let target = paths::resolve(&self.sink.path)?;
         Ok(match &self.sink.format {
             Format::Delta => Staged::Table(delta::prepare(self, engine)?),
-            format => Staged::File(files::write_beside(&self.sink.path, &target, format, &self.remaining()?)?, target),
+            format => Staged::File(files::write_beside(&self.sink.path, &target, format, &self.batch)?, target),
         })
     }
 
     pub fn publish(&self, staged: Staged, engine: &Engine) -> Result<()> {
         match staged {
             Staged::File(file, target) => Ok(file.persist(target).map(drop).map_err(|failure| failure.error)?),
-            Staged::Table(batch) => engine.runtime.block_on(delta::commit(self, &batch)),
+            Staged::Table(commit) => engine.runtime.block_on(delta::commit(self, &commit)),
         }
-    }
-
-    /// The rows that do not only remove others.
-    pub fn remaining(&self) -> Result<RecordBatch> {
-        rows::filter(&self.batch, &self.deleted.iter().map(|deleted| !deleted).collect::<Vec<_>>())
     }
 }

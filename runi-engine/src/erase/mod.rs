@@ -338,8 +338,8 @@ fn not_searched(pipelines: &[Pipeline], targets: &[ErasureTarget<'_>]) -> Vec<St
                 .to_owned(),
         ),
         Some(
-            "columns that no sink writes any more, except in Delta tables, and free text that \
-             only mentions the person"
+            "masked values in columns that no sink writes any more, and free text that only \
+             mentions the person"
                 .to_owned(),
         ),
         is_hashed.then(|| {
@@ -403,10 +403,9 @@ impl Erasure<'_> {
                     .columns()
                     .map(|column| self.data_subject.values(column.role.identifier).count())
                     .sum();
-                // A table retains columns that were removed from its sink.
-                let is_table = target.report.kind == ErasureTargetKind::Output
-                    && target.location.format.is_versioned();
-                if known == 0 && !is_table || known_before.replace(known) == Some(known) {
+                if known == 0 && !target.may_have_dropped_columns()
+                    || known_before.replace(known) == Some(known)
+                {
                     continue;
                 }
 

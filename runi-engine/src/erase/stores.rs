@@ -5,6 +5,7 @@ use super::matcher::SubjectMatcher;
 use super::report::ErasureTargetKind;
 use super::targets::ErasureTarget;
 use crate::error::EngineError;
+use crate::labels::stored_columns;
 use crate::quarantine;
 use crate::run::{RunOptions, written_schema};
 use arrow::array::BooleanArray;
@@ -13,12 +14,12 @@ use arrow::datatypes::SchemaRef;
 use runi_io::StorageError;
 use runi_io::commit::commit_outputs;
 use runi_io::connector::{
-    Eraser, ErasureFilter, ErasureMatches, ErasureSpec, contract_of, read_all,
+    Eraser, ErasureFilter, ErasureMatches, ErasureSpec, StateTarget, contract_of, read_all,
 };
 use runi_io::dataset::DatasetSpec;
 use runi_io::sink::{BatchIdentity, SinkSpec};
 use runi_io::source::{DecodedBatch, SourceSpec, WARN_ABOUT_DRIFT};
-use runi_model::contract::{Contract, DriftPolicy, OnFail};
+use runi_model::contract::{Contract, DriftPolicy, Field, OnFail};
 use runi_model::glob::is_glob;
 use runi_model::ir::{DataLocation, SinkNode, StorageFormat, WriteMode};
 use std::collections::BTreeSet;
@@ -117,7 +118,7 @@ impl<'a> ErasureStore<'a> {
             }
             None => match self.eraser()? {
                 Some(eraser) => return Ok(eraser.search(&self.spec(&|| Ok(())), matcher)?),
-                None => contract_of("erase", &*self.schema()?),
+                None => self.searched_contract(matcher)?,
             },
         };
 
@@ -147,11 +148,55 @@ impl<'a> ErasureStore<'a> {
         matcher: &mut SubjectMatcher,
         check: &dyn Fn() -> Result<(), EngineError>,
     ) -> Result<ErasureMatches, EngineError> {
+        let before_purge = || -> Result<(), StorageError> {
+            check()?;
+            self.record_erasure()
+        };
+
         match self.eraser()? {
-            Some(eraser) => Ok(eraser.erase(&self.spec(&|| Ok(check()?)), matcher)?),
+            Some(eraser) => Ok(eraser.erase(&self.spec(&before_purge), matcher)?),
             None if self.search(matcher)?.rows == 0 => Ok(ErasureMatches::default()),
-            None => self.rewrite(matcher),
+            None => {
+                self.record_erasure()?;
+                self.rewrite(matcher)
+            }
         }
+    }
+
+    /// Updates the state that the outputs of all intervals share. This comes first, because a
+    /// repeated erasure finds no rows.
+    fn record_erasure(&self) -> Result<(), StorageError> {
+        let is_output = self.target.report.kind == ErasureTargetKind::Output;
+        let Some(sink) = self.target.sink.filter(|_| is_output) else {
+            return Ok(());
+        };
+
+        let connectors = &self.options.connectors;
+        let location = connectors.written(&sink.dataset_location());
+        let target = StateTarget {
+            root: &self.options.root,
+            location: &location,
+        };
+        match connectors.get(&location)?.state() {
+            Some(store) => store.record_erasure(&target),
+            None => Ok(()),
+        }
+    }
+
+    /// The columns of the sink, and those that only earlier files have and that may name the subject.
+    fn searched_contract(&self, matcher: &SubjectMatcher) -> Result<Contract, EngineError> {
+        let mut contract = contract_of("erase", &*self.schema()?);
+        let is_output = self.target.report.kind == ErasureTargetKind::Output;
+        let Some(sink) = self.target.sink.filter(|_| is_output) else {
+            return Ok(contract);
+        };
+
+        for column in stored_columns(&sink.dataset_location(), self.options)? {
+            if contract.field(&column.name).is_none() && matcher.suspects(&column.name) {
+                contract.fields.push(Field::new(&column.name, column.ty));
+            }
+        }
+        Ok(contract)
     }
 
     fn eraser(&self) -> Result<Option<&dyn Eraser>, EngineError> {

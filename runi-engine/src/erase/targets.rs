@@ -7,6 +7,7 @@ use super::roles::{SUBJECT, SubjectRole, SubjectRoles};
 use crate::quarantine;
 use runi_model::contract::Contract;
 use runi_model::diagnostics::quoted_list;
+use runi_model::glob::is_glob;
 use runi_model::ir::{DataLocation, NodeKind, Pipeline, RowRoute, SinkNode};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -54,6 +55,15 @@ pub(super) struct ErasureTarget<'a> {
 impl ErasureTarget<'_> {
     pub(super) fn columns(&self) -> impl Iterator<Item = &SearchedColumn> {
         self.layouts.values().flat_map(|layout| &layout.columns)
+    }
+
+    /// Whether it is an output whose earlier rows keep the columns that were removed from its sink.
+    pub(super) fn may_have_dropped_columns(&self) -> bool {
+        let keeps_rows = self.location.format.is_table()
+            || is_glob(&self.location.path)
+            || self.sink.is_some_and(|sink| sink.mode.is_incremental());
+
+        self.report.kind == ErasureTargetKind::Output && keeps_rows && !self.location.only_appends()
     }
 
     /// The identifiers that locate the subject's own rows.

@@ -9,6 +9,8 @@ mod scan;
 mod statistics;
 
 use crate::error::EngineError;
+use crate::labels::sensitive_columns;
+use crate::run::RunOptions;
 use runi_io::connector::Connectors;
 use runi_io::redaction::SourcePrivacy;
 use runi_io::source::{OpenSource, ReadOptions, SchemaDrift, SourceSpec, WARN_ABOUT_DRIFT};
@@ -28,12 +30,31 @@ impl DataProbe for SourceProbe {
         probe: &ProbeTarget<'_>,
         queries: &[ProbeQuery],
     ) -> Result<Vec<Option<ProbeResult>>, ProbeError> {
+        let sensitive =
+            hidden_columns(&self.0, probe).map_err(|error| probe_error(probe, &error))?;
+        let probe = &ProbeTarget {
+            sensitive: &sensitive,
+            ..*probe
+        };
         ask(&self.0, probe, queries).map_err(|error| probe_error(probe, &error))
     }
 
     fn differences(&self, probe: &ProbeTarget<'_>) -> Result<Vec<SchemaDifference>, ProbeError> {
         differences(&self.0, probe).map_err(|error| probe_error(probe, &error))
     }
+}
+
+/// The columns that the contracts label, and those whose stored values have labels.
+fn hidden_columns(
+    connectors: &Connectors,
+    probe: &ProbeTarget<'_>,
+) -> Result<Vec<String>, EngineError> {
+    // The name of the workspace only matters to a writer.
+    let options = RunOptions::new(probe.root, "", connectors.clone());
+    let mut columns = sensitive_columns(probe.location, &[], Some(probe.contract), &options)?;
+
+    columns.extend(probe.sensitive.iter().cloned());
+    Ok(columns.into_iter().collect())
 }
 
 fn probe_error(probe: &ProbeTarget<'_>, error: &EngineError) -> ProbeError {

@@ -73,6 +73,7 @@ pub(crate) fn default_sink(location: DataLocation) -> SinkNode {
         allow_new_writer: false,
         retractions: Vec::new(),
         duplicates_from: None,
+        has_inferred_contract: false,
         contract: None,
         partition: Vec::new(),
         metadata: false,

@@ -161,7 +161,9 @@ fn may_have_retracted(pipeline: &Pipeline, sink: &SinkNode, run: &RunRecord) -> 
         })
     };
 
+    // A replayed version of a history only lasts until its next change.
     !sink.retractions.is_empty()
+        && !matches!(sink.mode, WriteMode::History { .. })
         && (sink.route != RowRoute::All || upstream_chain(pipeline, sink.input).any(has_filtered))
 }
 

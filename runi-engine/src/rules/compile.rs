@@ -42,6 +42,8 @@ pub(super) enum ColumnCheck {
 pub struct ContractRules {
     pub(super) rules: Vec<RuleInfo>,
     pub(super) checks: Vec<RuleCheck>,
+    /// The rules that are known to hold, and are not evaluated.
+    pub(super) skipped: RuleMask,
     keys: Vec<(usize, UniqueKey)>,
     references: Vec<(usize, ForeignKey)>,
     /// The index of each column in a batch.
@@ -73,6 +75,7 @@ impl ContractRules {
         let mut out = Self {
             rules: Vec::new(),
             checks: Vec::new(),
+            skipped: RuleMask::none(0),
             keys: Vec::new(),
             references: Vec::new(),
             positions,
@@ -132,6 +135,11 @@ impl ContractRules {
             .filter(|rule| is_selected(rule))
             .for_each(|rule| mask.insert(rule.bit));
         mask
+    }
+
+    /// Assumes that all rows satisfy the rules with these [names](RuleInfo::name).
+    pub(crate) fn skip(&mut self, names: &[String]) {
+        self.skipped = self.select(|rule| names.contains(&rule.name()));
     }
 
     /// All `@key` and `@unique` rules, including those of fields, with their bits.

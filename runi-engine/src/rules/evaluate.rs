@@ -36,7 +36,9 @@ impl ContractRules {
             .map(|failure| (failure.column, &failure.rows))
             .collect();
         for (bit, check) in self.checks.iter().enumerate() {
-            if let Some(rows) = violations(check, batch, &unparsed)? {
+            if !self.skipped.contains(bit)
+                && let Some(rows) = violations(check, batch, &unparsed)?
+            {
                 verdicts.set_rows(&rows, bit);
             }
         }

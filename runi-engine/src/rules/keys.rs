@@ -18,7 +18,7 @@ use rayon::prelude::*;
 use runi_io::keys::{KeyIdentities, KeyPartitions, PARTITIONS, PartitionEntries, ranks};
 use runi_model::contract::{DuplicatePolicy as Policy, UniqueKey};
 use runi_model::lock;
-use rustc_hash::FxHashMap;
+use rustc_hash::{FxHashMap, FxHashSet};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
@@ -70,6 +70,8 @@ pub struct KeyCollector {
     policy: Policy,
     /// The column that decides which duplicate is kept.
     order: Option<String>,
+    /// Whether each entry is a [`FileRow`].
+    is_per_file: bool,
 }
 
 /// The keys that occur more than once.
@@ -78,7 +80,29 @@ pub struct DuplicateKeys {
     /// The position of the surviving row for each identity.
     found: FxHashMap<u128, u64>,
     policy: Policy,
+    /// Set if a key only has to be unique within each file.
+    per_file: Option<FileDuplicates>,
 }
+
+#[derive(Default)]
+struct FileDuplicates {
+    /// The positions of the rows whose key repeats within their file.
+    rejected: FxHashSet<u64>,
+    /// The number of keys that several files have.
+    keys_in_several_files: usize,
+}
+
+/// A row of a key that only has to be unique within each file.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct FileRow {
+    identity: u128,
+    file: u64,
+    position: u64,
+    is_valid: bool,
+}
+
+/// The position of the surviving row of a key whose rows are all invalid.
+const NO_SURVIVOR: u64 = u64::MAX;
 
 struct KeyColumns {
     names: Vec<String>,
@@ -129,7 +153,41 @@ impl KeyCollector {
             partitions: Mutex::new(partitions),
             policy: key.duplicates,
             order,
+            is_per_file: false,
         })
+    }
+
+    /// Only rejects the duplicates within one file. Rows must then be added with
+    /// [`KeyCollector::add_from_file`]. `budget` is in bytes.
+    pub(crate) fn check_per_file(&mut self, dir: &Path, budget: usize) {
+        self.partitions = Mutex::new(KeyPartitions::new(3, budget, dir));
+        self.is_per_file = true;
+    }
+
+    pub(crate) fn is_per_file(&self) -> bool {
+        self.is_per_file
+    }
+
+    /// As [`KeyCollector::add`], for rows of the file that `file` identifies.
+    pub(crate) fn add_from_file(
+        &self,
+        batch: &RecordBatch,
+        invalid: Option<&BooleanBuffer>,
+        at: BatchPosition,
+        file: u64,
+    ) -> Result<(), EngineError> {
+        let first_row = at.first_row(batch.num_rows())?;
+        let identities = self.columns.identities(batch)?;
+
+        let mut entries = lock(&self.partitions).batch();
+        for (row, identity) in identities.into_iter().enumerate() {
+            if let Some(identity) = identity {
+                let is_valid = invalid.is_none_or(|invalid| !invalid.value(row));
+                let position = first_row + row as u64;
+                entries.push(identity, &[file, position, u64::from(is_valid)]);
+            }
+        }
+        Ok(lock(&self.partitions).add(&entries)?)
     }
 
     /// Whether invalid rows are ignored, so that `keep_first` keeps the first *valid* duplicate.
@@ -180,10 +238,19 @@ impl KeyCollector {
     pub fn finish(&self) -> Result<DuplicateKeys, EngineError> {
         let mut partitions = lock(&self.partitions);
         let mut found = FxHashMap::default();
+        let mut per_file = self.is_per_file.then(FileDuplicates::default);
         for first in (0..PARTITIONS).step_by(CONCURRENT_PARTITIONS) {
             let loaded = (first..first + CONCURRENT_PARTITIONS)
                 .map(|partition| partitions.take(partition))
                 .collect::<Result<Vec<_>, _>>()?;
+            if let Some(per_file) = &mut per_file {
+                let sorted: Vec<Vec<FileRow>> = loaded.par_iter().map(sorted_rows).collect();
+                for rows in &sorted {
+                    per_file.add(rows, &mut found);
+                }
+                continue;
+            }
+
             found.par_extend(
                 loaded
                     .into_par_iter()
@@ -195,7 +262,45 @@ impl KeyCollector {
             columns: Arc::clone(&self.columns),
             found,
             policy: self.policy,
+            per_file,
         })
+    }
+}
+
+fn sorted_rows(entries: &PartitionEntries) -> Vec<FileRow> {
+    let mut rows = Vec::new();
+    for (identity, payload) in entries.iter() {
+        if let &[file, position, is_valid] = payload {
+            rows.push(FileRow {
+                identity,
+                file,
+                position,
+                is_valid: is_valid != 0,
+            });
+        }
+    }
+    rows.sort_unstable();
+    rows
+}
+
+impl FileDuplicates {
+    /// Adds the repeated keys among the sorted `rows`, and their last valid rows to `survivors`.
+    fn add(&mut self, rows: &[FileRow], survivors: &mut FxHashMap<u128, u64>) {
+        for versions in rows.chunk_by(|one, other| one.identity == other.identity) {
+            let [first, .., last] = versions else {
+                continue;
+            };
+            self.keys_in_several_files += usize::from(first.file != last.file);
+
+            let mut survivor: Option<u64> = None;
+            for in_file in versions.chunk_by(|one, other| one.file == other.file) {
+                match in_file {
+                    [row] => survivor = survivor.max(row.is_valid.then_some(row.position)),
+                    _ => self.rejected.extend(in_file.iter().map(|row| row.position)),
+                }
+            }
+            survivors.insert(first.identity, survivor.unwrap_or(NO_SURVIVOR));
+        }
     }
 }
 
@@ -269,6 +374,15 @@ impl DuplicateKeys {
             return Ok(());
         }
         let first_row = at.first_row(batch.num_rows())?;
+        if let Some(per_file) = &self.per_file {
+            for row in 0..batch.num_rows() {
+                if per_file.rejected.contains(&(first_row + row as u64)) {
+                    verdicts.set(row, bit);
+                }
+            }
+            return Ok(());
+        }
+
         for (row, identity) in self.columns.identities(batch)?.into_iter().enumerate() {
             if let Some(kept) = identity.and_then(|identity| self.found.get(&identity))
                 && (self.policy == Policy::RejectAll || *kept != first_row + row as u64)
@@ -277,6 +391,27 @@ impl DuplicateKeys {
             }
         }
         Ok(())
+    }
+
+    /// The number of keys that several files have. Zero unless keys are checked per file.
+    pub(crate) fn keys_in_several_files(&self) -> usize {
+        let per_file = self.per_file.as_ref();
+        per_file.map_or(0, |per_file| per_file.keys_in_several_files)
+    }
+
+    /// The rows that are not the last valid one of a repeated key.
+    pub(crate) fn superseded(
+        &self,
+        batch: &RecordBatch,
+        at: BatchPosition,
+    ) -> Result<BooleanBuffer, EngineError> {
+        let first_row = at.first_row(batch.num_rows())?;
+        let identities = self.columns.identities(batch)?.into_iter().enumerate();
+        let superseded = identities.map(|(row, identity)| {
+            let survivor = identity.and_then(|identity| self.found.get(&identity));
+            survivor.is_some_and(|survivor| *survivor != first_row + row as u64)
+        });
+        Ok(superseded.collect())
     }
 }
 

@@ -5,6 +5,7 @@ use super::context::RunContext;
 use super::contract_stage::{ContractStage, ReferenceAvailability, SharedSet};
 use super::executor::TreeInput;
 use super::feed_writer::FeedWriter;
+use super::key_versions::{AcrossFiles, SeenFiles, is_plain_upsert, is_upserted_by};
 use super::layout::{PipelineLayout, children, is_queried, source_with_contract};
 use super::meter::StageMeter;
 use super::query::QueryPlan;
@@ -14,6 +15,7 @@ use super::slices::RemoteQuery;
 use super::step_stage::StepStage;
 use super::tree::{BufferedContract, NodeStage, ReferenceCollector, StageTree};
 use super::unstorable::StorabilityCheck;
+use super::validation::ProvenRules;
 use crate::error::EngineError;
 use crate::mask::{MaskKeys, MaskPlan};
 use arrow::datatypes::SchemaRef;
@@ -159,6 +161,7 @@ pub(crate) fn build(
         sources,
         schemas: BTreeMap::new(),
         row_estimates: BTreeMap::new(),
+        seen_files: Arc::default(),
         compiled: CompiledPipeline {
             layout: PipelineLayout::new(pipeline),
             trees: Vec::new(),
@@ -211,6 +214,7 @@ struct ExecutorBuilder<'a> {
     schemas: BTreeMap<NodeId, SchemaRef>,
     /// The estimated number of rows of each node.
     row_estimates: BTreeMap<NodeId, usize>,
+    seen_files: Arc<SeenFiles>,
     compiled: CompiledPipeline,
 }
 
@@ -278,7 +282,13 @@ impl ExecutorBuilder<'_> {
             .map(Arc::new);
         if let Some(contract) = &mut contract {
             contract.stage.new_rows.clone_from(&new_rows);
+
+            let key = contract.stage.binding.contract.primary_key();
+            let is_upserted = matches!(node.kind, NodeKind::Source(_))
+                && key.is_some_and(|key| is_upserted_by(pipeline, &node.name, key));
+            self.check_key_per_file(&mut contract.stage, id, is_upserted);
         }
+        let reads_new_files = matches!(&node.kind, NodeKind::Source(source) if source.only_new);
 
         let deliveries = self.deliveries(node, &schema)?;
         let checks = self.checks(node, &schema)?;
@@ -296,6 +306,7 @@ impl ExecutorBuilder<'_> {
             step,
             contract,
             new_rows,
+            seen_files: reads_new_files.then(|| Arc::clone(&self.seen_files)),
             checks,
             sinks,
             children: children(pipeline, id),
@@ -312,15 +323,17 @@ impl ExecutorBuilder<'_> {
         node: &PipelineNode,
         source: &SourceNode,
     ) -> Result<CompiledNode, EngineError> {
+        let opened = self
+            .sources
+            .remove(&node.id)
+            .ok_or_else(|| missing("a source"))?;
+        let proven = ProvenRules::find(&node.name, source, &opened, self.context);
         let OpenSource {
             schema,
             rows,
             reader,
             ..
-        } = self
-            .sources
-            .remove(&node.id)
-            .ok_or_else(|| missing("a source"))?;
+        } = opened;
 
         // Assume 10 bytes per cell. Joins only need a rough estimate.
         let (_, bytes) = reader.progress();
@@ -344,6 +357,9 @@ impl ExecutorBuilder<'_> {
                     .stream
                     .as_ref()
                     .and_then(|stream| stream.repeated(node.id));
+                if let Some(proven) = proven {
+                    contract.stage.rely_on(proven);
+                }
                 Some(contract)
             }
             None => None,
@@ -593,6 +609,14 @@ impl ExecutorBuilder<'_> {
         Ok(BufferedContract::new(stage))
     }
 
+    /// Applies [`AcrossFiles::choose`] to a contract for the rows of the node `at`.
+    fn check_key_per_file(&self, stage: &mut ContractStage, at: NodeId, is_upserted: bool) {
+        if let Some(policy) = AcrossFiles::choose(self.pipeline, at, is_upserted, &self.seen_files)
+        {
+            stage.check_key_per_file(policy, &self.context.spool_dir);
+        }
+    }
+
     /// Whether `node` is a source that has already checked all of its rows against the contract
     /// with this hash.
     fn has_checked(&self, node: NodeId, hash: &str) -> bool {
@@ -652,6 +676,9 @@ impl ExecutorBuilder<'_> {
         if let Some(contract) = &mut contract {
             let stage = &mut contract.stage;
             stage.duplicates_from.clone_from(&sink.duplicates_from);
+            if sink.mode.is_incremental() {
+                self.check_key_per_file(stage, sink.input, is_plain_upsert(sink));
+            }
             if let Some(deletes) = deletes.as_ref().filter(|deletes| deletes.are_partial) {
                 stage.exempt_deletes(|column| deletes.ignores(column));
             }

@@ -22,13 +22,12 @@ use chrono::{DateTime, Utc};
 use runi_io::dataset::StoredCheckpoint;
 use runi_io::redaction::SourcePrivacy;
 use runi_io::sink::{CheckpointChange, NO_CHECKPOINT};
-use runi_io::source::{
-    ColumnComparison, FileStamp, ReadBefore, ReadFiles, RewritePolicy, TableVersion,
-};
+use runi_io::source::{ColumnComparison, ReadBefore, ReadFiles, RewritePolicy, TableVersion};
 use runi_io::{ErrorCategory, StorageError};
 use runi_model::diagnostics::quoted_list;
-use runi_model::diagnostics::run::STATE_DIVERGED;
+use runi_model::diagnostics::run::{REFRESH_INPUT_MISSING, STATE_DIVERGED};
 use runi_model::document::DocumentVersion;
+use runi_model::glob::literal_prefix;
 use runi_model::ir::{NodeKind, Pipeline, RowRoute, SinkNode, SourceNode, WriteMode};
 use runi_model::record::{BatchRecord, RunRecord};
 use serde::{Deserialize, Serialize};
@@ -46,7 +45,8 @@ pub(super) struct RunCheckpoint {
     pub(super) id: i64,
     /// The ID of the checkpoint that the batch resumed from.
     from: i64,
-    /// The number of earlier batches. Streams keep this count in their state instead.
+    /// The number of earlier batches, including those before a full refresh. Streams keep this
+    /// count in their state instead.
     #[serde(default)]
     number: u64,
     /// See [`BatchRecord::inputs`].
@@ -122,6 +122,8 @@ pub(crate) struct ResumePoint {
     found: BTreeMap<String, i64>,
     ahead: Vec<AheadTable>,
     reread: Option<Reread>,
+    /// The files whose rows a full refresh deletes.
+    discarded_files: ReadFiles,
     accepts_gaps: bool,
 }
 
@@ -194,8 +196,7 @@ impl ResumePoint {
 
         // A table's state before its last batch is gone, so a scenario that reads its own output
         // cannot rewind.
-        let can_rewind =
-            partial == PartialBatch::Redo && !pipeline.sources().any(|(_, source)| source.previous);
+        let can_rewind = partial == PartialBatch::Redo && !pipeline.reads_previous();
         let accepts_gaps = options.stream.accepts_gaps;
         let common = common_checkpoint(pipeline, &mut tables, can_rewind, accepts_gaps);
         if !accepts_gaps
@@ -212,9 +213,7 @@ impl ResumePoint {
         // Files and table versions may be deleted once they are read, but a column covers all rows.
         let has_only_columns = pipeline.sources().all(|(_, source)| !source.only_new);
         let reason = match common {
-            Ok(_) if has_only_columns && datasets.has_older_code() => {
-                Some(RereadReason::CodeChanged)
-            }
+            Ok(_) if has_only_columns && datasets.needs_reread() => Some(RereadReason::CodeChanged),
             Ok(_) => None,
             Err(_) => Some(RereadReason::NoCommonCheckpoint),
         };
@@ -226,6 +225,7 @@ impl ResumePoint {
         let mut read = ReadInputs::default();
         let mut inputs = None;
         let mut ahead = Vec::new();
+        let (discarded_files, discarded_batches) = discarded_progress(datasets);
         let number = tables
             .iter()
             .map(|(_, checkpoint)| {
@@ -233,8 +233,7 @@ impl ResumePoint {
                     .number
                     .saturating_add(u64::from(checkpoint.id == id))
             })
-            .max()
-            .unwrap_or_default();
+            .fold(discarded_batches, u64::max);
         for (sink, mut batch) in tables {
             read = std::mem::take(&mut batch.before);
             if batch.id == id {
@@ -274,6 +273,7 @@ impl ResumePoint {
             found,
             ahead,
             reread: None,
+            discarded_files,
             accepts_gaps,
         }))
     }
@@ -310,6 +310,7 @@ impl ResumePoint {
             found: checkpoint_ids(tables),
             ahead: Vec::new(),
             reread: Some(Reread { reason, files }),
+            discarded_files: ReadFiles::new(),
             accepts_gaps: options.stream.accepts_gaps,
         }
     }
@@ -334,6 +335,39 @@ impl ResumePoint {
                 .unwrap_or_default(),
             what: format!("the rows from `{file}` are gone, but only some of the tables have them"),
         })
+    }
+
+    /// Fails if a full refresh has not found all files again, under any name. The files of a
+    /// location that the scenario no longer reads are given up on purpose.
+    fn check_refresh(&self, pipeline: &Pipeline, added: &ReadInputs) -> Result<(), EngineError> {
+        if self.accepts_gaps || self.discarded_files.is_empty() {
+            return Ok(());
+        }
+
+        let digests: BTreeSet<&String> = added.files.values().map(|stamp| &stamp.digest).collect();
+        let is_expected = |name: &str| {
+            pipeline.sources().any(|(_, source)| {
+                let prefix = literal_prefix(&source.location.path).trim_start_matches("./");
+                let is_inside = name.trim_start_matches("./").starts_with(prefix);
+                source.only_new && (is_inside || ReadBefore::is_hidden(name))
+            })
+        };
+
+        let mut gone = self.discarded_files.iter().filter(|(name, stamp)| {
+            stamp.records > 0
+                && !added.files.contains_key(*name)
+                && !digests.contains(&stamp.digest)
+                && is_expected(name)
+        });
+        let Some((first, _)) = gone.next() else {
+            return Ok(());
+        };
+
+        let inputs = match gone.count() {
+            0 => format!("`{first}`"),
+            others => format!("`{first}` and {others} more"),
+        };
+        Err(refresh_error(&pipeline.slug, &inputs))
     }
 
     /// Compares each incremental source with its checkpoint. Call it before any source is opened.
@@ -435,6 +469,7 @@ impl ResumePoint {
     ) -> Result<CheckpointChange, EngineError> {
         let added = self.added(pipeline, context, record)?;
         self.check_reread(pipeline, &added)?;
+        self.check_refresh(pipeline, &added)?;
 
         if let Some((ahead, missing)) = self
             .ahead
@@ -489,6 +524,8 @@ impl ResumePoint {
             start: self.id,
             found: self.found.clone(),
             reads_all: self.reread.is_some(),
+            has_all_changes: self.reread.is_some()
+                || self.sources.values().all(IncrementalSource::starts_over),
             is_idle,
             is_stream: false,
             next,
@@ -536,14 +573,20 @@ impl ResumePoint {
                 continue;
             }
 
-            let stamp = FileStamp {
-                bytes: input.bytes,
-                digest: input.digest.clone(),
-                records: input.rows,
-                at: milliseconds(context.evaluation.clock.0),
-            };
+            let stamp = self
+                .read
+                .stamp(input, milliseconds(context.evaluation.clock.0));
             added.files.insert(self.read.name(input), stamp);
         }
+
+        let copies = self.read.count_copies(&added.files);
+        if copies > 0 && SinkKinds::of(pipeline).appends {
+            record.notices.push(format!(
+                "an earlier run has read the same content as that of {copies} of the new files; if \
+                 they were copied or moved, their rows are now appended twice"
+            ));
+        }
+        added.files.extend(self.read.renamed());
 
         for (name, source) in &self.sources {
             if let Some(next) = source.finish(context, versions.remove(name), record)? {
@@ -552,6 +595,39 @@ impl ResumePoint {
         }
         Ok(added)
     }
+}
+
+/// The files whose rows a full refresh deletes, and the number of batches before it. Counting on
+/// from there ranks a refreshed table above one that has missed the commit.
+fn discarded_progress(datasets: &Datasets) -> (ReadFiles, u64) {
+    let mut files = ReadFiles::new();
+    let mut batches = 0;
+    for discarded in datasets.discarded_checkpoints() {
+        // A full refresh is also the repair for a damaged checkpoint.
+        let Ok(checkpoint) = RunCheckpoint::decode(&discarded.stored.bytes) else {
+            continue;
+        };
+
+        batches = checkpoint.number.saturating_add(1).max(batches);
+        if discarded.has_rows {
+            files.extend(checkpoint.before.files);
+            files.extend(checkpoint.added.files);
+        }
+    }
+    (files, batches)
+}
+
+/// The error for a full refresh whose sources no longer have these `inputs`.
+pub(super) fn refresh_error(slug: &str, inputs: &str) -> EngineError {
+    EngineError::Storage(StorageError::External {
+        code: REFRESH_INPUT_MISSING.id,
+        category: ErrorCategory::Data,
+        message: format!(
+            "a full refresh would delete rows that `{slug}` cannot load again, because it cannot \
+             find {inputs}; nothing was deleted. Restore these inputs, or give up their rows with \
+             `runi run {slug} --full-refresh --accept-gaps`"
+        ),
+    })
 }
 
 fn source<'a>(pipeline: &'a Pipeline, name: &str) -> Option<&'a SourceNode> {
@@ -563,7 +639,7 @@ fn source<'a>(pipeline: &'a Pipeline, name: &str) -> Option<&'a SourceNode> {
 
 /// Finds the checkpoint from which all tables can resume, and each table's current checkpoint ID.
 /// Removes the tables that are ignored. If there is no common checkpoint and `accepts_gaps` is set,
-/// the table with the most batches wins.
+/// the table with the latest batch wins.
 pub(super) fn common_checkpoint(
     pipeline: &Pipeline,
     tables: &mut Vec<CheckpointedSink<'_>>,
@@ -681,15 +757,13 @@ pub(super) fn gap(pipeline: &Pipeline, found: &BTreeMap<String, i64>) -> Option<
     })
 }
 
-/// Orders tables by their number of batches.
-fn progress((_, checkpoint): &&CheckpointedSink<'_>) -> (bool, u64) {
-    (
-        checkpoint.id != NO_CHECKPOINT,
-        checkpoint
-            .stream
-            .as_ref()
-            .map_or(checkpoint.number, |(_, after)| after.batches),
-    )
+/// Orders tables by the age of their last batch, oldest first.
+fn progress((_, checkpoint): &&CheckpointedSink<'_>) -> (bool, u64, u64) {
+    let (refreshes, batches) = match &checkpoint.stream {
+        Some((_, after)) => (after.refreshes, after.batches),
+        None => (0, checkpoint.number),
+    };
+    (checkpoint.id != NO_CHECKPOINT, refreshes, batches)
 }
 
 /// The error for tables whose checkpoints have diverged.

@@ -10,9 +10,8 @@ use crate::quarantine::{QuarantineBuilder, QuarantineExamples};
 use arrow::datatypes::SchemaRef;
 use runi_io::commit::OutputLocks;
 use runi_io::connector::Connectors;
-use runi_io::dataset::{Fingerprint, Resolution};
+use runi_io::dataset::{InputFingerprint, Resolution};
 use runi_io::redaction::SourcePrivacy;
-use runi_io::run_log::LastOutputs;
 use runi_io::source::{ColumnComparison, ReadBefore};
 use runi_model::ir::{NodeId, SourceNode};
 use runi_model::sql::SqlBindings;
@@ -31,13 +30,12 @@ pub(crate) struct RunContext {
     pub(crate) is_forced: bool,
     pub(crate) resolution: Resolution,
     /// See [`RunOptions::input_versions`](super::RunOptions::input_versions).
-    pub(crate) input_versions: Option<Fingerprint>,
+    pub(crate) input_versions: Option<InputFingerprint>,
     /// The checkpoint to resume from. `None` unless a source has `since=`.
     pub(crate) start: Option<ResumePoint>,
     /// The stream batch that this run executes, if any.
     pub(crate) stream: Option<Arc<StreamBatch>>,
     pub(crate) output_locks: OutputLocks,
-    pub(crate) last_outputs: Arc<LastOutputs>,
     /// See [`SourceSpec::needed`](runi_io::source::SourceSpec::needed), by source.
     pub(crate) needed_rows: BTreeMap<NodeId, Vec<ColumnComparison>>,
     pub(crate) root: PathBuf,

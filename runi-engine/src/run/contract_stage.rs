@@ -1,11 +1,14 @@
 //! Checks the rules, keys and references of a contract in one stage of a tree.
 
 use super::context::RunContext;
+use super::key_versions::AcrossFiles;
 use super::meter::StageMeter;
 use super::output::PieceOutput;
 use super::since::NewRowFilter;
 use super::stream::RepeatedRows;
+use super::validation::ProvenRules;
 use crate::error::EngineError;
+use crate::labels::IncompleteColumn;
 use crate::quarantine::QuarantineReason;
 use crate::rules::freshness::{NewestTimestamp, SourceAge};
 use crate::rules::keys::{self, BatchPosition, DuplicateKeys, KeyCollector};
@@ -14,13 +17,15 @@ use crate::rules::{ContractRules, RuleMask, RuleVerdicts};
 use arrow::array::{AsArray, RecordBatch};
 use arrow::datatypes::SchemaRef;
 use runi_io::batches::without_nulls;
+use runi_io::dataset::Fingerprint;
 use runi_io::rows::{CellFailures, DELETED, RowBatch};
-use runi_model::contract::OnFail;
+use runi_model::contract::{DuplicatePolicy, OnFail};
 use runi_model::ir::{ContractBinding, DELETED_FIELD};
 use runi_model::lock;
 use runi_model::record::StageKind;
 use runi_model::sql::SqlBindings;
 use rustc_hash::FxHashSet;
+use std::path::Path;
 use std::sync::{Arc, Mutex, OnceLock};
 
 /// The values of a referenced column. They are set when its source is read completely.
@@ -36,6 +41,8 @@ pub(crate) struct ContractStage {
     kind: StageKind,
     pub(crate) binding: Arc<ContractBinding>,
     rules: ContractRules,
+    /// The rules that are not evaluated. Only for sources.
+    proven: Option<ProvenRules>,
     /// The rules with the policy `quarantine`.
     quarantine: RuleMask,
     /// The rules with the policy `fail`.
@@ -43,6 +50,8 @@ pub(crate) struct ContractStage {
     /// The rules that make a row invalid.
     invalidating: RuleMask,
     sensitive: FxHashSet<String>,
+    /// The columns that the older rows of a dataset lack. Only for sources.
+    incomplete_columns: Vec<IncompleteColumn>,
     keys: Vec<KeyStage>,
     references: Vec<ReferenceStage>,
     /// References of the contract of a source to itself.
@@ -59,6 +68,8 @@ pub(crate) struct ContractStage {
     exempt_for_deletes: Option<RuleMask>,
     /// See [`SinkNode::duplicates_from`](runi_model::ir::SinkNode::duplicates_from).
     pub(crate) duplicates_from: Option<String>,
+    /// Set if the primary key only has to be unique within each file.
+    across_files: Option<AcrossFiles>,
 }
 
 struct KeyStage {
@@ -156,7 +167,13 @@ impl ContractStage {
             fail: rules.with_policy(&[OnFail::Fail]),
             invalidating: rules.with_policy(&[OnFail::Quarantine, OnFail::Fail]),
             rules,
+            proven: None,
             sensitive: sensitive.iter().cloned().collect(),
+            incomplete_columns: if kind == StageKind::Source {
+                context.datasets.incomplete_columns(name).to_vec()
+            } else {
+                Vec::new()
+            },
             keys,
             references,
             self_references,
@@ -165,6 +182,7 @@ impl ContractStage {
             repeated: None,
             exempt_for_deletes: None,
             duplicates_from: None,
+            across_files: None,
             old: context
                 .stream
                 .as_ref()
@@ -185,6 +203,45 @@ impl ContractStage {
         self.exempt_for_deletes = Some(self.rules.select(|rule| {
             rule.columns.is_empty() || rule.columns.iter().any(|column| is_ignored(column))
         }));
+    }
+
+    /// Keeps the primary key from rejecting rows that separate runs would have accepted. `dir` is for
+    /// temporary files.
+    pub(crate) fn check_key_per_file(&mut self, policy: AcrossFiles, dir: &Path) {
+        let Some(declared) = self.binding.contract.primary_key() else {
+            return;
+        };
+
+        // A rule that needs all rows could still reject the row that has replaced the others.
+        let is_early =
+            |reference: &ReferenceStage| reference.available == ReferenceAvailability::Before;
+        let is_final = self.keys.len() == 1 && self.references.iter().all(is_early);
+        let policy = match policy {
+            AcrossFiles::Supersede if is_final => AcrossFiles::Supersede,
+            // The user has chosen what happens to duplicates.
+            _ if declared.on_fail.is_some() => return,
+            AcrossFiles::Supersede => AcrossFiles::Fail,
+            other => other,
+        };
+
+        let budget = (keys::BUDGET / self.keys.len().max(1)).max(1 << 20);
+        if declared.duplicates == DuplicatePolicy::RejectAll
+            && let Some(key) = self.keys.iter_mut().find(|key| key.is_primary)
+            && self.invalidating.contains(key.bit)
+        {
+            key.collector.check_per_file(dir, budget);
+            self.across_files = Some(policy);
+        }
+    }
+
+    /// Stops evaluating the rules that the writer of the source has checked.
+    pub(crate) fn rely_on(&mut self, proven: ProvenRules) {
+        self.rules.skip(&proven.names);
+        self.proven = Some(proven);
+    }
+
+    pub(crate) fn proven(&self) -> Option<&ProvenRules> {
+        self.proven.as_ref()
     }
 
     /// Whether rows must wait until all rows were read.
@@ -262,7 +319,8 @@ impl ContractStage {
 
     /// Whether the other rules decide which of several rows with the same key is kept.
     pub(crate) fn keeps_first(&self) -> bool {
-        self.keys.iter().any(|key| key.collector.ignores_invalid())
+        matches!(self.across_files, Some(AcrossFiles::Supersede))
+            || self.keys.iter().any(|key| key.collector.ignores_invalid())
     }
 
     /// Collects the keys of the rows, to find duplicates later. Without `verdicts`, all rows count
@@ -278,13 +336,25 @@ impl ContractStage {
             .keys
             .iter()
             .filter(|key| key.duplicates.get().is_none());
-        open.try_for_each(|key| key.collector.add(&rows.batch, invalid.as_ref(), position))
+        open.try_for_each(|KeyStage { collector, .. }| {
+            if !collector.is_per_file() {
+                return collector.add(&rows.batch, invalid.as_ref(), position);
+            }
+
+            let file = rows
+                .origin
+                .iter()
+                .map(|origin| origin.chunk.file.as_bytes());
+            let file = Fingerprint::of(file).to_bits();
+            collector.add_from_file(&rows.batch, invalid.as_ref(), position, file)
+        })
     }
 
     /// Finds the duplicates. Call it after [`Self::collect_keys`] for all rows.
     ///
     /// # Errors
-    /// [`EngineError::DuplicateKeys`] if the scenario's own query has broken the key of a sink.
+    /// [`EngineError::DuplicateKeys`] if the scenario's own query has broken the key of a sink, and
+    /// [`EngineError::KeyInSeveralFiles`] if no version of a key can be chosen.
     pub(crate) fn finish_keys(&self) -> Result<(), EngineError> {
         for key in &self.keys {
             if key.duplicates.get().is_none() {
@@ -292,8 +362,7 @@ impl ContractStage {
             }
         }
 
-        let primary = self.keys.iter().find(|key| key.is_primary);
-        let duplicates = primary.and_then(|key| key.duplicates.get());
+        let duplicates = self.primary_duplicates();
         if let Some(cause) = &self.duplicates_from
             && let Some(duplicates) = duplicates.filter(|found| !found.is_empty())
             && let Some(key) = self.binding.contract.primary_key()
@@ -305,7 +374,30 @@ impl ContractStage {
                 cause: cause.clone(),
             });
         }
-        Ok(())
+
+        let count = match (&self.across_files, duplicates) {
+            (Some(AcrossFiles::Fail), Some(found)) => found.keys_in_several_files(),
+            (Some(AcrossFiles::FailIfSeveral(seen)), Some(found)) if seen.has_several() => {
+                found.len()
+            }
+            _ => 0,
+        };
+        match self.binding.contract.primary_key() {
+            Some(key) if count > 0 => Err(EngineError::KeyInSeveralFiles {
+                stage: self.meter.name().to_owned(),
+                key: key.columns.join(", "),
+                count,
+            }),
+            _ => Ok(()),
+        }
+    }
+
+    fn primary_duplicates(&self) -> Option<&DuplicateKeys> {
+        self.keys
+            .iter()
+            .find(|key| key.is_primary)?
+            .duplicates
+            .get()
     }
 
     /// Checks the keys and references that need all rows.
@@ -337,18 +429,27 @@ impl ContractStage {
     pub(crate) fn split(
         &self,
         rows: &RowBatch,
+        position: BatchPosition,
         verdicts: &RuleVerdicts,
         output: &mut PieceOutput,
     ) -> Result<RowBatch, EngineError> {
-        let Some(old) = self
+        let before_images = self
             .old
-            .and_then(|name| rows.batch.column_by_name(name)?.as_boolean_opt())
-        else {
-            return self.split_all(rows, verdicts, output);
+            .and_then(|name| rows.batch.column_by_name(name)?.as_boolean_opt());
+        let versions = self
+            .primary_duplicates()
+            .filter(|found| found.keys_in_several_files() > 0);
+        let invalid = || verdicts.rows_with(&self.invalidating);
+
+        let outdated = match (before_images, versions) {
+            // An invalid before-image was either quarantined when it was inserted, or is replaced
+            // by an after-image with the same key.
+            (Some(old), _) => old.values() & &invalid(),
+            // An invalid version is quarantined, as it would be in a run of its own.
+            (None, Some(versions)) => &versions.superseded(&rows.batch, position)? & &!&invalid(),
+            (None, None) => return self.split_all(rows, verdicts, output),
         };
-        // An invalid before-image was either quarantined when it was inserted, or is replaced by an
-        // after-image with the same key.
-        let keep = !&(old.values() & &verdicts.rows_with(&self.invalidating));
+        let keep = !&outdated;
         self.meter.add_outdated(rows.len() - keep.count_set_bits());
         let rows = rows
             .filter(&keep)
@@ -457,12 +558,23 @@ impl ContractStage {
                 )
             });
 
+        let incomplete = self.incomplete_columns.iter().find(|column| {
+            rule.is_some_and(|info| info.id == "required" && info.columns.contains(&column.name))
+        });
+        let next_step = incomplete.map_or_else(String::new, |IncompleteColumn { name, writer }| {
+            format!(
+                "; `{name}` is null in the rows from before it was added, so reload them with \
+                 `runi run {writer} --full-refresh`, or give that sink a contract in which \
+                 `{name}` is not required"
+            )
+        });
+
         let contract = &self.binding.contract.name;
         EngineError::RuleFailed {
             stage: self.meter.name().to_owned(),
             message: format!(
                 "a row violates \"{title}\" of contract `{contract}`, which has the policy \
-                 `fail`{position}"
+                 `fail`{position}{next_step}"
             ),
         }
     }

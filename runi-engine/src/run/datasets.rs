@@ -2,20 +2,24 @@
 //! run reads anything.
 
 use super::RunOptions;
-use super::identity::scenario_digest;
+use super::identity::{hash, scenario_digest};
+use super::key_origin::key_origin;
 use super::tombstones::SharedTombstones;
 use crate::error::EngineError;
-use crate::labels::check_sources;
+use crate::labels::{IncompleteColumn, StoredSources, check_sources};
 use crate::mask::MaskKeys;
 use runi_io::connector::StateTarget;
 use runi_io::dataset::{
-    DatasetLayout, DatasetOwner, DatasetSpec, DeletePolicy, Fingerprint, LoadId, Reconciled,
-    Resolution, RowIntegrity, StateConflict, StateNotice, StoredCheckpoint, StoredColumn,
-    StoredDataset,
+    DatasetLayout, DatasetOwner, DatasetSpec, DeletePolicy, Fingerprint, LoadId, LoadRecord,
+    Reconciled, Resolution, RowIntegrity, StateConflict, StateNotice, StoredCheckpoint,
+    StoredColumn, StoredDataset, ValidationRecord,
 };
 use runi_io::redaction::SourcePrivacy;
+use runi_io::sink::BatchIdentity;
 use runi_model::contract::Mask;
+use runi_model::interval::Interval;
 use runi_model::ir::{DataLocation, NodeKind, Pipeline, RowRoute, SinkColumn, SinkNode, WriteMode};
+use runi_model::record::BatchRecord;
 use runi_model::text::quoted;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -56,9 +60,7 @@ pub(crate) fn code_fingerprint(pipeline: &Pipeline) -> Fingerprint {
         .filter(|(name, binding)| binding.function().is_none() && !is_bound_per_run(name))
         .collect();
 
-    // Writing these values to memory cannot fail.
-    let variables = serde_json::to_string(&variables).unwrap_or_default();
-    Fingerprint::of([scenario_digest(&code), variables])
+    Fingerprint::of([scenario_digest(&code), hash(&variables)])
 }
 
 /// What a run of `pipeline` stores in the dataset of `sink`. It lacks the fingerprints of mask keys,
@@ -69,6 +71,10 @@ pub(crate) fn dataset_spec(
     options: &RunOptions,
 ) -> DatasetSpec {
     let path = sink.dataset_location().path;
+    let contract_key = sink
+        .contract
+        .as_ref()
+        .and_then(|binding| binding.contract.keys.first());
 
     DatasetSpec {
         owner: DatasetOwner {
@@ -79,9 +85,16 @@ pub(crate) fn dataset_spec(
         scenario: pipeline.slug.clone(),
         writer: writer_id(&options.project, pipeline),
         former_writer: None,
+        scenarios: options.scenarios.clone(),
         code: code_fingerprint(pipeline),
         layout: layout(sink),
         mode: options.connectors.written_mode(&sink.location, &sink.mode),
+        is_quarantine: sink.route == RowRoute::Invalid,
+        contract_key: contract_key
+            .map(|key| key.columns.clone())
+            .unwrap_or_default(),
+        key_origin: key_origin(pipeline, sink),
+        masked_labels: sink.masked_labels(),
         interval: pipeline
             .during
             .as_ref()
@@ -149,6 +162,7 @@ fn layout(sink: &SinkNode) -> DatasetLayout {
             Vec::new()
         },
         partition: sink.partition.clone(),
+        format: Some(sink.location.record_format()),
     }
 }
 
@@ -180,6 +194,18 @@ pub(crate) fn load_dataset(
     location: &DataLocation,
     options: &RunOptions,
 ) -> Result<Option<StoredDataset>, EngineError> {
+    load_dataset_for(location, None, options)
+}
+
+/// As [`load_dataset`]. If there are `intervals`, the loads of all others may be unverified.
+///
+/// # Errors
+/// If the storage cannot be read.
+pub(crate) fn load_dataset_for(
+    location: &DataLocation,
+    intervals: Option<&[Interval]>,
+    options: &RunOptions,
+) -> Result<Option<StoredDataset>, EngineError> {
     let location = options.connectors.written(location);
     let target = StateTarget {
         root: &options.root,
@@ -187,7 +213,11 @@ pub(crate) fn load_dataset(
     };
 
     let store = options.connectors.get(&location)?.state();
-    Ok(store.map(|store| store.load(&target)).transpose()?)
+    let stored = store.map(|store| match intervals {
+        Some(intervals) => store.load_for(&target, intervals),
+        None => store.load(&target),
+    });
+    Ok(stored.transpose()?)
 }
 
 /// The datasets of a scenario's sinks, as a run found them. The default has none, and so writes
@@ -195,14 +225,28 @@ pub(crate) fn load_dataset(
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Datasets {
     by_sink: BTreeMap<String, SinkDataset>,
-    /// The columns whose stored values have labels, by source.
-    labeled_columns: BTreeMap<String, Vec<String>>,
+    sources: StoredSources,
+    /// What `--adopt` has accepted in the directories of a stream, each after the name of its sink.
+    directory_notices: Vec<(String, StateNotice)>,
+}
+
+/// A checkpoint that a full refresh discards.
+#[derive(Debug, Clone)]
+pub(super) struct DiscardedCheckpoint {
+    pub(super) stored: StoredCheckpoint,
+    /// Whether valid rows are deleted with it.
+    pub(super) has_rows: bool,
 }
 
 #[derive(Debug, Clone)]
 struct SinkDataset {
     spec: DatasetSpec,
     checkpoint: Option<StoredCheckpoint>,
+    discarded: Vec<DiscardedCheckpoint>,
+    /// The inputs of the last load, if the scenario builds on this output.
+    counted_inputs: Option<Fingerprint>,
+    /// The last load, if the sink appends the whole input of each batch.
+    last_append: Option<LoadRecord>,
     /// `None` if the sink ignores tombstones.
     tombstones: Option<SharedTombstones>,
     /// Always empty for a quarantine, which only collects whatever rows come next.
@@ -215,8 +259,14 @@ struct Findings {
     notices: Vec<StateNotice>,
     /// The columns that the stored rows lack.
     added_columns: Vec<String>,
-    /// Whether earlier code has processed rows that the checkpoint skips.
+    /// Whether earlier code has produced rows that the run keeps, or that it builds on.
     has_older_code: bool,
+    /// Whether the sink upserts all rows of its sources, but deletes none that a filter drops.
+    lacks_retractions: bool,
+    /// Whether the checkpoint skips input that only earlier code has processed.
+    needs_reread: bool,
+    /// Whether reading the sources from the start leaves no rows of earlier code.
+    is_rebuilt_by_reread: bool,
     /// Whether the stored rows have labels that the sink no longer declares.
     has_more_labels: bool,
     /// Whether the checkpoint was stored under another name of the scenario.
@@ -236,7 +286,7 @@ impl Datasets {
         keys: &MaskKeys,
     ) -> Result<Self, EngineError> {
         let mut datasets = Self::of_sinks(pipeline, options, keys)?;
-        datasets.labeled_columns = check_sources(pipeline, options)?;
+        datasets.sources = check_sources(pipeline, options)?;
         Ok(datasets)
     }
 
@@ -257,7 +307,7 @@ impl Datasets {
 
         Ok(Self {
             by_sink,
-            labeled_columns: BTreeMap::new(),
+            ..Self::default()
         })
     }
 
@@ -267,7 +317,7 @@ impl Datasets {
     /// If a state cannot be read.
     pub(super) fn inspect(pipeline: &Pipeline, options: &RunOptions) -> Result<Self, EngineError> {
         let options = RunOptions {
-            resolution: Resolution::Adopt,
+            resolution: Resolution::Inspect,
             ..options.clone()
         };
         Self::of_sinks(pipeline, &options, &MaskKeys::default())
@@ -276,21 +326,61 @@ impl Datasets {
     /// The datasets for the later batches of a stream, once the first has resolved all differences.
     pub(super) fn resolved(&self) -> Self {
         let mut resolved = self.clone();
+        resolved.directory_notices.clear();
         for dataset in resolved.by_sink.values_mut() {
             dataset.spec.resolution = Resolution::Strict;
             dataset.checkpoint = None;
+            dataset.discarded.clear();
             dataset.findings = Findings::default();
         }
         resolved
     }
 
+    /// The datasets for one batch of a stream, whose sources may have gained labels since it started.
+    ///
+    /// # Errors
+    /// If a label would be lost, or a state cannot be read.
+    pub(super) fn with_current_sources(
+        &self,
+        pipeline: &Pipeline,
+        options: &RunOptions,
+    ) -> Result<Self, EngineError> {
+        let mut datasets = self.clone();
+        for (source, columns) in check_sources(pipeline, options)?.labeled_columns {
+            let known = datasets.sources.labeled_columns.entry(source).or_default();
+            known.extend(columns);
+        }
+        Ok(datasets)
+    }
+
+    /// The validation record in the state of a source's dataset. It may be forged or outdated.
+    pub(super) fn validation(&self, source: &str) -> Option<&ValidationRecord> {
+        self.sources.validations.get(source)
+    }
+
+    /// The columns that the older rows of a source lack.
+    pub(super) fn incomplete_columns(&self, source: &str) -> &[IncompleteColumn] {
+        let columns = self.sources.incomplete_columns.get(source);
+        columns.map_or(&[], Vec::as_slice)
+    }
+
+    /// Makes the sources check all of their rules.
+    pub(super) fn ignore_validations(&mut self) {
+        self.sources.validations.clear();
+    }
+
     /// What the messages and quarantines of a run hide, by the contracts and the stored labels.
     pub(super) fn source_privacy(&self, pipeline: &Pipeline) -> SourcePrivacy {
         let mut privacy = SourcePrivacy::new(pipeline);
-        for (source, columns) in &self.labeled_columns {
+        for (source, columns) in &self.sources.labeled_columns {
             privacy.hide(source, columns.iter().cloned());
         }
         privacy
+    }
+
+    /// The loads that have written the sources.
+    pub(super) fn upstream_loads(&self) -> &[LoadRecord] {
+        &self.sources.loads
     }
 
     /// The spec for one load. A stream may have changed the write mode of `sink` for its batch.
@@ -316,14 +406,49 @@ impl Datasets {
         self.by_sink.get(&sink.name)?.checkpoint.as_ref()
     }
 
+    /// The checkpoints that the tables have before a full refresh. Empty for any other run.
+    pub(super) fn discarded_checkpoints(&self) -> impl Iterator<Item = &DiscardedCheckpoint> {
+        self.by_sink.values().flat_map(|dataset| &dataset.discarded)
+    }
+
+    /// Reports what `--adopt` has accepted in the directory of a stream.
+    pub(super) fn add_directory_notice(&mut self, sink: &str, notice: StateNotice) {
+        self.directory_notices.push((sink.to_owned(), notice));
+    }
+
+    /// Whether an output that the scenario reads with `type=previous` already includes `batch`.
+    pub(super) fn has_counted(&self, batch: &BatchRecord) -> bool {
+        let inputs = Some(Fingerprint::of([&batch.inputs]));
+        let mut datasets = self.by_sink.values();
+        datasets.any(|dataset| dataset.counted_inputs == inputs)
+    }
+
     /// The tombstones of the table, if the rows of `sink` must be checked against them.
     pub(super) fn tombstones(&self, sink: &SinkNode) -> Option<SharedTombstones> {
         self.by_sink.get(&sink.name)?.tombstones.clone()
     }
 
     /// Whether the checkpoint of a table skips rows that earlier code has processed.
-    pub(super) fn has_older_code(&self) -> bool {
-        self.findings().any(|findings| findings.has_older_code)
+    pub(super) fn needs_reread(&self) -> bool {
+        self.findings().any(|findings| findings.needs_reread)
+    }
+
+    /// Warns about each sink that appends the bytes of its last batch as a new one.
+    pub(super) fn repeated_input_notices(&self, batch: &BatchIdentity) -> Vec<String> {
+        let is_repeated = |load: LoadRecord| load.differs_only_in_parameters(batch);
+
+        self.by_sink
+            .iter()
+            .filter(|(_, dataset)| dataset.last_append.is_some_and(is_repeated))
+            .map(|(sink, dataset)| {
+                format!(
+                    "`{sink}` appends the same input as its last load, because a variable or a \
+                     path has changed; if that duplicates rows, reload it with `runi run {} \
+                     --full-refresh`",
+                    dataset.spec.scenario
+                )
+            })
+            .collect()
     }
 
     /// Whether a checkpoint was stored under another name of the scenario.
@@ -349,16 +474,19 @@ impl Datasets {
 
     /// The sentences for the run record. `reads_all` is whether the run ignores its checkpoints.
     pub(super) fn notices(&self, reads_all: bool) -> Vec<String> {
-        let mut notices = Vec::new();
+        let of_directories = self.directory_notices.iter();
+        let mut notices: Vec<String> = of_directories
+            .map(|(sink, notice)| format!("`{sink}` {notice}"))
+            .collect();
         for (sink, SinkDataset { spec, findings, .. }) in &self.by_sink {
             let resolved = findings.notices.iter();
             notices.extend(resolved.map(|notice| format!("`{sink}` {notice}")));
-            if reads_all {
+            if reads_all && findings.is_rebuilt_by_reread {
                 continue;
             }
 
             let refresh = format!("`runi run {} --full-refresh`", spec.scenario);
-            if !findings.added_columns.is_empty() {
+            if !reads_all && !findings.added_columns.is_empty() {
                 notices.push(format!(
                     "`{sink}` gains {}, which stays null in the rows of earlier loads; reload \
                      them with {refresh}",
@@ -371,9 +499,14 @@ impl Datasets {
                      privacy labels of these rows; reload it with {refresh}"
                 ));
             } else if findings.has_older_code {
+                let retract = if findings.lacks_retractions {
+                    "; with `retract=true`, the sink deletes the rows that stop passing a filter"
+                } else {
+                    ""
+                };
                 notices.push(format!(
                     "`{sink}` keeps what an earlier version of the scenario has loaded; reload it \
-                     with {refresh}, or accept it with `--adopt`"
+                     with {refresh}, or accept it with `--adopt`{retract}"
                 ));
             }
         }
@@ -400,21 +533,25 @@ impl SinkDataset {
         }
 
         // A load that keeps nothing cannot be in conflict with anything, so spare it the requests.
-        let resumes = pipeline.has_checkpoints()
-            && sink.location.format.is_table()
-            && spec.resolution != Resolution::FullRefresh;
-        let stored = if resumes || spec.keeps_rows() || spec.tags_interval_rows() {
-            load_dataset(&sink.dataset_location(), options)?
+        let resumes = pipeline.has_checkpoints() && sink.location.format.is_table();
+        let is_read = reads_sink(pipeline, sink);
+        let stored = if resumes || is_read || spec.keeps_rows() || spec.tags_interval_rows() {
+            let own_interval = spec.interval.as_ref().filter(|_| !is_read);
+            let intervals = own_interval.map(std::slice::from_ref);
+            load_dataset_for(&sink.dataset_location(), intervals, options)?
         } else {
             None
         };
         let is_known = stored.is_some() || spec.resolution == Resolution::FullRefresh;
         let stored = stored.unwrap_or_default();
 
+        // A new writer would not delete the rows that its intervals had under the earlier name.
+        let owns_rows = spec.tags_interval_rows() && !is_quarantine && !sink.allow_new_writer;
+
         // The other sinks follow one that appends, so that they keep a checkpoint in common.
-        if pipeline.sinks.iter().any(rejects_new_writer) {
-            spec.former_writer = match stored.former_writer(&spec, options.scenarios.as_deref()) {
-                Err(conflict) if rejects_new_writer(sink) => {
+        if owns_rows || pipeline.sinks.iter().any(rejects_new_writer) {
+            spec.former_writer = match stored.former_writer(&spec) {
+                Err(conflict) if owns_rows || rejects_new_writer(sink) => {
                     return Err(conflict.into_error(&sink.name, &spec).into());
                 }
                 found => found.unwrap_or_default(),
@@ -436,7 +573,7 @@ impl SinkDataset {
         spec.load = reconciled.load_id(&spec);
 
         let findings = if is_known && !is_quarantine {
-            Findings::new(pipeline, &spec, &stored, &reconciled)
+            Findings::new(pipeline, sink, &spec, &stored, &reconciled)
         } else {
             Findings::default()
         };
@@ -444,10 +581,27 @@ impl SinkDataset {
         // The changes of a CDC stream are already in order.
         let needs_tombstones =
             !is_cdc && !spec.is_per_interval && spec.mode.tombstone_columns().next().is_some();
+        let discarded = stored
+            .state
+            .iter()
+            .filter(|_| spec.resolution == Resolution::FullRefresh)
+            .flat_map(|state| state.possible_writers(&spec))
+            .filter_map(|writer| writer.checkpoint.clone())
+            .map(|checkpoint| DiscardedCheckpoint {
+                stored: checkpoint,
+                has_rows: stored.has_rows && !is_quarantine,
+            })
+            .collect();
+
+        let last_load = reconciled.writer.load_of(spec.interval);
+        let appends_batches = spec.mode == WriteMode::Append && !is_quarantine && !resumes;
         Ok(Self {
+            last_append: last_load.filter(|_| appends_batches).copied(),
+            counted_inputs: last_load.filter(|_| is_read).and_then(|load| load.inputs),
             spec,
             tombstones: needs_tombstones.then(|| Arc::new(Mutex::new(reconciled.tombstones))),
             checkpoint: reconciled.writer.checkpoint,
+            discarded,
             findings,
         })
     }
@@ -456,6 +610,7 @@ impl SinkDataset {
 impl Findings {
     fn new(
         pipeline: &Pipeline,
+        sink: &SinkNode,
         spec: &DatasetSpec,
         stored: &StoredDataset,
         reconciled: &Reconciled,
@@ -469,19 +624,40 @@ impl Findings {
             && !spec.is_per_interval;
         let keeps_rows = keeps_loads && stored.has_rows;
 
+        // Even an empty table counts, because a filter may have dropped all rows.
+        let skips_rows = keeps_loads && resumes;
+        let builds_on_rows =
+            reads_sink(pipeline, sink) && has_loads && spec.resolution == Resolution::Strict;
+        let upserts_all = spec.upserts_without_interval() && !pipeline.has_checkpoints();
+        let keeps_other_keys =
+            upserts_all && keeps_rows && has_loads && !writer.is_rebuilt_by_reread(spec);
+        let is_edited = writer.has_rows_of_older_code || writer.code != spec.code;
+
         let added_columns = stored
             .state
             .iter()
             .filter(|state| keeps_rows && has_loads && !state.layout.columns.is_empty())
             .flat_map(|state| state.layout.added_columns(&spec.layout));
 
+        let mut notices = reconciled.notices.clone();
+        let reads_itself = pipeline.reads_previous();
+        if spec.resolution == Resolution::Adopt && stored.has_rows && !reads_itself {
+            let conflict = reconciled.batching_conflict(spec, pipeline.has_checkpoints());
+            notices.extend(conflict.map(StateNotice::Adopted));
+
+            // The runner names the adopted intervals.
+            if is_edited && has_loads && spec.interval.is_none() && spec.keeps_rows() {
+                notices.push(StateNotice::CodeAdopted);
+            }
+        }
+
         Self {
-            notices: reconciled.notices.clone(),
+            notices,
             added_columns: added_columns.map(str::to_owned).collect(),
-            // Even an empty table counts, because a filter may have dropped all rows.
-            has_older_code: keeps_loads
-                && resumes
-                && (writer.has_rows_of_older_code || writer.code != spec.code),
+            has_older_code: (skips_rows || builds_on_rows || keeps_other_keys) && is_edited,
+            lacks_retractions: upserts_all && sink.retractions.is_empty(),
+            needs_reread: skips_rows && (writer.needs_reread || writer.code != spec.code),
+            is_rebuilt_by_reread: writer.is_rebuilt_by_reread(spec),
             has_more_labels: stored
                 .state
                 .as_ref()
@@ -493,7 +669,7 @@ impl Findings {
 }
 
 /// Whether a sink would duplicate its rows if a rename made it a new writer.
-fn rejects_new_writer(sink: &SinkNode) -> bool {
+pub(super) fn rejects_new_writer(sink: &SinkNode) -> bool {
     sink.mode == WriteMode::Append && sink.route != RowRoute::Invalid && !sink.allow_new_writer
 }
 
@@ -510,13 +686,13 @@ fn would_count_twice(
     reads_sink(pipeline, sink)
         && has_earlier_loads
         && spec.resolution == Resolution::Strict
-        && stored.integrity == RowIntegrity::Diverged
+        && (stored.integrity == RowIntegrity::Diverged || stored.has_only_unknown_rows())
 }
 
 /// Whether reading all sources again leaves each row once in every data sink, because they all
 /// identify their rows by a key.
 pub(super) fn can_reread(pipeline: &Pipeline) -> bool {
-    !pipeline.sources().any(|(_, source)| source.previous)
+    !pipeline.reads_previous()
         && pipeline
             .sinks
             .iter()

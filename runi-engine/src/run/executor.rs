@@ -166,6 +166,13 @@ impl Executor {
         lock(&self.quarantine).take();
     }
 
+    /// The files that one source has read, until [`Self::take_inputs`].
+    pub(crate) fn inputs_of(&self, source: NodeId) -> Vec<InputFile> {
+        let inputs = lock(&self.inputs);
+        let found = inputs.iter().find(|(node, _)| *node == source);
+        found.map(|(_, files)| files.clone()).unwrap_or_default()
+    }
+
     /// The files that were read, by source.
     pub(crate) fn take_inputs(&self) -> Vec<(NodeId, Vec<InputFile>)> {
         std::mem::take(&mut *lock(&self.inputs))

@@ -3,18 +3,21 @@
 use super::build::CompiledPipeline;
 use super::context::RunContext;
 use super::executor::Executor;
-use super::identity::{batch, input_path, supplement, unknown_batch};
+use super::identity::{ad_hoc_batch, batch, input_path, unknown_batch};
 use super::quarantine_writer::QuarantineWriter;
 use super::redact;
+use super::row_times;
 use super::sink_writer::SinkThread;
 use super::stream::StreamBatch;
 use super::tombstones;
 use super::tree::NodeStage;
+use super::validation;
 use super::verdict::{NodeCounts, verdicts};
 use crate::error::EngineError;
 use runi_io::StorageError;
 use runi_io::commit::{CommitJournal, PendingRunRecord};
 use runi_io::dataset::Resolution;
+use runi_io::run_log::RunLog;
 use runi_io::sink::{BatchIdentity, BoxedStagedOutput, SinkSpec};
 use runi_io::source::local::display_path;
 use runi_io::source::{OpenSource, SchemaDrift};
@@ -76,6 +79,7 @@ pub(crate) fn open_sinks(
         };
 
         let output = span.in_scope(|| context.connectors.write(&spec))?;
+        let output = row_times::wrap(sink, &spec, output);
         let mut output = tombstones::wrap(pipeline, sink, schema, context, output)?;
         if let Some(replaced) = context
             .stream
@@ -129,6 +133,7 @@ pub(crate) fn finish(
     if let Some(stream) = &context.stream {
         stream.add_stages(record);
     }
+    let skipped_rules = validation::confirm(executor);
     let has_previous;
     (record.inputs, has_previous) = inputs(pipeline, executor);
     let late_drift = executor.take_late_drift();
@@ -149,6 +154,7 @@ pub(crate) fn finish(
         (Ok(()), Ok(staged), Ok(quarantined)) => (staged, quarantined),
     };
 
+    record.skipped_rules = skipped_rules?;
     check_row_counts(record)?;
     record.verdicts = verdicts(pipeline, &node_counts(pipeline, executor))?;
     record
@@ -161,11 +167,15 @@ pub(crate) fn finish(
         return commit_stream_batch(pipeline, stream, outputs, context, record, journal);
     }
 
+    if context.recorded {
+        RunLog::at(&context.root).check_writable()?;
+    }
+
     let holds = !record.has_failed_checks();
     let mut batch = if record.replayed.is_empty() {
         batch(pipeline, context, &record.inputs)?
     } else {
-        supplement()
+        ad_hoc_batch()
     };
     if !holds {
         return commit_run(
@@ -188,10 +198,16 @@ pub(crate) fn finish(
         batch.checkpoint = Some(start.change(pipeline, context, record, identity, has_rows)?);
     }
     batch.input_versions = context.input_versions;
+    batch.validations = validation::sign(pipeline, &staged, context);
     record.batch.clone_from(&batch.identity);
+    if has_rows {
+        let notices = context.datasets.repeated_input_notices(&batch);
+        record.notices.extend(notices);
+    }
 
     let mut outputs: Vec<_> = staged.into_iter().chain(quarantined).collect();
-    if has_previous && !(context.is_forced && pipeline.during.is_some()) {
+    let is_counted = (batch.identity.iter()).any(|batch| context.datasets.has_counted(batch));
+    if has_previous && is_counted && !(context.is_forced && pipeline.during.is_some()) {
         outputs = without_repeated(outputs, pipeline, context, record)?;
     }
     commit_run(
@@ -216,7 +232,7 @@ fn failed_batch(pipeline: &Pipeline, context: &RunContext, batch: BatchIdentity)
     let completes_interval = pipeline.during.is_some() && !has_data_sink;
 
     if completes_interval || context.resolution == Resolution::FullRefresh {
-        supplement()
+        ad_hoc_batch()
     } else {
         batch
     }
@@ -373,16 +389,14 @@ fn inputs(pipeline: &Pipeline, executor: &Executor) -> (Vec<FileRecord>, bool) {
     (files.collect(), has_previous)
 }
 
-/// Skips outputs without a state, such as topics, that the last run already wrote for the same
-/// batch; otherwise a scenario that reads its own output would count its inputs twice. All other
-/// outputs recognize the batch themselves.
+/// Skips outputs without a state, such as topics, for a batch that the previous output of the
+/// scenario already includes. All other outputs recognize the batch themselves.
 fn without_repeated(
     outputs: Vec<(String, BoxedStagedOutput)>,
     pipeline: &Pipeline,
     context: &RunContext,
     record: &mut RunRecord,
 ) -> Result<Vec<(String, BoxedStagedOutput)>, EngineError> {
-    let written = context.last_outputs.update(&context.root)?;
     let root = context
         .root
         .canonicalize()
@@ -396,12 +410,7 @@ fn without_repeated(
             let connector = context.connectors.get(&location);
             sink.name == name && connector.is_ok_and(|connector| connector.state().is_none())
         });
-        if is_stateless
-            && written
-                .by_path
-                .get(&path)
-                .is_some_and(|(_, batch)| Some(batch) == record.batch.as_ref())
-        {
+        if is_stateless {
             record.unwritten.push(UnwrittenRecord {
                 name,
                 path,
@@ -538,7 +547,7 @@ fn fail(
         pipeline,
         reasons,
         RunStatus::Failed,
-        &supplement(),
+        &ad_hoc_batch(),
         context,
         record,
         journal,

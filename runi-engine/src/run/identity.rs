@@ -3,51 +3,56 @@
 use super::checkpoint::ResumePoint;
 use super::context::RunContext;
 use crate::error::EngineError;
-use crate::status::has_volatile_sql;
-use runi_io::digests::digest;
-use runi_io::digests::directory_digest;
+use crate::status::has_volatile_rows;
+use runi_io::dataset::{Fingerprint, LoadRecord};
+use runi_io::digests::{digest, directory_digest};
 use runi_io::rewrites::InputRewrites;
-use runi_io::run_log::LastOutputs;
 use runi_io::sink::BatchIdentity;
 use runi_model::glob::parents;
 use runi_model::ir::{ContractBinding, NodeKind, Pipeline, PluginLimits, SourceOrigin, plugins_in};
 use runi_model::record::{BatchRecord, FileRecord};
 use serde::Serialize;
+use serde_json::Value;
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 use std::sync::Arc;
 
 /// Identifies the batch of a successful run from its `inputs`.
-///
-/// An input that another run wrote is identified by that run's inputs rather than by its bytes,
-/// because a retry of that run may write the same rows in a different order. This does not
-/// apply if that run is volatile, because its inputs then do not determine its rows.
 pub(crate) fn batch(
     pipeline: &Pipeline,
     context: &RunContext,
     inputs: &[FileRecord],
 ) -> Result<BatchIdentity, EngineError> {
-    let mut identity = identity(pipeline, &context.root, &context.last_outputs, inputs)?;
+    let upstream = context.datasets.upstream_loads();
+    let mut identity = identity(pipeline, &context.root, upstream, inputs)?;
 
     // The same input is another batch if another checkpoint decides which of its rows are new.
     let revisions = context.start.as_ref().map(ResumePoint::revisions);
     if let (Some(identity), Some(revisions)) = (&mut identity, revisions)
         && !revisions.is_empty()
     {
-        identity.inputs = hash(&(&identity.inputs, revisions));
+        identity.inputs = hash(&(&identity.inputs, &revisions));
+        identity.contents = hash(&(&identity.contents, &revisions));
     }
+
+    let mut digests: Vec<&String> = inputs.iter().map(|input| &input.digest).collect();
+    digests.sort_unstable();
 
     Ok(BatchIdentity {
         identity,
+        input_bytes: (!digests.is_empty()).then(|| Fingerprint::of(digests)),
         ..unknown_batch(pipeline, context)
     })
 }
 
 /// Digests the scenario and its inputs. Returns `None` if a connector does not report what it read.
+///
+/// An input that is the output of one of the `upstream` loads is identified by the
+/// [origin](LoadRecord::origin) of that load rather than by its bytes.
 pub(crate) fn identity(
     pipeline: &Pipeline,
     root: &Path,
-    last: &LastOutputs,
+    upstream: &[LoadRecord],
     inputs: &[FileRecord],
 ) -> Result<Option<BatchRecord>, EngineError> {
     let mut sources = pipeline
@@ -57,44 +62,24 @@ pub(crate) fn identity(
         return Ok(None);
     }
 
-    let mut written = last.update(root)?;
-    let rewrites = InputRewrites::load(root)?;
-    // An input that has only been changed by an erasure counts as unchanged.
-    let original = |input: &FileRecord| {
-        let is_written = |digest: &&String| {
-            written
-                .by_path
-                .get(input_path(pipeline, input))
-                .is_some_and(|(last, _)| last == *digest)
-        };
-        let digest = rewrites
-            .history(&input.digest)
-            .find(is_written)
-            .or_else(|| rewrites.history(&input.digest).last());
-        FileRecord {
-            digest: digest.unwrap_or(&input.digest).clone(),
-            ..input.clone()
+    // The name of a source is part of the scenario: the same rows under another name are not new.
+    let contents = input_contents(pipeline, inputs, &InputRewrites::load(root)?);
+
+    let mut writers: HashMap<Fingerprint, Option<&LoadRecord>> =
+        contents.iter().map(|(_, bytes)| (*bytes, None)).collect();
+    for load in upstream {
+        if let Some(writer) = writers.get_mut(&load.output) {
+            *writer = Some(load);
         }
-    };
-
-    let inputs = &inputs.iter().map(original).collect::<Vec<_>>();
-    add_partition_files(&mut written.by_path, inputs);
-
-    let mut read = Vec::new();
-    let mut scenarios = vec![scenario_digest(pipeline)];
-    for input in inputs {
-        let path = input_path(pipeline, input);
-        let writer = written
-            .by_path
-            .get(path)
-            .filter(|(digest, batch)| *digest == input.digest && !batch.is_volatile())
-            .map(|(_, batch)| batch);
-        // The name of the source is part of the scenario: the same rows under another name are not
-        // new.
-        read.push((path, writer.map_or(&input.digest, |batch| &batch.inputs)));
-        scenarios.extend(writer.map(|batch| batch.scenario.clone()));
     }
-    read.sort_unstable();
+
+    let mut origins = Vec::new();
+    let mut upstream_scenarios = Vec::new();
+    for (path, bytes) in &contents {
+        let writer = writers.get(bytes).copied().flatten();
+        origins.push((*path, writer.map_or(*bytes, |load| load.origin)));
+        upstream_scenarios.extend(writer.and_then(|load| load.scenario));
+    }
 
     // A plugin is part of the scenario. If it changes, the same inputs must not add their rows
     // again.
@@ -104,29 +89,70 @@ pub(crate) fn identity(
         .filter(|(_, binding)| binding.function().is_none())
         .collect();
     let batch = BatchRecord {
-        inputs: hash(&(read, variables)),
-        scenario: hash(&scenarios),
+        inputs: hash(&(origins, &variables)),
+        contents: hash(&(contents, &variables)),
+        scenario: hash(&(scenario_digest(pipeline), upstream_scenarios)),
     };
-    Ok(Some(if has_volatile_sql(pipeline) {
+    Ok(Some(if has_volatile_rows(pipeline) {
         batch.into_volatile()
     } else {
         batch
     }))
 }
 
+/// The sorted paths of the inputs, each with the [`LoadRecord::output`] of a sink that has written
+/// it. The partitions of a directory are one input, and an erasure does not count as a change.
+fn input_contents<'a>(
+    pipeline: &Pipeline,
+    inputs: &'a [FileRecord],
+    rewrites: &InputRewrites,
+) -> Vec<(&'a str, Fingerprint)> {
+    let mut contents = Vec::new();
+    let mut directories: BTreeMap<&str, Vec<(&str, &str)>> = BTreeMap::new();
+    for input in inputs {
+        let path = input_path(pipeline, input);
+        let digest = rewrites.history(&input.digest).last();
+        let digest = digest.unwrap_or(&input.digest);
+
+        match partitioned_directory(path) {
+            Some(directory) => directories
+                .entry(directory)
+                .or_default()
+                .push((path, digest)),
+            None => contents.push((path, Fingerprint::of([digest]))),
+        }
+    }
+
+    for (directory, files) in directories {
+        let digest = directory_digest(directory, files.into_iter());
+        contents.push((directory, Fingerprint::of([digest])));
+    }
+    contents.sort_unstable();
+    contents
+}
+
+/// The directory above the Hive partitions of a file: `out` for `out/day=1/part.parquet`.
+fn partitioned_directory(file: &str) -> Option<&str> {
+    let is_partition = |path: &&str| path.rsplit('/').next().is_some_and(|it| it.contains('='));
+
+    let mut directories = parents(file).rev();
+    directories.next().filter(is_partition)?;
+    directories.find(|path| !is_partition(path))
+}
+
 /// A batch without digests, which is never mistaken for another.
 pub(crate) fn unknown_batch(pipeline: &Pipeline, context: &RunContext) -> BatchIdentity {
     BatchIdentity {
         is_forced: context.is_forced,
-        reads_itself: pipeline.sources().any(|(_, source)| source.previous),
+        reads_itself: pipeline.reads_previous(),
         ..BatchIdentity::default()
     }
 }
 
 /// The rows of a replay, or the quarantine of a run that has stopped early.
-pub(crate) fn supplement() -> BatchIdentity {
+pub(crate) fn ad_hoc_batch() -> BatchIdentity {
     BatchIdentity {
-        is_supplement: true,
+        is_ad_hoc: true,
         ..BatchIdentity::default()
     }
 }
@@ -145,7 +171,10 @@ pub(crate) fn input_path<'a>(pipeline: &Pipeline, input: &'a FileRecord) -> &'a 
 }
 
 /// A digest of everything that determines a scenario's output rows. Source spans are excluded, so
-/// moving a scenario within its file does not change it.
+/// moving a scenario within its file does not change it. So are the results of analyses that do
+/// not affect the rows.
+///
+/// Datasets store this digest, and treat any change as an edit of the scenario. A test pins it.
 pub fn scenario_digest(pipeline: &Pipeline) -> String {
     let mut contracts: Vec<Option<String>> = Vec::new();
     let mut take = |binding: &mut Option<Arc<ContractBinding>>| {
@@ -162,7 +191,11 @@ pub fn scenario_digest(pipeline: &Pipeline) -> String {
         node.origin = SourceOrigin::default();
         take(&mut node.contract);
         match &mut node.kind {
-            NodeKind::Source(source) => take(&mut source.contract),
+            NodeKind::Source(source) => {
+                source.is_confined_to_interval = false;
+                source.time_columns.clear();
+                take(&mut source.contract);
+            }
             // Variables are hashed with the inputs: the same files on another day are another
             // batch.
             NodeKind::Rows(rows) if rows.uses.is_none() => rows
@@ -182,6 +215,7 @@ pub fn scenario_digest(pipeline: &Pipeline) -> String {
         sink.path_template = None;
         (sink.allow_empty, sink.allow_overlap, sink.allow_late) = (false, false, false);
         sink.allow_new_writer = false;
+        sink.duplicates_from = None;
         take(&mut sink.contract);
     }
 
@@ -197,43 +231,49 @@ pub fn scenario_digest(pipeline: &Pipeline) -> String {
     hash(&(nodes, sinks, checks, contracts))
 }
 
-fn hash(value: &impl Serialize) -> String {
+/// Digests the [`canonical`] JSON of a value.
+pub(super) fn hash(value: &impl Serialize) -> String {
     // Writing these values to memory cannot fail.
-    digest(blake3::hash(&serde_json::to_vec(value).unwrap_or_default()))
+    let json = canonical(serde_json::to_value(value).unwrap_or_default());
+    digest(blake3::hash(json.to_string().as_bytes()))
 }
 
-/// Adds an entry for each file of a partition to `written`, which has the digest and the batch of
-/// outputs by their paths. The run log only has one digest for a directory, so this needs all of
-/// its files among the `inputs`.
-pub(crate) fn add_partition_files(
-    written: &mut HashMap<String, (String, BatchRecord)>,
-    inputs: &[FileRecord],
-) {
-    let mut by_directory: BTreeMap<&str, Vec<&FileRecord>> = BTreeMap::new();
-    for input in inputs {
-        if let Some(directory) = parents(&input.path).rfind(|parent| written.contains_key(*parent))
-        {
-            by_directory.entry(directory).or_default().push(input);
-        }
-    }
+/// Sorts the fields of objects, and omits those that are null, false or an empty collection. So
+/// reordering the fields of the IR, or adding one with such a default, changes no stored digest.
+fn canonical(value: Value) -> Value {
+    let is_default = |value: &Value| match value {
+        Value::Null | Value::Bool(false) => true,
+        Value::Array(items) => items.is_empty(),
+        Value::Object(fields) => fields.is_empty(),
+        // An empty string or a zero is a value, and must differ from a null.
+        Value::Bool(true) | Value::Number(_) | Value::String(_) => false,
+    };
 
-    for (directory, files) in by_directory {
-        let found = directory_digest(
-            directory,
-            files
-                .iter()
-                .map(|file| (file.path.as_str(), file.digest.as_str())),
-        );
-        if let Some((_, batch)) = written
-            .get(directory)
-            .filter(|(digest, _)| *digest == found)
-            .cloned()
-        {
-            written.extend(
-                files
-                    .into_iter()
-                    .map(|file| (file.path.clone(), (file.digest.clone(), batch.clone()))),
-            );
+    match value {
+        Value::Array(items) => Value::Array(items.into_iter().map(canonical).collect()),
+        Value::Object(fields) => {
+            let sorted: BTreeMap<String, Value> = fields
+                .into_iter()
+                .filter(|(_, value)| !is_default(value))
+                .map(|(name, value)| (name, canonical(value)))
+                .collect();
+            Value::Object(sorted.into_iter().collect())
         }
+        scalar => scalar,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_digest_ignores_the_order_of_fields_and_those_with_defaults() {
+        let extended = json!([{ "b": 1, "a": "x", "c": null, "d": false, "e": [], "f": {} }]);
+
+        assert_eq!(hash(&extended), hash(&json!([{ "a": "x", "b": 1 }])));
+        assert_ne!(hash(&json!({ "a": "" })), hash(&json!({ "a": null })));
+        assert_ne!(hash(&json!([null, 1])), hash(&json!([1])));
     }
 }

@@ -125,7 +125,7 @@ impl StageMeter {
         self.repeated.fetch_add(rows as u64, Relaxed);
     }
 
-    /// Counts CDC before-images that have nothing to delete.
+    /// Counts CDC before-images that have nothing to delete, and rows that a later file replaces.
     pub(crate) fn add_outdated(&self, rows: usize) {
         self.outdated.fetch_add(rows as u64, Relaxed);
     }

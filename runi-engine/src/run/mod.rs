@@ -21,6 +21,8 @@ mod feed;
 mod feed_writer;
 mod finish;
 mod identity;
+mod key_origin;
+mod key_versions;
 mod keys_first;
 mod layout;
 mod meter;
@@ -34,6 +36,7 @@ mod redact;
 mod remask;
 mod retraction;
 pub(crate) mod rewrites;
+mod row_times;
 mod since;
 mod sink_stage;
 mod sink_writer;
@@ -47,6 +50,7 @@ mod tombstones;
 mod tree;
 mod turn;
 mod unstorable;
+mod validation;
 mod verdict;
 
 pub(crate) use build::written_schema;
@@ -74,9 +78,9 @@ use needed_rows::needed_rows;
 use quarantine_writer::QuarantineWriter;
 use runi_io::commit::{CommitJournal, OutputLocks};
 use runi_io::connector::Connectors;
-use runi_io::dataset::{Fingerprint, Resolution};
+use runi_io::dataset::{InputFingerprint, Resolution};
 use runi_io::redaction::SourcePrivacy;
-use runi_io::run_log::{LastOutputs, RunLog};
+use runi_io::run_log::RunLog;
 use runi_io::secret::SecretOrigins;
 use runi_io::source::{OpenSource, ReadOptions};
 use runi_io::{StorageError, UnfinishedCommit, alerts};
@@ -117,7 +121,7 @@ pub struct RunOptions {
     pub resolution: Resolution,
     /// The versions of the inputs before the run, which its datasets record. With `None`, a
     /// recorded run finds them itself; see [`input_versions`](crate::status::input_versions).
-    pub input_versions: Option<Fingerprint>,
+    pub input_versions: Option<InputFingerprint>,
     /// The records that a [replay](crate::replay) reads in place of a source. They are written
     /// regardless of what earlier runs have read.
     pub replayed: Vec<ReplayedRecord>,
@@ -154,8 +158,6 @@ pub struct RunOptions {
     pub turn: Option<Arc<CommitTurn>>,
     /// The outputs that runs with these options are writing.
     pub output_locks: OutputLocks,
-    /// A cache of the outputs of earlier runs.
-    pub last_outputs: Arc<LastOutputs>,
 }
 
 impl RunOptions {
@@ -186,7 +188,6 @@ impl RunOptions {
             jobs: 1,
             turn: None,
             output_locks: OutputLocks::default(),
-            last_outputs: Arc::default(),
         }
     }
 }
@@ -311,7 +312,7 @@ fn observe_inputs(
     pipeline: &Pipeline,
     options: &RunOptions,
     record: &mut RunRecord,
-) -> Option<Fingerprint> {
+) -> Option<InputFingerprint> {
     let is_batch = options.recorded && pipeline.stream.is_none() && options.replayed.is_empty();
     if options.input_versions.is_some() || !is_batch {
         return options.input_versions;
@@ -347,6 +348,8 @@ fn contracts(pipeline: &Pipeline) -> BTreeMap<String, String> {
 #[derive(Default)]
 struct RetryPlan {
     skips_partial_batch: bool,
+    /// Whether a validation record has turned out not to cover the files of its dataset.
+    checks_all_rules: bool,
     /// By source.
     redeliveries: BTreeMap<String, Redelivery>,
 }
@@ -357,6 +360,9 @@ impl RetryPlan {
         match error {
             EngineError::RecordsGone { .. } if options.stream.accepts_gaps => {
                 !std::mem::replace(&mut self.skips_partial_batch, true)
+            }
+            EngineError::ValidationVoid { .. } => {
+                !std::mem::replace(&mut self.checks_all_rules, true)
             }
             EngineError::RowsUnrecognized {
                 source_name,
@@ -394,9 +400,16 @@ impl RunStart {
     ) -> Result<Self, EngineError> {
         let mask_keys = crate::mask::keys::mask_keys(pipeline, &options.secrets, &options.root)?;
         let (datasets, checkpoint) = match &stream {
-            Some(stream) => (Arc::clone(&stream.datasets), None),
+            Some(stream) => {
+                let datasets = stream.datasets.with_current_sources(pipeline, options)?;
+                (Arc::new(datasets), None)
+            }
             None => {
-                let datasets = Datasets::reconcile(pipeline, options, &mask_keys)?;
+                let mut datasets = Datasets::reconcile(pipeline, options, &mask_keys)?;
+                if retry.checks_all_rules {
+                    datasets.ignore_validations();
+                }
+
                 let mut checkpoint =
                     ResumePoint::find(pipeline, options, &datasets, retry.partial_batch())?;
                 if let Some(start) = &mut checkpoint {
@@ -465,7 +478,6 @@ fn attempt(
         start: start.checkpoint,
         stream: start.stream,
         output_locks: options.output_locks.clone(),
-        last_outputs: Arc::clone(&options.last_outputs),
         root: options.root.clone(),
         spool_dir: spools.path().to_path_buf(),
         evaluation,
@@ -673,6 +685,7 @@ fn new_record(pipeline: &Pipeline, options: &RunOptions, clock: RunClock) -> Run
         changes: BTreeMap::new(),
         unwritten: Vec::new(),
         notices: Vec::new(),
+        skipped_rules: BTreeMap::new(),
         is_first_load: false,
         artifact: options.artifact.clone(),
         promoted: None,

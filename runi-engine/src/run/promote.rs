@@ -6,15 +6,16 @@
 use super::build::written_schema;
 use super::datasets::dataset_spec;
 use super::identity::identity;
-use super::{RunOptions, recover};
+use super::{RunOptions, recover, row_times};
 use crate::error::EngineError;
+use crate::labels::check_sources;
 use crate::quarantine;
 use crate::status::input_versions;
 use chrono::{DateTime, Utc};
 use runi_io::commit::PendingRunRecord;
 use runi_io::connector::{OutputRedirect, contract_of};
 use runi_io::digests::directory_digest;
-use runi_io::run_log::{LastOutputs, RunLog, rfc3339};
+use runi_io::run_log::{RunLog, rfc3339};
 use runi_io::sink::{BatchIdentity, BoxedStagedOutput, SinkSpec};
 use runi_io::source::{ReadOptions, SourceSpec};
 use runi_model::contract::{Contract, DriftPolicy, OnFail};
@@ -22,7 +23,6 @@ use runi_model::ir::{Pipeline, RowRoute, SinkNode};
 use runi_model::record::RunRecord;
 use runi_sql::DataFusionSinkQueries;
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -52,8 +52,8 @@ impl Promotion<'_> {
     ///
     /// # Errors
     ///
-    /// If the run log of the workspace at `root` cannot be read.
-    pub(crate) fn conflict(&self, root: &Path) -> Result<Option<String>, EngineError> {
+    /// If the state of a source cannot be read.
+    pub(crate) fn conflict(&self, options: &RunOptions) -> Result<Option<String>, EngineError> {
         let name = &self.pipeline.slug;
         let source_env = &self.redirect.environment;
         let target_env = &self.pipeline.environment;
@@ -79,14 +79,16 @@ impl Promotion<'_> {
             return Ok(Some(why));
         }
 
-        if self.run.batch.is_none()
-            || identity(
-                &self.pipeline,
-                root,
-                &LastOutputs::default(),
-                &self.run.inputs,
-            )? != self.run.batch
-        {
+        let source_options = RunOptions {
+            connectors: options
+                .connectors
+                .clone()
+                .with_outputs(self.redirect.clone()),
+            ..options.clone()
+        };
+        let upstream = check_sources(&self.pipeline, &source_options)?.loads;
+        let batch = identity(&self.pipeline, &options.root, &upstream, &self.run.inputs)?;
+        if self.run.batch.is_none() || batch != self.run.batch {
             return Ok(Some(format!(
                 "`{name}`, or what it has read, has changed since its run in `{source_env}`, or \
                  has other settings in `{target_env}`; {remedy}"
@@ -239,7 +241,7 @@ impl Promotion<'_> {
             ..SinkSpec::of(sink, schema, &options.root, run_id, &options.interrupt)
         }
         .with_query_engine(Arc::new(DataFusionSinkQueries));
-        let mut target = options.connectors.write(&spec)?;
+        let mut target = row_times::wrap(sink, &spec, options.connectors.write(&spec)?);
 
         while let Some(mut piece) = source.reader.next()? {
             while let Some(decoded) = piece.next_batch()? {

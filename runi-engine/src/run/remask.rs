@@ -118,6 +118,7 @@ impl<'a> UnmaskedDataset<'a> {
             let streams = super::stream_layouts(&options.root.join(&location.path))?;
             let is_masked = |(_, stored): &(String, DatasetLayout)| {
                 unmasked_columns(sink, &planned, stored).is_empty()
+                    && changed_mask(&planned, stored).is_none()
             };
             if streams.iter().all(is_masked) {
                 return Ok(None);
@@ -127,9 +128,19 @@ impl<'a> UnmaskedDataset<'a> {
         }
 
         let stored = load_dataset(&sink.location, options)?.unwrap_or_default();
-        let Some(state) = stored.state.filter(|_| stored.has_rows) else {
+        let stored = stored.with_restored_labels();
+        if !stored.has_rows {
             return Ok(None);
+        }
+        let Some(state) = stored.state else {
+            let why =
+                "their state is missing or damaged, so it is unknown which of them are masked";
+            return Err(needs_refresh(pipeline, &location, why));
         };
+        if let Some(why) = changed_mask(&planned, &state.layout) {
+            return Err(needs_refresh(pipeline, &location, &why));
+        }
+
         let columns = unmasked_columns(sink, &planned, &state.layout);
         if columns.is_empty() {
             return Ok(None);
@@ -187,10 +198,7 @@ impl<'a> UnmaskedDataset<'a> {
         // If a file was replaced but its state was not, masking it again would hash the hashes.
         let is_single_file = !self.location.format.is_table() && self.layout.partition.is_empty();
         let is_described = self.integrity == RowIntegrity::Intact
-            || matches!(
-                self.integrity,
-                RowIntegrity::Modified | RowIntegrity::Erased
-            ) && !is_single_file;
+            || self.integrity == RowIntegrity::Modified && !is_single_file;
         if !is_described {
             return Err(self.needs_refresh(
                 "they were restored or replaced, so it is unknown which of them are masked",
@@ -448,6 +456,20 @@ fn needs_refresh(pipeline: &Pipeline, location: &DataLocation, why: &str) -> Eng
             pipeline.slug
         ),
     }
+}
+
+/// Describes a column whose `stored` values have another mask than the `planned` one.
+fn changed_mask(planned: &DatasetLayout, stored: &DatasetLayout) -> Option<String> {
+    planned.columns.iter().find_map(|column| {
+        let before = stored.predecessor(column)?.mask.as_ref()?;
+        (column.mask.as_ref()? != before).then(|| {
+            format!(
+                "the values of `{}` already have another mask ({}), which cannot be undone",
+                column.name,
+                before.name()
+            )
+        })
+    })
 }
 
 /// The masked columns of `sink` that have `stored` values without that mask. `planned` is its layout.

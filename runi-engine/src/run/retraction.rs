@@ -4,6 +4,8 @@
 //! writer of the sink adds a tombstone for each delivered key that it has not written. Tombstones
 //! are rows as `delete=` produces them, so all table types retract in the same commit. They pass no
 //! stage: the row that causes one is already counted where it was filtered or quarantined.
+//!
+//! The key of a history includes the start of a version, so each dropped version is an end.
 
 use super::buffer::{BufferedBatch, RowBuffer};
 use super::context::RunContext;
@@ -11,10 +13,12 @@ use super::unstorable::StorabilityCheck;
 use crate::error::EngineError;
 use crate::mask::MaskPlan;
 use crate::rules::keys::{BUDGET, BatchPosition};
-use arrow::array::{ArrayRef, BooleanArray, BooleanBufferBuilder, RecordBatch, new_null_array};
+use arrow::array::{
+    ArrayRef, BooleanArray, BooleanBufferBuilder, RecordBatch, StructArray, new_null_array,
+};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::{cast, filter_record_batch};
-use arrow::datatypes::{Field, FieldRef, Schema, SchemaRef};
+use arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef};
 use arrow::error::ArrowError;
 use runi_io::StorageError;
 use runi_io::batches::{batch_of, without_nulls};
@@ -25,14 +29,18 @@ use runi_io::types::to_arrow;
 use runi_model::contract::DuplicatePolicy;
 use runi_model::ir::{RetractionInput, SinkColumn, SinkNode};
 use runi_model::lock;
-use runi_model::sql::{SqlBindings, quote_name};
+use runi_model::sql::SqlBindings;
 use runi_sql::CompiledExpr;
+use std::collections::HashMap;
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
 const CONTEXT: &str = "cannot find the rows to retract";
+
+/// The key in the schema metadata of a batch that has only retractions.
+const RETRACTIONS: &str = "runi:retractions";
 
 /// The entry of a written key. It is greater than that of any delivered key, which consists of the
 /// rank of the ordering value and the number of the row.
@@ -48,6 +56,8 @@ pub(crate) struct SinkRetractions {
     unstorable: Vec<StorabilityCheck>,
     mask: MaskPlan,
     identities: KeyIdentities,
+    /// Whether null is a value of the key, as it is for the partitions of files.
+    has_null_keys: bool,
     spool_dir: PathBuf,
     interrupt: Arc<AtomicBool>,
     seen: Mutex<SeenKeys>,
@@ -78,11 +88,9 @@ impl KeyDelivery {
         variables: &SqlBindings,
         context: &RunContext,
     ) -> Result<Self, EngineError> {
-        let condition = input.interval_column.as_deref().map(|name| {
-            let name = quote_name(name);
-            let sql = format!("{name} >= $start and {name} < $end");
-            context.compile(&sql, schema, variables)
-        });
+        let condition = input
+            .condition()
+            .map(|sql| context.compile(&sql, schema, variables));
 
         Ok(Self {
             retractions: Arc::clone(retractions),
@@ -111,19 +119,24 @@ impl SinkRetractions {
         sink: &SinkNode,
         context: &RunContext,
     ) -> Result<Option<Self>, EngineError> {
-        let key = sink.mode.key();
-        if sink.retractions.is_empty() || key.is_empty() {
+        if sink.retractions.is_empty() || sink.mode.key().is_empty() {
             return Ok(None);
         }
 
-        let nullable_column = |name: &String| {
-            let column = sink.columns.iter().find(|column| column.name == *name)?;
+        let order = sink.mode.order().cloned();
+        let mut key: Vec<String> = sink.mode.change_columns().map(str::to_owned).collect();
+        if order.is_some() {
+            key.pop();
+        }
+
+        let nullable_column = |name: &str| {
+            let column = sink.columns.iter().find(|column| column.name == name)?;
             Some(SinkColumn {
                 nullable: true,
                 ..column.clone()
             })
         };
-        let names = key.iter().chain(sink.mode.order());
+        let names = sink.mode.change_columns();
         let written: Option<Vec<SinkColumn>> = names.map(nullable_column).collect();
         let written = written.ok_or_else(|| EngineError::bug(CONTEXT, "the sink lacks its key"))?;
 
@@ -135,16 +148,22 @@ impl SinkRetractions {
             .contract
             .as_ref()
             .map_or("", |binding| &binding.contract.name);
-        let key_types = written.iter().take(key.len());
-        let key_types = key_types.map(|column| to_arrow(&column.ty)).collect();
+        let has_null_keys = !sink.location.format.is_table();
+        let key_fields = unmasked.fields().iter().take(key.len());
+        let key_types = if has_null_keys {
+            vec![DataType::Struct(key_fields.cloned().collect())]
+        } else {
+            key_fields.map(|field| field.data_type().clone()).collect()
+        };
 
         Ok(Some(Self {
-            key: key.to_vec(),
-            order: sink.mode.order().cloned(),
+            key,
+            order,
             unstorable: StorabilityCheck::for_sink(&sink.location, &written, &unmasked),
             mask: MaskPlan::compile(contract, &written, &unmasked, &context.mask_keys)?,
             unmasked,
             identities: KeyIdentities::new(key_types)?,
+            has_null_keys,
             spool_dir: context.spool_dir.clone(),
             interrupt: Arc::clone(&context.interrupt),
             seen: Mutex::new(SeenKeys {
@@ -191,12 +210,29 @@ impl SinkRetractions {
         self.mask.apply(&unmasked)
     }
 
+    /// The identity of the key of each row, or `None` if no stored row can have it.
+    fn identities_of(&self, rows: &RecordBatch) -> Result<Vec<Option<u128>>, EngineError> {
+        let key = columns(rows, &self.key)?;
+        if !self.has_null_keys {
+            return Ok(self.identities.compute(&key)?);
+        }
+
+        // Only a null at the top level has no identity.
+        let fields = self.unmasked.fields().iter().take(key.len());
+        let nested = std::iter::zip(&key, fields.clone())
+            .map(|(column, field)| cast(column, field.data_type()))
+            .collect::<Result<Vec<_>, _>>()
+            .and_then(|key| StructArray::try_new(fields.cloned().collect(), key, None))
+            .map_err(EngineError::context(CONTEXT))?;
+        Ok(self.identities.compute(&[Arc::new(nested) as ArrayRef])?)
+    }
+
     fn add_delivered(&self, keys: RecordBatch) -> Result<(), EngineError> {
         let rows = keys.num_rows();
         if rows == 0 {
             return Ok(());
         }
-        let identities = self.identities.compute(&columns(&keys, &self.key)?)?;
+        let identities = self.identities_of(&keys)?;
         let order_ranks = match self
             .order
             .as_ref()
@@ -230,7 +266,7 @@ impl SinkRetractions {
     }
 
     fn add_written(&self, rows: &RecordBatch) -> Result<(), EngineError> {
-        let identities = self.identities.compute(&columns(rows, &self.key)?)?;
+        let identities = self.identities_of(rows)?;
 
         let mut entries = lock(&self.seen).entries.batch();
         for identity in identities.into_iter().flatten() {
@@ -348,9 +384,15 @@ fn tombstones(schema: &SchemaRef, keys: &RecordBatch) -> Result<RecordBatch, Arr
 
     let is_deleted: ArrayRef = Arc::new(BooleanArray::from(vec![true; rows]));
     let columns = schema.fields().iter().map(column);
-    RecordBatch::try_from_iter_with_nullable(columns.chain([(
-        DELETED.to_owned(),
-        is_deleted,
-        true,
-    )]))
+    let columns = columns.chain([(DELETED.to_owned(), is_deleted, true)]);
+    let batch = RecordBatch::try_from_iter_with_nullable(columns)?;
+
+    let metadata = HashMap::from([(RETRACTIONS.to_owned(), String::new())]);
+    let schema = Schema::new_with_metadata(batch.schema_ref().fields().clone(), metadata);
+    RecordBatch::try_new(Arc::new(schema), batch.columns().to_vec())
+}
+
+/// Whether the deletes in `batch` are retractions, rather than rows with `delete=`.
+pub(super) fn has_retractions(batch: &RecordBatch) -> bool {
+    batch.schema_ref().metadata().contains_key(RETRACTIONS)
 }

@@ -140,6 +140,7 @@ fn digests(reader: &DownstreamSource, options: &RunOptions) -> Result<FileDigest
                      bytes,
                      digest,
                      records,
+                     ..
                  }: InputFile| {
         let file = FileRecord {
             name: reader.pipeline.node_name(reader.source).to_owned(),

@@ -15,7 +15,7 @@ use arrow::datatypes::{Field, Fields, Schema, SchemaRef};
 use datafusion::common::ScalarValue;
 use runi_io::batches::{batch_of, without_nulls};
 use runi_io::rows::{DELETED, RowBatch};
-use runi_model::ir::{SinkNode, VALID_FROM, WriteMode};
+use runi_model::ir::SinkNode;
 use runi_model::sql::SqlBindings;
 use runi_sql::CompiledExpr;
 use rustc_hash::FxHashSet;
@@ -67,14 +67,7 @@ impl CompiledDeletes {
             return Ok(None);
         };
 
-        let is_history = matches!(sink.mode, WriteMode::History { .. });
-        let is_needed = |name: &&String| {
-            let mut contracts = sink.contract.iter().map(|binding| &binding.contract);
-            sink.mode.key().contains(name)
-                || sink.mode.order() == Some(*name)
-                || is_history && *name == VALID_FROM
-                || contracts.any(|contract| contract.is_needed_by_deletes(name))
-        };
+        let is_needed = |name: &&String| sink.is_needed_by_deletes(name);
         let names = sink.columns.iter().map(|column| &column.name);
         let is_cdc = context.stream.iter().any(|stream| stream.is_cdc());
 

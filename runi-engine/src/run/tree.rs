@@ -7,6 +7,7 @@
 use super::buffer::{BufferedBatch, RowBuffer};
 use super::context::RunContext;
 use super::contract_stage::ContractStage;
+use super::key_versions::SeenFiles;
 use super::meter::StageMeter;
 use super::output::PieceOutput;
 use super::retraction::KeyDelivery;
@@ -41,6 +42,8 @@ pub(crate) struct NodeStage {
     pub(crate) contract: Option<BufferedContract>,
     /// Drops the rows of a source with `since=` that earlier runs have delivered.
     pub(crate) new_rows: Option<Arc<NewRowFilter>>,
+    /// Only for a source with `since=last`.
+    pub(crate) seen_files: Option<Arc<SeenFiles>>,
     /// `Then` conditions for the rows that reach the sinks.
     pub(crate) checks: Option<StepStage>,
     pub(crate) sinks: Vec<SinkStage>,
@@ -125,7 +128,7 @@ impl BufferedContract {
             }
 
             self.stage.mark_duplicates(rows, at, &mut verdicts)?;
-            self.stage.split(rows, &verdicts, out).map(Some)
+            self.stage.split(rows, at, &verdicts, out).map(Some)
         })
     }
 
@@ -153,7 +156,8 @@ impl BufferedContract {
                 };
                 self.stage
                     .mark_waiting(&batch.rows, batch.position, &mut verdicts)?;
-                self.stage.split(&batch.rows, &verdicts, &mut out)
+                self.stage
+                    .split(&batch.rows, batch.position, &verdicts, &mut out)
             })?;
             next(batch.position, rows, out)
         })
@@ -210,6 +214,10 @@ impl StageTree {
         out: &mut PieceOutput,
     ) -> Result<(), EngineError> {
         let root = self.stage(self.root)?;
+        if let (Some(seen), Some(origin)) = (&root.seen_files, &rows.origin) {
+            seen.add(&origin.chunk.file);
+        }
+
         match &root.contract {
             _ if rows.is_empty() => {}
             None => {

@@ -38,6 +38,14 @@ pub enum BackfillError {
         second: String,
         path: String,
     },
+    #[error(
+        "`{scenario}` has rows whose intervals are not recorded, so a full refresh would delete \
+         them without loading them again"
+    )]
+    UnknownIntervals {
+        scenario: String,
+        first_recorded: Option<Interval>,
+    },
     #[error(transparent)]
     Engine(#[from] EngineError),
 }
@@ -111,7 +119,26 @@ pub enum BackfillNotice {
         last: Interval,
         count: usize,
     },
-    /// An earlier interval may have replaced rows of the intervals from `first` to `last`.
+    /// `count` of the intervals from `first` to `last` keep the rows of earlier code, and are
+    /// recorded as current.
+    Adopted {
+        first: Interval,
+        last: Interval,
+        count: usize,
+    },
+    /// The first and the last interval of each range that a full refresh does not load again.
+    Discarded(Vec<(Interval, Interval)>),
+    /// The inputs of `count` of the intervals from `first` to `last` may have changed.
+    PossiblyStale {
+        first: Interval,
+        last: Interval,
+        count: usize,
+    },
+    /// This interval and later ones do not run, because an upstream interval in another time zone
+    /// overlaps it and has not ended.
+    WaitsForUpstream { interval: Interval },
+    /// An earlier interval may have replaced rows of the intervals from `first` to `last`, or has
+    /// changed the previous output from which they were computed.
     Overwritten { first: Interval, last: Interval },
     /// This interval is stale, but the scenario reads its own output, which already includes it.
     NotReloaded { interval: Interval },

@@ -39,7 +39,7 @@ use std::time::Duration;
 #[derive(Debug, Clone)]
 pub struct RunnerRequest {
     /// Without a start, each scenario runs its last complete interval, its lookback, and the
-    /// intervals whose upstream intervals have changed.
+    /// intervals whose period an upstream load has touched.
     pub range: IntervalRange,
     /// A Unix timestamp in seconds.
     pub now: i64,
@@ -48,6 +48,8 @@ pub struct RunnerRequest {
     /// The slugs of the scenarios that run even if they are fresh. Unlike with
     /// [`RunOptions::force`], their sinks still skip rows that they already have.
     pub never_skipped: BTreeSet<String>,
+    /// Whether a status names the inputs that have changed, which takes reading the whole run log.
+    pub names_inputs: bool,
 }
 
 impl Default for RunnerRequest {
@@ -57,6 +59,7 @@ impl Default for RunnerRequest {
             now: chrono::Utc::now().timestamp(),
             keep_going: false,
             never_skipped: BTreeSet::new(),
+            names_inputs: true,
         }
     }
 }
@@ -148,8 +151,22 @@ struct RequestedScenario<'a> {
     pipeline: &'a Pipeline,
     /// In chronological order. Empty without `@interval`.
     intervals: Vec<Interval>,
+    /// The Unix timestamp until which the intervals of its selected upstream scenarios have ended.
+    complete_until: i64,
     /// For its first run. Later intervals find a state that matches.
     resolution: Resolution,
+    /// The intervals that a full refresh deletes and does not load again, in chronological order.
+    discarded: Vec<Interval>,
+}
+
+impl RequestedScenario<'_> {
+    /// The end of its last interval that can be loaded. `None` if the intervals of `reader` do not
+    /// wait for it: a day cannot wait for the end of its month.
+    fn loads_until(&self, reader: &Pipeline) -> Option<i64> {
+        let unit = self.pipeline.interval?;
+        (unit <= reader.interval?)
+            .then(|| unit.complete_until(self.complete_until, self.pipeline.zone()))
+    }
 }
 
 /// A validated request, which can be previewed or run.
@@ -177,12 +194,19 @@ impl<'a> Runner<'a> {
         }
 
         let (queue, sorted) = ReadyQueue::new(pipelines)?;
-        let mut scenarios = Vec::new();
-        for pipeline in sorted {
+        let mut scenarios: Vec<RequestedScenario<'a>> = Vec::new();
+        for (index, pipeline) in sorted.into_iter().enumerate() {
+            let upstream = queue.upstream(index).iter();
+            let complete_until = upstream
+                .filter_map(|writer| scenarios.get(*writer)?.loads_until(pipeline))
+                .fold(request.now, i64::min);
+
             scenarios.push(RequestedScenario {
                 pipeline,
                 intervals: request.range.of_scenario(pipeline, request.now)?,
+                complete_until,
                 resolution: options.resolution,
+                discarded: Vec::new(),
             });
         }
         if options.resolution == Resolution::FullRefresh {
@@ -192,7 +216,7 @@ impl<'a> Runner<'a> {
         let planner = Planner {
             options,
             request,
-            history: RunHistory::read(&options.root),
+            history: RunHistory::read(&options.root, request.names_inputs),
         };
         Ok(Self {
             scenarios,
@@ -222,7 +246,7 @@ impl<'a> Runner<'a> {
                 }));
             }
 
-            let plan = self.planner.plan(scenario, &pending);
+            let plan = self.planner.plan(scenario, Some(&pending));
             plans.push((scenario.pipeline, plan));
         }
         plans

@@ -3,11 +3,15 @@
 use super::{BackfillNotice, RequestedScenario, RunnerRequest};
 use crate::error::EngineError;
 use crate::run::RunOptions;
-use crate::status::{RunHistory, ScenarioState, StaleReason, Status};
+use crate::status::{InputChange, RunHistory, ScenarioState, StaleReason, Status};
 use runi_io::dataset::{Fingerprint, Resolution};
 use runi_model::interval::{Interval, Period, gaps};
 use runi_model::ir::{Pipeline, SinkNode, WriteMode};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// The number of most recent intervals whose local input files a run checks for changes. The limit
+/// keeps the cost of a run independent of its history. A preview checks all of them.
+const FILE_CHECK_LIMIT: usize = 100;
 
 /// A scenario or one of its intervals, with its status.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -60,34 +64,42 @@ pub(super) struct Planner<'a> {
 }
 
 impl Planner<'_> {
+    /// Only a `preview` has pending upstream runs.
     pub(super) fn plan(
         &self,
         scenario: &RequestedScenario<'_>,
-        pending: &[PendingRun<'_>],
+        preview: Option<&[PendingRun<'_>]>,
     ) -> ScenarioPlan {
         let pipeline = scenario.pipeline;
         let has_intervals = pipeline.interval.is_some();
         // A scenario is fresh even if it keeps rows of older code, and only a run can adopt them.
         let must_run = self.options.resolution == Resolution::Adopt || !self.may_skip(pipeline);
         if self.options.resolution == Resolution::FullRefresh || !has_intervals && must_run {
-            return self.plan_all(scenario, None);
+            let mut plan = self.plan_all(scenario, None);
+            if !scenario.discarded.is_empty() {
+                let ranges = consecutive_ranges(&scenario.discarded);
+                plan.notices.push(BackfillNotice::Discarded(ranges));
+            }
+            return plan;
         }
 
-        match ScenarioState::load(pipeline, self.options) {
-            Ok(state) if has_intervals => self.plan_intervals(scenario, &state, pending),
+        // Without a range, the run also names the gaps, so it must verify all intervals.
+        let is_confined = has_intervals && self.request.range.start.is_some();
+        let verified = is_confined.then_some(scenario.intervals.as_slice());
+
+        match ScenarioState::load_for(pipeline, verified, self.options) {
+            Ok(state) if has_intervals => self.plan_intervals(scenario, &state, preview),
             Ok(state) => {
-                let status = self.status(&state, None, pending);
+                let pending = preview.unwrap_or_default();
+                let status = self.status(&state, None, pending, self.request.now);
                 self.plan_all(scenario, Some(&status))
             }
             Err(error) => self.plan_without_state(scenario, error),
         }
     }
 
-    /// Only a run can adopt a dataset, even if its scenario is fresh.
     fn may_skip(&self, pipeline: &Pipeline) -> bool {
-        !self.options.force
-            && self.options.resolution == Resolution::Strict
-            && !self.request.never_skipped.contains(&pipeline.slug)
+        !self.options.force && !self.request.never_skipped.contains(&pipeline.slug)
     }
 
     /// Gives all requested runs the same status.
@@ -98,20 +110,47 @@ impl Planner<'_> {
             is_forced: self.options.force,
         };
 
-        let runs = match scenario.pipeline.interval {
-            Some(_) => scenario
-                .intervals
-                .iter()
-                .copied()
-                .map(Some)
-                .map(run)
-                .collect(),
-            None => vec![run(None)],
-        };
-        ScenarioPlan {
-            runs,
-            notices: Vec::new(),
+        if scenario.pipeline.interval.is_none() {
+            return ScenarioPlan {
+                runs: vec![run(None)],
+                notices: Vec::new(),
+            };
         }
+
+        let (intervals, waiting) = self.ready_intervals(scenario, scenario.complete_until);
+        ScenarioPlan {
+            runs: intervals.into_iter().map(Some).map(run).collect(),
+            notices: Vec::from_iter(waiting),
+        }
+    }
+
+    /// The requested intervals that end by `complete_until`, a Unix timestamp in seconds. If the
+    /// last complete interval has to wait, the one before it takes its place.
+    fn ready_intervals(
+        &self,
+        scenario: &RequestedScenario<'_>,
+        complete_until: i64,
+    ) -> (Vec<Interval>, Option<BackfillNotice>) {
+        let (pipeline, range) = (scenario.pipeline, self.request.range);
+        let (mut ready, waiting): (Vec<Interval>, Vec<Interval>) = scenario
+            .intervals
+            .iter()
+            .partition(|interval| interval.period(pipeline.zone()).end <= complete_until);
+        let Some(&interval) = waiting.first() else {
+            return (ready, None);
+        };
+
+        if range.start.is_none() {
+            // Without a start, the range is always valid.
+            ready.extend(
+                range
+                    .of_scenario(pipeline, complete_until)
+                    .unwrap_or_default(),
+            );
+            ready.sort_unstable();
+            ready.dedup();
+        }
+        (ready, Some(BackfillNotice::WaitsForUpstream { interval }))
     }
 
     /// Lets the runs report the error: they are logged, send alerts, and can be retried.
@@ -133,10 +172,10 @@ impl Planner<'_> {
         state: &ScenarioState<'_>,
         interval: Option<Interval>,
         pending: &[PendingRun<'_>],
+        now: i64,
     ) -> Status {
-        match state.status(interval, &self.history, self.request.now) {
-            Status::Fresh => self
-                .pending_writer(state, interval, pending)
+        match state.status(interval, &self.history, now) {
+            Status::Fresh => pending_writer(state, interval, pending, now)
                 .map_or(Status::Fresh, |slug| {
                     Status::Stale(StaleReason::Upstream(slug.to_owned()))
                 }),
@@ -144,43 +183,40 @@ impl Planner<'_> {
         }
     }
 
-    /// The scenario of a pending run that can make this one stale.
-    fn pending_writer<'p>(
-        &self,
-        state: &ScenarioState<'_>,
-        interval: Option<Interval>,
-        pending: &[PendingRun<'p>],
-    ) -> Option<&'p str> {
-        let found = pending.iter().find(|run| match (interval, run.period) {
-            (None, _) => true,
-            (Some(interval), None) => state.is_in_lookback(interval, self.request.now),
-            (Some(interval), Some(written)) => state.depends_on(interval, written),
-        });
-        found.map(|run| run.slug)
-    }
-
     fn plan_intervals(
         &self,
         scenario: &RequestedScenario<'_>,
         state: &ScenarioState<'_>,
-        pending: &[PendingRun<'_>],
+        preview: Option<&[PendingRun<'_>]>,
     ) -> ScenarioPlan {
         let pipeline = scenario.pipeline;
+        let pending = preview.unwrap_or_default();
         let loaded: LoadedIntervals = state.loaded_intervals().collect();
         let has_range = self.request.range.start.is_some();
-        let status = |interval| self.status(state, Some(interval), pending);
+
+        // The stored states also know the upstream scenarios that are not selected.
+        let stored_until = state.inputs_complete_until(self.request.now);
+        let complete_until = scenario.complete_until.min(stored_until);
+        let (requested, waiting) = self.ready_intervals(scenario, complete_until);
+        let status = |interval| self.status(state, Some(interval), pending, complete_until);
 
         let mut statuses: BTreeMap<Interval, Option<Status>> = BTreeMap::new();
-        for interval in &scenario.intervals {
-            let found = self.may_skip(pipeline).then(|| status(*interval));
-            statuses.insert(*interval, found);
+        for &interval in &requested {
+            let found = self.may_skip(pipeline).then(|| status(interval));
+            statuses.insert(interval, found);
         }
-        if !has_range && !loaded.is_empty() && state.has_upstream_intervals() {
+
+        let has_upstream = state.has_upstream();
+        let changed = if has_range {
+            BTreeMap::new()
+        } else {
+            let limit = preview.map_or(FILE_CHECK_LIMIT, |_| loaded.len());
+            state.changed_intervals(loaded.keys().rev().take(limit).min().copied())
+        };
+        if !has_range && has_upstream {
             let is_outdated = |interval: &Interval| {
-                state.has_changed_inputs(*interval)
-                    || self
-                        .pending_writer(state, Some(*interval), pending)
-                        .is_some()
+                changed.get(interval) == Some(&InputChange::Certain)
+                    || pending_writer(state, Some(*interval), pending, complete_until).is_some()
             };
             for interval in loaded.keys().copied().filter(is_outdated) {
                 statuses
@@ -188,16 +224,20 @@ impl Planner<'_> {
                     .or_insert_with(|| Some(status(interval)));
             }
         }
+        let stale = changed
+            .into_keys()
+            .filter(|interval| !statuses.contains_key(interval));
+        let mut stale: Vec<Interval> = stale.collect();
 
-        let mut notices = Vec::new();
-        let depends_on_order = pipeline.sinks.iter().any(last_write_wins);
-        if !reads_itself(pipeline) && depends_on_order {
+        let mut notices = Vec::from_iter(waiting);
+        let depends_on_order = pipeline.sinks.iter().any(depends_on_load_order);
+        if !pipeline.reads_previous() && depends_on_order {
             repeat_later_intervals(&mut statuses, &loaded, has_range);
-        } else if reads_itself(pipeline) && !self.options.force {
+        } else if pipeline.reads_previous() && !self.options.force {
             notices.extend(keep_loaded_intervals(&mut statuses, &loaded));
         }
 
-        let runs: Vec<PlannedRun> = statuses
+        let mut runs: Vec<PlannedRun> = statuses
             .into_iter()
             .map(|(interval, status)| PlannedRun {
                 interval: Some(interval),
@@ -213,28 +253,75 @@ impl Planner<'_> {
         if !has_range {
             notices.extend(remaining_work(pipeline, state, &due, &loaded));
         }
+
+        stale.retain(|interval| !due.contains(interval));
+        if let (Some(&first), Some(&last)) = (stale.first(), stale.last()) {
+            let count = stale.len();
+            notices.push(BackfillNotice::PossiblyStale { first, last, count });
+        }
+        if self.options.resolution == Resolution::Adopt {
+            notices.retain(|notice| match notice {
+                BackfillNotice::OlderCode { .. } => false,
+                BackfillNotice::Overwritten { .. } => !pipeline.reads_previous(),
+                _ => true,
+            });
+            plan_adoption(&mut runs, requested.last().copied());
+            if let Some((first, last, count)) = older_code(state, &due, &loaded)
+                && !runs.is_empty()
+            {
+                notices.push(BackfillNotice::Adopted { first, last, count });
+            }
+        }
         ScenarioPlan { runs, notices }
     }
 }
 
-/// Whether a source reads an earlier output of the same scenario.
-pub(super) fn reads_itself(pipeline: &Pipeline) -> bool {
-    pipeline.sources().any(|(_, source)| source.previous)
+/// Makes sure that a run commits the adoption. If none is due, the `last` requested interval runs,
+/// and its sinks keep their rows.
+fn plan_adoption(runs: &mut Vec<PlannedRun>, last: Option<Interval>) {
+    if let Some(first) = runs.iter_mut().find(|run| run.is_due()) {
+        // Sinks do not know that a shared input counts within the lookback.
+        first.is_forced |= matches!(
+            first.status,
+            Some(Status::Stale(StaleReason::InputsChanged(_)))
+        );
+    } else if last.is_some() {
+        runs.retain(|run| run.interval != last);
+        runs.push(PlannedRun {
+            interval: last,
+            status: None,
+            is_forced: false,
+        });
+    }
+}
+
+/// The first and the last interval of each range in `intervals`, which must be sorted.
+fn consecutive_ranges(intervals: &[Interval]) -> Vec<(Interval, Interval)> {
+    intervals
+        .chunk_by(|one, other| one.next() == *other)
+        .filter_map(|range| Some((*range.first()?, *range.last()?)))
+        .collect()
+}
+
+/// The scenario of a pending run that can make this one stale.
+fn pending_writer<'p>(
+    state: &ScenarioState<'_>,
+    interval: Option<Interval>,
+    pending: &[PendingRun<'p>],
+    now: i64,
+) -> Option<&'p str> {
+    let found = pending.iter().find(|run| match (interval, run.period) {
+        (None, _) => true,
+        (Some(interval), None) => state.is_in_lookback(interval, now),
+        (Some(interval), Some(written)) => state.depends_on(interval, written),
+    });
+    found.map(|run| run.slug)
 }
 
 /// Whether the rows of a sink depend on the order in which intervals are loaded.
-fn last_write_wins(sink: &SinkNode) -> bool {
-    match &sink.mode {
-        WriteMode::History { .. } => true,
-        WriteMode::Replace {
-            by, order: None, ..
-        } => sink
-            .contract
-            .iter()
-            .flat_map(|binding| &binding.contract.keys)
-            .any(|key| key.columns == *by),
-        _ => false,
-    }
+fn depends_on_load_order(sink: &SinkNode) -> bool {
+    matches!(sink.mode, WriteMode::History { .. })
+        || sink.mode.is_unordered_replace() && sink.has_unique_key()
 }
 
 /// Makes the loaded intervals after the first due one due too, so that their rows win again. An
@@ -292,13 +379,13 @@ fn out_of_order(
     let next = later.next()?;
     let last = later.next_back().unwrap_or(next);
 
-    if reads_itself(pipeline) {
+    if pipeline.reads_previous() {
         return Some(BackfillNotice::InvalidatesLater { interval });
     }
     pipeline
         .sinks
         .iter()
-        .any(last_write_wins)
+        .any(depends_on_load_order)
         .then_some(BackfillNotice::OverwritesLater {
             interval,
             next,
@@ -312,9 +399,20 @@ fn missing_ranges(
     mut present: BTreeSet<Interval>,
     recorded: &BTreeSet<Interval>,
 ) -> Vec<(Interval, Interval)> {
-    let known: BTreeSet<Interval> = present.union(recorded).copied().collect();
-    present.extend(known.first().map(|first| first.previous()));
-    present.extend(known.last().map(|last| last.next()));
+    let first = present
+        .first()
+        .into_iter()
+        .chain(recorded.first())
+        .min()
+        .copied();
+    let last = present
+        .last()
+        .into_iter()
+        .chain(recorded.last())
+        .max()
+        .copied();
+    present.extend(first.map(Interval::previous));
+    present.extend(last.map(Interval::next));
     gaps(&present)
 }
 
@@ -342,18 +440,24 @@ fn remaining_work(
         notices.push(BackfillNotice::Overwritten { first, last });
     }
 
+    if let Some((first, last, count)) = older_code(state, due, loaded) {
+        notices.push(BackfillNotice::OlderCode { first, last, count });
+    }
+    notices
+}
+
+/// The first and the last interval that keeps rows of older code after the `due` runs, and the
+/// number of such intervals.
+fn older_code(
+    state: &ScenarioState<'_>,
+    due: &BTreeSet<Interval>,
+    loaded: &LoadedIntervals,
+) -> Option<(Interval, Interval, usize)> {
     let code = state.code();
     let older: Vec<Interval> = loaded
         .iter()
         .filter(|(interval, other)| **other != code && !due.contains(*interval))
         .map(|(interval, _)| *interval)
         .collect();
-    if let (Some(first), Some(last)) = (older.first(), older.last()) {
-        notices.push(BackfillNotice::OlderCode {
-            first: *first,
-            last: *last,
-            count: older.len(),
-        });
-    }
-    notices
+    Some((*older.first()?, *older.last()?, older.len()))
 }

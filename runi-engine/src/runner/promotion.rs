@@ -9,7 +9,6 @@ use runi_model::interval::Interval;
 use runi_model::ir::Pipeline;
 use runi_model::record::{RunRecord, RunStatus};
 use std::collections::BTreeSet;
-use std::path::Path;
 
 /// What to promote, and from where.
 #[derive(Debug)]
@@ -61,17 +60,19 @@ pub struct PromotionPlan<'a> {
 }
 
 impl<'a> PromotionPlan<'a> {
-    /// Plans the promotion of the last successful run of each pipeline and interval. `root` is the
-    /// workspace root.
+    /// Plans the promotion of the last successful run of each pipeline and interval.
     ///
     /// # Errors
     /// If the environments use different keys, or any of the runs cannot be promoted.
-    pub fn new(request: &PromotionRequest<'a>, root: &Path) -> Result<Self, PromotionError> {
+    pub fn new(
+        request: &PromotionRequest<'a>,
+        options: &RunOptions,
+    ) -> Result<Self, PromotionError> {
         request.check_keys()?;
 
         let (promotions, mut conflicts) = request.candidates();
         for promotion in &promotions {
-            conflicts.extend(promotion.conflict(root)?);
+            conflicts.extend(promotion.conflict(options)?);
         }
         conflicts.dedup();
         if !conflicts.is_empty() {

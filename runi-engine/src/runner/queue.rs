@@ -67,6 +67,18 @@ impl ReadyQueue {
         self.data.upstream(index)
     }
 
+    /// An upper bound of the number of scenarios that can run at once. Of those in the longest
+    /// chain, only one can.
+    pub(super) fn max_parallelism(&self) -> usize {
+        let mut depths: Vec<usize> = Vec::new();
+        for index in 0..self.waiting.len() {
+            let before = self.order.upstream(index).iter();
+            let deepest = before.filter_map(|other| depths.get(*other)).max();
+            depths.push(deepest.map_or(0, |depth| depth + 1));
+        }
+        depths.len() - depths.iter().max().copied().unwrap_or_default()
+    }
+
     /// Takes the first ready scenario.
     pub(super) fn pop(&mut self) -> Option<usize> {
         self.ready.pop_first()

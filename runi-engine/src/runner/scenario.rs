@@ -1,6 +1,6 @@
 //! Executes the due runs of one scenario in order, with retries.
 
-use super::plan::{PlannedRun, Planner, reads_itself};
+use super::plan::{PlannedRun, Planner};
 use super::scheduler::JobPool;
 use super::speculative::SpeculativeRun;
 use super::{BackfillNotice, FreshScenario, RequestedScenario};
@@ -80,7 +80,7 @@ impl ScenarioRun<'_> {
             }
         }
 
-        let plan = self.shared.planner.plan(self.scenario, &[]);
+        let plan = self.shared.planner.plan(self.scenario, None);
         for notice in plan.notices {
             report(Report::Notice(notice));
         }
@@ -167,7 +167,7 @@ impl ScenarioRun<'_> {
         // Each run needs the tombstones of the one before it.
         let pipeline = self.scenario.pipeline;
         let has_tombstones = pipeline.sinks.iter().any(SinkNode::writes_tombstones);
-        if base.resolution != Resolution::Strict || reads_itself(pipeline) || has_tombstones {
+        if base.resolution != Resolution::Strict || pipeline.reads_previous() || has_tombstones {
             return None;
         }
 

@@ -67,7 +67,7 @@ pub(super) fn run(
     planner: &Planner<'_>,
     on_event: &mut dyn FnMut(RunnerEvent<'_>),
 ) -> RunnerSummary {
-    let jobs = usable_jobs(scenarios, planner.options);
+    let jobs = usable_jobs(scenarios, &queue, planner.options);
     let shared = Shared {
         planner,
         // A fixed share keeps the limits of a run independent of timing.
@@ -98,15 +98,16 @@ pub(super) fn run(
 }
 
 /// Jobs that could never be busy would only take memory from the others.
-fn usable_jobs(scenarios: &[RequestedScenario<'_>], options: &RunOptions) -> usize {
-    let has_intervals = scenarios
+fn usable_jobs(
+    scenarios: &[RequestedScenario<'_>],
+    queue: &ReadyQueue,
+    options: &RunOptions,
+) -> usize {
+    let further_intervals: usize = scenarios
         .iter()
-        .any(|scenario| scenario.pipeline.interval.is_some());
-    let runs = if has_intervals {
-        usize::MAX
-    } else {
-        scenarios.len()
-    };
+        .map(|scenario| scenario.intervals.len().saturating_sub(1))
+        .sum();
+    let runs = queue.max_parallelism() + further_intervals;
     let affordable = options.memory_limit / MIN_MEMORY;
     options.jobs.min(runs).min(affordable).max(1)
 }

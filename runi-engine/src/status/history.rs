@@ -1,58 +1,59 @@
 //! What only this workspace knows about earlier runs: their failures and unfinished commits.
 
 use super::StaleReason;
-use runi_io::StorageError;
 use runi_io::commit::is_committing;
-use runi_io::run_log::{RunKey, RunLog, RunSummary};
+use runi_io::run_log::{FailedRuns, RunKey, RunLog};
 use runi_model::interval::Interval;
 use runi_model::ir::Pipeline;
 use runi_model::record::RunStatus;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::OnceLock;
 
 /// A snapshot of the run log and the commit journals.
 #[derive(Debug)]
 pub struct RunHistory {
-    log: RunLog,
-    failed: BTreeSet<RunKey>,
-    doubt: Option<StaleReason>,
+    /// `None` if nobody asks which inputs have changed.
+    log: Option<RunLog>,
+    failed: FailedRuns,
+    unreliable_reason: Option<StaleReason>,
     /// Of the last successful runs. It takes the whole log, so it is read on first use.
     input_versions: OnceLock<BTreeMap<RunKey, BTreeMap<String, String>>>,
 }
 
 impl RunHistory {
     /// Reads the history of the workspace at `root`. If that fails, nothing counts as fresh, and the
-    /// runs report the error.
+    /// runs report the error. With `names_inputs`, a status names the inputs that have changed.
     #[must_use]
-    pub fn read(root: &Path) -> Self {
+    pub fn read(root: &Path, names_inputs: bool) -> Self {
         let log = RunLog::at(root);
-        let read = failed_runs(&log).and_then(|failed| Ok((failed, is_committing(root, "")?)));
-        let (failed, doubt) = match read {
+        let failed = log.failed_runs();
+        let read = failed.and_then(|failed| Ok((failed, is_committing(root, "")?)));
+        let (failed, unreliable_reason) = match read {
             Ok((failed, is_pending)) => {
                 (failed, is_pending.then_some(StaleReason::UnfinishedCommit))
             }
             Err(error) => (
-                BTreeSet::new(),
+                FailedRuns::default(),
                 Some(StaleReason::Unreadable(error.to_string())),
             ),
         };
 
         Self {
-            log,
+            log: names_inputs.then_some(log),
             failed,
-            doubt,
+            unreliable_reason,
             input_versions: OnceLock::new(),
         }
     }
 
-    /// Why the stored states may not be the last word.
-    pub(super) fn doubt(&self) -> Option<StaleReason> {
-        self.doubt.clone()
+    /// Why the stored states cannot prove that a scenario is fresh.
+    pub(super) fn unreliable_reason(&self) -> Option<StaleReason> {
+        self.unreliable_reason.clone()
     }
 
     pub(super) fn has_failed(&self, pipeline: &Pipeline, interval: Option<Interval>) -> bool {
-        !self.failed.is_empty() && self.failed.contains(&key(pipeline, interval))
+        self.failed.contains(&key(pipeline, interval))
     }
 
     /// The [`RunRecord::input_versions`](runi_model::record::RunRecord::input_versions) of the last
@@ -62,9 +63,10 @@ impl RunHistory {
         pipeline: &Pipeline,
         interval: Option<Interval>,
     ) -> Option<&BTreeMap<String, String>> {
+        let log = self.log.as_ref()?;
         let read = || {
-            let runs = self.log.summaries_from(RunStatus::Succeeded);
-            runs.unwrap_or_default()
+            log.summaries()
+                .unwrap_or_default()
                 .into_iter()
                 .filter(|run| run.status == RunStatus::Succeeded)
                 .map(|run| (run.key, run.input_versions))
@@ -74,19 +76,6 @@ impl RunHistory {
             .get_or_init(read)
             .get(&key(pipeline, interval))
     }
-}
-
-fn failed_runs(log: &RunLog) -> Result<BTreeSet<RunKey>, StorageError> {
-    let mut failed = BTreeSet::new();
-    for RunSummary { key, status, .. } in log.summaries_from(RunStatus::Failed)? {
-        match status {
-            RunStatus::Failed => _ = failed.insert(key),
-            RunStatus::Succeeded => _ = failed.remove(&key),
-            // It has changed nothing.
-            RunStatus::Interrupted => {}
-        }
-    }
-    Ok(failed)
 }
 
 fn key(pipeline: &Pipeline, interval: Option<Interval>) -> RunKey {

@@ -5,8 +5,8 @@
 //! agree, and a deleted table is missing. Only failures come from the local run log.
 //!
 //! A run of a scenario without intervals is fresh if nothing that it depends on has changed. A
-//! completed interval is history: it becomes stale only if its code or the inputs of that interval
-//! change. Within the lookback, the stricter rule applies to intervals too.
+//! completed interval is history: it becomes stale only if its code changes, or a commit may have
+//! touched the rows that it reads. Within the lookback, the stricter rule applies to intervals too.
 
 mod datasets;
 mod history;
@@ -17,13 +17,14 @@ mod volatility;
 
 pub use datasets::{DatasetSummary, IntervalSpan};
 pub use history::RunHistory;
-pub(crate) use inputs::InputVersions;
 pub use inputs::input_versions;
-pub(crate) use volatility::has_volatile_sql;
+pub(crate) use inputs::{InputChange, InputVersions};
+pub(crate) use versions::is_missing;
+pub(crate) use volatility::has_volatile_rows;
 
 use crate::error::EngineError;
 use crate::run::RunOptions;
-use crate::run::datasets::{code_fingerprint, dataset_spec, load_dataset, writer_id};
+use crate::run::datasets::{code_fingerprint, dataset_spec, load_dataset_for};
 use inputs::ScenarioInputs;
 use runi_io::dataset::{
     DatasetSpec, Fingerprint, LoadRecord, Resolution, RowIntegrity, StoredDataset, WriterState,
@@ -31,7 +32,7 @@ use runi_io::dataset::{
 use runi_model::interval::{Interval, Period};
 use runi_model::ir::{Pipeline, RowRoute, SinkNode};
 use std::cell::OnceCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 /// Whether a scenario, or one of its intervals, has to run.
@@ -50,7 +51,7 @@ pub enum Status {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StaleReason {
     CodeChanged,
-    /// Has no names if the run log does not know the earlier versions.
+    /// Has no names if they were not asked for, or the run log does not know the earlier versions.
     InputsChanged(Vec<String>),
     /// Another tool has changed the dataset of this sink.
     OutputModified(String),
@@ -138,6 +139,7 @@ pub struct ScenarioState<'a> {
 #[derive(Debug)]
 struct OutputState<'a> {
     sink: &'a SinkNode,
+    spec: DatasetSpec,
     stored: StoredDataset,
     /// The loads that the rows still contain. `None` if the connector stores no state.
     writer: Option<WriterState>,
@@ -162,14 +164,23 @@ impl<'a> ScenarioState<'a> {
     /// # Errors
     /// If the storage of a sink cannot be read.
     pub fn load(pipeline: &'a Pipeline, options: &'a RunOptions) -> Result<Self, EngineError> {
+        Self::load_for(pipeline, None, options)
+    }
+
+    /// As [`ScenarioState::load`]. If there are `intervals`, only their status is reliable.
+    pub(crate) fn load_for(
+        pipeline: &'a Pipeline,
+        intervals: Option<&[Interval]>,
+        options: &'a RunOptions,
+    ) -> Result<Self, EngineError> {
         let load = |sink: &'a SinkNode| -> Result<OutputState<'a>, EngineError> {
             // Conflicts are for the run to report. Their causes make the outputs stale or missing.
             let spec = DatasetSpec {
                 interval: pipeline.interval.map(|unit| unit.containing(0)),
-                resolution: Resolution::Adopt,
+                resolution: Resolution::Inspect,
                 ..dataset_spec(pipeline, sink, options)
             };
-            let stored = load_dataset(&sink.location, options)?;
+            let stored = load_dataset_for(&sink.location, intervals, options)?;
             let reconciled = stored
                 .as_ref()
                 .and_then(|stored| stored.reconcile(&spec).ok());
@@ -181,6 +192,7 @@ impl<'a> ScenarioState<'a> {
 
             Ok(OutputState {
                 sink,
+                spec,
                 stored,
                 has_other_layout,
                 writer: reconciled.map(|reconciled| reconciled.writer),
@@ -213,9 +225,11 @@ impl<'a> ScenarioState<'a> {
         let Some(records) = self.records(interval) else {
             return Status::Missing;
         };
-        if records.iter().any(|record| record.code != self.code)
-            || self.tracked().any(|output| output.has_other_layout)
-        {
+        let has_other_code = records.iter().any(|record| record.code != self.code)
+            || self.tracked().any(|output| output.has_other_layout);
+        // With `--adopt`, new code only applies to the intervals that are loaded from now on.
+        let is_adopted = interval.is_some() && self.options.resolution == Resolution::Adopt;
+        if has_other_code && !is_adopted {
             return Status::Stale(StaleReason::CodeChanged);
         }
 
@@ -237,12 +251,12 @@ impl<'a> ScenarioState<'a> {
         };
 
         let reason = if interval.is_some_and(|interval| !self.is_in_lookback(interval, now)) {
-            versions.has_changed_interval(&records).then(changed)
+            versions.interval_change(&records).map(|_| changed())
         } else {
             let current = versions.fingerprint();
             let is_other = |record: &LoadRecord| record.input_versions != current;
             history
-                .doubt()
+                .unreliable_reason()
                 .or_else(|| versions.uncertainty())
                 .or_else(|| records.iter().any(is_other).then(changed))
                 .or_else(|| self.unrecorded_change().filter(|_| interval.is_none()))
@@ -264,13 +278,12 @@ impl<'a> ScenarioState<'a> {
             .then_some(StaleReason::CodeChanged)
     }
 
-    /// Whether an earlier interval may have replaced rows of `interval`. A scenario that reads its
-    /// own output cannot repeat an interval, so this does not apply to it.
+    /// Whether an earlier interval may have replaced rows of `interval`, or has changed the
+    /// previous output from which they were computed.
     pub(crate) fn is_overwritten(&self, interval: Interval) -> bool {
         let mut writers = self.tracked().filter_map(|output| output.writer.as_ref());
 
         writers.any(|writer| writer.overwritten.contains(&interval))
-            && !self.pipeline.sources().any(|(_, source)| source.previous)
     }
 
     /// Whether late rows are still expected for `interval`.
@@ -290,34 +303,48 @@ impl<'a> ScenarioState<'a> {
             .and_then(|first| first.writer.as_ref());
         first
             .into_iter()
-            .flat_map(|writer| writer.intervals.0.keys().copied())
-            .filter(|interval| Some(interval.unit) == self.pipeline.interval)
-            .filter_map(|interval| {
-                let mut code = self.code;
-                for output in self.tracked() {
-                    let record = output.record(Some(interval))?;
+            .flat_map(|writer| writer.intervals.0.iter())
+            .filter(|(interval, _)| Some(interval.unit) == self.pipeline.interval)
+            .filter_map(|(interval, load)| {
+                let mut code = load.code;
+                for output in self.tracked().skip(1) {
+                    let record = output.record(Some(*interval))?;
                     if record.code != self.code {
                         code = record.code;
                     }
                 }
-                Some((interval, code))
+                Some((*interval, code))
             })
     }
 
-    /// The intervals of any unit that any output has recorded, even if their rows are gone.
+    /// The intervals of any unit that any output has recorded, even if their rows are gone, or
+    /// the scenario may have had another name.
     pub(crate) fn recorded_intervals(&self) -> BTreeSet<Interval> {
-        let id = writer_id(&self.options.project, self.pipeline);
-        let mut intervals = BTreeSet::new();
+        // A set is built much faster from sorted runs than by inserting each element.
+        let mut intervals: Vec<Interval> = Vec::new();
         for output in self.tracked() {
-            let state = output.stored.state.as_ref();
-            let stored = state.and_then(|state| state.writers.get(&id));
-            let forgotten = state.and_then(|state| state.forgotten.get(&id));
-            intervals.extend(forgotten.into_iter().flatten().copied());
-            for writer in stored.into_iter().chain(&output.writer) {
-                intervals.extend(writer.intervals.0.keys().copied());
+            if let Some(state) = &output.stored.state {
+                intervals.extend(state.recorded_intervals(&output.spec));
             }
         }
-        intervals
+        intervals.into_iter().collect()
+    }
+
+    /// Whether a full refresh could delete rows that are not of the
+    /// [recorded intervals](Self::recorded_intervals), for example because the state was lost.
+    pub(crate) fn has_unrecorded_rows(&self) -> bool {
+        self.tracked().any(|output| {
+            let OutputState {
+                sink, spec, stored, ..
+            } = output;
+            let location = sink.dataset_location();
+            let is_shared = location.of_all_intervals().path == location.path;
+            let is_untracked = stored
+                .state
+                .as_ref()
+                .is_none_or(|state| state.has_untracked_rows || state.has_foreign_intervals(spec));
+            sink.mode.is_incremental() && is_shared && stored.has_rows && is_untracked
+        })
     }
 
     /// The fingerprint of the current code.
@@ -325,17 +352,40 @@ impl<'a> ScenarioState<'a> {
         self.code
     }
 
-    /// Whether a source reads the intervals of another scenario.
-    pub(crate) fn has_upstream_intervals(&self) -> bool {
-        self.inputs().has_upstream_intervals()
+    /// Whether the state of a source tells which intervals its commits affect.
+    pub(crate) fn has_upstream(&self) -> bool {
+        self.inputs().has_upstream()
     }
 
-    /// Whether the inputs of a loaded interval have changed, whatever its code is.
-    pub(crate) fn has_changed_inputs(&self, interval: Interval) -> bool {
-        self.records(Some(interval)).is_some_and(|records| {
+    /// The time until which the stored upstream intervals can be complete. It is before `now` if one
+    /// of them is still in progress. Both are Unix timestamps in seconds.
+    pub(crate) fn inputs_complete_until(&self, now: i64) -> i64 {
+        let unit = self.pipeline.interval;
+        unit.map_or(now, |unit| self.inputs().complete_until(unit, now))
+    }
+
+    /// The loaded intervals whose inputs have changed, whatever their code is. Checking local files
+    /// takes system calls for each interval, so before `checks_files_since`, it only compares states.
+    pub(crate) fn changed_intervals(
+        &self,
+        checks_files_since: Option<Interval>,
+    ) -> BTreeMap<Interval, InputChange> {
+        let may_have_changed = self.inputs().change_filter(checks_files_since);
+        let candidates: BTreeSet<Interval> = self
+            .tracked()
+            .filter_map(|output| output.writer.as_ref())
+            .flat_map(|writer| writer.intervals.0.iter())
+            .filter(|(interval, _)| Some(interval.unit) == self.pipeline.interval)
+            .filter(|(interval, load)| may_have_changed(**interval, load))
+            .map(|(interval, _)| *interval)
+            .collect();
+
+        let change = |interval: Interval| {
+            let records = self.records(Some(interval))?;
             let versions = self.inputs().versions(Some(interval));
-            versions.has_changed_interval(&records)
-        })
+            Some((interval, versions.interval_change(&records)?))
+        };
+        candidates.into_iter().filter_map(change).collect()
     }
 
     /// Whether `interval` can depend on the upstream interval with the period `written`.

@@ -8,6 +8,7 @@
 //! | a database, a log, a plugin's connector | none |
 
 use crate::run::RunOptions;
+use runi_io::StorageError;
 use runi_io::connector::StateTarget;
 use runi_io::dataset::{Fingerprint, RowIntegrity, StoredDataset};
 use runi_io::source::{DataFile, SourceSpec};
@@ -96,6 +97,17 @@ pub(super) fn observe_storage(location: &DataLocation, options: &RunOptions) -> 
     } else {
         observe_files(location, &list_files(location, options))
     }
+}
+
+/// Whether a run would find no input at this location. Files that cannot be listed count as missing.
+pub(crate) fn is_missing(location: &DataLocation, options: &RunOptions) -> bool {
+    if !location.format.is_database() {
+        return observe_storage(location, options).version == Version::Unavailable;
+    }
+
+    let spec = SourceSpec::of(&location.path, location, None, &options.root);
+    let status = options.connectors.status(&spec, None);
+    matches!(status, Err(StorageError::NoInput { .. }))
 }
 
 /// The dataset that a source with this location reads. `None` if it cannot be one, and after an

@@ -13,19 +13,27 @@ pub(super) fn volatility(pipeline: &Pipeline) -> Option<&'static str> {
         return Some("checks `@freshness`");
     }
 
-    // Unlike a component, a process can read anything.
-    let runs_process = pipeline
-        .plugins()
-        .any(|plugin| matches!(plugin.program, PluginProgram::Command(_)));
-    if runs_process {
+    if runs_process(pipeline) {
         return Some("uses a process plugin");
     }
 
     has_volatile_sql(pipeline).then_some("reads the clock or a random value")
 }
 
+/// Whether the same inputs may give other rows.
+pub(crate) fn has_volatile_rows(pipeline: &Pipeline) -> bool {
+    runs_process(pipeline) || has_volatile_sql(pipeline)
+}
+
+/// Unlike a component, a process plugin can read anything.
+fn runs_process(pipeline: &Pipeline) -> bool {
+    pipeline
+        .plugins()
+        .any(|plugin| matches!(plugin.program, PluginProgram::Command(_)))
+}
+
 /// Whether a run calls a function that reads the clock or is random.
-pub(crate) fn has_volatile_sql(pipeline: &Pipeline) -> bool {
+fn has_volatile_sql(pipeline: &Pipeline) -> bool {
     let rules = pipeline
         .sources()
         .map(|(_, source)| &source.contract)

@@ -5,6 +5,7 @@ use arrow::array::{
     ArrayRef, Date32Array, Decimal128Array, Float64Array, Int64Array, RecordBatch, StringArray,
     TimestampMicrosecondArray,
 };
+use runi_io::display::value_to_string;
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::{SqlBindings, SqlEngine};
 use runi_model::types::{DataType, TimeUnit};
@@ -102,6 +103,13 @@ const EXPRESSIONS: &[&str] = &[
     "ts - ts",
     "ts + (ts - timestamp '0001-01-01')",
     "d - d",
+    "d + 30",
+    "d - a",
+    "d + interval '49000 years' + interval '49000 years' + interval '49000 years'",
+    "ts - interval '49000 years 17000000 days'",
+    "ts - d",
+    "date_trunc('month', d)",
+    "ts::timestamp(3)::timestamp",
     "chr(a)",
     "factorial(a)",
     "power(a, b)",
@@ -114,8 +122,8 @@ fn rows() -> RecordBatch {
     const NUMBERS: [i64; 6] = [0, -1, 1, 5, i64::MIN, i64::MAX];
     const FLOATS: [f64; 6] = [0.0, -1.0, 0.5, 2.0, f64::MAX, f64::MIN];
     const TEXTS: [&str; 8] = ["", "a", "(", "[", "a,b", "é☃", "-1", "\\"];
-    // The first and the last day of a contract's dates, and 1970.
-    const DAYS: [i32; 3] = [-719_162, 2_932_896, 0];
+    // The years 1, 9999 and 1970, the last one that Arrow can calculate with, and infinity.
+    const DAYS: [i32; 6] = [-719_162, 2_932_896, 0, 95_026_230, i32::MAX, -i32::MAX];
     const DECIMALS: [i128; 3] = [
         99_999_999_999_999_999_999_999_999_999_999_999_999,
         -99_999_999_999_999_999_999_999_999_999_999_999_999,
@@ -129,7 +137,8 @@ fn rows() -> RecordBatch {
     let day = 86_400_000_000;
     let times: TimestampMicrosecondArray = all
         .clone()
-        .map(|at| Some(i64::from(pick(&DAYS, at)) * day + day - 1))
+        .map(|at| i64::from(pick(&DAYS, at)).saturating_mul(day))
+        .map(|start| Some(start.saturating_add(day - 1)))
         .collect();
     let columns: [(&str, ArrayRef); 9] = [
         (
@@ -197,8 +206,7 @@ fn rows() -> RecordBatch {
     RecordBatch::try_from_iter(columns).unwrap()
 }
 
-#[test]
-fn expressions_that_fail_for_some_values_are_known() {
+fn schema() -> Schema {
     let types = [
         ("a", DataType::Int64),
         ("b", DataType::Int64),
@@ -222,7 +230,7 @@ fn expressions_that_fail_for_some_values_are_known() {
             },
         ),
     ];
-    let schema = Schema {
+    Schema {
         columns: types
             .map(|(name, ty)| Column {
                 name: name.to_owned(),
@@ -230,8 +238,12 @@ fn expressions_that_fail_for_some_values_are_known() {
                 nullable: false,
             })
             .to_vec(),
-    };
-    let (engine, rows) = (DataFusionEngine::shared(), rows());
+    }
+}
+
+#[test]
+fn expressions_that_fail_for_some_values_are_known() {
+    let (engine, schema, rows) = (DataFusionEngine::shared(), schema(), rows());
     let mut failed = 0;
     for sql in EXPRESSIONS {
         // An expression that fails in every row is an error.
@@ -247,4 +259,70 @@ fn expressions_that_fail_for_some_values_are_known() {
         }
     }
     assert!(failed > 20, "{failed}");
+}
+
+#[test]
+fn calendar_operations_accept_every_date() {
+    let (engine, schema, rows) = (DataFusionEngine::shared(), schema(), rows());
+    let far = "infinity infinity -infinity";
+    for (sql, ordinary, extreme) in [
+        ("ts::date", "0001-01-01 9999-12-31 1970-01-01", far),
+        (
+            "d::timestamp::date",
+            "0001-01-01 9999-12-31 1970-01-01",
+            far,
+        ),
+        ("d + 1", "0001-01-02 +10000-01-01 1970-01-02", far),
+        (
+            "(ts + interval '1 month')::date",
+            "0001-02-01 +10000-01-31 1970-02-01",
+            far,
+        ),
+        (
+            "date_trunc('year', d)::date",
+            "0001-01-01 9999-01-01 1970-01-01",
+            far,
+        ),
+        (
+            "date_part('year', d)",
+            "1 9999 1970",
+            "100000 100000 -100000",
+        ),
+    ] {
+        let sql = format!("cast({sql} as string)");
+        let typed = engine.expr(&sql, &schema, &SqlBindings::new()).unwrap();
+        assert_eq!(typed.fallible, None, "{sql}");
+
+        let compiled = engine
+            .compile(&sql, &rows.schema(), &SqlBindings::new(), RunClock::now())
+            .unwrap();
+        let values = compiled.evaluate(&rows).unwrap();
+        let texts: Vec<String> = (0..6)
+            .map(|row| value_to_string(&values, row).unwrap())
+            .collect();
+        assert_eq!(texts.join(" "), format!("{ordinary} {extreme}"), "{sql}");
+    }
+}
+
+#[test]
+fn a_local_time_may_not_exist() {
+    let (engine, mut schema) = (DataFusionEngine::shared(), schema());
+    schema.columns.push(Column {
+        name: "paris".to_owned(),
+        ty: DataType::Timestamp {
+            unit: TimeUnit::Microsecond,
+            zone: Some("Europe/Paris".to_owned()),
+        },
+        nullable: false,
+    });
+
+    for (sql, can_fail) in [
+        ("paris + interval '1 day'", true),
+        ("paris > d", true),
+        ("paris + interval '24 hours'", false),
+        ("paris::date", false),
+    ] {
+        let typed = engine.expr(sql, &schema, &SqlBindings::new()).unwrap();
+        assert_eq!(typed.fallible.is_some(), can_fail, "{sql}");
+    }
 }

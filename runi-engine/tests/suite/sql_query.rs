@@ -504,10 +504,7 @@ fn long_chains_are_rejected_without_a_stack_overflow() {
 fn unnested_items_have_the_lineage_of_their_list() {
     assert_eq!(
         lineage("select id, unnest(string_to_array(email, ',')) as part from trades"),
-        [
-            "id string? <- t:trades.id",
-            "part string? <- o:trades.email"
-        ]
+        ["id string <- t:trades.id", "part string? <- o:trades.email"]
     );
     assert_eq!(
         rows("select id, unnest(string_to_array(email, ',')) as part from trades"),

@@ -317,6 +317,19 @@ async fn aggregates_are_exact_or_fail() {
 }
 
 #[tokio::test]
+async fn a_rollup_groups_by_computed_columns() {
+    let days = "select unnest(range(2)) as n, timestamp '2026-01-01 10:00:00' as at";
+    let groups = format!(
+        "select n + 1 as m, cast(at as date) as day from ({days}) \
+         group by rollup(n + 1, cast(at as date))"
+    );
+    assert_eq!(
+        rows(&format!("select count(*) as total from ({groups})")).await,
+        "5"
+    );
+}
+
+#[tokio::test]
 async fn long_durations_have_a_sum() {
     // 40,000 durations of 1000 years have more microseconds than 64 bits can hold.
     let years = "select timestamp '3000-01-01' - timestamp '2000-01-01' as d from (select unnest(range(40000)) as n)";

@@ -147,10 +147,11 @@ impl<'a> NestedBuilder<'a> {
             }
             DataType::Map(entries, sorted) => self.map(entries, *sorted, parts, owners),
             _ => {
+                let floats = ty.is_floating().then(|| self.with_non_finite(parts));
                 let leaf = super::build(
                     ty,
                     &ColumnCells {
-                        cells: parts,
+                        cells: floats.as_deref().unwrap_or(parts),
                         width: 1,
                         column: 0,
                         rows: parts.len(),
@@ -164,6 +165,25 @@ impl<'a> NestedBuilder<'a> {
                 Ok(leaf.array)
             }
         }
+    }
+
+    /// Lets the strings that stand for NaN and infinity convert like CSV cells. JSON has no such
+    /// numbers, so PostgreSQL and the decoders of messages write these strings.
+    fn with_non_finite(&self, parts: &[CellSpan]) -> Vec<CellSpan> {
+        let unquote = |cell: &CellSpan| {
+            if cell.kind() != CellKind::Text {
+                return *cell;
+            }
+
+            let (start, bytes) = (cell.start() as usize, cell.bytes(self.cells.data));
+            match bytes {
+                b"NaN" | b"Infinity" | b"-Infinity" | b"inf" | b"-inf" => {
+                    CellSpan::new(CellKind::Bare, start, start + bytes.len())
+                }
+                _ => *cell,
+            }
+        };
+        parts.iter().map(unquote).collect()
     }
 
     /// Returns a scanner if the part starts with `bracket`. Otherwise the part becomes null, and

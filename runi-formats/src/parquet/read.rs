@@ -357,6 +357,7 @@ impl SourceReader for ParquetReader {
             path: format!("{display_name}@{version}"),
             bytes: self.bytes,
             digest,
+            parts: files.into_iter().map(|file| file.digest).collect(),
             records: self.rows,
         }])
     }

@@ -7,11 +7,14 @@ use arrow::array::{
     Int32Array, Int64Array, StringViewArray,
 };
 use arrow::compute::cast;
-use arrow::datatypes::{DataType, Decimal128Type, FieldRef};
-use arrow::json::writer::{EncoderOptions, NullableEncoder, make_encoder};
+use arrow::datatypes::{DataType, Decimal128Type, FieldRef, Float32Type, Float64Type};
+use arrow::error::ArrowError;
+use arrow::json::writer::{Encoder, EncoderFactory, EncoderOptions, NullableEncoder, make_encoder};
 use memchr::memchr;
 use runi_io::display::check_range;
+use std::fmt::Debug;
 use std::io::Write as _;
+use std::sync::Arc;
 
 /// A value that PostgreSQL cannot store.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -68,13 +71,57 @@ impl RowEncoder {
     }
 }
 
+/// Writes NaN and infinity in nested values as strings, as `to_jsonb` does.
+#[derive(Debug)]
+struct JsonbEncoders;
+
+impl EncoderFactory for JsonbEncoders {
+    fn make_default_encoder<'a>(
+        &self,
+        field: &'a FieldRef,
+        column: &'a dyn Array,
+        options: &'a EncoderOptions,
+    ) -> Result<Option<NullableEncoder<'a>>, ArrowError> {
+        let encoder: Box<dyn Encoder + 'a> = match column.data_type() {
+            DataType::Float32 => Box::new(JsonbFloats::<f32>(
+                column.as_primitive::<Float32Type>().values(),
+            )),
+            DataType::Float64 => Box::new(JsonbFloats::<f64>(
+                column.as_primitive::<Float64Type>().values(),
+            )),
+            _ => return runi_io::json::encoders().make_default_encoder(field, column, options),
+        };
+        Ok(Some(NullableEncoder::new(encoder, column.nulls().cloned())))
+    }
+}
+
+struct JsonbFloats<'a, T>(&'a [T]);
+
+impl<T: Copy + Debug + Into<f64>> Encoder for JsonbFloats<'_, T> {
+    fn encode(&mut self, row: usize, out: &mut Vec<u8>) {
+        let value = self.0[row];
+        let wide: f64 = value.into();
+
+        // Writing to memory cannot fail.
+        let _ = if wide.is_finite() {
+            write!(out, "{value:?}")
+        } else if wide.is_nan() {
+            out.write_all(b"\"NaN\"")
+        } else if wide > 0.0 {
+            out.write_all(b"\"Infinity\"")
+        } else {
+            out.write_all(b"\"-Infinity\"")
+        };
+    }
+}
+
 impl FileEncoder for RowEncoder {
     fn accepts_views(&self) -> bool {
         true
     }
 
     fn write(&mut self, columns: Vec<ArrayRef>, rows: usize) -> Result<(), EncodeError> {
-        let json = runi_io::json::encoder_options();
+        let json = runi_io::json::encoder_options().with_encoder_factory(Arc::new(JsonbEncoders));
         let fields = self.fields.clone();
         let count = i16::try_from(fields.len())
             .map_err(|_| EncodeError::Unsupported("PostgreSQL has fewer columns".to_owned()))?;

@@ -113,6 +113,7 @@ impl PluginPages {
             path: path.to_owned(),
             bytes,
             digest: runi_io::digests::digest(blake3::hash(digests.as_bytes())),
+            parts: Vec::new(),
             records: 0,
         })
     }
@@ -186,6 +187,7 @@ pub(crate) fn open_files(
             path: file.name.to_string(),
             bytes: file.bytes,
             digest: runi_io::digests::digest(blake3::hash(&input)),
+            parts: Vec::new(),
             records: 0,
         };
         inputs.push((read, Some(file)));

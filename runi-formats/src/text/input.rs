@@ -224,6 +224,7 @@ impl TextInput {
             path: self.file.name.to_string(),
             bytes: reader.bytes,
             digest,
+            parts: Vec::new(),
             records,
         })
     }

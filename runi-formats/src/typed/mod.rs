@@ -315,6 +315,7 @@ pub(crate) fn input_file(file: &DataFile, records: u64) -> Result<InputFile, Sto
         path: file.name.to_string(),
         bytes: file.bytes,
         digest: content_digest(file)?,
+        parts: Vec::new(),
         records,
     })
 }

@@ -1,7 +1,9 @@
 //! Builds resources in dependency order, because column types are inferred from upstream resources.
 
 use super::jinja::{JinjaRenderer, TemplateEffects};
-use super::project::{DbtProject, DbtResource, ResourceConfig, items, plain, set, text};
+use super::project::{
+    ConfigValue, DbtProject, DbtResource, ResourceConfig, items, plain, set, text,
+};
 use super::report::{
     DbtFindings, DbtResourceKind, FindingEffect, ImportRejection, ProjectLocation,
 };
@@ -23,8 +25,11 @@ const MAX_DEPTH: usize = 2000;
 #[derive(Debug)]
 pub(super) struct BuiltResource {
     pub(super) contract: Contract,
-    /// The arguments of a `@source` or a `@sink` for its rows, without the contract.
-    pub(super) location: String,
+    /// Whether `contract` is written to a file. Otherwise the compiler infers it from the query.
+    pub(super) has_contract: bool,
+    /// The arguments of a `@source` for a table outside the workspace, without the contract. All
+    /// other resources are read by name.
+    pub(super) location: Option<String>,
     pub(super) mode: Option<&'static str>,
     /// The upstream resources, by index, with their view names in the scenario.
     pub(super) inputs: BTreeMap<usize, String>,
@@ -58,15 +63,14 @@ impl BuiltResource {
             on_fail: OnFail::Fail,
             ..Contract::new(contract_name(&resource.id))
         };
-        let folder = if resource.kind == DbtResourceKind::Test {
-            "tests/"
-        } else {
-            ""
-        };
 
         Self {
             contract,
-            location: format!("type=parquet, path=\"out/{folder}{}.parquet\"", resource.id),
+            has_contract: matches!(
+                resource.kind,
+                DbtResourceKind::Seed | DbtResourceKind::Source | DbtResourceKind::Snapshot
+            ),
+            location: None,
             mode: None,
             inputs: BTreeMap::new(),
             sql: None,
@@ -431,8 +435,8 @@ impl<'p> ResourceBuilder<'p> {
         }
         self.report_values(&effects, |name| resource.line_containing(name));
         if effects.asks_if_incremental {
-            let reason = "`is_incremental()` is false, so each run reads all rows; `since=` in a \
-                 source reads only new ones";
+            let reason = "`is_incremental()` is false, so each run is like dbt's first one, with \
+                 its filters and limits; `since=` in a source reads only new rows";
             self.report_change(
                 resource,
                 &resource.line_containing("is_incremental"),
@@ -448,7 +452,7 @@ impl<'p> ResourceBuilder<'p> {
         {
             if matches!(column.ty, DataType::Null | DataType::Interval) {
                 let reason = format!(
-                    "a contract cannot store `{}`, whose type is `{}`; cast it",
+                    "a dataset cannot store `{}`, whose type is `{}`; cast it",
                     column.name, column.ty
                 );
                 return Err(ImportRejection::new(
@@ -484,6 +488,13 @@ impl<'p> ResourceBuilder<'p> {
         config: &mut ResourceConfig,
         built: &mut BuiltResource,
     ) -> Result<(), ImportRejection> {
+        let contract = config.remove("contract");
+        if let Some(setting) = contract.filter(|setting| is_enforced(&setting.value)) {
+            built.has_contract = true;
+            let reason = "its contract has the types of its query, and none of its `constraints`";
+            self.report_change(resource, &setting.location, reason);
+        }
+
         let location = config.get("materialized").map_or_else(
             || ProjectLocation::new(super::PROJECT_FILE, 1),
             |setting| setting.location.clone(),
@@ -507,12 +518,12 @@ impl<'p> ResourceBuilder<'p> {
             }
             "incremental" => {
                 let strategy = self.take_setting(index, config, "incremental_strategy")?;
-                if config.contains_key("unique_key")
-                    && strategy
-                        .is_none_or(|strategy| strategy == "merge" || strategy == "delete+insert")
+                if strategy
+                    .is_none_or(|strategy| strategy == "merge" || strategy == "delete+insert")
+                    && let Some(unique_key) = take_unique_key(config)
                 {
-                    let columns = key(resource, config, built)?;
-                    make_incremental(resource, built, "merge", columns);
+                    let columns = key(&unique_key, built)?;
+                    make_incremental(built, "merge", columns);
                     self.report_change(
                         resource,
                         &location,
@@ -547,7 +558,9 @@ impl<'p> ResourceBuilder<'p> {
         built: &mut BuiltResource,
     ) -> Result<(), ImportRejection> {
         let reject = |reason: &str| ImportRejection::new(&resource.location, reason);
-        let mut columns = key(resource, config, built)?;
+        let unique_key =
+            take_unique_key(config).ok_or_else(|| reject("`unique_key` is missing"))?;
+        let mut columns = key(&unique_key, built)?;
         let strategy = self
             .take_setting(index, config, "strategy")?
             .filter(|strategy| strategy == "timestamp" || strategy == "check");
@@ -558,7 +571,9 @@ impl<'p> ResourceBuilder<'p> {
             unit: runi_model::types::TimeUnit::Microsecond,
             zone: None,
         };
-        let (start, ty) = match self.take_setting(index, config, "updated_at")? {
+        let updated_at = self.take_setting(index, config, "updated_at")?;
+        let has_updated_at = updated_at.is_some();
+        let (start, ty) = match updated_at {
             None if strategy == "check" => ("cast(now() as timestamp)".to_owned(), local),
             name => {
                 let field = name.and_then(|name| built.contract.field(&built.column(&name)?));
@@ -574,15 +589,16 @@ impl<'p> ResourceBuilder<'p> {
             }
         };
 
-        if config
-            .remove("check_cols")
-            .is_none_or(|setting| setting.value != "all")
-        {
-            self.report_change(
-                resource,
-                &resource.line_containing("strategy"),
-                "a change of any column makes a new version",
-            );
+        let location = resource.line_containing("strategy");
+        let check_cols = config.remove("check_cols");
+        if strategy == "check" && check_cols.is_none_or(|setting| setting.value != "all") {
+            let reason = "`check_cols` is ignored, so all columns are compared";
+            self.report_change(resource, &location, reason);
+        }
+        if has_updated_at {
+            let reason = "a row that changes without a new `updated_at` overwrites its current \
+                 version, whose values are lost";
+            self.report_change(resource, &location, reason);
         }
         for setting in ["hard_deletes", "invalidate_hard_deletes"]
             .into_iter()
@@ -592,7 +608,9 @@ impl<'p> ResourceBuilder<'p> {
                 self.report_change(
                     resource,
                     &setting.location,
-                    "a row that is gone stays valid; end it with `delete=` in the sink",
+                    "a row that is gone stays valid; to end it, read the history with \
+                     `type=previous`, add its missing keys with `union all`, and match these \
+                     rows with `delete=` in the sink",
                 );
             }
         }
@@ -607,7 +625,7 @@ impl<'p> ResourceBuilder<'p> {
         built.valid_from = Some(start);
         columns.push("valid_from".to_owned());
         config.remove("materialized");
-        make_incremental(resource, built, "history", columns);
+        make_incremental(built, "history", columns);
         Ok(())
     }
 
@@ -689,18 +707,36 @@ impl<'p> ResourceBuilder<'p> {
                 contact: part("email"),
             }
         });
+
+        let contract = &built.contract;
+        let is_described = !contract.doc.is_empty()
+            || contract.owner.is_some()
+            || contract
+                .fields
+                .iter()
+                .any(|field| !field.description.is_empty());
+        built.has_contract |= is_described && resource.kind != DbtResourceKind::Test;
     }
 }
 
+/// Whether the setting `contract` turns on dbt's model contract.
+fn is_enforced(contract: &Value) -> bool {
+    contract
+        .get("enforced")
+        .is_some_and(|enforced| enforced.as_bool() != Some(false))
+}
+
+/// Removes `unique_key`. As in dbt, an empty value means that there is no key.
+fn take_unique_key(config: &mut ResourceConfig) -> Option<ConfigValue> {
+    config.remove("unique_key").filter(|setting| {
+        let value = &setting.value;
+        let is_empty = value.as_str() == Some("") || value.as_array().is_some_and(Vec::is_empty);
+        !(is_empty || value.is_null() || value.as_bool() == Some(false))
+    })
+}
+
 /// The columns of `unique_key`.
-fn key(
-    resource: &DbtResource,
-    config: &mut ResourceConfig,
-    built: &BuiltResource,
-) -> Result<Vec<String>, ImportRejection> {
-    let setting = config
-        .remove("unique_key")
-        .ok_or_else(|| ImportRejection::new(&resource.location, "`unique_key` is missing"))?;
+fn key(setting: &ConfigValue, built: &BuiltResource) -> Result<Vec<String>, ImportRejection> {
     let names = setting.value.as_array().map_or_else(
         || vec![plain(&setting.value)],
         |names| names.iter().map(plain).collect(),
@@ -716,13 +752,11 @@ fn key(
     names.iter().map(column).collect()
 }
 
-/// Makes the output a Delta table with a key.
-fn make_incremental(
-    resource: &DbtResource,
-    built: &mut BuiltResource,
-    mode: &'static str,
-    columns: Vec<String>,
-) {
+/// Gives the output a key, and a mode that keeps earlier rows.
+fn make_incremental(built: &mut BuiltResource, mode: &'static str, columns: Vec<String>) {
+    // The `key=` of a sink cannot quote a name.
+    built.has_contract |= columns.iter().any(|name| readable_name(name) != *name);
+
     for field in built
         .contract
         .fields
@@ -739,8 +773,5 @@ fn make_incremental(
         order: None,
         on_fail: None,
     });
-    (built.location, built.mode) = (
-        format!("type=delta, path=\"out/{}\"", resource.id),
-        Some(mode),
-    );
+    built.mode = Some(mode);
 }

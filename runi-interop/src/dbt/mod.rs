@@ -5,7 +5,8 @@
 //! jinja                 a template → the SQL of the warehouse
 //! sql                   this SQL → Runi's SQL, with the types of its columns
 //! build, tables, tests  resources → contracts and queries, each after those that it reads
-//! workspace, examples   → files, which the compiler checks
+//! scenario, examples    → feature files
+//! workspace             → all files, which the compiler checks
 //! ```
 //!
 //! Whatever is left out, or means something else afterwards, is a [`DbtFinding`].
@@ -19,6 +20,7 @@ mod jinja;
 mod project;
 mod properties;
 mod report;
+mod scenario;
 mod sql;
 mod tables;
 mod tests;

@@ -280,7 +280,7 @@ impl ResourceBuilder<'_> {
         };
 
         self.report_change(resource, &resource.location, &reason);
-        built.location = data_location;
+        built.location = Some(data_location);
         // Integers of all sizes are read as `int64`.
         built.contract.drift.retyped = OnFail::Warn;
         Ok(built)

@@ -247,6 +247,7 @@ impl<'p> ResourceBuilder<'p> {
 
     fn accept_rule(&mut self, test: usize, tested: &mut BuiltResource) {
         tested.rules.push(test);
+        tested.has_contract = true;
         self.states.insert(test, BuildState::Done);
         let reason = "they are rules with `@on_fail(fail)`: a run that breaks one writes nothing, \
                       while dbt tests the table after writing it";
@@ -290,6 +291,10 @@ impl<'p> ResourceBuilder<'p> {
             return;
         };
         if let Some((parent, view, reference)) = self.reference(test, &child) {
+            // A foreign key names the contract of the other table.
+            self.built
+                .entry(parent)
+                .and_modify(|built| built.has_contract = true);
             child.inputs.entry(parent).or_insert(view);
             child.contract.references.push(reference);
             self.accept_rule(test, &mut child);

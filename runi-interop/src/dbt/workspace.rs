@@ -7,12 +7,10 @@ use super::report::{DbtImport, DbtResourceKind, FindingEffect, ImportRejection, 
 use super::tables::CONNECTION;
 use super::{DbtDialect, FORMAT};
 use crate::ImportError;
-use crate::text::one_line;
 use runi_lang::syntax::{FileKind, fmt, write};
 use runi_lang::workspace::{MemoryTree, Workspace};
 use runi_model::diagnostics::workspace::MISSING_PATH;
 use runi_model::name::{MANIFEST, slug};
-use runi_model::sql::readable_name;
 use runi_sql::DataFusionEngine;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -129,7 +127,7 @@ impl ResourceBuilder<'_> {
         let mut files = GeneratedFiles::from([(MANIFEST.to_owned(), self.manifest())]);
         let mut rejected = BTreeMap::new();
         for (index, resource, built) in self.all() {
-            if resource.kind != DbtResourceKind::Test {
+            if built.has_contract {
                 match write::contract(&built.contract) {
                     Ok(text) => files.insert(contract_path(resource), text),
                     Err(error) => rejected.insert(index, error.to_string()),
@@ -264,7 +262,8 @@ impl ResourceBuilder<'_> {
         if self
             .built
             .values()
-            .any(|built| built.location.contains(", connection="))
+            .filter_map(|built| built.location.as_deref())
+            .any(|location| location.contains(", connection="))
         {
             let is_snowflake = self.project.dialect == DbtDialect::Snowflake;
             let url = if is_snowflake {
@@ -276,137 +275,7 @@ impl ResourceBuilder<'_> {
                 "\n[env.dev.connections.{CONNECTION}]\nurl = \"{url}\" # enter the address of your warehouse\n"
             );
         }
-        if self
-            .built
-            .values()
-            .any(|built| !built.contract.references.is_empty())
-        {
-            manifest += "\n[lints]\n\
-                 reference-unchecked = \"allow\" # the scenario that writes a table checks its \
-                 references\n";
-        }
 
         manifest
-    }
-
-    fn feature(&self, resource: &DbtResource, built: &BuiltResource) -> String {
-        let (id, name) = (&resource.id, &built.contract.name);
-        let mut lines = vec![format!(
-            "# Imported from {}\nFeature: {id}\n\nScenario: {id}",
-            one_line(&resource.location.file)
-        )];
-        if built.csv.is_some() {
-            lines.push(format!(
-                "  @source(type=csv, path=\"data/{id}.csv\", contract={name}) as {id}_file"
-            ));
-        } else if built.inputs.is_empty() {
-            lines.push(format!(
-                "  @source(type=csv, path=\"data/{ONE_ROW}.csv\", contract=OneRow)"
-            ));
-        }
-
-        let mut renames = Vec::new();
-        for (view, input) in built
-            .inputs
-            .iter()
-            .filter_map(|(input, view)| Some((view, self.built.get(input)?)))
-        {
-            let suffix = if input.valid_from.is_some() {
-                "_versions"
-            } else {
-                ""
-            };
-            lines.push(format!(
-                "  @source({}, contract={}) as {view}{suffix}",
-                input.location, input.contract.name
-            ));
-            if input.valid_from.is_some() {
-                renames.push(format!("\n  @step(name={view}, from={view}{suffix})"));
-                renames.push(
-                    "    @do rename valid_from to dbt_valid_from, valid_to to dbt_valid_to"
-                        .to_owned(),
-                );
-            }
-        }
-        lines.append(&mut renames);
-
-        let step = if resource.kind == DbtResourceKind::Test {
-            "Failures"
-        } else {
-            name
-        };
-        match &built.sql {
-            Some(sql) => lines.push(format!("\n  @step(name={step})\n{}", action(sql))),
-            None if built.inputs.is_empty() => {}
-            None => lines.push(format!(
-                "  @step(name={step}, from={id}_file)\n    @do select * from {id}_file"
-            )),
-        }
-        if let Some(start) = &built.valid_from {
-            lines.push(format!(
-                "\n  @step(name={name}Version)\n    @do valid_from = {start}"
-            ));
-        }
-
-        if resource.kind == DbtResourceKind::Test {
-            let check = if built.warns {
-                "    @then \"the test finds no rows\": false\n    @on_fail(warn)\n".to_owned()
-            } else {
-                format!("\n  @assert \"the test finds no rows\": rows({step}) = 0")
-            };
-            return format!(
-                "{}\n{check}\n  @sink({})\n",
-                lines.join("\n"),
-                built.location
-            );
-        }
-
-        // The compiler requires proof that each required column is non-null.
-        let is_proven = |name: &String| {
-            built.sql.is_none() || built.valid_from.is_none() && built.never_null.contains(name)
-        };
-        let unproven = built
-            .contract
-            .fields
-            .iter()
-            .filter(|field| field.rules.required == Some(None) && !is_proven(&field.name));
-        let checks: Vec<String> = unproven
-            .map(|field| format!("    @then {} is not null", readable_name(&field.name)))
-            .collect();
-        if !checks.is_empty() {
-            lines.push(format!("{}\n    @on_fail(fail)", checks.join("\n")));
-        }
-
-        let mode = built
-            .mode
-            .map(|mode| format!(", mode={mode}"))
-            .unwrap_or_default();
-        lines.push(format!(
-            "\n  @sink({}, contract={name}, name={id}{mode})\n",
-            built.location
-        ));
-        lines.join("\n")
-    }
-}
-
-/// A `@do` with a query, which has to begin with `select` or `with`. So its first comments go above
-/// it.
-fn action(sql: &str) -> String {
-    let is_comment = |line: &&str| line.trim_start().starts_with("--");
-    let comments: String = sql
-        .lines()
-        .take_while(is_comment)
-        .map(|line| format!("    # {}\n", line.trim_start_matches([' ', '-'])))
-        .collect();
-    let query = sql
-        .lines()
-        .skip_while(is_comment)
-        .collect::<Vec<_>>()
-        .join("\n          ");
-    let query = query.trim_start();
-    if query.starts_with("select") || query.starts_with("with") {
-        format!("{comments}    @do   {query}")
-    } else {
-        format!("{comments}    @do   select * from ({query}\n          ) as result")
     }
 }

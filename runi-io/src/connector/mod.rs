@@ -40,7 +40,7 @@ pub use erasure::{Eraser, ErasureFilter, ErasureMatches, ErasureSpec, RowMatches
 pub use maintenance::{ColumnRewrite, ConvertValues, PendingCompaction, TableMaintenance};
 pub use redirect::OutputRedirect;
 pub use registry::Connectors;
-pub use state::{STATE_DIRECTORY, StateStore, StateTarget};
+pub use state::{STATE_DIRECTORY, StateStore, StateTarget, StoredState};
 
 use crate::error::StorageError;
 use crate::sink::journaled::Journaled;

@@ -2,6 +2,7 @@
 
 use crate::dataset::{DatasetState, StoredDataset};
 use crate::error::StorageError;
+use runi_model::interval::Interval;
 use runi_model::ir::DataLocation;
 use std::fmt::Debug;
 use std::path::Path;
@@ -18,6 +19,17 @@ pub struct StateTarget<'a> {
     pub location: &'a DataLocation,
 }
 
+/// The result of [`StateStore::read_state`].
+#[derive(Debug, Default)]
+pub enum StoredState {
+    /// There is no sign of a state.
+    #[default]
+    Absent,
+    /// It cannot be decoded, or the table's log names one that is missing.
+    Lost,
+    Found(Box<DatasetState>),
+}
+
 /// Stores one [`DatasetState`] per dataset. The connector's sink
 /// writes it, as the module [`dataset`](crate::dataset) describes.
 pub trait StateStore: Debug + Send + Sync {
@@ -28,13 +40,43 @@ pub trait StateStore: Debug + Send + Sync {
     /// When the storage cannot be read. Missing or damaged state is not an error.
     fn load(&self, target: &StateTarget<'_>) -> Result<StoredDataset, StorageError>;
 
+    /// As [`StateStore::load`], for a caller that only depends on these `intervals`. The loads of
+    /// all others may be unverified. Override this if verifying them takes time for each one.
+    ///
+    /// # Errors
+    /// As [`StateStore::load`].
+    fn load_for(
+        &self,
+        target: &StateTarget<'_>,
+        _intervals: &[Interval],
+    ) -> Result<StoredDataset, StorageError> {
+        self.load(target)
+    }
+
     /// Returns only the state. Every source is asked for it, and most are not datasets, so override
     /// this if [`StateStore::load`] would list or query their rows.
     ///
     /// # Errors
     /// As [`StateStore::load`].
-    fn read_state(&self, target: &StateTarget<'_>) -> Result<Option<DatasetState>, StorageError> {
-        Ok(self.load(target)?.state)
+    fn read_state(&self, target: &StateTarget<'_>) -> Result<StoredState, StorageError> {
+        let stored = self.load(target)?;
+        if stored.has_lost_state() {
+            return Ok(StoredState::Lost);
+        }
+        Ok(stored
+            .state
+            .map(Box::new)
+            .map_or(StoredState::Absent, StoredState::Found))
+    }
+
+    /// Records that rows are about to be erased from the file or table of one interval. `target` has
+    /// the path with `${start}` or `${end}`. Override this if their state is stored apart from them,
+    /// so that the erasure itself does not update it.
+    ///
+    /// # Errors
+    /// When the state cannot be read or written.
+    fn record_erasure(&self, _target: &StateTarget<'_>) -> Result<(), StorageError> {
+        Ok(())
     }
 
     /// Counts the rows that a full refresh would delete.

@@ -5,6 +5,7 @@ use crate::error::{ErrorCategory, StorageError};
 use runi_model::diagnostics::run::{
     CHANGE_TOO_LATE, DELETE_REJECTED, LAYOUT_CHANGED, STATE_DIVERGED,
 };
+use runi_model::interval::Interval;
 use runi_model::text::quoted;
 
 /// Why a load would lose, duplicate or expose rows. Nothing has been changed.
@@ -20,6 +21,12 @@ pub enum StateConflict {
         planned: Vec<String>,
     },
 
+    #[error(
+        "its rows were loaded without the key {}, so it may have duplicates that no load removes",
+        quoted(key)
+    )]
+    KeyAdded { key: Vec<String> },
+
     #[error("`{column}` is now part of the key, but is null in the rows from before it was added")]
     KeyIncomplete { column: String },
 
@@ -32,8 +39,20 @@ pub enum StateConflict {
     #[error("the stored values of `{column}` were masked with a different key")]
     MaskKeyChanged { column: String },
 
+    #[error("it was restored or replaced, so `{column}` may have values from before its mask")]
+    MaskUndone { column: String },
+
+    #[error(
+        "rows were erased from it, and it was changed or restored since, so this run could load \
+         them again"
+    )]
+    ErasureUndone,
+
     #[error("Runi has loaded rows into it, but its state is missing or damaged")]
     StateLost,
+
+    #[error("it has rows but no state, so it may already have those of this scenario")]
+    UnknownRows,
 
     #[error(
         "it was restored, renamed or replaced, or has lost its last load, so its state no longer \
@@ -44,7 +63,10 @@ pub enum StateConflict {
     #[error("its rows were loaded without `since=`, so it has no checkpoint")]
     MissingCheckpoint,
 
-    #[error("the rows of the last load must be replaced, but another tool has rewritten them")]
+    #[error(
+        "the rows of the last load must be replaced, but either they were loaded with another \
+         `mode`, or another tool has rewritten them"
+    )]
     LoadNotFound,
 
     #[error(
@@ -60,16 +82,25 @@ pub enum StateConflict {
 
     #[error(
         "it has rows of {}, which may be an earlier name of this scenario, so they could be \
-         appended again",
+         appended again or left behind",
         quoted(writers)
     )]
     NewWriter { writers: Vec<String> },
 
+    #[error("the scenario builds on its previous output, which lacks the intervals from {first}")]
+    IntervalSkipped { first: Interval },
+
     #[error("its intervals were loaded in another time zone, so new ones would not adjoin them")]
     ZoneChanged,
 
-    #[error("some rows are older than the deletes that it remembers, and could undo one")]
+    #[error("some rows are older than the changes that it remembers, and could undo one")]
     TombstonesExpired,
+
+    #[error(
+        "some rows are older than an update that was filtered out or quarantined, but is dated in \
+         the future"
+    )]
+    FutureRetraction,
 
     #[error(
         "its deletes were recorded for another key, ordering column or mask key, so a late row \
@@ -97,45 +128,81 @@ pub enum StateConflict {
          rows of the table `{table}`"
     )]
     Cascade { table: String },
+
+    #[error(
+        "this interval has no rows now, and the state does not record which partitions had its \
+         earlier ones"
+    )]
+    PartitionsUnknown,
+
+    /// At least two conflicts. `--adopt` would resolve them all at once, so the user must see each.
+    #[error("{}", join_conflicts(.0))]
+    Several(Vec<StateConflict>),
+}
+
+fn join_conflicts(conflicts: &[StateConflict]) -> String {
+    let clauses: Vec<String> = conflicts.iter().map(ToString::to_string).collect();
+    clauses.join("; also, ")
 }
 
 impl StateConflict {
+    /// Fails with all `conflicts`, if there are any. The first determines the error code.
+    pub(super) fn reject_all(mut conflicts: Vec<Self>) -> Result<(), Self> {
+        if conflicts.len() > 1 {
+            return Err(Self::Several(conflicts));
+        }
+        conflicts.pop().map_or(Ok(()), Err)
+    }
+
     /// The error of the run, with a next step. Only a concurrent run is transient.
     #[must_use]
     pub fn into_error(self, sink: &str, spec: &DatasetSpec) -> StorageError {
-        let code = match self {
-            Self::ConcurrentRun => {
-                return StorageError::ConcurrentRun {
-                    sink: sink.to_owned(),
-                };
-            }
-            Self::KeyChanged { .. }
-            | Self::KeyIncomplete { .. }
-            | Self::MaskAdded { .. }
-            | Self::MaskChanged { .. }
-            | Self::MaskKeyChanged { .. } => LAYOUT_CHANGED.id,
-            Self::StateLost
-            | Self::BatchingChanged
-            | Self::ZoneChanged
-            | Self::NewWriter { .. }
-            | Self::Diverged
-            | Self::MissingCheckpoint
-            | Self::LoadNotFound
-            | Self::IntervalsChanged => STATE_DIVERGED.id,
-            Self::TombstonesExpired | Self::TombstonesUnusable => CHANGE_TOO_LATE.id,
-            Self::WouldEmpty { .. }
-            | Self::IntervalsOverlap
-            | Self::WouldShrink { .. }
-            | Self::Cascade { .. } => DELETE_REJECTED.id,
-        };
+        if self == Self::ConcurrentRun {
+            return StorageError::ConcurrentRun {
+                sink: sink.to_owned(),
+            };
+        }
 
         StorageError::External {
-            code,
+            code: self.code(),
             category: ErrorCategory::Data,
             message: format!(
                 "cannot write to sink `{sink}`: {self}; {}",
                 self.next_step(spec)
             ),
+        }
+    }
+
+    fn code(&self) -> &'static str {
+        match self {
+            Self::Several(conflicts) => conflicts.first().map_or(STATE_DIVERGED.id, Self::code),
+            Self::KeyChanged { .. }
+            | Self::KeyAdded { .. }
+            | Self::KeyIncomplete { .. }
+            | Self::MaskAdded { .. }
+            | Self::MaskChanged { .. }
+            | Self::MaskUndone { .. }
+            | Self::MaskKeyChanged { .. } => LAYOUT_CHANGED.id,
+            Self::StateLost
+            | Self::ConcurrentRun
+            | Self::PartitionsUnknown
+            | Self::ErasureUndone
+            | Self::UnknownRows
+            | Self::BatchingChanged
+            | Self::ZoneChanged
+            | Self::IntervalSkipped { .. }
+            | Self::NewWriter { .. }
+            | Self::Diverged
+            | Self::MissingCheckpoint
+            | Self::LoadNotFound
+            | Self::IntervalsChanged => STATE_DIVERGED.id,
+            Self::TombstonesExpired | Self::FutureRetraction | Self::TombstonesUnusable => {
+                CHANGE_TOO_LATE.id
+            }
+            Self::WouldEmpty { .. }
+            | Self::IntervalsOverlap
+            | Self::WouldShrink { .. }
+            | Self::Cascade { .. } => DELETE_REJECTED.id,
         }
     }
 
@@ -146,8 +213,17 @@ impl StateConflict {
         let adopt = format!("`runi run {scenario} --adopt`");
 
         match self {
+            Self::Several(conflicts) => Self::common_next_step(conflicts, spec, &refresh),
+            Self::PartitionsUnknown => {
+                format!(
+                    "delete these partitions, if there are any, and add `--force`; or {refresh}"
+                )
+            }
             Self::KeyChanged { .. } | Self::MaskChanged { .. } => {
                 format!("undo the change, or {refresh}")
+            }
+            Self::KeyAdded { .. } => {
+                format!("undo the change, or {refresh}; if its rows are unique, use {adopt}")
             }
             Self::KeyIncomplete { .. } => {
                 format!("undo the change, or {refresh}; if all rows have a value, use {adopt}")
@@ -163,6 +239,12 @@ impl StateConflict {
             Self::NewWriter { .. } => "change only one name between two runs, or add \
                  `allow_new_writer=true` to the sink if this scenario has other rows"
                 .to_owned(),
+            Self::MaskUndone { .. } => format!(
+                "{refresh}; `--adopt` keeps the rows instead, along with their privacy labels"
+            ),
+            Self::ErasureUndone => {
+                format!("once the sources no longer have these rows, continue with {adopt}")
+            }
             Self::MaskAdded { .. } if spec.is_per_interval => refresh,
             Self::MaskAdded { .. } => {
                 format!("mask them with `runi table mask {scenario}`, or {refresh}")
@@ -171,9 +253,10 @@ impl StateConflict {
                 "a generated key exists only in one `.runi`, so name the earlier key in \
                  `[env.NAME.secrets]`, or {refresh}"
             ),
-            Self::StateLost if spec.can_reload() => {
-                format!("keep the rows and rebuild the state with {adopt}, or {refresh}")
-            }
+            Self::StateLost if spec.can_reload() => rebuild_advice(spec, &adopt, &refresh),
+            Self::UnknownRows => format!(
+                "if its rows came from elsewhere, keep them with {adopt}; otherwise, {refresh}"
+            ),
             Self::Diverged => format!(
                 "if its latest rows were deleted on purpose, continue with `--adopt`; after a \
                  restore, that may duplicate or miss rows, so {refresh}"
@@ -187,16 +270,25 @@ impl StateConflict {
                 )
             }
             Self::TombstonesExpired => format!(
-                "{refresh}, or add `allow_late=true` to the sink if the source never sends a \
-                 deleted row again"
+                "{refresh}, or add `allow_late=true` to the sink if the changes of each row arrive \
+                 in order"
             ),
+            Self::FutureRetraction => {
+                format!(
+                    "if that date was a mistake, apply the rows with {adopt}; otherwise, {refresh}"
+                )
+            }
             Self::TombstonesUnusable => {
                 format!("undo the change, {refresh}, or forget the deletes with {adopt}")
             }
+            Self::IntervalSkipped { first } => format!(
+                "once its sources have them, load them with `runi run {scenario} --start {first}`; \
+                 `--force` leaves the gap instead"
+            ),
             Self::ConcurrentRun => "run again to continue from there".to_owned(),
             Self::WouldEmpty { .. } if spec.mode.delete().is_some() => {
-                "a row is retracted if its new version is filtered out or quarantined; if that may \
-                 happen to all rows, add `allow_empty=true` to the sink"
+                "a row is retracted if its new version is filtered out or quarantined; check the \
+                 sources and the latest edit, or add `allow_empty=true` to the sink"
                     .to_owned()
             }
             Self::WouldEmpty { .. } => {
@@ -213,6 +305,46 @@ impl StateConflict {
                 .to_owned(),
         }
     }
+
+    fn common_next_step(conflicts: &[Self], spec: &DatasetSpec, refresh: &str) -> String {
+        let needs_edit = |conflict: &&Self| {
+            matches!(
+                conflict,
+                Self::KeyChanged { .. }
+                    | Self::MaskAdded { .. }
+                    | Self::MaskChanged { .. }
+                    | Self::MaskKeyChanged { .. }
+            )
+        };
+        if let Some(conflict) = conflicts.iter().find(needs_edit) {
+            return conflict.next_step(spec);
+        }
+
+        let condition = if conflicts.contains(&Self::ErasureUndone) {
+            "once the sources no longer have the erased rows, "
+        } else {
+            ""
+        };
+        format!(
+            "{condition}{refresh}; `--adopt` keeps the rows instead and accepts all of this, but \
+             may duplicate or miss some"
+        )
+    }
+}
+
+/// The next step for a lost state, if loading the same input again is idempotent.
+fn rebuild_advice(spec: &DatasetSpec, adopt: &str, refresh: &str) -> String {
+    let rebuild = format!("keep the rows and rebuild the state with {adopt}");
+
+    // The load IDs of intervals derive from the first name of their writer.
+    if spec.tags_interval_rows() {
+        format!(
+            "{refresh}; if the scenario, its workspace and its environment were never renamed, \
+             you can {rebuild}"
+        )
+    } else {
+        format!("{rebuild}, or {refresh}")
+    }
 }
 
 /// A difference that a run resolves by itself, but that the user should know about.
@@ -221,11 +353,23 @@ pub enum StateNotice {
     #[error("was emptied or dropped, so it is loaded from the start")]
     Emptied,
 
-    #[error("was restored or replaced, so it is loaded from the start")]
+    #[error(
+        "was restored or replaced, so it is loaded from the start; any lost rows that the sources \
+         no longer have stay missing"
+    )]
     Reloaded,
 
     #[error("continues the loads of the scenario `{scenario}`, which had the same code")]
     Renamed { scenario: String },
+
+    #[error("was adopted despite this difference: {0}")]
+    Adopted(StateConflict),
+
+    #[error("keeps the rows that older code has loaded, which now count as current")]
+    CodeAdopted,
+
+    #[error("continues the loads of `{writer}`")]
+    WriterAdopted { writer: String },
 
     #[error(
         "also has rows of the scenario `{scenario}`; if that was this scenario's earlier name, \
@@ -234,7 +378,7 @@ pub enum StateNotice {
     OtherWriter { scenario: String },
 
     #[error(
-        "keeps the unmasked values of `{column}` in its earlier rows, so its readers still need \
+        "may have unmasked values of `{column}` in its earlier rows, so its readers still need \
          their labels"
     )]
     Unmasked { column: String },

@@ -37,7 +37,12 @@ pub struct TargetChanges {
 }
 
 impl TargetChanges {
-    pub(super) fn check(&self, spec: &DatasetSpec) -> Result<(), StateConflict> {
+    /// `has_same_code` is whether the writer's previous load had the code of this one.
+    pub(super) fn check(
+        &self,
+        spec: &DatasetSpec,
+        has_same_code: bool,
+    ) -> Result<(), StateConflict> {
         if let Some(table) = &self.cascades_to {
             return Err(StateConflict::Cascade {
                 table: table.clone(),
@@ -47,7 +52,14 @@ impl TargetChanges {
             return Ok(());
         }
 
-        let is_requested = spec.deletes.allows_empty || spec.mode.requested_delete().is_some();
+        // The source has named each key that is retracted. But after an edit, a wrong filter may have
+        // dropped them all, and an interval also deletes its own rows if its source is empty.
+        let is_retracted = spec.mode.delete().is_some()
+            && spec.mode.is_incremental()
+            && !spec.tags_interval_rows()
+            && has_same_code;
+        let is_requested =
+            spec.deletes.allows_empty || spec.mode.requested_delete().is_some() || is_retracted;
         if self.is_emptied && !is_requested {
             return Err(StateConflict::WouldEmpty {
                 rows: self.rows.deleted,

@@ -3,6 +3,7 @@
 use super::{Fingerprint, StateConflict};
 use runi_model::contract::{Mask, PrivacyLabel};
 use runi_model::interval::Interval;
+use runi_model::ir::RecordFormat;
 use runi_model::types::DataType;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -14,6 +15,9 @@ pub struct DatasetLayout {
     /// The columns by which an upsert or a history identifies a row. Empty for other write modes.
     pub key: Vec<String>,
     pub partition: Vec<String>,
+    /// How the rows are encoded. A reader with another format cannot tell the columns apart.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub format: Option<RecordFormat>,
 }
 
 /// One column of a [`DatasetLayout`].
@@ -40,13 +44,13 @@ pub struct StoredColumn {
 /// The outputs of intervals that a full refresh has not replaced yet, if they are more sensitive
 /// than the new ones. Each has its own file or table, so no single commit can delete them all.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OutdatedIntervals {
+pub struct LabelPendingIntervals {
     pub intervals: BTreeSet<Interval>,
     /// Their layout. It means nothing if there are no intervals.
     pub layout: DatasetLayout,
 }
 
-impl OutdatedIntervals {
+impl LabelPendingIntervals {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.intervals.is_empty()
@@ -67,6 +71,32 @@ impl DatasetLayout {
         names.find_map(|name| self.column(name))
     }
 
+    /// Gives these labels to a column that was stored without a mask, at a time when nobody knew
+    /// that its values are sensitive.
+    pub fn label_unmasked(&mut self, name: &str, labels: &BTreeSet<PrivacyLabel>) {
+        for column in &mut self.columns {
+            if column.name == name && column.mask.is_none() && column.labels.is_empty() {
+                column.labels.clone_from(labels);
+            }
+        }
+    }
+
+    pub(super) fn without_masks(&self) -> Self {
+        let mut layout = self.clone();
+        for column in &mut layout.columns {
+            (column.mask, column.mask_key) = (None, None);
+        }
+        layout
+    }
+
+    /// The names of the columns whose values have labels.
+    pub fn labeled_columns(&self) -> impl Iterator<Item = &String> {
+        let columns = self.columns.iter();
+        columns
+            .filter(|column| !column.labels.is_empty())
+            .map(|column| &column.name)
+    }
+
     /// The names of the `planned` columns that the stored rows lack.
     #[must_use]
     pub fn added_columns<'a>(&self, planned: &'a Self) -> Vec<&'a str> {
@@ -84,7 +114,13 @@ impl DatasetLayout {
     /// # Errors
     /// If the key is narrower, or a mask or its key differs.
     pub fn check_compatible(&self, planned: &Self) -> Result<(), StateConflict> {
-        self.check_key(planned)?;
+        StateConflict::reject_all(self.conflicts(planned))
+    }
+
+    /// The reasons why [`DatasetLayout::check_compatible`] fails.
+    #[must_use]
+    pub fn conflicts(&self, planned: &Self) -> Vec<StateConflict> {
+        let mut conflicts = Vec::from_iter(self.check_key(planned).err());
 
         for column in &planned.columns {
             let Some(stored) = self.predecessor(column) else {
@@ -92,23 +128,21 @@ impl DatasetLayout {
             };
 
             let name = column.name.clone();
-            if stored.mask.is_none() && column.mask.is_some() {
-                return Err(StateConflict::MaskAdded { column: name });
-            }
-            if stored.mask != column.mask {
-                return Err(StateConflict::MaskChanged { column: name });
-            }
             let keys = stored.mask_key.zip(column.mask_key);
-            if keys.is_some_and(|(stored, planned)| stored != planned) {
-                return Err(StateConflict::MaskKeyChanged { column: name });
+            if stored.mask.is_none() && column.mask.is_some() {
+                conflicts.push(StateConflict::MaskAdded { column: name });
+            } else if stored.mask != column.mask {
+                conflicts.push(StateConflict::MaskChanged { column: name });
+            } else if keys.is_some_and(|(stored, planned)| stored != planned) {
+                conflicts.push(StateConflict::MaskKeyChanged { column: name });
             }
         }
 
-        Ok(())
+        conflicts
     }
 
     /// Rows that are unique by a key are also unique by any wider one.
-    fn check_key(&self, planned: &Self) -> Result<(), StateConflict> {
+    pub(super) fn check_key(&self, planned: &Self) -> Result<(), StateConflict> {
         let planned_key: Vec<&String> = planned
             .key
             .iter()

@@ -18,57 +18,88 @@ mod guard;
 mod layout;
 mod plan;
 mod provenance;
+mod renames;
+mod restore;
+mod sharing;
 mod spec;
 #[cfg(test)]
 mod tests;
+mod times;
 mod tombstones;
 mod update;
+mod validation;
+mod words;
 
 pub use conflict::{StateConflict, StateNotice};
 pub use guard::{DeletePolicy, TargetChanges};
-pub use layout::{DatasetLayout, OutdatedIntervals, StoredColumn};
-pub use plan::{LoadAction, LoadPlan, Reconciled, ReplacedRows, RowIntegrity, StoredDataset};
-pub use provenance::{
-    Fingerprint, IntervalLoads, LOAD_COLUMN, LoadId, LoadRecord, StoredCheckpoint, WriterState,
+pub use layout::{DatasetLayout, LabelPendingIntervals, StoredColumn};
+pub use plan::{
+    IntervalSearch, LoadAction, LoadPlan, Reconciled, ReplacedRows, RowIntegrity, StoredDataset,
 };
+pub use provenance::{
+    Fingerprint, InputFingerprint, IntervalLoads, LOAD_COLUMN, LoadId, LoadRecord,
+    StoredCheckpoint, WriterState,
+};
+pub use renames::KnownWriter;
+pub use sharing::CopyOnWrite;
 pub use spec::{DatasetOwner, DatasetSpec, Resolution};
+pub use times::{ColumnChanges, RowTimes, TimeChange, TimeIndex, calendar_of};
 pub use tombstones::{StoredTombstones, TombstoneChange};
 pub use update::{StateUpdate, UpdateError};
+pub use validation::ValidationRecord;
+pub use words::{pack_words, unpack_words};
 
+use restore::Erasure;
+use runi_model::contract::PrivacyLabel;
 use runi_model::document::DocumentVersion;
-use runi_model::interval::Interval;
+use runi_model::interval::{Interval, Period};
+use runi_model::zone::Zone;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use uuid::Uuid;
+
+/// The version of the format of a [`DatasetState`].
+const FORMAT_VERSION: u32 = 1;
 
 /// Everything that Runi knows about the rows of one dataset. It holds no sensitive value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DatasetState {
-    version: DocumentVersion<1>,
+    version: DocumentVersion<FORMAT_VERSION>,
     /// Stays the same until the dataset is dropped.
     pub id: Uuid,
     pub owner: DatasetOwner,
     /// Increases by one with each commit.
     pub revision: u64,
-    /// Changes whenever the rows may have changed. An overwrite with the same bytes keeps it.
+    /// Changes whenever the rows may have changed. An overwrite with the same snapshot keeps it.
     pub data_version: Fingerprint,
     pub layout: DatasetLayout,
-    #[serde(default, skip_serializing_if = "OutdatedIntervals::is_empty")]
-    pub outdated: OutdatedIntervals,
+    /// The labels that each masked column had before its mask, by its name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    masked_labels: BTreeMap<String, BTreeSet<PrivacyLabel>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    erasure: Option<Erasure>,
+    #[serde(default, skip_serializing_if = "LabelPendingIntervals::is_empty")]
+    pub label_pending: LabelPendingIntervals,
     /// The columns that are null in some rows, because they were added after those were loaded.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    incomplete_columns: BTreeSet<String>,
+    pub incomplete_columns: BTreeSet<String>,
     /// The intervals whose own file or table dates from before the last full refresh.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    unrefreshed: BTreeSet<Interval>,
+    refresh_pending: BTreeSet<Interval>,
     /// The intervals that a full refresh, a restore or a truncation has undone, and that have not
     /// been loaded since, by writer ID.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub forgotten: BTreeMap<String, BTreeSet<Interval>>,
+    pub reload_pending: BTreeMap<String, BTreeSet<Interval>>,
     /// By writer ID; see [`DatasetSpec::writer`].
     pub writers: BTreeMap<String, WriterState>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tombstones: Option<StoredTombstones>,
+    /// The rules that all stored rows satisfy, if that is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub validation: Option<ValidationRecord>,
+    #[serde(default, skip_serializing_if = "TimeIndex::is_empty")]
+    pub times: TimeIndex,
     /// Whether there may be rows that no recorded load accounts for.
     pub has_untracked_rows: bool,
     /// The connector's description of the target after the last commit, from which it derives the
@@ -85,6 +116,14 @@ pub enum DamagedState {
     Checksum,
     #[error("it has an unknown format: {0}")]
     Format(#[from] serde_json::Error),
+    #[error("its state has format {0}, so a newer version of Runi wrote it; upgrade Runi")]
+    Newer(u32),
+}
+
+/// The part of a state that all formats have.
+#[derive(Deserialize)]
+struct StateHeader {
+    version: u32,
 }
 
 impl DatasetState {
@@ -105,10 +144,41 @@ impl DatasetState {
             .ok()
             .and_then(|text| text.split_once('\n'))
             .ok_or(DamagedState::Checksum)?;
-        if blake3::hash(json.as_bytes()).to_hex().as_str() != checksum {
+        let hash = blake3::hash(json.as_bytes());
+        // Git may have converted the line ending.
+        if hash.to_hex().as_str() != checksum.trim_end_matches('\r') {
             return Err(DamagedState::Checksum);
         }
 
-        Ok(serde_json::from_str(json)?)
+        sharing::parse_state(json, hash).map_err(|error| match serde_json::from_str(json) {
+            Ok(StateHeader { version }) if version > FORMAT_VERSION => DamagedState::Newer(version),
+            _ => DamagedState::Format(error),
+        })
+    }
+
+    /// As [`DatasetState::decode`], but returns `None` for a damaged state, which a run may replace.
+    ///
+    /// # Errors
+    /// If a later version of Runi wrote it. Such a state is intact, and must not be replaced.
+    pub fn decode_unless_damaged(bytes: &[u8]) -> io::Result<Option<Self>> {
+        match Self::decode(bytes) {
+            Ok(state) => Ok(Some(state)),
+            Err(DamagedState::Checksum | DamagedState::Format(_)) => Ok(None),
+            Err(newer @ DamagedState::Newer(_)) => {
+                Err(io::Error::new(io::ErrorKind::Unsupported, newer))
+            }
+        }
+    }
+
+    /// The period from the first to the last recorded interval of all writers, in UTC.
+    fn loaded_period(&self) -> Option<Period> {
+        let bounds = self.writers.values().flat_map(|writer| {
+            let intervals = &writer.intervals.0;
+            [intervals.first_key_value(), intervals.last_key_value()]
+        });
+        bounds
+            .flatten()
+            .map(|(interval, _)| interval.period(Zone::UTC))
+            .reduce(Period::hull)
     }
 }

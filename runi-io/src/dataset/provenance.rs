@@ -1,5 +1,8 @@
 //! The loads of each writer: which code and which inputs produced the stored rows.
 
+use super::CopyOnWrite;
+use super::{DatasetSpec, pack_words, unpack_words};
+use crate::sink::BatchIdentity;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use runi_model::interval::Interval;
@@ -19,9 +22,6 @@ pub const LOAD_COLUMN: &str = "_runi_load";
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Fingerprint(u64);
 
-/// The bits that [`Fingerprint::with_suffix`] replaces.
-const SUFFIX: u64 = (1 << 24) - 1;
-
 impl Fingerprint {
     /// Hashes a sequence of values. Their boundaries are part of the hash.
     #[must_use]
@@ -39,17 +39,10 @@ impl Fingerprint {
         Self(u64::from_be_bytes(first).max(1))
     }
 
-    /// Replaces the last 24 bits with those of `suffix`, so that one fingerprint identifies two
-    /// values, of which [`Fingerprint::has_same_prefix`] compares only the first.
+    /// The inverse of [`Fingerprint::to_bits`], for a number that is already a hash.
     #[must_use]
-    pub fn with_suffix(self, suffix: Self) -> Self {
-        Self(((self.0 & !SUFFIX) | (suffix.0 & SUFFIX)).max(1))
-    }
-
-    /// Whether the fingerprints are equal apart from their [suffixes](Fingerprint::with_suffix).
-    #[must_use]
-    pub fn has_same_prefix(self, other: Self) -> bool {
-        (self.0 & !SUFFIX) == (other.0 & !SUFFIX)
+    pub fn from_bits(bits: u64) -> Self {
+        Self(bits.max(1))
     }
 
     /// The fingerprint as a number, for sums that identify a set of values.
@@ -58,7 +51,9 @@ impl Fingerprint {
         self.0
     }
 
-    fn unpack(word: u64) -> Option<Self> {
+    /// The inverse of [`Fingerprint::to_bits`]. Zero stands for `None`.
+    #[must_use]
+    pub fn unpack(word: u64) -> Option<Self> {
         (word != 0).then_some(Self(word))
     }
 }
@@ -113,22 +108,80 @@ impl fmt::Display for LoadId {
     }
 }
 
+/// Identifies the versions of the inputs of a load. An interval has one hash for each kind of input,
+/// because their changes have different consequences.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InputFingerprint {
+    /// Changes with the upstream loads that have touched the interval. Without an interval, it
+    /// covers all inputs.
+    pub certain: Fingerprint,
+    /// Changes with whatever may have touched the interval, such as an edit by another tool.
+    pub possible: u32,
+    /// Changes with the inputs that all intervals share, such as lookup tables.
+    pub shared: u32,
+}
+
+impl From<Fingerprint> for InputFingerprint {
+    fn from(certain: Fingerprint) -> Self {
+        Self {
+            certain,
+            ..Self::default()
+        }
+    }
+}
+
 /// The provenance of one successful load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoadRecord {
-    /// See [`DatasetSpec::code`](super::DatasetSpec::code).
+    /// See [`DatasetSpec::code`].
     pub code: Fingerprint,
     /// Of [`BatchRecord::inputs`](runi_model::record::BatchRecord::inputs). `None` if a source does
     /// not report what it has read.
     pub inputs: Option<Fingerprint>,
-    /// Of [`BatchRecord::scenario`](runi_model::record::BatchRecord::scenario).
+    /// Of [`BatchRecord::contents`](runi_model::record::BatchRecord::contents). `None` for an
+    /// interval, which replaces its own rows anyway.
+    pub contents: Option<Fingerprint>,
+    /// See [`BatchIdentity::input_bytes`]. `None` for an interval.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub input_bytes: Option<Fingerprint>,
+    /// Of [`BatchRecord::scenario`](runi_model::record::BatchRecord::scenario) and the mask keys.
     pub scenario: Option<Fingerprint>,
-    /// See [`BatchIdentity::input_versions`](crate::sink::BatchIdentity::input_versions).
-    pub input_versions: Option<Fingerprint>,
+    /// See [`BatchIdentity::input_versions`].
+    pub input_versions: Option<InputFingerprint>,
     /// Of the digest of the written rows. Downstream intervals depend on it.
     pub output: Fingerprint,
+    /// Identifies the batch for its readers. It survives a retry or an edit that writes other bytes
+    /// for the same inputs, and new inputs that result in the same snapshot.
+    pub origin: Fingerprint,
     /// The number of rows written.
     pub rows: u64,
+}
+
+impl LoadRecord {
+    /// Whether `batch` has the bytes of this load, and is only new because a variable or the path
+    /// of an input differs.
+    #[must_use]
+    pub fn differs_only_in_parameters(&self, batch: &BatchIdentity) -> bool {
+        let contents = batch
+            .identity
+            .as_ref()
+            .map(|identity| Fingerprint::of([&identity.contents]));
+
+        self.input_bytes.is_some()
+            && self.input_bytes == batch.input_bytes
+            && contents.is_some()
+            && self.contents != contents
+    }
+
+    /// Whether both loads have processed the same batch, even if the states of its upstream datasets
+    /// were missing for one of them.
+    pub(super) fn has_same_inputs(&self, other: &Self) -> bool {
+        let is_equal = |own: Option<Fingerprint>, other| own.is_some() && own == other;
+
+        is_equal(self.inputs, other.inputs)
+            || is_equal(self.inputs, other.contents)
+            || is_equal(self.contents, other.inputs)
+    }
 }
 
 /// A checkpoint of `since=` or of a stream. Only the engine interprets its bytes.
@@ -153,6 +206,8 @@ pub struct WriterState {
     pub last: Option<(LoadId, LoadRecord)>,
     pub intervals: IntervalLoads,
     /// The intervals after which an earlier one was upserted, which may have replaced their rows.
+    /// If the scenario reads its own output, any load of an earlier interval counts, because they
+    /// were computed without it.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub overwritten: BTreeSet<Interval>,
     /// The time zone of the intervals, as of the latest load. `None` is UTC.
@@ -160,9 +215,17 @@ pub struct WriterState {
     pub zone: Option<Zone>,
     pub checkpoint: Option<StoredCheckpoint>,
     /// The latest commit of rows that belong to no batch, such as those of a replay.
-    pub(super) last_supplement: Option<Uuid>,
+    pub(super) last_ad_hoc_load: Option<Uuid>,
     /// Whether an incremental load has kept rows that earlier code produced.
     pub has_rows_of_older_code: bool,
+    /// Whether the checkpoint skips input that only earlier code has processed.
+    pub needs_reread: bool,
+    /// The [`DatasetSpec::key_origin`] that all of its loads have had, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) key_origin: Option<Fingerprint>,
+    /// The columns by which its rows are unique. Empty if they may have duplicates.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) unique_key: Vec<String>,
     /// Whether the rows were rolled back or replaced after this writer's last load.
     pub(super) has_diverged: bool,
     /// Whether the rows of some intervals lack their [`LoadId`], because they were upserted or
@@ -171,6 +234,27 @@ pub struct WriterState {
 }
 
 impl WriterState {
+    /// The latest load of each interval, and the latest one without an interval.
+    pub fn loads(&self) -> impl Iterator<Item = &LoadRecord> {
+        self.intervals.0.values().chain(self.load_of(None))
+    }
+
+    /// The latest load of an interval, or with `None`, the latest load without one.
+    #[must_use]
+    pub fn load_of(&self, interval: Option<Interval>) -> Option<&LoadRecord> {
+        match interval {
+            Some(interval) => self.intervals.0.get(&interval),
+            None => self.last.as_ref().map(|(_, record)| record),
+        }
+    }
+
+    /// Whether reading the sources from the start replaces or deletes each row of earlier code.
+    /// Otherwise, a row stays if `spec` filters it out or gives it another key.
+    #[must_use]
+    pub fn is_rebuilt_by_reread(&self, spec: &DatasetSpec) -> bool {
+        spec.key_origin.is_some() && self.key_origin == spec.key_origin
+    }
+
     pub(super) fn new(seed: Fingerprint) -> Self {
         Self {
             scenario: String::new(),
@@ -181,8 +265,11 @@ impl WriterState {
             overwritten: BTreeSet::new(),
             zone: None,
             checkpoint: None,
-            last_supplement: None,
+            last_ad_hoc_load: None,
             has_rows_of_older_code: false,
+            needs_reread: false,
+            key_origin: None,
+            unique_key: Vec::new(),
             has_diverged: false,
             has_untagged_intervals: false,
         }
@@ -195,6 +282,7 @@ impl WriterState {
         self.overwritten.clear();
         self.checkpoint = None;
         self.has_rows_of_older_code = false;
+        self.needs_reread = false;
         self.has_diverged = false;
         self.has_untagged_intervals = false;
     }
@@ -202,45 +290,53 @@ impl WriterState {
 
 /// The latest load of each interval. Consecutive intervals of the same code are stored as one range.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct IntervalLoads(pub BTreeMap<Interval, LoadRecord>);
+pub struct IntervalLoads(pub CopyOnWrite<BTreeMap<Interval, LoadRecord>>);
 
 /// The number of big-endian words per interval in [`PackedRange::loads`].
-const WORDS: usize = 5;
+const WORDS: usize = 6;
 
 #[derive(Serialize, Deserialize)]
 struct PackedRange {
     first: Interval,
     code: Fingerprint,
-    /// The other fields of each [`LoadRecord`], in the order of their declaration.
+    /// For each [`LoadRecord`]: `inputs`, `scenario`, two words of `input_versions`, `output` and `rows`.
     #[serde(with = "base64_bytes")]
     loads: Vec<u8>,
+    /// Each [`LoadRecord::origin`] that differs from its `inputs`, by position in the range.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    origins: BTreeMap<usize, Fingerprint>,
 }
 
 impl Serialize for IntervalLoads {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut ranges: Vec<PackedRange> = Vec::new();
         let mut expected = None;
-        for (interval, load) in &self.0 {
+        for (interval, load) in &*self.0 {
             if expected != Some((*interval, load.code)) {
                 ranges.push(PackedRange {
                     first: *interval,
                     code: load.code,
                     loads: Vec::new(),
+                    origins: BTreeMap::new(),
                 });
             }
             expected = Some((interval.next(), load.code));
 
+            let versions = load.input_versions.unwrap_or_default();
             let words: [u64; WORDS] = [
                 load.inputs.unwrap_or_default().0,
                 load.scenario.unwrap_or_default().0,
-                load.input_versions.unwrap_or_default().0,
+                versions.certain.0,
+                u64::from(versions.possible) << 32 | u64::from(versions.shared),
                 load.output.0,
                 load.rows,
             ];
             if let Some(range) = ranges.last_mut() {
-                range
-                    .loads
-                    .extend_from_slice(words.map(u64::to_be_bytes).as_flattened());
+                if load.origin != load.inputs.unwrap_or_default() {
+                    let position = range.loads.len() / (WORDS * 8);
+                    range.origins.insert(position, load.origin);
+                }
+                pack_words(&mut range.loads, words);
             }
         }
 
@@ -252,20 +348,27 @@ impl<'de> Deserialize<'de> for IntervalLoads {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let mut loads = Vec::new();
         for range in Vec::<PackedRange>::deserialize(deserializer)? {
-            if range.loads.len() % (WORDS * 8) != 0 {
-                return Err(D::Error::custom("a range of intervals is truncated"));
-            }
+            let packed = unpack_words::<WORDS>(&range.loads)
+                .ok_or_else(|| D::Error::custom("a range of intervals is truncated"))?;
 
             let mut interval = range.first;
-            for words in range.loads.as_chunks::<8>().0.as_chunks::<WORDS>().0 {
-                let [inputs, scenario, input_versions, output, rows] =
-                    words.map(u64::from_be_bytes);
+            for (position, words) in packed.enumerate() {
+                let [inputs, scenario, certain, other_versions, output, rows] = words;
+                let input_versions = Fingerprint::unpack(certain).map(|certain| InputFingerprint {
+                    certain,
+                    possible: (other_versions >> 32) as u32,
+                    shared: other_versions as u32,
+                });
+
                 let load = LoadRecord {
                     code: range.code,
                     inputs: Fingerprint::unpack(inputs),
+                    contents: None,
+                    input_bytes: None,
                     scenario: Fingerprint::unpack(scenario),
-                    input_versions: Fingerprint::unpack(input_versions),
+                    input_versions,
                     output: Fingerprint(output),
+                    origin: *range.origins.get(&position).unwrap_or(&Fingerprint(inputs)),
                     rows,
                 };
                 loads.push((interval, load));
@@ -273,7 +376,8 @@ impl<'de> Deserialize<'de> for IntervalLoads {
             }
         }
 
-        Ok(Self(loads.into_iter().collect()))
+        let loads: BTreeMap<Interval, LoadRecord> = loads.into_iter().collect();
+        Ok(Self(loads.into()))
     }
 }
 

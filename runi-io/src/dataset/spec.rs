@@ -1,10 +1,13 @@
 //! What a run intends to store in a dataset.
 
 use super::{DatasetLayout, DeletePolicy, Fingerprint, LoadId};
+use runi_model::contract::PrivacyLabel;
 use runi_model::interval::Interval;
 use runi_model::ir::WriteMode;
 use runi_model::zone::Zone;
 use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// The name of a dataset, and who writes it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,6 +27,9 @@ pub enum Resolution {
     Adopt,
     /// `--full-refresh`: deletes all rows and checkpoints in the same commit.
     FullRefresh,
+    /// Only reads the state, as a status report does. No difference is an error, and none is
+    /// resolved: a load is planned as with [`Resolution::Strict`].
+    Inspect,
 }
 
 /// One sink of one run, in the terms of [`DatasetState`](super::DatasetState).
@@ -37,10 +43,22 @@ pub struct DatasetSpec {
     /// The stored writer whose loads this one takes over with `--adopt`; see
     /// [`StoredDataset::former_writer`](super::StoredDataset::former_writer).
     pub former_writer: Option<String>,
+    /// The slugs of all scenarios in the workspace, if they are known. Only planning needs them.
+    #[serde(skip)]
+    pub scenarios: Option<Arc<BTreeSet<String>>>,
     /// The digest of the scenario and its contracts, before an interval is bound.
     pub code: Fingerprint,
     pub layout: DatasetLayout,
+    /// The labels that the masks of the sink remove, by column.
+    pub masked_labels: BTreeMap<String, BTreeSet<PrivacyLabel>>,
     pub mode: WriteMode,
+    /// Whether the sink receives the invalid rows of its scenario.
+    pub is_quarantine: bool,
+    /// A key of the contract, by which the rows of one load are unique. Empty if there is none.
+    pub contract_key: Vec<String>,
+    /// Identifies the source columns that the key is copied from. Set only if each key that the
+    /// source delivers is either written or retracted.
+    pub key_origin: Option<Fingerprint>,
     /// The interval that the run loads. `None` for a replay, whose rows replace nothing.
     pub interval: Option<Interval>,
     /// The time zone of the scenario's intervals. `None` is UTC.
@@ -70,9 +88,14 @@ impl DatasetSpec {
             scenario: String::new(),
             writer: String::new(),
             former_writer: None,
+            scenarios: None,
             code: Fingerprint::default(),
             layout: DatasetLayout::default(),
+            masked_labels: BTreeMap::new(),
             mode,
+            is_quarantine: false,
+            contract_key: Vec::new(),
+            key_origin: None,
             interval: None,
             zone: None,
             is_per_interval: false,
@@ -113,21 +136,42 @@ impl DatasetSpec {
         needs_tags && self.interval.is_some()
     }
 
+    /// Whether the load upserts by a key, and so keeps each earlier row whose key it lacks.
+    #[must_use]
+    pub fn upserts_without_interval(&self) -> bool {
+        matches!(self.mode, WriteMode::Replace { .. })
+            && self.mode.is_incremental()
+            && !self.layout.key.is_empty()
+            && self.interval.is_none()
+    }
+
+    /// Whether the workspace has a scenario with this slug. `None` if that is unknown.
+    pub(super) fn has_scenario(&self, slug: &str) -> Option<bool> {
+        self.scenarios.as_ref().map(|slugs| slugs.contains(slug))
+    }
+
     /// Whether a writer whose loads are in doubt may start over, on top of the stored rows.
     pub(super) fn can_reload(&self) -> bool {
         self.is_idempotent() && !self.needs_checkpoint
     }
 
-    /// Whether the sink only collects whatever rows come next, as a quarantine does.
-    pub(super) fn only_collects(&self) -> bool {
-        self.mode == WriteMode::Append && self.deletes == DeletePolicy::UNRESTRICTED
+    /// Whether the sink appends its rows even if they may duplicate those of earlier loads.
+    pub(super) fn tolerates_duplicates(&self) -> bool {
+        self.mode == WriteMode::Append && (self.is_quarantine || self.is_anonymous())
+    }
+
+    /// The columns by which the writer's rows are unique after this load. Empty if there are none.
+    pub(super) fn unique_key(&self) -> &[String] {
+        if self.layout.key.is_empty() && !self.mode.is_incremental() {
+            &self.contract_key
+        } else {
+            &self.layout.key
+        }
     }
 
     /// Whether a load replaces the rows with its keys, even if they are newer.
     pub(super) fn last_write_wins(&self) -> bool {
-        matches!(self.mode, WriteMode::Replace { order: None, .. })
-            && !self.layout.key.is_empty()
-            && !self.is_per_interval
+        self.mode.is_unordered_replace() && !self.layout.key.is_empty() && !self.is_per_interval
     }
 
     /// Whether loading the same input twice leaves the same rows.

@@ -8,6 +8,7 @@ use runi_model::ir::WriteMode;
 use runi_model::record::{BatchRecord, RowChanges};
 use runi_model::types::DataType;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 const SINK: &str = "rows";
 const ADDS: Option<LoadAction> = Some(LoadAction::Write(ReplacedRows::None));
@@ -112,6 +113,45 @@ fn a_load_fails_if_the_tombstones_have_changed_since_it_read_them() {
     assert_eq!(table.load(&spec, &deleting("b", found)), ADDS);
 }
 
+#[test]
+fn a_batch_with_all_changes_needs_no_expired_tombstones() {
+    let (table, spec) = (Table::default(), merge(&["id"]));
+    let mut late = BatchIdentity {
+        tombstones: Some(TombstoneChange {
+            found: None,
+            next: None,
+            conflict: Some(StateConflict::TombstonesExpired),
+            original_rows: None,
+        }),
+        ..resumed("a", NO_CHECKPOINT, NO_CHECKPOINT, Some(1))
+    };
+    let conflict = table.plan(&spec, &late, 2).err();
+    assert_eq!(conflict, Some(StateConflict::TombstonesExpired));
+
+    late.checkpoint.as_mut().unwrap().has_all_changes = true;
+    assert!(table.plan(&spec, &late, 2).is_ok());
+}
+
+#[test]
+fn an_empty_batch_does_not_make_the_last_one_new() {
+    let (mut table, spec) = (Table::default(), append("load"));
+    table.load(&spec, &batch("a"));
+    assert_eq!(table.load_rows(&spec, &batch("empty"), 0), Ok(None));
+    assert_eq!(table.load(&spec, &batch("a")), None);
+
+    // An edit that first sees an empty batch still replaces the rows of the last one.
+    let mut changed = edited(spec.clone());
+    let action = table.load_rows(&changed, &batch_of("empty", "second"), 0);
+    assert_eq!(action, Ok(Some(LoadAction::RecordOnly)));
+
+    changed.layout = layout(&["id", "line", "note"], &[]);
+    let action = table.load_rows(&changed, &batch_of("empty", "second"), 0);
+    assert_eq!(action, Ok(ADDS));
+
+    let action = table.load(&changed, &batch_of("a", "second"));
+    assert_eq!(action, replaces_last(&spec));
+}
+
 fn column(name: &str) -> StoredColumn {
     StoredColumn {
         name: name.to_owned(),
@@ -132,6 +172,7 @@ fn layout(columns: &[&str], key: &[&str]) -> DatasetLayout {
         columns: columns.iter().map(|name| column(name)).collect(),
         key: names(key),
         partition: Vec::new(),
+        format: None,
     }
 }
 
@@ -204,6 +245,7 @@ fn batch_of(inputs: &str, scenario: &str) -> BatchIdentity {
     BatchIdentity {
         identity: Some(BatchRecord {
             inputs: inputs.to_owned(),
+            contents: inputs.to_owned(),
             scenario: scenario.to_owned(),
         }),
         ..BatchIdentity::default()
@@ -221,9 +263,9 @@ fn forced(inputs: &str) -> BatchIdentity {
     }
 }
 
-fn supplement() -> BatchIdentity {
+fn ad_hoc_batch() -> BatchIdentity {
     BatchIdentity {
-        is_supplement: true,
+        is_ad_hoc: true,
         ..BatchIdentity::default()
     }
 }
@@ -236,6 +278,7 @@ fn resumed(inputs: &str, start: i64, found: i64, next: Option<i64>) -> BatchIden
             start,
             found: [(SINK.to_owned(), found)].into(),
             reads_all: false,
+            has_all_changes: false,
             is_idle: next.is_none(),
             is_stream: false,
             next: next.map(|id| StoredCheckpoint {
@@ -280,6 +323,8 @@ mod encoding {
             &DatasetState::decode(text.as_bytes()).unwrap(),
             table.state()
         );
+        let converted = text.replace('\n', "\r\n");
+        DatasetState::decode(converted.as_bytes()).unwrap();
         assert!(!text.contains('\0'), "databases cannot store it as text");
         for at in 0..text.len() {
             let mut damaged = text.clone().into_bytes();
@@ -301,7 +346,9 @@ mod encoding {
         let text = format!("{}\n{json}", blake3::hash(json.as_bytes()).to_hex());
 
         let error = DatasetState::decode(text.as_bytes()).unwrap_err();
-        assert!(matches!(error, DamagedState::Format(_)), "{error}");
+        assert!(matches!(error, DamagedState::Newer(2)), "{error}");
+        assert!(DatasetState::decode_unless_damaged(text.as_bytes()).is_err());
+        assert_eq!(DatasetState::decode_unless_damaged(b"x").unwrap(), None);
     }
 
     #[test]
@@ -309,9 +356,16 @@ mod encoding {
         let load = |code: &str, rows: u64| LoadRecord {
             code: Fingerprint::of([code]),
             inputs: Some(Fingerprint::of([rows.to_string()])),
+            contents: None,
+            input_bytes: None,
             scenario: None,
-            input_versions: (rows > 1).then(|| Fingerprint::of(["versions"])),
+            input_versions: (rows > 1).then(|| InputFingerprint {
+                certain: Fingerprint::of(["versions"]),
+                possible: u32::MAX,
+                shared: 7,
+            }),
             output: Fingerprint::of(["output"]),
+            origin: Fingerprint::of([rows.min(1).to_string()]),
             rows,
         };
         let loads = [
@@ -322,11 +376,8 @@ mod encoding {
             ("2026-01-05", load("b", 4)),
             ("2026-02", load("b", 5)),
         ];
-        let loads = IntervalLoads(
-            loads
-                .map(|(interval, load)| (interval.parse::<Interval>().unwrap(), load))
-                .into(),
-        );
+        let loads = loads.map(|(interval, load)| (interval.parse::<Interval>().unwrap(), load));
+        let loads = IntervalLoads(BTreeMap::from(loads).into());
 
         let mut json = serde_json::to_value(&loads).unwrap();
         let ranges = json.as_array().unwrap().iter();
@@ -378,10 +429,36 @@ mod layouts {
                 planned: names(&key),
             };
             assert_eq!(table.conflict(&merge(&key), &batch("c")), expected);
+
+            let adopted = resolving(Resolution::Adopt, merge(&key));
+            assert_eq!(table.conflict(&adopted, &batch("c")), expected);
+        }
+    }
+
+    #[test]
+    fn a_new_key_needs_rows_that_are_known_to_be_unique() {
+        let with_contract_key = |spec| DatasetSpec {
+            contract_key: names(&["id"]),
+            ..spec
+        };
+        let upsert = edited(merge(&["id"]));
+
+        for spec in [with_contract_key(append("load")), overwrite()] {
+            let mut table = Table::default();
+            table.load(&spec, &batch("a"));
+            let key = names(&["id"]);
+            assert_eq!(
+                table.conflict(&upsert, &batch("b")),
+                StateConflict::KeyAdded { key }
+            );
+
+            table.load(&resolving(Resolution::Adopt, upsert.clone()), &batch("b"));
+            assert_eq!(table.load(&upsert, &batch("c")), ADDS);
         }
 
-        table.load(&resolving(Resolution::Adopt, merge(&["id"])), &batch("c"));
-        assert_eq!(table.load(&merge(&["id"]), &batch("d")), ADDS);
+        let mut table = Table::default();
+        table.load(&with_contract_key(overwrite()), &batch("a"));
+        assert_eq!(table.load(&upsert, &batch("b")), ADDS);
     }
 
     #[test]
@@ -519,12 +596,12 @@ mod layouts {
 
         let refresh = resolving(Resolution::FullRefresh, own_file(1));
         table.load(&refresh, &batch("a"));
-        let outdated = &table.state().outdated;
+        let outdated = &table.state().label_pending;
         assert_eq!(outdated.intervals.first(), own_file(2).interval.as_ref());
         assert!(!outdated.layout.columns[0].labels.is_empty());
 
         table.load(&own_file(2), &batch("b"));
-        assert!(table.state().outdated.is_empty());
+        assert!(table.state().label_pending.is_empty());
     }
 
     #[test]
@@ -592,7 +669,7 @@ mod batches {
         table.load(&spec, &batch("a"));
         let data_version = table.state().data_version;
         let touched = BatchIdentity {
-            input_versions: Some(Fingerprint::of(["touched"])),
+            input_versions: Some(Fingerprint::of(["touched"]).into()),
             ..batch("a")
         };
 
@@ -623,14 +700,15 @@ mod batches {
 
         for spec in [append("load"), overwrite()] {
             let mut table = Table::default();
-            let actions = [batch("a"), batch("a"), forced("a"), batch_of("a", "second")]
+            let edited = batch_of("a", "second");
+            let actions = [batch("a"), batch("a"), forced("a"), edited, batch("b")]
                 .map(|batch| table.load(&spec, &reading(batch)));
-            assert_eq!(actions, [ADDS, None, None, ADDS]);
+            assert_eq!(actions, [ADDS, None, None, None, ADDS]);
         }
     }
 
     #[test]
-    fn a_supplement_is_always_written_and_changes_no_load() {
+    fn an_ad_hoc_load_is_always_written_and_changes_no_load() {
         let spec = append("load");
         let mut table = checkpointed(&spec);
         let last = table.writer(&spec).last;
@@ -639,7 +717,7 @@ mod batches {
             spec.clone(),
             resolving(Resolution::FullRefresh, spec.clone()),
         ] {
-            assert_eq!(table.load(&spec, &supplement()), ADDS);
+            assert_eq!(table.load(&spec, &ad_hoc_batch()), ADDS);
         }
         assert_eq!(table.writer(&spec).last, last);
         assert_eq!(table.checkpoint(&spec), Some(2));
@@ -755,13 +833,14 @@ mod changed_scenarios {
         };
         let mut table = Table::default();
         table.load(&merge(&["id"]), &batch("a"));
-        table.load(&with_region(&["id"]), &batch("b"));
 
+        let wider = with_region(&["id", "region"]);
         let column = "region".to_owned();
-        assert_eq!(
-            table.conflict(&with_region(&["id", "region"]), &batch("c")),
-            StateConflict::KeyIncomplete { column }
-        );
+        let expected = StateConflict::KeyIncomplete { column };
+        assert_eq!(table.conflict(&wider, &batch("b")), expected);
+
+        table.load(&with_region(&["id"]), &batch("b"));
+        assert_eq!(table.conflict(&wider, &batch("c")), expected);
     }
 
     #[test]
@@ -787,7 +866,7 @@ mod changed_scenarios {
     fn an_upsert_of_other_rows_is_not_a_repeated_batch() {
         let (mut table, spec) = (Table::default(), merge(&["id"]));
         let at_version = |version: &str| BatchIdentity {
-            input_versions: Some(Fingerprint::of([version])),
+            input_versions: Some(Fingerprint::of([version]).into()),
             ..batch("a")
         };
         table.load(&spec, &at_version("1"));
@@ -875,8 +954,12 @@ mod checkpoints {
 
     #[test]
     fn rows_of_older_code_stay_until_they_are_reread_or_adopted() {
-        let spec = edited(merge(&["id"]));
-        let mut table = checkpointed(&merge(&["id"]));
+        let original = DatasetSpec {
+            key_origin: Some(Fingerprint::of(["id"])),
+            ..merge(&["id"])
+        };
+        let spec = edited(original.clone());
+        let mut table = checkpointed(&original);
         table.load_rows(&spec, &resumed("", 2, 2, None), 0).unwrap();
         table.load(&spec, &resumed("c", 2, 2, Some(3)));
         assert!(table.writer(&spec).has_rows_of_older_code);
@@ -889,6 +972,41 @@ mod checkpoints {
             table.load(resolved, &batch);
             assert!(!table.writer(&spec).has_rows_of_older_code);
         }
+    }
+
+    #[test]
+    fn a_reread_keeps_rows_of_older_code_unless_their_keys_have_the_same_origin() {
+        let with_origin = |origin: Option<&str>| DatasetSpec {
+            key_origin: origin.map(|origin| Fingerprint::of([origin])),
+            ..merge(&["id"])
+        };
+        let mut reread = resumed("all", NO_CHECKPOINT, 2, Some(3));
+        reread.checkpoint.as_mut().unwrap().reads_all = true;
+
+        for (before, after) in [(None, None), (None, Some("a")), (Some("a"), Some("b"))] {
+            let mut table = checkpointed(&with_origin(before));
+            let spec = edited(with_origin(after));
+            table.load(&spec, &reread);
+
+            let writer = table.writer(&spec);
+            assert!(writer.has_rows_of_older_code && !writer.needs_reread);
+            assert!(!writer.is_rebuilt_by_reread(&spec));
+        }
+    }
+
+    #[test]
+    fn a_renamed_scenario_continues_the_loads_of_its_own_environment() {
+        let in_environment = |environment: &str, scenario: &str| DatasetSpec {
+            scenario: scenario.to_owned(),
+            writer: format!("shop\0{environment}\0{scenario}"),
+            ..append("load")
+        };
+        let mut table = checkpointed(&in_environment("eu", "load"));
+        let first = resumed("c", NO_CHECKPOINT, NO_CHECKPOINT, Some(7));
+        table.load(&in_environment("us", "load"), &first);
+
+        assert_eq!(table.checkpoint(&in_environment("us", "renamed")), Some(7));
+        assert_eq!(table.checkpoint(&in_environment("eu", "renamed")), Some(2));
     }
 }
 
@@ -956,6 +1074,22 @@ mod guard {
         assert_eq!(check(&spec, &other), Err(StateConflict::IntervalsOverlap));
         assert_eq!(check(&unrestricted(spec), &other), Ok(()));
         assert_eq!(check(&during("2026-01-01", merge(&["id"])), &other), Ok(()));
+    }
+
+    #[test]
+    fn allowing_deletes_does_not_make_a_sink_a_quarantine() {
+        let spec = unrestricted(append("load"));
+        let mut table = checkpointed(&spec);
+        assert_eq!(
+            table.conflict(&spec, &batch("c")),
+            StateConflict::BatchingChanged
+        );
+
+        let quarantine = DatasetSpec {
+            is_quarantine: true,
+            ..spec
+        };
+        assert_eq!(table.load(&quarantine, &batch("c")), ADDS);
     }
 
     #[test]
@@ -1069,6 +1203,7 @@ mod writers {
         let table = checkpointed(&append("load"));
         let mut elsewhere = renamed(&append("load"));
         elsewhere.owner.workspace = "other".to_owned();
+        elsewhere.writer = elsewhere.writer.replacen("shop", "other", 1);
 
         for spec in [append("import"), elsewhere] {
             let scenario = "load".to_owned();
@@ -1083,29 +1218,112 @@ mod writers {
     #[test]
     fn a_new_writer_must_adopt_one_that_may_be_its_earlier_name() {
         let table = checkpointed(&append("load"));
-        let slugs = BTreeSet::from(["import".to_owned()]);
         let other_environment = DatasetSpec {
             writer: "shop\0prod\0load".to_owned(),
             ..edited(append("load"))
         };
 
         for spec in [append("import"), other_environment] {
+            let spec = among(&["import"], spec);
             let writers = names(&["shop/dev/load"]);
             assert_eq!(
-                table.0.former_writer(&spec, Some(&slugs)),
+                table.0.former_writer(&spec),
                 Err(StateConflict::NewWriter { writers })
             );
 
             let mut spec = resolving(Resolution::Adopt, spec);
-            spec.former_writer = table.0.former_writer(&spec, Some(&slugs)).unwrap();
+            spec.former_writer = table.0.former_writer(&spec).unwrap();
             let mut adopted = table.clone();
             assert_eq!(adopted.load(&spec, &resumed("c", 2, 2, Some(3))), ADDS);
             assert_eq!(adopted.state().writers.len(), 1);
         }
 
-        let both = BTreeSet::from(["import".to_owned(), "load".to_owned()]);
-        let second = append("import");
-        assert_eq!(table.0.former_writer(&second, Some(&both)), Ok(None));
+        let second = among(&["import", "load"], append("import"));
+        assert_eq!(table.0.former_writer(&second), Ok(None));
+    }
+
+    #[test]
+    fn adopting_a_writer_hides_no_other_conflict() {
+        let mut table = checkpointed(&append("load"));
+        table.0.integrity = RowIntegrity::Diverged;
+        let mut spec = among(&["import"], append("import"));
+        spec.layout.columns[0].mask = Some(Mask::Hash);
+
+        let column = "id".to_owned();
+        let conflicts = [StateConflict::MaskAdded { column }, StateConflict::Diverged];
+        let writers = names(&["shop/dev/load"]);
+        let mut expected = conflicts.to_vec();
+        expected.push(StateConflict::NewWriter { writers });
+        assert_eq!(
+            table.0.former_writer(&spec),
+            Err(StateConflict::Several(expected))
+        );
+
+        let mut spec = resolving(Resolution::Adopt, spec);
+        spec.former_writer = table.0.former_writer(&spec).unwrap();
+        let writer = "shop/dev/load".to_owned();
+        let mut expected = conflicts.map(StateNotice::Adopted).to_vec();
+        expected.push(StateNotice::WriterAdopted { writer });
+        assert_eq!(table.notices(&spec), expected);
+    }
+
+    #[test]
+    fn the_intervals_of_an_earlier_name_stay_recorded() {
+        let first = during("2026-01-01", merge(&["id"]));
+        let moved = |scenario: &str| {
+            let mut spec = edited(first.clone());
+            spec.owner.workspace = "other".to_owned();
+            spec.scenario = scenario.to_owned();
+            spec.writer = format!("other\0dev\0{scenario}");
+            spec
+        };
+        let mut loaded = Table::default();
+        loaded.load(&first, &batch("a"));
+        assert!(loaded.state().has_foreign_intervals(&moved("import")));
+
+        for spec in [among(&["import"], edited(renamed(&first))), moved("load")] {
+            let has_first = |table: &Table| {
+                let mut recorded = table.state().recorded_intervals(&spec);
+                recorded.any(|interval| Some(interval) == first.interval)
+            };
+            let mut table = loaded.clone();
+            assert!(has_first(&table) && !table.state().has_foreign_intervals(&spec));
+
+            let refresh = resolving(Resolution::FullRefresh, during("2026-01-02", spec.clone()));
+            table.load(&refresh, &batch("b"));
+            assert!(has_first(&table));
+        }
+    }
+
+    #[test]
+    fn a_writer_in_another_workspace_may_be_an_earlier_name() {
+        let table = checkpointed(&append("load"));
+        let mut spec = among(&["import"], append("import"));
+        spec.owner.workspace = "store".to_owned();
+        spec.writer = "store\0dev\0import".to_owned();
+
+        let writers = names(&["shop/dev/load"]);
+        assert_eq!(
+            table.0.former_writer(&spec),
+            Err(StateConflict::NewWriter { writers })
+        );
+    }
+
+    #[test]
+    fn a_copy_of_a_scenario_is_not_its_new_name() {
+        let table = checkpointed(&append("load"));
+        let copy = renamed(&append("load"));
+        let copy = among(&["load", &copy.scenario.clone()], copy);
+
+        assert_eq!(table.checkpoint(&copy), None);
+        assert_eq!(table.0.former_writer(&copy), Ok(None));
+    }
+
+    fn among(scenarios: &[&str], spec: DatasetSpec) -> DatasetSpec {
+        DatasetSpec {
+            scenarios: Some(Arc::new(BTreeSet::from_iter(names(scenarios)))),
+            ..spec
+        }
     }
 
     #[test]
@@ -1156,6 +1374,82 @@ mod divergence {
     }
 
     #[test]
+    fn only_an_adoption_repairs_a_table_with_erased_rows() {
+        let spec = merge(&["id"]);
+        for integrity in [
+            RowIntegrity::Modified,
+            RowIntegrity::Emptied,
+            RowIntegrity::Diverged,
+        ] {
+            let mut table = Table::default();
+            table.load(&spec, &batch("a"));
+            table.0.state.as_mut().unwrap().record_erasure();
+            assert_eq!(table.load(&spec, &batch("a")), None);
+
+            table.0.integrity = integrity;
+            let conflict = table.conflict(&spec, &batch("a"));
+            assert_eq!(conflict, StateConflict::ErasureUndone, "{integrity:?}");
+
+            let adopted = resolving(Resolution::Adopt, spec.clone());
+            assert_eq!(table.load(&adopted, &batch("a")), ADDS);
+            table.0.integrity = integrity;
+            assert_eq!(table.load(&spec, &batch("a")), ADDS);
+        }
+    }
+
+    #[test]
+    fn an_interval_whose_output_was_deleted_after_an_erasure_needs_an_adoption() {
+        let mut table = Table::default();
+        table.load(&day(1), &batch("a"));
+        table.load(&day(2), &batch("b"));
+
+        let state = table.0.state.as_mut().unwrap();
+        state.record_erasure();
+        let writer = state.writers.values_mut().next().unwrap();
+        writer.intervals.0.clear();
+
+        assert_eq!(table.load(&day(3), &batch("c")), ADDS);
+        let conflict = table.conflict(&day(1), &batch("a"));
+        assert_eq!(conflict, StateConflict::ErasureUndone);
+
+        table.load(&resolving(Resolution::Adopt, day(1)), &batch("a"));
+        assert_eq!(table.load(&day(2), &batch("b")), ADDS);
+    }
+
+    #[test]
+    fn a_restore_brings_back_the_labels_from_before_a_mask() {
+        let (mut plain, mut masked) = (merge(&["id"]), merge(&["id"]));
+        let labels = BTreeSet::from([PrivacyLabel::Pii("name".to_owned())]);
+        plain.layout.columns[1].labels = labels.clone();
+        masked.layout.columns[1].mask = Some(Mask::Hash);
+        let stored_labels = |table: &Table| {
+            let state = table.0.clone().with_restored_labels().state.unwrap();
+            state.layout.columns[1].labels.clone()
+        };
+
+        let mut table = Table::default();
+        table.load(&plain, &batch("a"));
+        let rewrite = DatasetSpec {
+            mode: WriteMode::OVERWRITE,
+            rewrites: Some(table.state().data_version),
+            ..masked.clone()
+        };
+        let plan = table.0.plan_rewrite(&rewrite).unwrap();
+        table.commit(&plan).unwrap();
+        table.load(&masked, &batch("b"));
+        assert!(stored_labels(&table).is_empty());
+
+        table.0.integrity = RowIntegrity::Diverged;
+        assert_eq!(stored_labels(&table), labels);
+        let column = "line".to_owned();
+        let conflict = table.conflict(&masked, &batch("c"));
+        assert_eq!(conflict, StateConflict::MaskUndone { column });
+
+        table.load(&resolving(Resolution::Adopt, masked), &batch("c"));
+        assert_eq!(stored_labels(&table), labels);
+    }
+
+    #[test]
     fn a_modified_table_keeps_its_checkpoint() {
         let spec = append("load");
         let mut table = checkpointed(&spec);
@@ -1170,7 +1464,6 @@ mod divergence {
         for (spec, integrity, action) in [
             (append("load"), RowIntegrity::Modified, recorded),
             (merge(&["id"]), RowIntegrity::Modified, ADDS),
-            (merge(&["id"]), RowIntegrity::Erased, recorded),
         ] {
             let mut table = Table::default();
             table.load(&spec, &batch("a"));
@@ -1213,6 +1506,7 @@ mod divergence {
 
         let upsert = merge(&["id"]);
         assert_eq!(restored(&upsert).notices(&upsert), [StateNotice::Reloaded]);
+        assert!(StateNotice::Reloaded.to_string().contains("stay missing"));
         assert_eq!(restored(&upsert).checkpoint(&upsert), None);
 
         let (spec, next) = (append("load"), resumed("c", 2, 2, Some(3)));

@@ -3,10 +3,11 @@
 //! An update is a function of the current state rather than a new value. So loads of different
 //! writers or intervals commute, and a connector can apply an update again after it lost a race.
 
+use super::times::TimedLoad;
 use super::{
-    DatasetLayout, DatasetSpec, DatasetState, DeletePolicy, Fingerprint, LoadId, LoadRecord,
-    OutdatedIntervals, Resolution, RowIntegrity, StateConflict, StoredCheckpoint, StoredDataset,
-    StoredTombstones, TargetChanges, TombstoneChange, WriterState,
+    DatasetLayout, DatasetSpec, DatasetState, Fingerprint, LabelPendingIntervals, LoadId,
+    LoadRecord, Resolution, RowIntegrity, RowTimes, StateConflict, StoredCheckpoint, StoredDataset,
+    StoredTombstones, TargetChanges, TimeIndex, TombstoneChange, ValidationRecord, WriterState,
 };
 use runi_model::document::DocumentVersion;
 use runi_model::ir::WriteMode;
@@ -33,15 +34,13 @@ pub(super) struct Baseline {
 
 impl Baseline {
     pub(super) fn choose(stored: &StoredDataset, spec: &DatasetSpec) -> Self {
-        // Two scenarios with the same code would write the same rows, so this is a rename.
         let former_writer = stored
             .state
             .iter()
-            .filter(|state| state.owner.workspace == spec.owner.workspace)
             .filter(|state| !state.writers.contains_key(&spec.writer))
-            .flat_map(|state| &state.writers)
-            .find(|(_, writer)| writer.code == spec.code && writer.scenario != spec.scenario)
-            .map(|(id, _)| id.clone());
+            .flat_map(DatasetState::known_writers)
+            .find(|writer| spec.is_renamed_from(*writer))
+            .map(|writer| writer.id.to_owned());
         let is_pending = |former: &String| {
             stored.state.as_ref().is_some_and(|state| {
                 state.writers.contains_key(former) && !state.writers.contains_key(&spec.writer)
@@ -62,6 +61,34 @@ impl Baseline {
     /// Whether the update changes more than its own load, and so commutes with no other commit.
     pub(super) fn is_exclusive(&self) -> bool {
         self.forgets_loads || self.has_diverged || self.is_adopted || self.former_writer.is_some()
+    }
+
+    /// Whether the rows may lack some loads of the stored `writer`.
+    pub(super) fn doubts_loads(&self, writer: Option<&WriterState>) -> bool {
+        !self.forgets_loads && writer.is_some_and(|writer| writer.has_diverged || self.has_diverged)
+    }
+
+    /// The layout of the stored rows, with the labels of all values that may lack a mask of `spec`.
+    pub(super) fn stored_layout(
+        &self,
+        state: Option<&DatasetState>,
+        spec: &DatasetSpec,
+    ) -> DatasetLayout {
+        let mut layout = match state {
+            Some(state) if self.has_diverged => state.restored_layout(),
+            Some(state) => state.layout.clone(),
+            // Without their state, nothing shows that the rows were masked.
+            None if self.has_diverged && self.keeps_layout => spec.layout.without_masks(),
+            None => DatasetLayout::default(),
+        };
+
+        for planned in &spec.layout.columns {
+            let name = layout.predecessor(planned).map(|it| it.name.clone());
+            if let (Some(name), Some(labels)) = (name, spec.masked_labels.get(&planned.name)) {
+                layout.label_unmasked(&name, labels);
+            }
+        }
+        layout
     }
 
     /// The stored tombstones, unless the table starts over.
@@ -129,8 +156,8 @@ pub(super) enum LoadChange {
         checkpoint: Option<StoredCheckpoint>,
         keeps_older_rows: bool,
     },
-    /// See [`BatchIdentity::is_supplement`](crate::sink::BatchIdentity::is_supplement).
-    Supplement,
+    /// See [`BatchIdentity::is_ad_hoc`](crate::sink::BatchIdentity::is_ad_hoc).
+    AdHoc,
     /// See [`DatasetSpec::rewrites`].
     Rewrite,
 }
@@ -141,7 +168,7 @@ struct Precondition {
     load: Option<LoadId>,
     record: Option<LoadRecord>,
     checkpoint: Option<i64>,
-    supplement: Option<Uuid>,
+    ad_hoc_load: Option<Uuid>,
 }
 
 impl Precondition {
@@ -151,8 +178,8 @@ impl Precondition {
         };
 
         match (change, spec.interval) {
-            (LoadChange::Supplement, _) => Self {
-                supplement: writer.last_supplement,
+            (LoadChange::AdHoc, _) => Self {
+                ad_hoc_load: writer.last_ad_hoc_load,
                 ..Self::default()
             },
             (_, Some(interval)) => Self {
@@ -181,11 +208,20 @@ pub struct StateUpdate {
     had_rows: bool,
     /// Whether another tool had changed the rows, which the new witness no longer shows.
     was_modified: bool,
+    /// The [`DatasetState::data_version`] that the plan has seen.
+    planned_version: Option<Fingerprint>,
+    pub(super) times: Option<RowTimes>,
     pub(super) tombstones: Option<TombstoneChange>,
     /// Whether the writer's loads from before a change of `since=` or `@interval` are given up.
     pub(super) changes_batching: bool,
+    /// Whether this is a new batch without rows, which does not take the place of the last one.
+    pub(super) is_empty_append: bool,
     /// See [`BatchIdentity::is_forced`](crate::sink::BatchIdentity::is_forced).
     pub(super) is_forced: bool,
+    /// See [`BatchIdentity::reads_itself`](crate::sink::BatchIdentity::reads_itself).
+    pub(super) reads_itself: bool,
+    /// The record of the rows that this load writes.
+    pub(super) validation: Option<ValidationRecord>,
 }
 
 /// Why a [`StateUpdate`] cannot be applied.
@@ -225,9 +261,14 @@ impl StateUpdate {
             change,
             had_rows: stored.has_rows,
             changes_batching: false,
+            is_empty_append: false,
             was_modified: stored.integrity != RowIntegrity::Intact,
+            planned_version: state.map(|state| state.data_version),
+            times: None,
             tombstones: None,
             is_forced: false,
+            reads_itself: false,
+            validation: None,
         }
     }
 
@@ -266,7 +307,8 @@ impl StateUpdate {
         changes: &TargetChanges,
     ) -> Result<DatasetState, UpdateError> {
         let spec = &self.spec;
-        changes.check(spec)?;
+        let writer = self.baseline.stored_writer(current, spec);
+        changes.check(spec, writer.is_some_and(|writer| writer.code == spec.code))?;
         if self.shrinks_unrecorded_interval(current, changes) {
             let (stored, loaded) = (changes.rows.deleted, changes.rows.inserted);
             return Err(StateConflict::WouldShrink { stored, loaded }.into());
@@ -278,7 +320,9 @@ impl StateUpdate {
             return Err(UpdateError::Superseded);
         }
 
-        let mut state = current.cloned().unwrap_or_else(|| self.initial_state());
+        let initial = self.initial_state();
+        let before = current.unwrap_or(&initial);
+        let mut state = before.clone();
         if !spec.is_anonymous() {
             state.owner = spec.owner.clone();
         }
@@ -291,20 +335,34 @@ impl StateUpdate {
         let is_batch = matches!(self.change, LoadChange::Batch { .. });
         let replaces_all = is_batch && !spec.keeps_rows();
         if is_batch && spec.is_per_interval {
-            self.update_outdated(&mut state);
-            self.update_unrefreshed(&mut state);
+            self.update_label_pending(before, &mut state);
+            self.update_refresh_pending(before, &mut state);
         }
-        self.update_incomplete_columns(&mut state);
-        state.layout = self.next_layout(&state.layout, current);
+        self.update_incomplete_columns(before, &mut state);
+        self.update_times(before, &mut state, changes, replaces_all);
+        state.layout = self.baseline.stored_layout(current, spec);
+        let layout = self.next_layout(&state.layout, current);
+        state.replace_layout(layout);
+        state.times.forget_sensitive(&state.layout);
+
+        // By adopting the change of another tool, the user confirms that the sources are clean.
+        let is_confirmed =
+            self.baseline.is_adopted && (self.was_modified || state.reloads_erased_rows(spec));
+        if replaces_all || self.baseline.forgets_loads || is_confirmed {
+            state.erasure = None;
+        }
 
         state.data_version = match &self.change {
             LoadChange::Confirmation { .. } if !self.was_modified => state.data_version,
-            LoadChange::Batch { record, .. } if replaces_all => record.output,
+            LoadChange::Batch { record, .. } if replaces_all => {
+                Fingerprint::of([record.output.to_string(), record.origin.to_string()])
+            }
             _ => Fingerprint::of([self.commit]),
         };
         state.tombstones = self.next_tombstones(current)?;
+        state.validation = self.next_validation(current, changes);
         if !matches!(self.change, LoadChange::Rewrite) {
-            self.update_forgotten(&mut state);
+            self.update_reload_pending(before, &mut state);
             self.update_writers(&mut state, current, replaces_all);
         }
         Ok(state)
@@ -320,7 +378,7 @@ impl StateUpdate {
                     && spec.resolution != Resolution::FullRefresh
                     && (baseline.keeps_layout || !self.is_next(current))
             }
-            LoadChange::Confirmation { .. } | LoadChange::Supplement => true,
+            LoadChange::Confirmation { .. } | LoadChange::AdHoc => true,
         };
 
         if !has_stored_rows {
@@ -333,15 +391,16 @@ impl StateUpdate {
     }
 
     /// Tracks the outputs that a full refresh has yet to replace, until its last interval is loaded.
-    fn update_outdated(&self, state: &mut DatasetState) {
+    fn update_label_pending(&self, before: &DatasetState, state: &mut DatasetState) {
         let spec = &self.spec;
         let is_refresh = spec.resolution == Resolution::FullRefresh;
-        let outdated = &mut state.outdated;
+        let pending = &mut state.label_pending;
 
-        if is_refresh && state.layout.has_more_labels(&spec.layout) {
-            outdated.layout = outdated.layout.merged(&state.layout);
-            for writer in state.writers.values() {
-                outdated.intervals.extend(writer.intervals.0.keys());
+        let stored = self.baseline.stored_layout(Some(before), spec);
+        if is_refresh && stored.has_more_labels(&spec.layout) {
+            pending.layout = pending.layout.merged(&stored);
+            for writer in before.writers.values() {
+                pending.intervals.extend(writer.intervals.0.keys());
             }
         }
 
@@ -349,26 +408,26 @@ impl StateUpdate {
         let replaces_output =
             is_refresh || spec.mode == WriteMode::Append || !spec.mode.is_incremental();
         if let Some(interval) = spec.interval.filter(|_| replaces_output) {
-            outdated.intervals.remove(&interval);
+            pending.intervals.remove(&interval);
         }
     }
 
     /// Tracks the tables of intervals whose rows must not be kept after a full refresh.
-    fn update_unrefreshed(&self, state: &mut DatasetState) {
+    fn update_refresh_pending(&self, before: &DatasetState, state: &mut DatasetState) {
         let spec = &self.spec;
         if spec.mode.is_incremental() && spec.resolution == Resolution::FullRefresh {
-            for writer in state.writers.values() {
-                state.unrefreshed.extend(writer.intervals.0.keys());
+            for writer in before.writers.values() {
+                state.refresh_pending.extend(writer.intervals.0.keys());
             }
         }
 
         if let Some(interval) = spec.interval {
-            state.unrefreshed.remove(&interval);
+            state.refresh_pending.remove(&interval);
         }
     }
 
-    /// Tracks the columns that earlier rows lack. `state` must still have its earlier layout.
-    fn update_incomplete_columns(&self, state: &mut DatasetState) {
+    /// Tracks the columns that earlier rows lack.
+    fn update_incomplete_columns(&self, before: &DatasetState, state: &mut DatasetState) {
         let Self { spec, baseline, .. } = self;
         if matches!(self.change, LoadChange::Rewrite) {
             return;
@@ -389,10 +448,10 @@ impl StateUpdate {
         }
 
         // An empty layout is unknown.
-        let is_known = !state.layout.columns.is_empty();
+        let is_known = !before.layout.columns.is_empty();
         for column in &spec.layout.columns {
-            let is_incomplete = match state.layout.predecessor(column) {
-                Some(stored) => state.incomplete_columns.contains(&stored.name),
+            let is_incomplete = match before.layout.predecessor(column) {
+                Some(stored) => before.incomplete_columns.contains(&stored.name),
                 None => is_known,
             };
             if is_incomplete {
@@ -401,27 +460,120 @@ impl StateUpdate {
         }
     }
 
+    /// Records which times the commit touches.
+    fn update_times(
+        &self,
+        before: &DatasetState,
+        state: &mut DatasetState,
+        changes: &TargetChanges,
+        replaces_all: bool,
+    ) {
+        let spec = &self.spec;
+        let starts_over = replaces_all || self.baseline.forgets_loads;
+        if starts_over {
+            state.times = TimeIndex::default();
+        } else if let Some(version) = self.planned_version.filter(|_| self.was_modified) {
+            state.times.add_foreign_change(version);
+        }
+
+        let (version, interval) = match &self.change {
+            LoadChange::Confirmation { .. } => return,
+            LoadChange::Rewrite => {
+                state
+                    .times
+                    .add_foreign_change(Fingerprint::of([self.commit]));
+                return;
+            }
+            LoadChange::AdHoc => (Fingerprint::of([self.commit]), None),
+            LoadChange::Batch { record, .. } => (record.output, spec.interval),
+        };
+        let is_overwrite = !spec.mode.is_incremental();
+        if is_overwrite && spec.interval.is_none() {
+            return;
+        }
+
+        let replaces_previous = !starts_over && (is_overwrite || spec.tags_interval_rows());
+        let previous = self.precondition.record.filter(|_| replaces_previous);
+        let removed = changes.rows.updated.saturating_add(changes.rows.deleted);
+        let replaces_other_rows =
+            !starts_over && !is_overwrite && removed > previous.map_or(0, |record| record.rows);
+        if !replaces_other_rows && previous.is_some_and(|record| record.output == version) {
+            return;
+        }
+
+        if !starts_over {
+            self.add_time_columns(before, state);
+        }
+        state.times.add_load(&TimedLoad {
+            version,
+            interval,
+            written: self.times.as_ref(),
+            replaces_other_rows,
+            key: spec.mode.key(),
+        });
+    }
+
+    /// Starts to track the stored columns that were renamed, or are no longer sensitive.
+    fn add_time_columns(&self, before: &DatasetState, state: &mut DatasetState) {
+        let Some(intervals) = before.loaded_period() else {
+            return;
+        };
+
+        for name in self.times.iter().flat_map(|times| times.0.keys()) {
+            let planned = self.spec.layout.column(name);
+            let is_stored =
+                planned.is_some_and(|column| before.layout.predecessor(column).is_some());
+            if is_stored && !state.times.columns.contains_key(name) {
+                state.times.add_unknown_loads(name, intervals);
+            }
+        }
+    }
+
     /// Tracks the intervals that a full refresh must load although they have no record any more.
-    /// `state` must still have its earlier writers.
-    fn update_forgotten(&self, state: &mut DatasetState) {
+    fn update_reload_pending(&self, before: &DatasetState, state: &mut DatasetState) {
         let Self { spec, baseline, .. } = self;
         if !spec.mode.is_incremental() && !spec.is_per_interval {
-            state.forgotten.clear();
+            state.reload_pending.clear();
             return;
         }
 
         if baseline.forgets_loads || baseline.has_diverged {
-            for (id, writer) in &state.writers {
-                let forgotten = state.forgotten.entry(id.clone()).or_default();
-                forgotten.extend(writer.intervals.0.keys());
+            for (id, writer) in &before.writers {
+                let pending = state.reload_pending.entry(id.clone()).or_default();
+                pending.extend(writer.intervals.0.keys());
             }
         }
 
         let id = baseline.former_writer.as_ref().unwrap_or(&spec.writer);
-        let mut own = state.forgotten.remove(id).unwrap_or_default();
+        let mut own = state.reload_pending.remove(id).unwrap_or_default();
         own.retain(|interval| Some(*interval) != spec.interval);
-        state.forgotten.insert(spec.writer.clone(), own);
-        state.forgotten.retain(|_, intervals| !intervals.is_empty());
+        state.reload_pending.insert(spec.writer.clone(), own);
+        state
+            .reload_pending
+            .retain(|_, intervals| !intervals.is_empty());
+    }
+
+    /// A load keeps the stored record only if it adds a file that satisfies the same rules.
+    fn next_validation(
+        &self,
+        current: Option<&DatasetState>,
+        changes: &TargetChanges,
+    ) -> Option<ValidationRecord> {
+        let spec = &self.spec;
+        let stored = current
+            .and_then(|state| state.validation.as_ref())
+            .filter(|_| !self.was_modified);
+        if matches!(self.change, LoadChange::Confirmation { .. }) {
+            return stored.cloned();
+        }
+
+        let loaded = self.validation.as_ref().filter(|_| !spec.is_per_interval)?;
+        if !spec.keeps_rows() || !self.had_rows && self.is_next(current) {
+            return Some(loaded.clone());
+        }
+
+        let only_appends = spec.mode == WriteMode::Append && changes.rows.deleted == 0;
+        stored.filter(|_| only_appends)?.extended(loaded)
     }
 
     fn next_tombstones(
@@ -469,7 +621,7 @@ impl StateUpdate {
         let is_checked = matches!(self.change, LoadChange::Batch { .. })
             && spec.tags_interval_rows()
             && spec.resolution != Resolution::FullRefresh
-            && spec.deletes != DeletePolicy::UNRESTRICTED
+            && !spec.is_quarantine
             && !self.is_forced;
         let deletes_own_rows =
             spec.mode == WriteMode::Append || changes.replaced_loads.contains(&spec.load);
@@ -479,8 +631,8 @@ impl StateUpdate {
 
         let loads = self.baseline.writer(current, spec).intervals.0;
         spec.interval.is_some_and(|interval| {
-            let is_refreshed = current.is_some_and(|state| state.unrefreshed.contains(&interval));
-            !is_refreshed && !loads.contains_key(&interval)
+            let is_pending = current.is_some_and(|state| state.refresh_pending.contains(&interval));
+            !is_pending && !loads.contains_key(&interval)
         })
     }
 
@@ -505,12 +657,16 @@ impl StateUpdate {
             revision: 0,
             data_version: Fingerprint::of([self.commit]),
             layout: DatasetLayout::default(),
-            outdated: OutdatedIntervals::default(),
+            masked_labels: BTreeMap::new(),
+            erasure: None,
+            label_pending: LabelPendingIntervals::default(),
             incomplete_columns: BTreeSet::new(),
-            unrefreshed: BTreeSet::new(),
-            forgotten: BTreeMap::new(),
+            refresh_pending: BTreeSet::new(),
+            reload_pending: BTreeMap::new(),
             writers: BTreeMap::new(),
             tombstones: None,
+            validation: None,
+            times: TimeIndex::default(),
             has_untracked_rows: self.had_rows,
             witness: None,
             recent_commits: Vec::new(),
@@ -561,11 +717,13 @@ impl StateUpdate {
     fn record_load(&self, writer: &mut WriterState) {
         let spec = &self.spec;
         writer.scenario.clone_from(&spec.scenario);
+        writer.unique_key = spec.unique_key().to_vec();
+        let had_snapshot = writer.last.is_some() && spec.upserts_without_interval();
 
         let (checkpoint, keeps_older_rows) = match &self.change {
             LoadChange::Rewrite => return,
-            LoadChange::Supplement => {
-                writer.last_supplement = Some(self.commit);
+            LoadChange::AdHoc => {
+                writer.last_ad_hoc_load = Some(self.commit);
                 // These rows overwrite those of the previous load.
                 match spec.interval {
                     _ if spec.mode.is_incremental() => {}
@@ -595,11 +753,12 @@ impl StateUpdate {
                         writer.intervals.0.insert(interval, *record);
                         writer.has_untagged_intervals |= !spec.tags_interval_rows();
                         writer.overwritten.remove(&interval);
-                        if spec.last_write_wins() {
+                        if spec.last_write_wins() || self.reads_itself {
                             let later = writer.intervals.0.range(interval.next()..);
                             writer.overwritten.extend(later.map(|(other, _)| *other));
                         }
                     }
+                    None if self.is_empty_append => self.confirm_load(writer, record),
                     None if is_empty && writer.last.is_some() => self.confirm_load(writer, record),
                     None => writer.last = Some((spec.load, *record)),
                 }
@@ -607,11 +766,16 @@ impl StateUpdate {
             }
         };
 
-        let has_older_code = writer.has_rows_of_older_code
-            || writer.checkpoint.is_some() && writer.code != spec.code;
-        writer.has_rows_of_older_code =
-            has_older_code && keeps_older_rows && spec.keeps_rows() && !self.baseline.is_adopted;
-        writer.code = spec.code;
+        self.record_code(writer, keeps_older_rows, had_snapshot);
+        if self.baseline.is_adopted {
+            for load in writer.intervals.0.values_mut() {
+                load.code = spec.code;
+            }
+        }
+        // Only the user knows whether a running total depends on the order of its intervals.
+        if self.baseline.is_adopted && self.reads_itself {
+            writer.overwritten.clear();
+        }
         writer.zone = spec.zone;
         if checkpoint.is_some() {
             writer.checkpoint.clone_from(checkpoint);
@@ -619,6 +783,26 @@ impl StateUpdate {
         if self.baseline.is_adopted && spec.tags_interval_rows() {
             writer.has_untagged_intervals = false;
         }
+    }
+
+    /// Records the code of this load, and what remains of earlier code. `had_snapshot` is whether
+    /// an earlier upsert may have written keys that this one lacks.
+    fn record_code(&self, writer: &mut WriterState, keeps_older_rows: bool, had_snapshot: bool) {
+        let spec = &self.spec;
+        let builds_on_rows = (writer.checkpoint.is_some() || had_snapshot)
+            && spec.keeps_rows()
+            && !self.baseline.is_adopted;
+        let is_edited = writer.code != spec.code;
+        let is_rebuilt = !keeps_older_rows && writer.is_rebuilt_by_reread(spec);
+
+        writer.needs_reread =
+            builds_on_rows && keeps_older_rows && (is_edited || writer.needs_reread);
+        writer.has_rows_of_older_code =
+            builds_on_rows && !is_rebuilt && (is_edited || writer.has_rows_of_older_code);
+
+        let mixes_keys = builds_on_rows && writer.key_origin != spec.key_origin;
+        writer.key_origin = spec.key_origin.filter(|_| !mixes_keys);
+        writer.code = spec.code;
     }
 
     /// Records that the previous load is up to date.
@@ -629,8 +813,12 @@ impl StateUpdate {
         };
         if let Some(previous) = previous {
             previous.code = record.code;
-            previous.scenario = record.scenario.or(previous.scenario);
             previous.input_versions = record.input_versions;
+
+            // An edit must still replace the rows of the last batch if that one comes again.
+            if !self.is_empty_append {
+                previous.scenario = record.scenario.or(previous.scenario);
+            }
         }
     }
 }

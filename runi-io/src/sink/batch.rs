@@ -1,6 +1,9 @@
 //! The identity of a batch: what a run has read, and how it has processed it.
 
-use crate::dataset::{DatasetSpec, Fingerprint, StoredCheckpoint, TombstoneChange};
+use crate::dataset::{
+    DatasetSpec, Fingerprint, InputFingerprint, RowTimes, StoredCheckpoint, TombstoneChange,
+    ValidationRecord,
+};
 use runi_model::record::BatchRecord;
 use std::collections::BTreeMap;
 
@@ -18,16 +21,22 @@ pub struct BatchIdentity {
     pub reads_itself: bool,
     /// Whether the rows belong to no batch, as those of a replay, of an erasure, or of the
     /// quarantine of a run that stopped early. They are always written, and complete no interval.
-    pub is_supplement: bool,
+    pub is_ad_hoc: bool,
     /// The digests of the batch. `None` if a source does not report what it has read.
     pub identity: Option<BatchRecord>,
+    /// Identifies the bytes of the inputs, without their paths or any variable. `None` if unknown.
+    pub input_bytes: Option<Fingerprint>,
     /// The versions that the inputs had before the run read them. `None` if an input has no version
     /// or the scenario is volatile, so that its outputs are never fresh.
-    pub input_versions: Option<Fingerprint>,
+    pub input_versions: Option<InputFingerprint>,
     /// How the checkpoint advances. `None` unless the run succeeded and has an incremental source.
     pub checkpoint: Option<CheckpointChange>,
+    /// The rules that the rows of each output satisfy, by sink name.
+    pub validations: BTreeMap<String, ValidationRecord>,
     /// Unlike the other fields, this belongs to one output. `None` if it ignores tombstones.
     pub tombstones: Option<TombstoneChange>,
+    /// This also belongs to one output. `None` if its rows may have any time.
+    pub times: Option<RowTimes>,
 }
 
 /// How a batch advances the checkpoint of its scenario.
@@ -39,6 +48,9 @@ pub struct CheckpointChange {
     pub found: BTreeMap<String, i64>,
     /// Whether the run has ignored the checkpoints, and read its sources from the start.
     pub reads_all: bool,
+    /// Whether the batch has everything that the sources hold, including their deletes. Unlike
+    /// [`CheckpointChange::reads_all`], this also holds if the sources no longer fit the checkpoint.
+    pub has_all_changes: bool,
     /// Whether there was no new input, and no sink received a row.
     pub is_idle: bool,
     /// Whether the next batch may follow within a second.

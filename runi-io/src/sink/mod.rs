@@ -157,6 +157,7 @@ impl<'a> SinkSpec<'a> {
             metadata: sink
                 .contract
                 .iter()
+                .filter(|_| !sink.has_inferred_contract)
                 .map(|binding| (CONTRACT.to_owned(), binding.id()))
                 .collect(),
             key: None,

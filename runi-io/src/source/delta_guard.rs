@@ -10,6 +10,20 @@ use std::path::Path;
 /// The directory that makes its parent a Delta table.
 pub const DELTA_LOG: &str = "_delta_log";
 
+/// Fails if one of the `files` is in the log of a Delta table. Its statistics have values of the
+/// table without their labels.
+pub fn reject_delta_log<'a>(
+    spec: &SourceSpec<'_>,
+    mut files: impl Iterator<Item = &'a Path>,
+) -> Result<(), StorageError> {
+    if files.any(|file| file.iter().any(|name| name == DELTA_LOG)) {
+        let why = "matches the log of a Delta table, which can contain sensitive values; write \
+                   `type=delta` with the path of the table";
+        return Err(spec.bad_input(&spec.location.path, why));
+    }
+    Ok(())
+}
+
 /// Fails if one of the `files` that a directory or glob expands to is in a Delta table. `base` is
 /// the directory that was listed, and `has_log` tells whether a directory contains [`DELTA_LOG`].
 pub fn reject_delta_files<'a>(

@@ -42,6 +42,12 @@ pub trait Blob: Debug + Send + Sync {
         None
     }
 
+    /// An opaque string that a file keeps when it is renamed, but that a later file with the same
+    /// content does not get. `None` if there is none.
+    fn identity(&self) -> Option<String> {
+        None
+    }
+
     /// How much longer a change of the file could leave [`Blob::version`] the same, because
     /// timestamps advance in steps. A reader that stores the version must wait this long first.
     fn racy_for(&self) -> Duration {
@@ -177,6 +183,11 @@ impl DataFile {
     /// See [`Blob::version`].
     pub fn version(&self) -> Option<String> {
         self.blob.version()
+    }
+
+    /// See [`Blob::identity`].
+    pub fn identity(&self) -> Option<String> {
+        self.blob.identity()
     }
 
     /// See [`Blob::racy_for`].

@@ -2,7 +2,7 @@
 //! the workspace.
 
 use super::SourceSpec;
-use super::delta_guard::{DELTA_LOG, reject_delta_files};
+use super::delta_guard::{DELTA_LOG, reject_delta_files, reject_delta_log};
 use super::file::{Blob, DataFile, ReadAt};
 use crate::connector::STATE_DIRECTORY;
 use crate::error::StorageError;
@@ -101,6 +101,14 @@ impl Blob for LocalFile {
             changed.as_nanos(),
             modified.unwrap_or_default().as_nanos()
         ))
+    }
+
+    fn identity(&self) -> Option<String> {
+        // An inode alone is reused after its file was deleted.
+        let (inode, _) = self.version.last_change()?;
+        let modified = self.version.modified?;
+        let modified = modified.duration_since(SystemTime::UNIX_EPOCH).ok()?;
+        Some(format!("{inode} {}", modified.as_nanos()))
     }
 
     fn racy_for(&self) -> Duration {
@@ -236,6 +244,7 @@ pub fn list_files(spec: &SourceSpec<'_>) -> Result<Vec<DataFile>, StorageError> 
     if paths.is_empty() {
         return Err(no_input(spec));
     }
+    reject_delta_log(spec, paths.iter().map(PathBuf::as_path))?;
 
     // Check each directory once instead of each regular file: resolving 100,000 paths would take
     // seconds.

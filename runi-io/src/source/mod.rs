@@ -28,7 +28,7 @@ pub use change_feed::{
     SnapshotTransactions, TargetKey,
 };
 pub use comparison::{ColumnComparison, Comparator};
-pub use delta_guard::{DELTA_LOG, reject_delta_files};
+pub use delta_guard::{DELTA_LOG, reject_delta_files, reject_delta_log};
 pub use drift::{SchemaDrift, WARN_ABOUT_DRIFT};
 pub use file::{
     Blob, BlobReader, DataFile, FileReadOptions, LineConverter, LineReader, OpenFile, ReadAt,
@@ -290,8 +290,18 @@ pub struct InputFile {
     pub bytes: u64,
     /// `blake3:` and 64 hexadecimal digits: the hash of the stored bytes.
     pub digest: String,
+    /// For a table, the digests of its data files. Empty otherwise.
+    pub parts: Vec<String>,
     /// Includes malformed records.
     pub records: u64,
+}
+
+impl InputFile {
+    /// The digests of the files that hold the rows.
+    pub fn file_digests(&self) -> impl Iterator<Item = &str> {
+        let own = self.parts.is_empty().then_some(&self.digest);
+        self.parts.iter().chain(own).map(String::as_str)
+    }
 }
 
 /// A source with a known schema. No rows were read yet.

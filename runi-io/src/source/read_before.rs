@@ -2,6 +2,7 @@
 
 use super::SourceSpec;
 use super::file::DataFile;
+use crate::dataset::Fingerprint;
 use crate::digests::digest;
 use crate::error::{ErrorCategory, StorageError};
 use crate::redaction::SourcePrivacy;
@@ -32,6 +33,10 @@ pub struct FileStamp {
     pub records: u64,
     /// The file had this content at this time, or later. In milliseconds since 1970.
     pub at: u64,
+    /// Of [`DataFile::identity`] and the path of the source, so that a file which moves to another
+    /// source is new there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub identity: Option<Fingerprint>,
 }
 
 /// The version of a Delta table that was read.
@@ -74,6 +79,10 @@ pub struct ReadBefore {
     replaced: Mutex<ReadFiles>,
     /// See [`ReadBefore::old_records`], by source.
     old_records: Mutex<BTreeMap<String, BTreeMap<String, u64>>>,
+    /// The [`FileStamp::identity`] of each listed file, by path.
+    identities: Mutex<BTreeMap<String, Fingerprint>>,
+    /// The files that an earlier run has read under another name, by their new one.
+    renamed: Mutex<ReadFiles>,
 }
 
 /// How a file relates to what earlier runs have read.
@@ -92,6 +101,11 @@ impl ReadBefore {
             replaced: Mutex::new(replaced),
             ..Self::default()
         }
+    }
+
+    /// Whether a name in [`ReadFiles`] is a hash, because the path has a sensitive value.
+    pub fn is_hidden(name: &str) -> bool {
+        name.starts_with(HIDDEN_PREFIX)
     }
 
     /// Whether a file of the replaced batch has lost rows since.
@@ -118,6 +132,7 @@ impl ReadBefore {
         // Load the rewrites after listing, because an erasure may have just changed one of the
         // files.
         let rewrites = InputRewrites::load(&self.root)?;
+        let renamed = self.find_renamed(spec, &files)?;
         let mut new = Vec::new();
         for file in files {
             let earlier = lock(&self.replaced).get(&*file.name).cloned();
@@ -127,6 +142,9 @@ impl ReadBefore {
                 lock(&self.replaced).remove(&*file.name);
             }
 
+            if renamed.contains(&*file.name) {
+                continue;
+            }
             match self.compare(&file, &rewrites)? {
                 FileState::Unchanged => continue,
                 FileState::Changed(stamp) => self.note_change(spec, &file, stamp)?,
@@ -135,6 +153,33 @@ impl ReadBefore {
             new.push(file);
         }
         Ok(new)
+    }
+
+    /// The files that an earlier run has read under another name. Call it after the sources were
+    /// opened.
+    pub fn renamed(&self) -> ReadFiles {
+        lock(&self.renamed).clone()
+    }
+
+    /// The stamp of a file that this run has read. `now` is its start, in milliseconds since 1970.
+    pub fn stamp(&self, file: &FileRecord, now: u64) -> FileStamp {
+        FileStamp {
+            bytes: file.bytes,
+            digest: file.digest.clone(),
+            records: file.rows,
+            at: now,
+            identity: lock(&self.identities).get(&file.path).copied(),
+        }
+    }
+
+    /// How many of the files that this run has `read` have a new name, and records that an earlier
+    /// run has read under another one.
+    pub fn count_copies(&self, read: &ReadFiles) -> usize {
+        let known: BTreeSet<&String> = self.files.values().map(|stamp| &stamp.digest).collect();
+        read.iter()
+            .filter(|(name, _)| !self.files.contains_key(*name))
+            .filter(|(_, stamp)| stamp.records > 0 && known.contains(&stamp.digest))
+            .count()
     }
 
     /// The number of records at the start of each changed file that are not new, by path. Call it
@@ -151,6 +196,7 @@ impl ReadBefore {
         for name in lock(&self.confirmed).iter() {
             if let Some(stamp) = files.get_mut(name) {
                 stamp.at = now;
+                stamp.identity = lock(&self.identities).get(name).copied();
             }
         }
         files
@@ -159,11 +205,58 @@ impl ReadBefore {
     /// The name of a file in [`ReadFiles`]: its path, unless that has a sensitive value, as in
     /// `name=Ann/part-0.parquet`.
     pub fn name(&self, file: &FileRecord) -> String {
-        if self.privacy.shown_path(&file.name, &file.path) == file.path.as_str() {
-            file.path.clone()
+        self.stored_name(&file.name, &file.path, &file.digest)
+    }
+
+    fn stored_name(&self, source: &str, path: &str, digest: &str) -> String {
+        if self.privacy.shown_path(source, path) == path {
+            path.to_owned()
         } else {
-            hidden_name(&file.path, &file.digest)
+            hidden_name(path, digest)
         }
+    }
+
+    /// The paths of the `files` that an earlier run has read under a name that is gone.
+    ///
+    /// The same content is not enough, because a producer may send it again as a new file.
+    fn find_renamed(
+        &self,
+        spec: &SourceSpec<'_>,
+        files: &[DataFile],
+    ) -> Result<BTreeSet<String>, StorageError> {
+        let mut unknown: BTreeMap<Fingerprint, &DataFile> = BTreeMap::new();
+        for file in files {
+            let Some(identity) = file.identity() else {
+                continue;
+            };
+            let identity = Fingerprint::of([&spec.location.path, &identity]);
+            lock(&self.identities).insert(file.name.to_string(), identity);
+            if !self.files.contains_key(&*file.name) {
+                unknown.insert(identity, file);
+            }
+        }
+
+        let mut paths = BTreeSet::new();
+        for (name, stamp) in &self.files {
+            let Some(file) = stamp.identity.and_then(|identity| unknown.get(&identity)) else {
+                continue;
+            };
+
+            let new_name = self.stored_name(spec.name, &file.name, &stamp.digest);
+            let is_listed = |other: &DataFile| {
+                &*other.name == name.as_str()
+                    || name.starts_with(HIDDEN_PREFIX)
+                        && hidden_name(&other.name, &stamp.digest) == *name
+            };
+            if !self.files.contains_key(&new_name)
+                && !files.iter().any(is_listed)
+                && content_digest(file)? == stamp.digest
+            {
+                lock(&self.renamed).insert(new_name, stamp.clone());
+                paths.insert(file.name.to_string());
+            }
+        }
+        Ok(paths)
     }
 
     /// Looks for both forms of the file's name, because labels may have changed since it was read.

@@ -2,7 +2,6 @@
 //! labels that are lost between a sink and the source that reads its data.
 
 use super::api::{ContractEntry, EndpointFacts, GoldenInput, ScenarioFacts};
-use super::column_match::SourceColumnMatch;
 use super::computed::check_computed_columns;
 use super::conformance::field_span;
 use super::file_set::fold_case;
@@ -25,7 +24,7 @@ use runi_model::diagnostics::sinks::{
 };
 use runi_model::diagnostics::workspace::state_is_no_source;
 use runi_model::glob::{is_glob, literal_prefix, matcher, parents};
-use runi_model::ir::RecordFormat;
+use runi_model::ir::{RecordFormat, SourceColumnMatch};
 use rustc_hash::FxHashSet;
 use std::collections::BTreeMap;
 
@@ -425,7 +424,9 @@ fn lost_labels(
 
     let mut found = Vec::new();
     for column in &from.labeled {
-        let mut fields = matching.fields(column, contract).into_iter();
+        let mut fields = matching
+            .fields(&column.name, column.position, contract)
+            .into_iter();
         let Some((field, label)) = fields.find_map(|field| {
             Some((
                 field,

@@ -282,7 +282,7 @@ pub struct EndpointFacts {
     pub(crate) masked: Vec<MaskedSinkColumn>,
     /// For a sink, what decides its rows.
     pub(crate) rows: SinkRows,
-    /// For a source, its name.
+    /// The name of the source or the sink.
     pub(crate) view: String,
     /// For a source, whether it reads what a sink of the same scenario held before the run.
     pub(crate) previous: bool,

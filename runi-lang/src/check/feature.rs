@@ -69,6 +69,7 @@ pub fn check_feature(
             let node = checked_sink.node.as_ref();
             let retracts = node.is_some_and(|node| !node.retractions.is_empty());
             let CheckedSink {
+                name,
                 presences,
                 rows,
                 masked,
@@ -83,6 +84,7 @@ pub fn check_feature(
             facts.sinks.extend(facts_of_sink.map(|sink| EndpointFacts {
                 // The initial snapshot of a CDC stream replaces all rows.
                 is_incremental: sink.is_incremental && (rows.is_quarantine || !is_cdc_stream),
+                view: name,
                 retracts,
                 has_raw_records,
                 columns,
@@ -243,6 +245,8 @@ pub fn build_pipelines(
             interval_zone: scenario.zone(),
             lookback: std::num::NonZeroU16::new(scenario.lookback),
             upstream_paths: Vec::new(),
+            written_sources: Vec::new(),
+            upstream_masks: Vec::new(),
             during: None,
             unbound_locations: Vec::new(),
             stream: checker.streaming.map(|streaming| streaming.stream),

@@ -15,7 +15,7 @@ use runi_model::contract::{
     Classification, Contract, DuplicatePolicy, Field, Mask, OnFail, PrivacyLabel, UniqueKey,
 };
 use runi_model::diagnostics::names::{connector_argument, unknown_column};
-use runi_model::ir::ContractBinding;
+use runi_model::ir::{ContractBinding, VALID_FROM, VALID_TO};
 use runi_model::schema::Column;
 use runi_model::sql::SqlEngine;
 use runi_model::types::DataType;
@@ -76,7 +76,8 @@ pub(super) fn contract_of_key(
     if let Some(declared) = declared {
         let contract = &declared.binding.contract;
         let mut keys = contract.keys.iter();
-        if !keys.any(|key| key.primary && key.columns == endpoint.key) {
+        let names = [endpoint.key.clone(), contract_key(endpoint)];
+        if !keys.any(|key| key.primary && names.contains(&key.columns)) {
             let message = format!("`key=` is not the key of `{}`", contract.name);
             let help = "remove `key=`, and declare the key in the contract with `@key(…)`";
             ctx.emit(connector_argument(span, message, help));
@@ -85,19 +86,39 @@ pub(super) fn contract_of_key(
     }
 
     let cols = cols?;
-    let (key, unknown): (Vec<String>, Vec<String>) = endpoint
-        .key
-        .iter()
-        .cloned()
-        .partition(|name| find(cols, name).is_some());
+    // The write mode reports a history that lacks the start of its versions.
+    let is_history = endpoint.mode == SinkMode::History;
+    let (key, unknown): (Vec<String>, Vec<String>) = contract_key(endpoint)
+        .into_iter()
+        .partition(|name| find(cols, name).is_some() || is_history && name == VALID_FROM);
     for name in &unknown {
         ctx.emit(unknown_column(span.clone(), name, "", &names(cols)));
     }
 
     // An empty key would cause a second error.
     let key = if key.is_empty() { unknown } else { key };
-    let contract = contract_of_columns(sink.base_name(), &schema(cols).columns, &key);
+    let mut columns = schema(cols).columns;
+    if let Some(start) = find(cols, VALID_FROM).filter(|_| is_history) {
+        columns.retain(|column| column.name != VALID_TO);
+        columns.push(Column {
+            name: VALID_TO.to_owned(),
+            ty: start.column.ty.clone(),
+            nullable: true,
+        });
+    }
+
+    let contract = contract_of_columns(sink.base_name(), &columns, &key);
     Some(contract_entry(ctx.path, contract))
+}
+
+/// The `@key` that a sink's `key=` stands for. In a history, it includes the start of a version.
+fn contract_key(endpoint: &ResolvedEndpoint) -> Vec<String> {
+    let mut key = endpoint.key.clone();
+    let has_start = key.iter().any(|name| name == VALID_FROM);
+    if endpoint.mode == SinkMode::History && !key.is_empty() && !has_start {
+        key.push(VALID_FROM.to_owned());
+    }
+    key
 }
 
 /// What the stored rows of a sink satisfy, given the contract that the sink checks.
@@ -230,7 +251,7 @@ pub(crate) fn generate_contract(
 
     let mut contract = Contract {
         on_fail: OnFail::default(),
-        ..contract_of_columns(name, &columns, &checked.endpoint.key)
+        ..contract_of_columns(name, &columns, &contract_key(&checked.endpoint))
     };
     for (column, labels) in &checked.shown {
         protect(

@@ -3,8 +3,7 @@
 use super::ctx::CheckContext;
 use super::location::{ResolvedEndpoint, SinkMode};
 use super::scenario::ScenarioChecker;
-use crate::ast::ScenarioDef;
-use crate::ast::SpannedSql;
+use crate::ast::{ScenarioDef, SinkRoute, SpannedSql};
 use runi_model::diagnostic::DiagnosticSpan;
 use runi_model::diagnostics::names::connector_argument;
 use runi_model::diagnostics::sinks::{local_day, overwritten_interval, overwritten_rows};
@@ -29,6 +28,33 @@ pub(crate) fn any_interval_glob(path: &str) -> String {
     BOUNDS.iter().fold(path.to_owned(), |path, name| {
         path.replace(&format!("${{{name}}}"), "*")
     })
+}
+
+/// Whether a source, a step or the condition of a sink mentions a bound of the interval.
+pub(crate) fn mentions_bounds(scenario: &ScenarioDef) -> bool {
+    let arguments = scenario
+        .sources
+        .iter()
+        .map(|source| &source.args)
+        .chain(scenario.steps.iter().map(|step| &step.args))
+        .flat_map(|args| &args.items)
+        .map(|arg| arg.value.value.as_str());
+    let bodies = scenario.steps.iter().flat_map(|step| step.body.sql());
+    let conditions = scenario.sinks.iter().filter_map(|sink| match &sink.route {
+        SinkRoute::When(sql) => Some(sql),
+        _ => None,
+    });
+
+    bodies
+        .chain(conditions)
+        .map(|sql| sql.text.as_str())
+        .chain(arguments)
+        .flat_map(|text| text.split('$').skip(1))
+        .filter_map(|variable| {
+            let is_separator = |c: char| !c.is_alphanumeric() && c != '_';
+            variable.trim_start_matches('{').split(is_separator).next()
+        })
+        .any(|name| BOUNDS.contains(&name))
 }
 
 /// Reports a sink that would overwrite the rows of the previous interval or incremental run.

@@ -5,7 +5,6 @@
 //! all of them.
 
 use super::api::{ContractEntry, EndpointFacts, ScenarioFacts};
-use super::column_match::SourceColumnMatch;
 use super::file_set::{FileSet, fold_case};
 use super::glob::{alternatives, directory_prefix};
 use super::sinks::CheckedSink;
@@ -13,7 +12,7 @@ use globset::GlobSet;
 use runi_model::contract::{Contract, Field, PrivacyLabel};
 use runi_model::diagnostic::DiagnosticSpan;
 use runi_model::glob::{is_glob, literal_prefix, matcher, parents};
-use runi_model::ir::{DataLocation, RecordFormat, path_in_location};
+use runi_model::ir::{DataLocation, RecordFormat, SourceColumnMatch, path_in_location};
 use runi_model::sql::MaskSet;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -426,7 +425,8 @@ impl<'f> SensitiveColumns<'f> {
             };
 
             for column in &other.labeled {
-                let fields = contract.map(|contract| matching.fields(column, contract));
+                let fields = contract
+                    .map(|contract| matching.fields(&column.name, column.position, contract));
                 names.extend(fields.into_iter().flatten().map(|field| field.name.clone()));
                 names.insert(column.name.clone());
             }

@@ -282,9 +282,9 @@ pub(crate) struct ResolvedEndpoint {
     pub(crate) allow_empty: bool,
     /// Whether an interval may replace the rows of other intervals.
     pub(crate) allow_overlap: bool,
-    /// Whether a sink applies rows that are older than its tombstones.
+    /// Whether a sink applies a row although it cannot rule out a newer change.
     pub(crate) allow_late: bool,
-    /// Whether an append may start beside a stored writer that could be its earlier name.
+    /// Whether a sink may start beside a stored writer that could be its earlier name.
     pub(crate) allow_new_writer: bool,
     /// For a sink, whether its rows describe each batch, and so may differ from those of one run.
     pub(crate) per_batch: bool,

@@ -19,7 +19,9 @@ use crate::workspace::Herd;
 use runi_model::contract::PrivacyRelease;
 use runi_model::diagnostic::{DiagnosticSpan, TextRange};
 use runi_model::diagnostics::contracts;
-use runi_model::diagnostics::names::{duplicate_name, exceeds_quota, no_source, unknown_herd};
+use runi_model::diagnostics::names::{
+    dbt_ref, duplicate_name, exceeds_quota, no_source, unknown_herd,
+};
 use runi_model::ir::{
     DataLocation, NodeId, NodeKind, PipelineNode, ResourceRequest, SourceNode, SourceOrigin,
     StorageFormat,
@@ -260,10 +262,12 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
 
         if scenario.sources.is_empty() && !(scenario.steps.is_empty() && scenario.sinks.is_empty())
         {
-            self.ctx.emit(no_source(
-                self.ctx.span(scenario.name.range),
-                &scenario.name.value,
-            ));
+            let mut queries = scenario.steps.iter().flat_map(|step| step.body.sql());
+            let reference = queries.find_map(|sql| Some((sql.range, dbt_ref_target(&sql.text)?)));
+            self.ctx.emit(match reference {
+                Some((range, dataset)) => dbt_ref(self.ctx.span(range), dataset),
+                None => no_source(self.ctx.span(scenario.name.range), &scenario.name.value),
+            });
         }
     }
 
@@ -429,6 +433,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
             }),
             previous: endpoint.previous,
             is_confined_to_interval: false,
+            time_columns: Vec::new(),
         });
 
         self.add_node(name, &cols, kind, source.range);
@@ -529,4 +534,16 @@ fn source_columns(entry: &ContractEntry, name: &str, span: &DiagnosticSpan) -> V
         col.origins.insert(origin, Dependence::IDENTITY);
     }
     cols
+}
+
+/// The model that the first `ref('name')` or `ref('package', 'name')` in `sql` names.
+fn dbt_ref_target(sql: &str) -> Option<&str> {
+    let (before, call) = sql.split_once("ref(")?;
+    let (arguments, _) = call.split_once(')')?;
+    let is_other_function = before.ends_with(|c: char| c.is_alphanumeric() || c == '_');
+
+    arguments
+        .rsplit(['\'', '"'])
+        .nth(1)
+        .filter(|_| !is_other_function)
 }

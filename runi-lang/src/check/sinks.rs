@@ -484,6 +484,7 @@ fn check_sink(
             metadata: endpoint.metadata && !is_quarantine,
             deletion_vectors: endpoint.deletion_vectors,
             time_travel: endpoint.time_travel,
+            has_inferred_contract: entry.is_some() && declared.is_none(),
             contract: entry.map(|entry| entry.binding),
             columns,
             origin: checker.origin(sink.range),

@@ -39,6 +39,7 @@ pub fn validation(
             since: None,
             previous: false,
             is_confined_to_interval: false,
+            time_columns: Vec::new(),
         }),
         contract: None,
         origin: SourceOrigin::default(),

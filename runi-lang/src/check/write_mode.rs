@@ -111,7 +111,7 @@ pub(crate) fn write_mode(
         }
         SinkMode::History => {
             let by = key(checker, "history", contract, &mode)
-                .and_then(|key| versioned_key(checker, key, contract?, &mode));
+                .and_then(|key| versioned_key(checker, sink, key, contract?, &mode));
             check_history_masks(checker, contract, cols, &mode, rows);
             WriteMode::History {
                 by: by.unwrap_or_default(),
@@ -434,6 +434,7 @@ fn key(
 /// The part of a key that identifies a row, without the time from which a version is valid.
 fn versioned_key(
     checker: &ScenarioChecker<'_, '_>,
+    sink: &SinkTag,
     key: Vec<String>,
     contract: &Contract,
     span: &DiagnosticSpan,
@@ -463,10 +464,17 @@ fn versioned_key(
         "`mode=history` writes several versions of a row, but `{}` cannot tell them apart",
         contract.name
     );
-    let help = format!(
-        "add the fields `{VALID_FROM} timestamp` and `{VALID_TO} timestamp`, and write \
-         `@key({by}, {VALID_FROM})`"
-    );
+    let help = if sink.args.named("contract").is_some() {
+        format!(
+            "add the fields `{VALID_FROM} timestamp` and `{VALID_TO} timestamp`, and write \
+             `@key({by}, {VALID_FROM})`"
+        )
+    } else {
+        format!(
+            "write `key=\"{by}\"`, and set a date or a timestamp in a step, as in \
+             `@do rename updated_at to {VALID_FROM}`"
+        )
+    };
     checker
         .ctx
         .emit(connector_argument(span.clone(), message, help));

@@ -4,7 +4,8 @@
 use super::args::{TagNode, text};
 use super::context::{children, tokens};
 use crate::ast::{
-    ArgValue, ScenarioDef, SourceTag, Spanned, SpannedSql, StepAction, StepUse, TagArg, TagArgs,
+    ArgValue, ScenarioDef, SinkTag, SourceTag, Spanned, SpannedSql, StepAction, StepUse, TagArg,
+    TagArgs,
 };
 use crate::syntax::{SyntaxKind, SyntaxNode};
 use rowan::{TextRange, TextSize};
@@ -56,6 +57,24 @@ pub(super) fn name_sink(args: &mut TagArgs, tag: &TagNode, scenario: &str) {
         value: Spanned::new(ArgValue::Word(name), tag.name_range),
     };
     args.items.insert(0, argument);
+}
+
+/// Adds `mode=append` to a quarantine that does not specify its storage. In a scenario with
+/// `@interval`, each interval would otherwise overwrite the same file.
+pub(super) fn append_to_quarantine(sink: &mut SinkTag) {
+    let Some(range) = sink.args.named("on").map(|on| on.range) else {
+        return;
+    };
+    let specifies_storage = ["type", "mode", "partition"]
+        .iter()
+        .any(|name| sink.args.named(name).is_some());
+
+    if sink.has_default_location() && !specifies_storage {
+        sink.args.items.push(TagArg {
+            name: Some(Spanned::new("mode".to_owned(), range)),
+            value: Spanned::new(ArgValue::Word("append".to_owned()), range),
+        });
+    }
 }
 
 /// Whether a scenario has a `@do`, but no `@step`.

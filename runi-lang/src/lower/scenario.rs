@@ -98,6 +98,11 @@ pub(super) fn scenario(cx: &mut LowerContext<'_>, item: &SyntaxNode) -> Option<S
     if scenario.sources.is_empty() && !scenario.damaged {
         scenario.sources = implicit::sources(&scenario.steps);
     }
+    if scenario.interval.is_some() {
+        for sink in &mut scenario.sinks {
+            implicit::append_to_quarantine(sink);
+        }
+    }
     Some(scenario)
 }
 

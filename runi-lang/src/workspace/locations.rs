@@ -16,7 +16,7 @@ use std::path::Path;
 pub struct DeclaredLabels {
     /// The sensitive columns, and the fields of the reader's contract that may receive their values.
     pub sensitive: BTreeSet<String>,
-    /// As [`Pipeline::upstream_paths`](runi_model::ir::Pipeline::upstream_paths).
+    /// The paths of the sinks whose rows it includes. They may contain `${start}` or `${end}`.
     pub datasets: Vec<String>,
 }
 
@@ -52,8 +52,8 @@ impl Workspace {
     }
 }
 
-/// For each location, the paths of the sinks whose rows it includes, apart from its own path. Links
-/// are ignored, so that an artifact compiles to the same result.
+/// For each location, the paths of the sinks whose rows it includes. Links are ignored, so that an
+/// artifact compiles to the same result.
 pub(super) fn included_datasets(
     locations: &[DataLocation],
     scenarios: &[(&str, &ScenarioFacts)],
@@ -93,8 +93,7 @@ pub(super) fn included_datasets(
         let paths = upstream
             .filter_map(|writer| sinks.get(*writer))
             .chain(matching.map(|(_, sink)| *sink))
-            .map(|sink| sink.template.as_ref().unwrap_or(&sink.path))
-            .filter(|path| trim_path(path) != own);
+            .map(|sink| sink.template.as_ref().unwrap_or(&sink.path));
         included.push(paths.cloned().collect());
     }
     included

@@ -16,7 +16,8 @@ use crate::select::{SelectError, select};
 use crate::workspace::{Environment, Herd};
 use rayon::prelude::*;
 use runi_model::diagnostic::render::LineIndex;
-use runi_model::ir::Pipeline;
+use runi_model::glob::trim_path;
+use runi_model::ir::{Pipeline, UpstreamMasks};
 use runi_model::sql::SqlEngine;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -142,21 +143,45 @@ impl Workspace {
     }
 }
 
-/// Sets [`Pipeline::upstream_paths`].
+/// Sets [`Pipeline::upstream_paths`], [`Pipeline::written_sources`] and
+/// [`Pipeline::upstream_masks`].
 fn add_upstream_paths(pipelines: &mut [Pipeline], scenarios: &[(&str, &ScenarioFacts)]) {
     let (mut readers, mut locations) = (Vec::new(), Vec::new());
     for (index, pipeline) in pipelines.iter().enumerate() {
         for (node, source) in pipeline.sources().filter(|(_, source)| !source.previous) {
-            readers.push((index, node.id));
+            readers.push((index, node.id, node.name.clone()));
             locations.push(source.location.clone());
         }
     }
 
+    let mut masks: BTreeMap<String, Vec<_>> = BTreeMap::new();
+    for sink in pipelines.iter().flat_map(|pipeline| &pipeline.sinks) {
+        let labels = sink.masked_labels();
+        if !labels.is_empty() {
+            let path = trim_path(&sink.dataset_location().path).to_owned();
+            masks.entry(path).or_default().push(labels);
+        }
+    }
+
     let included = included_datasets(&locations, scenarios);
-    for ((index, node), paths) in readers.into_iter().zip(included) {
-        if let Some(pipeline) = pipelines.get_mut(index) {
-            let paths = paths.into_iter().map(|path| (node, path));
-            pipeline.upstream_paths.extend(paths);
+    let sources = readers.into_iter().zip(&locations);
+    for (((index, node, name), location), paths) in sources.zip(included) {
+        let Some(pipeline) = pipelines.get_mut(index).filter(|_| !paths.is_empty()) else {
+            continue;
+        };
+
+        pipeline.written_sources.push(name.clone());
+        for path in paths {
+            for labels in masks.get(trim_path(&path)).into_iter().flatten() {
+                pipeline.upstream_masks.push(UpstreamMasks {
+                    source: name.clone(),
+                    dataset: path.clone(),
+                    labels: labels.clone(),
+                });
+            }
+            if trim_path(&path) != trim_path(&location.path) {
+                pipeline.upstream_paths.push((node, path));
+            }
         }
     }
 }

@@ -351,3 +351,44 @@ fn a_step_that_nothing_reads_is_reported() {
         assert_eq!(codes(&scenarios(&[("a", &steps)]).1), expected);
     }
 }
+
+#[test]
+fn an_interval_that_appends_its_whole_input_is_reported() {
+    let (all, append) = ("@do select * from raw", "@sink(mode=append)");
+    for (query, sink, expected) in [
+        (all, append, &["features/a.dsl:W0413"][..]),
+        (all, "@sink(mode=append, per_batch=true)", &[]),
+        ("@do select * from raw where day = $start", append, &[]),
+        ("@do select id, $start as taken from raw", append, &[]),
+    ] {
+        let (_, report) = scenarios(&[
+            ("raw", &[ROWS, "@sink"]),
+            ("a", &["@interval(day)", query, sink]),
+        ]);
+        assert_eq!(codes(&report), expected, "{query} {sink}");
+    }
+}
+
+#[test]
+fn the_default_quarantine_of_an_interval_is_appended_to() {
+    let lines = [
+        ROWS,
+        "@interval(day)",
+        "@do keep where day = $start",
+        "@sink(mode=append)",
+        "@sink(on=invalid)",
+    ];
+    let pipelines = pipelines(scenarios(&[("a", &lines)]));
+    assert!(pipelines[0].sinks[1].mode.is_incremental());
+}
+
+#[test]
+fn a_dbt_ref_is_answered_with_the_name_of_its_dataset() {
+    for table in ["ref('raw')", "{{ ref(\"shop\", \"raw\") }}"] {
+        let query = format!("@do select * from {table}");
+        let (_, report) =
+            scenarios(&[("raw", &[ROWS, "@sink"]), ("a", &[query.as_str(), "@sink"])]);
+        assert_eq!(codes(&report), ["features/a.dsl:E0122"]);
+        assert!(format!("{:?}", report.diagnostics).contains("write `from raw`"));
+    }
+}

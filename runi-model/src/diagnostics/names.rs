@@ -632,3 +632,13 @@ pub fn no_source(span: DiagnosticSpan, scenario: &str) -> Diagnostic {
     .with_label("reads no data")
     .with_help("add `@source(type=csv, path=\"…\", contract=Name) as name`")
 }
+
+/// Builds [`NO_SOURCE`] for a query that reads `dataset` with dbt's `ref()`.
+#[must_use]
+pub fn dbt_ref(span: DiagnosticSpan, dataset: &str) -> Diagnostic {
+    Diagnostic::new(&NO_SOURCE, span, "`ref()` is not supported")
+        .with_label("this query has no source")
+        .with_help(format!(
+            "a query reads a dataset by its name: write `from {dataset}`"
+        ))
+}

@@ -50,8 +50,12 @@ codes! {
     STATE_DIVERGED = "E0841", "state-diverged", Error;
     /// A run would delete rows that its write mode does not give it.
     DELETE_REJECTED = "E0842", "delete-rejected", Error;
+    /// A full refresh would delete rows whose inputs are gone.
+    REFRESH_INPUT_MISSING = "E0870", "refresh-input-missing", Error;
     /// The stored rows of a source have a label that the source's contract lacks.
     STORED_LABEL_LOST = "E0850", "stored-label-lost", Error;
+    /// The state of a source's dataset, which has its labels, may not be read.
+    STATE_UNREADABLE = "E0868", "state-unreadable", Error;
     /// `runi table mask` cannot mask the stored rows of a sink.
     NOT_MASKABLE = "E0851", "not-maskable", Error;
     /// A step of the scenario has produced rows that violate the key of a sink.

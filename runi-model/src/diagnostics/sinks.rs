@@ -31,8 +31,27 @@ codes! {
     CANNOT_RETRACT = "E0421", "cannot-retract", Error;
     /// The retractions of a sink would delete the rows of another scenario.
     SHARED_RETRACTION = "E0422", "shared-retraction", Error;
+    /// A sink cannot tell whether a row is older than the stored one that it replaces.
+    UNORDERED_CHANGES = "E0436", "unordered-changes", Error;
     /// No sink and no later step reads the rows of a step.
     UNUSED_STEP = "W0412", "unused-step", Warning;
+    /// Each interval appends rows that do not depend on the interval.
+    REPEATED_APPEND = "W0413", "repeated-append", Warning;
+}
+
+/// Builds [`REPEATED_APPEND`]. `unit` is that of the interval, such as `day`.
+#[must_use]
+pub fn repeated_append(span: DiagnosticSpan, unit: &str) -> Diagnostic {
+    Diagnostic::new(
+        &REPEATED_APPEND,
+        span,
+        format!("each {unit} appends its whole input again"),
+    )
+    .with_label("these rows do not depend on `$start` or `$end`")
+    .with_help(format!(
+        "select the rows of the {unit}, as in `@do keep where COLUMN >= $start and COLUMN < $end`; \
+         if each {unit} should append all rows, add `per_batch=true`"
+    ))
 }
 
 /// Builds [`UNUSED_STEP`].
@@ -203,6 +222,20 @@ pub fn cannot_retract(
         .with_help(help)
 }
 
+/// Builds [`UNORDERED_CHANGES`]. `order` names the value by which a full run picks the latest row.
+#[must_use]
+pub fn unordered_changes(span: DiagnosticSpan, order: &str, help: &str) -> Diagnostic {
+    let message = format!(
+        "a row that arrives late would replace a newer one, because this sink cannot compare them \
+         by {order}"
+    );
+    Diagnostic::new(&UNORDERED_CHANGES, span, message)
+        .with_note(
+            "if the changes of each row always arrive in order, add `allow_late=true` to the sink",
+        )
+        .with_help(help)
+}
+
 /// Builds [`SHARED_RETRACTION`]. `other` is the sink of the other scenario.
 #[must_use]
 pub fn shared_retraction(span: DiagnosticSpan, target: &str, other: DiagnosticSpan) -> Diagnostic {
@@ -275,8 +308,8 @@ pub fn sink_nullable(
     .with_label(format!("`{column}` may be null here"))
     .with_secondary(declared, "required here")
     .with_help(format!(
-        "add `@then {name} is not null` to a step above that has no `@when`, or end a `Then` \
-             line with ``: `{name} is not null` ``"
+        "mark the field as `@required` in the contract of its source, or add \
+         `@then {name} is not null` to a step above that has no `@when`"
     ))
 }
 

@@ -83,7 +83,7 @@ impl StorageFormat {
             Self::Postgres { .. } => Capabilities {
                 stores_nul: false,
                 has_change_feed: true,
-                ..row(Database, Cells, TopLevel)
+                ..row(Database, Cells, Anywhere)
             },
         }
     }

@@ -5,6 +5,7 @@
 
 mod capabilities;
 mod cdc;
+mod column_match;
 mod connector_type;
 mod database;
 mod during;
@@ -24,6 +25,7 @@ mod write_mode;
 
 pub use capabilities::{Capabilities, NonFiniteFloats, RowEncoding, StorageKind};
 pub use cdc::{COMMIT_TIME_FIELD, DELETED_FIELD};
+pub use column_match::SourceColumnMatch;
 pub use connector_type::{CONNECTOR_TYPES, ConnectorType, is_default_argument};
 pub use database::DatabaseSystem;
 pub use golden::{GoldenMode, GoldenNode, InvalidTolerance, METRICS, SyntheticNode, Tolerance};
@@ -43,7 +45,7 @@ pub use shape::{
     UTF_16, ValueNotation,
 };
 pub use sheet::{CellRange, MergedCells, SHEET_COLUMNS, SheetOptions, column_letters};
-pub use sink::{METADATA, RetractionInput, RowRoute, SinkColumn, SinkNode};
+pub use sink::{METADATA, RetractionInput, RowRoute, SinkColumn, SinkNode, UpstreamMasks};
 pub use snowflake::{SnowflakeAuthenticator, SnowflakeUrl};
 pub use stream::{EventTime, StreamSource, StreamSpec, StreamWindow, WindowKind, WindowUpdates};
 pub use table_name::TableName;
@@ -118,6 +120,12 @@ pub struct Pipeline {
     /// contain `${start}` or `${end}`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub upstream_paths: Vec<(NodeId, String)>,
+    /// The names of the sources that read the output of a sink in the workspace.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub written_sources: Vec<String>,
+    /// The masks of those sinks. The compiler trusts them, but rows of earlier code may lack them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub upstream_masks: Vec<UpstreamMasks>,
     /// When a cluster triggers the scenario.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<Schedule>,
@@ -206,6 +214,12 @@ impl Pipeline {
             .iter()
             .chain(&self.encryption_key)
             .chain(self.locations().filter_map(DataLocation::encryption_key))
+    }
+
+    /// Whether a source reads an earlier output of the same scenario: `type=previous`.
+    #[must_use]
+    pub fn reads_previous(&self) -> bool {
+        self.sources().any(|(_, source)| source.previous)
     }
 
     /// Whether a run resumes from a checkpoint, as streams and incremental sources do.
@@ -351,6 +365,10 @@ pub struct SourceNode {
     /// this source within `[$start, $end)`. Otherwise a change in any interval can affect them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_confined_to_interval: bool,
+    /// The columns that confine the source to the interval. If it is not confined, those that the
+    /// scenario compares with `$start` or `$end`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub time_columns: Vec<String>,
 }
 
 /// The cursor of an incremental source: `since=updated_at, lookback=1d`.

@@ -3,7 +3,9 @@
 use super::{ContractBinding, DataLocation, NodeId, SourceOrigin, WriteMode};
 use crate::contract::{Mask, PrivacyLabel};
 use crate::scalar::Duration;
+use crate::sql::quote_name;
 use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// An output of a pipeline.
@@ -30,21 +32,27 @@ pub struct SinkNode {
     /// Whether an interval may replace rows that other intervals have loaded.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_overlap: bool,
-    /// Whether a row is applied even if the tombstones cannot rule out a newer delete.
+    /// Whether a row is applied even if the sink cannot rule out a newer change of its key.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_late: bool,
     /// Whether an append may start beside a stored writer that could be its earlier name.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_new_writer: bool,
-    /// The nodes whose keys are deleted from the target unless the run writes a row for them. If
-    /// there are any, [`SinkNode::mode`] has a `delete` condition, so that it accepts deletes.
+    /// The nodes whose keys are deleted from the target unless the run writes a row for them. In a
+    /// history, each delivered version that is not written ends the one before it. If there are any
+    /// such nodes, [`SinkNode::mode`] has a `delete` condition, so that it accepts deletes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub retractions: Vec<RetractionInput>,
-    /// The operator that can produce duplicates of the contract's key, such as ``the join in step
-    /// `Enrich` ``. If set, duplicates fail the run. `None` if the key has an explicit policy.
+    /// What can produce duplicates of the contract's key, such as ``the join in step `Enrich` ``.
+    /// If set, duplicates fail the run. `None` if the key has an explicit policy, or if only the
+    /// source can deliver them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub duplicates_from: Option<String>,
     pub contract: Option<Arc<ContractBinding>>,
+    /// Whether the compiler has derived the contract from `key=`. It then describes the rows of a
+    /// run, but promises nothing about those of earlier code.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_inferred_contract: bool,
     /// The columns that divide a Delta table or a directory of files into partitions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub partition: Vec<String>,
@@ -71,6 +79,14 @@ impl SinkNode {
         self.retractions = inputs;
     }
 
+    /// Whether a row for which `delete=` is true needs a value in this column.
+    #[must_use]
+    pub fn is_needed_by_deletes(&self, column: &str) -> bool {
+        let mut contracts = self.contract.iter().map(|binding| &binding.contract);
+        self.mode.change_columns().any(|name| name == column)
+            || contracts.any(|contract| contract.is_needed_by_deletes(column))
+    }
+
     /// Whether the sink adds tombstones to the state of its table, unless its source is CDC.
     #[must_use]
     pub fn writes_tombstones(&self) -> bool {
@@ -82,8 +98,7 @@ impl SinkNode {
     #[must_use]
     pub fn has_sensitive_tombstones(&self) -> bool {
         self.columns.iter().any(|column| {
-            column.category.is_some()
-                && column.mask.is_none()
+            !self.stored_labels(column).is_empty()
                 && self
                     .mode
                     .tombstone_columns()
@@ -111,6 +126,18 @@ impl SinkNode {
             .unwrap_or_default()
     }
 
+    /// The labels that its masks remove, by column.
+    #[must_use]
+    pub fn masked_labels(&self) -> BTreeMap<String, BTreeSet<PrivacyLabel>> {
+        let labels_of = |column: &SinkColumn| {
+            let contract = &self.contract.as_ref()?.contract;
+            let labels = contract.labels_of(contract.field(&column.name)?);
+            Some((column.name.clone(), BTreeSet::from_iter(labels)))
+        };
+        let masked = self.columns.iter().filter(|column| column.mask.is_some());
+        masked.filter_map(labels_of).collect()
+    }
+
     /// Whether the columns of [`WriteMode::key`] are a key of the contract, and so identify a row.
     #[must_use]
     pub fn has_unique_key(&self) -> bool {
@@ -121,17 +148,36 @@ impl SinkNode {
     }
 }
 
+/// The masks of a sink whose output a source reads.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UpstreamMasks {
+    /// The name of the source.
+    pub source: String,
+    /// The path of the sink's [`SinkNode::dataset_location`].
+    pub dataset: String,
+    /// See [`SinkNode::masked_labels`].
+    pub labels: BTreeMap<String, BTreeSet<PrivacyLabel>>,
+}
+
 /// A node that delivers keys to a sink, before the steps that can filter their rows out.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetractionInput {
     /// The name of the node.
     pub node: String,
-    /// The node's names for the columns of [`WriteMode::key`], followed by the ordering column if
-    /// the write mode has one.
+    /// The node's names for [`WriteMode::change_columns`].
     pub columns: Vec<String>,
     /// If set, only the rows whose value in this column is within `[$start, $end)` count.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interval_column: Option<String>,
+}
+
+impl RetractionInput {
+    /// The SQL condition for the rows that count, if not all do.
+    #[must_use]
+    pub fn condition(&self) -> Option<String> {
+        let name = quote_name(self.interval_column.as_deref()?);
+        Some(format!("{name} >= $start and {name} < $end"))
+    }
 }
 
 /// The columns that `metadata=true` adds to a sink: the run, the contract with its digest, and the
@@ -148,9 +194,9 @@ pub struct SinkColumn {
     pub nullable: bool,
     /// Applied after the unmasked row was validated.
     pub mask: Option<Mask>,
-    /// The category of sensitive data in the column, such as `email`. Keyed masks use a separate
-    /// key per category, so that hashes cannot be compared across categories. `None` if the data is
-    /// not sensitive.
+    /// The category, such as `email`, from which a keyed mask derives its key, so that hashes cannot
+    /// be compared across categories. `None` without a keyed mask, even if the data is sensitive;
+    /// see [`SinkNode::stored_labels`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub category: Option<String>,
 }

@@ -68,6 +68,12 @@ impl WriteMode {
         }
     }
 
+    /// Whether new rows replace stored ones without comparing an ordering column.
+    #[must_use]
+    pub fn is_unordered_replace(&self) -> bool {
+        matches!(self, Self::Replace { order: None, .. })
+    }
+
     /// The column that decides whether a new row replaces an existing one.
     #[must_use]
     pub fn order(&self) -> Option<&String> {
@@ -77,9 +83,9 @@ impl WriteMode {
         }
     }
 
-    /// Lets the engine add tombstones: rows that only delete those with their key.
+    /// Lets the engine add tombstones: rows that only delete or end those with their key.
     pub fn accept_tombstones(&mut self) {
-        if let Self::Replace { by, delete, .. } = self
+        if let Self::Replace { by, delete, .. } | Self::History { by, delete } = self
             && !by.is_empty()
         {
             delete.get_or_insert_with(|| NO_ROWS.to_owned());
@@ -92,14 +98,24 @@ impl WriteMode {
         self.delete().filter(|sql| *sql != NO_ROWS)
     }
 
-    /// The key, followed by the column that orders its changes. Empty if they have no order.
+    /// The columns that a delete needs: the key, followed by the column that orders its changes, if
+    /// there is one.
+    pub fn change_columns(&self) -> impl Iterator<Item = &str> {
+        let key = self.key().iter().map(String::as_str);
+        key.chain(self.change_order())
+    }
+
+    /// As [`WriteMode::change_columns`], but empty if the changes have no order.
     pub fn tombstone_columns(&self) -> impl Iterator<Item = &str> {
-        let order = match self {
+        let is_ordered = self.change_order().is_some();
+        self.change_columns().filter(move |_| is_ordered)
+    }
+
+    fn change_order(&self) -> Option<&str> {
+        match self {
             Self::History { .. } => Some(VALID_FROM),
             _ => self.order().map(String::as_str),
-        };
-        let key = self.key().iter().filter(move |_| order.is_some());
-        key.map(String::as_str).chain(order)
+        }
     }
 
     /// The condition for rows that only remove or end others. A sink that only accepts tombstones

@@ -5,6 +5,7 @@ use crate::functions::checked::is_nonzero_literal;
 use crate::functions::json;
 use crate::functions::nested_text::has_nested_dates;
 use crate::functions::registry::{SIZED, never_fails};
+use crate::functions::time_limits::{is_total_shift, resolves_local_time};
 use arrow::datatypes::{DataType as ArrowType, TimeUnit as ArrowTimeUnit};
 use datafusion::common::{DFSchema, ScalarValue};
 use datafusion::logical_expr::expr::ScalarFunction;
@@ -25,14 +26,11 @@ const VALIDATES_LATER_ARGUMENTS: &[&str] = &[
     "substr",
 ];
 
-/// The maximum length of an interval that can be added to a date of a contract, in months and in
-/// days.
-const MAX_SHIFT: (i32, i32) = (100_000 * 12, 100_000 * 366);
-
 /// Whether an expression can fail for some values, if its parts do not. Its types must already be
 /// coerced.
 ///
-/// Results that are too large do not count, because they need megabytes in one cell.
+/// Results that are too large do not count, because they need megabytes in one cell. Extreme dates
+/// and timestamps saturate; see [`time_limits`](crate::functions::time_limits).
 pub(super) fn can_fail(expr: &Expr, schema: &DFSchema) -> bool {
     match expr {
         Expr::ScalarFunction(function) => call_can_fail(function, schema),
@@ -97,7 +95,12 @@ fn cast_can_fail(inner: &Expr, to: &ArrowType, schema: &DFSchema) -> bool {
     let Ok(from) = inner.get_type(schema) else {
         return true;
     };
-    if to.is_string() && has_nested_dates(&from) {
+    // An interval stores a duration in nanoseconds, which cover only 292 years.
+    let may_overflow = matches!(
+        (&from, to),
+        (ArrowType::Duration(_), ArrowType::Interval(_))
+    );
+    if may_overflow || resolves_local_time(&from, to) || to.is_string() && has_nested_dates(&from) {
         return true;
     }
     let (Some(from), Some(to)) = (from_arrow(&from), from_arrow(to)) else {
@@ -149,10 +152,10 @@ fn operator_can_fail(binary: &BinaryExpr, schema: &DFSchema) -> bool {
         Plus | Minus if left.is_temporal() && right.is_temporal() => {
             let is_interval =
                 |ty: &ArrowType| matches!(ty, ArrowType::Interval(_) | ArrowType::Duration(_));
-            let sides = [(&left, &binary.left), (&right, &binary.right)];
-            sides
-                .iter()
-                .any(|(ty, side)| is_narrow(ty) || is_interval(ty) && !is_short_interval(side))
+            is_narrow(&left)
+                || is_narrow(&right)
+                || is_interval(&left) && !is_total_shift(&right, &binary.left)
+                || is_interval(&right) && !is_total_shift(&left, &binary.right)
         }
         _ if !left.is_numeric() || !right.is_numeric() => false,
         // The minimum integer has no positive counterpart.
@@ -186,20 +189,6 @@ fn is_small(expr: &Expr, schema: &DFSchema) -> bool {
                 Ok(Int8 | Int16 | Int32 | UInt8 | UInt16)
             )
         }
-        _ => false,
-    }
-}
-
-/// Whether an interval can be added to every date and time of a contract.
-fn is_short_interval(expr: &Expr) -> bool {
-    let is_short =
-        |months: i32, days: i32| months.abs() <= MAX_SHIFT.0 && days.abs() <= MAX_SHIFT.1;
-    match expr {
-        Expr::Literal(ScalarValue::IntervalMonthDayNano(Some(value)), _) => {
-            is_short(value.months, value.days)
-        }
-        Expr::Literal(ScalarValue::IntervalDayTime(Some(value)), _) => is_short(0, value.days),
-        Expr::Literal(ScalarValue::IntervalYearMonth(Some(months)), _) => is_short(*months, 0),
         _ => false,
     }
 }

@@ -9,6 +9,7 @@ use crate::functions::durations::cast_to;
 use crate::functions::json::JsonError;
 use crate::functions::local_time::LocalTimeError;
 use crate::functions::size_limits::SizeLimits;
+use crate::functions::time_limits::saturate_times;
 use crate::messages::clean;
 use crate::plugin::PluginCalls;
 use crate::plugin::function::is_plugin_function;
@@ -138,6 +139,7 @@ pub(crate) fn compile(
     };
 
     let expr = cast_to(expr, &data_type, &df_schema).map_err(failed)?;
+    let expr = saturate_times(expr, &df_schema).map_err(failed)?.data;
     let expr = check_arithmetic(expr, &df_schema).map_err(failed)?.data;
     let expr = GuardedSimplifier::new(&df_schema, options, clock.0)
         .simplify(expr)

@@ -11,6 +11,7 @@ use crate::error::QueryError;
 use crate::functions::checked::check_plan_arithmetic;
 use crate::functions::durations::cast_to;
 use crate::functions::size_limits::SizeLimits;
+use crate::functions::time_limits::saturate_plan_times;
 use crate::messages::{cannot_plan, clean};
 use crate::parser::nesting::with_stack;
 use crate::planner::PlannerView;
@@ -177,6 +178,10 @@ impl QuerySession {
             .with_analyzer_rule(Arc::new(PlanRule {
                 name: "truth_tests",
                 rewrite: rewrite_truth_tests,
+            }))
+            .with_analyzer_rule(Arc::new(PlanRule {
+                name: "saturate_times",
+                rewrite: saturate_plan_times,
             }))
             .with_analyzer_rule(Arc::new(PlanRule {
                 name: "check_arithmetic",

@@ -7,6 +7,7 @@ use super::local_time::{
     LocalTimeError, in_unit, offset_at, offsets_of, parse_zone, per_second, subtract,
 };
 use super::shared::{all_scalar, columnar};
+use super::time_limits::saturating;
 use crate::forward::forward;
 use arrow::array::{Array, ArrayRef, AsArray, Int64Array, new_null_array};
 use arrow::compute::{CastOptions, cast, cast_with_options};
@@ -143,24 +144,29 @@ impl AllYears {
         let [_, times] = args.args.as_slice() else {
             return internal_err!("`date_trunc` takes two arguments");
         };
-        let times = times.to_array(rows)?;
+        saturating(&times.to_array(rows)?, |finite| {
+            self.truncate_finite(args, finite)
+        })
+    }
+
+    fn truncate_finite(&self, args: &ScalarFunctionArgs, times: &ArrayRef) -> Result<ArrayRef> {
         let ArrowType::Timestamp(unit, zone) = times.data_type() else {
-            return self.call(args, 1, times);
+            return self.call(args, 1, Arc::clone(times));
         };
         let Some(zone) = zone else {
-            return self.truncate_local(args, &times, *unit);
+            return self.truncate_local(args, times, *unit);
         };
 
         let zone = parse_zone(zone)?;
         let per_second = per_second(*unit);
-        let local = in_unit(&times, &ArrowType::Timestamp(*unit, None), |instant| {
+        let local = in_unit(times, &ArrowType::Timestamp(*unit, None), |instant| {
             subtract(instant, -offset_at(instant, zone, per_second)?, per_second)
         })?;
         let truncated = cast(
             &self.truncate_local(args, &local, *unit)?,
             &ArrowType::Int64,
         )?;
-        let instants = cast(&times, &ArrowType::Int64)?;
+        let instants = cast(times, &ArrowType::Int64)?;
 
         let back = instants
             .as_primitive::<Int64Type>()

@@ -17,3 +17,4 @@ mod result_sizes;
 mod shared;
 pub(crate) mod size_limits;
 mod temporal_text;
+pub(crate) mod time_limits;

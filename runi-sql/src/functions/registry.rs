@@ -14,6 +14,7 @@ use super::local_day::{START_OF_DAY, start_of_day};
 use super::local_time::{AT_TIME_ZONE, at_time_zone};
 use super::patterns::with_standard_patterns;
 use super::temporal_text::TEMPORAL_TO_STRING;
+use super::time_limits::SATURATING;
 use crate::aggregates::collected::collecting_aggregates;
 use crate::aggregates::corrected::corrected;
 use crate::aggregates::sums::exact_aggregates;
@@ -164,6 +165,7 @@ pub(crate) fn null_from_any_argument(function: &ScalarUDF) -> bool {
 pub(crate) fn never_fails(name: &str) -> bool {
     TOTAL.contains(&name)
         || NEVER_FAIL.contains(&name)
+        || SATURATING.contains(&name)
         || [
             CONCAT,
             INTERVAL_LENGTH,

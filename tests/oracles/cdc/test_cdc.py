@@ -17,6 +17,7 @@ from support.workspace import (
     PSQL,
     Workspace,
     delta,
+    loaded_rows,
     manifest,
     sql,
 )
@@ -266,10 +267,12 @@ def test_random_transactions_with_crashes(follower, postgres, seed, tmp_path):
         workspace.process.kill()
     workspace.run("run")
     rows = sql("select * from shop.orders order by id")
-    assert sql("select * from shop.copy order by id") == rows
+    assert loaded_rows("shop.copy") == rows
     assert (
         text_of(
-            sqlite3.connect(tmp_path / "out/shop.db").execute("select * from orders")
+            sqlite3.connect(tmp_path / "out/shop.db").execute(
+                "select id, amount, state, note from orders order by id"
+            )
         )
         == rows
     )
@@ -520,7 +523,7 @@ def test_second_workspace_copy(follower, tmp_path):
     assert "another copy" in second.run("run", exit=1)
     first.catch_up()
     follower(first.root, [COPY, DELTA]).catch_up(reloads="only some outputs")
-    assert sql("select * from shop.copy") == first.rows()
+    assert loaded_rows("shop.copy") == first.rows()
     second.catch_up("--accept-gaps")
 
 
@@ -577,7 +580,7 @@ def test_replication_slots(follower, tmp_path):
     (tmp_path / "before").rename(tmp_path / "out")
     sql("delete from shop.orders where id = 20")
     workspace.catch_up(reloads="only some outputs")
-    assert sql("select * from shop.copy order by id") == workspace.rows()
+    assert loaded_rows("shop.copy") == workspace.rows()
     options = [
         "--option",
         "proto_version=1",

@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from support.workspace import PSQL, manifest, sql
+from support.workspace import PSQL, loaded_rows, manifest, sql
 
 pytestmark = pytest.mark.fast
 
@@ -236,6 +236,30 @@ def test_a_backfill_does_not_cascade(pg_workspace, action):
     assert ids("child") == "1"
 
 
+def test_a_cascade_that_reaches_no_row_is_allowed(pg_workspace):
+    sql(
+        "create table dst (id bigint primary key); create table child (id bigint references dst on delete cascade)"
+    )
+    load_days(pg_workspace, 2)
+    sql("insert into child values (1)")
+    run_days(pg_workspace, 2, 2, "--force")
+
+    load_json(pg_workspace, '{"id": 1}', "id int64")
+    assert (ids(), ids("child")) == ("1", "1")
+
+
+def test_an_array_keeps_nan_and_infinity(pg_workspace):
+    sql(
+        "create table src (v float8[]); create table dst (like src);"
+        "insert into src values ('{NaN,Infinity,-Infinity,0.1,NULL}')"
+    )
+    sink = f"@sink({TARGET}, contract=Item)"
+    define(pg_workspace, source("src"), sink, fields="v list<float64>")
+    pg_workspace.run("run")
+
+    assert sql("select v from dst") == "{NaN,Infinity,-Infinity,0.1,NULL}"
+
+
 def load_json(workspace, row, fields, mode="overwrite", exit=0):
     read = '@source(type=json, path="in.jsonl", contract=Item) as src'
     define(
@@ -294,6 +318,9 @@ def test_a_sqlite_backfill_does_not_cascade(workspace):
         assert CASCADE_ERROR in run_days(workspace, 1, 1, "--force", exit=1)
         assert database.execute("select id from child").fetchall() == [(1,)]
 
+        database.execute("update child set id = null")
+        run_days(workspace, 1, 1, "--force")
+
 
 @pytest.fixture
 def mysql(workspace, mariadb):
@@ -324,6 +351,9 @@ def test_a_mysql_backfill_does_not_cascade(workspace, mysql, child):
 
     assert CASCADE_ERROR in run_days(workspace, 1, 1, "--force", exit=1)
     assert query(mysql, f"select id from {child}") == "1"
+
+    query(mysql, f"update {child} set id = null")
+    run_days(workspace, 1, 1, "--force")
 
 
 @pytest.mark.parametrize(
@@ -392,7 +422,7 @@ def test_a_lossy_cast_is_rejected(pg_workspace, field, column, exact, stored, lo
     assert "would round or shorten" in load_json(
         pg_workspace, f'{{"v": {lossy}}}', f"v {field}", exit=1
     )
-    assert sql("table dst") == stored
+    assert loaded_rows("dst") == stored
 
 
 def test_binary_elements_are_stored_as_bytes(pg_workspace):
@@ -432,7 +462,7 @@ def test_arrays_are_copied_unchanged(pg_workspace, field, element, values):
 
     pg_workspace.run("run")
 
-    assert sql("table dst order by id") == sql("table src order by id")
+    assert loaded_rows("dst") == sql("table src order by id")
 
 
 def test_binary_arrays_and_quotients_fit_their_generated_contract(pg_workspace):
@@ -450,7 +480,8 @@ def test_binary_arrays_and_quotients_fit_their_generated_contract(pg_workspace):
 
     pg_workspace.run("run")
 
-    assert sql("select count(*) from (table src intersect table dst) same") == "2"
+    same = "table src intersect select id, raw, ratio from dst"
+    assert sql(f"select count(*) from ({same}) same") == "2"
 
 
 def load_new_files(workspace, mode, ids, *flags, table="dst", exit=0):
@@ -485,9 +516,10 @@ def test_an_emptied_table_is_loaded_again(pg_workspace, mode, change):
     assert ids() == "1 2 3"
 
 
-def test_an_append_table_survives_maintenance(pg_workspace):
+@pytest.mark.parametrize("mode", ["append", "merge"])
+def test_a_table_survives_maintenance(pg_workspace, mode):
     # Most rows of this load are not in the index of the tags.
-    load_new_files(pg_workspace, "append", range(1, 30_001))
+    load_new_files(pg_workspace, mode, range(1, 30_001))
 
     sql("vacuum full dst")
     sql(
@@ -496,7 +528,7 @@ def test_an_append_table_survives_maintenance(pg_workspace):
     )
     restore(dump(), "--clean")
     restore(dump("--table=tests.dst"), "--clean")
-    load_new_files(pg_workspace, "append", [30_001])
+    load_new_files(pg_workspace, mode, [30_001])
 
     assert sql("select count(*), count(distinct id) from dst") == "10002|10002"
 
@@ -547,6 +579,79 @@ def test_a_table_that_is_restored_alone_loses_no_rows(pg_workspace, mode, option
         load_new_files(pg_workspace, mode, [3])
 
     assert ids() == "1 2 3"
+
+
+@pytest.mark.parametrize("mode", ["append", "merge"])
+def test_deleting_the_last_load_does_not_look_like_a_restore(pg_workspace, mode):
+    for id in (1, 2):
+        load_new_files(pg_workspace, mode, [id])
+    sql("delete from dst where id = 2")
+
+    load_new_files(pg_workspace, mode, [3])
+
+    assert ids() == "1 3"
+
+
+def test_a_small_load_fires_no_trigger_for_other_rows(pg_workspace):
+    sql(
+        "create table dst (id bigint, updates int default 0);"
+        "create function f() returns trigger language plpgsql as 'begin new.updates = old.updates + 1; return new; end';"
+        "create trigger t before update on dst for each row execute function f()"
+    )
+    for id in (1, 2):
+        load_new_files(pg_workspace, "append", [id])
+
+    assert loaded_rows("dst") == "1|0\n2|0"
+
+
+def load_changes(workspace, name, rows, target=TARGET):
+    """Delivers a file with changes, and merges all new files."""
+    define(
+        workspace,
+        '@source(type=csv, path="in/*.csv", contract=Item, since=last) as src',
+        f'@sink({target}, contract=Item, mode=merge, delete="v < 0")',
+        fields="@key(id)\n  id int64 @required\n  v int64",
+    )
+    workspace.write(f"in/{name}.csv", f"id,v\n{rows}\n")
+    workspace.run("run")
+
+
+def test_a_restore_that_undoes_a_delete_is_noticed(pg_workspace):
+    load_changes(pg_workspace, "a", "1,0\n2,0")
+    sql("create table backup as table dst")
+    load_changes(pg_workspace, "b", "1,-1")
+    sql("delete from dst; insert into dst table backup")
+    (pg_workspace.root / "in/a.csv").unlink()
+
+    load_changes(pg_workspace, "c", "3,0")
+
+    assert ids() == "2 3"
+
+
+def test_a_merge_leaves_unchanged_rows_alone(pg_workspace):
+    load_changes(pg_workspace, "a", "1,0\n2,0")
+    versions = "select xmin, _runi_load from dst order by id"
+    before = sql(versions)
+
+    load_changes(pg_workspace, "b", "1,0")
+
+    assert sql(versions) == before
+
+
+def test_a_mysql_merge_only_touches_changed_rows(workspace, mysql):
+    target = "type=mysql, connection=shop, table=dst"
+    query(
+        mysql,
+        "create table dst (id bigint primary key, v bigint, "
+        "changed timestamp null default null on update current_timestamp)",
+    )
+    load_changes(workspace, "a", "1,0\n2,0\n3,0\n4,0", target)
+    query(mysql, "delete from dst where id = 4; optimize table dst")
+
+    load_changes(workspace, "b", "1,0\n2,1", target)
+
+    changed = query(mysql, "select id, changed is not null from dst order by id")
+    assert changed.splitlines() == ["1\t0", "2\t1", "3\t0"]
 
 
 def test_a_view_takes_new_days_but_no_day_twice(pg_workspace):
@@ -608,9 +713,30 @@ def test_versions_keep_their_surrogate_keys(pg_workspace):
         )
         pg_workspace.run("run")
 
-    assert sql("table dst order by sk").split() == [
+    assert loaded_rows("dst").split() == [
         "1|1|a|2026-01-01|2026-01-03|f",
         "2|1|b|2026-01-03||f",
+    ]
+
+
+def test_a_filtered_update_ends_its_version(pg_workspace):
+    define(
+        pg_workspace,
+        '@source(type=csv, path="in/*.csv", contract=Item, since=last) as src',
+        "@step(name=Open)\n    @do keep where v <> 'closed'",
+        f"@sink({TARGET}, mode=history, key=id, retract=true)",
+        fields="id int64 @required\n  v string\n  valid_from date @required",
+    )
+
+    for value, day in [("a", 1), ("a", 5), ("closed", 3)]:
+        pg_workspace.write(
+            f"in/{day}.csv", f"id,v,valid_from\n1,{value},2026-01-0{day}\n"
+        )
+        pg_workspace.run("run")
+
+    assert sql("select v, valid_from, valid_to from dst order by 2").split() == [
+        "a|2026-01-01|2026-01-03",
+        "a|2026-01-05|",
     ]
 
 

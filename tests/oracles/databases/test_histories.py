@@ -1,5 +1,6 @@
 """Runs the model-based test of incremental loads against databases."""
 
+import os
 import subprocess
 
 import pytest
@@ -17,13 +18,14 @@ def check_histories(request):
     options = request.config.option
 
     def check(target, **env):
-        assert_ignored_tests_pass(
-            "suite",
-            f"run::histories::{target}",
-            RUNI_HISTORY_SEED=str(options.seed),
-            RUNI_HISTORY_STEPS="2000" if options.soak else "160",
-            **env,
-        )
+        defaults = {
+            "RUNI_HISTORY_SEED": str(options.seed),
+            "RUNI_HISTORY_STEPS": "2000" if options.soak else "160",
+        }
+        for name, default in defaults.items():
+            env[name] = os.environ.get(name, default)
+
+        assert_ignored_tests_pass("suite", f"run::histories::{target}", **env)
 
     return check
 

@@ -273,10 +273,40 @@ def test_emptied_by_runi(workspace):
             ),
         )
     )
-    for rows in ["1,1,false", "1,2,true", "1,1,false\n2,3,false"]:
-        workspace.write("in.csv", f"id,seen,gone\n{rows}\n")
-        workspace.run("run")
+    changes = "id,seen,gone\n"
+    for row in ["1,1,false", "1,2,true", "2,3,false"]:
+        changes += f"{row}\n"
+        workspace.write("in.csv", changes)
+        done = workspace.run("run")
+        assert "was emptied" not in done
     workspace.expect("select id from kept", ["2"], ["sqlite"])
+
+
+def test_deletes_and_restores(workspace):
+    """Deleted rows of a keyed table stay deleted, but a restore makes it load everything again."""
+    keyed = contract("Order", "id int64 @required; amount int64", "@key(id)")
+    source = 'type=csv, path="in/*.csv", contract=Order, since=last'
+    write = sinks("orders", "contract=Order, mode=merge")
+    workspace.write_all(files(keyed, scenario("Load", source, write)))
+    columns = "id, amount, _runi_load"
+
+    def load(id):
+        workspace.write(f"in/{id}.csv", f"id,amount\n{id},5\n")
+        workspace.run("run")
+
+    load(1)
+    workspace.expect(f"create table saved as select {columns} from orders", [])
+    load(2)
+    workspace.expect("delete from orders where id = 2", [])
+    load(3)
+    workspace.expect("select id from orders order by id", ["1", "3"])
+
+    workspace.expect(
+        f"delete from orders; insert into orders ({columns}) select {columns} from saved",
+        [],
+    )
+    load(4)
+    workspace.expect("select id from orders order by id", ["1", "2", "3", "4"])
 
 
 def test_foreign_keys(workspace):

@@ -106,7 +106,8 @@ def test_rejected_loads(workspace):
     sql(
         "alter table tests.orders drop column id; insert into tests.orders values (null); delete from runi.datasets"
     )
-    assert "`id` must not be null" in workspace.run("run", exit=1)
+    assert "E0841" in workspace.run("run", exit=1)
+    assert "`id` must not be null" in workspace.run("run", "--adopt", exit=1)
 
 
 def test_killed_runs_append_once(workspace):
@@ -258,9 +259,10 @@ def test_lost_transactions(workspace, postgres, tmp_path, change, rejection):
         COPY
         + '  @sink(type=postgres, connection=first, table="tests.first", contract=Order, name=first)\n'
     )
+    # The trigger on `orders` reads `first`, which would block the load from adding its column.
     sql(
         "create table tests.orders (id bigint, amount bigint); "
-        f"create table tests.first (like tests.orders); {LOSE_TRANSACTION}"
+        f"create table tests.first (like tests.orders, _runi_load bigint); {LOSE_TRANSACTION}"
     )
     files = {
         "contracts/order.contract": ORDERS,

@@ -290,6 +290,7 @@ def test_every_construct(workspaces, tmp_path):
         if file.is_file()
     }
     changes, before = workspace.read("data/changes.csv"), outputs()
+    assert "already has the rows of" in run(name, tmp_path, "days", exit=1).stderr
     for rows, message in [
         ("a,,,,\n" * 9, "is quarantined"),
         (

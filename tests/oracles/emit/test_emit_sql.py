@@ -300,6 +300,10 @@ def test_every_construct(runi, tmp_path):
             assert done.returncode and message in done.stderr, (
                 f"{database.dialect}: {message}: {done.stderr}"
             )
+
+        workspace.write("data/changes.csv", changes)
+        done = database.run(database.emit("--interval", "2026-01-06"))
+        assert done.returncode and "already has the rows of" in done.stderr, done.stderr
         assert repr(database.tables()) == before
 
 

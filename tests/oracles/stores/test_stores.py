@@ -1,4 +1,4 @@
-"""Files and Delta tables in S3 (moto), Azure (Azurite) and a stand-in for GCS."""
+"""Files and Delta tables in S3 (MinIO), Azure (Azurite) and a stand-in for GCS."""
 
 import base64
 import gzip
@@ -26,7 +26,7 @@ import trustme
 from deltalake import DeltaTable
 
 from support import buckets
-from support.servers import free_port, serve
+from support.servers import S3_ACCESS_KEY, S3_SECRET_KEY, free_port, serve
 from support.workspace import (
     Workspace,
     delta,
@@ -146,8 +146,14 @@ def azure(node_modules):
 
 
 @pytest.fixture
-def gcs(s3_endpoint):
-    return buckets.Google(s3_endpoint)
+def gcs(moto):
+    return buckets.Google(moto)
+
+
+@pytest.fixture
+def emulated_s3(moto):
+    """For KMS keys and temporary credentials, which MinIO would have to verify."""
+    return buckets.S3(moto)
 
 
 @pytest.fixture
@@ -284,8 +290,8 @@ def test_partitions(runi, bucket, tmp_path):
     """pyarrow and Runi read the rows of all partitions, on a disk and in a store, also after a run has removed some."""
     formats = {"parquet": "parquet", "csv": "csv", "json": "json", "arrow": "ipc"}
     store = pyarrow.fs.S3FileSystem(
-        access_key="a",
-        secret_key="b",
+        access_key=S3_ACCESS_KEY,
+        secret_key=S3_SECRET_KEY,
         region="us-east-1",
         endpoint_override=bucket.endpoint,
     )
@@ -362,7 +368,7 @@ def test_state_of_objects(runi, bucket, tmp_path, conditional_put):
         return json.loads(bucket.get("data/_runi/rows.csv.state").splitlines()[1])
 
     first = run_on("one")
-    bucket.client.delete_object(Bucket="bucket", Key="data/rows.csv")
+    bucket.delete("data/rows.csv")
     second = run_on("two")
 
     assert (second["id"], second["revision"]) == (first["id"], 2)
@@ -370,6 +376,7 @@ def test_state_of_objects(runi, bucket, tmp_path, conditional_put):
 
 
 @pytest.mark.fast
+@stores("emulated_s3")
 def test_server_side_encryption(runi, bucket, tmp_path):
     """The store encrypts all objects with the key that the environment names, also those that are copied."""
     workspace = BucketWorkspace(
@@ -612,11 +619,12 @@ class TokenService(http.server.BaseHTTPRequestHandler):
         pass
 
 
-def test_cluster_credentials(runi, bucket, tmp_path):
+def test_cluster_credentials(runi, emulated_s3, tmp_path):
     """In a cluster, a run logs in with a secret of its herd, or with a token that says which scenario it is."""
     if os.geteuid() != 0:
         pytest.skip("only root can mount a private trust store")
 
+    bucket = emulated_s3
     workspace = BucketWorkspace(
         runi,
         bucket,
@@ -682,7 +690,7 @@ def test_cluster_credentials(runi, bucket, tmp_path):
             env=os.environ | workspace.env,
         )
         workspace.run("runs", "trigger", "--wait")
-        bucket.client.delete_object(Bucket="bucket", Key="data/rows.csv")
+        bucket.delete("data/rows.csv")
         workspace.write(
             "Runi.toml",
             common

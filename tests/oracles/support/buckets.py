@@ -7,6 +7,7 @@ import urllib.parse
 import boto3
 
 from support.proxies import Proxy, Request
+from support.servers import S3_ACCESS_KEY, S3_SECRET_KEY
 
 # A request that is stuck must not be sent again after a while, because that would hide it.
 TIMEOUT = "1h"
@@ -24,8 +25,8 @@ class S3:
         self.endpoint = endpoint
         self.settings = {
             "AWS_ENDPOINT_URL": endpoint,
-            "AWS_ACCESS_KEY_ID": "a",
-            "AWS_SECRET_ACCESS_KEY": "b",
+            "AWS_ACCESS_KEY_ID": S3_ACCESS_KEY,
+            "AWS_SECRET_ACCESS_KEY": S3_SECRET_KEY,
             "AWS_ALLOW_HTTP": "true",
             "AWS_TIMEOUT": TIMEOUT,
         }
@@ -35,9 +36,12 @@ class S3:
             "s3",
             endpoint_url=endpoint,
             region_name="us-east-1",
-            aws_access_key_id="a",
-            aws_secret_access_key="b",
+            aws_access_key_id=S3_ACCESS_KEY,
+            aws_secret_access_key=S3_SECRET_KEY,
         )
+        self.create()
+
+    def create(self):
         self.client.create_bucket(Bucket="bucket")
 
     def all_keys(self, prefix):
@@ -57,9 +61,25 @@ class S3:
     def put(self, key, data):
         self.client.put_object(Bucket="bucket", Key=key, Body=data)
 
+    def delete(self, key):
+        self.client.delete_object(Bucket="bucket", Key=key)
+
+
+class MinIo(S3):
+    def create(self):
+        """Replaces the bucket of the previous test."""
+
+        def force(request, **_):
+            request.headers["x-minio-force-delete"] = "true"
+
+        self.client.meta.events.register("before-sign.s3.DeleteBucket", force)
+        if self.client.list_buckets()["Buckets"]:
+            self.client.delete_bucket(Bucket="bucket")
+        super().create()
+
 
 class Google(S3):
-    """A stand-in. Google's XML API is that of S3 with other headers, so a proxy translates them for the S3 server."""
+    """A stand-in. Google's XML API is that of S3 with other headers, so a proxy translates them for moto."""
 
     address = "gs://bucket"
 

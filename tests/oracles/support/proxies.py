@@ -40,7 +40,7 @@ class Proxy(socketserver.ThreadingTCPServer):
 class Request(http.server.BaseHTTPRequestHandler):
     """A request to S3. The rule gets it, and returns the answer: that of `forward` or `refuse`. Without an answer, it is forwarded.
 
-    Connections stay open, as those to S3 do. moto closes them after each request.
+    Connections stay open, as those to S3 do.
     """
 
     protocol_version = "HTTP/1.1"

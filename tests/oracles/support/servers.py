@@ -8,12 +8,15 @@ import socket
 import subprocess
 import tempfile
 import time
+import urllib.error
+import urllib.request
 from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
 
 STARTUP_TIMEOUT_SECONDS = 180
+S3_ACCESS_KEY, S3_SECRET_KEY = "tests", "secret-key"
 
 
 def require(program):
@@ -33,15 +36,15 @@ def is_listening(port):
 
 
 @contextlib.contextmanager
-def serve(port, command, **options):
-    """Runs a server for the duration of the block, which starts once `port` is open."""
+def serve(port, command, is_ready=lambda: True, **options):
+    """Runs a server for the duration of the block, which starts once `port` is open and `is_ready()`."""
     with (
         tempfile.NamedTemporaryFile() as log,
         subprocess.Popen(command, stdout=log, stderr=log, **options) as server,
     ):
         try:
             deadline = time.monotonic() + STARTUP_TIMEOUT_SECONDS
-            while not is_listening(port):
+            while not (is_listening(port) and is_ready()):
                 if server.poll() is not None or time.monotonic() > deadline:
                     pytest.fail(
                         f"{command} did not start\n{Path(log.name).read_text()}"
@@ -194,3 +197,33 @@ def run_mariadb(directory):
     ]
     with serve(port, command):
         yield MariaDb(port, certificate)
+
+
+@contextlib.contextmanager
+def run_minio(directory):
+    """Yields the URL of the server."""
+    port = free_port()
+    endpoint = f"http://127.0.0.1:{port}"
+
+    def is_ready():
+        try:
+            urllib.request.urlopen(f"{endpoint}/minio/health/cluster").close()
+        except urllib.error.HTTPError:
+            return False
+        return True
+
+    command = [
+        require("minio"),
+        "server",
+        f"--address=127.0.0.1:{port}",
+        f"--certs-dir={directory}/certificates",
+        directory / "data",
+    ]
+    settings = {
+        "MINIO_ROOT_USER": S3_ACCESS_KEY,
+        "MINIO_ROOT_PASSWORD": S3_SECRET_KEY,
+        "MINIO_BROWSER": "off",
+        "MINIO_UPDATE": "off",
+    }
+    with serve(port, command, is_ready, env=os.environ | settings):
+        yield endpoint

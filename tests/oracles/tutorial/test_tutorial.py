@@ -214,9 +214,9 @@ def reader(runi, tmp_path, pytestconfig):
             os.killpg(process.pid, signal.SIGKILL)
 
 
-def test_tutorial(postgres, s3_endpoint, reader):
+def test_tutorial(postgres, moto, reader):
     sql("create role postgres superuser login password 'secret'")
-    ports = {"5432": postgres.port, "9000": s3_endpoint.rsplit(":", 1)[1]}
+    ports = {"5432": postgres.port, "9000": moto.rsplit(":", 1)[1]}
     ports |= {port: free_port() for port in ("7411", "7412", "7413", "9100")}
     text = re.sub(
         r"\b(" + "|".join(ports) + r")\b",

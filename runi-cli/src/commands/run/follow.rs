@@ -18,6 +18,7 @@ pub(crate) fn check_flags(
 ) -> Result<(), CommandError> {
     // A slice runs one scenario of a selection that the server has checked as a whole.
     if args.accept_gaps
+        && !args.full_refresh
         && global.slice.is_none()
         && !pipelines.iter().any(Pipeline::has_checkpoints)
     {
@@ -28,7 +29,7 @@ pub(crate) fn check_flags(
     }
 
     let has_only_streams = pipelines.iter().all(|pipeline| pipeline.stream.is_some());
-    if args.jobs > 1 && has_only_streams && pipelines.len() < 2 {
+    if args.jobs.is_some_and(|jobs| jobs > 1) && has_only_streams && pipelines.len() < 2 {
         return Err(CommandError::ignored_flag(
             "--jobs",
             "batch scenarios and several streams",

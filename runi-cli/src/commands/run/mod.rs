@@ -23,7 +23,6 @@ use runi_engine::runner::{Runner, RunnerRequest, RunnerSummary};
 use runi_io::alerts::send_not_started;
 use runi_io::commit::RecoveredCommits;
 use runi_io::dataset::Resolution;
-use runi_io::run_log::LastOutputs;
 use runi_lang::workspace::manifest::SignaturePurpose;
 use runi_lang::workspace::{MissingRequirements, RunnableScenarios};
 use runi_model::ir::{Pipeline, SinkNode};
@@ -107,16 +106,15 @@ pub(crate) struct RunArgs {
     /// Output format
     #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT")]
     pub format: DataFormat,
-    /// Scenarios or intervals to run in parallel, which share `--memory`; intervals still commit in
-    /// order
+    /// Scenarios or intervals to run in parallel, which share `--memory` (default: RUNI_JOBS, or one
+    /// per core with at least 256MiB each)
     #[arg(
         long,
         short = 'j',
         value_name = "N",
-        default_value = "1",
         value_parser = clap::value_parser!(u16).range(1..=256)
     )]
-    pub jobs: u16,
+    pub jobs: Option<u16>,
     /// Workers per source (default: one per core, or one for small inputs)
     #[arg(long, value_name = "N")]
     pub workers: Option<NonZeroUsize>,
@@ -210,7 +208,8 @@ pub(super) fn exec(
     let pipelines = &selected.pipelines;
     let mut options = workspace::run_options(global, &workspace, &root, pipelines);
     options.artifact = artifact.map(|artifact| artifact.digest().to_string());
-    configure(&mut options, args, global)?;
+    options.jobs = jobs(args, global)?;
+    configure(&mut options, args, global);
     follow::check_flags(args, global, pipelines)?;
 
     let request = request(args, global, pipelines);
@@ -266,6 +265,7 @@ fn request(args: &RunArgs, global: &GlobalArgs, pipelines: &[Pipeline]) -> Runne
         range: args.intervals.range(),
         now: comparison::now(),
         keep_going: args.keep_going,
+        names_inputs: args.is_preview() || global.verbose > 0,
         never_skipped: never_skipped
             .map(|pipeline| pipeline.slug.clone())
             .collect(),
@@ -425,16 +425,37 @@ fn signing_key(
     keys::load(name, "--sign=", SignaturePurpose::Outputs, &settings).map(Some)
 }
 
+/// The least memory for each of the default number of jobs, in bytes.
+const MEMORY_PER_JOB: usize = 256 << 20;
+
+/// The value of `--jobs`, or its default.
+fn jobs(args: &RunArgs, global: &GlobalArgs) -> Result<usize, CommandError> {
+    if let Some(jobs) = args.jobs {
+        return Ok(usize::from(jobs));
+    }
+    // The memory of a slice was requested for one run.
+    if global.slice.is_some() {
+        return Ok(1);
+    }
+
+    let variable = std::env::var("RUNI_JOBS").unwrap_or_default();
+    if variable.is_empty() {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        return Ok(cores.min(args.memory / MEMORY_PER_JOB).max(1));
+    }
+
+    let jobs = variable.parse::<NonZeroUsize>().map_err(|_| {
+        CommandError::usage(format!("`RUNI_JOBS={variable}` is not a number of jobs"))
+            .hint("set it to a positive number, or unset it")
+    })?;
+    Ok(jobs.get())
+}
+
 /// Applies the flags, and the request of the slice that this process runs in.
-fn configure(
-    options: &mut RunOptions,
-    args: &RunArgs,
-    global: &GlobalArgs,
-) -> Result<(), CommandError> {
+fn configure(options: &mut RunOptions, args: &RunArgs, global: &GlobalArgs) {
     options.workers = args.workers.map(usize::from);
     options.memory_limit = args.memory;
     options.waits = args.wait;
-    options.jobs = usize::from(args.jobs);
     options.force = args.force;
     options.resolution = match (args.full_refresh, args.adopt) {
         (true, _) => Resolution::FullRefresh,
@@ -446,15 +467,10 @@ fn configure(
 
     if let Some(slice) = &global.slice {
         options.slices = slice.steps.clone();
-        options.last_outputs = Arc::new(LastOutputs::from_upstream(
-            &options.root,
-            &slice.upstream_outputs,
-        )?);
     }
 
     options.interrupt = interrupt_flag();
     enforce_shutdown_timeout(Arc::clone(&options.interrupt));
-    Ok(())
 }
 
 fn sign_runs(

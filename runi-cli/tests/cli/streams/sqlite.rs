@@ -110,13 +110,9 @@ fn a_renamed_stream_does_not_add_its_rows_again() {
         arrive(&space, "a", &[1, 2]);
         space.runi(&["run"]).exits(0);
         space.replace("features/stream.dsl", "Scenario: Stream", "Scenario: Other");
-        // With other code, a table cannot be sure that it is the same stream.
+        // With other code, an output cannot be sure that it is the same stream.
         space.replace("features/stream.dsl", " as events", " as renamed");
-        let expected = if sink.contains("type=json") {
-            ["E1802", "`Stream`"]
-        } else {
-            ["E0841", "`runi run other --adopt`"]
-        };
+        let expected = ["E0841", "`runi run other --adopt`"];
         space.runi(&["run"]).exits(1).stderr_has(&expected);
         std::fs::remove_dir_all(space.path("out")).unwrap();
         space.runi(&["run"]).exits(0);

@@ -124,6 +124,7 @@ pub(super) fn advance(
                 deployed.zone(),
                 busy,
                 behind.map(|(time, writer)| (time, reader.named(writer))),
+                |tick| complete_until(deployment, name, tick, &mut BTreeMap::new()),
                 now,
             ),
             ScheduleTrigger::Inputs => state.evaluate_inputs(schedule, &reader, busy, now),
@@ -176,6 +177,44 @@ fn add_lookback(runs: &mut Vec<DueRun>, deployed: &DeployedScenario) {
     earlier.reverse();
     earlier.append(runs);
     *runs = earlier;
+}
+
+/// The time until which the intervals of a scenario have complete inputs, if all upstream runs that
+/// are scheduled by `time` succeed. `known` caches the results.
+fn complete_until<'d>(
+    deployment: &'d Deployment,
+    name: &'d str,
+    time: i64,
+    known: &mut BTreeMap<(&'d str, i64), i64>,
+) -> i64 {
+    if let Some(until) = known.get(&(name, time)) {
+        return *until;
+    }
+    let Some(reader) = deployment.scenarios.get(name) else {
+        return time;
+    };
+
+    let mut until = time;
+    for upstream in &reader.after {
+        let Some(writer) = deployment.scenarios.get(upstream) else {
+            continue;
+        };
+        // A day cannot wait for the end of its month.
+        let Some(unit) = writer
+            .interval
+            .filter(|unit| Some(*unit) <= reader.interval)
+        else {
+            continue;
+        };
+
+        let schedule = writer.schedule.as_ref();
+        let tick = schedule.and_then(|schedule| schedule.trigger.times()?.until(time));
+        let inputs_until = complete_until(deployment, upstream, tick.unwrap_or(time), known);
+        until = until.min(unit.complete_until(inputs_until, writer.zone()));
+    }
+
+    known.insert((name, time), until);
+    until
 }
 
 /// The earliest overdue tick of an upstream schedule, and the name of its scenario.
@@ -262,6 +301,7 @@ fn create_runs(
             interval,
             time: due,
             caused,
+            is_forced,
         },
         id,
     ) in decision.runs.into_iter().zip(&mut *ids)
@@ -270,16 +310,14 @@ fn create_runs(
             interval: text(interval),
             due: Some(timestamp(due)),
             caused: caused.map(timestamp),
+            force: is_forced,
             ..new(id)
         };
         if deployed
             .schedule
             .as_ref()
-            .is_some_and(|schedule| schedule.trigger == ScheduleTrigger::Inputs)
+            .is_none_or(|schedule| schedule.trigger != ScheduleTrigger::Inputs)
         {
-            // The interval may already have been processed, but with older inputs.
-            run.force = interval.is_some();
-        } else {
             // With the same cron pattern, upstream and downstream scenarios are due at the same
             // time.
             let writers = deployed.after.iter().flat_map(|writer| active.of(writer));

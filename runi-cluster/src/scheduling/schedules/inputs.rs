@@ -42,6 +42,9 @@ struct TriggerCause {
     /// nanoseconds.
     #[serde(default)]
     newest: (i64, i32),
+    /// Whether nothing is known to be published, because the cluster was restored from a backup.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_restore: bool,
 }
 
 impl TriggerCause {
@@ -59,6 +62,7 @@ impl TriggerCause {
             created: created.unwrap_or_default().seconds,
             due: due.unwrap_or_default().seconds,
             newest,
+            is_restore: false,
         }
     }
 }
@@ -185,6 +189,7 @@ impl UpstreamState {
                 .entry(text(interval))
                 .or_insert(TriggerCause { due, ..cause });
             first.newest = first.newest.max(cause.newest);
+            first.is_restore = false;
         }
     }
 
@@ -242,6 +247,37 @@ impl UpstreamState {
 }
 
 impl ScheduleState {
+    /// Assumes that all upstream scenarios have published since the backup from which the cluster
+    /// was restored at `now`. The datasets know whether they have, so the runs are not forced.
+    pub(super) fn assume_published(&mut self, deployed: &DeployedScenario, now: i64) {
+        let cause = TriggerCause {
+            created: now,
+            due: now,
+            newest: (now, 0),
+            is_restore: true,
+        };
+
+        // A run without an interval also repeats the completed intervals that are stale.
+        let mut intervals = vec![None];
+        if let Some(unit) = deployed.interval {
+            let zone = deployed.zone();
+            let last = unit.last_complete(now, zone);
+            let started = self
+                .last
+                .as_ref()
+                .and_then(|(_, newest)| newest.parse().ok());
+            let first = started.map_or(unit.containing_in(self.inputs.since, zone), Interval::next);
+
+            let newest_first = std::iter::successors(Some(last), |later| Some(later.previous()));
+            let missed = newest_first.take_while(|interval| *interval >= first);
+            intervals.extend(missed.take(MAX_RUNS).map(Some));
+        }
+
+        for interval in intervals {
+            self.inputs.fresh.entry(text(interval)).or_insert(cause);
+        }
+    }
+
     /// Clears the pending inputs that a manual run has read. A cancelled or skipped run leaves them
     /// pending.
     pub(super) fn clear_consumed_inputs(&mut self, reader: &DownstreamScenario<'_>) {
@@ -289,9 +325,15 @@ impl ScheduleState {
         }
 
         let ancestors = ancestors(reader);
-        for (key, TriggerCause { created, due, .. }) in self.inputs.fresh.clone() {
-            let interval = key.parse().ok();
-            match self.inputs.obstacle(reader, &ancestors, interval, due) {
+        for (key, cause) in self.inputs.fresh.clone() {
+            let TriggerCause { created, due, .. } = cause;
+            let interval: Option<Interval> = key.parse().ok();
+            // A run without an interval loads the last complete one.
+            let unit = reader.deployed.interval;
+            let loaded =
+                interval.or(unit.map(|unit| unit.last_complete(due, reader.deployed.zone())));
+
+            match self.inputs.obstacle(reader, &ancestors, loaded, due) {
                 Some(reason) => self.waits = reason,
                 None if reader.is_ahead_of_clock(interval, now) => {
                     self.waits = format!("waiting for {key} to end");
@@ -303,6 +345,7 @@ impl ScheduleState {
                         interval,
                         time: due,
                         caused: Some(created),
+                        is_forced: interval.is_some() && !cause.is_restore,
                     });
                 }
                 None => {}

@@ -112,6 +112,34 @@ pub(crate) async fn run(runs: RunManager) {
     }
 }
 
+/// Makes all scenarios with `after=inputs` due, because a cluster that is restored from a backup does
+/// not know what was published since. Call it before schedules are evaluated.
+pub(crate) async fn resume_after_restore(barn: &Barn) -> Result<(), BarnError> {
+    let now = seconds_now();
+    for row in DEPLOYMENTS.rows(barn)? {
+        let deployment: Deployment = row.decode()?;
+        let table = schedule_table(&deployment.workspace, &deployment.environment);
+
+        for (name, deployed) in &deployment.scenarios {
+            let schedule = deployed.schedule.as_ref();
+            let Some(schedule) = schedule.filter(|_| !deployed.follows.is_empty()) else {
+                continue;
+            };
+
+            let key = table.key(name);
+            let mut state = match key.value(barn)? {
+                Some(state) => state.adapt(schedule, deployed.interval, now),
+                None => ScheduleState::new(schedule, deployed.interval, now),
+            };
+            state.assume_published(deployed, now);
+
+            let transaction = Transaction::default().try_put(&key, &state)?;
+            barn.commit(transaction).await?;
+        }
+    }
+    Ok(())
+}
+
 /// The deployments by key, with their revisions. They are large, and rarely change.
 #[derive(Default)]
 pub(crate) struct DeploymentCache {

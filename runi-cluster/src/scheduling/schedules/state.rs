@@ -30,6 +30,9 @@ pub(crate) struct ScheduleState {
     pub next: Option<i64>,
     /// All intervals that ended by this time have a run, or were skipped deliberately.
     covered: i64,
+    /// The first of these intervals that has no run yet, because its inputs were incomplete.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    deferred: Option<Interval>,
     /// The last tick that created runs, and the newest of their intervals.
     pub last: Option<(i64, String)>,
     /// The earliest tick that no successful run has followed.
@@ -57,6 +60,8 @@ pub(super) struct DueRun {
     pub time: i64,
     /// With `after=inputs`, when the run at the start of the chain was created.
     pub caused: Option<i64>,
+    /// Whether an upstream run has published its inputs, so that it runs even if it is complete.
+    pub is_forced: bool,
 }
 
 /// The result of evaluating a schedule.
@@ -90,6 +95,7 @@ impl ScheduleState {
             handled: now,
             next: schedule.trigger.times().and_then(|times| times.after(now)),
             covered: now,
+            deferred: None,
             last: None,
             owed: None,
             waits: String::new(),
@@ -113,6 +119,7 @@ impl ScheduleState {
             paused_by: self.paused_by,
             owed: self.owed,
             last: self.last.filter(|_| self.unit == unit),
+            deferred: self.deferred.filter(|_| self.unit == unit),
             covered,
             ..new
         }
@@ -171,13 +178,15 @@ impl ScheduleState {
 
     /// Evaluates a cron schedule. Due ticks are coalesced into one run, or one per interval that
     /// ended since the last tick. `behind` is the earliest unhandled upstream tick and its
-    /// scenario; ticks from then on are not due yet. `zone` is that of the intervals.
+    /// scenario; ticks from then on are not due yet. `zone` is that of the intervals, and
+    /// `complete_until` maps a tick to the time until which their inputs are complete.
     pub(super) fn evaluate_cron(
         &mut self,
         schedule: &Schedule,
         zone: Zone,
         busy: ScenarioActivity,
         behind: Option<(i64, String)>,
+        complete_until: impl FnOnce(i64) -> i64,
         now: i64,
     ) -> ScheduleDecision {
         let mut decision = ScheduleDecision::default();
@@ -237,6 +246,7 @@ impl ScheduleState {
             ));
             self.owe(first);
             self.covered = self.covered.max(missed);
+            self.deferred = None;
         }
 
         if due >= oldest
@@ -249,7 +259,7 @@ impl ScheduleState {
             ));
         } else if due >= oldest {
             decision.cancels = busy == ScenarioActivity::Scheduled;
-            let intervals = self.intervals(due, zone, &mut decision.skipped);
+            let intervals = self.intervals(due, complete_until(due), zone, &mut decision.skipped);
             self.started(first, due, text(intervals.last().copied().flatten()));
             decision.runs = intervals
                 .into_iter()
@@ -257,6 +267,7 @@ impl ScheduleState {
                     interval,
                     time: due,
                     caused: None,
+                    is_forced: false,
                 })
                 .collect();
         }
@@ -271,12 +282,22 @@ impl ScheduleState {
 
     /// The intervals to process. Their zone can differ from that of the schedule, so taking only the
     /// last one would skip a day when DST moves a tick across midnight.
-    fn intervals(&self, due: i64, zone: Zone, skipped: &mut Vec<String>) -> Vec<Option<Interval>> {
+    /// Those that end after `complete_until` are deferred to a later tick.
+    fn intervals(
+        &mut self,
+        due: i64,
+        complete_until: i64,
+        zone: Zone,
+        skipped: &mut Vec<String>,
+    ) -> Vec<Option<Interval>> {
         let Some(unit) = self.unit else {
             return vec![None];
         };
-        let last = unit.last_complete(due, zone);
-        let first = unit.containing_in(self.covered, zone).min(last);
+        let last = unit.last_complete(complete_until, zone);
+        let uncovered = unit.containing_in(self.covered, zone);
+        let first = self.deferred.unwrap_or(uncovered).min(last);
+        self.deferred = (last < unit.last_complete(due, zone)).then(|| last.next());
+
         let kept = std::iter::successors(Some(last), |interval| {
             Some(interval.previous()).filter(|before| *before >= first)
         });

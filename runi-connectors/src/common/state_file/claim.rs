@@ -60,9 +60,13 @@ impl Claim {
             .iter_mut()
             .filter(|(id, _)| affects_all || **id == self.writer);
 
-        for (_, writer) in writers {
+        for (id, writer) in writers {
             if let Some(interval) = self.interval {
-                writer.intervals.0.remove(&interval);
+                // Its rows may still be there, so a full refresh must load it again.
+                if writer.intervals.0.remove(&interval).is_some() && *id == self.writer {
+                    let pending = state.reload_pending.entry(id.clone()).or_default();
+                    pending.insert(interval);
+                }
             } else if let Some((_, last)) = &mut writer.last {
                 // Without its inputs, the load is neither fresh nor repeated.
                 last.inputs = None;

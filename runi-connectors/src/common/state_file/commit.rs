@@ -1,14 +1,13 @@
 //! Plans the change of a state file in phase one, and commits it in phase two.
 
 use super::claim::{Claim, ClaimScope};
-use super::witness::{Witness, WitnessChange, forget_loads};
+use super::witness::{Witness, WitnessChange};
 use super::{StateDocument, StateFile};
 use crate::object::ObjectStores;
 use runi_io::StorageError;
 use runi_io::dataset::{
-    DatasetSpec, DatasetState, DeletePolicy, Fingerprint, LoadAction, LoadPlan, LoadRecord,
-    ReplacedRows, Resolution, RowIntegrity, StateConflict, StoredDataset, TargetChanges,
-    UpdateError,
+    DatasetSpec, DatasetState, Fingerprint, IntervalSearch, LoadAction, LoadPlan, LoadRecord,
+    Resolution, RowIntegrity, StateConflict, StoredDataset, TargetChanges, UpdateError,
 };
 use runi_io::path::relocate;
 use runi_io::sink::{BatchIdentity, CommitOutcome, LocalEffect, OutputSummary, SinkSpec};
@@ -81,11 +80,11 @@ impl StateWriter {
                 .as_ref()
                 .is_some_and(|state| !state.has_untracked_rows);
         if is_unaccounted
-            && !batch.is_supplement
+            && !batch.is_ad_hoc
             && self.spec.resolution == Resolution::Strict
-            && self.spec.deletes != DeletePolicy::UNRESTRICTED
+            && !self.spec.is_quarantine
         {
-            return Err(StateConflict::StateLost.into_error(&self.sink, &self.spec));
+            return Err(self.conflict(StateConflict::StateLost));
         }
 
         let is_lost = has_output
@@ -94,7 +93,7 @@ impl StateWriter {
             && document.claims.is_empty();
         let stored = StoredDataset {
             state,
-            integrity: if is_lost {
+            integrity: if is_lost || document.is_damaged {
                 RowIntegrity::Diverged
             } else {
                 RowIntegrity::Intact
@@ -113,17 +112,13 @@ impl StateWriter {
         summary: &OutputSummary,
     ) -> Result<Option<PlannedLoad>, StorageError> {
         let spec = &self.spec;
-        let Some(mut plan) = stored
-            .plan(&self.sink, spec, batch, summary)
-            .map_err(|conflict| conflict.into_error(&self.sink, spec))?
+        let search = self.interval_search(&document, stored);
+        let Some(plan) = stored
+            .plan_with_search(&self.sink, spec, batch, summary, search)
+            .map_err(|conflict| self.conflict(conflict))?
         else {
             return Ok(None);
         };
-
-        let may_replace = stored.has_rows && !batch.is_supplement && !batch.reads_itself;
-        if may_replace && plan.action == LoadAction::Write(ReplacedRows::None) {
-            plan.action = LoadAction::Write(self.unrecorded_rows(&document));
-        }
 
         let previous = interval_record(stored.state.as_ref(), spec);
         let commit = StateCommit {
@@ -144,13 +139,20 @@ impl StateWriter {
         }))
     }
 
-    /// The rows that an earlier load of this interval may have written without recording them.
-    fn unrecorded_rows(&self, document: &StateDocument) -> ReplacedRows {
-        let is_unrecorded = self.appends_to_own_table() && !self.is_recorded(document);
-        if is_unrecorded || self.spec.tags_interval_rows() && self.was_interrupted(document) {
-            ReplacedRows::Interval(self.spec.load)
+    pub(super) fn conflict(&self, conflict: StateConflict) -> StorageError {
+        conflict.into_error(&self.sink, &self.spec)
+    }
+
+    /// Searches whenever this interval may have rows although the state does not record them.
+    fn interval_search(&self, document: &StateDocument, stored: &StoredDataset) -> IntervalSearch {
+        // Searching a table takes time, whereas the witness knows the partitions of an interval.
+        let is_searched = !self.spec.is_per_interval
+            || !self.is_recorded(document)
+            || self.was_interrupted(document);
+        if stored.has_rows && is_searched {
+            IntervalSearch::Always
         } else {
-            ReplacedRows::None
+            IntervalSearch::IfExpected
         }
     }
 
@@ -305,7 +307,10 @@ impl StateCommit {
                 .claims
                 .iter()
                 .any(|other| other.overlaps(claim) && !self.taken_over.contains(other));
-            if has_rival || self.next_state(document, &[]).is_err() {
+            // Phase one has already applied the update to the state that it was planned for.
+            let is_superseded = !self.plan.update.is_next(document.state.as_ref())
+                && self.next_state(document, &[]).is_err();
+            if has_rival || is_superseded {
                 return Some(CommitOutcome::conflict(
                     "was not written: another writer changed it while the run published",
                 ));
@@ -362,7 +367,7 @@ impl StateCommit {
         self.taken_over = overlapping.cloned().collect();
         self.claim = Some(claim);
 
-        // Their files may not exist yet, but are already spoken for.
+        // Their files may not exist yet, but another load has claimed them.
         let rivals = self
             .taken_over
             .iter()
@@ -413,7 +418,7 @@ impl StateCommit {
         let mut witness = Witness::of(current.as_ref());
         if update.is_next(current.as_ref()) {
             change.correct(&mut witness);
-            forget_loads(current.as_mut(), &change.lost_loads);
+            change.lost_loads.forget(current.as_mut());
         }
         changes
             .replaced_loads

@@ -2,25 +2,28 @@
 
 use super::claim::ClaimScope;
 use super::commit::PlannedLoad;
-use super::intervals::read_template;
-use super::listing::{ListedFile, find_file};
-use super::witness::{
-    FileContent, FileEntry, Survey, Witness, WitnessChange, forget_loads, key_of,
+use super::intervals::{read_template, records};
+use super::listing::{ListedFile, find_file, find_partition};
+use super::partitions::{
+    RowCounter, assign_unowned_partitions, count_source, diff_for_new_interval,
 };
+use super::rewrite::RewriteCommit;
+use super::witness::{FileContent, FileDiff, FileEntry, Witness, WitnessChange, key_of};
 use super::{
     StateCommit, StateDocument, StateFile, StateWriter, count_interval_rows, is_template,
     list_directory, load_intervals, locate,
 };
 use crate::object::ObjectStores;
 use runi_io::StorageError;
-use runi_io::connector::{StateTarget, drain};
+use runi_io::connector::{StateTarget, StoredState};
 use runi_io::dataset::{
-    DatasetSpec, DatasetState, Fingerprint, LoadAction, ReplacedRows, RowIntegrity, StoredDataset,
-    TargetChanges,
+    DatasetSpec, Fingerprint, LoadAction, LoadId, ReplacedRows, RowIntegrity, StateConflict,
+    StoredDataset, TargetChanges,
 };
 use runi_io::path::{is_directory, relocate};
 use runi_io::sink::{BatchIdentity, CommitOutcome, LocalEffect, OutputSummary, SinkSpec};
 use runi_io::source::{ReadOptions, Source, SourceSpec};
+use runi_model::interval::Interval;
 use runi_model::ir::{is_bucket, is_partition_file};
 use runi_model::record::{NotWritten, RowChanges};
 use serde::{Deserialize, Serialize};
@@ -50,7 +53,7 @@ impl OutputKind {
 struct Observation {
     kind: OutputKind,
     document: StateDocument,
-    survey: Survey,
+    diff: FileDiff,
 }
 
 impl Observation {
@@ -63,10 +66,9 @@ impl Observation {
         let mut document = file.read(stores)?;
         let mut listings = 1;
         loop {
-            let survey = Survey::of(stores, output, kind.list(stores, output)?, &document)?;
+            let diff = FileDiff::of(stores, output, kind.list(stores, output)?, &document)?;
             // A commit between the two reads looks like lost partitions, or like a lost state.
-            let has_loss =
-                survey.integrity == RowIntegrity::Diverged || !survey.lost_loads.is_empty();
+            let has_loss = diff.integrity == RowIntegrity::Diverged || !diff.lost_loads.is_empty();
             if has_loss && listings < MAX_LISTINGS {
                 let latest = file.read(stores)?;
                 if latest != document {
@@ -78,9 +80,35 @@ impl Observation {
             return Ok(Self {
                 kind,
                 document,
-                survey,
+                diff,
             });
         }
+    }
+
+    /// Observes as much of an output as a load with the `written` files depends on.
+    fn for_load(
+        target: &FileTarget,
+        spec: &DatasetSpec,
+        written: &[String],
+    ) -> Result<Self, StorageError> {
+        let (stores, output, kind) = (&target.stores, &target.output, target.kind);
+        if kind == OutputKind::File || spec.interval.is_none() {
+            return Self::of(stores, output, kind);
+        }
+
+        let document = StateFile::of_directory(output).read(stores)?;
+        if let Some(diff) = diff_for_new_interval(stores, output, &document, spec, written)? {
+            return Ok(Self {
+                kind,
+                document,
+                diff,
+            });
+        }
+
+        let mut observed = Self::of(stores, output, kind)?;
+        let state = observed.document.state.as_ref();
+        assign_unowned_partitions(&mut observed.diff, state, spec, written);
+        Ok(observed)
     }
 
     /// Observes a location that may be a file or a partitioned directory.
@@ -92,24 +120,24 @@ impl Observation {
         }
 
         let file = Self::of(stores, &output, OutputKind::File)?;
-        let is_complete = file.document.state.is_some() && !file.survey.files.is_empty();
+        let is_complete = file.document.state.is_some() && !file.diff.files.is_empty();
         if is_complete || !is_bucket(path) {
             return Ok(file);
         }
 
         let directory = Self::of(stores, &output, OutputKind::Directory)?;
-        let is_used = directory.document.state.is_some() || !directory.survey.files.is_empty();
+        let is_used = directory.document.state.is_some() || !directory.diff.files.is_empty();
         Ok(if is_used { directory } else { file })
     }
 
     fn stored(&self) -> StoredDataset {
         let mut state = self.document.trusted_state();
-        forget_loads(state.as_mut(), &self.survey.lost_loads);
+        self.diff.lost_loads.forget(state.as_mut());
 
         StoredDataset {
             state,
-            integrity: self.survey.integrity,
-            has_rows: self.survey.has_rows(),
+            integrity: self.diff.integrity,
+            has_rows: self.diff.has_rows(),
         }
     }
 }
@@ -125,26 +153,60 @@ pub(crate) fn load(
     Ok(Observation::of_target(stores, target)?.stored())
 }
 
+/// Implements [`StateStore::load_for`](runi_io::connector::StateStore::load_for). Intervals without
+/// a load have no files to verify.
+pub(crate) fn load_for(
+    stores: &ObjectStores,
+    target: &StateTarget<'_>,
+    intervals: &[Interval],
+) -> Result<StoredDataset, StorageError> {
+    let unverified = |document: StateDocument, has_rows: bool| StoredDataset {
+        state: document.state,
+        integrity: RowIntegrity::Intact,
+        has_rows,
+    };
+
+    let path = &target.location.path;
+    if is_template(path) {
+        let document = read_template(stores, target)?;
+        if !document.lacks_intervals(intervals) {
+            return load_intervals(stores, target);
+        }
+        let state = document.state.as_ref();
+        let has_rows = state.is_some_and(|state| records(state).any(|load| load.rows > 0));
+        return Ok(unverified(document, has_rows));
+    }
+
+    let output = locate(target.root, path);
+    let document = StateFile::of_directory(&output).read(stores)?;
+    if document.lacks_intervals(intervals) && find_partition(stores, &output)?.is_some() {
+        return Ok(unverified(document, true));
+    }
+    load(stores, target)
+}
+
 /// Implements [`StateStore::read_state`](runi_io::connector::StateStore::read_state).
 pub(crate) fn read_state(
     stores: &ObjectStores,
     target: &StateTarget<'_>,
-) -> Result<Option<DatasetState>, StorageError> {
+) -> Result<StoredState, StorageError> {
     let path = &target.location.path;
     if is_template(path) {
-        return Ok(read_template(stores, target)?.trusted_state());
+        return Ok(read_template(stores, target)?.stored_state());
     }
 
     let output = locate(target.root, path);
-    if !path.ends_with('/')
-        && let Some(state) = StateFile::of_file(&output).read(stores)?.trusted_state()
-        && (target.location.scheme().is_some() || !is_directory(&output)?)
-    {
-        return Ok(Some(state));
+    if !path.ends_with('/') {
+        let state = StateFile::of_file(&output).read(stores)?.stored_state();
+        if !matches!(state, StoredState::Absent)
+            && (target.location.scheme().is_some() || !is_directory(&output)?)
+        {
+            return Ok(state);
+        }
     }
     Ok(StateFile::of_directory(&output)
         .read(stores)?
-        .trusted_state())
+        .stored_state())
 }
 
 /// Implements [`StateStore::count_rows`](runi_io::connector::StateStore::count_rows). A directory
@@ -159,22 +221,14 @@ pub(crate) fn count_rows(
         return count_interval_rows(stores, target);
     }
 
-    let Observation { kind, survey, .. } = Observation::of_target(stores, target)?;
-    let is_known = survey.files.values().all(|entry| entry.content.is_some());
+    let Observation { kind, diff, .. } = Observation::of_target(stores, target)?;
+    let is_known = diff.files.values().all(|entry| entry.content.is_some());
     if is_known || kind == OutputKind::File || location.encryption_key().is_some() {
-        return Ok(total_rows(survey.files.values()));
+        return Ok(total_rows(diff.files.values()));
     }
 
     let spec = SourceSpec::of(&location.path, location, None, target.root);
-    let mut rows = 0;
-    drain::<StorageError>(
-        source.read(&spec, &ReadOptions::default()),
-        &mut |decoded| {
-            rows += decoded.rows.batch.num_rows() + decoded.malformed.len();
-            Ok(())
-        },
-    )?;
-    Ok(rows as u64)
+    count_source(source.read(&spec, &ReadOptions::default()))
 }
 
 fn total_rows<'a>(entries: impl Iterator<Item = &'a FileEntry>) -> u64 {
@@ -197,18 +251,17 @@ pub(crate) struct NewFile {
 }
 
 impl NewFile {
-    fn entry(&self, spec: &DatasetSpec) -> (Fingerprint, FileEntry) {
-        let entry = FileEntry {
+    pub(super) fn entry(&self, load: Option<LoadId>) -> FileEntry {
+        FileEntry {
             bytes: self.bytes,
             stamp: None,
             content: Some(FileContent {
                 digest: Fingerprint::of([&self.digest]),
                 rows: self.rows,
             }),
-            load: spec.interval.map(|_| spec.load),
+            load,
             is_loaded: true,
-        };
-        (key_of(&self.name), entry)
+        }
     }
 }
 
@@ -220,6 +273,7 @@ pub(crate) struct FileTarget {
     kind: OutputKind,
     is_per_interval: bool,
     writer: Option<StateWriter>,
+    counter: RowCounter,
 }
 
 impl FileTarget {
@@ -239,6 +293,7 @@ impl FileTarget {
             },
             is_per_interval: spec.path_template.is_some(),
             writer: StateWriter::open(stores, spec, output)?,
+            counter: RowCounter::new(spec),
         })
     }
 
@@ -255,11 +310,11 @@ impl FileTarget {
             digest: summary.digest.clone(),
             rows: summary.rows,
         };
-        self.plan(batch, summary)?
+        self.plan(batch, summary, &[])?
             .finish(&[file], &[], prepare_rows)
     }
 
-    /// Compares the staged rows with the stored state.
+    /// Compares the staged rows with the stored state. `written` names the staged partition files.
     ///
     /// # Errors
     /// When the state cannot be read, or conflicts with the sink.
@@ -267,37 +322,46 @@ impl FileTarget {
         &self,
         batch: &BatchIdentity,
         summary: &OutputSummary,
+        written: &[String],
     ) -> Result<FileLoad<'_>, StorageError> {
         let Self { stores, output, .. } = self;
 
-        let (survey, plan) = match &self.writer {
-            None if self.kind == OutputKind::File => (Survey::default(), FilePlan::Anonymous),
+        let (diff, plan) = match &self.writer {
+            None if self.kind == OutputKind::File => (FileDiff::default(), FilePlan::Anonymous),
             None => {
                 let observed = Observation::of(stores, output, self.kind)?;
-                let plan = match observed.document.state {
-                    Some(_) => FilePlan::Rewrite,
+                let plan = match &observed.document.state {
+                    Some(state) => FilePlan::Rewrite(Witness::of(Some(state))),
                     None => FilePlan::Anonymous,
                 };
-                (observed.survey, plan)
+                (observed.diff, plan)
             }
             Some(writer) if self.is_per_interval => {
                 let listed = self.kind.list(stores, output)?;
-                let survey = Survey::of(stores, output, listed, &StateDocument::default())?;
-                let has_output = survey.files.keys().any(|name| is_replaceable(name));
+                let diff = FileDiff::of(stores, output, listed, &StateDocument::default())?;
+                let has_output = diff.files.keys().any(|name| is_replaceable(name));
                 let planned = writer.plan_interval(batch, summary, has_output)?;
-                (survey, planned.into())
+                (diff, planned.into())
             }
             Some(writer) => {
-                let observed = Observation::of(stores, output, self.kind)?;
+                let observed = Observation::for_load(self, &writer.spec, written)?;
                 let stored = observed.stored();
                 let planned = writer.plan(observed.document, &stored, batch, summary)?;
-                (observed.survey, planned.into())
+
+                let is_unrecorded = planned.as_ref().is_some_and(|load| {
+                    load.previous.is_none() && load.action() != LoadAction::Write(ReplacedRows::All)
+                });
+                let is_doubtful = is_unrecorded && observed.diff.has_unknown_owners;
+                if is_doubtful && summary.rows == 0 && !batch.is_forced {
+                    return Err(writer.conflict(StateConflict::PartitionsUnknown));
+                }
+                (observed.diff, planned.into())
             }
         };
 
         Ok(FileLoad {
             target: self,
-            survey,
+            diff,
             plan,
         })
     }
@@ -308,7 +372,7 @@ enum FilePlan {
     /// There is no state.
     Anonymous,
     /// An anonymous sink replaces the partitions of a dataset, as an erasure does.
-    Rewrite,
+    Rewrite(Witness),
     /// The output has these rows, and its state is up to date.
     Unchanged,
     Load(Box<PlannedLoad>),
@@ -324,14 +388,15 @@ impl From<Option<PlannedLoad>> for FilePlan {
 #[derive(Debug)]
 pub(crate) struct FileLoad<'a> {
     target: &'a FileTarget,
-    survey: Survey,
+    diff: FileDiff,
     plan: FilePlan,
 }
 
 impl FileLoad<'_> {
-    /// The names of the partition files that earlier loads have written.
+    /// The names of the partition files that earlier loads have written. If the load can neither
+    /// replace nor delete any of them, this may be just one.
     pub(crate) fn existing(&self) -> impl Iterator<Item = &str> {
-        let names = self.survey.files.keys().map(String::as_str);
+        let names = self.diff.files.keys().map(String::as_str);
         names.filter(|name| is_partition_file(name))
     }
 
@@ -340,7 +405,7 @@ impl FileLoad<'_> {
         match self.replaced_rows() {
             Some(ReplacedRows::All) => true,
             Some(ReplacedRows::Interval(load)) => {
-                self.survey.files.get(name).and_then(|entry| entry.load) == Some(load)
+                self.diff.files.get(name).and_then(|entry| entry.load) == Some(load)
             }
             // Only a sink that appends replaces its last load, and files cannot be appended to.
             Some(ReplacedRows::None | ReplacedRows::LastLoad { .. }) | None => false,
@@ -350,7 +415,7 @@ impl FileLoad<'_> {
     /// `None` if the load leaves the rows as they are.
     fn replaced_rows(&self) -> Option<ReplacedRows> {
         match &self.plan {
-            FilePlan::Anonymous | FilePlan::Rewrite => Some(ReplacedRows::None),
+            FilePlan::Anonymous | FilePlan::Rewrite(_) => Some(ReplacedRows::None),
             FilePlan::Unchanged => None,
             FilePlan::Load(planned) => match planned.action() {
                 LoadAction::Write(replaced) => Some(replaced),
@@ -390,7 +455,7 @@ impl FileLoad<'_> {
             .chain(removed)
             .collect();
         let (replaced, kept): (Vec<_>, Vec<_>) = self
-            .survey
+            .diff
             .files
             .iter()
             .filter(|(name, entry)| is_replaceable(name) && entry.has_rows(name))
@@ -404,7 +469,10 @@ impl FileLoad<'_> {
                 .previous
                 .filter(|_| replaces_all)
                 .map_or(0, |previous| previous.rows),
-            _ => total_rows(replaced.into_iter().map(|(_, entry)| entry)),
+            _ => replaced
+                .into_iter()
+                .map(|(name, entry)| self.rows_of(name, entry))
+                .fold(0, u64::saturating_add),
         };
 
         TargetChanges {
@@ -421,6 +489,18 @@ impl FileLoad<'_> {
         }
     }
 
+    /// An interval must not shrink unnoticed, so its restored and adopted partitions are read.
+    fn rows_of(&self, name: &str, entry: &FileEntry) -> u64 {
+        let is_counted = entry.content.is_none()
+            && !self.diff.has_claims
+            && entry.load.map(ReplacedRows::Interval) == self.replaced_rows();
+        if is_counted {
+            self.target.counter.count(&self.target.stores, name)
+        } else {
+            entry.rows()
+        }
+    }
+
     fn state_step(
         self,
         changes: TargetChanges,
@@ -428,13 +508,13 @@ impl FileLoad<'_> {
         removed: &[String],
     ) -> Result<Option<StateStep>, StorageError> {
         let target = self.target;
-        let removed: Vec<Fingerprint> = removed.iter().map(|name| key_of(name)).collect();
         let (planned, spec) = match (self.plan, &target.writer) {
             (FilePlan::Load(planned), Some(writer)) => (*planned, &writer.spec),
-            (FilePlan::Rewrite, _) => {
+            (FilePlan::Rewrite(witness), _) => {
                 let file = StateFile::of_directory(&target.output);
                 file.check_writable()?;
-                return Ok(Some(StateStep::Rewrite { file, removed }));
+                let commit = RewriteCommit::new(file, &witness, &self.diff, written, removed);
+                return Ok(Some(StateStep::Rewrite(Box::new(commit))));
             }
             _ => return Ok(None),
         };
@@ -442,25 +522,25 @@ impl FileLoad<'_> {
             return Ok(Some(StateStep::Load(Box::new(planned.finish(changes)?))));
         }
 
-        let Survey {
+        let FileDiff {
             files,
             corrections,
             lost_loads,
             ..
-        } = self.survey;
+        } = self.diff;
         let entry = |file: &NewFile| {
-            let (key, mut entry) = file.entry(spec);
             // A rewritten partition still belongs to the interval that has loaded it.
-            if spec.rewrites.is_some() {
-                entry.load = files.get(&file.name).and_then(|earlier| earlier.load);
-            }
-            (key, entry)
+            let load = match spec.rewrites {
+                Some(_) => files.get(&file.name).and_then(|earlier| earlier.load),
+                None => spec.interval.map(|_| spec.load),
+            };
+            (key_of(&file.name), file.entry(load))
         };
         let witness = WitnessChange {
             corrections,
             lost_loads,
             written: written.iter().map(entry).collect(),
-            removed,
+            removed: removed.iter().map(|name| key_of(name)).collect(),
         };
         let scope = match target.kind {
             OutputKind::File => None,
@@ -499,12 +579,7 @@ pub(crate) struct FileCommit<R> {
 #[serde(rename_all = "snake_case")]
 enum StateStep {
     Load(Box<StateCommit>),
-    /// Drops the partitions that an erasure deletes from the witness. Otherwise they would count as
-    /// lost, and their intervals would be loaded again.
-    Rewrite {
-        file: StateFile,
-        removed: Vec<Fingerprint>,
-    },
+    Rewrite(Box<RewriteCommit>),
 }
 
 impl<R: RowCommit> FileCommit<R> {
@@ -521,9 +596,7 @@ impl<R: RowCommit> FileCommit<R> {
                     return Ok(outcome);
                 }
             }
-            Some(StateStep::Rewrite { file, removed }) => {
-                file.update(stores, |document| forget_files(document, removed))?;
-            }
+            Some(StateStep::Rewrite(rewrite)) => rewrite.begin(stores)?,
             None => {}
         }
         rows.commit(stores)
@@ -535,21 +608,27 @@ impl<R: RowCommit> FileCommit<R> {
         stores: &ObjectStores,
         outcome: CommitOutcome,
     ) -> Result<CommitOutcome, StorageError> {
-        let Some(StateStep::Load(state)) = &self.state else {
-            return Ok(outcome);
-        };
-
-        state.end(stores, outcome, || match &self.rows {
+        let stamps = || match &self.rows {
             Some(rows) => rows.stamps(stores),
             None => Ok(Vec::new()),
-        })
+        };
+
+        match &self.state {
+            Some(StateStep::Load(state)) => state.end(stores, outcome, stamps),
+            // After a conflict, the claim stays, because some files may have been rewritten.
+            Some(StateStep::Rewrite(rewrite)) if outcome == CommitOutcome::Committed => {
+                rewrite.end(stores, &stamps()?)?;
+                Ok(outcome)
+            }
+            Some(StateStep::Rewrite(_)) | None => Ok(outcome),
+        }
     }
 
     /// As [`StateCommit::relocate`]. The caller relocates the rows.
     pub(crate) fn relocate_state(&mut self, from: &Path, to: &Path) {
         match &mut self.state {
             Some(StateStep::Load(state)) => state.relocate(from, to),
-            Some(StateStep::Rewrite { file, .. }) => relocate(&mut file.0, from, to),
+            Some(StateStep::Rewrite(rewrite)) => relocate(&mut rewrite.file.0, from, to),
             None => {}
         }
     }
@@ -558,26 +637,8 @@ impl<R: RowCommit> FileCommit<R> {
     pub(crate) fn state_effects(&self) -> Vec<LocalEffect> {
         match &self.state {
             Some(StateStep::Load(state)) => state.local_effects(),
-            Some(StateStep::Rewrite { file, .. }) => file.local_effects(),
+            Some(StateStep::Rewrite(rewrite)) => rewrite.file.local_effects(),
             None => Vec::new(),
         }
-    }
-}
-
-fn forget_files(document: &mut StateDocument, removed: &[Fingerprint]) {
-    let Some(state) = &mut document.state else {
-        return;
-    };
-
-    let mut witness = Witness::of(Some(state));
-    let before = witness.0.len();
-    for key in removed {
-        witness.0.remove(key);
-    }
-
-    if witness.0.len() < before {
-        let witness = witness.encode();
-        state.data_version = Fingerprint::of([&state.data_version.to_string(), &witness]);
-        state.witness = Some(witness);
     }
 }

@@ -21,6 +21,11 @@ pub(crate) fn is_template(path: &str) -> bool {
     BOUNDS.iter().any(|bound| path.contains(bound))
 }
 
+/// The directory that all intervals of a path share. It is empty, or ends with `/`.
+pub(crate) fn shared_directory(template: &str) -> &str {
+    Template::parse(template).directory
+}
+
 /// A path with `${start}` or `${end}`, split after the directory that all intervals share.
 struct Template<'a> {
     /// Empty, or ends with `/`.
@@ -76,7 +81,15 @@ pub(crate) fn load_intervals(
     stores: &ObjectStores,
     target: &StateTarget<'_>,
 ) -> Result<StoredDataset, StorageError> {
-    let Some(mut state) = read_template(stores, target)?.trusted_state() else {
+    let document = read_template(stores, target)?;
+    if document.is_damaged {
+        return Ok(StoredDataset {
+            state: None,
+            integrity: RowIntegrity::Diverged,
+            has_rows: true,
+        });
+    }
+    let Some(mut state) = document.trusted_state() else {
         return Ok(StoredDataset::default());
     };
 
@@ -84,9 +97,9 @@ pub(crate) fn load_intervals(
     let template = Template::parse(&target.location.path);
     let directory = locate(target.root, template.directory);
     let outputs = OutputIndex::of(stores, &directory)?;
-    for interval in std::mem::take(&mut state.outdated.intervals) {
+    for interval in std::mem::take(&mut state.label_pending.intervals) {
         if outputs.contains(&interval.in_path(template.rest))? {
-            state.outdated.intervals.insert(interval);
+            state.label_pending.intervals.insert(interval);
         }
     }
     for writer in state.writers.values_mut() {
@@ -114,6 +127,23 @@ pub(crate) fn load_intervals(
     })
 }
 
+/// Implements [`StateStore::record_erasure`](runi_io::connector::StateStore::record_erasure).
+pub(crate) fn record_erasure(
+    stores: &ObjectStores,
+    target: &StateTarget<'_>,
+) -> Result<(), StorageError> {
+    let path = &target.location.path;
+    if !is_template(path) || read_template(stores, target)?.state.is_none() {
+        return Ok(());
+    }
+
+    StateFile::of_template(target.root, path)?.update(stores, |document| {
+        if let Some(state) = &mut document.state {
+            state.record_erasure();
+        }
+    })
+}
+
 /// The number of rows that the intervals of [`load_intervals`] have loaded.
 ///
 /// # Errors
@@ -127,7 +157,7 @@ pub(crate) fn count_interval_rows(
     Ok(rows.fold(0, u64::saturating_add))
 }
 
-fn records(state: &DatasetState) -> impl Iterator<Item = &LoadRecord> {
+pub(super) fn records(state: &DatasetState) -> impl Iterator<Item = &LoadRecord> {
     state
         .writers
         .values()

@@ -2,6 +2,7 @@
 
 use crate::object::{ObjectStores, wait};
 use futures::TryStreamExt;
+use object_store::path::Path as ObjectPath;
 use object_store::{ObjectMeta, ObjectStoreExt};
 use runi_io::dataset::Fingerprint;
 use runi_io::path::{FileId, remote_address, stat};
@@ -9,7 +10,8 @@ use runi_io::source::local::display_path;
 use runi_io::{StorageError, if_found};
 use runi_model::ir::is_partition_file;
 use std::collections::BTreeSet;
-use std::fs::{DirEntry, File};
+use std::fs::{DirEntry, File, Metadata};
+use std::future::ready;
 use std::io;
 use std::path::Path;
 
@@ -24,11 +26,11 @@ pub(crate) struct ListedFile {
 }
 
 impl ListedFile {
-    fn local(name: String, id: FileId) -> Self {
+    fn local(name: String, metadata: &Metadata) -> Self {
         Self {
             name,
-            bytes: id.bytes,
-            stamp: Some(local_stamp(id)),
+            bytes: metadata.len(),
+            stamp: Some(local_stamp(metadata)),
         }
     }
 
@@ -41,9 +43,21 @@ impl ListedFile {
     }
 }
 
-/// The stamp of a local file in a witness.
-pub(crate) fn local_stamp(id: FileId) -> Fingerprint {
-    Fingerprint::of([id.modified.to_be_bytes()])
+/// The stamp of a local file in a witness. Tools such as `cp -p` can set the modification time, but
+/// not the inode and its change time.
+pub(crate) fn local_stamp(metadata: &Metadata) -> Fingerprint {
+    #[cfg(unix)]
+    use std::os::unix::fs::MetadataExt;
+
+    Fingerprint::of([
+        FileId::from(metadata).modified.to_be_bytes(),
+        #[cfg(unix)]
+        metadata.ino().to_be_bytes(),
+        #[cfg(unix)]
+        metadata.ctime().to_be_bytes(),
+        #[cfg(unix)]
+        metadata.ctime_nsec().to_be_bytes(),
+    ])
 }
 
 /// The stamp of an object in a witness.
@@ -58,8 +72,8 @@ pub(super) fn find_file(
     file: &Path,
 ) -> Result<Option<ListedFile>, StorageError> {
     let Some(address) = remote_address(file) else {
-        let found = stat(file)?.filter(std::fs::Metadata::is_file);
-        return Ok(found.map(|found| ListedFile::local(String::new(), FileId::from(&found))));
+        let found = stat(file)?.filter(Metadata::is_file);
+        return Ok(found.map(|found| ListedFile::local(String::new(), &found)));
     };
 
     let (store, path) = stores.get(address)?;
@@ -92,16 +106,82 @@ fn list_objects(stores: &ObjectStores, address: &str) -> Result<Vec<ListedFile>,
     let found: Vec<ObjectMeta> = wait(async move { store.list(Some(&listed)).try_collect().await })
         .map_err(StorageError::io("read", address))?;
 
-    let describe = |meta: &ObjectMeta| {
-        let name = meta.location.as_ref().strip_prefix(prefix.as_ref())?;
-        Some(ListedFile::object(
-            name.trim_start_matches('/').to_owned(),
-            meta,
-        ))
-    };
     // Some stores list a directory as an empty object.
     let is_file = |meta: &&ObjectMeta| meta.size > 0 || meta.location.extension().is_some();
-    Ok(found.iter().filter(is_file).filter_map(describe).collect())
+    let files = found.iter().filter(is_file);
+    Ok(files.filter_map(|meta| describe(&prefix, meta)).collect())
+}
+
+fn describe(prefix: &ObjectPath, meta: &ObjectMeta) -> Option<ListedFile> {
+    let name = meta.location.as_ref().strip_prefix(prefix.as_ref())?;
+    Some(ListedFile::object(
+        name.trim_start_matches('/').to_owned(),
+        meta,
+    ))
+}
+
+/// Finds the file of any one partition, without listing the others.
+///
+/// # Errors
+/// As [`list_directory`].
+pub(crate) fn find_partition(
+    stores: &ObjectStores,
+    directory: &Path,
+) -> Result<Option<ListedFile>, StorageError> {
+    let Some(address) = remote_address(directory) else {
+        return find_local_partition(directory, directory);
+    };
+
+    let (store, prefix) = stores.get(address.trim_end_matches('/'))?;
+    let listed = prefix.clone();
+    let partition = move |meta: ObjectMeta| {
+        let file = describe(&prefix, &meta);
+        ready(Ok(file.filter(|file| is_in_partition(&file.name))))
+    };
+    wait(async move {
+        let mut files = store.list(Some(&listed)).try_filter_map(partition);
+        files.try_next().await
+    })
+    .map_err(StorageError::io("read", address))
+}
+
+fn find_local_partition(
+    output: &Path,
+    directory: &Path,
+) -> Result<Option<ListedFile>, StorageError> {
+    use io::ErrorKind::{NotADirectory, NotFound};
+
+    let entries = match std::fs::read_dir(directory) {
+        Err(error) if matches!(error.kind(), NotFound | NotADirectory) => return Ok(None),
+        entries => entries.map_err(StorageError::io("read", directory))?,
+    };
+
+    for entry in entries {
+        let entry = entry.map_err(StorageError::io("read", directory))?;
+        let path = entry.path();
+        let Some(found) = stat(&path)? else {
+            continue;
+        };
+
+        let name = display_path(output, &path);
+        if found.is_file() && is_in_partition(&name) {
+            return Ok(Some(ListedFile::local(name, &found)));
+        }
+        let is_partition = entry.file_name().as_encoded_bytes().contains(&b'=');
+        if is_partition
+            && found.is_dir()
+            && !path.is_symlink()
+            && let Some(file) = find_local_partition(output, &path)?
+        {
+            return Ok(Some(file));
+        }
+    }
+    Ok(None)
+}
+
+/// Whether a sink has written the file with this name, other than to describe an empty directory.
+pub(super) fn is_in_partition(name: &str) -> bool {
+    is_partition_file(name) && name.contains('/')
 }
 
 /// Tolerates entries that disappear, because the caller may not hold the lock of the output.
@@ -118,7 +198,7 @@ fn list_local(directory: &Path) -> Result<Vec<ListedFile>, StorageError> {
 
             if found.is_file() {
                 let name = display_path(directory, &path);
-                files.push(ListedFile::local(name, FileId::from(&found)));
+                files.push(ListedFile::local(name, &found));
             } else if found.is_dir() && !path.is_symlink() {
                 pending.push(path);
             }

@@ -3,13 +3,14 @@
 
 use super::{StateDocument, StateFile};
 use crate::object::{ObjectStores, wait};
-use object_store::{ObjectStoreExt, PutMode, PutPayload, UpdateVersion};
+use futures::TryStreamExt;
+use object_store::{GetResult, ObjectStoreExt, PutMode, PutPayload, UpdateVersion};
 use runi_io::path::{remote_address, sync_parent};
 use runi_io::sink::LocalEffect;
 use runi_io::{StorageError, if_found, temp};
 use runi_model::error::with_causes;
 use std::fs::{File, TryLockError};
-use std::io::{self, Read, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -23,7 +24,7 @@ const MAX_ATTEMPTS: usize = 100;
 const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl StateFile {
-    /// A missing or damaged file reads as an empty document.
+    /// A missing file reads as an empty document.
     pub(super) fn read(&self, stores: &ObjectStores) -> Result<StateDocument, StorageError> {
         match remote_address(&self.0) {
             Some(address) => Ok(read_object(stores, address)?.0),
@@ -96,13 +97,14 @@ impl StateFile {
             return Err(StorageError::io("read", directory)(error));
         }
 
+        // A state has no zero byte, so this does not read a sparse file to its end.
         let mut bytes = Vec::new();
         let read = runi_state::check_file(&self.0)
             .map_err(|error| error.source)
             .and_then(|()| File::open(&self.0))
-            .and_then(|file| file.take(MAX_BYTES).read_to_end(&mut bytes));
+            .and_then(|file| BufReader::new(file.take(MAX_BYTES)).read_until(0, &mut bytes));
         match read {
-            Ok(_) => Ok(StateDocument::decode(&bytes).unwrap_or_default()),
+            Ok(_) => StateDocument::decode(&bytes).map_err(StorageError::io("read", &self.0)),
             // If a file is in the way, the sink reports it.
             Err(error) if matches!(error.kind(), NotFound | NotADirectory | InvalidFilename) => {
                 Ok(StateDocument::default())
@@ -186,6 +188,20 @@ impl StateFile {
     }
 }
 
+/// Reads an encoded state. Stops as soon as it is too long or has a zero byte, so that the result
+/// then fails to decode.
+pub(crate) async fn download_state(found: GetResult) -> object_store::Result<Vec<u8>> {
+    let mut chunks = found.into_stream();
+    let mut bytes = Vec::new();
+    while let Some(chunk) = chunks.try_next().await? {
+        bytes.extend_from_slice(&chunk);
+        if chunk.contains(&0) || bytes.len() as u64 > MAX_BYTES {
+            break;
+        }
+    }
+    Ok(bytes)
+}
+
 /// Returns the document, and the condition under which a PUT replaces exactly this version.
 fn read_object(
     stores: &ObjectStores,
@@ -194,7 +210,7 @@ fn read_object(
     let (store, path) = stores.get(address)?;
     let found = wait(async move {
         let found = store.get(&path).await?;
-        Ok((found.meta.clone(), found.bytes().await?))
+        Ok((found.meta.clone(), download_state(found).await?))
     });
     let Some((meta, bytes)) = if_found(found).map_err(StorageError::io("read", address))? else {
         return Ok((StateDocument::default(), PutMode::Create));
@@ -204,7 +220,8 @@ fn read_object(
         (None, None) => PutMode::Overwrite,
         (e_tag, version) => PutMode::Update(UpdateVersion { e_tag, version }),
     };
-    Ok((StateDocument::decode(&bytes).unwrap_or_default(), condition))
+    let document = StateDocument::decode(&bytes).map_err(StorageError::io("read", address))?;
+    Ok((document, condition))
 }
 
 /// Returns `false` if another writer was first.

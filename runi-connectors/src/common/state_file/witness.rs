@@ -1,18 +1,26 @@
 //! The witness of a file or a partitioned directory: which files it had after the last commit.
 
 use super::claim::{Claim, ClaimScope};
-use super::listing::{ListedFile, digest};
+use super::listing::{ListedFile, digest, is_in_partition};
 use super::{StateDocument, child};
 use crate::object::ObjectStores;
+use base64::prelude::{BASE64_STANDARD, Engine};
 use runi_io::StorageError;
-use runi_io::dataset::{DatasetState, Fingerprint, LoadId, RowIntegrity};
+use runi_io::dataset::{DatasetState, Fingerprint, LoadId, RowIntegrity, pack_words, unpack_words};
 use runi_model::ir::is_partition_file;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+/// The number of big-endian words per file in an encoded witness.
+const WORDS: usize = 6;
+
+/// The flags in the word with [`FileEntry::load`], which needs only 62 bits.
+const HAS_LOAD: u64 = 1 << 62;
+const IS_LOADED: u64 = 1 << 63;
+
 /// The files by their [`key_of`].
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default)]
 pub(super) struct Witness(pub(super) BTreeMap<Fingerprint, FileEntry>);
 
 /// Identifies a file without its name, which may contain a sensitive partition value.
@@ -53,6 +61,41 @@ impl FileEntry {
             .map_or(!is_placeholder, |content| content.rows > 0)
     }
 
+    pub(super) fn has_same_stamp(&self, file: &ListedFile) -> bool {
+        self.bytes == file.bytes && self.stamp.is_some() && self.stamp == file.stamp
+    }
+
+    fn pack(&self, key: Fingerprint) -> [u64; WORDS] {
+        let load = self
+            .load
+            .map_or(0, |load| HAS_LOAD | load.0.cast_unsigned());
+        [
+            key.to_bits(),
+            self.bytes,
+            self.stamp.map_or(0, Fingerprint::to_bits),
+            self.content.map_or(0, |content| content.digest.to_bits()),
+            self.rows(),
+            if self.is_loaded {
+                load | IS_LOADED
+            } else {
+                load
+            },
+        ]
+    }
+
+    fn unpack(words: [u64; WORDS]) -> Option<(Fingerprint, Self)> {
+        let [key, bytes, stamp, digest, rows, load] = words;
+        let id = LoadId((load & !(HAS_LOAD | IS_LOADED)).cast_signed());
+        let entry = Self {
+            bytes,
+            stamp: Fingerprint::unpack(stamp),
+            content: Fingerprint::unpack(digest).map(|digest| FileContent { digest, rows }),
+            load: (load & HAS_LOAD != 0).then_some(id),
+            is_loaded: load & IS_LOADED != 0,
+        };
+        Some((Fingerprint::unpack(key)?, entry))
+    }
+
     /// Whether the listed file still has the recorded bytes. It is only read if its stamp differs.
     fn describes(
         &self,
@@ -63,7 +106,7 @@ impl FileEntry {
         if self.bytes != file.bytes {
             return Ok(false);
         }
-        if self.stamp.is_some() && self.stamp == file.stamp {
+        if self.has_same_stamp(file) {
             return Ok(true);
         }
         let Some(content) = self.content else {
@@ -81,14 +124,21 @@ impl FileEntry {
 
 impl Witness {
     pub(super) fn of(state: Option<&DatasetState>) -> Self {
-        state
-            .and_then(|state| serde_json::from_str(state.witness.as_deref()?).ok())
-            .unwrap_or_default()
+        let bytes = state
+            .and_then(|state| BASE64_STANDARD.decode(state.witness.as_ref()?).ok())
+            .unwrap_or_default();
+
+        let files = unpack_words::<WORDS>(&bytes).into_iter().flatten();
+        let entries = files.filter_map(FileEntry::unpack);
+        Self(entries.collect())
     }
 
     pub(super) fn encode(&self) -> String {
-        // Serializing fails only for map keys that are not strings.
-        serde_json::to_string(self).unwrap_or_default()
+        let mut bytes = Vec::with_capacity(self.0.len() * WORDS * 8);
+        for (key, entry) in &self.0 {
+            pack_words(&mut bytes, entry.pack(*key));
+        }
+        BASE64_STANDARD.encode(bytes)
     }
 
     pub(super) fn has_foreign_content(&self) -> bool {
@@ -99,10 +149,10 @@ impl Witness {
 /// What one commit does to a witness. It is a difference, so that concurrent commits commute.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct WitnessChange {
-    /// See [`Survey::corrections`].
+    /// See [`FileDiff::corrections`].
     pub(super) corrections: BTreeMap<Fingerprint, Option<FileEntry>>,
-    /// See [`Survey::lost_loads`].
-    pub(super) lost_loads: BTreeSet<LoadId>,
+    /// See [`FileDiff::lost_loads`].
+    pub(super) lost_loads: LostLoads,
     /// In the order of their names. Their stamps are only known once they are committed.
     pub(super) written: Vec<(Fingerprint, FileEntry)>,
     pub(super) removed: Vec<Fingerprint>,
@@ -149,17 +199,22 @@ impl WitnessChange {
 
 /// The files of an output, compared with its witness.
 #[derive(Debug, Default)]
-pub(super) struct Survey {
+pub(super) struct FileDiff {
     /// By [`ListedFile::name`].
     pub(super) files: BTreeMap<String, FileEntry>,
     /// The entries in which the witness is out of date. `None` stands for a missing file.
     pub(super) corrections: BTreeMap<Fingerprint, Option<FileEntry>>,
-    /// The intervals whose files are all gone, as after a retention job.
-    pub(super) lost_loads: BTreeSet<LoadId>,
+    /// The partitions with other files than Runi has left there, such as those of a backup.
+    pub(super) restored: BTreeSet<String>,
+    pub(super) lost_loads: LostLoads,
+    /// Whether a commit is in progress or was interrupted, and may have written some of the files.
+    pub(super) has_claims: bool,
     pub(super) integrity: RowIntegrity,
+    /// Whether some partitions may belong to any interval, because their state was lost.
+    pub(super) has_unknown_owners: bool,
 }
 
-impl Survey {
+impl FileDiff {
     pub(super) fn of(
         stores: &ObjectStores,
         output: &Path,
@@ -168,7 +223,12 @@ impl Survey {
     ) -> Result<Self, StorageError> {
         let mut missing = Witness::of(document.state.as_ref());
         let claim_of = |key| document.claims.iter().find(|claim| claim.lists(key));
-        let mut survey = Self::default();
+        let mut diff = Self {
+            has_claims: !document.claims.is_empty(),
+            ..Self::default()
+        };
+        // `None` stands for a file that belongs to no interval.
+        let mut undone: BTreeSet<Option<LoadId>> = BTreeSet::new();
         let mut is_modified = false;
 
         for file in listed {
@@ -181,44 +241,51 @@ impl Survey {
                 },
                 _ => {
                     is_modified = true;
-                    changed_entry(&file, recorded, claim_of(key))
+                    let claim = claim_of(key);
+                    if claim.is_none() && is_restored(&file, recorded) {
+                        undone.insert(recorded.and_then(|entry| entry.load));
+                        diff.restored.insert(file.name.clone());
+                    }
+                    changed_entry(&file, recorded, claim)
                 }
             };
 
             if recorded != Some(entry) {
-                survey.corrections.insert(key, Some(entry));
+                diff.corrections.insert(key, Some(entry));
             }
-            survey.files.insert(file.name, entry);
+            diff.files.insert(file.name, entry);
         }
 
-        // A load that has claimed a file may also have deleted it.
-        let lost: BTreeSet<Option<LoadId>> = missing
-            .0
-            .iter()
-            .filter(|(key, entry)| entry.is_loaded && claim_of(**key).is_none())
-            .map(|(_, entry)| entry.load)
-            .collect();
-        let is_partial = |entry: &FileEntry| entry.load.is_some() && lost.contains(&entry.load);
-        if !lost.contains(&None) && !survey.files.values().any(is_partial) {
-            survey.lost_loads = lost.iter().flatten().copied().collect();
+        for (key, entry) in missing.0 {
+            is_modified = true;
+            diff.corrections.insert(key, None);
+            // A load that has claimed a file may also have deleted it.
+            if entry.is_loaded && claim_of(key).is_none() {
+                undone.insert(entry.load);
+            }
         }
-        is_modified |= !missing.0.is_empty();
-        survey
-            .corrections
-            .extend(missing.0.into_keys().map(|key| (key, None)));
 
-        survey.integrity = survey.judge(document, !lost.is_empty(), is_modified);
-        Ok(survey)
+        if !undone.contains(&None) {
+            let remaining = diff.files.values().filter_map(|entry| entry.load);
+            diff.lost_loads = LostLoads {
+                damaged: remaining
+                    .filter(|load| undone.contains(&Some(*load)))
+                    .collect(),
+                all: undone.iter().flatten().copied().collect(),
+            };
+        }
+        diff.integrity = diff.integrity(document, !undone.is_empty(), is_modified);
+        Ok(diff)
     }
 
-    fn judge(
+    fn integrity(
         &self,
         document: &StateDocument,
-        has_lost_load: bool,
+        has_undone_load: bool,
         is_modified: bool,
     ) -> RowIntegrity {
         let claims = &document.claims;
-        if document.state.is_none() {
+        let Some(state) = &document.state else {
             let has_partitions = self
                 .files
                 .iter()
@@ -229,13 +296,17 @@ impl Survey {
             } else {
                 RowIntegrity::Intact
             };
-        }
+        };
 
-        // If only whole intervals are gone, the state still describes the others.
-        let has_unknown_loss = has_lost_load && self.lost_loads.is_empty();
-        if has_lost_load && self.files.is_empty() {
+        // If only known intervals are undone, the state still describes the others.
+        let has_unknown_loss = has_undone_load && self.lost_loads.is_empty();
+        let is_replaced_file = is_modified && self.files.contains_key("");
+        let may_be_unmasked = state.was_masked() && (is_replaced_file || !self.restored.is_empty());
+        let is_overwriting = claims.iter().any(|claim| claim.scope == ClaimScope::All);
+
+        if has_undone_load && self.files.is_empty() {
             RowIntegrity::Emptied
-        } else if has_unknown_loss || claims.iter().any(|claim| claim.scope == ClaimScope::All) {
+        } else if has_unknown_loss || may_be_unmasked || is_overwriting {
             RowIntegrity::Diverged
         } else if is_modified {
             RowIntegrity::Modified
@@ -249,17 +320,43 @@ impl Survey {
     }
 }
 
-/// Removes the intervals with these IDs from all writers, so that they are missing again.
-pub(super) fn forget_loads(state: Option<&mut DatasetState>, loads: &BTreeSet<LoadId>) {
-    let Some(state) = state.filter(|_| !loads.is_empty()) else {
-        return;
-    };
+/// The intervals whose files were deleted or replaced.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(super) struct LostLoads {
+    all: BTreeSet<LoadId>,
+    /// Those that still have files. Unlike the ones that a retention job has deleted, they are due.
+    damaged: BTreeSet<LoadId>,
+}
 
-    for writer in state.writers.values_mut() {
-        let seed = writer.seed;
-        let intervals = &mut writer.intervals.0;
-        intervals.retain(|interval, _| !loads.contains(&LoadId::of_interval(seed, *interval)));
+impl LostLoads {
+    pub(super) fn is_empty(&self) -> bool {
+        self.all.is_empty()
     }
+
+    /// Removes the intervals from all writers, so that they are missing again.
+    pub(super) fn forget(&self, state: Option<&mut DatasetState>) {
+        let Some(state) = state.filter(|_| !self.is_empty()) else {
+            return;
+        };
+
+        for (id, writer) in &mut state.writers {
+            let (seed, forgotten) = (writer.seed, &mut state.reload_pending);
+            writer.intervals.0.retain(|interval, _| {
+                let load = LoadId::of_interval(seed, *interval);
+                if self.damaged.contains(&load) {
+                    forgotten.entry(id.clone()).or_default().insert(*interval);
+                }
+                !self.all.contains(&load)
+            });
+        }
+    }
+}
+
+/// Whether a file that differs from its `recorded` entry is another version of a partition. Only
+/// sinks use its name. Without a digest, a file of the same size is taken for a copy.
+fn is_restored(file: &ListedFile, recorded: Option<FileEntry>) -> bool {
+    is_in_partition(&file.name)
+        && recorded.is_none_or(|entry| entry.content.is_some() || entry.bytes != file.bytes)
 }
 
 /// The entry of a file that another tool has written, or an unrecorded load with this `claim`.

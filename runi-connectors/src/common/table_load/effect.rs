@@ -1,7 +1,7 @@
 //! Counts the rows that a load will insert, update and delete, before it changes them.
 
 use super::LoadError;
-use super::table::{DatasetTable, DeleteScope};
+use super::table::{DatasetTable, DeleteScope, DeletedRows};
 use super::tag::LoadTag;
 use runi_io::StorageError;
 use runi_io::dataset::{LOAD_COLUMN, LoadId};
@@ -53,7 +53,7 @@ pub(crate) enum UpsertStrategy {
 pub(super) struct Measurement {
     pub(super) rows: RowChanges,
     /// The deletes that must not cascade. Those that `delete=` asks an in-place merge for may.
-    pub(super) guarded_deletes: Option<DeleteScope>,
+    pub(super) guarded_deletes: Option<DeletedRows>,
 }
 
 impl WriteEffect {
@@ -69,7 +69,7 @@ impl WriteEffect {
             ..RowChanges::default()
         };
 
-        let guarded_deletes = match self {
+        let scope = match self {
             Self::Insert => None,
             Self::Overwrite => {
                 let from = format!("{} where {remaining}", table.name());
@@ -93,8 +93,27 @@ impl WriteEffect {
 
         Ok(Measurement {
             rows,
-            guarded_deletes,
+            guarded_deletes: scope.map(|scope| DeletedRows {
+                scope,
+                predicate: self.deleted_rows(),
+            }),
         })
+    }
+
+    /// See [`DeletedRows::predicate`].
+    fn deleted_rows(&self) -> String {
+        let Self::Upsert(upsert) = self else {
+            return "true".to_owned();
+        };
+
+        let is_staged = format!(
+            "exists (select 1 from {} s where {})",
+            upsert.staged, upsert.same_key
+        );
+        match upsert.strategy {
+            UpsertStrategy::Synchronize => format!("not {is_staged}"),
+            _ => is_staged,
+        }
     }
 }
 
@@ -166,8 +185,9 @@ impl Upsert {
         let matches = self.matches(&table.name(), remaining);
         let tags = table.integers(&format!("select distinct {LOAD_COLUMN} from {matches}"))?;
 
-        let tags = tags.into_iter().flatten().flatten();
-        Ok(tags.map(|tag| LoadTag(tag).load_id()).collect())
+        let tags = tags.into_iter().flatten().flatten().map(LoadTag);
+        let tracked = tags.filter(|tag| tag.is_tracked());
+        Ok(tracked.map(LoadTag::load_id).collect())
     }
 
     /// Joins the table with one row per staged key. Its `_runi_kept` is 1 if the staged row takes

@@ -4,19 +4,22 @@
 //! observe   read the state, and compare its witness with the rows   (`witness`)
 //! plan      decide what the load replaces, and tag its rows         (`tag`)
 //! measure   count what it changes, and pass the delete guard        (`effect`)
-//! apply     change the rows, and store the next state
+//! apply     change the rows, and store the next state               (`marks`, `witness`)
 //! ```
 //!
 //! Recovery repeats all steps but the plan, which is in the journal. The differences between the
 //! systems are behind [`DatasetTable`] and [`TableWriter`].
 
 mod effect;
+mod marks;
 mod table;
 mod tag;
 mod witness;
 
 pub(crate) use effect::{Upsert, UpsertStrategy, WriteEffect, clear_columns};
-pub(crate) use table::{DatasetTable, DeleteScope, LoadRows, TableCatalog, TableWriter};
+pub(crate) use table::{
+    DatasetTable, DeleteScope, DeletedRows, LoadRows, TableCatalog, TableWriter,
+};
 pub(crate) use tag::LoadTag;
 pub(crate) use witness::{Observation, StateRow, WITNESS_COLUMNS, read_state, witness_definitions};
 
@@ -24,8 +27,8 @@ use super::staged;
 use super::transaction::rejection_reason;
 use runi_io::StorageError;
 use runi_io::dataset::{
-    DatasetSpec, LOAD_COLUMN, LoadAction, LoadPlan, ReplacedRows, Resolution, RowIntegrity,
-    StateConflict, TargetChanges, UpdateError,
+    DatasetSpec, IntervalSearch, LOAD_COLUMN, LoadAction, LoadId, LoadPlan, ReplacedRows,
+    Resolution, RowIntegrity, StateConflict, TargetChanges, UpdateError,
 };
 use runi_io::sink::{BatchIdentity, CommitOutcome, OutputSummary, SinkSpec};
 use runi_model::ir::WriteMode;
@@ -37,7 +40,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use uuid::Uuid;
-use witness::{DatasetEntry, NewWitness};
+use witness::DatasetEntry;
 
 #[derive(Debug, thiserror::Error)]
 enum LoadError {
@@ -279,9 +282,10 @@ impl PlannedLoad {
     }
 }
 
-/// Whether the rows of a load must be identifiable, because no key would replace them.
+/// Whether the rows of a load get a tag. The table of a single interval has no witness, so there
+/// they only need one to be replaced.
 fn needs_tags(spec: &DatasetSpec) -> bool {
-    spec.mode == WriteMode::Append || spec.tags_interval_rows()
+    !spec.is_per_interval || spec.mode == WriteMode::Append
 }
 
 /// A locked table that has all columns of its sink.
@@ -295,7 +299,8 @@ struct DefinedTable<'a> {
 /// The rows that a load has deleted before it applies its write mode.
 struct ClearedRows {
     count: u64,
-    scope: DeleteScope,
+    /// See [`TargetChanges::cascades_to`].
+    cascades_to: Option<String>,
     /// The SQL predicate for all other rows.
     remaining: String,
 }
@@ -325,29 +330,30 @@ impl<'a> DefinedTable<'a> {
         let stored = &self.observed.stored;
         let loads = stored.reconcile(spec)?.writer;
         let revision = stored.state.as_ref().map_or(0, |state| state.revision);
-        let tag = (needs_tags(spec) && self.has_load_column).then(|| match spec.interval {
-            Some(interval) => LoadTag::of_interval(loads.seed, interval, revision),
-            None => LoadTag::of_batch(self.observed.greatest_tag),
+        let is_tagged = needs_tags(spec) && self.has_load_column && spec.rewrites.is_none();
+        let tag = is_tagged.then(|| match spec.interval {
+            Some(interval) if spec.tags_interval_rows() => {
+                LoadTag::of_interval(loads.seed, interval, revision)
+            }
+            _ if spec.mode == WriteMode::Append => LoadTag::of_batch(self.observed.greatest_tag()),
+            _ => LoadTag::of_batch(self.observed.greatest_tag()).not_appended(),
         });
 
+        let tracked = tag.filter(|tag| tag.is_tracked());
         let spec = DatasetSpec {
-            load: tag.map_or(spec.load, LoadTag::load_id),
+            load: tracked.map_or(spec.load, LoadTag::load_id),
             ..spec.clone()
-        };
-        let Some(mut plan) = stored.plan(sink, &spec, batch, output)? else {
-            return Ok(None);
         };
 
         // The table may have an interval that the state lacks, if only the state was restored. The
         // index makes it cheap to look.
-        let is_whole_interval =
-            spec.interval.is_some() && !batch.is_supplement && !batch.reads_itself;
-        if is_whole_interval
-            && tag.is_some()
-            && plan.action == LoadAction::Write(ReplacedRows::None)
-        {
-            plan.action = LoadAction::Write(ReplacedRows::Interval(spec.load));
-        }
+        let search = match tracked {
+            Some(_) => IntervalSearch::Always,
+            None => IntervalSearch::IfExpected,
+        };
+        let Some(plan) = stored.plan_with_search(sink, &spec, batch, output, search)? else {
+            return Ok(None);
+        };
 
         let previous = match spec.interval {
             Some(interval) => loads.intervals.0.get(&interval).copied(),
@@ -390,22 +396,15 @@ impl<'a> DefinedTable<'a> {
             self.writer.apply(rows)?;
         }
 
-        // A load that changes nothing would be a poor witness of the earlier ones.
-        let earlier = self.observed.last_tag;
-        let last_tag = if changes.rows == RowChanges::default() {
-            earlier.or(rows.tag)
-        } else {
-            rows.tag.or(earlier)
+        let (table, observed) = (self.writer.table(), &self.observed);
+        let witness = match rows.tag {
+            Some(tag) => observed.witness_of_load(table, tag, changes.rows, &state)?,
+            None if spec.rewrites.is_some() && self.has_load_column => {
+                observed.witness_of_rewrite(table, &state)?
+            }
+            None => observed.unchanged_witness(self.has_load_column),
         };
-        let witness = NewWitness {
-            has_load_column: self.has_load_column,
-            last_tag,
-            has_storage_ids: match spec.rewrites {
-                Some(_) => self.observed.has_storage_ids,
-                None => !needs_tags(spec) && !spec.is_per_interval,
-            },
-        };
-        witness.store(self.writer.table(), &state)?;
+        witness.store(table, &state)?;
         Ok(changes.rows)
     }
 
@@ -422,16 +421,18 @@ impl<'a> DefinedTable<'a> {
                 spec.mode.is_incremental().then(|| "true".to_owned()),
                 DeleteScope::AllRows,
             ),
-            ReplacedRows::Interval(load) | ReplacedRows::LastLoad { load, .. } => (
-                self.has_load_column.then(|| LoadTag::rows_of(load)),
-                DeleteScope::SomeRows,
-            ),
-            ReplacedRows::None => (None, DeleteScope::SomeRows),
+            ReplacedRows::Interval(load) if self.has_load_column => {
+                (Some(LoadTag::rows_of(load)), DeleteScope::SomeRows)
+            }
+            ReplacedRows::LastLoad { load, rows } if self.has_load_column => {
+                (Some(self.rows_of_batch(load, rows)?), DeleteScope::SomeRows)
+            }
+            _ => (None, DeleteScope::SomeRows),
         };
 
         let mut cleared = ClearedRows {
             count: 0,
-            scope,
+            cascades_to: None,
             remaining: "true".to_owned(),
         };
         if let Some(predicate) = predicate {
@@ -440,8 +441,12 @@ impl<'a> DefinedTable<'a> {
             cleared.count = table.count(&from)?;
             // A user who only appends does not need the privilege to delete.
             if cleared.count > 0 {
-                table.execute(&format!("delete from {from}"))?;
                 cleared.remaining = format!("not coalesce({predicate}, false)");
+                let deleted = DeletedRows { scope, predicate };
+                cleared.cascades_to = self.writer.cascading_table(&deleted)?;
+                self.writer
+                    .table()
+                    .execute(&format!("delete from {from}"))?;
             }
         }
 
@@ -455,6 +460,20 @@ impl<'a> DefinedTable<'a> {
         Ok(cleared)
     }
 
+    /// The SQL predicate for a batch that had this many `rows`. It only needs a scan if a partial
+    /// index lacks some of them.
+    fn rows_of_batch(&mut self, load: LoadId, rows: u64) -> Result<String, StorageError> {
+        let table = self.writer.table();
+        let indexed = LoadTag::indexed_rows_of(load);
+        let from = format!("{} where {indexed}", table.name());
+
+        Ok(if table.count(&from)? == rows {
+            indexed
+        } else {
+            LoadTag::rows_of(load)
+        })
+    }
+
     /// Whether the rows to replace may still be in the table, but without their tag.
     /// Otherwise, an erasure or a retention job has deleted them.
     fn may_have_lost_tags(&mut self, planned: &PlannedLoad) -> Result<bool, StorageError> {
@@ -463,15 +482,16 @@ impl<'a> DefinedTable<'a> {
             return Ok(false);
         }
         if stored.integrity == RowIntegrity::Diverged {
-            return Ok(self.observed.greatest_tag.is_none());
+            let greatest = self.observed.greatest_tag();
+            return Ok(greatest.is_none_or(|tag| !tag.is_tracked()));
         }
         if planned.recorded_rows == 0 || !self.has_load_column {
             return Ok(planned.recorded_rows > 0);
         }
 
         let table = self.writer.table();
-        let untagged = format!("{} where {LOAD_COLUMN} is null", table.name());
-        table.has_more_than(0, &untagged)
+        let untracked = format!("{} where {}", table.name(), LoadTag::untracked_rows());
+        table.has_more_than(0, &untracked)
     }
 
     /// Stages the rows, and measures the whole load.
@@ -508,10 +528,10 @@ impl<'a> DefinedTable<'a> {
             }
         }
 
-        let cleared_scope = (cleared.count > 0).then_some(cleared.scope);
-        if let Some(scope) = cleared_scope.max(measured.guarded_deletes) {
-            changes.cascades_to = self.writer.cascading_table(scope)?;
-        }
+        changes.cascades_to = match (&cleared.cascades_to, &measured.guarded_deletes) {
+            (None, Some(deleted)) => self.writer.cascading_table(deleted)?,
+            (found, _) => found.clone(),
+        };
         Ok(changes)
     }
 }

@@ -12,7 +12,7 @@ use std::sync::atomic::AtomicBool;
 
 /// A table and its row in Runi's table of states, on one connection.
 ///
-/// The system may defer changes until the commit, so no query depends on an earlier change.
+/// A query must not depend on an earlier change if [`DatasetTable::defers_changes`].
 pub(crate) trait DatasetTable {
     /// The name in SQL.
     fn name(&self) -> String;
@@ -25,9 +25,18 @@ pub(crate) trait DatasetTable {
     /// Looks up the tables of the dataset without reading them.
     fn catalog(&mut self) -> Result<TableCatalog, StorageError>;
 
-    /// The physical identities of the table of states and of this table, if the catalog has them.
-    /// They must not contain a slash.
-    fn storage_ids(&mut self) -> Result<Option<[String; 2]>, StorageError>;
+    /// Whether queries only see the changes of this connection after its commit.
+    fn defers_changes(&self) -> bool {
+        false
+    }
+
+    /// Whether others would notice an update of nothing but the tag, as through a trigger.
+    fn has_update_effects(&mut self) -> Result<bool, StorageError>;
+
+    /// Sets the tag of about `rows` rows to the SQL expression `value`. They are those with the
+    /// greatest tags among the ones that match `predicate`. Does nothing if the table or the user's
+    /// privileges do not allow it.
+    fn retag(&mut self, predicate: &str, value: &str, rows: u64) -> Result<(), StorageError>;
 
     fn read_state(&mut self) -> Result<Option<StateRow>, StorageError>;
 
@@ -52,13 +61,16 @@ impl dyn DatasetTable + '_ {
         Ok(rows.map_or(0, i64::unsigned_abs))
     }
 
+    /// Like `count`, but stops at `limit` rows.
+    pub(super) fn count_up_to(&mut self, limit: u64, from: &str) -> Result<u64, StorageError> {
+        self.count(&format!(
+            "(select 1 as one from {from} limit {limit}) first_rows"
+        ))
+    }
+
     /// Whether there are more than `rows` rows. `from` continues a `select` after that word.
     pub(super) fn has_more_than(&mut self, rows: u64, from: &str) -> Result<bool, StorageError> {
-        let first = format!(
-            "(select 1 as one from {from} limit {}) first_rows",
-            rows + 1
-        );
-        Ok(self.count(&first)? > rows)
+        Ok(self.count_up_to(rows + 1, from)? > rows)
     }
 }
 
@@ -87,10 +99,13 @@ pub(crate) trait TableWriter {
     /// Checks the rows, and describes what [`TableWriter::apply`] will do with them.
     fn stage(&mut self, rows: &LoadRows) -> Result<WriteEffect, StorageError>;
 
-    /// A table whose rows a foreign key would delete or change along with these.
-    fn cascading_table(&mut self, scope: DeleteScope) -> Result<Option<String>, StorageError>;
+    /// A table whose rows a foreign key would delete or change along with these, or for which that
+    /// cannot be ruled out. Call it before they are deleted. Afterwards, no other client can add a
+    /// reference to them.
+    fn cascading_table(&mut self, deleted: &DeletedRows) -> Result<Option<String>, StorageError>;
 
-    /// Applies the write mode.
+    /// Applies the write mode, and tags the rows that it inserts or changes. In a large batch, a
+    /// sample of them is enough.
     fn apply(&mut self, rows: &LoadRows) -> Result<(), StorageError>;
 }
 
@@ -103,8 +118,15 @@ pub(crate) struct LoadRows {
     pub(crate) interrupt: Arc<AtomicBool>,
 }
 
-/// How much a load deletes, in increasing order.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+/// The rows that a load is about to delete.
+pub(crate) struct DeletedRows {
+    pub(crate) scope: DeleteScope,
+    /// An SQL predicate that holds for each such row `t`, and possibly for others.
+    pub(crate) predicate: String,
+}
+
+/// How much a load deletes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum DeleteScope {
     SomeRows,
     /// No row is left for a self-referencing foreign key to change.

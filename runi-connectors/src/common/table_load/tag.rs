@@ -5,8 +5,11 @@
 //!
 //! ```text
 //! interval   00 | writer: 30 bits | start hour: 24 bits | revision: 8 bits
-//! batch      01 | a number that increases with each load: 54 bits | 8 zeros
+//! batch      01 | a number that increases with each load: 54 bits | revision: 6 bits | flags: 2 bits
 //! ```
+//!
+//! Only intervals that are replaced by their tags have the first form. The flags of all other loads
+//! are zero in the rows that they append.
 
 use runi_io::dataset::{Fingerprint, LOAD_COLUMN, LoadId};
 use runi_model::interval::Interval;
@@ -25,7 +28,19 @@ const SERIES: i64 = HOURS * REVISIONS;
 /// The lowest tag of a load without an interval.
 const FIRST_BATCH: i64 = 1 << 62;
 
-/// Marks the rows that one commit has added. A row of a batch may also have the negated tag, which
+/// The flag of a row that Runi has not appended, and that may have replaced an appended one.
+const NOT_APPENDED: i64 = 1;
+
+/// The flag of a row that a commit has [marked](super::marks), but not written.
+const MARKED: i64 = 2;
+
+const FLAGS: i64 = NOT_APPENDED | MARKED;
+
+/// What a rewrite adds to a revision. It keeps the flags, and is far from the revisions that the
+/// next loads of an interval get.
+const REWRITE_STEP: i64 = 124;
+
+/// Identifies the rows that one commit has written. A row of a batch may also have the negated tag, which
 /// keeps it out of a partial index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -54,7 +69,32 @@ impl LoadTag {
         Self(tag - tag % REVISIONS)
     }
 
-    /// Whether the load has no interval. Such rows are rarely replaced.
+    /// The tag of this batch for rows that are upserted or overwritten.
+    pub(super) fn not_appended(self) -> Self {
+        Self(self.0 | NOT_APPENDED)
+    }
+
+    /// Whether the row belongs to a load that finds its rows by their tags.
+    pub(super) fn is_tracked(self) -> bool {
+        let tag = Self(self.0.saturating_abs());
+        !tag.is_batch() || tag.0 & NOT_APPENDED == 0
+    }
+
+    /// The tag without its flags.
+    pub(super) fn commit(self) -> Self {
+        if self.is_batch() {
+            Self(self.0 & !FLAGS)
+        } else {
+            self
+        }
+    }
+
+    /// The tag that the same rows have after a rewrite.
+    pub(super) fn revised(self) -> Self {
+        Self(self.load_id().0 + (self.0 % REVISIONS + REWRITE_STEP) % REVISIONS)
+    }
+
+    /// Whether the tag does not stand for an interval. Such rows are rarely replaced.
     pub(crate) fn is_batch(self) -> bool {
         self.0 >= FIRST_BATCH
     }
@@ -75,14 +115,67 @@ impl LoadTag {
         (self.0 & !(SERIES - 1), self.0 | (SERIES - 1))
     }
 
-    /// The SQL predicate for all rows of a load.
+    /// The SQL expression that replaces the tag of a row with the mark of this batch.
+    pub(super) fn mark(self) -> String {
+        format!(
+            "{} + coalesce({LOAD_COLUMN} % 2, {NOT_APPENDED})",
+            self.load_id().0 + MARKED
+        )
+    }
+
+    /// The SQL predicate for all rows that a load has added.
     pub(super) fn rows_of(load: LoadId) -> String {
+        let indexed = Self::indexed_rows_of(load);
+        if Self(load.0).is_batch() {
+            format!("({indexed} or {LOAD_COLUMN} = -{load})")
+        } else {
+            indexed
+        }
+    }
+
+    /// Like [`LoadTag::rows_of`], without the rows that have the negated tag.
+    pub(super) fn indexed_rows_of(load: LoadId) -> String {
         let tag = Self(load.0);
         if tag.is_batch() {
-            format!("{LOAD_COLUMN} in ({tag}, -{tag})")
+            format!(
+                "{} and {LOAD_COLUMN} % {} = 0",
+                tag.rows_in_range(),
+                FLAGS + 1
+            )
         } else {
-            format!("{LOAD_COLUMN} between {tag} and {}", tag.load_end())
+            tag.rows_in_range()
         }
+    }
+
+    /// The SQL predicate for the tags from this one to [`LoadTag::load_end`].
+    pub(super) fn rows_in_range(self) -> String {
+        format!("{LOAD_COLUMN} between {self} and {}", self.load_end())
+    }
+
+    /// The SQL predicate for the tags with the same [`LoadTag::commit`].
+    pub(super) fn rows_of_commit(self) -> String {
+        let last = if self.is_batch() {
+            self.0 | FLAGS
+        } else {
+            self.0
+        };
+        format!("{LOAD_COLUMN} between {} and {last}", self.commit())
+    }
+
+    /// The SQL predicate for the tags of the batches before this one.
+    pub(super) fn rows_of_earlier_batches(self) -> String {
+        format!(
+            "{LOAD_COLUMN} between {FIRST_BATCH} and {}",
+            self.load_id().0 - 1
+        )
+    }
+
+    /// The SQL predicate for the rows without a tag, or whose tag is not [`LoadTag::is_tracked`].
+    pub(super) fn untracked_rows() -> String {
+        format!(
+            "{LOAD_COLUMN} is null or {LOAD_COLUMN} % 2 <> 0 and {LOAD_COLUMN} not between 0 and \
+             {FIRST_BATCH}"
+        )
     }
 }
 
@@ -121,6 +214,18 @@ mod tests {
 
         assert_ne!(first, second);
         assert_eq!(first.load_id(), second.load_id());
+    }
+
+    #[test]
+    fn a_rewrite_changes_the_commit_of_a_row_but_not_its_load() {
+        let batch = LoadTag::of_batch(None);
+
+        for tag in [batch, batch.not_appended(), tag("a", "2026-01-05", 255)] {
+            let revised = tag.revised();
+            assert_ne!(revised.commit(), tag.commit());
+            assert_eq!(revised.load_id(), tag.load_id());
+            assert_eq!(revised.is_tracked(), tag.is_tracked());
+        }
     }
 
     #[test]

@@ -3,33 +3,32 @@
 //! Each commit stores a witness beside the state: a few values that are cheap to read again. The
 //! database evaluates them itself, because Snowflake applies a load only at its commit.
 //!
-//! A table with tags is judged by them alone, so a dump and restore or a rewrite is harmless. Other
-//! tables have only their physical identity, but they can be reloaded without duplicates.
+//! A table is judged by the tags of its rows alone. So moving them is harmless, as a dump and
+//! restore or `vacuum full` does, but copying older rows back is noticed.
 
+use super::marks::{ENOUGH_ROWS, mark_rows, revise_rows};
 use super::table::{DatasetTable, TableCatalog};
 use super::tag::LoadTag;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use runi_io::StorageError;
-use runi_io::dataset::{DatasetState, Fingerprint, LOAD_COLUMN, RowIntegrity, StoredDataset};
-use runi_model::sql::literal;
+use runi_io::connector::StoredState;
+use runi_io::dataset::{DatasetState, LOAD_COLUMN, RowIntegrity, StoredDataset};
+use runi_model::record::RowChanges;
 use std::collections::BTreeSet;
-use uuid::Uuid;
 
-/// The columns of the witness in the table of states. The last is text, and the others `bigint`.
-pub(crate) const WITNESS_COLUMNS: [&str; 6] = [
+/// The `bigint` columns of the witness in the table of states.
+pub(crate) const WITNESS_COLUMNS: [&str; 5] = [
     "has_rows",
     "last_tag",
     "load_max",
     "series_max",
     "table_max",
-    "storage_id",
 ];
 
-/// The [`WITNESS_COLUMNS`] in a `create table`. `text` is the system's type for strings.
-pub(crate) fn witness_definitions(text: &str) -> String {
-    let [integers @ .., storage_id] = WITNESS_COLUMNS;
-    format!("{} bigint, {storage_id} {text}", integers.join(" bigint, "))
+/// The [`WITNESS_COLUMNS`] in a `create table`.
+pub(crate) fn witness_definitions() -> String {
+    format!("{} bigint", WITNESS_COLUMNS.join(" bigint, "))
 }
 
 /// The stored state of a dataset, and its witness.
@@ -40,16 +39,14 @@ pub(crate) struct StateRow {
     /// The tag of the latest commit that changed tagged rows.
     last_tag: Option<LoadTag>,
     tags: GreatestTags,
-    /// See [`DatasetTable::storage_ids`].
-    storage_ids: Option<[String; 2]>,
     is_moved: bool,
 }
 
 impl StateRow {
     /// `witness` has the [`WITNESS_COLUMNS`] as text, with an empty string for null. `is_moved`
     /// means that the catalog shows that the table was renamed or replaced since the last commit.
-    pub(crate) fn new(document: String, witness: [String; 6], is_moved: bool) -> Self {
-        let [has_rows, last_tag, load, series, table, storage_ids] = witness;
+    pub(crate) fn new(document: String, witness: [String; 5], is_moved: bool) -> Self {
+        let [has_rows, last_tag, load, series, table] = witness;
         let tag = |text: &str| text.parse().ok().map(LoadTag);
 
         Self {
@@ -61,31 +58,21 @@ impl StateRow {
                 series: tag(&series),
                 table: tag(&table),
             },
-            storage_ids: storage_ids
-                .split_once('/')
-                .map(|(states, table)| [states.to_owned(), table.to_owned()]),
             is_moved,
         }
     }
 
-    fn decode(&self) -> Option<DatasetState> {
-        DatasetState::decode(&BASE64_STANDARD.decode(&self.document).ok()?).ok()
+    /// Returns `None` if the state is damaged. `table` is the name for errors.
+    fn decode(&self, table: &str) -> Result<Option<DatasetState>, StorageError> {
+        let Ok(bytes) = BASE64_STANDARD.decode(&self.document) else {
+            return Ok(None);
+        };
+        DatasetState::decode_unless_damaged(&bytes).map_err(StorageError::io("read", table))
     }
 
-    /// Whether the table that has these tags and identities now is the one of the last commit.
-    fn matches(&self, tags: &GreatestTags, storage_ids: Option<&[String; 2]>) -> bool {
-        if !self.tags.can_become(tags) {
-            return false;
-        }
-
-        match (&self.storage_ids, storage_ids) {
-            (Some(stored), Some(current)) if self.is_moved => stored == current,
-            // If the table of states has changed too, the whole database was restored or rewritten.
-            (Some([stored_states, stored_table]), Some([states, table])) => {
-                stored_table == table || stored_states != states
-            }
-            _ => !self.is_moved || tags.series.is_some(),
-        }
+    /// Whether the table that has these tags now is the one of the last commit.
+    fn matches(&self, tags: &GreatestTags) -> bool {
+        self.tags.can_become(tags) && (!self.is_moved || tags.series.is_some())
     }
 }
 
@@ -100,32 +87,60 @@ struct GreatestTags {
 }
 
 impl GreatestTags {
-    /// One SQL expression for each field.
-    fn expressions(table: &str, last_tag: Option<LoadTag>) -> [String; 3] {
+    /// One SQL expression for each field. They ignore the loads before that of `floor`, so that a
+    /// system without indexes skips their rows.
+    fn expressions(table: &str, last_tag: Option<LoadTag>, floor: Option<LoadTag>) -> [String; 3] {
         let (start, end) = last_tag.map_or((0, -1), LoadTag::series);
         let load_end = last_tag.map_or(-1, LoadTag::load_end);
+        let floor = floor.map_or(0, |tag| tag.load_id().0);
 
         [(start, load_end), (0, end), (0, i64::MAX)].map(|(low, high)| {
             format!(
-                "(select max({LOAD_COLUMN}) from {table} \
-                     where {LOAD_COLUMN} between {low} and {high})"
+                "(select max({LOAD_COLUMN}) from {table} where {LOAD_COLUMN} between {} and {high})",
+                low.max(floor)
             )
         })
     }
 
-    /// Whether foreign inserts and updates, or the deletion of the oldest loads, can lead from these
-    /// tags to the `current` ones. The last load must remain even if it was a backfill of the oldest
-    /// interval, because deleting that looks exactly like a restore.
+    /// Reads the values of [`GreatestTags::expressions`] for the table with this `name`.
+    fn read(
+        table: &mut dyn DatasetTable,
+        name: &str,
+        last_tag: Option<LoadTag>,
+        floor: Option<LoadTag>,
+    ) -> Result<Self, StorageError> {
+        let [load, series, greatest] = Self::expressions(name, last_tag, floor);
+        let query = format!("select {load} as a, {series} as b, {greatest} as c");
+
+        let [load, series, greatest] = table.first_row(&query)?;
+        Ok(Self {
+            load: load.map(LoadTag),
+            series: series.map(LoadTag),
+            table: greatest.map(LoadTag),
+        })
+    }
+
+    /// Whether foreign inserts, updates and deletes can lead from these tags to the `current` ones.
+    /// One row of the last commit must remain, even if it was a backfill of the oldest interval,
+    /// because deleting all of them looks exactly like a restore.
     fn can_become(&self, current: &Self) -> bool {
-        current.table <= self.table && current.series == self.series && current.load == self.load
+        let commit = |tag: Option<LoadTag>| tag.map(LoadTag::commit);
+
+        commit(current.table) <= commit(self.table)
+            && commit(current.series) == commit(self.series)
+            && commit(current.load) == commit(self.load)
     }
 }
 
 /// Reads the state of a dataset without touching its table.
-pub(crate) fn read_state(
-    table: &mut dyn DatasetTable,
-) -> Result<Option<DatasetState>, StorageError> {
-    Ok(table.read_state()?.as_ref().and_then(StateRow::decode))
+pub(crate) fn read_state(table: &mut dyn DatasetTable) -> Result<StoredState, StorageError> {
+    let Some(row) = table.read_state()? else {
+        return Ok(StoredState::Absent);
+    };
+    Ok(row
+        .decode(&table.name())?
+        .map(Box::new)
+        .map_or(StoredState::Lost, StoredState::Found))
 }
 
 /// What the table of states and the catalog say about a dataset. Reading it does not touch the
@@ -134,21 +149,17 @@ pub(super) struct DatasetEntry {
     pub(super) state: Option<DatasetState>,
     pub(super) catalog: TableCatalog,
     row: Option<StateRow>,
-    storage_ids: Option<[String; 2]>,
 }
 
 impl DatasetEntry {
     pub(super) fn read(table: &mut dyn DatasetTable) -> Result<Self, StorageError> {
         let row = table.read_state()?;
         let catalog = table.catalog()?;
-        let storage_ids = match &row {
-            Some(row) if row.storage_ids.is_some() && !catalog.tables.is_empty() => {
-                table.storage_ids()?
-            }
-            _ => None,
-        };
 
-        let mut state = row.as_ref().and_then(StateRow::decode);
+        let mut state = match &row {
+            Some(row) => row.decode(&table.name())?,
+            None => None,
+        };
         if let (Some(state), Some(template)) = (&mut state, &catalog.template) {
             // An interval whose table was dropped is missing again.
             let tables: BTreeSet<&String> = catalog.tables.iter().collect();
@@ -156,7 +167,7 @@ impl DatasetEntry {
                 let loads = &mut writer.intervals.0;
                 loads.retain(|interval, _| tables.contains(&interval.in_path(template)));
             }
-            let outdated = &mut state.outdated.intervals;
+            let outdated = &mut state.label_pending.intervals;
             outdated.retain(|interval| tables.contains(&interval.in_path(template)));
         }
 
@@ -164,7 +175,6 @@ impl DatasetEntry {
             state,
             catalog,
             row,
-            storage_ids,
         })
     }
 
@@ -191,9 +201,8 @@ impl DatasetEntry {
                     has_rows,
                 },
                 catalog: self.catalog,
-                greatest_tag: tags.table,
+                tags,
                 last_tag: self.row.and_then(|row| row.last_tag),
-                has_storage_ids: self.storage_ids.is_some(),
             });
         }
     }
@@ -213,19 +222,18 @@ impl DatasetEntry {
         };
 
         let last_tag = self.row.as_ref().and_then(|row| row.last_tag);
-        let [load, series, greatest] = GreatestTags::expressions(name, last_tag);
-        let query = format!("select {load} as a, {series} as b, {greatest} as c");
-        let [load, series, greatest] = table.first_row(&query)?;
-        Ok(GreatestTags {
-            load: load.map(LoadTag),
-            series: series.map(LoadTag),
-            table: greatest.map(LoadTag),
-        })
+        let expected = self.row.as_ref().and_then(|row| row.tags.load);
+        let tags = GreatestTags::read(table, name, last_tag, expected)?;
+        if tags.load.is_none() && expected.is_some() {
+            return GreatestTags::read(table, name, last_tag, None);
+        }
+        Ok(tags)
     }
 
     fn integrity(&self, has_rows: bool, tags: &GreatestTags) -> RowIntegrity {
         let is_intact = match &self.row {
-            None => tags.table.is_none(),
+            None if has_rows && tags.table.is_none() => return RowIntegrity::Modified,
+            None => !has_rows,
             Some(row)
                 if !has_rows
                     && (row.has_rows || row.is_moved || self.catalog.tables.is_empty()) =>
@@ -235,7 +243,7 @@ impl DatasetEntry {
             Some(_) if self.state.is_none() => false,
             // One witness cannot describe the tables of all intervals.
             Some(_) if self.catalog.template.is_some() => true,
-            Some(row) => row.matches(tags, self.storage_ids.as_ref()),
+            Some(row) => row.matches(tags),
         };
 
         if is_intact {
@@ -250,9 +258,8 @@ impl DatasetEntry {
 pub(crate) struct Observation {
     pub(crate) stored: StoredDataset,
     pub(super) catalog: TableCatalog,
-    pub(super) greatest_tag: Option<LoadTag>,
-    pub(super) last_tag: Option<LoadTag>,
-    pub(super) has_storage_ids: bool,
+    tags: GreatestTags,
+    last_tag: Option<LoadTag>,
 }
 
 impl Observation {
@@ -260,32 +267,104 @@ impl Observation {
         DatasetEntry::read(table)?.verify(table)
     }
 
+    pub(super) fn greatest_tag(&self) -> Option<LoadTag> {
+        self.tags.table
+    }
+
+    /// The witness of a commit that changes no rows.
+    pub(super) fn unchanged_witness(&self, has_load_column: bool) -> NewWitness {
+        NewWitness {
+            has_load_column,
+            last_tag: self.last_tag,
+            floor: self.tags.load,
+        }
+    }
+
+    /// The witness of a load with this `tag`, which has made its `changes` since this observation.
+    /// `state` is the next one.
+    pub(super) fn witness_of_load(
+        &self,
+        table: &mut dyn DatasetTable,
+        tag: LoadTag,
+        changes: RowChanges,
+        state: &DatasetState,
+    ) -> Result<NewWitness, StorageError> {
+        let mut written = changes.inserted + changes.updated;
+        if written > 0 && !table.defers_changes() {
+            // An upsert may have skipped the rows that were up to date.
+            let from = format!("{} where {LOAD_COLUMN} = {tag}", table.name());
+            written = table.count_up_to(ENOUGH_ROWS, &from)?;
+        }
+        if written == 0 && changes.deleted == 0 {
+            return Ok(self.unchanged_witness(true));
+        }
+
+        // Without rows of its own, a commit needs its marks even if they fire a trigger.
+        if tag.is_batch()
+            && (written == 0 || written < ENOUGH_ROWS && !table.has_update_effects()?)
+        {
+            mark_rows(table, tag, state)?;
+        }
+        Ok(NewWitness::new(tag, (written > 0).then_some(tag)))
+    }
+
+    /// The witness of a rewrite, which has stored all rows again with the tags that they had.
+    pub(super) fn witness_of_rewrite(
+        &self,
+        table: &mut dyn DatasetTable,
+        state: &DatasetState,
+    ) -> Result<NewWitness, StorageError> {
+        if let Some(witnessed) = self.tags.load.or(self.tags.series) {
+            revise_rows(table, witnessed)?;
+            return Ok(self.unchanged_witness(true));
+        }
+
+        let tag = LoadTag::of_batch(self.greatest_tag());
+        mark_rows(table, tag, state)?;
+        Ok(NewWitness::new(tag, None))
+    }
+
     /// Records that Runi itself has deleted rows since this observation, so that the next run does
     /// not take this for a restore and load them again. An earlier difference stays visible.
-    pub(crate) fn record_erasure(self, table: &mut dyn DatasetTable) -> Result<(), StorageError> {
-        let (Some(mut state), RowIntegrity::Intact) = (self.stored.state, self.stored.integrity)
-        else {
+    pub(crate) fn record_erasure(
+        mut self,
+        table: &mut dyn DatasetTable,
+    ) -> Result<(), StorageError> {
+        let is_intact = self.stored.integrity == RowIntegrity::Intact;
+        let Some(mut state) = self.stored.state.take().filter(|_| is_intact) else {
             return Ok(());
         };
+        state.record_erasure();
 
-        state.data_version = Fingerprint::of([Uuid::now_v7()]);
-        let witness = NewWitness {
-            has_load_column: self.catalog.tagged.is_some(),
-            last_tag: self.last_tag,
-            has_storage_ids: self.has_storage_ids,
-        };
+        let mut witness = self.unchanged_witness(self.catalog.tagged.is_some());
+        // The rows of the last commit may be gone.
+        witness.floor = None;
+        if self.tags.series.is_some_and(LoadTag::is_batch) && !table.has_update_effects()? {
+            let tag = LoadTag::of_batch(self.greatest_tag());
+            mark_rows(table, tag, &state)?;
+            witness.last_tag = Some(tag);
+        }
         witness.store(table, &state)
     }
 }
 
 /// What the witness of a commit covers.
 pub(super) struct NewWitness {
-    pub(super) has_load_column: bool,
-    pub(super) last_tag: Option<LoadTag>,
-    pub(super) has_storage_ids: bool,
+    has_load_column: bool,
+    last_tag: Option<LoadTag>,
+    /// A load up to `last_tag` that the table is known to have.
+    floor: Option<LoadTag>,
 }
 
 impl NewWitness {
+    fn new(last_tag: LoadTag, floor: Option<LoadTag>) -> Self {
+        Self {
+            has_load_column: true,
+            last_tag: Some(last_tag),
+            floor,
+        }
+    }
+
     /// Stores `state`. This must be the last change of the table in its transaction.
     pub(super) fn store(
         &self,
@@ -294,14 +373,9 @@ impl NewWitness {
     ) -> Result<(), StorageError> {
         let name = table.name();
         let tags = if self.has_load_column {
-            GreatestTags::expressions(&name, self.last_tag).join(", ")
+            GreatestTags::expressions(&name, self.last_tag, self.floor).join(", ")
         } else {
             "null, null, null".to_owned()
-        };
-        let storage_ids = if self.has_storage_ids {
-            table.storage_ids()?
-        } else {
-            None
         };
 
         let witness = [
@@ -309,7 +383,6 @@ impl NewWitness {
             self.last_tag
                 .map_or_else(|| "null".to_owned(), |tag| tag.to_string()),
             tags,
-            storage_ids.map_or_else(|| "null".to_owned(), |ids| literal(&ids.join("/"))),
         ];
         table.write_state(&BASE64_STANDARD.encode(state.encode()), &witness.join(", "))
     }

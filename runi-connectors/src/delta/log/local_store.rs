@@ -40,6 +40,21 @@ impl LocalStore {
         }
     }
 
+    /// Opening a pipe would block forever, and a device may be endless.
+    fn check_regular(&self, location: &Path) -> Result<()> {
+        let path = self.files.path_to_filesystem(location)?;
+        let found = path.metadata();
+        if !found.is_ok_and(|found| !found.is_file() && !found.is_dir()) {
+            return Ok(());
+        }
+
+        let why = format!("`{}` is not a regular file", path.display());
+        Err(object_store::Error::Generic {
+            store: "LocalFileSystem",
+            source: Box::new(io::Error::new(io::ErrorKind::InvalidInput, why)),
+        })
+    }
+
     fn list_after(
         &self,
         prefix: Option<&Path>,
@@ -152,10 +167,12 @@ impl ObjectStore for LocalStore {
     }
 
     async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
+        self.check_regular(location)?;
         self.files.get_opts(location, options).await
     }
 
     async fn get_ranges(&self, location: &Path, ranges: &[Range<u64>]) -> Result<Vec<Bytes>> {
+        self.check_regular(location)?;
         self.files.get_ranges(location, ranges).await
     }
 

@@ -143,11 +143,6 @@ pub(crate) async fn earlier_version(
     }
 }
 
-/// A table whose log is not read yet.
-pub(crate) fn unloaded(stores: &ObjectStores, table: &Path) -> DeltaResult<DeltaTable> {
-    open(stores, table, None, &LogFiles::default())
-}
-
 fn open(
     stores: &ObjectStores,
     table: &Path,

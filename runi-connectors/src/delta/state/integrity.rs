@@ -1,16 +1,21 @@
 //! Finds out from the log what other tools have done to a table since its state was committed.
+//!
+//! Commits are judged by their files. Their operation only matters where the same files can mean
+//! two things: a restore looks like a delete, and updating every file looks like an overwrite.
 
 use super::witness::{TableContents, Witness, file_digest};
 use super::{StateNumber, read_state};
-use crate::delta::commit::COMMIT_ID;
+use crate::delta::commit::{COMMIT_ID, RUN_ID};
+use crate::delta::data_file::file_id;
 use crate::delta::log::{actions, earlier_version};
 use deltalake_core::kernel::Remove;
 use deltalake_core::table::state::DeltaTableState;
 use deltalake_core::{DeltaResult, DeltaTable};
 use futures::{StreamExt, TryStreamExt, stream};
-use runi_io::dataset::{DatasetState, Fingerprint, RowIntegrity, StoredDataset};
+use runi_io::dataset::{DatasetState, Fingerprint, LOAD_COLUMN, RowIntegrity, StoredDataset};
 use serde::Deserialize;
 use serde_json::Value;
+use std::collections::HashSet;
 
 /// The number of log entries that are fetched at the same time.
 const CONCURRENCY: usize = 16;
@@ -22,18 +27,25 @@ pub(in crate::delta) async fn stored_dataset(
     number: Option<StateNumber>,
 ) -> DeltaResult<StoredDataset> {
     let snapshot = table.snapshot()?;
-    let contents = TableContents::of(snapshot);
+    let found = match number {
+        Some(number) => read_state(table, number).await?,
+        None => None,
+    };
+    let contents = TableContents::of(snapshot, found.as_ref().map(|(_, witness)| witness));
     let stored = |state: Option<DatasetState>, integrity: RowIntegrity| StoredDataset {
         state,
         integrity,
         has_rows: contents.rows > 0,
     };
 
-    let Some(number) = number else {
-        return Ok(stored(None, RowIntegrity::Intact));
-    };
-    let Some((mut state, mut witness)) = read_state(table, number).await? else {
-        return Ok(stored(None, RowIntegrity::Diverged));
+    let Some((mut state, mut witness)) = found else {
+        let integrity = match number {
+            Some(_) => RowIntegrity::Diverged,
+            // A table that was recreated from a copy has no trace of its loads.
+            None if contents.rows > 0 => RowIntegrity::Modified,
+            None => RowIntegrity::Intact,
+        };
+        return Ok(stored(None, integrity));
     };
 
     let mut later = LaterCommits::default();
@@ -41,17 +53,18 @@ pub(in crate::delta) async fn stored_dataset(
     let mut last_restore = None;
     let is_diverged = loop {
         if contents.digest == witness.contents.digest {
-            later = LaterCommits::default();
+            later.last_change = None;
             break false;
         }
 
-        let (restore, target) = match later.scan(table, witness.version, version).await? {
+        let (restore, target) = match later.scan(table, &witness, version).await? {
             ScanEnd::State => break false,
             ScanEnd::Expired => {
-                later.add_foreign_change(snapshot.version());
+                later.last_change.get_or_insert(snapshot.version());
                 break may_be_rolled_back(snapshot, contents, &witness);
             }
             ScanEnd::Replaced => break true,
+            ScanEnd::LoadWithoutState => return Ok(stored(None, RowIntegrity::Diverged)),
             ScanEnd::Restore { version, target } => (version, target),
         };
 
@@ -62,32 +75,40 @@ pub(in crate::delta) async fn stored_dataset(
         let Some(restored) = earlier_version(table, target).await? else {
             break true;
         };
+        let restore = *last_restore.get_or_insert(restore);
+
         let Some(number) = StateNumber::of(&restored).await? else {
-            return Ok(stored(None, RowIntegrity::Intact));
+            if was_loaded(&restored).await? {
+                break true;
+            }
+            let mut initial = state.without_loads();
+            mark_restored(&mut initial, restore);
+            mark_changed(&mut initial, snapshot.version());
+            return Ok(stored(Some(initial), RowIntegrity::Modified));
         };
-        let Some(earlier) = read_state(table, number).await? else {
+        let Some((mut earlier, earlier_witness)) = read_state(table, number).await? else {
             break true;
         };
-        (state, witness) = earlier;
-        mark_restored(&mut state, *last_restore.get_or_insert(restore));
+        earlier.restore_over(&state);
+        mark_restored(&mut earlier, restore);
+        (state, witness) = (earlier, earlier_witness);
     };
 
-    let is_emptied = contents.rows == 0 && witness.contents.rows > 0;
-    let (integrity, changed_in) = if is_emptied && (is_diverged || later.has_foreign_change) {
-        (RowIntegrity::Emptied, Some(snapshot.version()))
-    } else if is_diverged {
-        (RowIntegrity::Diverged, Some(snapshot.version()))
-    } else if later.has_foreign_change {
-        (RowIntegrity::Modified, later.last_change)
-    } else if later.last_change.is_some() {
-        (RowIntegrity::Erased, later.last_change)
-    } else {
-        (RowIntegrity::Intact, None)
-    };
-
+    let changed_in = is_diverged
+        .then(|| snapshot.version())
+        .or(later.last_change);
     if let Some(version) = changed_in {
-        state.data_version = Fingerprint::of([state.data_version.to_string(), version.to_string()]);
+        mark_changed(&mut state, version);
     }
+
+    let is_emptied = changed_in.is_some() && contents.rows == 0 && witness.contents.rows > 0;
+    let integrity = match witness.unresolved {
+        _ if is_emptied => RowIntegrity::Emptied,
+        _ if is_diverged => RowIntegrity::Diverged,
+        RowIntegrity::Emptied | RowIntegrity::Diverged => RowIntegrity::Diverged,
+        RowIntegrity::Intact if changed_in.is_none() => RowIntegrity::Intact,
+        RowIntegrity::Intact | RowIntegrity::Modified => RowIntegrity::Modified,
+    };
     Ok(stored(Some(state), integrity))
 }
 
@@ -97,18 +118,59 @@ pub(in crate::delta) fn mark_restored(state: &mut DatasetState, version: u64) {
     state.revision = state.revision.max(version).saturating_add(1);
 }
 
-/// Judges a table whose log has expired since its state was committed. A compaction writes new
-/// files and keeps all rows, whereas a restore only brings back old files.
+fn mark_changed(state: &mut DatasetState, version: u64) {
+    state.data_version = Fingerprint::of([state.data_version.to_string(), version.to_string()]);
+}
+
+/// Whether Runi has loaded rows into a table that has no [`StateNumber`], or into the table that it
+/// was copied from. This can read the whole log.
+pub(in crate::delta) async fn was_loaded(table: &DeltaTable) -> DeltaResult<bool> {
+    let snapshot = table.snapshot()?;
+    if snapshot.schema().field(LOAD_COLUMN).is_some() {
+        return Ok(true);
+    }
+
+    let mut entries = stream::iter((0..=snapshot.version()).rev())
+        .map(|version: u64| LogEntry::read(table, version))
+        .buffered(CONCURRENCY);
+    let mut maintained_files: HashSet<String> = HashSet::new();
+    while let Some(Some(entry)) = entries.try_next().await? {
+        if entry.info.get(RUN_ID).is_some() {
+            return Ok(true);
+        }
+        if entry.info.get(COMMIT_ID).is_some() {
+            maintained_files.extend(entry.added);
+        }
+    }
+
+    // The log has expired or was not copied. Other writers have random UUIDs in such file names.
+    let is_loaded = |path: &str| {
+        file_id(path).is_some_and(|id| id.get_version_num() == 7)
+            && !maintained_files.contains(path)
+    };
+    let files = snapshot.log_data();
+    let has_loaded_file = files.iter().any(|file| is_loaded(&file.path()));
+    Ok(has_loaded_file)
+}
+
+/// Judges a table whose log has expired since its state was committed. A rollback or an overwrite
+/// removes the files of that commit. So does a compaction, but it keeps the number of rows.
 fn may_be_rolled_back(
     snapshot: &DeltaTableState,
     contents: TableContents,
     witness: &Witness,
 ) -> bool {
     let files = snapshot.log_data();
-    let has_new_file = files
+    let has_added_file = files.iter().any(|file| {
+        let vector = file.deletion_vector_descriptor();
+        Some(file_digest(&file.path(), vector.as_ref())) == witness.added_file
+    });
+    let has_later_file = files
         .iter()
         .any(|file| file.modification_time() > witness.committed_at);
-    !has_new_file || contents.rows < witness.contents.rows
+
+    let is_compacted = has_later_file && contents.rows == witness.contents.rows;
+    !has_added_file && !is_compacted
 }
 
 /// The commits that the rows reflect, but the state does not.
@@ -116,9 +178,8 @@ fn may_be_rolled_back(
 struct LaterCommits {
     /// The newest version that has changed rows.
     last_change: Option<u64>,
-    /// Whether one of the changes is not an erasure. Erased rows must not be loaded again, even if
-    /// they were the only ones.
-    has_foreign_change: bool,
+    /// The number of files in the version that the scan has reached. `None` before it starts.
+    files: Option<usize>,
 }
 
 /// Why [`LaterCommits::scan`] has stopped.
@@ -129,24 +190,25 @@ enum ScanEnd {
     Expired,
     /// All rows were replaced, or an unknown version was restored.
     Replaced,
+    /// A later load does not name its state, so its log entry is damaged.
+    LoadWithoutState,
     /// `version` has restored `target`.
     Restore { version: u64, target: u64 },
 }
 
 impl LaterCommits {
-    fn add_foreign_change(&mut self, version: u64) {
-        self.last_change.get_or_insert(version);
-        self.has_foreign_change = true;
-    }
-
-    /// Reads the log backwards, from version `newest` to the one after `committed`.
+    /// Reads the log backwards, from version `newest` to the one after the commit of `witness`.
     async fn scan(
         &mut self,
         table: &DeltaTable,
-        committed: u64,
+        witness: &Witness,
         newest: u64,
     ) -> DeltaResult<ScanEnd> {
-        let versions = (committed.saturating_add(1)..=newest).rev();
+        let mut files = match self.files {
+            Some(files) => files,
+            None => table.snapshot()?.log_data().iter().count(),
+        };
+        let versions = (witness.version.saturating_add(1)..=newest).rev();
         let mut entries = stream::iter(versions)
             .map(|version: u64| LogEntry::read(table, version))
             .buffered(CONCURRENCY);
@@ -158,20 +220,23 @@ impl LaterCommits {
 
             let version = entry.version;
             if entry.operation() == "RESTORE" {
+                self.files = Some(files);
                 return Ok(match entry.restored_version(table).await? {
                     Some(target) => ScanEnd::Restore { version, target },
                     None => ScanEnd::Replaced,
                 });
             }
-            if entry.replaces_table() {
+            if entry.changes_data && entry.info.get(RUN_ID).is_some() && !entry.has_transaction {
+                return Ok(ScanEnd::LoadWithoutState);
+            }
+            if witness.contents.rows > 0 && entry.replaces_table(files) {
                 return Ok(ScanEnd::Replaced);
             }
 
-            if entry.is_erasure() {
+            if entry.changes_data {
                 self.last_change.get_or_insert(version);
-            } else if entry.changes_data {
-                self.add_foreign_change(version);
             }
+            files = entry.files_before(files);
         }
 
         Ok(ScanEnd::State)
@@ -185,6 +250,11 @@ struct LogEntry {
     /// The `commitInfo` action, or null.
     info: Value,
     changes_data: bool,
+    /// Whether it has a `txn` action.
+    has_transaction: bool,
+    /// The paths of the files. One that gets a deletion vector is both added and removed.
+    added: HashSet<String>,
+    removed: HashSet<String>,
     /// What the entry adds to [`TableContents::digest`].
     digest_change: u64,
 }
@@ -205,6 +275,7 @@ impl LogEntry {
             if let Some(info) = named("commitInfo") {
                 entry.info = info.clone();
             }
+            entry.has_transaction |= named("txn").is_some();
             let Some(file) = named("add").or(named("remove")) else {
                 continue;
             };
@@ -213,10 +284,13 @@ impl LogEntry {
             let file = Remove::deserialize(file)?;
             let digest = file_digest(&file.path, file.deletion_vector.as_ref());
             entry.changes_data |= file.data_change;
-            entry.digest_change = match named("add") {
-                Some(_) => entry.digest_change.wrapping_add(digest),
-                None => entry.digest_change.wrapping_sub(digest),
-            };
+            if named("add").is_some() {
+                entry.digest_change = entry.digest_change.wrapping_add(digest);
+                entry.added.insert(file.path);
+            } else {
+                entry.digest_change = entry.digest_change.wrapping_sub(digest);
+                entry.removed.insert(file.path);
+            }
         }
         Ok(Some(entry))
     }
@@ -231,15 +305,23 @@ impl LogEntry {
         value.filter(|value| !value.is_null())
     }
 
-    fn is_erasure(&self) -> bool {
-        self.operation() == "DELETE" && self.info.get(COMMIT_ID).is_some()
+    /// The number of files in the version before, if this one has `files`.
+    fn files_before(&self, files: usize) -> usize {
+        // Such an entry adds existing files again, with new statistics.
+        if self.removed.is_empty() && !self.changes_data {
+            return files;
+        }
+        (files + self.removed.len()).saturating_sub(self.added.len())
     }
 
-    /// Whether the entry is an unconditional overwrite, or a `create or replace table`.
-    fn replaces_table(&self) -> bool {
-        let is_overwrite = self.parameter("mode").and_then(Value::as_str) == Some("Overwrite")
-            && self.parameter("predicate").is_none();
-        self.changes_data && (is_overwrite || self.operation().contains("REPLACE TABLE"))
+    /// Whether no earlier row may have survived this version, which has this number of `files`.
+    fn replaces_table(&self, files: usize) -> bool {
+        let keeps_files = files > self.added.difference(&self.removed).count();
+        let changes_single_rows = self.parameter("predicate").is_some()
+            || matches!(self.operation(), "DELETE" | "UPDATE" | "MERGE");
+        let copies_rows = changes_single_rows && !self.added.is_empty();
+
+        self.changes_data && !self.removed.is_empty() && !keeps_files && !copies_rows
     }
 
     /// The version to which this restore goes back. For a restore to a point in time, it is the

@@ -9,15 +9,17 @@
 mod integrity;
 mod witness;
 
-pub(super) use integrity::{mark_restored, stored_dataset};
+pub(super) use integrity::{mark_restored, stored_dataset, was_loaded};
 pub(super) use witness::Witness;
 
-use super::log::earlier_version;
+use super::log::{earlier_version, wrapped};
+use crate::common::state_file::download_state;
 use deltalake_core::kernel::Transaction;
 use deltalake_core::{DeltaResult, DeltaTable, ObjectStoreError};
 use futures::TryStreamExt;
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStoreExt};
+use runi_io::StorageError;
 use runi_io::dataset::{DatasetState, StoredDataset};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -95,11 +97,13 @@ async fn read_state(
 ) -> DeltaResult<Option<(DatasetState, Witness)>> {
     let path = Path::from(number.file());
     let bytes = match table.object_store().get(&path).await {
-        Ok(found) => found.bytes().await?,
+        Ok(found) => download_state(found).await?,
         Err(ObjectStoreError::NotFound { .. }) => return Ok(None),
         Err(error) => return Err(error.into()),
     };
-    let Ok(state) = DatasetState::decode(&bytes) else {
+    let decoded = DatasetState::decode_unless_damaged(&bytes)
+        .map_err(|error| wrapped(StorageError::io("read", number.file())(error)))?;
+    let Some(state) = decoded else {
         return Ok(None);
     };
 

@@ -6,17 +6,22 @@ use crate::delta::data_file::live_rows;
 use crate::delta::file_statistics::FileStatistics;
 use deltalake_core::kernel::{Action, DeletionVectorDescriptor, LogicalFileView};
 use deltalake_core::table::state::DeltaTableState;
-use runi_io::dataset::DatasetState;
+use runi_io::dataset::{DatasetState, RowIntegrity};
 use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
 
-/// The number of the latest short-lived states that are kept for restores.
-const RETAINED_BATCHES: usize = 20;
+/// The number of the latest states that are kept for restores.
+const RETAINED_STATES: usize = 300;
 
-/// States above this size are short-lived, because keeping one for each load takes quadratic space.
+/// As [`RETAINED_STATES`], for the batches of a stream and for large states.
+const RETAINED_LARGE_STATES: usize = 20;
+
 const LARGE_STATE_BYTES: usize = 16 * 1024;
 
-/// The number of versions between the large states that are kept nonetheless.
+/// One commit deletes at most this many states, so that it stays fast when the limit drops.
+const MAX_RETIRED: usize = 2;
+
+/// The number of versions between the states that stay until the log expires.
 const RESTORE_POINT_INTERVAL: u64 = 100;
 
 /// The content of [`DatasetState::witness`].
@@ -28,8 +33,14 @@ pub(in crate::delta) struct Witness {
     /// In milliseconds since 1970.
     pub(super) committed_at: i64,
     pub(super) contents: TableContents,
-    /// The latest short-lived states, oldest first. Later loads delete them.
-    batch_states: Vec<StateNumber>,
+    /// The [`file_digest`] of a file that no version from before the latest change of rows has.
+    pub(in crate::delta) added_file: Option<u64>,
+    /// What other tools had done before this commit, if it is not a load and so cannot resolve that.
+    pub(in crate::delta) unresolved: RowIntegrity,
+    /// The latest states, oldest first. Later commits delete them.
+    recent_states: Vec<StateNumber>,
+    /// Whether the state was larger than [`LARGE_STATE_BYTES`] when it was last measured.
+    is_large: bool,
 }
 
 impl Witness {
@@ -38,28 +49,36 @@ impl Witness {
     }
 
     /// Describes the table that `actions` leave, and chooses the number of its state. `found` is
-    /// `None` for a new table.
-    pub(in crate::delta) fn after(found: Option<&TableSnapshot>, actions: &[Action]) -> Self {
+    /// `None` for a new table, and `current` is its state.
+    pub(in crate::delta) fn after(
+        found: Option<&TableSnapshot>,
+        current: Option<&DatasetState>,
+        actions: &[Action],
+    ) -> Self {
         let before = found.and_then(TableSnapshot::state);
         let version = before.map_or(0, |before| before.version() + 1);
+        let previous = current.and_then(Self::of);
 
-        let mut contents = TableContents::default();
         let mut removed = HashSet::new();
         for action in actions {
-            match action {
-                Action::Add(file) => {
-                    let rows = FileStatistics::new(file.stats.as_deref()).rows();
-                    contents.insert(&file.path, file.deletion_vector.as_ref(), rows);
-                }
-                Action::Remove(file) => _ = removed.insert(file.path.as_str()),
-                _ => {}
+            if let Action::Remove(file) = action {
+                removed.insert(file.path.as_str());
             }
         }
-        if let Some(before) = before {
-            for file in before.log_data().iter() {
-                if !removed.contains(&*file.path()) {
-                    contents.insert_listed(&file);
-                }
+        let (mut contents, mut added_file) = match before {
+            Some(before) if removed.is_empty() => (
+                TableContents::of(before, previous.as_ref()),
+                previous.and_then(|previous| previous.added_file),
+            ),
+            Some(before) => (TableContents::without(before, &removed), None),
+            None => (TableContents::default(), None),
+        };
+
+        for action in actions {
+            if let Action::Add(file) = action {
+                let rows = FileStatistics::new(file.stats.as_deref()).rows();
+                contents.insert(&file.path, file.deletion_vector.as_ref(), rows);
+                added_file = Some(file_digest(&file.path, file.deletion_vector.as_ref()));
             }
         }
 
@@ -68,33 +87,48 @@ impl Witness {
             version,
             committed_at: chrono::Utc::now().timestamp_millis(),
             contents,
-            batch_states: Vec::new(),
+            added_file,
+            unresolved: RowIntegrity::Intact,
+            recent_states: Vec::new(),
+            is_large: false,
         }
     }
 
-    /// Takes over the short-lived states of the `previous` one: those of a stream's batches, and
-    /// large ones. Returns the state that drops out of them, to be deleted after the commit.
-    pub(in crate::delta) fn retire_batch(
+    /// Takes over the recent states of the `current` one. Returns those that drop out of them, to be
+    /// deleted after the commit.
+    pub(in crate::delta) fn retire_states(
         &mut self,
-        previous: Option<&DatasetState>,
+        current: Option<&DatasetState>,
         is_stream: bool,
-    ) -> Option<StateNumber> {
-        let is_short_lived = is_stream
-            || !self.version.is_multiple_of(RESTORE_POINT_INTERVAL)
-                && previous.is_some_and(|state| state.encode().len() > LARGE_STATE_BYTES);
+    ) -> Vec<StateNumber> {
+        let is_restore_point = self.version.is_multiple_of(RESTORE_POINT_INTERVAL);
+        if let Some(current) = current
+            && let Some(previous) = Self::of(current)
+        {
+            // Measuring a large state takes time, so that is not repeated for each load.
+            self.is_large = previous.is_large && !is_restore_point
+                || current.encode().len() > LARGE_STATE_BYTES;
+            self.recent_states = previous.recent_states;
 
-        if let Some(previous) = previous.and_then(Self::of) {
-            self.batch_states = previous.batch_states;
             // A state that also belongs to later versions, such as a compaction, expires with them.
             if previous.version + 1 != self.version {
-                self.batch_states
+                self.recent_states
                     .retain(|number| *number != previous.number);
             }
         }
+        if is_stream || !is_restore_point {
+            self.recent_states.push(self.number);
+        }
 
-        self.batch_states
-            .extend(is_short_lived.then_some(self.number));
-        (self.batch_states.len() > RETAINED_BATCHES).then(|| self.batch_states.remove(0))
+        let limit = if is_stream || self.is_large {
+            RETAINED_LARGE_STATES
+        } else {
+            RETAINED_STATES
+        };
+        let excess = self.recent_states.len().saturating_sub(limit);
+        self.recent_states
+            .drain(..excess.min(MAX_RETIRED))
+            .collect()
     }
 
     pub(in crate::delta) fn encode(&self) -> String {
@@ -113,10 +147,20 @@ pub(super) struct TableContents {
 }
 
 impl TableContents {
-    pub(super) fn of(state: &DeltaTableState) -> Self {
+    /// The files are only read if the `witness` describes another version.
+    pub(super) fn of(state: &DeltaTableState, witness: Option<&Witness>) -> Self {
+        match witness {
+            Some(witness) if witness.version == state.version() => witness.contents,
+            _ => Self::without(state, &HashSet::new()),
+        }
+    }
+
+    fn without(state: &DeltaTableState, removed: &HashSet<&str>) -> Self {
         let mut contents = Self::default();
         for file in state.log_data().iter() {
-            contents.insert_listed(&file);
+            if !removed.contains(&*file.path()) {
+                contents.insert_listed(&file);
+            }
         }
         contents
     }

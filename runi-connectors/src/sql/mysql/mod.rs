@@ -4,10 +4,11 @@ mod connection;
 
 use super::session::{
     ColumnDomain, ROWS, ReferencingTable, RelationColumn, RowCallback, SessionAccess, SqlRelation,
-    SqlSession, StagedColumn, StagedRows, create_rows, list, number, query_references,
+    SqlSession, StagedColumn, StagedRows, assignments, create_rows, number, query_references,
     query_strings,
 };
 use super::values::{self, BoundValue};
+use crate::common::table_load::LoadTag;
 use connection::MySqlConnection;
 use runi_io::dataset::LOAD_COLUMN;
 use runi_model::ir::TableName;
@@ -304,21 +305,32 @@ impl SqlSession for MySql {
 
     fn referencing_tables(&mut self, table: &TableName) -> io::Result<Vec<ReferencingTable>> {
         let query = format!(
-            "select table_name, delete_rule from information_schema.referential_constraints where \
-             unique_constraint_schema = database() and referenced_table_name = {}",
+            "select r.table_name, r.delete_rule, (select concat('`', replace(r.constraint_schema, \
+             '`', '``'), '`.`', replace(r.table_name, '`', '``'), '` c where ', group_concat(\
+             concat('t.`', replace(k.referenced_column_name, '`', '``'), '` = c.`', \
+             replace(k.column_name, '`', '``'), '`') separator ' and ')) from \
+             information_schema.key_column_usage k where k.constraint_schema = r.constraint_schema \
+             and k.constraint_name = r.constraint_name and k.table_name = r.table_name) from \
+             information_schema.referential_constraints r where r.unique_constraint_schema = \
+             database() and r.referenced_table_name = {}",
             literal(&table.name)
         );
         query_references(self, &query)
     }
 
-    /// InnoDB's table ID would need the privilege `process`.
-    fn storage_id(&mut self, table: &TableName) -> io::Result<Option<String>> {
+    fn has_update_effects(&mut self, table: &TableName) -> io::Result<bool> {
+        let name = literal(&table.name);
         let query = format!(
-            "select cast(create_time as char) from information_schema.tables where table_schema = \
-             database() and table_name = {}",
-            literal(&table.name)
+            "select 1 from information_schema.columns where table_schema = database() and \
+             table_name = {name} and lower(extra) like '%on update%' union all select 1 from \
+             information_schema.triggers where event_object_schema = database() and \
+             event_object_table = {name} and event_manipulation = 'UPDATE'"
         );
-        Ok(query_strings(self, &query)?.pop().map(|[time]| time))
+        Ok(number(self, &query)?.is_some())
+    }
+
+    fn skips_unchanged_rows(&self) -> bool {
+        true
     }
 
     fn name(&self, table: &TableName) -> String {
@@ -430,10 +442,30 @@ impl SqlSession for MySql {
         format!("delete t from {table} t join {rows} s on {condition}")
     }
 
-    fn update_matching(&self, table: &str, columns: &[String], condition: &str) -> String {
+    fn retag(
+        &self,
+        table: &str,
+        _: &SqlRelation,
+        predicate: &str,
+        value: &str,
+        rows: u64,
+    ) -> String {
+        format!(
+            "update {table} set {LOAD_COLUMN} = {value} where {predicate} order by {LOAD_COLUMN} \
+             desc limit {rows}"
+        )
+    }
+
+    fn update_matching(
+        &self,
+        table: &str,
+        columns: &[String],
+        tag: Option<LoadTag>,
+        condition: &str,
+    ) -> String {
         format!(
             "update {table} t join {ROWS} s on {condition} set {}",
-            list(columns, |name| format!("t.{name} = s.{name}"))
+            assignments("t.", columns, tag)
         )
     }
 }

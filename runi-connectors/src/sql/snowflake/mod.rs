@@ -18,12 +18,11 @@ mod upload;
 
 use super::endpoint::TableAddress;
 use super::session::{
-    ROWS, RelationColumn, RowCallback, SqlRelation, SqlSession, StagedColumn, StagedRows, number,
-    query_strings,
+    ROWS, RelationColumn, RowCallback, SqlRelation, SqlSession, StagedColumn, StagedRows,
+    column_name, list, number, query_strings,
 };
 use client::{SnowflakeClient, StatementMode, text};
 use runi_io::RETRY_HINT;
-use runi_io::dataset::LOAD_COLUMN;
 use runi_model::ir::{SnowflakeUrl, TableName};
 use runi_model::sql::literal;
 use runi_model::sql::quote_name;
@@ -375,19 +374,22 @@ impl SqlSession for SnowflakeSession {
         Ok(Some(relation))
     }
 
-    /// A clone, a swap and `create or replace` all bring a table with another creation time.
-    fn storage_id(&mut self, table: &TableName) -> io::Result<Option<String>> {
-        let name = table.name.to_ascii_uppercase();
-        let result = self.client.run(&format!(
-            "show terse tables like {} in schema {}",
-            literal(&name),
-            upper(&table.schema)
-        ))?;
+    fn defers_changes(&self) -> bool {
+        true
+    }
 
-        // The pattern may match other tables too.
-        let found = result::named(&self.client.http, &result, ["name", "created_on"])?;
-        let mut found = found.into_iter();
-        Ok(found.find(|[own, _]| *own == name).map(|[_, time]| time))
+    /// Snowflake has no row IDs.
+    fn row_key(&self, table: &SqlRelation) -> String {
+        if !table.primary_key.is_empty() {
+            return list(&table.primary_key, str::to_owned);
+        }
+
+        let has_hash = |column: &&RelationColumn| {
+            !["geography", "geometry", "vector", "file"].contains(&column.ty.as_str())
+        };
+        let columns = table.columns.iter().filter(has_hash);
+        let names: Vec<String> = columns.map(|column| column.name.clone()).collect();
+        format!("hash({})", list(&names, str::to_owned))
     }
 
     fn name(&self, table: &TableName) -> String {
@@ -399,11 +401,7 @@ impl SqlSession for SnowflakeSession {
     }
 
     fn selected(&self, column: &RelationColumn) -> io::Result<String> {
-        let name = if column.name == LOAD_COLUMN {
-            LOAD_COLUMN.to_owned()
-        } else {
-            quote_name(&column.name)
-        };
+        let name = column_name(&column.name);
         Ok(match column.ty.as_str() {
             // The server would indent it.
             types::JSON => format!("to_json(cast({name} as variant))"),

@@ -2,7 +2,7 @@
 
 use super::database_file;
 use super::fixture::Fixture;
-use super::load::replace_by;
+use super::load::{Load, replace_by};
 use runi_io::connector::StateTarget;
 use runi_io::dataset::Resolution;
 use runi_io::dataset::RowIntegrity::{self, Diverged, Emptied, Intact};
@@ -33,6 +33,17 @@ fn integrity(fixture: &Fixture) -> RowIntegrity {
 fn load_day(fixture: &Fixture, day: usize) -> [u64; 3] {
     let name = DAYS[day - 1];
     fixture.load_of(name, &[day as i64]).during(name).run()
+}
+
+/// A load of these IDs in each write mode.
+fn in_each_mode<'a>(fixture: &'a Fixture, inputs: &str, ids: &[i64]) -> [Load<'a>; 4] {
+    let load = || fixture.load_of(inputs, ids);
+    [
+        load(),
+        load().with_key("id"),
+        load().with_mode(replace_by("id")),
+        load().with_mode(WriteMode::OVERWRITE),
+    ]
 }
 
 #[test]
@@ -205,22 +216,169 @@ fn a_forgotten_day_only_loses_rows_if_it_is_forced() {
 }
 
 #[test]
-fn a_swapped_keyed_table_has_diverged() {
+fn a_restore_is_noticed_in_each_mode_but_a_copy_is_harmless() {
+    for mode in 0..4 {
+        let fixture = table();
+        in_each_mode(&fixture, "a", &[1, 2])[mode].run();
+        execute(&fixture, BACK_UP);
+        in_each_mode(&fixture, "b", &[2])[mode].run();
+
+        execute(
+            &fixture,
+            "create table copy as select * from orders; drop table orders; \
+             alter table copy rename to orders; vacuum",
+        );
+        assert_eq!(integrity(&fixture), Intact, "{mode}");
+
+        execute(&fixture, RESTORE);
+        assert_eq!(integrity(&fixture), Diverged, "{mode}");
+    }
+}
+
+#[test]
+fn a_restored_keyed_table_is_loaded_again() {
     let fixture = table();
     fixture.load_of("a", &[1]).with_key("id").run();
-    execute(&fixture, "update orders set id = 4");
-    assert_eq!(integrity(&fixture), Intact);
-
     execute(&fixture, BACK_UP);
-    execute(
-        &fixture,
-        "alter table orders rename to old; alter table backup rename to orders",
+    let second = fixture.load_of("b", &[2]).with_key("id");
+    second.run();
+    execute(&fixture, RESTORE);
+
+    assert_eq!(second.run(), [1, 0, 0]);
+    assert_eq!((fixture.ids(), integrity(&fixture)), (vec![1, 2], Intact));
+}
+
+#[test]
+fn deleting_a_small_last_load_is_not_a_restore() {
+    // An overwrite has no other rows.
+    for mode in 0..3 {
+        let fixture = table();
+        in_each_mode(&fixture, "a", &[1, 2])[mode].run();
+        in_each_mode(&fixture, "b", &[3])[mode].run();
+
+        execute(&fixture, "delete from orders where id > 1");
+
+        assert_eq!(integrity(&fixture), Intact, "{mode}");
+        assert_eq!(in_each_mode(&fixture, "c", &[4])[mode].run(), [1, 0, 0]);
+    }
+}
+
+#[test]
+fn a_restore_that_undoes_a_commit_without_rows_is_noticed() {
+    let fixture = table();
+    fixture.load_of("a", &[1]).run();
+    fixture.load_of("b", &[2]).run();
+    execute(&fixture, BACK_UP);
+    assert_eq!(
+        fixture.load_of("b", &[]).with_code("second").run(),
+        [0, 0, 1]
     );
+    fixture.load_of("c", &[]).with_code("second").run();
+
+    execute(&fixture, RESTORE);
 
     assert_eq!(integrity(&fixture), Diverged);
-    // The copy has no unique index, so its row is deleted and inserted again.
-    assert_eq!(fixture.load_of("a", &[4]).with_key("id").run(), [0, 1, 0]);
-    assert_eq!(integrity(&fixture), Intact);
+}
+
+#[test]
+fn a_restore_from_before_a_rewrite_is_noticed() {
+    for day in [None, Some(DAYS[0])] {
+        let fixture = table();
+        let load = |inputs: &str| {
+            let load = fixture.load_of(inputs, &[1]);
+            match day {
+                Some(day) => load.during(day),
+                None => load,
+            }
+        };
+        load("a").run();
+        execute(&fixture, BACK_UP);
+
+        // The rows of a rewrite bring their own tags.
+        let query = "select _runi_load from orders";
+        let tag: i64 = connect(&fixture)
+            .query_row(query, [], |row| row.get(0))
+            .unwrap();
+        let mut rewrite = fixture.load_of("", &[1]).with_mode(WriteMode::OVERWRITE);
+        rewrite.dataset.rewrites = Some(fixture.stored().state.unwrap().data_version);
+        rewrite.tag = Some(tag);
+        rewrite.run();
+        assert_eq!(integrity(&fixture), Intact, "{day:?}");
+
+        execute(&fixture, "create table rewritten as select * from orders");
+        execute(&fixture, RESTORE);
+        assert_eq!(integrity(&fixture), Diverged, "{day:?}");
+
+        // The rewritten rows still belong to their load.
+        execute(&fixture, &RESTORE.replace("backup", "rewritten"));
+        assert_eq!(load("a").with_code("second").run(), [1, 0, 1], "{day:?}");
+    }
+}
+
+#[test]
+fn a_load_is_not_replaced_after_another_scenario_has_upserted_its_rows() {
+    let fixture = table();
+    fixture.load_of("a", &[1, 2]).run();
+    let mut upsert = fixture.load_of("b", &[1]).with_key("id").with_code("other");
+    upsert.dataset.writer = "shop/dev/other".to_owned();
+    upsert.run();
+
+    let edited = fixture.load_of("a", &[1, 2]).with_code("second");
+
+    assert_eq!(edited.rejection(), "E0841");
+}
+
+#[test]
+fn marks_spare_the_last_load_of_another_scenario() {
+    let fixture = table();
+    fixture.load_of("a", &[1]).run();
+    let mut other = fixture.load_of("b", &[2]).with_code("other");
+    other.dataset.writer = "shop/dev/other".to_owned();
+    other.run();
+
+    fixture.load_of("a", &[3]).with_code("second").run();
+
+    assert_eq!(fixture.ids(), [2, 3]);
+}
+
+#[test]
+fn a_table_without_state_gets_no_rows_twice() {
+    for (mode, is_tagged) in (0..4).flat_map(|mode| [(mode, true), (mode, false)]) {
+        let fixture = table();
+        let loads = in_each_mode(&fixture, "a", &[1, 2]);
+        let load = &loads[mode];
+        load.run();
+        execute(&fixture, "delete from runi_datasets");
+        if !is_tagged {
+            execute(&fixture, "update orders set _runi_load = null");
+        }
+
+        let is_append = load.dataset.mode == WriteMode::Append;
+        if is_append || is_tagged && load.dataset.keeps_rows() {
+            assert_eq!(load.rejection(), "E0841", "{mode} {is_tagged}");
+        } else {
+            load.run();
+        }
+        assert_eq!(fixture.ids(), [1, 2], "{mode} {is_tagged}");
+    }
+}
+
+#[test]
+fn an_append_adopts_the_rows_of_another_tool() {
+    let fixture = table();
+    execute(
+        &fixture,
+        "create table orders (id integer, note text); insert into orders (id) values (8)",
+    );
+    let mut first = fixture.load_of("a", &[1]);
+    assert_eq!(first.rejection(), "E0841");
+
+    first.dataset.resolution = Resolution::Adopt;
+    first.run();
+    execute(&fixture, "delete from orders where id = 1");
+
+    assert_eq!(fixture.load_of("b", &[2]).run(), [1, 0, 0]);
+    assert_eq!(fixture.ids(), [2, 8]);
 }
 
 #[test]

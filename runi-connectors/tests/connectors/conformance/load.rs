@@ -1,13 +1,13 @@
 //! A load of a scenario, which commits a state with its rows.
 
 use super::fixture::{Fixture, commit, rows, stage_rows};
-use arrow::array::RecordBatch;
+use arrow::array::{ArrayRef, Int64Array, RecordBatch};
 use arrow::datatypes::{Field, Schema};
 use runi_io::StorageError;
 use runi_io::connector::StateTarget;
 use runi_io::dataset::{
-    DatasetLayout, DatasetOwner, DatasetSpec, DeletePolicy, Fingerprint, LoadId, StoredColumn,
-    StoredDataset, WriterState,
+    DatasetLayout, DatasetOwner, DatasetSpec, DeletePolicy, Fingerprint, LOAD_COLUMN, LoadId,
+    StoredColumn, StoredDataset, WriterState,
 };
 use runi_io::sink::{BatchIdentity, BoxedStagedOutput, CommitOutcome, PreparedCommit, SinkSpec};
 use runi_model::ir::{DataLocation, WriteMode};
@@ -28,6 +28,8 @@ pub(super) struct Load<'a> {
     ids: Vec<i64>,
     pub(super) dataset: DatasetSpec,
     pub(super) batch: BatchIdentity,
+    /// The value of `_runi_load`, if the rows have this column.
+    pub(super) tag: Option<i64>,
 }
 
 impl Fixture {
@@ -56,6 +58,7 @@ impl Fixture {
                 ],
                 key: Vec::new(),
                 partition: self.partition.clone(),
+                format: None,
             },
             deletes: DeletePolicy {
                 allows_empty: false,
@@ -66,9 +69,10 @@ impl Fixture {
         let batch = BatchIdentity {
             identity: Some(BatchRecord {
                 inputs: inputs.to_owned(),
+                contents: inputs.to_owned(),
                 scenario: String::new(),
             }),
-            input_versions: Some(Fingerprint::of([inputs])),
+            input_versions: Some(Fingerprint::of([inputs]).into()),
             ..BatchIdentity::default()
         };
 
@@ -77,6 +81,7 @@ impl Fixture {
             ids: ids.to_vec(),
             dataset,
             batch,
+            tag: None,
         };
         load.with_code("first")
     }
@@ -222,6 +227,15 @@ impl Load<'_> {
 
     fn rows(&self) -> RecordBatch {
         let rows = rows(&self.ids);
+        if let Some(tag) = self.tag {
+            let tags: ArrayRef = Arc::new(Int64Array::from_value(tag, self.ids.len()));
+            let columns = [
+                ("id", Arc::clone(rows.column(0))),
+                ("note", Arc::clone(rows.column(1))),
+                (LOAD_COLUMN, tags),
+            ];
+            return RecordBatch::try_from_iter(columns).unwrap();
+        }
         if self.dataset.layout.key.is_empty() {
             return rows;
         }

@@ -23,6 +23,7 @@ fn first_checkpoint() -> CheckpointChange {
         start: NO_CHECKPOINT,
         found: [("out".to_owned(), NO_CHECKPOINT)].into(),
         reads_all: true,
+        has_all_changes: true,
         is_idle: false,
         is_stream: false,
         next: Some(StoredCheckpoint {
@@ -62,7 +63,7 @@ pub(super) fn the_state_commits_with_its_rows(fixture: &Fixture) {
     let (_, last) = writer(fixture.stored()).last.unwrap();
     assert_eq!(
         (last.rows, last.input_versions),
-        (1, Some(Fingerprint::of(["b"])))
+        (1, Some(Fingerprint::of(["b"]).into()))
     );
     assert_eq!(fixture.ids(), fixture.expected(&[1, 2], &[3]));
 }
@@ -111,7 +112,7 @@ pub(super) fn a_repeated_batch_adds_no_rows(fixture: &Fixture) {
     }
 
     // The inputs were touched, but have the same rows.
-    load.batch.input_versions = Some(Fingerprint::of(["touched"]));
+    load.batch.input_versions = Some(Fingerprint::of(["touched"]).into());
     load.try_run().unwrap();
     let after = fixture.stored();
     assert_eq!(after.integrity, RowIntegrity::Intact);

@@ -61,9 +61,9 @@ fn an_anonymous_sink_writes_no_state() {
 #[test]
 fn a_copy_is_intact_but_other_bytes_are_not() {
     let (file, directory) = (single_file(), partitions());
-    for (fixture, path) in [
-        (&file, output(&file)),
-        (&directory, partition(&directory, 1)),
+    for (fixture, path, changed) in [
+        (&file, output(&file), RowIntegrity::Modified),
+        (&directory, partition(&directory, 1), RowIntegrity::Diverged),
     ] {
         fixture.load_of("a", &[1]).run();
         touch(&path);
@@ -73,7 +73,7 @@ fn a_copy_is_intact_but_other_bytes_are_not() {
         bytes[10] ^= 1;
         fs::write(&path, bytes).unwrap();
         touch(&path);
-        assert_eq!(fixture.stored().integrity, RowIntegrity::Modified);
+        assert_eq!(fixture.stored().integrity, changed);
     }
 }
 
@@ -163,16 +163,61 @@ fn a_partly_missing_interval_does_not_lose_its_other_partitions() {
     fixture.load_of("b", &[3]).during(DAYS[1]).run();
 
     fs::remove_file(partition(&fixture, 1)).unwrap();
-    assert_eq!(fixture.stored().integrity, RowIntegrity::Diverged);
+    assert_eq!(intervals(fixture.stored()), DAYS[1..]);
 
     let expired = fixture.load_of("c", &[]).during(DAYS[0]);
     assert_eq!(expired.rejection(), "E0842");
 }
 
 #[test]
+fn the_interval_of_a_restored_partition_is_missing() {
+    let fixture = partitions();
+    fixture.load_of("a", &[1]).during(DAYS[0]).run();
+    let backup = fs::read(partition(&fixture, 1)).unwrap();
+    let corrected = fixture.load_of("b", &[1, 1]).during(DAYS[0]);
+    corrected.run();
+
+    fs::write(partition(&fixture, 1), backup).unwrap();
+    fixture.load_of("c", &[2]).during(DAYS[1]).run();
+    assert_eq!(intervals(fixture.stored()), DAYS[1..]);
+    assert!(!fixture.stored().state.unwrap().reload_pending.is_empty());
+
+    let expired = fixture.load_of("d", &[]).during(DAYS[0]);
+    assert_eq!(expired.rejection(), "E0842");
+    assert_eq!(corrected.run(), [2, 0, 1]);
+    assert_eq!(intervals(fixture.stored()), DAYS);
+}
+
+#[test]
+fn a_removed_partition_that_comes_back_is_noticed() {
+    let fixture = partitions();
+    fixture.load_of("a", &[1, 2]).during(DAYS[0]).run();
+    let path = partition(&fixture, 1);
+    let backup = fs::read(&path).unwrap();
+    fixture.load_of("b", &[2]).during(DAYS[0]).run();
+
+    fs::create_dir_all(path.parent().unwrap()).unwrap();
+    fs::write(&path, backup).unwrap();
+    assert_eq!(fixture.stored().integrity, RowIntegrity::Diverged);
+}
+
+#[test]
+fn a_new_interval_neither_lists_nor_hides_the_other_partitions() {
+    let fixture = partitions();
+    fixture.load_of("a", &[1]).during(DAYS[0]).run();
+
+    // A load that saw this file would record it.
+    fs::write(output(&fixture).join("notes.txt"), "notes").unwrap();
+    fixture.load_of("b", &[2]).during(DAYS[1]).run();
+
+    assert_eq!(fixture.stored().integrity, RowIntegrity::Modified);
+    assert_eq!(intervals(fixture.stored()), DAYS);
+}
+
+#[test]
 fn an_erased_partition_is_not_missing() {
     let mut fixture = partitions();
-    fixture.load_of("a", &[1, 2]).during(DAYS[0]).run();
+    fixture.load_of("a", &[1, 2, 2]).during(DAYS[0]).run();
 
     // An erasure overwrites the directory without a scenario.
     fixture.mode = WriteMode::OVERWRITE;
@@ -180,6 +225,36 @@ fn an_erased_partition_is_not_missing() {
 
     assert_eq!(fixture.stored().integrity, RowIntegrity::Intact);
     assert_eq!(intervals(fixture.stored()), DAYS[..1]);
+}
+
+#[test]
+fn a_partition_that_is_deleted_after_an_erasure_is_not_loaded_again() {
+    let mut fixture = partitions();
+    fixture.load_of("a", &[1, 1]).during(DAYS[0]).run();
+    fixture.load_of("b", &[2]).during(DAYS[1]).run();
+
+    let mode = std::mem::replace(&mut fixture.mode, WriteMode::OVERWRITE);
+    fixture.load(&[1, 2]);
+    fixture.mode = mode;
+
+    fs::remove_file(partition(&fixture, 1)).unwrap();
+    let repeated = fixture.load_of("a", &[1, 1]).during(DAYS[0]);
+    assert_eq!(repeated.rejection(), "E0841");
+}
+
+#[test]
+fn an_empty_interval_does_not_leave_adopted_partitions_that_may_be_its_own() {
+    let fixture = partitions();
+    fixture.load_of("a", &[1]).during(DAYS[0]).run();
+    fixture.load_of("b", &[2]).during(DAYS[1]).run();
+    fs::remove_file(state_file(&fixture)).unwrap();
+
+    let mut adopted = fixture.load_of("b", &[2]).during(DAYS[1]);
+    adopted.dataset.resolution = Resolution::Adopt;
+    adopted.run();
+
+    let empty = fixture.load_of("c", &[]).during(DAYS[0]);
+    assert_eq!(empty.rejection(), "E0841");
 }
 
 #[test]

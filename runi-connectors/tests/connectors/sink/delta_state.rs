@@ -4,13 +4,16 @@ use crate::sink::support::{delta, read_parquet, spec};
 use crate::sink::tables::active_files;
 use crate::source::read;
 use arrow::array::{ArrayRef, AsArray, BooleanArray, Int64Array, RecordBatch, StructArray};
+use arrow::buffer::BooleanBuffer;
 use arrow::compute::concat_batches;
 use arrow::datatypes::{DataType, Field, Int64Type};
 use parquet::arrow::ArrowWriter;
 use runi_connectors::delta::{ExistingTable, MaintenanceTask};
 use runi_connectors::file_connectors;
 use runi_io::StorageError;
-use runi_io::connector::{Connector, Connectors, StateTarget};
+use runi_io::connector::{
+    Connector, Connectors, ErasureFilter, ErasureSpec, RowMatches, StateTarget,
+};
 use runi_io::dataset::{
     DatasetSpec, DeletePolicy, Fingerprint, LoadId, Resolution, RowIntegrity, StoredDataset,
 };
@@ -97,6 +100,31 @@ fn changes(inserted: u64, updated: u64, deleted: u64) -> RowChanges {
     }
 }
 
+/// Matches the rows with this ID.
+struct Subject(i64);
+
+impl ErasureFilter for Subject {
+    fn columns(&self) -> Vec<&String> {
+        Vec::new()
+    }
+
+    fn needs(&self, column: &str) -> bool {
+        column == "id"
+    }
+
+    fn suspects(&self, _: &str) -> bool {
+        false
+    }
+
+    fn match_rows(&mut self, batch: &RecordBatch) -> Result<RowMatches, StorageError> {
+        let ids = batch.column(0).as_primitive::<Int64Type>().iter();
+        Ok(RowMatches {
+            own: ids.map(|id| id == Some(self.0)).collect(),
+            shared: BooleanBuffer::new_unset(batch.num_rows()),
+        })
+    }
+}
+
 /// A workspace whose runs share their connectors, and so their cached snapshots.
 struct Table {
     root: TempDir,
@@ -177,6 +205,7 @@ impl Table {
             is_forced: load.is_forced,
             identity: Some(BatchRecord {
                 inputs: load.inputs.to_owned(),
+                contents: load.inputs.to_owned(),
                 scenario: "code".to_owned(),
             }),
             ..BatchIdentity::default()
@@ -254,6 +283,26 @@ impl Table {
         let (stores, root) = (Default::default(), self.root.path());
         let table = ExistingTable::open(&stores, root, &self.path(""), Arc::default());
         table.unwrap().execute(task).unwrap();
+    }
+
+    fn erase(&self, id: i64) {
+        let spec = ErasureSpec {
+            root: self.root.path(),
+            location: &delta("t"),
+            interrupt: &Arc::default(),
+            before_purge: &|| Ok(()),
+        };
+        let eraser = self.connector().eraser().unwrap();
+        assert_eq!(eraser.erase(&spec, &mut Subject(id)).unwrap().rows, 1);
+    }
+
+    /// Deletes all log entries up to `last`, after another tool has added one more.
+    fn expire_log(&self, last: u64) {
+        self.foreign("VACUUM END", json!({}), Vec::new());
+        self.foreign_checkpoint();
+        for version in 0..=last {
+            fs::remove_file(self.entry(version)).unwrap();
+        }
     }
 
     fn entry(&self, version: u64) -> PathBuf {
@@ -392,7 +441,12 @@ fn the_state_survives_a_foreign_vacuum_and_a_log_cleanup() {
 
 #[test]
 fn foreign_commits_that_have_expired_are_judged_by_their_files() {
-    let cases: [(ForeignChange, RowIntegrity); 2] = [
+    let cases: [(ForeignChange, RowIntegrity); 4] = [
+        (|table| table.erase(1), RowIntegrity::Intact),
+        (
+            |table| table.foreign("DELETE", json!({}), table.removals(&[0])),
+            RowIntegrity::Modified,
+        ),
         (Table::foreign_optimize, RowIntegrity::Modified),
         (
             |table| table.foreign("RESTORE", json!({"version": 0}), table.removals(&[1])),
@@ -403,12 +457,7 @@ fn foreign_commits_that_have_expired_are_judged_by_their_files() {
     for (change, integrity) in cases {
         let table = Table::with_days(2);
         change(&table);
-        table.foreign("VACUUM END", json!({}), Vec::new());
-
-        table.foreign_checkpoint();
-        for version in 0..3 {
-            fs::remove_file(table.entry(version)).unwrap();
-        }
+        table.expire_log(2);
         assert_eq!(table.status(), (integrity, 2));
     }
 }
@@ -517,12 +566,11 @@ fn a_foreign_restore_to_a_version_without_its_state_diverges() {
 
 #[test]
 fn foreign_changes_determine_the_integrity() {
-    let cases: [(&str, &[u64], RowIntegrity); 5] = [
+    let cases: [(&str, &[u64], RowIntegrity); 4] = [
         ("SET TBLPROPERTIES", &[], RowIntegrity::Intact),
         ("DELETE", &[0], RowIntegrity::Modified),
         ("DELETE", &[0, 1], RowIntegrity::Emptied),
         ("RESTORE", &[0], RowIntegrity::Diverged),
-        ("CREATE OR REPLACE TABLE", &[0], RowIntegrity::Diverged),
     ];
 
     for (operation, removed, integrity) in cases {
@@ -537,6 +585,96 @@ fn foreign_changes_determine_the_integrity() {
             stored.state.unwrap().data_version == before,
             removed.is_empty()
         );
+    }
+}
+
+#[test]
+fn a_table_is_only_replaced_if_none_of_its_rows_survives() {
+    let cases: [(&str, &[u64], RowIntegrity); 4] = [
+        ("WRITE", &[0], RowIntegrity::Modified),
+        ("WRITE", &[0, 1], RowIntegrity::Diverged),
+        ("CLONE", &[0, 1], RowIntegrity::Diverged),
+        ("UPDATE", &[0, 1], RowIntegrity::Modified),
+    ];
+    for (operation, removed, integrity) in cases {
+        let table = Table::with_days(2);
+        let mut actions = table.removals(removed);
+        actions.push(table.foreign_file("new.parquet", &ids(&[7]), true));
+        table.foreign(operation, json!({"mode": "Overwrite"}), actions);
+        table.foreign_append(9);
+
+        let found = table.stored().integrity;
+        assert_eq!(found, integrity, "{operation} {removed:?}");
+    }
+
+    let table = Table::with_days(2);
+    table.foreign("DELETE", json!({}), table.removals(&[0, 1]));
+    table.foreign_append(1);
+    assert_eq!(table.stored().integrity, RowIntegrity::Diverged);
+}
+
+#[test]
+fn a_restore_does_not_load_erased_rows_again() {
+    let restores: [ForeignChange; 2] = [
+        |table| table.maintain(MaintenanceTask::Restore(0)),
+        |table| table.foreign("RESTORE", json!({"version": 0}), table.removals(&[2])),
+    ];
+
+    for restore in restores {
+        let table = Table::with_days(1);
+        table.load(&day(2, "a"), &ids(&[2, 3]));
+        table.erase(2);
+        table.assert_unchanged(&day(2, "a"), &ids(&[2, 3]));
+
+        restore(&table);
+        table.assert_fails(&day(2, "a"), &ids(&[2, 3]), "E0841");
+
+        let adopted = Load {
+            resolution: Resolution::Adopt,
+            ..day(2, "b")
+        };
+        table.load(&adopted, &ids(&[3]));
+        table.load(&day(3, "a"), &ids(&[4]));
+        assert_eq!(table.rows(), ["1", "3", "4"]);
+    }
+}
+
+#[test]
+fn an_erasure_does_not_hide_a_foreign_change() {
+    let table = Table::with_days(2);
+    table.foreign_append(9);
+    table.erase(1);
+    assert_eq!(table.status(), (RowIntegrity::Modified, 2));
+}
+
+#[test]
+fn a_table_without_a_state_only_accepts_rows_once_it_is_adopted() {
+    for (names_run, has_own_name) in [(true, false), (false, true), (false, false)] {
+        let table = Table::at("t");
+        table.load(&append("a"), &ids(&[1]));
+        fs::remove_dir_all(table.path("_delta_log/_runi")).unwrap();
+
+        let mut entry = fs::read_to_string(table.entry(0)).unwrap();
+        entry = entry.replace("runi:state", "other");
+        if !names_run {
+            entry = entry.replace("\"runi.", "\"other.");
+        }
+        if !has_own_name {
+            let name = active_files(&table.path("")).remove(0);
+            fs::rename(table.path(&name), table.path("rows.parquet")).unwrap();
+            entry = entry.replace(&name, "rows.parquet");
+        }
+        fs::write(table.entry(0), entry).unwrap();
+
+        table.assert_fails(&append("a"), &ids(&[1]), "E0841");
+
+        let adopted = Load {
+            resolution: Resolution::Adopt,
+            ..append("b")
+        };
+        table.load(&adopted, &ids(&[2]));
+        table.load(&append("c"), &ids(&[3]));
+        assert_eq!(table.rows(), ["1", "2", "3"]);
     }
 }
 
@@ -563,6 +701,37 @@ fn a_missing_damaged_or_outdated_state_stops_loads_until_the_rows_are_adopted() 
         table.load(&day(1, "a"), &ids(&[1]));
         assert_eq!(table.rows(), ["1", "2"]);
     }
+}
+
+#[test]
+fn a_load_whose_log_entry_has_lost_its_transaction_is_not_repeated() {
+    let mut table = Table::at("t");
+    table.load(&append("a"), &ids(&[1]));
+    table.load(&append("b"), &ids(&[2]));
+
+    let entry = fs::read_to_string(table.entry(1)).unwrap();
+    let lines = entry.lines().filter(|line| !line.contains("runi:state"));
+    fs::write(table.entry(1), Vec::from_iter(lines).join("\n")).unwrap();
+    table.connectors = file_connectors();
+
+    table.assert_fails(&append("b"), &ids(&[2]), "E0841");
+    assert_eq!(table.rows(), ["1", "2"]);
+}
+
+#[test]
+fn the_state_of_a_newer_version_is_not_replaced() {
+    let table = Table::with_days(1);
+    let json = r#"{"version":2}"#;
+    let state = format!("{}\n{json}", blake3::hash(json.as_bytes()).to_hex());
+    fs::write(table.state_file(0), state).unwrap();
+
+    let refresh = Load {
+        resolution: Resolution::FullRefresh,
+        ..day(1, "a")
+    };
+    let error = table.try_load(&refresh, &ids(&[2]), || ()).unwrap_err();
+    assert!(error.to_string().contains("upgrade Runi"), "{error}");
+    assert!(!table.entry(1).exists());
 }
 
 #[test]

@@ -80,7 +80,6 @@ fn executor() -> (Executor, Vec<TreeInput>) {
         start: None,
         stream: None,
         output_locks: Default::default(),
-        last_outputs: Arc::default(),
         needed_rows: std::collections::BTreeMap::new(),
         connectors: runi_io::connector::Connectors::default(),
         run_id: String::new(),

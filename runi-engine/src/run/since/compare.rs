@@ -28,6 +28,20 @@ pub(super) enum Recognition {
     New,
 }
 
+/// Which remembered rows a new row may have replaced in a sink. They are forgotten once the source
+/// no longer has them, so that an update back to them is delivered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Supersession {
+    /// All sinks append.
+    Never,
+    /// No sink appends, so it is harmless to deliver a row again.
+    Always,
+    /// Those with the same key, whose hash is [`RowHash::content`].
+    SameKey,
+    /// Without a key, only the cursor value relates the versions of a row.
+    SamePosition,
+}
+
 /// The identical rows that a checkpoint lists.
 #[derive(Debug, Default)]
 struct Tally {
@@ -45,13 +59,15 @@ pub(super) struct Comparison {
     null_summary: RowDigest,
     /// The positions that have both listed and new valid rows.
     extended: BTreeSet<Position>,
+    /// Each [`RowHash::content`] that a listed row has, but no new one.
+    untouched: BTreeSet<u32>,
     /// The valid rows that have kept their identity, but not their content.
     changed: u64,
     has_unchanged_row: bool,
 }
 
 /// The result of a [`Comparison`].
-#[derive(Debug)]
+#[derive(Debug, Clone, Copy)]
 pub(super) struct Findings {
     /// Whether the rows that are not listed are provably the same.
     pub(super) has_same_summaries: bool,
@@ -78,6 +94,7 @@ impl Comparison {
         }
 
         Self {
+            untouched: tallies.values().map(|tally| tally.content).collect(),
             window,
             precision,
             tallies,
@@ -110,6 +127,7 @@ impl Comparison {
             if row.is_valid && self.tallies.range(valid_rows).next().is_some() {
                 self.extended.insert(position);
             }
+            self.untouched.remove(&row.hash.content);
             return Recognition::New;
         };
 
@@ -135,6 +153,7 @@ impl Comparison {
                 .listed
                 .iter()
                 .any(|row| row.is_valid && row.position != NULL && row.state != RowState::Gone);
+        let has_summarized_rows = self.summary.rows > 0 && self.summary == window.summary;
 
         Findings {
             has_same_summaries: self.summary == window.summary
@@ -146,17 +165,19 @@ impl Comparison {
                 .copied()
                 .find(|position| self.precision == Precision::Position || lacks_row(position)),
             compares_identities: self.precision != Precision::Position,
-            has_lost_track: had_rows && !self.has_unchanged_row && self.summary.rows == 0,
+            has_lost_track: had_rows && !self.has_unchanged_row && !has_summarized_rows,
         }
     }
 
-    /// The listed rows that were not found. With `drops_superseded`, those at the position of a new
-    /// row are left out, so that an update back to them is delivered.
-    pub(super) fn gone_rows(&self, drops_superseded: bool) -> impl Iterator<Item = RowFingerprint> {
+    /// The listed rows that were not found, and that no new row has superseded.
+    pub(super) fn gone_rows(&self, rule: Supersession) -> impl Iterator<Item = RowFingerprint> {
         self.tallies
             .iter()
-            .filter(move |((position, ..), _)| {
-                !(drops_superseded && self.extended.contains(position))
+            .filter(move |((position, ..), tally)| match rule {
+                Supersession::Never => true,
+                Supersession::Always => false,
+                Supersession::SameKey => self.untouched.contains(&tally.content),
+                Supersession::SamePosition => !self.extended.contains(position),
             })
             .flat_map(|(&(position, is_valid, identity), tally)| {
                 let row = RowFingerprint {

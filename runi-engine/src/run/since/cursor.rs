@@ -1,9 +1,10 @@
 //! Finds the new rows of a source with `since=COLUMN`, and builds its next checkpoint.
 
-use super::compare::{Comparison, Findings, Precision, Recognition, Repetition};
+use super::compare::{Comparison, Findings, Precision, Recognition, Repetition, Supersession};
 use super::hasher::{HashBasis, HashKey, RowHash, RowHasher, SourceColumns, hash_bytes};
 use super::mark::{MarkRule, PendingMark};
 use super::position::{CursorType, NULL, Position, START, positions};
+use super::sample::RowSample;
 use super::window::{RowFingerprint, RowState, StoredWindow, WindowBuilder};
 use super::{SinkKinds, scatter};
 use crate::error::EngineError;
@@ -35,6 +36,11 @@ impl CursorCheckpoint {
     /// Whether the positions mean the same for this column.
     pub(super) fn is_for(&self, column: &str, ty: &CursorType) -> bool {
         self.column == column && self.ty.is_compatible(ty)
+    }
+
+    /// Replaces the sampled rows below `mark` with those that the source has now.
+    pub(super) fn resample(&mut self, mark: Position, current: RowSample) {
+        self.window.sample.replace_below(mark, current);
     }
 
     /// See [`RunRecord::checkpoints`](runi_model::record::RunRecord::checkpoints).
@@ -81,9 +87,11 @@ pub(super) struct CursorTracker {
     pub(super) floor: Position,
     /// Whether the source has a key, so that a changed row is not mistaken for a new one.
     pub(super) has_key: bool,
+    /// The older rows that the checkpoint knows.
+    pub(super) sample: RowSample,
     /// Whether the checkpoint has the hashes that this run stores.
     has_same_basis: bool,
-    sinks: SinkKinds,
+    supersession: Supersession,
     is_table: bool,
     basis: HashBasis,
     /// The first one is for `basis`.
@@ -135,6 +143,14 @@ impl CursorTracker {
         let identifying =
             key.filter(|key| sinks.appends && (!sinks.upserts || key.contains(&since.column)));
         let basis = columns.basis(&since.column, identifying);
+        let (basis, supersession) = match key {
+            _ if !sinks.upserts => (basis, Supersession::Never),
+            _ if !sinks.appends => (basis, Supersession::Always),
+            Some(key) if identifying.is_none() => {
+                (basis.with_version_key(key), Supersession::SameKey)
+            }
+            _ => (basis, Supersession::SamePosition),
+        };
         let hasher = columns.hasher(&basis);
         let hasher = hasher.ok_or_else(|| EngineError::bug(CONTEXT, "a column is missing"))?;
         let mut hashers = vec![hasher];
@@ -160,6 +176,11 @@ impl CursorTracker {
         let floor = continued.map_or(START, |stored| stored.window.mark);
         let horizon = settings.status.horizon.clone();
         let pending = continued.and_then(|stored| stored.pending.clone());
+        let sample = match continued {
+            Some(stored) if has_same_basis => stored.window.sample.clone(),
+            Some(stored) => stored.window.sample.without_hashes(),
+            None => RowSample::default(),
+        };
 
         Ok(Self {
             column: since.column.clone(),
@@ -167,8 +188,9 @@ impl CursorTracker {
             mode,
             floor,
             has_key: key.is_some(),
+            sample: sample.clone(),
             has_same_basis,
-            sinks,
+            supersession,
             is_table: settings.is_table,
             basis,
             hashers,
@@ -177,7 +199,7 @@ impl CursorTracker {
             progress: Mutex::new(Progress {
                 comparison,
                 repetitions: Vec::new(),
-                window: WindowBuilder::new(floor),
+                window: WindowBuilder::new(floor, sample),
                 stored_maximum: continued.map_or(START, |stored| stored.maximum),
                 maximum: START,
                 has_new_rows: false,
@@ -206,14 +228,36 @@ impl CursorTracker {
     /// The predicate that all rows of interest satisfy.
     pub(super) fn pushdown(&self) -> Option<ColumnComparison> {
         Some(ColumnComparison {
-            column: self.column.clone(),
-            operator: Comparator::GreaterOrEqual,
-            value: self.ty.constant(self.floor)?,
             or_null: true,
+            ..self.predicate(Comparator::GreaterOrEqual, self.floor)?
         })
     }
 
-    pub(super) fn positions(&self, batch: &RecordBatch) -> Result<Vec<Position>, EngineError> {
+    /// Compares the cursor with the value at or just below `position`.
+    pub(super) fn predicate(
+        &self,
+        operator: Comparator,
+        position: Position,
+    ) -> Option<ColumnComparison> {
+        Some(ColumnComparison {
+            column: self.column.clone(),
+            operator,
+            value: self.ty.constant(position)?,
+            or_null: false,
+        })
+    }
+
+    /// The position and the [`RowHash::identity`] of each row.
+    pub(super) fn identify(
+        &self,
+        batch: &RecordBatch,
+    ) -> Result<Vec<(Position, u64)>, EngineError> {
+        let hashes = self.hashers[0].hash(batch)?;
+        let identities = hashes.into_iter().map(|hash| hash.identity);
+        Ok(self.positions(batch)?.into_iter().zip(identities).collect())
+    }
+
+    fn positions(&self, batch: &RecordBatch) -> Result<Vec<Position>, EngineError> {
         let column = batch.column_by_name(&self.column);
         positions(column.ok_or_else(|| EngineError::bug(CONTEXT, "the cursor is missing"))?)
     }
@@ -323,7 +367,7 @@ impl CursorTracker {
         if let Some((comparison, _)) = progress.comparison.as_ref().filter(|_| is_continued) {
             // No mark ever passes a null, and rows of a table often get their value later.
             comparison
-                .gone_rows(self.sinks.upserts)
+                .gone_rows(self.supersession)
                 .filter(|row| !(self.is_table && row.position == NULL))
                 .for_each(|row| progress.window.add(row));
         }

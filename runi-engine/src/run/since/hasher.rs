@@ -22,10 +22,20 @@ pub(in crate::run) type HashKey = Zeroizing<[u8; 32]>;
 pub(super) struct HashBasis {
     /// The columns that identify a row among those with the same cursor value.
     identifying: Vec<HashedColumn>,
-    /// The other columns that are not sensitive.
+    /// The other columns that are not sensitive, or see [`HashBasis::with_version_key`].
     others: Vec<HashedColumn>,
     /// Identifies the key, if an identifying column is sensitive.
     key: Option<Fingerprint>,
+}
+
+impl HashBasis {
+    /// Makes [`RowHash::content`] the hash of `key`, which all versions of a row have in common.
+    /// Only for a basis that identifies a row by all of its values.
+    pub(super) fn with_version_key(mut self, key: &[String]) -> Self {
+        self.others.clone_from(&self.identifying);
+        self.others.retain(|column| key.contains(&column.name));
+        self
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -138,7 +148,8 @@ impl RowHasher {
 
     pub(super) fn hash(&self, batch: &RecordBatch) -> Result<Vec<RowHash>, EngineError> {
         let identities = hash_columns(batch, &self.identifying, self.key.as_ref())?;
-        let contents = hash_columns(batch, self.others.as_deref().unwrap_or_default(), None)?;
+        let others = self.others.as_deref().unwrap_or_default();
+        let contents = hash_columns(batch, others, self.key.as_ref())?;
 
         let hashes = identities.into_iter().zip(contents);
         Ok(hashes

@@ -108,6 +108,7 @@ impl MarkRule {
 
 #[cfg(test)]
 mod tests {
+    use super::super::sample::RowSample;
     use super::*;
 
     #[test]
@@ -126,7 +127,7 @@ mod tests {
                 Some(horizon),
                 pending.take(),
             );
-            let mut window = WindowBuilder::new(START);
+            let mut window = WindowBuilder::new(START, RowSample::default());
             pending = rule.next_pending(maximum, &mut window);
             rule.target(maximum, &mut window)
         };
@@ -142,7 +143,8 @@ mod tests {
     fn a_local_time_may_be_half_a_day_behind_the_clock() {
         let now = 100 * DAY;
         let target = |ty: CursorType| {
-            MarkRule::new(&ty, None, now, None, None).target(now, &mut WindowBuilder::new(START))
+            MarkRule::new(&ty, None, now, None, None)
+                .target(now, &mut WindowBuilder::new(START, RowSample::default()))
         };
 
         let zone = "UTC".to_owned();

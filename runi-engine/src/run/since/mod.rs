@@ -13,6 +13,7 @@
 //! hasher     hashes of rows
 //! compare    finds rows in a stored window
 //! window     the rows to remember, in bounded memory
+//! sample     a sample of the older rows
 //! mark       how far the mark may advance
 //! ```
 
@@ -22,6 +23,7 @@ mod filter;
 mod hasher;
 mod mark;
 mod position;
+mod sample;
 mod source;
 mod window;
 
@@ -66,7 +68,7 @@ pub(super) struct SinkKinds {
 impl SinkKinds {
     pub(super) fn of(pipeline: &Pipeline) -> Self {
         // Such a scenario may add each row to a total.
-        let accumulates = pipeline.sources().any(|(_, source)| source.previous);
+        let accumulates = pipeline.reads_previous();
         let modes = || {
             let sinks = pipeline.sinks.iter();
             sinks

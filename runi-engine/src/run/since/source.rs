@@ -8,6 +8,7 @@ use super::cursor::{CursorCheckpoint, CursorMode, CursorOutcome, CursorSettings,
 use super::filter::{NewRowFilter, OldRows};
 use super::hasher::SourceColumns;
 use super::position::{CursorType, MILLISECOND, Position, START};
+use super::sample::RowSample;
 use super::window::MAX_LISTED;
 use super::{ReadInputs, Redelivery, SinkKinds};
 use crate::error::EngineError;
@@ -17,8 +18,8 @@ use crate::run::context::RunContext;
 use chrono::{DateTime, Utc};
 use runi_io::StorageError;
 use runi_io::source::{
-    ColumnComparison, CursorColumn, ReadBefore, ReadOptions, SourceIdentity, SourceSpec,
-    SourceStatus, TableVersion, contract_schema,
+    ColumnComparison, Comparator, CursorColumn, ReadBefore, ReadOptions, SourceIdentity,
+    SourceSpec, SourceStatus, TableVersion, contract_schema,
 };
 use runi_model::ir::{IncrementalCursor, Pipeline, PipelineNode, SourceNode};
 use runi_model::record::RunRecord;
@@ -276,6 +277,13 @@ impl IncrementalSource {
             .filter(|_| self.start == Start::Checkpoint)
     }
 
+    /// Whether the run drops the checkpoint, and reads all rows. Files with `since=last` never do,
+    /// because the run still skips those that it knows.
+    pub(in crate::run) fn starts_over(&self) -> bool {
+        let reads_files = self.source.only_new && !self.source.location.format.is_table();
+        self.start == Start::Beginning && !reads_files
+    }
+
     /// The revision of the checkpoint, if the same input has other new rows for another one.
     pub(in crate::run) fn revision(&self) -> Option<u64> {
         let revision = self.stored.as_ref().map(|stored| stored.revision);
@@ -318,11 +326,11 @@ impl IncrementalSource {
         let mut cursor = None;
         let mut is_changed = self.mismatch.is_some() || self.stored.is_none() || version.is_some();
         if let Some(tracker) = &self.cursor {
-            let outcome = tracker.finish();
+            let mut outcome = tracker.finish();
             if let Some(sink) = outcome.incomplete.and_then(|at| self.repeated.get(at)) {
                 return Err(self.gone_error(sink));
             }
-            self.verify(tracker, &outcome, context, record)?;
+            self.verify(tracker, &mut outcome, context, record)?;
 
             let name = format!("{}.{}", self.name, tracker.column);
             let maximum = outcome.checkpoint.maximum_text();
@@ -355,17 +363,17 @@ impl IncrementalSource {
     fn verify(
         &self,
         tracker: &CursorTracker,
-        outcome: &CursorOutcome,
+        outcome: &mut CursorOutcome,
         context: &RunContext,
         record: &mut RunRecord,
     ) -> Result<(), EngineError> {
-        let findings = outcome.findings.as_ref();
+        let findings = outcome.findings;
         let Some(findings) = findings.filter(|_| tracker.mode != CursorMode::Rebase) else {
             return Ok(());
         };
         let column = &tracker.column;
 
-        if self.is_rewound(tracker, outcome, findings, context)? {
+        if self.is_rewound(tracker, outcome, &findings, context)? {
             return Err(self.retry_or(Redelivery::All, self.replaced_error(REWOUND)));
         }
         if !findings.has_same_summaries && tracker.mode == CursorMode::Resume {
@@ -405,7 +413,7 @@ impl IncrementalSource {
     fn is_rewound(
         &self,
         tracker: &CursorTracker,
-        outcome: &CursorOutcome,
+        outcome: &mut CursorOutcome,
         findings: &Findings,
         context: &RunContext,
     ) -> Result<bool, EngineError> {
@@ -425,25 +433,69 @@ impl IncrementalSource {
             .is_none_or(|(_, highest)| highest < tracker.floor);
         let generation = self.resumed().and_then(|stored| stored.generation.as_ref());
         if !is_below_mark && !reuses_values && generation == self.status.generation.as_ref() {
-            return Ok(false);
+            return self.is_refilled(tracker, outcome, context);
         }
 
         // A queue that was drained has no row that the mark could hide.
         let has_read_older_row = outcome
             .range
             .is_some_and(|(lowest, _)| lowest < tracker.floor);
-        Ok(has_read_older_row || self.has_older_row(tracker, context)?)
+        if has_read_older_row {
+            return Ok(true);
+        }
+
+        let older = tracker.predicate(Comparator::LessOrEqual, tracker.floor);
+        self.find_row(tracker, context, older.as_ref(), |position, _| {
+            position < tracker.floor
+        })
     }
 
-    /// Looks for a row below the mark, which the pushed-down predicate may have left out.
-    fn has_older_row(
+    /// Whether the source has rows below the mark, but none of the sampled ones.
+    fn is_refilled(
+        &self,
+        tracker: &CursorTracker,
+        outcome: &mut CursorOutcome,
+        context: &RunContext,
+    ) -> Result<bool, EngineError> {
+        let is_sampled = |position, identity| tracker.sample.contains(position, identity);
+
+        // If the newest rows are updated before each run, this lookup saves a scan each time.
+        if let Some(median) = tracker.sample.median() {
+            let at_median = tracker.predicate(Comparator::Equal, median);
+            if self.find_row(tracker, context, at_median.as_ref(), is_sampled)? {
+                return Ok(false);
+            }
+        }
+
+        // A new sample lets the next lookup succeed.
+        let (mut current, mut has_sampled_row) = (RowSample::default(), false);
+        let older = tracker.predicate(Comparator::LessOrEqual, tracker.floor);
+        self.find_row(tracker, context, older.as_ref(), |position, identity| {
+            if position < tracker.floor {
+                current.add(position, identity);
+                has_sampled_row |= is_sampled(position, identity);
+            }
+            false
+        })?;
+
+        let is_refilled = !current.is_empty() && !has_sampled_row;
+        outcome.checkpoint.resample(tracker.floor, current);
+        Ok(is_refilled)
+    }
+
+    /// Reads the source again, until `matches` accepts the position and the identity of a row. It may
+    /// also get rows that do not satisfy `predicate`.
+    fn find_row(
         &self,
         tracker: &CursorTracker,
         context: &RunContext,
+        predicate: Option<&ColumnComparison>,
+        mut matches: impl FnMut(Position, u64) -> bool,
     ) -> Result<bool, EngineError> {
         let source = &self.source;
         let contract = source.contract.as_ref().map(|binding| &binding.contract);
         let spec = SourceSpec {
+            needed: predicate.map(std::slice::from_ref).unwrap_or_default(),
             interrupt: &context.interrupt,
             ..SourceSpec::of(&self.name, &source.location, contract, &context.root)
         };
@@ -451,8 +503,8 @@ impl IncrementalSource {
         let opened = context.connectors.read(&spec, &ReadOptions::default())?;
         while let Some(mut piece) = opened.reader.next()? {
             while let Some(decoded) = piece.next_batch()? {
-                let positions = tracker.positions(&decoded.rows.batch)?;
-                if positions.iter().any(|position| *position < tracker.floor) {
+                let mut rows = tracker.identify(&decoded.rows.batch)?.into_iter();
+                if rows.any(|(position, identity)| matches(position, identity)) {
                     return Ok(true);
                 }
             }

@@ -5,6 +5,7 @@
 
 use super::hasher::RowHash;
 use super::position::{NULL, Position, START};
+use super::sample::RowSample;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::BTreeMap;
 
@@ -75,7 +76,7 @@ impl RowDigest {
 }
 
 /// One step of `SplitMix64`. Without it, the positions 1 and 4 would sum up like 2 and 3.
-fn mix(value: u64) -> u64 {
+pub(super) fn mix(value: u64) -> u64 {
     let value = value.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let value = (value ^ value >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let value = (value ^ value >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -96,6 +97,9 @@ pub(super) struct StoredWindow {
     pub(super) listed: Vec<RowFingerprint>,
     /// The valid rows that the run has delivered, but that are not listed.
     pub(super) unlisted_deliveries: RowDigest,
+    /// Of the rows with a value that this run or an earlier one has stopped listing.
+    #[serde(default, skip_serializing_if = "RowSample::is_empty")]
+    pub(super) sample: RowSample,
 }
 
 impl StoredWindow {
@@ -147,7 +151,7 @@ pub(super) struct WindowBuilder {
 }
 
 impl WindowBuilder {
-    pub(super) fn new(mark: Position) -> Self {
+    pub(super) fn new(mark: Position, sample: RowSample) -> Self {
         Self {
             window: StoredWindow {
                 mark,
@@ -156,6 +160,7 @@ impl WindowBuilder {
                 null_summary: None,
                 listed: Vec::new(),
                 unlisted_deliveries: RowDigest::default(),
+                sample,
             },
             buckets: BTreeMap::new(),
             shift: 0,
@@ -171,6 +176,10 @@ impl WindowBuilder {
         if row.is_delivered() {
             self.window.unlisted_deliveries.add(&row);
         }
+        if row.position != NULL && row.state != RowState::Gone {
+            self.window.sample.add(row.position, row.hash.identity);
+        }
+
         if row.position == NULL {
             self.window.null_summary.get_or_insert_default().add(&row);
         } else if row.position >= self.window.mark {
@@ -275,7 +284,7 @@ mod tests {
     #[test]
     fn each_row_above_the_mark_is_listed_or_summarized() {
         const ROWS: Position = 350_003;
-        let mut builder = WindowBuilder::new(START);
+        let mut builder = WindowBuilder::new(START, RowSample::default());
         for index in 0..ROWS {
             builder.add(row(index * 7919 % ROWS));
             if builder.is_full() {
@@ -297,7 +306,7 @@ mod tests {
 
     #[test]
     fn many_nulls_do_not_displace_other_rows() {
-        let mut builder = WindowBuilder::new(START);
+        let mut builder = WindowBuilder::new(START, RowSample::default());
         builder.add(row(-5));
         (0..=MAX_LISTED_NULLS).for_each(|_| builder.add(row(NULL)));
         builder.advance(START);

@@ -259,6 +259,7 @@ impl StreamBatch {
             .map(|next| digest(blake3::hash(&next.bytes)));
         let identity = identity.map(|digest| BatchRecord {
             inputs: digest.clone(),
+            contents: digest.clone(),
             scenario: digest,
         });
 

@@ -360,6 +360,7 @@ impl OpenStream<'_> {
         };
         let after = StreamState {
             batches: self.committed.batches + u64::from(commits),
+            refreshes: self.committed.refreshes,
             read: self.committed.read + count,
             shape: pipeline
                 .stream

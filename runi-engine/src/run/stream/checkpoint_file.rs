@@ -1,4 +1,7 @@
 //! The file with the checkpoint of an output that is not a table.
+//!
+//! Its name, and those of the data files, contain the ID of the stream. The file says which writer
+//! has that ID, so the ID survives a rename.
 
 use super::batch::StagedOutputs;
 use crate::error::EngineError;
@@ -7,16 +10,20 @@ use crate::quarantine::default_sink;
 use crate::run::RunOptions;
 use crate::run::checkpoint::{RunCheckpoint, checkpoint_error};
 use crate::run::context::RunContext;
-use crate::run::datasets::{dataset_spec, layout_with_keys};
+use crate::run::datasets::{dataset_spec, layout_with_keys, rejects_new_writer};
 use arrow::array::{ArrayRef, RecordBatch, StringViewArray};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use runi_io::StorageError;
 use runi_io::connector::STATE_DIRECTORY;
-use runi_io::dataset::{DatasetLayout, Resolution, StoredCheckpoint};
+use runi_io::dataset::{
+    DatasetLayout, DatasetSpec, Fingerprint, KnownWriter, Resolution, StateConflict,
+    StoredCheckpoint,
+};
 use runi_io::path::{sync_directory, table_directory};
 use runi_io::sink::{BoxedStagedOutput, NO_CHECKPOINT, SinkSpec};
-use runi_model::ir::{DataLocation, Pipeline, SinkNode, StorageFormat};
-use serde::Deserialize;
+use runi_model::ir::{DataLocation, Pipeline, RowRoute, SinkNode, StorageFormat};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -24,12 +31,24 @@ use std::sync::Arc;
 /// How the name of a checkpoint file begins.
 const PREFIX: &str = "checkpoint-";
 
+/// How the name of a data file begins. The ID of its stream and the number of its batch follow.
+const DATA_PREFIX: &str = "part-";
+
+/// The number of hex digits in the ID of a stream.
+const ID_LENGTH: usize = 12;
+
 #[derive(Clone)]
 pub(super) struct CheckpointFile {
     pub(super) sink: String,
     /// The checkpoint ID that the stream last saw in the file.
     pub(super) id: i64,
-    scenario: String,
+    /// Whether the scenario had another name when it stored the checkpoint.
+    pub(super) is_renamed: bool,
+    /// The differences from the stored layout that `--adopt` has accepted.
+    pub(super) adopted: Vec<StateConflict>,
+    /// Distinguishes the files of this stream from those of others in the same directory.
+    stream_id: String,
+    owner: StreamOwner,
     location: DataLocation,
     /// The resolved path on disk.
     path: PathBuf,
@@ -39,10 +58,31 @@ pub(super) struct CheckpointFile {
     layout: DatasetLayout,
 }
 
-#[derive(Default)]
-struct FileContent {
+/// The writer of a checkpoint file.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct StreamOwner {
+    /// See [`DatasetSpec::writer`].
+    writer: String,
     /// The slug of the stream's scenario.
     scenario: String,
+    code: Fingerprint,
+    /// Identifies the location of the sink, if the checkpoint is in the workspace instead.
+    output: Option<Fingerprint>,
+}
+
+impl StreamOwner {
+    fn as_writer(&self) -> KnownWriter<'_> {
+        KnownWriter {
+            id: &self.writer,
+            scenario: &self.scenario,
+            code: self.code,
+        }
+    }
+}
+
+#[derive(Default)]
+struct FileContent {
+    owner: StreamOwner,
     checkpoint: RunCheckpoint,
     layout: DatasetLayout,
 }
@@ -51,16 +91,21 @@ impl CheckpointFile {
     /// Reads the checkpoint of a sink, and compares the sink with the files in its directory.
     ///
     /// # Errors
-    /// If the file is damaged, or a mask or its key has changed.
+    /// If the file is damaged or lost, if it may have another name, or if a mask or its key has
+    /// changed.
     pub(super) fn open(
         pipeline: &Pipeline,
         sink: &SinkNode,
-        stream_id: &str,
         options: &RunOptions,
         keys: &MaskKeys,
     ) -> Result<(Self, RunCheckpoint), EngineError> {
-        let location = checkpoint_location(sink, stream_id);
-        let written = options.connectors.written(&location);
+        let spec = dataset_spec(pipeline, sink, options);
+        let rejected = |conflict: StateConflict| conflict.into_error(&sink.name, &spec);
+
+        let first_id = hashed_id(&spec.writer);
+        let written = options
+            .connectors
+            .written(&checkpoint_location(sink, &first_id));
         if written.scheme().is_some() {
             return Err(EngineError::sink(
                 &sink.name,
@@ -68,40 +113,77 @@ impl CheckpointFile {
             ));
         }
 
+        let first_path = options.root.join(&written.path);
+        let target = options.connectors.written(&sink.location).path;
+        let output = (!sink.adds_files()).then(|| Fingerprint::of([&target]));
+        let streams = StoredStreams::read(first_path.parent().unwrap_or(&first_path))?;
+
+        let stream_id = match streams
+            .find(pipeline, sink, &spec, output)
+            .map_err(rejected)?
+        {
+            Some(stream_id) => stream_id,
+            None if sink.adds_files() => {
+                let batches = last_batches(&options.root.join(&target))?;
+                streams.new_id(sink, &spec, &batches).map_err(rejected)?
+            }
+            None => streams
+                .new_id(sink, &spec, &BTreeMap::new())
+                .map_err(rejected)?,
+        };
+
         let mut file = Self {
             sink: sink.name.clone(),
             id: NO_CHECKPOINT,
-            scenario: pipeline.slug.clone(),
-            location,
-            path: options.root.join(&written.path),
-            directory: sink
-                .adds_files()
-                .then(|| options.connectors.written(&sink.location).path),
+            is_renamed: false,
+            adopted: Vec::new(),
+            owner: StreamOwner {
+                writer: spec.writer.clone(),
+                scenario: spec.scenario.clone(),
+                code: spec.code,
+                output,
+            },
+            location: checkpoint_location(sink, &stream_id),
+            path: first_path.with_file_name(format!("{PREFIX}{stream_id}")),
+            stream_id,
+            directory: sink.adds_files().then_some(target),
             layout: DatasetLayout::default(),
         };
         let stored = match options.resolution {
             Resolution::FullRefresh => FileContent::default(),
-            Resolution::Strict | Resolution::Adopt => file.read()?,
+            Resolution::Strict | Resolution::Adopt | Resolution::Inspect => file.read()?,
         };
         file.id = stored.checkpoint.id;
+        file.is_renamed = file.id != NO_CHECKPOINT
+            && sink.route != RowRoute::Invalid
+            && stored.owner.scenario != spec.scenario;
 
         if sink.adds_files() {
             let planned = layout_with_keys(sink, keys);
             if options.resolution == Resolution::Strict {
-                stored
-                    .layout
-                    .check_compatible(&planned)
-                    .map_err(|conflict| {
-                        conflict.into_error(&sink.name, &dataset_spec(pipeline, sink, options))
-                    })?;
+                stored.layout.check_compatible(&planned).map_err(rejected)?;
             }
             file.layout = if options.resolution == Resolution::Adopt {
+                file.adopted = stored.layout.conflicts(&planned);
                 stored.layout.adopted(&planned)
             } else {
                 stored.layout.merged(&planned)
             };
         }
         Ok((file, stored.checkpoint))
+    }
+
+    /// The checkpoint in the file, even if a full refresh ignores it.
+    ///
+    /// # Errors
+    /// If the file is damaged or cannot be read.
+    pub(super) fn stored_checkpoint(&self) -> Result<RunCheckpoint, EngineError> {
+        Ok(self.read()?.checkpoint)
+    }
+
+    /// The name of the data file of a batch.
+    pub(super) fn data_file(&self, number: u64, extension: &str) -> String {
+        format!("{DATA_PREFIX}{}-{number:010}.{extension}", self.stream_id)
     }
 
     /// Stages the next checkpoint.
@@ -116,11 +198,12 @@ impl CheckpointFile {
         const CONTEXT: &str = "cannot store what the run has read";
 
         let layout = serde_json::to_string(&self.layout).map_err(EngineError::context(CONTEXT))?;
+        let owner = serde_json::to_string(&self.owner).map_err(EngineError::context(CONTEXT))?;
         let cell = |text: String| -> ArrayRef { Arc::new(StringViewArray::from(vec![text])) };
         let row = RecordBatch::try_from_iter([
             ("checkpoint", cell(BASE64_STANDARD.encode(&next.bytes))),
             ("layout", cell(layout)),
-            ("scenario", cell(self.scenario.clone())),
+            ("owner", cell(owner)),
         ])
         .map_err(EngineError::context(CONTEXT))?;
 
@@ -172,7 +255,7 @@ impl CheckpointFile {
                 .iter()
                 .any(|(_, output)| output.summary().path == **path)
         };
-        let data = files_with_prefix(&directory, "part-")?;
+        let data = files_with_prefix(&directory, DATA_PREFIX)?;
         for path in data.iter().filter(|path| !is_replaced(path)) {
             std::fs::remove_file(path).map_err(EngineError::io("remove", path))?;
         }
@@ -204,7 +287,7 @@ impl CheckpointFile {
                 "its checkpoint `{}` is damaged; restore it, or reload the outputs with \
                  `runi run {} --full-refresh`",
                 self.path.display(),
-                self.scenario
+                self.owner.scenario
             );
             checkpoint_error(&self.sink, &why)
         })
@@ -217,13 +300,13 @@ impl FileContent {
         struct Row {
             checkpoint: String,
             layout: String,
-            scenario: String,
+            owner: String,
         }
 
         let row: Row = serde_json::from_slice(text).ok()?;
         let bytes = BASE64_STANDARD.decode(row.checkpoint).ok()?;
         Some(Self {
-            scenario: row.scenario,
+            owner: serde_json::from_str(&row.owner).ok()?,
             checkpoint: RunCheckpoint::decode(&bytes).ok()?,
             layout: serde_json::from_str(&row.layout).ok()?,
         })
@@ -238,16 +321,135 @@ impl FileContent {
 pub(crate) fn stream_layouts(
     directory: &Path,
 ) -> Result<Vec<(String, DatasetLayout)>, StorageError> {
-    let mut layouts = Vec::new();
-    for path in files_with_prefix(&directory.join(STATE_DIRECTORY), PREFIX)? {
-        let text = match std::fs::read(&path) {
-            Err(error) if is_missing(&error) => continue,
-            text => text.map_err(StorageError::io("read", &path))?,
-        };
-        let content = FileContent::decode(&text);
-        layouts.extend(content.map(|content| (content.scenario, content.layout)));
+    let streams = StoredStreams::read(&directory.join(STATE_DIRECTORY))?;
+    let contents = streams.0.into_values().flatten();
+    Ok(contents
+        .map(|content| (content.owner.scenario, content.layout))
+        .collect())
+}
+
+/// The checkpoint files in a directory, by the IDs of their streams. A damaged one has no content.
+struct StoredStreams(BTreeMap<String, Option<FileContent>>);
+
+impl StoredStreams {
+    fn read(directory: &Path) -> Result<Self, StorageError> {
+        let mut streams = BTreeMap::new();
+        for path in files_with_prefix(directory, PREFIX)? {
+            let text = match std::fs::read(&path) {
+                Err(error) if is_missing(&error) => continue,
+                text => text.map_err(StorageError::io("read", &path))?,
+            };
+            if let Some(id) = name_after(&path, PREFIX) {
+                streams.insert(id.to_owned(), FileContent::decode(&text));
+            }
+        }
+        Ok(Self(streams))
     }
-    Ok(layouts)
+
+    fn owners(&self) -> impl Iterator<Item = (&String, &StreamOwner)> {
+        let streams = self.0.iter();
+        streams.filter_map(|(id, content)| Some((id, &content.as_ref()?.owner)))
+    }
+
+    fn id_of(&self, writer: &str) -> Option<String> {
+        let found = self.owners().find(|(_, owner)| owner.writer == writer);
+        found.map(|(id, _)| id.clone())
+    }
+
+    /// The ID of the stream that a sink continues, by the rules for the writers of a table. `output`
+    /// is as in [`StreamOwner::output`].
+    fn find(
+        &self,
+        pipeline: &Pipeline,
+        sink: &SinkNode,
+        spec: &DatasetSpec,
+        output: Option<Fingerprint>,
+    ) -> Result<Option<String>, StateConflict> {
+        if let Some(id) = self.id_of(&spec.writer) {
+            return Ok(Some(id));
+        }
+        // A damaged file is most likely that of the writer after which it is named.
+        let first_id = hashed_id(&spec.writer);
+        if self.0.get(&first_id).is_some_and(Option::is_none) {
+            return Ok(Some(first_id));
+        }
+        if spec.resolution == Resolution::FullRefresh {
+            return Ok(None);
+        }
+
+        let writers = || {
+            let owners = self.owners().map(|(_, owner)| owner);
+            owners
+                .filter(move |owner| owner.output == output)
+                .map(StreamOwner::as_writer)
+        };
+        if let Some(former) = writers().find(|writer| spec.is_renamed_from(*writer)) {
+            return Ok(self.id_of(former.id));
+        }
+
+        // The other sinks follow one that appends, so that they keep a checkpoint in common.
+        if !pipeline.sinks.iter().any(rejects_new_writer) {
+            return Ok(None);
+        }
+        match spec.former_writer_among(writers()) {
+            Ok(former) => Ok(former.and_then(|former| self.id_of(&former))),
+            Err(conflict) if rejects_new_writer(sink) => Err(conflict),
+            Err(_) => Ok(None),
+        }
+    }
+
+    /// The ID for a stream without a checkpoint. `batches` is the result of [`last_batches`].
+    ///
+    /// # Errors
+    /// If there are data files without a checkpoint, whose rows the stream may add again.
+    fn new_id(
+        &self,
+        sink: &SinkNode,
+        spec: &DatasetSpec,
+        batches: &BTreeMap<String, u64>,
+    ) -> Result<String, StateConflict> {
+        let has_checkpoint = |id: &str| self.0.get(id).is_some_and(Option::is_some);
+
+        // A first batch may have been killed before its checkpoint. Its file is then replaced.
+        let mut id = hashed_id(&spec.writer);
+        while has_checkpoint(&id) || batches.get(&id).is_some_and(|last| *last > 1) {
+            id = hashed_id(&id);
+        }
+
+        let mut streams = batches.keys();
+        let has_orphans = streams.any(|other| *other != id && !has_checkpoint(other));
+        if has_orphans && rejects_new_writer(sink) && spec.resolution == Resolution::Strict {
+            return Err(StateConflict::StateLost);
+        }
+        Ok(id)
+    }
+}
+
+fn hashed_id(text: &str) -> String {
+    let hash = blake3::hash(text.as_bytes()).to_hex();
+    hash.chars().take(ID_LENGTH).collect()
+}
+
+/// The number of the last data file of each stream in a directory, by the ID of the stream.
+fn last_batches(directory: &Path) -> Result<BTreeMap<String, u64>, StorageError> {
+    let parse = |path: &Path| -> Option<(String, u64)> {
+        let (id, rest) = name_after(path, DATA_PREFIX)?.split_once('-')?;
+        let number = rest.split_once('.')?.0.parse().ok()?;
+        (id.len() == ID_LENGTH).then(|| (id.to_owned(), number))
+    };
+
+    let mut batches: BTreeMap<String, u64> = BTreeMap::new();
+    for path in files_with_prefix(directory, DATA_PREFIX)? {
+        if let Some((id, number)) = parse(&path) {
+            let last = batches.entry(id).or_default();
+            *last = number.max(*last);
+        }
+    }
+    Ok(batches)
+}
+
+fn name_after<'p>(path: &'p Path, prefix: &str) -> Option<&'p str> {
+    path.file_name()?.to_str()?.strip_prefix(prefix)
 }
 
 fn is_missing(error: &io::Error) -> bool {

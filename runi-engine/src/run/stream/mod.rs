@@ -333,10 +333,6 @@ impl<'p> OpenStream<'p> {
         let (outputs, committed) = StreamOutputs::find(pipeline, options, &keys, partial)?;
         let mut gap = outputs.gap(pipeline);
         let is_resolving = options.resolution != Resolution::Strict || outputs.abandoned.is_some();
-        let is_new = !outputs.has_checkpoint() && !outputs.is_ahead;
-        if is_new && !is_resolving && !options.stream.accepts_gaps {
-            outputs::check_not_renamed(pipeline, options)?;
-        }
 
         let (mut state, is_changed) = committed.clone().adapt_to(
             pipeline,
@@ -372,6 +368,11 @@ impl<'p> OpenStream<'p> {
             }
             if let Some(abandoned) = &outputs.abandoned {
                 source.check_repeatable(&abandoned.with_gone_files())?;
+            }
+            if !options.stream.accepts_gaps {
+                for discarded in &outputs.discarded {
+                    source.check_refresh(discarded)?;
+                }
             }
             source.record_gap(gap.take());
             sources.push(source);
@@ -627,6 +628,7 @@ impl<'p> OpenStream<'p> {
 
         let after = StreamState {
             batches: self.committed.batches + u64::from(commits),
+            refreshes: self.committed.refreshes,
             read: self.committed.read + sources.iter().map(|source| source.read).sum::<u64>(),
             late: self.committed.late + sources.iter().map(|source| source.late).sum::<u64>(),
             shape: pipeline

@@ -16,16 +16,13 @@ use crate::run::checkpoint::{
     gap, load_checkpoint,
 };
 use crate::run::context::RunContext;
-use crate::run::datasets::{Datasets, can_reread, writer_id};
+use crate::run::datasets::{Datasets, can_reread};
 use runi_io::StorageError;
 use runi_io::connector::{Connector, PendingCompaction, StateTarget, TableMaintenance};
-use runi_io::dataset::{Resolution, StoredCheckpoint};
+use runi_io::dataset::{Resolution, StateNotice, StoredCheckpoint};
 use runi_io::path::exists;
-use runi_io::run_log::RunLog;
 use runi_io::sink::{CheckpointChange, NO_CHECKPOINT};
-use runi_model::glob::matcher;
-use runi_model::ir::{DataLocation, NodeKind, Pipeline, RowRoute, SinkNode, SourceNode, WriteMode};
-use runi_model::record::FileRecord;
+use runi_model::ir::{Pipeline, RowRoute, SinkNode, WriteMode};
 use std::cmp::Reverse;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,9 +42,9 @@ pub(super) struct StreamOutputs {
     /// The state of the furthest output, if the stream starts over because the outputs have no
     /// checkpoint in common.
     pub(super) abandoned: Option<StreamState>,
+    /// The states of the outputs whose rows a full refresh deletes.
+    pub(super) discarded: Vec<StreamState>,
     datasets: Arc<Datasets>,
-    /// Distinguishes the files of this stream from those of others in the same directory.
-    stream_id: String,
     checkpoint_files: Vec<CheckpointFile>,
     /// The compactions in progress, by sink name.
     compactions: BTreeMap<String, Box<dyn PendingCompaction>>,
@@ -72,88 +69,6 @@ fn stores_checkpoint(sink: &SinkNode) -> bool {
     sink.location.format.is_table() || sink.adds_files()
 }
 
-/// Fails if a stream with a different name has appended rows from the same source to the same
-/// output. It is probably this stream before a rename, which a table only recognizes if the code is
-/// the same. Only the run log can detect this, because several scenarios may append to one table.
-pub(super) fn check_not_renamed(
-    pipeline: &Pipeline,
-    options: &RunOptions,
-) -> Result<(), EngineError> {
-    let is_in = |file: &FileRecord, output_path: &str| {
-        file.path
-            .strip_prefix(output_path.trim_end_matches('/'))
-            .is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', '@']))
-    };
-    let is_read = |input: &FileRecord| {
-        pipeline.nodes.iter().any(|node| match &node.kind {
-            NodeKind::Source(SourceNode {
-                location: DataLocation { path, .. },
-                only_new: true,
-                ..
-            }) => {
-                is_in(input, path) || matcher(path).is_some_and(|glob| glob.is_match(&input.path))
-            }
-            _ => false,
-        })
-    };
-
-    let sinks = pipeline
-        .sinks
-        .iter()
-        .filter(|sink| sink.mode == WriteMode::Append && sink.route != RowRoute::Invalid);
-    let recorded = |location: DataLocation| match location.database_file() {
-        Some(_) => format!("{}://{}", location.format.name(), location.path),
-        None => location.path,
-    };
-    let locations: Vec<String> = sinks
-        .map(|sink| recorded(options.connectors.written(&sink.location)))
-        .collect();
-
-    let inspecting = RunOptions {
-        resolution: Resolution::Adopt,
-        ..options.clone()
-    };
-    let mut checked = BTreeSet::new();
-    // A damaged log must not stop a stream.
-    for record in RunLog::at(&options.root).records().unwrap_or_default() {
-        let is_other = record.stream.is_some()
-            && record.environment == pipeline.environment
-            && record.slug != pipeline.slug;
-        let output_path = locations.iter().find(|output_path| {
-            record
-                .outputs
-                .iter()
-                .any(|output| is_in(output, output_path))
-        });
-        let output_path = output_path.filter(|_| {
-            is_other && record.inputs.iter().any(is_read) && checked.insert(record.slug.clone())
-        });
-        let Some(output_path) = output_path else {
-            continue;
-        };
-
-        // The outputs may have been deleted since.
-        let earlier = Pipeline {
-            slug: record.slug,
-            ..pipeline.clone()
-        };
-        let keys = MaskKeys::default();
-        if !StreamOutputs::find(&earlier, &inspecting, &keys, PartialBatch::Redo)
-            .is_ok_and(|(outputs, _)| !outputs.has_checkpoint() && !outputs.is_ahead)
-        {
-            let why = format!(
-                "the scenario `{}` has already added rows from the same source to `{output_path}`",
-                record.scenario
-            );
-            return Err(EngineError::StateNotKept {
-                slug: pipeline.slug.clone(),
-                why,
-            });
-        }
-    }
-    Ok(())
-}
-
 impl StreamOutputs {
     /// Reconciles the sinks, and finds the newest state that all outputs have reached.
     pub(super) fn find(
@@ -168,16 +83,17 @@ impl StreamOutputs {
             is_ahead: false,
             attempts: Vec::new(),
             abandoned: None,
+            discarded: Vec::new(),
             datasets: Arc::new(Datasets::reconcile(pipeline, options, keys)?),
-            stream_id: blake3::hash(writer_id(&options.project, pipeline).as_bytes())
-                .to_hex()
-                .chars()
-                .take(12)
-                .collect(),
             checkpoint_files: Vec::new(),
             compactions: BTreeMap::new(),
         };
         let mut tables = outputs.load_checkpoints(pipeline, options, keys)?;
+        if options.resolution == Resolution::FullRefresh {
+            (outputs.id, outputs.found) = common_checkpoint(pipeline, &mut tables, false, false)?;
+            let state = outputs.discard_checkpoints(pipeline);
+            return Ok((outputs, state));
+        }
 
         let is_cdc = pipeline.cdc_source().is_some();
         let accepts_gaps = options.stream.accepts_gaps && !is_cdc;
@@ -222,6 +138,34 @@ impl StreamOutputs {
         Ok((outputs, state.unwrap_or_default()))
     }
 
+    /// Notes what the outputs had read before a full refresh, and returns the state to start from.
+    fn discard_checkpoints(&mut self, pipeline: &Pipeline) -> StreamState {
+        // A full refresh is also the repair for a damaged checkpoint.
+        let of_tables = self.datasets.discarded_checkpoints().filter_map(|table| {
+            let checkpoint = RunCheckpoint::decode(&table.stored.bytes).ok()?;
+            Some((checkpoint, table.has_rows))
+        });
+        let of_files = self.checkpoint_files.iter().filter_map(|file| {
+            let has_rows = pipeline.sinks.iter().any(|sink| {
+                sink.name == file.sink && sink.adds_files() && sink.route != RowRoute::Invalid
+            });
+            Some((file.stored_checkpoint().ok()?, has_rows))
+        });
+
+        let mut state = StreamState::default();
+        for (checkpoint, has_rows) in of_tables.chain(of_files) {
+            let Some((_, after)) = checkpoint.stream else {
+                continue;
+            };
+
+            state.refreshes = after.refreshes.saturating_add(1).max(state.refreshes);
+            if has_rows {
+                self.discarded.push(after.with_gone_files());
+            }
+        }
+        state
+    }
+
     /// Loads the checkpoint of each output that keeps one.
     fn load_checkpoints<'p>(
         &mut self,
@@ -244,19 +188,13 @@ impl StreamOutputs {
                 continue;
             }
 
-            let (file, checkpoint) =
-                CheckpointFile::open(pipeline, sink, &self.stream_id, options, keys)?;
+            let (file, checkpoint) = CheckpointFile::open(pipeline, sink, options, keys)?;
+            for conflict in &file.adopted {
+                let notice = StateNotice::Adopted(conflict.clone());
+                Arc::make_mut(&mut self.datasets).add_directory_notice(&sink.name, notice);
+            }
             self.checkpoint_files.push(file);
             tables.push((sink, checkpoint));
-        }
-
-        // Only tables can follow a rename, because the names of the files contain the stream ID.
-        let is_accepted = options.stream.accepts_gaps || options.resolution != Resolution::Strict;
-        if self.is_renamed() && !self.checkpoint_files.is_empty() && !is_accepted {
-            return Err(EngineError::StateNotKept {
-                slug: pipeline.slug.clone(),
-                why: "its scenario was renamed".to_owned(),
-            });
         }
         Ok(tables)
     }
@@ -266,9 +204,9 @@ impl StreamOutputs {
         gap(pipeline, &self.found).filter(|_| self.abandoned.is_none())
     }
 
-    /// See [`Datasets::is_renamed`].
+    /// Whether a checkpoint was stored under another name of the scenario.
     pub(super) fn is_renamed(&self) -> bool {
-        self.datasets.is_renamed()
+        self.datasets.is_renamed() || self.checkpoint_files.iter().any(|file| file.is_renamed)
     }
 
     pub(super) fn datasets(&self) -> Arc<Datasets> {
@@ -291,12 +229,17 @@ impl StreamOutputs {
     pub(super) fn name_files(&self, pipeline: &mut Pipeline, number: u64) -> BatchFiles {
         let mut numbered = BTreeSet::new();
         for sink in pipeline.sinks.iter_mut().filter(|sink| sink.adds_files()) {
+            let mut files = self.checkpoint_files.iter();
+            let Some(file) = files.find(|file| file.sink == sink.name) else {
+                continue;
+            };
+
             let name = sink.location.partition_file().unwrap_or_default();
             let extension = name.split_once('.').map_or("", |(_, extension)| extension);
             sink.location.path = format!(
-                "{}/part-{}-{number:010}.{extension}",
+                "{}/{}",
                 sink.location.path.trim_end_matches('/'),
-                self.stream_id
+                file.data_file(number, extension)
             );
             sink.mode = WriteMode::OVERWRITE;
             numbered.insert(sink.name.clone());
@@ -324,6 +267,7 @@ impl StreamOutputs {
             start: self.id,
             found,
             reads_all: self.abandoned.is_some(),
+            has_all_changes: false,
             is_idle: next.is_none(),
             is_stream: true,
             next,

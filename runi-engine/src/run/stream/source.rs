@@ -11,6 +11,7 @@ use super::state::{OffsetRanges, SeenFile, SourceState, StreamState};
 use super::window_buffer::{BatchCut, BufferLimits, BufferedRow, WindowBuffer, session_keys};
 use crate::error::EngineError;
 use crate::run::RunOptions;
+use crate::run::checkpoint::refresh_error;
 use runi_io::digests::digest;
 use runi_io::redaction::SourcePrivacy;
 use runi_io::rewrites::InputRewrites;
@@ -197,6 +198,21 @@ impl StreamSourceState {
         })
     }
 
+    /// Fails if a full refresh cannot reread the records that the `discarded` state has read.
+    pub(super) fn check_refresh(&self, discarded: &StreamState) -> Result<(), EngineError> {
+        let mut sources = discarded.sources.iter();
+        let Some(old) = sources.find(|old| old.path == self.state.path) else {
+            return Ok(());
+        };
+
+        let unread: BTreeSet<&str> = self.unread.iter().map(|file| &*file.name).collect();
+        let lost = self.state.lacks(old, &unread).or_else(|| {
+            old.has_forgotten_files
+                .then(|| format!("the files that were removed from `{}`", old.path))
+        });
+        lost.map_or(Ok(()), |lost| Err(refresh_error(&self.input.slug, &lost)))
+    }
+
     pub(super) fn record_gap(&mut self, gap: Option<String>) {
         self.activity.gaps.extend(gap);
     }
@@ -356,12 +372,14 @@ impl StreamSourceState {
 
         // A directory that is missing for a while must not make its files new.
         let forgets = !parts.is_empty() || !self.unread.is_empty();
+        let known = self.state.files.len();
         self.state.files.retain(|_, seen| {
             !forgets
                 || seen
                     .gone
                     .is_none_or(|gone| now.0.saturating_sub(gone) < DAY)
         });
+        self.state.has_forgotten_files |= self.state.files.len() < known;
         Ok(parts)
     }
 

@@ -14,7 +14,11 @@ use std::path::Path;
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct StreamState {
+    /// Since the last full refresh.
     pub(crate) batches: u64,
+    /// The number of full refreshes.
+    #[serde(default)]
+    pub(crate) refreshes: u64,
     pub(super) read: u64,
     pub(super) late: u64,
     /// See [`StreamSpec::shape`].
@@ -45,6 +49,9 @@ pub(super) struct SourceState {
     pub(super) last: BTreeMap<i32, RecordStamp>,
     /// The files that were read.
     pub(super) files: BTreeMap<String, SeenFile>,
+    /// Whether files that were read and then removed are no longer among the `files`.
+    #[serde(default)]
+    pub(super) has_forgotten_files: bool,
     /// The records that wait, by their partition or file.
     pub(super) held: BTreeMap<String, OffsetRanges>,
     /// The cursor of a CDC source, which uses none of the fields above.

@@ -7,9 +7,11 @@
 //! ```text
 //! set      what is remembered, its retention and its encoding
 //! writer   corrects the rows of a load, and commits the new tombstones with them
+//! expired  checks the rows of a history that are older than what is remembered
 //! markers  rows that tell a history table about a time, instead of adding a version
 //! ```
 
+mod expired;
 mod markers;
 mod set;
 mod writer;
@@ -42,13 +44,13 @@ pub(super) fn wrap(
     if let Some(shared) = context.datasets.tombstones(sink) {
         // A retraction only guards against older versions that arrive later. If there can be none,
         // its tombstone would merely hide a version whose ordering value has been corrected.
-        let adds_deletes =
-            sink.mode.requested_delete().is_some() || !reads_current_versions(pipeline);
+        let remembers_retractions = !reads_current_versions(pipeline);
         output = Box::new(TombstoneWriter::new(
             sink,
+            schema,
             context,
             shared,
-            adds_deletes,
+            remembers_retractions,
             output,
         ));
     }

@@ -1,15 +1,17 @@
 //! Checks the rows of a load against the tombstones, and commits the new ones with them.
 
 use super::SharedTombstones;
+use super::expired::ExpiredChanges;
 use super::markers::confirmations;
-use super::set::Tombstones;
+use super::set::{Capacity, Tombstones};
 use crate::error::EngineError;
 use crate::mask::EncryptionKey;
 use crate::run::context::RunContext;
+use crate::run::retraction::has_retractions;
 use crate::run::since::{NULL, Position, hash_columns, positions};
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, RecordBatch};
 use arrow::compute::{cast, filter_record_batch};
-use arrow::datatypes::{DataType, Float64Type};
+use arrow::datatypes::{DataType, Float64Type, SchemaRef};
 use runi_io::StorageError;
 use runi_io::dataset::{Fingerprint, Resolution, StateConflict, StoredTombstones, TombstoneChange};
 use runi_io::rows::DELETED;
@@ -19,6 +21,7 @@ use runi_io::sink::{
 use runi_model::ir::{SinkNode, WriteMode};
 use runi_model::lock;
 use runi_model::record::RowChanges;
+use runi_model::types::DataType as ColumnType;
 use std::fmt;
 
 /// How many deletes a table remembers. Each takes about 20 bytes of its state.
@@ -26,6 +29,12 @@ const CAPACITY: usize = 100_000;
 
 /// A stream rewrites the state several times a second, so it remembers fewer.
 const STREAM_CAPACITY: usize = 20_000;
+
+/// How many retractions a table remembers if its ordering column is a time.
+const RETRACTION_CAPACITY: usize = 500_000;
+
+/// A local time is less than a day ahead of UTC. In nanoseconds.
+const MAX_ZONE_OFFSET: Position = 86_400 * 1_000_000_000;
 
 const CONTEXT: &str = "cannot compare rows with the tombstones";
 
@@ -40,14 +49,19 @@ pub(super) struct TombstoneWriter {
     is_reset: bool,
     conflict: Option<StateConflict>,
     accepts_conflicts: bool,
-    /// Whether the deletes of an upsert become tombstones.
-    adds_deletes: bool,
-    is_history: bool,
+    /// Whether the retractions of an upsert become tombstones.
+    remembers_retractions: bool,
+    /// The position after which an ordering value is in the future, or else the greatest one.
+    present: Position,
+    /// Set for a history.
+    expired: Option<ExpiredChanges>,
     /// The sum of the hashes of a history's rows, without the markers that this writer adds.
     row_hash_sum: u64,
-    capacity: usize,
+    capacity: Capacity,
     /// Set if a key or an ordering value is sensitive.
     encryption: Option<EncryptionKey>,
+    /// Whether the stored tombstones date from before their columns became sensitive.
+    needs_encrypting: bool,
 }
 
 impl fmt::Debug for TombstoneWriter {
@@ -61,9 +75,10 @@ impl fmt::Debug for TombstoneWriter {
 impl TombstoneWriter {
     pub(super) fn new(
         sink: &SinkNode,
+        schema: &SchemaRef,
         context: &RunContext,
         shared: SharedTombstones,
-        adds_deletes: bool,
+        remembers_retractions: bool,
         output: Box<dyn SinkWriter>,
     ) -> Self {
         let mask_key = context.mask_keys.hashes.as_ref();
@@ -75,11 +90,17 @@ impl TombstoneWriter {
         };
 
         let may_have_deletes = decoded.as_ref().is_none_or(Tombstones::has_deletes);
-        let usable = decoded.filter(|stored| stored.is_empty() || describes(stored, sink));
-        let is_reset = usable.is_none();
-        let mut stored = usable.unwrap_or_default();
+        let (mut stored, is_reset) = match decoded {
+            Some(stored) if stored.is_empty() || describes(&stored, sink) => (stored, false),
+            Some(stored) => (stored.without_keys(), true),
+            None => (Tombstones::default(), true),
+        };
         stored.columns = sink.mode.tombstone_columns().map(str::to_owned).collect();
         stored.has_float_order = has_float_order(sink);
+
+        let now = Position::from(context.evaluation.clock.0.timestamp_micros()) * 1000;
+        let is_history = matches!(sink.mode, WriteMode::History { .. });
+        let encryption = key.filter(|_| sink.has_sensitive_tombstones());
 
         Self {
             output,
@@ -90,14 +111,18 @@ impl TombstoneWriter {
             is_reset,
             conflict: (is_reset && may_have_deletes).then_some(StateConflict::TombstonesUnusable),
             accepts_conflicts: sink.allow_late || context.resolution == Resolution::Adopt,
-            adds_deletes,
-            is_history: matches!(sink.mode, WriteMode::History { .. }),
-            row_hash_sum: 0,
-            capacity: match context.stream {
-                Some(_) => STREAM_CAPACITY,
-                None => CAPACITY,
+            remembers_retractions,
+            present: if has_time_order(sink) {
+                now + MAX_ZONE_OFFSET
+            } else {
+                Position::MAX
             },
-            encryption: key.filter(|_| sink.has_sensitive_tombstones()),
+            expired: is_history.then(|| ExpiredChanges::new(sink, schema, context)),
+            row_hash_sum: 0,
+            capacity: capacity(sink, context),
+            needs_encrypting: encryption.is_some()
+                && found.as_ref().is_some_and(Tombstones::is_plain),
+            encryption,
         }
     }
 
@@ -125,25 +150,54 @@ impl TombstoneWriter {
 
     /// Drops the rows that are older than a delete of their key.
     fn upsert(&mut self, batch: &RecordBatch, changes: &[RowChange]) -> Result<(), StorageError> {
+        let are_retractions = has_retractions(batch);
         let mut is_kept = Vec::with_capacity(changes.len());
         for change in changes {
-            let is_obsolete = self
-                .stored
-                .next_change(change.key, change.position)
-                .is_some();
-            is_kept.push(!is_obsolete);
-
-            if self.adds_deletes && change.is_delete && change.position != NULL {
-                self.next.add_latest_delete(change.key, change.position);
+            let is_current = self.check_upsert(change);
+            is_kept.push(is_current);
+            let is_remembered = self.remembers_retractions || !are_retractions;
+            if change.position == NULL || !is_current || !is_remembered {
+                continue;
             }
-            if !is_obsolete {
-                self.check_retention(change);
+
+            // The row or its tombstone now stands in the way of older versions.
+            self.next.remove_retraction(change.key);
+            if are_retractions {
+                self.next.add_retraction(change.key, change.position);
+            } else if change.is_delete {
+                self.next.add_latest_delete(change.key, change.position);
             }
         }
 
         let rows = filter_record_batch(batch, &BooleanArray::from(is_kept))
             .map_err(StorageError::context(CONTEXT))?;
         self.output.write(&rows)
+    }
+
+    /// Whether no delete or retraction supersedes `change`. Records a conflict if that is in doubt.
+    fn check_upsert(&mut self, change: &RowChange) -> bool {
+        // As in the table, null is older than any value.
+        let position = match change.position {
+            NULL => Position::MIN,
+            position => position,
+        };
+        if self.stored.next_change(change.key, position).is_some() {
+            return false;
+        }
+
+        let retraction = self.stored.retraction(change.key);
+        if let Some(retraction) = retraction.filter(|newer| *newer > position) {
+            if retraction <= self.present || change.is_delete {
+                return false;
+            }
+            // The row may just as well correct that date, which would hide its key for years.
+            self.conflict.get_or_insert(StateConflict::FutureRetraction);
+        }
+
+        if !change.is_delete && self.stored.is_expired(position) {
+            self.conflict = Some(StateConflict::TombstonesExpired);
+        }
+        true
     }
 
     /// Limits the effect of each late row to the time before the next change of its key.
@@ -169,7 +223,11 @@ impl TombstoneWriter {
                 self.next
                     .add_event(change.key, change.position, change.is_delete);
             }
-            self.check_retention(change);
+        }
+        if let Some(expired) = self.expired.as_mut().filter(|_| !self.accepts_conflicts) {
+            expired
+                .add(batch, changes, &self.stored)
+                .map_err(StorageError::context(CONTEXT))?;
         }
 
         self.output.write(batch)?;
@@ -178,32 +236,26 @@ impl TombstoneWriter {
         }
         self.output.write(&confirmations(batch, late_rows, &times)?)
     }
-
-    fn check_retention(&mut self, change: &RowChange) {
-        if !change.is_delete && self.stored.is_expired(change.position) {
-            self.conflict = Some(StateConflict::TombstonesExpired);
-        }
-    }
 }
 
 impl SinkWriter for TombstoneWriter {
     fn write(&mut self, batch: &RecordBatch) -> Result<(), StorageError> {
         let has_deletes = deleted_column(batch).is_some_and(|deleted| deleted.true_count() > 0);
-        if !self.is_history && !has_deletes && self.stored.is_empty() {
+        if self.expired.is_none() && !has_deletes && self.stored.is_empty() {
             return self.output.write(batch);
         }
 
         let changes = self
             .changes(batch)
             .map_err(StorageError::context(CONTEXT))?;
-        if self.is_history {
+        if self.expired.is_some() {
             self.add_history(batch, &changes)?;
         } else {
             self.upsert(batch, &changes)?;
         }
 
         // Expiring takes linear time, so do it rarely.
-        if self.next.len() > 2 * self.capacity {
+        if self.next.is_oversized(self.capacity) {
             self.next.expire(self.capacity);
         }
         Ok(())
@@ -211,15 +263,19 @@ impl SinkWriter for TombstoneWriter {
 
     fn finish(mut self: Box<Self>) -> Result<BoxedStagedOutput, StorageError> {
         self.next.expire(self.capacity);
-        let next = if self.is_reset || self.next != self.stored {
+        let next = if self.is_reset || self.needs_encrypting || self.next != self.stored {
             Some(self.next.encode(self.encryption.as_ref())?)
         } else {
             None
         };
 
-        let original_rows = self
-            .is_history
-            .then(|| Fingerprint::of([self.row_hash_sum.to_be_bytes()]));
+        let mut original_rows = None;
+        if let Some(expired) = self.expired.take() {
+            original_rows = Some(Fingerprint::of([self.row_hash_sum.to_be_bytes()]));
+            if expired.are_in_doubt(&self.stored)? {
+                self.conflict = Some(StateConflict::TombstonesExpired);
+            }
+        }
 
         let Self {
             output,
@@ -243,11 +299,11 @@ impl SinkWriter for TombstoneWriter {
 }
 
 /// One row of a load.
-struct RowChange {
+pub(super) struct RowChange {
     /// The hash of its key.
-    key: u64,
-    position: Position,
-    is_delete: bool,
+    pub(super) key: u64,
+    pub(super) position: Position,
+    pub(super) is_delete: bool,
 }
 
 #[derive(Debug)]
@@ -296,6 +352,32 @@ fn describes(stored: &Tombstones, sink: &SinkNode) -> bool {
     });
 
     names.eq(sink.mode.tombstone_columns()) && stored.has_float_order == has_float_order(sink)
+}
+
+fn capacity(sink: &SinkNode, context: &RunContext) -> Capacity {
+    let deletes = match context.stream {
+        Some(_) => STREAM_CAPACITY,
+        None => CAPACITY,
+    };
+
+    // A number may count the versions of each row. Every new row would then be older than an expired
+    // retraction.
+    let retractions = match (sink.allow_late, has_time_order(sink)) {
+        (true, _) => deletes,
+        (false, true) => RETRACTION_CAPACITY,
+        (false, false) => usize::MAX,
+    };
+    Capacity {
+        deletes,
+        retractions,
+    }
+}
+
+fn has_time_order(sink: &SinkNode) -> bool {
+    sink.columns.iter().any(|column| {
+        Some(&column.name) == sink.mode.order()
+            && matches!(column.ty, ColumnType::Date | ColumnType::Timestamp { .. })
+    })
 }
 
 fn has_float_order(sink: &SinkNode) -> bool {

@@ -59,16 +59,18 @@ fn rows_are_added_once() {
     assert_eq!(ids(&all), [1, 2]);
     assert_eq!(unchanged(&run_with(&fixture, false)), ["all"]);
     // Only the last batch is compared.
-    for (text, rows) in [
-        ("id\n3\n", 3),
-        ("id\n1\n2\n", 5),
-        ("id\n", 5),
-        ("id\n1\n2\n", 7),
-    ] {
+    for (text, rows) in [("id\n3\n", 3), ("id\n1\n2\n", 5)] {
         fixture.write("in.csv", text);
         assert!(run_with(&fixture, false).unwritten.is_empty());
         assert_eq!(unchanged(&run_with(&fixture, false)), ["all"]);
         assert_eq!(ids(&all).len(), rows, "{text}");
+    }
+
+    // An empty batch does not count as the last one.
+    for text in ["id\n", "id\n1\n2\n"] {
+        fixture.write("in.csv", text);
+        assert_eq!(unchanged(&run_with(&fixture, false)), ["all"]);
+        assert_eq!(ids(&all).len(), 5, "{text}");
     }
 }
 
@@ -183,6 +185,167 @@ fn an_upstream_rerun_does_not_duplicate_rows() {
     }
 }
 
+/// `One` writes the positive IDs of `in.csv` to `between`, and `Two` appends them to `all`.
+struct Chain {
+    fixture: Fixture,
+    sink: &'static str,
+}
+
+impl Chain {
+    const SINKS: [&str; 3] = [
+        "type=delta, path=\"out/between\"",
+        "type=parquet, path=\"out/between.parquet\"",
+        "type=parquet, path=\"out/between/\"",
+    ];
+
+    fn new(sink: &'static str) -> Self {
+        let reader = format!(
+            "Feature: Two\n\nScenario: Two\n  @source({sink}, contract=Row) as rows\n  \
+             @sink(type=delta, path=\"all\", mode=append)\n"
+        );
+        let fixture = Fixture::new(&[
+            (
+                "contracts/r.contract",
+                "Contract: Row\n  id int64 @required\n  part string @required\n",
+            ),
+            ("features/2.dsl", &reader),
+            ("in.csv", "id,part\n1,a\n2,a\n"),
+        ]);
+
+        let chain = Self { fixture, sink };
+        chain.sort("asc");
+        chain.run("one");
+        chain.run("two");
+        chain
+    }
+
+    fn sort(&self, order: &str) {
+        let partition = if self.sink.ends_with("/\"") {
+            ", partition=\"part\""
+        } else {
+            ""
+        };
+        self.fixture.write(
+            "features/1.dsl",
+            format!(
+                "Feature: One\n\nScenario: One\n  @source(type=csv, path=\"in.csv\", contract=Row) as rows\n  \
+                 @step(name=Sorted)\n    @do select id, part from rows where id > 0 order by id {order}\n  \
+                 @sink({}{partition})\n",
+                self.sink
+            ),
+        );
+    }
+
+    fn run(&self, slug: &str) {
+        let mut options = RunOptions::new(self.fixture.root(), "test", file_connectors());
+        options.force = true;
+
+        let pipelines = self.fixture.pipelines();
+        let pipeline = pipelines.iter().find(|it| it.slug == slug).unwrap();
+        let error = run(pipeline, &options).error;
+        assert_eq!(error.map(|error| error.to_string()), None);
+    }
+
+    fn remove(&self, path: &str) {
+        std::fs::remove_dir_all(self.fixture.path(path)).unwrap();
+    }
+
+    fn assert_appended_once(&self) {
+        self.run("two");
+        assert_eq!(ids(&self.fixture.path("all")), [1, 2], "{}", self.sink);
+    }
+}
+
+#[test]
+fn the_same_snapshot_from_other_inputs_is_not_appended_again() {
+    for chain in Chain::SINKS.map(Chain::new) {
+        chain.fixture.write("in.csv", "id,part\n1,a\n2,a\n-1,a\n");
+        chain.run("one");
+        chain.sort("desc");
+        chain.run("one");
+
+        chain.assert_appended_once();
+    }
+}
+
+#[test]
+fn another_machine_recognizes_a_rewritten_batch() {
+    for chain in Chain::SINKS.map(Chain::new) {
+        chain.sort("desc");
+        chain.run("one");
+        chain.remove(".runi");
+
+        chain.assert_appended_once();
+    }
+}
+
+#[test]
+fn a_rebuilt_upstream_dataset_is_the_same_batch() {
+    for chain in Chain::SINKS.map(Chain::new) {
+        chain.remove("out");
+        chain.sort("desc");
+        chain.run("one");
+
+        chain.assert_appended_once();
+    }
+}
+
+#[test]
+fn an_upstream_file_without_its_state_is_the_same_batch() {
+    let chain = Chain::new(Chain::SINKS[1]);
+    chain.remove("out/_runi");
+
+    chain.assert_appended_once();
+}
+
+#[test]
+fn an_edit_does_not_count_the_same_inputs_twice() {
+    let scenario = |total: &str| {
+        format!(
+            "Feature: Total\n\nScenario: Total\n  @source(type=csv, path=\"in.csv\", contract=Row) as rows\n  \
+             @source(type=previous, sink=total, contract=Row) as before\n  @step(name=Sum)\n    \
+             @do select {total} as id from (select id from rows union all select id from before)\n  \
+             @sink(type=delta, path=\"total\", contract=Row, name=total)\n"
+        )
+    };
+    let fixture = Fixture::new(&[
+        ("contracts/r.contract", "Contract: Row\n  id int64\n"),
+        ("features/1.dsl", &scenario("sum(id)")),
+        ("in.csv", "id\n1\n2\n"),
+    ]);
+    run_with(&fixture, false);
+
+    fixture.write("features/1.dsl", scenario("coalesce(sum(id), 0)"));
+    let edited = run_with(&fixture, false);
+    assert_eq!(ids(&fixture.path("total")), [3]);
+    assert!(edited.notices.concat().contains("--full-refresh"));
+
+    fixture.write("in.csv", "id\n4\n");
+    run_with(&fixture, false);
+    assert_eq!(ids(&fixture.path("total")), [7]);
+}
+
+#[test]
+fn a_reader_is_told_how_to_fill_a_column_that_older_rows_lack() {
+    let feature = "Feature: Chain\n\nScenario: up\n  \
+                   @source(type=csv, path=\"in/*.csv\", contract=Row, since=last) as rows\n  \
+                   @do select id from rows\n  @sink(mode=append)\n\n\
+                   Scenario: down\n  @do select * from up\n  @sink\n";
+    let fixture = Fixture::new(&[
+        ("contracts/r.contract", "Contract: Row\n  id int64\n"),
+        ("features/1.dsl", feature),
+        ("in/1.csv", "id\n1\n"),
+    ]);
+    fixture.run_all().succeeds();
+
+    fixture.replace("features/1.dsl", "select id", "select id, 5 as n");
+    fixture.write("in/2.csv", "id\n2\n");
+    fixture
+        .run_all()
+        .fails()
+        .errors_contain(&["E0805", "`runi run up --full-refresh`"]);
+}
+
 #[test]
 fn externally_moved_rows_are_not_replaced() {
     let fixture = fixture();
@@ -193,6 +356,7 @@ fn externally_moved_rows_are_not_replaced() {
     let added = log.lines().find(|line| line.contains("\"add\"")).unwrap();
     let name = crate::sink::tables::active_files(&all).remove(0);
     std::fs::copy(all.join(&name), all.join("compact.parquet")).unwrap();
+    let added = added.replace("\"dataChange\":true", "\"dataChange\":false");
     let removed = format!(
         "{{\"remove\":{{\"path\":\"{name}\",\"dataChange\":false,\"deletionTimestamp\":1}}}}"
     );

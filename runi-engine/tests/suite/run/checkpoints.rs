@@ -539,7 +539,7 @@ fn a_reader_is_told_that_a_vacuum_has_deleted_its_new_files() {
     fixture
         .run_scenario("copy")
         .fails()
-        .errors_contain(&["a vacuum has deleted them"]);
+        .errors_contain(&["a vacuum has deleted them", "before that reload"]);
 }
 
 #[test]
@@ -568,6 +568,26 @@ fn a_gap_is_only_left_if_a_table_cannot_catch_up() {
         fixture.request().accept_gaps().run().succeeds();
         run(&fixture);
         assert_eq!(sizes(&fixture)[..2], [6, 4], "{new}");
+    }
+}
+
+#[test]
+fn a_gap_after_a_partial_full_refresh_adds_no_row_twice() {
+    for new in ["since=last", "since=id", "stream=true"] {
+        let fixture = fixture();
+        fixture.replace("features/orders.dsl", "since=last", new);
+        for id in 0..3 {
+            arrive(&fixture, id);
+            run(&fixture);
+        }
+
+        arrive(&fixture, 3);
+        fixture.request().full_refresh().run().succeeds();
+        lose_commit(&fixture, "two");
+
+        arrive(&fixture, 4);
+        fixture.request().accept_gaps().run().succeeds();
+        assert_eq!(sizes(&fixture)[..2], [5, 4], "{new}");
     }
 }
 

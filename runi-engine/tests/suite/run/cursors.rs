@@ -103,6 +103,33 @@ fn a_merge_gets_each_update_within_one_tick() {
 }
 
 #[test]
+fn a_merge_gets_an_update_that_restores_an_earlier_cursor_value() {
+    let fixture = fixture(KEY, "since=at", "merge");
+    for (minute, value) in [(0, 1), (1, 2), (0, 1), (1, 2)] {
+        let rows = format!("1,2026-01-05T12:0{minute}:00Z,{value}\n2,{NOON},9\n");
+        load(&fixture, &rows);
+        assert_eq!(stored(&fixture, "v"), [value, 9]);
+    }
+}
+
+#[test]
+fn beside_an_append_only_a_superseded_row_is_delivered_again() {
+    let fixture = fixture(KEY, "since=at", "merge");
+    fixture.replace(
+        "features/load.dsl",
+        " as src\n",
+        " as src\n  @sink(type=delta, path=\"out/log\", name=log, mode=append)\n",
+    );
+    let original = format!("1,{NOON},1\n2,{NOON},8\n3,{NOON},9\n");
+    load(&fixture, &original);
+    load(&fixture, &format!("1,2026-01-05T12:01:00Z,2\n2,{NOON},8\n"));
+
+    let record = load(&fixture, &original);
+    assert_eq!(counts(&record, "src#since"), [3, 1, 0, 2]);
+    assert_eq!(stored(&fixture, "v"), [1, 8, 9]);
+}
+
+#[test]
 fn an_append_does_not_get_a_changed_row_again() {
     let keyed = fixture(KEY, "since=id", "append");
     load(&keyed, "1,,1\n2,,1\n");
@@ -192,6 +219,64 @@ fn a_source_that_has_gone_back_is_reread_or_rejected() {
     appended.request().accept_gaps().run().succeeds();
     load(&appended, "1,,2\n2,,2\n");
     assert_eq!(stored(&appended, "id"), [2, 100, 200]);
+}
+
+#[test]
+fn a_source_that_is_refilled_on_both_sides_of_the_mark_is_reread_or_rejected() {
+    let before = "1,2026-01-05T00:00:00Z,1\n2,2026-01-09T00:00:00Z,1\n";
+    let after = "3,2026-01-05T00:00:00Z,1\n4,2026-01-10T00:00:00Z,1\n";
+
+    let merged = fixture(KEY, "since=at", "merge");
+    load(&merged, before);
+    load(&merged, after);
+    assert_eq!(stored(&merged, "id"), [1, 2, 3, 4]);
+
+    let appended = fixture(KEY, "since=at", "append");
+    load(&appended, before);
+    assert_fails(&appended, after, "E0846");
+}
+
+#[test]
+fn a_source_whose_newest_rows_keep_changing_is_not_refilled() {
+    let rows = |day: u32, old: std::ops::Range<u32>| -> String {
+        let old = old.map(|id| format!("{id},2026-01-01T00:{id:02}:00Z,1\n"));
+        let newest = format!("{},2026-01-{day}T00:00:00Z,1\n", 100 + day / 2);
+        old.chain([newest]).collect()
+    };
+
+    // The newest row is updated or replaced, while a retention job deletes the oldest ones.
+    let fixture = fixture(KEY, "since=at", "append");
+    for (day, first) in [(10, 0), (11, 0), (12, 8), (13, 8)] {
+        assert!(load(&fixture, &rows(day, first..10)).notices.is_empty());
+    }
+    assert_eq!(stored(&fixture, "id").len(), 14);
+}
+
+#[test]
+fn a_renamed_file_is_not_read_again() {
+    let fixture = fixture(KEY, "since=last", "append");
+    load(&fixture, "1,,1\n2,,1\n");
+
+    for (old, new) in [("in/a.csv", "in/b.csv"), ("in/b.csv", "in/c.csv")] {
+        std::fs::rename(fixture.path(old), fixture.path(new)).unwrap();
+        fixture.run(1);
+        assert_eq!(stored(&fixture, "id"), [1, 2]);
+    }
+
+    fixture.write("in/c.csv", "id,at,v\n1,,1\n2,,1\n3,,1\n");
+    fixture.run(1);
+    assert_eq!(stored(&fixture, "id"), [1, 2, 3]);
+}
+
+#[test]
+fn a_new_file_with_known_content_is_appended_with_a_notice() {
+    let fixture = fixture("", "since=last", "append");
+    load(&fixture, "1,,1\n");
+
+    fixture.write("in/b.csv", "id,at,v\n1,,1\n");
+    std::fs::remove_file(fixture.path("in/a.csv")).unwrap();
+    assert!(fixture.run(1).notices.concat().contains("the same content"));
+    assert_eq!(stored(&fixture, "id"), [1, 1]);
 }
 
 #[test]

@@ -4,7 +4,7 @@ use super::support::Fixture;
 use crate::sink::tables::{active_files, ids};
 use runi_connectors::file_connectors;
 use runi_engine::replay::QuarantineReplay;
-use runi_engine::run::{RunOptions, RunOutcome, run};
+use runi_engine::run::{RunOptions, RunOutcome, run, scenario_digest};
 use runi_io::connector::StateTarget;
 use runi_io::dataset::{DatasetState, Resolution};
 use runi_io::secret::SecretOrigin;
@@ -99,6 +99,11 @@ impl Load {
         self
     }
 
+    fn accept_gaps(mut self) -> Self {
+        self.options.stream.accepts_gaps = true;
+        self
+    }
+
     fn outcome(self) -> RunOutcome {
         run(&self.pipeline, &self.options)
     }
@@ -185,6 +190,7 @@ fn a_narrower_key_is_rejected_before_a_source_is_read() {
     fixture.write("in/a.csv", "id,line\n1,3\n");
     let record = load(&fixture).fails("E0840", &["`runi run load --full-refresh`"]);
     assert!(record.stages.is_empty());
+    load(&fixture).adopt().fails("E0840", &["the key is now"]);
     assert_eq!(rows(&fixture, "dst"), [1, 1, 2, 2]);
 
     load(&fixture).full_refresh().succeeds();
@@ -350,7 +356,7 @@ fn only_the_first_batch_of_a_stream_is_a_full_refresh() {
     }
 
     std::fs::remove_file(fixture.path("in/1.csv")).unwrap();
-    load(&fixture).full_refresh().succeeds();
+    load(&fixture).full_refresh().accept_gaps().succeeds();
     load(&fixture).succeeds();
 
     let files = fixture.files("out/files");
@@ -358,6 +364,26 @@ fn only_the_first_batch_of_a_stream_is_a_full_refresh() {
     let lines: String = parts.map(|name| fixture.text(name)).collect();
     assert_eq!(lines, "{\"id\":2}\n{\"id\":3}\n");
     assert_eq!(rows(&fixture, "dst"), [2, 3]);
+}
+
+#[test]
+fn a_full_refresh_does_not_drop_the_rows_of_archived_files() {
+    for source in [NEW_FILES, STREAM] {
+        let fixture = fixture(ITEM, &[source, &table("dst", "mode=append")]);
+        for id in 1..=2 {
+            arrive(&fixture, &id.to_string(), &[id]);
+            load(&fixture).succeeds();
+        }
+        std::fs::remove_file(fixture.path("in/1.csv")).unwrap();
+
+        load(&fixture)
+            .full_refresh()
+            .fails("E0870", &["`in/1.csv`", "--accept-gaps"]);
+        assert_eq!(rows(&fixture, "dst"), [1, 2], "{source}");
+
+        load(&fixture).full_refresh().accept_gaps().succeeds();
+        assert_eq!(rows(&fixture, "dst"), [2], "{source}");
+    }
 }
 
 #[test]
@@ -461,6 +487,55 @@ fn a_new_field_is_filled_by_reading_a_cursor_source_again() {
 }
 
 #[test]
+fn rows_that_a_reread_cannot_retract_are_reported_until_they_are_adopted() {
+    let source = NEW_ROWS.replace("Item", "Event");
+    let contracts =
+        |rule: &str| format!("{KEYED_ITEM}\nContract: Event\n  id int64 @required{rule}\n");
+    let fixture = fixture(&contracts(""), &[&source, &table("dst", "mode=merge")]);
+    arrive(&fixture, "a", &[1, 1000]);
+    load(&fixture).succeeds();
+
+    fixture.write(CONTRACTS, contracts(" @range(min=5)"));
+    let reread = load(&fixture).succeeds();
+    assert_notice(&reread, &["read from the start"]);
+    assert_notice(&reread, &["earlier version"]);
+
+    let notices = load(&fixture).succeeds().notices.concat();
+    assert!(notices.contains("earlier version") && !notices.contains("from the start"));
+
+    load(&fixture).adopt().succeeds();
+    assert_eq!(load(&fixture).succeeds().notices, Vec::<String>::new());
+}
+
+#[test]
+fn appending_the_same_bytes_from_another_path_is_reported() {
+    let sink = table("dst", "mode=append");
+    let fixture = fixture(ITEM, &[ONE_FILE, &sink]);
+    arrive(&fixture, "a", &[1]);
+    load(&fixture).succeeds();
+
+    arrive(&fixture, "b", &[1]);
+    let moved = ONE_FILE.replace("a.csv", "b.csv");
+    fixture.write(FEATURE, feature("Load", &[&moved, &sink]));
+    assert_notice(&load(&fixture).succeeds(), &["the same input"]);
+    assert_eq!(load(&fixture).succeeds().notices, Vec::<String>::new());
+    assert_eq!(rows(&fixture, "dst"), [1, 1]);
+}
+
+/// If this digest changes, an upgrade treats stored rows as those of an edited scenario. Give a new
+/// field of the IR a default that the digest omits, or exclude it in `scenario_digest`.
+#[test]
+fn the_digest_of_a_scenario_is_stable() {
+    let fixture = fixture(KEYED_ITEM, &[NEW_ROWS, &table("dst", "mode=merge")]);
+    arrive(&fixture, "a", &[1]);
+
+    assert_eq!(
+        scenario_digest(&load(&fixture).pipeline),
+        "blake3:8255d21d49117b656a9db14c4c0ce8748c33327a6222f88eabab3c670e1b7953"
+    );
+}
+
+#[test]
 fn appended_rows_of_older_code_are_reported_until_they_are_adopted() {
     let fixture = fixture(ITEM, &[NEW_FILES, &table("dst", "mode=append")]);
     arrive(&fixture, "a", &[1]);
@@ -474,6 +549,52 @@ fn appended_rows_of_older_code_are_reported_until_they_are_adopted() {
 
     load(&fixture).adopt().succeeds();
     assert_eq!(load(&fixture).succeeds().notices, Vec::<String>::new());
+    assert_eq!(rows(&fixture, "dst"), [1, 2]);
+}
+
+#[test]
+fn a_key_in_a_later_file_is_a_newer_version() {
+    let fields = "  id int64 @required\n  n int64 @range(min=0)\n";
+    let contracts = format!("Contract: Item\n  @key(id)\n{fields}\nContract: Event\n{fields}");
+
+    for source in [NEW_FILES.to_owned(), NEW_FILES.replace("Item", "Event")] {
+        let fixture = fixture(&contracts, &[&source, &table("dst", "mode=merge")]);
+        fixture.write("in/a.csv", "id,n\n1,1\n2,1\n3,1\n");
+        // Only 1 has a valid newer version.
+        fixture.write("in/b.csv", "id,n\n1,2\n2,-1\n3,2\n3,3\n4,1\n4,2\n");
+
+        load(&fixture).succeeds();
+        assert_eq!(rows(&fixture, "dst"), [1, 2, 3], "{source}");
+    }
+}
+
+#[test]
+fn a_key_in_several_files_fails_a_run_that_cannot_choose_a_version() {
+    let fixture = fixture(KEYED_ITEM, &[NEW_FILES, &table("dst", "mode=append")]);
+    arrive(&fixture, "a", &[1, 2]);
+    arrive(&fixture, "b", &[2, 3]);
+    load(&fixture).fails("E0852", &["several files"]);
+}
+
+#[test]
+fn an_edited_merge_reports_its_older_rows_and_can_gain_a_column() {
+    let sink = r#"@sink(type=delta, path="out/dst", name=dst, mode=merge, key=id)"#;
+    let step = "@step(name=Pick)\n    @do select id from src where id > 0";
+    let fixture = fixture(ITEM, &[ONE_FILE, step, sink]);
+    arrive(&fixture, "a", &[1, 2]);
+    load(&fixture).succeeds();
+
+    fixture.replace(FEATURE, "id > 0", "id > 1");
+    for _ in 0..2 {
+        assert_notice(
+            &load(&fixture).succeeds(),
+            &["earlier version", "retract=true"],
+        );
+    }
+
+    fixture.replace(FEATURE, "select id", "select id, id * 2 as b");
+    assert_notice(&load(&fixture).succeeds(), &["gains `b`"]);
+    assert_notice(&load(&fixture).adopt().succeeds(), &["count as current"]);
     assert_eq!(rows(&fixture, "dst"), [1, 2]);
 }
 

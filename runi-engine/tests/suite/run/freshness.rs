@@ -2,6 +2,7 @@
 
 use super::support::Fixture;
 use runi_connectors::file_connectors;
+use runi_engine::replay::QuarantineReplay;
 use runi_engine::run::RunOptions;
 use runi_engine::runner::{BackfillNotice, IntervalRange, Runner, RunnerEvent, RunnerRequest};
 use runi_io::dataset::Resolution;
@@ -119,8 +120,12 @@ fn describe(notice: &BackfillNotice) -> String {
     match notice {
         BackfillNotice::Gaps(gaps) => format!("missing {} to {}", gaps[0].0, gaps[0].1),
         BackfillNotice::OlderCode { count, .. } => format!("{count} of older code"),
+        BackfillNotice::Adopted { count, .. } => format!("{count} adopted"),
+        BackfillNotice::Discarded(days) => format!("discards {} to {}", days[0].0, days[0].1),
         BackfillNotice::NotReloaded { interval } => format!("{interval} is not reloaded"),
         BackfillNotice::Overwritten { first, last } => format!("overwritten {first} to {last}"),
+        BackfillNotice::PossiblyStale { first, last, .. } => format!("stale {first} to {last}"),
+        BackfillNotice::WaitsForUpstream { interval } => format!("{interval} waits"),
         other => format!("{other:?}"),
     }
 }
@@ -204,6 +209,25 @@ fn a_modified_output_is_written_again() {
     command.run();
 
     fixture.write("out/first.csv", "day,v\n2026-01-01,1000\n");
+    assert_eq!(command.run(), ["first"]);
+    assert_eq!(values(&fixture, "out/first.csv", "v"), ["1"]);
+}
+
+#[cfg(unix)]
+#[test]
+fn an_edit_that_keeps_the_size_and_the_modification_time_is_detected() {
+    let fixture = workspace(CHAIN);
+    let command = Command::new(&fixture).only("first");
+    command.run();
+    assert_eq!(command.run(), NOTHING);
+
+    let path = fixture.root().join("out/first.csv");
+    let modified = path.metadata().unwrap().modified().unwrap();
+    let text = std::fs::read_to_string(&path).unwrap();
+    std::fs::write(&path, text.replace(",1", ",7")).unwrap();
+    let file = std::fs::File::options().write(true).open(&path).unwrap();
+    file.set_modified(modified).unwrap();
+
     assert_eq!(command.run(), ["first"]);
     assert_eq!(values(&fixture, "out/first.csv", "v"), ["1"]);
 }
@@ -308,6 +332,41 @@ fn a_confined_reader_repeats_only_the_corrected_day() {
     assert_eq!(backfill.run(), ["load 02", "totals 02"]);
 }
 
+const PARTITION_READER: &str = r#"
+Scenario: Load
+  @source(type=csv, path="in/${start}.csv", contract=Item) as items
+  @interval(day)
+  @sink(type=parquet, path="out/mid/", contract=Item, partition=day, mode=replace)
+
+Scenario: Totals
+  @source(type=parquet, path="out/mid/day=${start}/*.parquet", contract=Amount) as mid
+  @interval(day)
+  @step(name=Total)
+    @do  select $start as day, sum(v) as total from mid
+  @sink(type=delta, path="out/totals", mode=append)
+"#;
+
+#[test]
+fn a_corrected_day_repeats_the_reader_of_its_partition() {
+    let fixture = workspace(PARTITION_READER);
+    fixture.write(
+        "contracts/amount.contract",
+        "Contract: Amount\n  v  int64  @required\n",
+    );
+    Command::new(&fixture).days(1, 4).run();
+    assert_eq!(Command::new(&fixture).run(), NOTHING);
+
+    deliver(&fixture, 2, 100);
+    Command::new(&fixture).only("load").days(2, 2).run();
+
+    assert_eq!(Command::new(&fixture).run(), ["totals 02"]);
+    assert_eq!(
+        values(&fixture, "out/totals", "total"),
+        ["1", "100", "1", "1"]
+    );
+    assert_eq!(Command::new(&fixture).run(), NOTHING);
+}
+
 #[test]
 fn the_lookback_finds_late_rows_in_a_later_upstream_day() {
     let totals = TOTALS
@@ -319,6 +378,164 @@ fn the_lookback_finds_late_rows_in_a_later_upstream_day() {
     fixture.write("in/2026-01-04.csv", "day,v\n2026-01-03,5\n2026-01-04,1\n");
     Command::new(&fixture).run();
     assert_eq!(values(&fixture, "out/totals", "total"), ["6", "1"]);
+}
+
+/// A workspace in which `totals` sums each day of the rows that `load` has written.
+fn daily_totals(load: &str) -> Fixture {
+    let totals = TOTALS.replace("day <= $start", "day >= $start and day < $end");
+    workspace(&format!("{load}{totals}"))
+}
+
+#[test]
+fn late_rows_repeat_their_day_until_they_are_removed() {
+    let fixture = daily_totals(LOAD);
+    Command::new(&fixture).days(1, 3).run();
+
+    let daily = Command::new(&fixture);
+    fixture.write("in/2026-01-04.csv", "day,v\n2026-01-02,5\n2026-01-04,1\n");
+    let (runs, notices) = daily.run_with_notices();
+    assert_eq!(runs, ["load 04", "totals 02", "totals 04"]);
+    assert_eq!(notices, NOTHING);
+    assert_eq!(
+        values(&fixture, "out/totals", "total"),
+        ["1", "6", "1", "1"]
+    );
+    assert_eq!(daily.run(), NOTHING);
+
+    deliver(&fixture, 4, 1);
+    daily.run();
+    assert_eq!(values(&fixture, "out/totals", "total"), ["1"; 4]);
+}
+
+/// [`LOAD`] with `since=last` instead of an interval.
+fn load_of_new_files() -> String {
+    LOAD.replace("${start}.csv\"", "*.csv\", since=last")
+        .replace("  @interval(day)\n", "")
+}
+
+#[test]
+fn a_replay_repeats_the_days_of_its_rows() {
+    let fixture = daily_totals(&load_of_new_files());
+    fixture.write("in/2026-01-02.csv", "day,v\n2026-01-02,1\n2026-01-02,x\n");
+    Command::new(&fixture).days(1, 4).run();
+
+    let (daily, load) = (Command::new(&fixture), fixture.pipelines().remove(0));
+    let replay = QuarantineReplay::open(&load, &daily.options).unwrap();
+    let corrected = replay.pending.iter().map(|record| {
+        let cells = [("day", "2026-01-02"), ("v", "5")];
+        let cells = cells.map(|(name, value)| (name.to_owned(), Some(value.to_owned())));
+        (record.id.clone(), cells.to_vec())
+    });
+    assert_eq!(replay.run(&corrected.collect()).unwrap().runs.len(), 1);
+
+    assert_eq!(daily.run(), ["totals 02"]);
+    assert_eq!(
+        values(&fixture, "out/totals", "total"),
+        ["1", "6", "1", "1"]
+    );
+}
+
+#[test]
+fn a_load_without_an_interval_repeats_the_days_of_its_rows() {
+    let fixture = daily_totals(&load_of_new_files());
+    Command::new(&fixture).days(1, 4).run();
+
+    fixture.write("in/late.csv", "day,v\n2026-01-02,5\n");
+    assert_eq!(Command::new(&fixture).run(), ["load", "totals 02"]);
+    assert_eq!(
+        values(&fixture, "out/totals", "total"),
+        ["1", "6", "1", "1"]
+    );
+}
+
+#[test]
+fn the_days_from_which_an_upsert_may_have_moved_rows_are_named() {
+    let fixture = daily_totals(&LOAD.replace("mode=append", "mode=merge"));
+    fixture.replace("contracts/item.contract", "Item\n", "Item\n  @key(v)\n");
+    fixture.write("in/2026-01-03.csv", "day,v\n2026-01-03,1\n2026-01-03,2\n");
+    Command::new(&fixture).days(3, 3).run();
+
+    let (runs, notices) = Command::new(&fixture).run_with_notices();
+    assert_eq!(runs, ["load 04", "totals 04"]);
+    assert_eq!(notices, ["stale 2026-01-03 to 2026-01-03"]);
+
+    assert_eq!(Command::new(&fixture).days(3, 4).run(), ["totals 03"]);
+    assert_eq!(values(&fixture, "out/totals", "total"), ["2", "1"]);
+}
+
+#[test]
+fn a_change_by_another_tool_outlasts_the_next_upstream_load() {
+    let load = LOAD.replace(
+        r#"delta, path="out/mid", contract=Item, mode=append"#,
+        r#"parquet, path="out/mid", contract=Item, partition=day, mode=replace"#,
+    );
+    let fixture = daily_totals(&load);
+    fixture.replace(
+        FEATURE,
+        r#"delta, path="out/mid""#,
+        r#"parquet, path="out/mid""#,
+    );
+    Command::new(&fixture).days(1, 3).run();
+
+    let is_second_day = |path: &String| path.contains("2026-01-02");
+    let files = fixture.files("out/mid");
+    let file = files.into_iter().find(is_second_day).unwrap();
+    std::fs::copy(
+        fixture.path(&file),
+        fixture.path("out/mid/day=2026-01-02/copy.parquet"),
+    )
+    .unwrap();
+    Command::new(&fixture).only("load").run();
+
+    let (_, notices) = Command::new(&fixture).run_with_notices();
+    assert_eq!(notices, ["stale 2026-01-01 to 2026-01-03"]);
+    Command::new(&fixture).only("totals").days(1, 4).run();
+    assert_eq!(
+        values(&fixture, "out/totals", "total"),
+        ["1", "2", "1", "1"]
+    );
+}
+
+#[test]
+fn an_edited_file_of_an_upstream_day_makes_that_day_stale() {
+    let load = LOAD.replace(
+        r#"delta, path="out/mid", contract=Item, mode=append"#,
+        r#"csv, path="out/mid/${start}.csv", contract=Item"#,
+    );
+
+    for path in ["out/mid/${start}.csv", "out/mid"] {
+        let fixture = daily_totals(&load);
+        let source = format!(r#"csv, path="{path}""#);
+        fixture.replace(FEATURE, r#"delta, path="out/mid""#, &source);
+        let backfill = Command::new(&fixture).days(1, 4);
+        backfill.run();
+
+        fixture.write("out/mid/2026-01-02.csv", "day,v\n2026-01-02,70\n");
+        let plans = Command::new(&fixture).with_runner(|runner| {
+            let plans = runner.preview().into_iter();
+            plans.map(|(_, plan)| plan).collect::<Vec<_>>()
+        });
+        let notices: Vec<String> = plans[1].notices.iter().map(describe).collect();
+        assert_eq!(notices, ["stale 2026-01-02 to 2026-01-02"], "{path}");
+
+        assert_eq!(backfill.run(), ["totals 02"], "{path}");
+        assert_eq!(values(&fixture, "out/totals", "total")[1], "70", "{path}");
+    }
+}
+
+#[test]
+fn a_day_waits_until_it_has_ended_in_the_zone_of_its_upstream() {
+    let tag = r#"@interval(day, zone="America/New_York")"#;
+    let fixture = daily_totals(&LOAD.replace("@interval(day)", tag));
+
+    let (runs, notices) = Command::new(&fixture).run_with_notices();
+    assert_eq!(runs, ["load 03", "totals 03"]);
+    assert_eq!(notices, ["2026-01-04 waits"]);
+    assert_eq!(Command::new(&fixture).only("totals").run(), NOTHING);
+
+    let mut later = Command::new(&fixture);
+    later.request.now += 5 * 3600;
+    assert_eq!(later.run(), ["load 04", "totals 04"]);
 }
 
 #[test]
@@ -341,6 +558,45 @@ fn gaps_and_older_code_are_named_but_only_a_range_loads_them() {
     let backfill = Command::new(&fixture).days(1, 4);
     assert_eq!(backfill.run(), ["load 01", "load 02", "load 03"]);
     assert_eq!(values(&fixture, "out/mid", "v"), ["2"; 4]);
+}
+
+#[test]
+fn a_run_warns_about_a_corrected_file_of_an_earlier_day() {
+    let fixture = workspace(LOAD);
+    Command::new(&fixture).days(1, 4).run();
+    deliver(&fixture, 2, 70);
+
+    let (runs, notices) = Command::new(&fixture).run_with_notices();
+    assert_eq!(runs, NOTHING);
+    assert_eq!(notices, ["stale 2026-01-02 to 2026-01-02"]);
+
+    assert_eq!(Command::new(&fixture).days(2, 2).run(), ["load 02"]);
+    assert_eq!(Command::new(&fixture).run_with_notices().1, NOTHING);
+}
+
+#[test]
+fn adopted_days_keep_their_rows_and_only_missing_ones_are_loaded() {
+    let fixture = workspace(LOAD);
+    Command::new(&fixture).days(1, 3).run();
+    let step = "  @step(name=Add)\n    @do  v = v + 1\n  @sink";
+    fixture.replace(FEATURE, "  @sink", step);
+
+    let mut adopt = Command::new(&fixture).days(1, 3);
+    adopt.options.resolution = Resolution::Adopt;
+    assert_eq!(adopt.run_with_notices().1, ["3 adopted"]);
+    assert_eq!(values(&fixture, "out/mid", "v"), ["1"; 3]);
+
+    assert_eq!(Command::new(&fixture).days(1, 4).run(), ["load 04"]);
+}
+
+#[test]
+fn a_full_refresh_of_a_range_names_the_days_that_it_discards() {
+    let fixture = workspace(LOAD);
+    Command::new(&fixture).days(1, 4).run();
+
+    let refresh = Command::new(&fixture).days(3, 4).full_refresh();
+    let (_, notices) = refresh.run_with_notices();
+    assert_eq!(notices, ["discards 2026-01-01 to 2026-01-02"]);
 }
 
 #[test]
@@ -416,6 +672,47 @@ fn later_days_of_an_upsert_stay_stale_until_they_are_repeated() {
     assert_eq!(backfill.run(), NOTHING);
 }
 
+const RUNNING_TOTAL: &str = r#"
+Scenario: Total
+  @source(type=csv, path="in/${start}.csv", contract=Item) as items
+  @source(type=previous, sink=total, contract=Item) as before
+  @interval(day)
+  @step(name=Add)
+    @do  select $start as day, coalesce(sum(v), 0) as v from (select v from items union all select v from before where day + interval '1 day' = $start)
+  @sink(type=delta, path="out/total", name=total, contract=Item, mode=replace, by=day)
+"#;
+
+#[test]
+fn later_days_of_a_running_total_stay_stale_after_a_correction() {
+    let fixture = workspace(RUNNING_TOTAL);
+    Command::new(&fixture).days(1, 4).run();
+
+    deliver(&fixture, 2, 10);
+    let mut correction = Command::new(&fixture).days(2, 2);
+    correction.options.force = true;
+    correction.run();
+    let (runs, notices) = Command::new(&fixture).run_with_notices();
+    assert_eq!(runs, NOTHING);
+    assert!(notices.contains(&"overwritten 2026-01-03 to 2026-01-04".to_owned()));
+
+    Command::new(&fixture).full_refresh().run();
+    assert_eq!(values(&fixture, "out/total", "v"), ["1", "11", "12", "13"]);
+    assert_eq!(Command::new(&fixture).run_with_notices().1, NOTHING);
+}
+
+#[test]
+fn a_running_total_does_not_skip_a_day() {
+    let fixture = workspace(RUNNING_TOTAL);
+    Command::new(&fixture).days(1, 2).run();
+
+    let summary = Command::new(&fixture).with_runner(|runner| runner.run(&mut |_| {}));
+    assert!(summary.category().is_some());
+    assert_eq!(values(&fixture, "out/total", "v"), ["1", "2"]);
+
+    Command::new(&fixture).days(3, 4).run();
+    assert_eq!(values(&fixture, "out/total", "v"), ["1", "2", "3", "4"]);
+}
+
 #[test]
 fn the_days_that_a_full_refresh_has_not_reached_are_named() {
     let fixture = workspace(LOAD);
@@ -447,6 +744,38 @@ fn a_full_refresh_loads_the_days_that_an_earlier_one_has_not_reached() {
 
     let refresh = Command::new(&fixture).full_refresh();
     assert_eq!(refresh.run(), ["load 01", "load 02"]);
+}
+
+#[test]
+fn a_full_refresh_needs_the_inputs_of_all_days() {
+    let fixture = workspace(LOAD);
+    Command::new(&fixture).days(1, 3).run();
+    std::fs::remove_file(fixture.path("in/2026-01-02.csv")).unwrap();
+
+    // A cluster deletes the rows in a run of only the first day.
+    let pipelines = fixture.pipelines();
+    for command in [Command::new(&fixture), Command::new(&fixture).days(1, 1)] {
+        let refresh = command.full_refresh();
+        let error = Runner::new(&pipelines, &refresh.options, &refresh.request).unwrap_err();
+        assert!(error.to_string().contains("`in/2026-01-02.csv`"), "{error}");
+    }
+
+    let mut refresh = Command::new(&fixture).days(1, 1).full_refresh();
+    refresh.options.stream.accepts_gaps = true;
+    assert_eq!(refresh.run(), ["load 01"]);
+}
+
+#[test]
+fn a_full_refresh_does_not_need_the_inputs_that_it_writes() {
+    let split = r#"
+Scenario: Split
+  @source(type=csv, path="in/${start}.csv", contract=Item) as items
+  @interval(day)
+  @sink(type=csv, path="days/${start}.csv", contract=Item)
+"#;
+    let fixture = workspace(&format!("{split}{}", LOAD.replace("in/", "days/")));
+    Command::new(&fixture).days(1, 2).full_refresh().run();
+    assert_eq!(values(&fixture, "out/mid", "v"), ["1", "1"]);
 }
 
 #[test]

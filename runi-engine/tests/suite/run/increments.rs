@@ -46,12 +46,14 @@ const PREVIOUS: &str = "@source(type=previous, sink=rows, contract=Total) as bef
 
 const MERGE: &str = "contract=Order, mode=merge";
 const MERGE_TOTALS: &str = "contract=Total, mode=merge";
+/// `Total` lacks the ordering column, which does not matter while the changes arrive in order.
+const TOTALS_IN_ORDER: &str = "contract=Total, mode=merge, allow_late=true";
 const APPEND: &str = "mode=append";
 const OPEN: &str = "@do keep where state = 'open'";
 const LATEST: &str =
     "@do select * from src qualify row_number() over (partition by id order by at desc) = 1";
 const SUMS: &str = "@do select id, sum(amount) as amount from src group by id";
-const TAGS: &str = "@do select id, unnest(tags) as tag from src\n    @then id is not null";
+const TAGS: &str = "@do select id, unnest(tags) as tag from src";
 
 /// A workspace whose scenario writes to the table `out/rows`. `sink` has its other arguments,
 /// and may end with ` when CONDITION`.
@@ -222,9 +224,9 @@ fn lookup_joins_equal_a_full_run() {
 
 #[test]
 fn whole_groups_equal_a_full_run() {
-    assert_incremental_equals_full(&[ORDERS], &[TAGS], "mode=replace, by=id");
+    assert_incremental_equals_full(&[ORDERS], &[TAGS], "mode=replace, by=id, allow_late=true");
     let count = "@do select id, count(*) as amount from Step0 group by id";
-    assert_incremental_equals_full(&[ORDERS], &[TAGS, count], MERGE_TOTALS);
+    assert_incremental_equals_full(&[ORDERS], &[TAGS, count], TOTALS_IN_ORDER);
 }
 
 #[test]
@@ -344,13 +346,121 @@ fn a_changed_filter_deletes_the_rows_that_it_now_drops() {
 }
 
 #[test]
-fn retractions_do_not_empty_a_table_by_accident() {
+fn a_source_can_retract_the_last_row() {
     let fixture = workspace(&[ORDERS], &[OPEN], MERGE);
     assert_eq!(load(&fixture, 1, &[open(1)]), ["0", "1"]);
+    assert!(load(&fixture, 2, &[closed(0), closed(1)]).is_empty());
+    assert_eq!(load(&fixture, 3, &[open(1)]), ["1"]);
+}
 
-    arrive(&fixture, 2, &[closed(0), closed(1)]);
+#[test]
+fn an_edit_does_not_empty_a_table_by_accident() {
+    let source = ORDERS.replace("since=last", "since=at");
+    let fixture = workspace(&[&source], &[OPEN], MERGE);
+    assert_eq!(load(&fixture, 1, &[open(1)]), ["0", "1"]);
+
+    fixture.replace("features/load.dsl", "'open'", "'opne'");
     fixture.run_all().fails().errors_contain(&["E0842"]);
     assert_eq!(column(&fixture, "id"), ["0", "1"]);
+}
+
+#[test]
+fn a_merge_follows_the_order_of_its_source_key() {
+    let fixture = workspace(&[ORDERS], &[OPEN], "mode=merge, key=id");
+    assert_eq!(load(&fixture, 5, &[open(1), closed(2)]), ["0", "1"]);
+
+    // These changes are older, and arrive later.
+    assert_eq!(load(&fixture, 3, &[closed(1), open(2)]), ["0", "1"]);
+    assert_eq!(column(&fixture, "at"), ["0", "500"]);
+}
+
+#[test]
+fn a_row_without_an_ordering_value_is_older_than_any_change() {
+    let fixture = workspace(&[ORDERS], &[OPEN], "mode=merge, key=id");
+    let contract = "contracts/order.contract";
+    fixture.replace(contract, "at      int64   @required", "at      int64");
+    assert_eq!(load(&fixture, 5, &[open(1), closed(2)]), ["0", "1"]);
+
+    let unordered = [1, 2].map(|id| {
+        let row = json!({
+            "id": id, "at": null, "state": "open", "amount": 9, "tags": [], "day": null,
+        });
+        row.to_string()
+    });
+    fixture.write("in/6.jsonl", unordered.join("\n") + "\n");
+    fixture.run(1);
+    assert_eq!(column(&fixture, "at"), ["0", "500"]);
+}
+
+#[test]
+fn a_sink_that_cannot_order_late_rows_is_rejected() {
+    workspace(&[ORDERS], &[], MERGE_TOTALS).assert_rejected(&[
+        "E0436",
+        "`at` of the source `src`",
+        "write that column",
+    ]);
+    workspace(&[EVENTS], &[LATEST], MERGE_TOTALS).assert_rejected(&["E0436", "`row_number()`"]);
+    workspace(&[ORDERS], &[TAGS], "mode=replace, by=id")
+        .assert_rejected(&["E0436", "merge the source into a table"]);
+
+    let files = r#"@source(type=json, path="in/${start}.jsonl", contract=Order) as src"#;
+    let days = [files, "@interval(day)"];
+    workspace(&days, &[], MERGE_TOTALS).assert_rejected(&["E0436"]);
+    workspace(&days, &[], TOTALS_IN_ORDER).assert_accepted();
+}
+
+#[test]
+fn a_source_with_current_versions_needs_no_order() {
+    let snapshot = ORDERS.replace(", since=last", "");
+    workspace(&[&snapshot], &[], MERGE_TOTALS).assert_accepted();
+
+    let days = DAYS.replace("Event", "Order");
+    workspace(&[&days], &["@do keep where day = $start"], MERGE_TOTALS).assert_accepted();
+
+    // An ordering column would only hide the correction of its value.
+    let table = r#"@source(type=delta, path="s3://shop/orders", contract=Order, since=at) as src"#;
+    for sink in [MERGE_TOTALS, "mode=merge, key=id"] {
+        let pipeline = workspace(&[table], &[], sink).pipelines().remove(0);
+        assert_eq!(pipeline.sinks[0].mode.order(), None, "{sink}");
+    }
+}
+
+#[test]
+fn a_table_with_another_cursor_may_have_late_rows_or_corrections() {
+    let table =
+        r#"@source(type=delta, path="s3://shop/orders", contract=Order, since=amount) as src"#;
+    let by_id = "mode=merge, key=id";
+    for sink in [by_id, MERGE_TOTALS] {
+        workspace(&[table], &[], sink).assert_rejected(&["E0436", "one row for each key"]);
+    }
+
+    let is_ordered = |fixture: Fixture| fixture.pipelines()[0].sinks[0].mode.order().is_some();
+    assert!(is_ordered(workspace(&[table], &[], MERGE)));
+
+    let in_order = "mode=merge, key=id, allow_late=true";
+    assert!(!is_ordered(workspace(&[table], &[], in_order)));
+
+    let unique = workspace(&[table], &[], by_id);
+    let policy = ", duplicates=keep_last, order=at";
+    unique.replace("contracts/order.contract", policy, "");
+    assert!(!is_ordered(unique));
+}
+
+#[test]
+fn a_sink_cannot_order_by_another_column_than_its_source() {
+    let by_amount = |sink: &str| {
+        let fixture = workspace(&[ORDERS], &[], sink);
+        fixture.replace(
+            "contracts/order.contract",
+            "@key(id)\n  id      int64  @required\n  amount  int64",
+            "@key(id, duplicates=keep_last, order=amount)\n  id  int64  @required\n  \
+             amount  int64  @required",
+        );
+        fixture
+    };
+
+    by_amount(MERGE_TOTALS).assert_rejected(&["E0436", "the sink orders by `amount`"]);
+    by_amount(TOTALS_IN_ORDER).assert_accepted();
 }
 
 #[test]
@@ -403,7 +513,7 @@ fn a_group_that_loses_all_rows_is_deleted() {
 #[test]
 fn a_masked_key_is_retracted() {
     let steps = ["@do id = cast(id as string)", OPEN];
-    let sink = "contract=Hashed, mode=merge, retract=true";
+    let sink = "contract=Hashed, mode=merge, retract=true, allow_late=true";
     let fixture = workspace(&[ORDERS], &steps, sink);
     fixture.write(
         "contracts/hashed.contract",
@@ -427,7 +537,7 @@ fn a_key_that_cannot_be_retracted_is_rejected() {
     let fixture = workspace(
         &[ORDERS],
         &["@do id = id + 1", OPEN],
-        "contract=Total, mode=merge, retract=true",
+        "contract=Total, mode=merge, retract=true, allow_late=true",
     );
     assert_eq!(load(&fixture, 1, &[open(1)]), ["1", "2"]);
     assert_eq!(load(&fixture, 2, &[closed(1)]), ["1"]);
@@ -492,6 +602,9 @@ fn a_source_is_confined_by_a_filter_before_any_set_level_step() {
         let pipeline = workspace(&[DAYS], &[step], APPEND).pipelines().remove(0);
         let (_, source) = pipeline.sources().next().unwrap();
         assert_eq!(source.is_confined_to_interval, is_confined, "{step}");
+        if is_confined {
+            assert_eq!(source.time_columns, ["day"], "{step}");
+        }
     }
 }
 
@@ -512,6 +625,85 @@ fn duplicates_from_a_join_fail_the_run_unless_the_key_has_a_policy() {
     fixture.replace("contracts/order.contract", key, &with_policy);
     assert_eq!(fixture.run(1).rows_quarantined(), 5);
     assert_eq!(column(&fixture, "id"), ["0"]);
+}
+
+#[test]
+fn a_computed_or_replaced_key_that_collides_fails_the_run() {
+    let computed = "the expression for `id`";
+    for (source, step, sink, cause) in [
+        (EVENTS, "@do id = id * 0", "contract=Total", computed),
+        (EVENTS, "@do id = amount", "contract=Total", computed),
+        (
+            ORDERS,
+            "@do select state from src",
+            "key=state",
+            "the `@key` of the source `src`",
+        ),
+    ] {
+        let source = source.replace(", since=last", "");
+        let fixture = workspace(&[&source], &[step], sink);
+        arrive(&fixture, 1, &[open(1)]);
+        fixture.run_all().fails().errors_contain(&["E0852", cause]);
+    }
+}
+
+#[test]
+fn a_key_that_an_update_can_change_is_rejected() {
+    let pairs = "@do select id, state from src";
+    for sink in [
+        "contract=Pair, mode=merge",
+        "mode=replace, by=\"id, state\"",
+    ] {
+        workspace(&[ORDERS], &[pairs], sink).assert_rejected(&["E0421", "by=\"id\""]);
+    }
+    let by_id = "contract=Pair, mode=replace, by=id, allow_late=true";
+    assert_incremental_equals_full(&[ORDERS], &[pairs], by_id);
+
+    let constant = "@do select id, 'shop' as state from src";
+    workspace(
+        &[ORDERS],
+        &[constant],
+        "contract=Pair, mode=merge, allow_late=true",
+    )
+    .assert_accepted();
+    workspace(
+        &[ORDERS],
+        &[pairs],
+        "contract=Pair, mode=merge, retract=false, allow_late=true",
+    )
+    .assert_accepted();
+
+    let by_cursor = ORDERS.replace("since=last", "since=at");
+    workspace(&[&by_cursor], &[], "mode=merge, key=\"id, at\"").assert_accepted();
+}
+
+#[test]
+fn a_merge_by_another_key_than_that_of_its_source_is_rejected() {
+    let files = r#"@source(type=json, path="in/${start}.jsonl", contract=Order) as src"#;
+    let days = [files, "@interval(day)"];
+    for sources in [[ORDERS].as_slice(), days.as_slice()] {
+        workspace(sources, &[], "mode=merge, key=state")
+            .assert_rejected(&["E0421", "use the `@key` of `src`"]);
+        workspace(sources, &[], "mode=merge, key=state, retract=false").assert_accepted();
+    }
+
+    let latest = LATEST.replace("partition by id", "partition by state");
+    workspace(&[ORDERS], &[&latest], "mode=merge, key=state").assert_accepted();
+    workspace(&days, &[], "mode=merge, key=\"id, state\"").assert_rejected(&["E0421"]);
+}
+
+#[test]
+fn a_source_that_keeps_its_first_rows_is_not_merged() {
+    let keeping_first = |sink: &str| {
+        let fixture = workspace(&[ORDERS], &[], sink);
+        let contract = "contracts/order.contract";
+        fixture.replace(contract, "keep_last, order=at", "keep_first");
+        fixture
+    };
+
+    keeping_first(MERGE_TOTALS).assert_rejected(&["E0420", "keeps the first row"]);
+    keeping_first(MERGE).assert_rejected(&["E0420", "keeps the first row"]);
+    keeping_first(TOTALS_IN_ORDER).assert_accepted();
 }
 
 #[test]

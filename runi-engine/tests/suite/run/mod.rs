@@ -32,6 +32,7 @@ mod spans;
 pub(crate) mod support;
 mod text_formats;
 mod tombstones;
+mod validation;
 mod values;
 mod windows;
 mod zones;

@@ -336,3 +336,17 @@ fn a_directory_does_not_leave_out_the_files_of_hive() {
     fixture.run_all().succeeds();
     assert_eq!(fixture.text("out/rows.csv"), "id,name\n2,Bob\n1,Ann\n");
 }
+
+#[test]
+fn replace_removes_a_partition_whose_rows_are_all_filtered_out() {
+    let fixture = fixture("parquet", "partition=region, mode=replace");
+    let step = " as sales\n  @step(name=Kept)\n    @do   keep where id < 100\n";
+    edit(&fixture, " as sales\n", step);
+    load(&fixture, ROWS);
+
+    // An unknown partition is no error, and null names a partition, too.
+    let rows = "eu,101,2026-01-07,z\n,104,2026-01-07,y\nus,105,2026-01-07,x\n";
+    assert_eq!(load(&fixture, rows), "a/b=c%é,3,2026-01-05,c\n");
+    assert_eq!(load(&fixture, "a/b=c%é,103,2026-01-07,c\n"), "");
+    assert_eq!(names(&fixture), ["part-runi.parquet"]);
+}

@@ -107,8 +107,9 @@ fn late_rows_are_found_by_looking_back() {
         "mode=merge",
     );
     assert_eq!(load(&fixture, FIRST), "1,10\n2,20\n");
-    let late = "1,2026-01-01T10:00:00,99\n2,2026-01-02T10:00:00,25\n3,2026-01-01T12:00:00,30\n4,2026-01-01T09:00:00,40\n";
-    assert_eq!(load(&fixture, late), "1,99\n2,25\n3,30\n");
+    // If no row stayed the same, the source would count as refilled, and be read from the start.
+    let late = "1,2026-01-01T10:00:00,99\n2,2026-01-02T10:00:00,20\n3,2026-01-01T12:00:00,30\n4,2026-01-01T09:00:00,40\n";
+    assert_eq!(load(&fixture, late), "1,99\n2,20\n3,30\n");
     fixture
         .request()
         .select("load")
@@ -118,7 +119,7 @@ fn late_rows_are_found_by_looking_back() {
     fixture.run_scenario("list").succeeds();
     assert_eq!(
         fixture.text("out/list.csv"),
-        "id,amount\n1,99\n2,25\n3,30\n4,40\n"
+        "id,amount\n1,99\n2,20\n3,30\n4,40\n"
     );
 }
 

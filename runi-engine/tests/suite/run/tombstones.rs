@@ -157,3 +157,124 @@ fn a_row_that_is_older_than_the_tombstones_fails_the_run() {
     fixture.write("features/changes.dsl", allowed);
     fixture.run_scenario("load").succeeds();
 }
+
+/// A workspace that loads a log of files in `in`. `steps` precede the sink with these `arguments`.
+fn log_fixture(key: &str, steps: &str, arguments: &str) -> Fixture {
+    let contracts = CONTRACTS.replacen("Change\n", &format!("Change\n  @key({key})\n"), 1);
+    let feature = format!(
+        r#"Feature: Changes
+
+Scenario: Load
+  @source(type=csv, path="in/*.csv", contract=Change, since=last) as changes
+  @step(name=Known)
+    {steps}
+  @sink(type=delta, path="out/rows", {arguments})
+"#
+    );
+
+    let fixture = Fixture::new(&[
+        ("contracts/changes.contract", &contracts),
+        ("features/changes.dsl", &feature),
+    ]);
+    append(&fixture, 0, "");
+    fixture
+}
+
+fn append(fixture: &Fixture, file: usize, rows: &str) {
+    let text = format!("id,city,valid_from,gone\n{rows}");
+    fixture.write(&format!("in/{file}.csv"), text);
+}
+
+/// The sorted rows of `out/rows`, each with the values of these columns.
+fn rows(fixture: &Fixture, columns: &[&str]) -> Vec<String> {
+    let mut rows = Vec::new();
+    for row in fixture.table("out/rows") {
+        let values = columns.iter().map(|name| row[*name].clone());
+        let values: Vec<String> = values.map(Option::unwrap_or_default).collect();
+        rows.push(values.join(","));
+    }
+    rows.sort();
+    rows
+}
+
+const KNOWN: &str = "@do keep where city <> 'Atlantis'";
+const PERIODS: [&str; 3] = ["city", "valid_from", "valid_to"];
+
+#[test]
+fn a_filtered_update_ends_its_version_in_any_order() {
+    let changes = [
+        "1,Bern,2026-01-01,false\n",
+        "1,Atlantis,2026-01-02,false\n",
+        "1,Bern,2026-01-03,false\n",
+    ];
+    let splits: [&[&[usize]]; 3] = [&[&[0, 1, 2]], &[&[0], &[1], &[2]], &[&[1], &[2], &[0]]];
+
+    for runs in splits {
+        let fixture = log_fixture("id, valid_from", KNOWN, "mode=history, key=id");
+        for (file, run) in runs.iter().enumerate() {
+            let text: String = run.iter().map(|index| changes[*index]).collect();
+            append(&fixture, file, &text);
+            fixture.run_all().succeeds();
+        }
+
+        let expected = ["Bern,2026-01-01,2026-01-02", "Bern,2026-01-03,"];
+        assert_eq!(rows(&fixture, &PERIODS), expected, "{runs:?}");
+    }
+}
+
+#[test]
+fn a_history_needs_the_start_of_a_version_before_its_filter() {
+    let steps = format!(
+        "{KNOWN}\n  @step(name=Dated)\n    @do valid_from = coalesce(valid_from, date '2026-01-01')"
+    );
+    log_fixture("id", &steps, "contract=Version, mode=history").assert_rejected(&["E0421"]);
+
+    log_fixture("id", "@do drop valid_from", "mode=history, key=id")
+        .assert_rejected(&["`@do rename updated_at to valid_from`"]);
+}
+
+#[test]
+fn a_retraction_in_the_future_does_not_silently_hide_its_correction() {
+    let steps = "@do drop gone\n    @then valid_from < date '2900-01-01'";
+    let key = "id, duplicates=keep_last, order=valid_from";
+    let fixture = log_fixture(key, steps, "contract=Latest, mode=merge");
+    let first = "1,Bern,2026-01-01,false\n2,Rome,2999-01-01,false\n";
+    append(&fixture, 0, first);
+    fixture.run_all().succeeds();
+
+    append(&fixture, 1, "2,Rome,2026-01-02,false\n");
+    fixture
+        .run_all()
+        .fails()
+        .errors_contain(&["E0853", "dated in the future", "--adopt"]);
+
+    fixture.request().adopt().run().succeeds();
+    append(&fixture, 2, "2,Oslo,2026-01-03,false\n");
+    fixture.run_all().succeeds();
+    assert_eq!(rows(&fixture, &["id", "city"]), ["1,Bern", "2,Oslo"]);
+}
+
+#[test]
+fn a_change_before_an_expired_start_must_not_alter_its_version() {
+    let fixture = fixture();
+    let (load_only, _) = FEATURE.split_once("\nScenario: List latest").unwrap();
+    let lines = load_only.split_inclusive('\n');
+    let history: String = lines.filter(|line| !line.contains("mode=merge")).collect();
+    fixture.write("features/changes.dsl", history);
+    let others = (2..100_002).map(|id| format!("{id},,2026-01-05,false\n"));
+    let first = "1,Bern,2026-01-01,false\n1,Bern,2026-01-03,false\n";
+    load(&fixture, &(first.to_owned() + &others.collect::<String>()));
+
+    // A snapshot repeats its old rows, and may have old rows with new keys.
+    load(
+        &fixture,
+        "1,Bern,2026-01-01,false\n0,Oslo,2026-01-01,false\n",
+    );
+
+    // It would have to end on the third, which is forgotten.
+    deliver(&fixture, "1,Rome,2026-01-02,false\n");
+    fixture
+        .run_scenario("load")
+        .fails()
+        .errors_contain(&["E0853", "could undo one"]);
+}

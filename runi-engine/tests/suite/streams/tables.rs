@@ -1,9 +1,12 @@
 //! The tables that a stream joins, and those that it writes.
 
 use super::log::Topic;
-use super::{EVENT, SINKS, arrive, event, fixture, options, quarantined, with_logs};
+use super::{
+    EVENT, SINKS, arrive, event, fixture, lines, options, pipeline, quarantined, with_logs,
+};
 use runi_connectors::delta::MaintenanceTask;
-use runi_engine::run::{StreamMode, StreamRunner, run};
+use runi_connectors::file_connectors;
+use runi_engine::run::{RunOptions, StreamMode, StreamRunner, run};
 use std::time::Duration;
 use test_support::number;
 
@@ -30,6 +33,41 @@ fn the_invalid_rows_of_a_joined_table_are_quarantined_once_for_each_content() {
         fixture.run_all().succeeds();
         assert_eq!(quarantined(&fixture, "out/invalid").len(), expected);
     }
+}
+
+#[test]
+fn a_directory_follows_a_renamed_scenario_and_leaves_its_old_name_free() {
+    let fixture = fixture(&[SINKS]);
+    arrive(&fixture, "a", &[1, 2]);
+    fixture.run_all().succeeds();
+
+    fixture.replace("features/stream.dsl", "Scenario: Stream", "Scenario: Other");
+    arrive(&fixture, "b", &[3]);
+    fixture.run_all().succeeds();
+    assert_eq!(lines(&fixture, "out/rows").len(), 3);
+
+    let reused = super::scenario("Stream", &[SINKS]).replace("events/", "others/");
+    fixture.write("features/z.dsl", format!("Feature: Reused\n\n{reused}"));
+    fixture.write("others/a.jsonl", event(9, "bob", 9, 1) + "\n");
+    fixture.run_all().succeeds();
+    assert_eq!(lines(&fixture, "out/rows").len(), 4);
+}
+
+#[test]
+fn a_directory_rejects_a_renamed_workspace_and_files_without_their_checkpoint() {
+    let fixture = fixture(&[SINKS]);
+    for (name, second) in [("a", 1), ("b", 2)] {
+        arrive(&fixture, name, &[second]);
+        fixture.run_all().succeeds();
+    }
+
+    let renamed = RunOptions::new(fixture.root(), "renamed", file_connectors());
+    let error = run(&pipeline(&fixture), &renamed).error.unwrap();
+    assert_eq!(error.code(), "E0841", "{error}");
+
+    std::fs::remove_dir_all(fixture.path("out/rows/_runi")).unwrap();
+    fixture.run_all().fails().errors_contain(&["E0841"]);
+    assert_eq!(lines(&fixture, "out/rows").len(), 2);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use runi_model::sql::UnboundedReason;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Identifies a value: a copy of a column has the same ID, and a computed column has a new one. IDs
-/// increase in the order of the operators, and also number their gaps and losses.
+/// increase in the order of the operators, and also number cross-batch operators and losses.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ValueId(pub(super) usize);
 
@@ -17,16 +17,20 @@ pub(super) struct RelationFlow {
     pub(super) increments: BTreeSet<usize>,
     /// The sources whose rows outside of the current interval can affect the relation.
     pub(super) unconfined: BTreeSet<usize>,
+    /// The source columns that a filter has compared with a bound of the interval.
+    pub(super) bounded: BTreeSet<ValueId>,
+    /// Those of them that have confined their source.
+    pub(super) confining: BTreeSet<ValueId>,
     /// The source, if this is a second stream that has not been joined yet.
     pub(super) partner: Option<usize>,
     /// Whether it depends on a source with `type=previous`.
     pub(super) reads_previous: bool,
-    pub(super) gaps: BTreeMap<ValueId, Gap>,
+    pub(super) cross_batch: BTreeMap<ValueId, CrossBatchOperator>,
     pub(super) losses: BTreeMap<ValueId, RowLoss>,
     /// Whether a join has mixed batches of several sources, so that no source key identifies a row.
     pub(super) is_mixed: bool,
     pub(super) is_unnested: bool,
-    /// See [`SinkNode::duplicates_from`](runi_model::ir::SinkNode::duplicates_from).
+    /// The last operator that can give several rows the same key, as a noun phrase.
     pub(super) duplicates_from: Option<String>,
 }
 
@@ -38,6 +42,8 @@ pub(super) struct ColumnFlow {
     /// Whether the value for the same source row can differ between runs, because it depends on the
     /// clock, a variable, the interval, the previous output or the other rows of the batch.
     pub(super) varies: bool,
+    /// Whether an update of a source row can change the value. Keys and constants stay the same.
+    pub(super) is_mutable: bool,
     /// The columns of earlier views that have the same value, by view.
     pub(super) copies: BTreeMap<usize, ColumnCopy>,
     pub(super) position: IntervalPosition,
@@ -82,7 +88,7 @@ impl IntervalPosition {
 
 /// An operator whose results for several batches differ from its result for all rows.
 #[derive(Debug, Clone)]
-pub(super) struct Gap {
+pub(super) struct CrossBatchOperator {
     pub(super) range: TextRange,
     pub(super) reason: UnboundedReason,
     pub(super) remedy: Remedy,
@@ -90,7 +96,7 @@ pub(super) struct Gap {
     pub(super) grouped_by: Option<BTreeSet<ValueId>>,
 }
 
-/// The kind of sink that closes a [`Gap`].
+/// The kind of sink that makes up for a [`CrossBatchOperator`].
 #[derive(Debug, Clone)]
 pub(super) enum Remedy {
     None,
@@ -155,11 +161,15 @@ impl RelationFlow {
     pub(super) fn depend_on(&mut self, other: &Self) {
         self.increments.extend(&other.increments);
         self.unconfined.extend(&other.unconfined);
+        self.bounded.extend(&other.bounded);
+        self.confining.extend(&other.confining);
         self.reads_previous |= other.reads_previous;
         self.is_mixed |= other.is_mixed;
         self.is_unnested |= other.is_unnested;
-        for (id, gap) in &other.gaps {
-            self.gaps.entry(*id).or_insert_with(|| gap.clone());
+        for (id, operator) in &other.cross_batch {
+            self.cross_batch
+                .entry(*id)
+                .or_insert_with(|| operator.clone());
         }
     }
 
@@ -181,6 +191,9 @@ impl RelationFlow {
     pub(super) fn confine(&mut self, time: &ColumnFlow) {
         self.unconfined
             .retain(|source| !time.confines.contains(source));
+        if !time.confines.is_empty() {
+            self.confining.extend(&time.reads);
+        }
         self.increments.extend(&time.confines);
         self.stop_confining(&time.confines);
 

@@ -89,7 +89,7 @@ impl IncrementAnalysis<'_, '_, '_> {
             self.values(&mut flow, conditions.iter().copied())?;
         }
         if let Some(reason) = problem {
-            self.add_gap(&mut flow, reason, Remedy::None);
+            self.add_cross_batch(&mut flow, reason, Remedy::None);
         }
 
         if kind == JoinOutline::Existence {

@@ -2,14 +2,16 @@
 //! over everything. Streams, `since=` and `@interval` share this analysis.
 //!
 //! It traces each source through the outlines of the steps. An operator that needs rows of several
-//! batches leaves a *gap*. A stream allows none; in other scenarios, the write mode of a sink can
-//! close it. An operator that drops rows leaves a *loss*, from which a sink derives its retractions.
+//! batches is a *cross-batch operator*. A stream allows none; in other scenarios, the write mode of a
+//! sink can make up for it. An operator that drops rows leaves a *loss*, from which a sink derives its
+//! retractions.
 //!
 //! The analysis sees only what a check sees of a reusable step, so a check and a build agree.
 
 mod flow;
 mod joins;
 mod operators;
+mod order;
 mod retractions;
 mod sinks;
 mod views;
@@ -80,6 +82,8 @@ struct CompleteGroup {
     values: BTreeSet<ValueId>,
     /// Whether the columns are the `@key`, so that a later row with the same values is an update.
     is_key: bool,
+    /// The column of `since=`, which tells the versions of a row apart.
+    cursor: Option<ValueId>,
     /// Whether a later batch can have the same values again.
     can_repeat: bool,
 }
@@ -145,10 +149,12 @@ pub(super) fn check(
     }
 
     let confined = analysis.confined_sources(sinks, inputs);
+    let mut time_columns = analysis.time_columns(inputs, &confined);
     checker.streaming = analysis.stream;
     for node in &mut checker.nodes {
         if let NodeKind::Source(source) = &mut node.kind {
             source.is_confined_to_interval = confined.contains(&node.name);
+            source.time_columns = time_columns.remove(&node.name).unwrap_or_default();
         }
     }
 }
@@ -181,6 +187,35 @@ impl<'c> IncrementAnalysis<'c, '_, '_> {
             }
             _ => None,
         })
+    }
+
+    /// The [`SourceNode::time_columns`](runi_model::ir::SourceNode::time_columns), by source name.
+    fn time_columns(
+        &self,
+        inputs: &[Option<usize>],
+        confined: &[String],
+    ) -> BTreeMap<String, Vec<String>> {
+        let outputs = || inputs.iter().filter_map(|input| self.flow((*input)?));
+
+        let mut by_source = BTreeMap::new();
+        let sources = self.checker.views.iter().take(self.checker.endpoints.len());
+        for (at, view) in sources.enumerate() {
+            let Some(source) = self.flow(at) else {
+                continue;
+            };
+
+            let is_confined = confined.contains(&view.name);
+            let is_time = |id: &ValueId| {
+                outputs().any(|flow| {
+                    flow.confining.contains(id) || !is_confined && flow.bounded.contains(id)
+                })
+            };
+            let names = std::iter::zip(&view.cols, &source.columns)
+                .filter(|(_, value)| value.reads.iter().any(is_time))
+                .map(|(col, _)| col.column.name.clone());
+            by_source.insert(view.name.clone(), names.collect());
+        }
+        by_source
     }
 
     /// The names of the sources whose rows outside of an interval cannot affect its outputs.

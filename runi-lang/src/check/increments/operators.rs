@@ -1,7 +1,8 @@
 //! Traces the operators of an outline, except for joins.
 
 use super::flow::{
-    ColumnFlow, Gap, IntervalPosition, LossKind, RelationFlow, Remedy, RowLoss, ValueId, ids, reads,
+    ColumnFlow, CrossBatchOperator, IntervalPosition, LossKind, RelationFlow, Remedy, RowLoss,
+    ValueId, ids, reads,
 };
 use super::joins::unbounded_join_error;
 use super::{Batching, IncrementAnalysis};
@@ -54,7 +55,7 @@ impl IncrementAnalysis<'_, '_, '_> {
         let mut flow = self.relation(outline)?;
         if let Some(source) = flow.partner.take() {
             let reason = unbounded_join_error(self.view_name(source));
-            self.add_gap(&mut flow, reason, Remedy::None);
+            self.add_cross_batch(&mut flow, reason, Remedy::None);
         }
         Some(flow)
     }
@@ -98,7 +99,7 @@ impl IncrementAnalysis<'_, '_, '_> {
             if subquery.is_incremental() {
                 let stream_help = "write a join that compares `window_start` with `=`";
                 let reason = self.needs_all_rows("this subquery", stream_help);
-                self.add_gap(flow, reason, Remedy::None);
+                self.add_cross_batch(flow, reason, Remedy::None);
             }
             subqueries_vary |= subquery.is_incremental()
                 || subquery.varies()
@@ -140,7 +141,10 @@ impl IncrementAnalysis<'_, '_, '_> {
             // With a checkpoint, no condition has to select the batch.
             (Term::Volatile, _) => value.varies = self.batching != Batching::Checkpoint,
             (Term::Other(_), _) => value.varies |= self.step.reads_variable,
-            (Term::Subquery(_), _) => value.varies = subqueries_vary,
+            (Term::Subquery(_), _) => {
+                value.varies = subqueries_vary;
+                value.is_mutable = true;
+            }
             // A test for null does not choose between the values of a key.
             (Term::NullTest(_), _) => value.reads.clear(),
             (Term::Shifted(_, 0), Some(time)) => value.inherit_interval(time),
@@ -166,6 +170,7 @@ impl IncrementAnalysis<'_, '_, '_> {
             id: self.next_id(),
             reads: reads(operands),
             varies: operands.iter().any(|operand| operand.varies),
+            is_mutable: operands.iter().any(|operand| operand.is_mutable),
             ..ColumnFlow::default()
         }
     }
@@ -196,6 +201,7 @@ impl IncrementAnalysis<'_, '_, '_> {
                 continue;
             };
 
+            flow.bounded.extend(&column.reads);
             column.position = column.position.and(bound);
             if column.position == IntervalPosition::Within {
                 let time = column.clone();
@@ -267,23 +273,23 @@ impl IncrementAnalysis<'_, '_, '_> {
         flow.losses.insert(self.next_id(), loss);
     }
 
-    pub(super) fn add_gap(
+    pub(super) fn add_cross_batch(
         &mut self,
         flow: &mut RelationFlow,
         reason: UnboundedReason,
         remedy: Remedy,
     ) {
-        let gap = self.gap(reason, remedy, None);
-        flow.gaps.insert(self.next_id(), gap);
+        let operator = self.cross_batch_operator(reason, remedy, None);
+        flow.cross_batch.insert(self.next_id(), operator);
     }
 
-    fn gap(
+    fn cross_batch_operator(
         &self,
         reason: UnboundedReason,
         remedy: Remedy,
         grouped_by: Option<BTreeSet<ValueId>>,
-    ) -> Gap {
-        Gap {
+    ) -> CrossBatchOperator {
+        CrossBatchOperator {
             range: self.step.range,
             reason,
             remedy,
@@ -354,12 +360,12 @@ impl IncrementAnalysis<'_, '_, '_> {
 
         if !self.has_whole_groups(&flow, &keys) {
             let reason = self.needs_whole_groups("this aggregate", "the `group by`");
-            let gap = if aggregates.is_empty() {
-                self.gap(reason, Remedy::Upsert, None)
+            let operator = if aggregates.is_empty() {
+                self.cross_batch_operator(reason, Remedy::Upsert, None)
             } else {
-                self.gap(reason, Remedy::None, Some(reads(&keys)))
+                self.cross_batch_operator(reason, Remedy::None, Some(reads(&keys)))
             };
-            flow.gaps.insert(self.next_id(), gap);
+            flow.cross_batch.insert(self.next_id(), operator);
         }
 
         flow.columns = [keys, aggregates].concat();
@@ -375,6 +381,7 @@ impl IncrementAnalysis<'_, '_, '_> {
             let order = self.values(&mut flow, &call.latest_by)?.pop();
             let operands = self.values(&mut flow, [&call.value])?;
             let mut value = self.computed(&operands);
+            value.is_mutable = true;
 
             if !self.has_whole_groups(&flow, &keys) {
                 let mut reason =
@@ -392,8 +399,8 @@ impl IncrementAnalysis<'_, '_, '_> {
                 });
 
                 value.varies = true;
-                let gap = self.gap(reason, remedy, Some(reads(&keys)));
-                flow.gaps.insert(value.id, gap);
+                let operator = self.cross_batch_operator(reason, remedy, Some(reads(&keys)));
+                flow.cross_batch.insert(value.id, operator);
             }
             flow.columns.push(value);
         }
@@ -409,7 +416,7 @@ impl IncrementAnalysis<'_, '_, '_> {
             if self.batching != Batching::Stream {
                 reason.help = format!("write `mode=merge`, or {SPLIT_HELP}");
             }
-            self.add_gap(&mut flow, reason, Remedy::Upsert);
+            self.add_cross_batch(&mut flow, reason, Remedy::Upsert);
         }
         Some(flow)
     }
@@ -435,7 +442,7 @@ impl IncrementAnalysis<'_, '_, '_> {
             let stream_help = "keep the first rows of each window: \
                  `qualify row_number() over (partition by window_start order by …) <= 10`";
             let reason = self.needs_all_rows("`limit`", stream_help);
-            self.add_gap(&mut flow, reason, Remedy::None);
+            self.add_cross_batch(&mut flow, reason, Remedy::None);
             self.add_loss(&mut flow, LossKind::Selection, &[]);
         }
 
@@ -457,9 +464,12 @@ impl IncrementAnalysis<'_, '_, '_> {
                 why: "each batch would add the rows of the table to this `union` again".to_owned(),
                 help: "write the table in a scenario of its own".to_owned(),
             };
-            self.add_gap(&mut flow, reason, Remedy::Upsert);
+            self.add_cross_batch(&mut flow, reason, Remedy::Upsert);
             for part in parts.iter_mut().filter(|part| !part.is_incremental()) {
                 part.use_as_lookup(false);
+                for column in &mut part.columns {
+                    column.is_mutable = false;
+                }
             }
         }
 
@@ -508,8 +518,8 @@ fn keep_latest(flow: &mut RelationFlow, condition: &Term) -> bool {
     };
 
     let number = flow.columns.get(at).map(|column| column.id);
-    match number.and_then(|id| flow.gaps.get_mut(&id)) {
-        Some(Gap {
+    match number.and_then(|id| flow.cross_batch.get_mut(&id)) {
+        Some(CrossBatchOperator {
             remedy: Remedy::KeepLatest { is_filtered, .. },
             ..
         }) => {

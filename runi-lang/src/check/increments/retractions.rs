@@ -1,16 +1,16 @@
 //! Plans retractions: when a batch delivers a key but produces no row for it, the stored rows with
-//! this key are outdated, and the sink deletes them.
+//! this key are outdated, and the sink deletes them. A history ends their version instead.
 //!
 //! This is only right if a delivered row supersedes the earlier ones with its key. In a log of
 //! events, a filtered event says nothing about the events before it.
 
-use super::flow::{ColumnFlow, LossKind, RowLoss, ValueId, ids, reads};
+use super::flow::{ColumnFlow, IntervalPosition, LossKind, RowLoss, ValueId, ids, reads};
 use super::sinks::SinkFlow;
 use super::{Batching, CompleteGroup, IncrementAnalysis};
-use crate::check::location::SinkMode;
 use runi_model::diagnostics::quoted_list;
 use runi_model::diagnostics::sinks::cannot_retract;
 use runi_model::ir::{RetractionInput, SinkNode};
+use runi_model::types::DataType;
 use std::collections::BTreeSet;
 
 /// Why a delivered row supersedes the stored rows with the sink's key.
@@ -20,7 +20,7 @@ enum Identity {
     Declared,
     /// The sink's key derives from the `@key` of a source.
     SourceKey,
-    /// The scenario keeps the latest row of each key. The ID is that of the gap.
+    /// The scenario keeps the latest row of each key. The ID is that of the operator.
     Latest(ValueId),
     /// `mode=replace` presumes that a batch has whole groups.
     Group,
@@ -37,11 +37,13 @@ struct KeyView {
 impl IncrementAnalysis<'_, '_, '_> {
     /// The views whose keys the sink has to retract. Reports losses that it cannot retract.
     pub(super) fn retractions(&self, sink: &SinkFlow<'_>, node: &SinkNode) -> Vec<RetractionInput> {
-        let is_possible = matches!(sink.endpoint.mode, SinkMode::Merge | SinkMode::Replace)
+        let has_partition_files =
+            !node.partition.is_empty() && node.location.partition_file().is_some();
+        let is_possible = !node.mode.key().is_empty()
             && sink.endpoint.retract != Some(false)
-            && node.location.format.is_table()
+            && (node.location.format.is_table() || has_partition_files)
             && sink.rows.flow.is_incremental();
-        if !is_possible || self.reject_wider_key(sink) {
+        if !is_possible || self.reject_changing_key(sink, node) {
             return Vec::new();
         }
 
@@ -99,8 +101,9 @@ impl IncrementAnalysis<'_, '_, '_> {
             return Some(Identity::SourceKey);
         }
 
-        let mut gaps = sink.rows.flow.gaps.iter();
-        let latest = gaps.find(|(_, gap)| sink.continues_deduplication(gap, node).is_some());
+        let mut operators = sink.rows.flow.cross_batch.iter();
+        let latest =
+            operators.find(|(_, operator)| sink.continues_deduplication(operator, node).is_some());
         if let Some((id, _)) = latest {
             return Some(Identity::Latest(*id));
         }
@@ -113,22 +116,27 @@ impl IncrementAnalysis<'_, '_, '_> {
 
         // A function of the source key may or may not be unique. No view qualifies, so the user is
         // asked if it matters.
-        let key_reads = reads(&sink.key);
         let is_stable = |column: &ColumnFlow| !column.varies && !column.reads.is_empty();
         let keys = self.source_keys(sink);
-        (sink.key.iter().all(is_stable) && keys.iter().any(|key| key.values == key_reads))
+        let derives_from_key = |columns: &[ColumnFlow]| {
+            columns.iter().all(is_stable) && keys.iter().any(|key| key.values == reads(columns))
+        };
+        (derives_from_key(&sink.key) || derives_from_key(sink.row_key()))
             .then_some(Identity::SourceKey)
     }
 
     /// Whether the sink would be wrong if an updated row were filtered out without a retraction.
     fn must_retract(&self, sink: &SinkFlow<'_>, identity: Identity) -> bool {
-        let is_maintained = self.batching != Batching::Run
+        // A history always spans several runs, and its source may have a key for each version.
+        let mut row_key = sink.row_key().iter();
+        let is_maintained = (self.batching != Batching::Run || sink.is_history())
             && !sink.is_self_maintained()
-            && !sink.key_identifies_interval();
+            && !row_key.any(|column| column.position == IntervalPosition::Within);
         match identity {
             Identity::Declared => true,
             Identity::SourceKey => {
-                is_maintained && self.source_keys(sink).iter().any(|key| key.can_repeat)
+                let can_repeat = self.source_keys(sink).iter().any(|key| key.can_repeat);
+                is_maintained && (can_repeat || sink.is_history())
             }
             Identity::Latest(_) => is_maintained,
             Identity::Group => false,
@@ -137,8 +145,7 @@ impl IncrementAnalysis<'_, '_, '_> {
 
     /// The views that have the key and the ordering column of a sink, in order.
     fn key_views(&self, sink: &SinkFlow<'_>, node: &SinkNode) -> Option<Vec<KeyView>> {
-        let names = node.mode.key().iter().chain(node.mode.order());
-        let columns = sink.rows.columns(names)?;
+        let columns = sink.rows.columns(&change_columns(node))?;
 
         let key_view = |view: &usize| {
             let copies = columns.iter().map(|column| column.copies.get(view));
@@ -173,40 +180,99 @@ impl IncrementAnalysis<'_, '_, '_> {
         )
     }
 
-    /// Reports an upsert of unnested items, which cannot remove the items that an update has lost.
-    /// Returns whether it did.
-    fn reject_wider_key(&self, sink: &SinkFlow<'_>) -> bool {
+    /// The key of a source whose updates can change the key of the sink, so that the new row would not
+    /// replace the old one.
+    fn updating_key(&self, sink: &SinkFlow<'_>, node: &SinkNode) -> Option<&CompleteGroup> {
+        let row_key = sink.row_key();
+        let (values, inputs) = (ids(row_key), reads(row_key));
+        let is_merge = sink.is_upsert && !sink.is_history();
+        let has_intervals = matches!(self.batching, Batching::Interval(_));
         let is_exposed = self.batching == Batching::Checkpoint
-            && sink.is_upsert
-            && sink.rows.flow.is_unnested
-            && !sink.is_self_maintained();
-        let values = ids(&sink.key);
-        let keys = self.source_keys(sink);
-        let Some(key) = keys.iter().find(|key| {
-            is_exposed && key.can_repeat && key.values.is_subset(&values) && key.values != values
-        }) else {
+            || has_intervals && is_merge && self.replaces_other_batches(sink, node);
+        if !is_exposed || sink.is_self_maintained() {
+            return None;
+        }
+
+        // Adding a time to the key of the source asks for a snapshot of each interval.
+        let has_snapshots = has_intervals
+            && node.columns.iter().any(|column| {
+                matches!(column.ty, DataType::Date | DataType::Timestamp { .. })
+                    && node.mode.key().contains(&column.name)
+            });
+        // To keep the latest row of another key treats the rows as events, which never change.
+        let mut operators = sink.rows.flow.cross_batch.values();
+        let keeps_latest = node.mode.order().is_some()
+            || operators.any(|operator| sink.continues_deduplication(operator, node).is_some());
+        let replaces_by_other_key =
+            is_merge && !keeps_latest && !self.has_whole_groups(&sink.rows.flow, &sink.key);
+
+        self.source_keys(sink).into_iter().find(|key| {
+            // All columns of a table that an interval filters count as mutable, even its key.
+            let can_change = row_key.iter().any(|column| {
+                column.is_mutable && !(has_intervals && column.reads.is_subset(&key.values))
+            });
+            let stays_behind = if key.values.is_subset(&inputs) {
+                !has_snapshots
+            } else {
+                replaces_by_other_key
+            };
+
+            // A key with the cursor asks for a row for each version, as an append does.
+            can_change
+                && stays_behind
+                && key.can_repeat
+                && key.cursor.is_none_or(|cursor| !values.contains(&cursor))
+        })
+    }
+
+    /// Reports a key with a value that an update can change. Returns whether it did.
+    fn reject_changing_key(&self, sink: &SinkFlow<'_>, node: &SinkNode) -> bool {
+        let Some(key) = self.updating_key(sink, node) else {
             return false;
         };
+        let values = ids(sink.row_key());
+        let extends_key = key.values.is_subset(&reads(sink.row_key()));
 
+        // Constants stay, because they can separate the rows of several writers.
         let columns = std::iter::zip(sink.rows.schema.names(), &sink.rows.flow.columns);
-        let by: Vec<&str> = columns
-            .filter(|(_, column)| key.values.contains(&column.id))
-            .map(|(name, _)| name)
-            .collect();
+        let (by, stable): (Vec<&str>, Vec<ColumnFlow>) = columns
+            .filter(|(_, column)| {
+                key.values.contains(&column.id) || !column.is_mutable && values.contains(&column.id)
+            })
+            .map(|(name, column)| (name, column.clone()))
+            .unzip();
+
+        let source = self.view_name(key.source);
+        let is_unnested = sink.rows.flow.is_unnested;
+        let message = if is_unnested {
+            format!(
+                "when an updated row of `{source}` has fewer items, the rows of the others would stay"
+            )
+        } else {
+            format!("when an update in `{source}` changes this key, the old row would stay")
+        };
+        let help = if sink.is_history() && is_unnested {
+            "keep the history of the whole rows, and unnest them in another scenario".to_owned()
+        } else if sink.is_history()
+            || !extends_key
+            || self.batching != Batching::Checkpoint
+            || !key.values.is_subset(&reads(&stable))
+        {
+            format!("use the `@key` of `{source}` as the key of the sink")
+        } else {
+            format!("write `mode=replace, by=\"{}\"`", by.join(", "))
+        };
+
         self.checker.ctx.emit(cannot_retract(
             sink.span.clone(),
-            format!(
-                "when an updated row of `{}` has fewer items, the rows of the others would stay",
-                self.view_name(key.source)
-            ),
-            format!("write `mode=replace, by=\"{}\"`", by.join(", ")),
+            message,
+            format!("{help}; if these values never change, add `retract=false`"),
         ));
         true
     }
 
     fn report_unknown_key(&self, sink: &SinkFlow<'_>, node: &SinkNode) {
-        let names = node.mode.key().iter().chain(node.mode.order());
-        let names = quoted_list(&names.cloned().collect::<Vec<_>>());
+        let names = quoted_list(&change_columns(node));
         self.checker.ctx.emit(cannot_retract(
             sink.span.clone(),
             format!(
@@ -219,6 +285,10 @@ impl IncrementAnalysis<'_, '_, '_> {
             ),
         ));
     }
+}
+
+fn change_columns(node: &SinkNode) -> Vec<String> {
+    node.mode.change_columns().map(str::to_owned).collect()
 }
 
 /// The first view whose rows all belong to the batch, and the losses that cause retractions.
@@ -236,7 +306,7 @@ fn retracted_losses<'s>(sink: &'s SinkFlow<'_>, identity: Identity) -> (usize, V
 
     // A row that is dropped before the deduplication never was the latest one.
     let start = match identity {
-        Identity::Latest(gap) => gap,
+        Identity::Latest(operator) => operator,
         _ => ValueId::default(),
     };
     let earlier = losses.range(..start).map(|(_, loss)| loss.view);

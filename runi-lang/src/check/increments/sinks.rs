@@ -1,20 +1,21 @@
-//! Decides whether the write mode of a sink closes the gaps of its rows.
+//! Decides whether the write mode of a sink makes up for the cross-batch operators before it.
 
-use super::flow::{ColumnFlow, Gap, IntervalPosition, LossKind, Remedy, ValueId, ids, reads};
+use super::flow::{
+    ColumnFlow, CrossBatchOperator, IntervalPosition, LossKind, Remedy, ValueId, ids, reads,
+};
 use super::views::NamedFlow;
 use super::{Batching, CurrentStep, IncrementAnalysis, contract_of};
 use crate::ast::{SinkRoute, SinkTag};
-use crate::check::interval::any_interval_glob;
+use crate::check::interval::{any_interval_glob, mentions_bounds};
 use crate::check::location::{ResolvedEndpoint, SinkMode};
 use crate::check::sinks::CheckedSink;
 use runi_model::contract::{DuplicatePolicy, OnFail};
 use runi_model::diagnostic::DiagnosticSpan;
 use runi_model::diagnostics::quoted_list;
-use runi_model::diagnostics::sinks::{not_incremental, shared_by_intervals};
+use runi_model::diagnostics::sinks::{not_incremental, repeated_append, shared_by_intervals};
 use runi_model::diagnostics::streams::not_in_stream;
 use runi_model::interval::IntervalUnit;
-use runi_model::ir::{RowRoute, SinkNode, VALID_FROM, WriteMode};
-use runi_model::types::DataType;
+use runi_model::ir::{RowRoute, SinkNode, VALID_FROM};
 use std::collections::BTreeSet;
 
 /// The rows that a sink writes, and how it identifies them.
@@ -34,18 +35,34 @@ impl SinkFlow<'_> {
         self.endpoint.per_batch || self.rows.flow.reads_previous
     }
 
+    pub(super) fn is_history(&self) -> bool {
+        self.endpoint.mode == SinkMode::History
+    }
+
+    /// [`SinkFlow::key`] without the start of a history's version.
+    pub(super) fn row_key(&self) -> &[ColumnFlow] {
+        match self.key.split_last() {
+            Some((_, row_key)) if self.is_history() => row_key,
+            _ => &self.key,
+        }
+    }
+
     pub(super) fn key_identifies_interval(&self) -> bool {
         let mut key = self.key.iter();
         key.any(|column| column.position == IntervalPosition::Within)
     }
 
-    /// The ordering value, if `gap` is a deduplication that the sink continues across batches.
-    pub(super) fn continues_deduplication(&self, gap: &Gap, node: &SinkNode) -> Option<ValueId> {
+    /// The ordering value, if `operator` is a deduplication that the sink continues across batches.
+    pub(super) fn continues_deduplication(
+        &self,
+        operator: &CrossBatchOperator,
+        node: &SinkNode,
+    ) -> Option<ValueId> {
         let Remedy::KeepLatest {
             keys,
             order,
             is_filtered: true,
-        } = &gap.remedy
+        } = &operator.remedy
         else {
             return None;
         };
@@ -57,14 +74,19 @@ impl SinkFlow<'_> {
         (self.is_upsert && *keys == ids(&self.key) && has_same_order).then_some(*order)
     }
 
-    /// The gaps that the write mode does not close.
-    fn open_gaps(&self, node: &SinkNode) -> Vec<&Gap> {
-        let is_open = |gap: &&Gap| match gap.remedy {
+    /// The cross-batch operators that the write mode does not make up for.
+    fn unresolved_operators(&self, node: &SinkNode) -> Vec<&CrossBatchOperator> {
+        let is_unresolved = |operator: &&CrossBatchOperator| match operator.remedy {
             Remedy::None => true,
             Remedy::Upsert => !self.is_upsert,
-            Remedy::KeepLatest { .. } => self.continues_deduplication(gap, node).is_none(),
+            Remedy::KeepLatest { .. } => self.continues_deduplication(operator, node).is_none(),
         };
-        self.rows.flow.gaps.values().filter(is_open).collect()
+        self.rows
+            .flow
+            .cross_batch
+            .values()
+            .filter(is_unresolved)
+            .collect()
     }
 }
 
@@ -83,19 +105,21 @@ impl IncrementAnalysis<'_, '_, '_> {
         else {
             return;
         };
-        let Some(sink) = self.sink_flow(at, endpoint, node, inputs) else {
+        let sink = self.sink_flow(at, endpoint, node, inputs);
+
+        let key_without_policy = contract_of(node)
+            .filter(|contract| matches!(contract.on_fail, OnFail::Quarantine | OnFail::Fail))
+            .and_then(|contract| contract.primary_key())
+            .filter(|key| !key.has_explicit_policy());
+        let cause = key_without_policy.and_then(|key| match &sink {
+            Some(sink) => self.cause_of_duplicates(&sink.rows, &key.columns),
+            None => Some("a step".to_owned()),
+        });
+        node.duplicates_from = cause;
+
+        let Some(sink) = sink else {
             return;
         };
-
-        let has_default_policy = contract_of(node).is_some_and(|contract| {
-            let key = contract.primary_key();
-            matches!(contract.on_fail, OnFail::Quarantine | OnFail::Fail)
-                && key.is_some_and(|key| !key.has_explicit_policy())
-        });
-        if has_default_policy {
-            node.duplicates_from
-                .clone_from(&sink.rows.flow.duplicates_from);
-        }
 
         // `check_overwrite` checks a sink without a key.
         if sink.endpoint.mode != SinkMode::Append && sink.key.is_empty() {
@@ -106,17 +130,66 @@ impl IncrementAnalysis<'_, '_, '_> {
         match self.batching {
             Batching::Stream => return self.check_stream_options(&sink),
             Batching::Checkpoint if !sink.is_self_maintained() => self.check_new_rows(&sink, node),
-            Batching::Interval(unit) => self.check_interval_rows(&sink, node, unit),
+            Batching::Interval(unit) => {
+                self.check_interval_rows(&sink, node, unit);
+                self.check_repeated_append(&sink, node, unit);
+            }
             Batching::Checkpoint | Batching::Run => {}
         }
 
         if self.checker.ctx.error_count() == errors_before {
-            if self.batching != Batching::Run {
-                order_by_latest(&sink, node);
-            }
+            let unordered = self.order_changes(&sink, node);
             let retractions = self.retractions(&sink, node);
             node.retract_from(retractions);
+
+            // The fix for a key that cannot be retracted may change what the order needs.
+            let ctx = self.checker.ctx;
+            if let Some(error) = unordered.filter(|_| ctx.error_count() == errors_before) {
+                ctx.emit(error);
+            }
         }
+    }
+
+    /// The value for [`SinkNode::duplicates_from`]. `None` only if rows with the same `key` must be
+    /// duplicates that a source has delivered.
+    fn cause_of_duplicates(&self, rows: &NamedFlow, key: &[String]) -> Option<String> {
+        if let Some(operator) = &rows.flow.duplicates_from {
+            return Some(operator.clone());
+        }
+
+        let sources = 0..self.checker.endpoints.len();
+        let sources: Vec<NamedFlow> = sources.filter_map(|at| self.named_flow(at)).collect();
+        let has_value = |source: &NamedFlow, value: ValueId| {
+            source.flow.columns.iter().any(|column| column.id == value)
+        };
+
+        let mut values = BTreeSet::new();
+        for name in key {
+            // A column may be renamed, but not take the place of another one.
+            let value = rows.column(name).map(|column| column.id).filter(|value| {
+                sources.iter().any(|source| {
+                    has_value(source, *value)
+                        && source.column(name).is_none_or(|own| own.id == *value)
+                })
+            });
+            let Some(value) = value else {
+                return Some(format!("the expression for `{name}`"));
+            };
+            values.insert(value);
+        }
+
+        // A source with a key has no duplicates left, so the sink has lost what tells its rows apart.
+        let mut groups = self.complete_groups.iter();
+        let lost = groups.find(|group| {
+            let source = self.flow(group.source);
+            group.is_key
+                && !group.values.is_subset(&values)
+                && source.is_some_and(|source| values.is_subset(&ids(&source.columns)))
+        })?;
+        let source = self.view_name(lost.source);
+        Some(format!(
+            "a mismatch with the `@key` of the source `{source}`"
+        ))
     }
 
     fn sink_flow<'s>(
@@ -199,7 +272,9 @@ impl IncrementAnalysis<'_, '_, '_> {
             ctx.emit(not_incremental(sink.span.clone(), message, help));
         };
 
-        if let Some(Gap { range, reason, .. }) = sink.open_gaps(node).first() {
+        if let Some(CrossBatchOperator { range, reason, .. }) =
+            sink.unresolved_operators(node).first()
+        {
             return ctx.emit(not_incremental(ctx.span(*range), &reason.why, &reason.help));
         }
 
@@ -245,6 +320,23 @@ impl IncrementAnalysis<'_, '_, '_> {
         }
     }
 
+    /// Warns if each interval appends its whole input to the same table. A scenario that uses the
+    /// bounds in any way may intend this, for example to take dated snapshots.
+    fn check_repeated_append(&self, sink: &SinkFlow<'_>, node: &SinkNode, unit: IntervalUnit) {
+        let (location, flow) = (&node.location, &sink.rows.flow);
+        let appends_to_one_table = sink.endpoint.mode == SinkMode::Append
+            && location.format.is_table()
+            && any_interval_glob(&location.path) == location.path;
+        let depends_on_interval = flow.is_incremental()
+            || !flow.bounded.is_empty()
+            || mentions_bounds(self.checker.scenario);
+
+        if appends_to_one_table && !depends_on_interval && !sink.is_self_maintained() {
+            let warning = repeated_append(sink.span.clone(), unit.as_str());
+            self.checker.ctx.emit(warning);
+        }
+    }
+
     /// Checks a sink of a scenario with `@interval`. Each interval owns the rows that it appends, so
     /// any operator is valid, unless a later interval overwrites its results.
     fn check_interval_rows(&self, sink: &SinkFlow<'_>, node: &SinkNode, unit: IntervalUnit) {
@@ -274,13 +366,16 @@ impl IncrementAnalysis<'_, '_, '_> {
         }
 
         let key_reads = reads(&sink.key);
-        let overwritten = sink.open_gaps(node).into_iter().find(|gap| {
-            let keys = gap.grouped_by.as_ref();
-            keys.is_some_and(|keys| key_reads.is_subset(keys))
-        });
-        if let Some(gap) = overwritten.filter(|_| !sink.endpoint.per_batch) {
+        let overwritten = sink
+            .unresolved_operators(node)
+            .into_iter()
+            .find(|operator| {
+                let keys = operator.grouped_by.as_ref();
+                keys.is_some_and(|keys| key_reads.is_subset(keys))
+            });
+        if let Some(operator) = overwritten.filter(|_| !sink.endpoint.per_batch) {
             ctx.emit(not_incremental(
-                ctx.span(gap.range),
+                ctx.span(operator.range),
                 format!(
                     "the result for one {unit} would replace those of all others with the same {}",
                     quoted_list(node.mode.key())
@@ -297,31 +392,5 @@ fn route_condition(sink: &SinkTag) -> Option<&str> {
     match &sink.route {
         SinkRoute::When(sql) => Some(&sql.text),
         _ => None,
-    }
-}
-
-/// After a deduplication that keeps the latest rows, makes the sink order by the same column, so
-/// that a late row does not replace a newer one.
-fn order_by_latest(sink: &SinkFlow<'_>, node: &mut SinkNode) {
-    let mut gaps = sink.rows.flow.gaps.values();
-    let Some(latest) = gaps.find_map(|gap| sink.continues_deduplication(gap, node)) else {
-        return;
-    };
-
-    let column = node.columns.iter().find(|column| {
-        let is_ordered = column.ty.is_integer()
-            || matches!(column.ty, DataType::Date | DataType::Timestamp { .. });
-        let input = sink.rows.schema.get(&column.name);
-        let value = sink.rows.column(&column.name);
-        is_ordered
-            && column.mask.is_none()
-            && input.is_some_and(|input| !input.nullable)
-            && value.is_some_and(|value| value.id == latest)
-    });
-    if let WriteMode::Replace { order, .. } = &mut node.mode
-        && order.is_none()
-        && node.location.format.is_table()
-    {
-        *order = column.map(|column| column.name.clone());
     }
 }

@@ -152,12 +152,17 @@ impl IncrementAnalysis<'_, '_, '_> {
         } else if self.has_interval() && !endpoint.previous {
             flow.unconfined.insert(at);
         }
-        for _ in &view.cols {
+
+        let key = self.source_contract(at).and_then(Contract::primary_key);
+        for col in &view.cols {
             let id = self.next_id();
             flow.columns.push(ColumnFlow {
                 id,
                 reads: BTreeSet::from([id]),
                 varies: endpoint.previous,
+                // An update can match another row of a lookup table. A log has no updates.
+                is_mutable: !is_incremental
+                    || key.is_some_and(|key| !key.columns.contains(&col.column.name)),
                 confines: flow.unconfined.clone(),
                 ..ColumnFlow::default()
             });
@@ -210,6 +215,7 @@ impl IncrementAnalysis<'_, '_, '_> {
                 source: at,
                 values: columns.iter().map(|column| column.id).collect(),
                 is_key,
+                cursor: cursor.and_then(|name| Some(source.column(name)?.id)),
                 can_repeat: names
                     .zip(cursor)
                     .is_none_or(|(names, cursor)| !names.contains(cursor)),
@@ -231,7 +237,7 @@ impl IncrementAnalysis<'_, '_, '_> {
                 help: format!("write `stream=true` instead of `since=`, or {SPLIT_HELP}"),
             };
             self.step.range = window.range;
-            self.add_gap(&mut source.flow, reason, Remedy::None);
+            self.add_cross_batch(&mut source.flow, reason, Remedy::None);
         }
     }
 
@@ -278,7 +284,7 @@ impl IncrementAnalysis<'_, '_, '_> {
         Some(output.flow)
     }
 
-    /// A stream has no sink that could close a gap, so this reports it at once.
+    /// A stream has no sink that could make up for a cross-batch operator, so this reports it.
     fn finish_stream_step(
         &mut self,
         view: &ScenarioView,
@@ -288,11 +294,11 @@ impl IncrementAnalysis<'_, '_, '_> {
             return flow;
         };
 
-        let gap = flow.as_mut().and_then(|flow| flow.gaps.pop_first());
-        if let Some((_, gap)) = gap {
+        let operator = flow.as_mut().and_then(|flow| flow.cross_batch.pop_first());
+        if let Some((_, operator)) = operator {
             let ctx = self.checker.ctx;
-            let UnboundedReason { why, help } = gap.reason;
-            ctx.emit(unbounded_step(ctx.span(gap.range), why, help));
+            let UnboundedReason { why, help } = operator.reason;
+            ctx.emit(unbounded_step(ctx.span(operator.range), why, help));
             flow = None;
         }
 
@@ -315,7 +321,7 @@ impl IncrementAnalysis<'_, '_, '_> {
         let mut rows = self.named_flow(view)?;
         if let Some(source) = rows.flow.partner.take() {
             let reason = secondary_stream_error(self.view_name(source));
-            self.add_gap(&mut rows.flow, reason, Remedy::None);
+            self.add_cross_batch(&mut rows.flow, reason, Remedy::None);
         }
         Some(rows)
     }
@@ -536,10 +542,12 @@ impl IncrementAnalysis<'_, '_, '_> {
     /// Records the rules of a contract that can quarantine a row by its values, unless a source has
     /// checked the same values against the same contract.
     pub(super) fn add_contract_rules(&mut self, rows: &mut NamedFlow, contract: &Contract) {
-        let names = contract.fields.iter().map(|field| &field.name);
-        let Some(columns) = rows.columns(names) else {
-            return;
-        };
+        // The rows of a history do not have the end of their versions yet.
+        let (fields, columns): (Vec<_>, Vec<ColumnFlow>) = contract
+            .fields
+            .iter()
+            .filter_map(|field| Some((field, rows.column(&field.name)?.clone())))
+            .unzip();
         let is_checked = rows.flow.increments.iter().any(|source| {
             let original = self.flow(*source).map(|flow| &flow.columns);
             self.source_contract(*source) == Some(contract)
@@ -556,7 +564,7 @@ impl IncrementAnalysis<'_, '_, '_> {
             unique.any(|columns| Some(columns) != key && columns.contains(name))
                 || references.any(|reference| reference.column == *name)
         };
-        let values: Vec<ColumnFlow> = std::iter::zip(&contract.fields, columns)
+        let values: Vec<ColumnFlow> = std::iter::zip(fields, columns)
             .filter(|(field, _)| {
                 let rules = enforced_rules(contract, field);
                 let column = rows.schema.get(&field.name);

@@ -638,15 +638,19 @@ impl EndpointArguments<'_, '_> {
             ("by", &[SinkMode::Replace], "`mode=replace`"),
             (
                 "retract",
-                &[SinkMode::Merge, SinkMode::Replace],
-                "`mode=merge` or `mode=replace`",
+                &[SinkMode::Merge, SinkMode::History, SinkMode::Replace],
+                "`mode=merge`, `mode=history` or `mode=replace`",
             ),
             ("allow_overlap", &[SinkMode::Replace], "`mode=replace`"),
-            ("allow_new_writer", &[SinkMode::Append], "`mode=append`"),
+            (
+                "allow_new_writer",
+                &[SinkMode::Append, SinkMode::Replace],
+                "`mode=append` or `mode=replace`",
+            ),
             (
                 "allow_late",
-                &[SinkMode::Merge, SinkMode::History],
-                "`mode=merge` or `mode=history`",
+                &[SinkMode::Merge, SinkMode::History, SinkMode::Replace],
+                "`mode=merge`, `mode=history` or `mode=replace`",
             ),
             (
                 "deletion_vectors",

@@ -210,9 +210,17 @@ impl PlanLineage {
 
     fn trace_unnest(&mut self, unnest: &Unnest) -> Vec<PlanColumn> {
         let input = self.trace_plan(&unnest.input);
+        let lists: ColumnSet = unnest
+            .exec_columns
+            .iter()
+            .filter_map(|column| unnest.input.schema().maybe_index_of_column(column))
+            .collect();
+
         let column = |index: &usize| {
+            // The other columns only repeat their values.
+            let repeated = input.get(*index).filter(|_| !lists.contains(index));
             let mut column = PlanColumn {
-                nullable: true,
+                nullable: repeated.is_none_or(|column| column.nullable),
                 ..PlanColumn::default()
             };
             match input.get(*index) {
@@ -222,11 +230,7 @@ impl PlanLineage {
             column
         };
         let columns: Vec<PlanColumn> = unnest.dependency_indices.iter().map(column).collect();
-        let lists = unnest
-            .exec_columns
-            .iter()
-            .filter_map(|column| unnest.input.schema().maybe_index_of_column(column));
-        self.add_row_influences(lists.filter_map(|index| input.get(index)));
+        self.add_row_influences(lists.iter().filter_map(|index| input.get(*index)));
         columns
     }
 

@@ -339,6 +339,29 @@ fn a_reader_with_a_pattern_does_not_overtake_its_writer() {
 }
 
 #[test]
+fn a_reader_with_a_pattern_defers_a_day_that_its_writer_has_not_loaded() {
+    let zone = "America/New_York";
+    let mut replay = Replay::new(
+        at("2026-01-05T12"),
+        &[
+            ("reader", cron("0 6 * * *", "UTC"), "day", &["writer"]),
+            (
+                "writer",
+                cron("0 6 * * *", zone),
+                "day America/New_York",
+                &[],
+            ),
+        ],
+    );
+
+    assert_eq!(replay.tick(at("2026-01-06T06")), "reader 2026-01-04");
+    replay.publish("reader");
+    assert_eq!(replay.tick(at("2026-01-06T11")), "writer 2026-01-05");
+    replay.publish("writer");
+    assert_eq!(replay.tick(at("2026-01-07T06")), "reader 2026-01-05");
+}
+
+#[test]
 fn cancelling_loses_no_interval() {
     let mut replay = Replay::new(
         at("2026-01-05"),

@@ -214,3 +214,30 @@ fn a_day_follows_when_all_writers_have_completed_it() {
     );
     assert!(replay.active[0].force);
 }
+
+#[test]
+fn a_restored_cluster_runs_its_readers_without_forcing_them() {
+    let scenarios: [Scenario<'_>; 3] = [
+        ("load", cron("0 6 * * *", "UTC"), "day", &[]),
+        ("days", after_inputs(), "day", &["load"]),
+        ("sum", after_inputs(), "", &["days"]),
+    ];
+    let mut replay = Replay::new(at("2026-01-05T12"), &scenarios);
+
+    let now = at("2026-01-06T12");
+    for name in ["days", "sum"] {
+        let state = replay.states.get_mut(name).unwrap();
+        state.assume_published(&replay.deployment.scenarios[name], now);
+    }
+
+    // The run finds that its day is already loaded, and publishes nothing.
+    assert_eq!(replay.tick(now), "load 2026-01-05");
+    replay.end("load", run::State::Succeeded, "");
+    assert_eq!(replay.tick(now + MINUTE), "days, days 2026-01-05");
+    assert!(replay.active.iter().all(|run| !run.force));
+
+    assert_eq!(
+        ["days", "days"].map(|name| replay.publish(name)),
+        ["", "sum"]
+    );
+}

@@ -1,195 +1,310 @@
-//! The workspace of a history: its sources, its scenario, and the runs of `runi run`.
+//! The workspace of a history, and the commands of Runi that run in it.
 
-use super::model::Day;
-use super::steps::{
-    Command, Crash, DAYS, MIN_AMOUNT, Mask, Mode, Settings, Source, Storage, Version, Workload,
-};
+use super::crash::with_crash;
+use super::report::{Failure, Report, Run};
+use super::scenarios::{self, READER, SINKS, UPSTREAM, writer_slug};
+use super::sources::{Sources, cells};
+use super::steps::{Command, Crash, DAYS, Edit, Foreign, Settings, Version, date};
 use super::target::Target;
+use super::workload::{Mode, Source, Storage, Workload};
 use crate::run::support::Fixture;
 use runi_connectors::delta::MaintenanceTask;
 use runi_connectors::{ConnectorSettings, DatabaseLogin, all_connectors};
-use runi_engine::run::{MaskingMode, RunOptions, mask_stored_rows};
-use runi_engine::runner::{BackfillNotice, IntervalRange, Runner, RunnerEvent, RunnerRequest};
-use runi_io::StorageError;
-use runi_io::connector::Connectors;
-use runi_io::dataset::Resolution;
-use runi_io::secret::{GivenSecret, SecretOrigin};
-use runi_io::sink::{
-    CommitOutcome, DynSink, PreparedCommit, SinkSpec, SinkWriter, TransactionalSink,
+use runi_engine::EngineError;
+use runi_engine::replay::{PendingRecord, QuarantineReplay};
+use runi_engine::run::{MaskingMode, RunOptions, RunOutcome, mask_stored_rows};
+use runi_engine::runner::{
+    BackfillError, BackfillNotice, IntervalRange, Runner, RunnerEvent, RunnerRequest,
 };
+use runi_io::connector::Connectors;
+use runi_io::secret::{GivenSecret, SecretOrigin};
 use runi_model::interval::Interval;
 use runi_model::ir::Pipeline;
-use runi_model::record::{RowChanges, RunStatus};
+use runi_model::record::RunStatus;
+use std::cell::OnceCell;
+use std::collections::HashMap;
 use std::sync::Arc;
 use zeroize::Zeroizing;
 
-const HEADER: &str = "id,revision,day,amount,email\n";
-
-/// What one command has done.
-#[derive(Debug, Default)]
-pub(super) struct Report {
-    /// The runs that have succeeded, in order.
-    pub(super) loaded: Vec<Day>,
-    /// The total of these runs.
-    pub(super) changes: RowChanges,
-    pub(super) notices: Vec<String>,
-    pub(super) names_older_days: bool,
-    /// The run that has ended the command.
-    pub(super) failure: Option<Failure>,
-}
-
-#[derive(Debug)]
-pub(super) struct Failure {
-    pub(super) day: Day,
-    pub(super) code: &'static str,
-    pub(super) message: String,
-}
-
 pub(super) struct Workspace {
-    pub(super) fixture: Fixture,
-    pub(super) target: Target,
+    fixture: Fixture,
     workload: Workload,
     settings: Settings,
-    pipelines: Vec<Pipeline>,
+    sources: Sources,
+    tables: Vec<Target>,
+    /// The table of the downstream scenario.
+    summary: Target,
+    /// Compiled by the first command after an edit.
+    pipelines: OnceCell<Vec<Pipeline>>,
 }
 
 impl Workspace {
     /// A workspace with empty sources.
-    pub(super) fn new(storage: Storage, workload: Workload) -> Self {
-        let mut workspace = Self {
-            fixture: Fixture::new(&[]),
-            target: Target::new(storage, workload),
-            workload,
-            settings: Settings::default(),
-            pipelines: Vec::new(),
+    pub(super) fn new(workload: Workload) -> Self {
+        let columns: &'static [&'static str] = match workload.mode {
+            Mode::History => &["id", "valid_from", "valid_to", "amount", "email"],
+            _ => &["id", "revision", "amount", "email"],
         };
+        let storages = workload.tables().into_iter();
+        let tables: Vec<Target> = storages.map(|it| Target::new(it, columns)).collect();
 
-        let fixture = &workspace.fixture;
-        if let Some(url) = workspace.target.server_url() {
+        let fixture = Fixture::new(&[]);
+        if let Some(url) = tables[0].server_url() {
             let manifest = fixture.text("Runi.toml");
             let connection = format!("[env.dev.connections.shop]\nurl = \"{url}\"\n");
             fixture.write("Runi.toml", format!("{manifest}\n{connection}"));
         }
-        match workload.source {
-            Source::Cursor => workspace.change_source_table(
-                "create table items (id integer primary key, revision integer not null, \
-                 day text not null, amount integer not null, email text not null)",
-            ),
-            Source::NewFiles => fixture.write("in/0.csv", HEADER),
-            Source::Days | Source::Snapshot => {
-                for day in 1..=DAYS {
-                    fixture.write(&format!("in/{}.csv", date(day)), HEADER);
-                }
-            }
-        }
 
-        workspace.edit(Settings::default());
-        workspace
-    }
-
-    pub(super) fn rows(&self) -> Vec<String> {
-        self.target.rows(&self.fixture)
-    }
-
-    /// Commits a version to the source, which then has the `current` ones.
-    pub(super) fn commit(&self, version: Version, current: &[Version]) {
-        match self.workload.source {
-            Source::Cursor => {
-                let values = csv_line(version).trim_end().replace(',', "', '");
-                self.change_source_table(&format!("replace into items values ('{values}')"));
-            }
-            Source::NewFiles => {
-                let path = format!("in/{:05}.csv", version.revision);
-                let line = csv_line(version);
-                self.fixture.write(&path, format!("{HEADER}{line}"));
-            }
-            Source::Days | Source::Snapshot => {
-                let path = format!("in/{}.csv", date(version.day()));
-                let of_day = current.iter().filter(|row| row.day() == version.day());
-                let lines: String = of_day.copied().map(csv_line).collect();
-                self.fixture.write(&path, format!("{HEADER}{lines}"));
-            }
+        Self {
+            sources: Sources::new(&fixture, workload),
+            fixture,
+            workload,
+            settings: Settings::default(),
+            tables,
+            summary: Target::new(Storage::Delta, &["id", "revision"]),
+            pipelines: OnceCell::new(),
         }
     }
 
-    fn change_source_table(&self, statement: &str) {
-        let database = rusqlite::Connection::open(self.fixture.path("source.db")).unwrap();
-        database.execute_batch(statement).unwrap();
+    /// The rows of each table.
+    pub(super) fn rows(&self) -> Vec<Vec<String>> {
+        let tables = self.tables.iter();
+        tables.map(|table| table.rows(&self.fixture)).collect()
     }
 
-    /// Writes and compiles the scenario and its contracts.
-    pub(super) fn edit(&mut self, settings: Settings) {
-        self.settings = settings;
-        self.fixture
-            .write("contracts/item.contract", self.contracts());
-        self.fixture.write("features/load.dsl", self.feature());
-        self.pipelines = self.fixture.pipelines();
+    pub(super) fn summary_rows(&self) -> Vec<String> {
+        self.summary.rows(&self.fixture)
     }
 
-    fn contracts(&self) -> String {
-        let code = self.settings.code;
-        let key = if code.has_wide_key { "id, day" } else { "id" };
-        let ty = if code.has_wide_type { "int64" } else { "int32" };
-        let (label, mask) = match code.mask {
-            Mask::None => ("", ""),
-            Mask::Hash => (" @pii(email)", " @mask(hash)"),
-            Mask::Redact => (" @pii(email)", " @mask(redact)"),
+    pub(super) fn has_table(&self, table: usize) -> bool {
+        self.tables[table].exists(&self.fixture)
+    }
+
+    pub(super) fn write(&mut self, version: Version, is_valid: bool) {
+        self.sources.write(&self.fixture, version, is_valid);
+    }
+
+    pub(super) fn touch(&mut self) {
+        self.sources.touch(&self.fixture);
+    }
+
+    pub(super) fn edit(&mut self, edit: Edit) {
+        self.settings.apply(edit);
+        if !matches!(edit, Edit::ToggleMaskKey | Edit::RenameWorkspace) {
+            self.pipelines = OnceCell::new();
+        }
+    }
+
+    pub(super) fn change_table(&mut self, table: usize, foreign: Foreign) {
+        self.tables[table].apply(&self.fixture, foreign);
+        if foreign == Foreign::Rename {
+            self.pipelines = OnceCell::new();
+        }
+    }
+
+    pub(super) fn delete_local_state(&self) {
+        if self.fixture.exists(".runi") {
+            std::fs::remove_dir_all(self.fixture.path(".runi")).unwrap();
+        }
+    }
+
+    /// Completes the commits of crashed runs, as each command does first. Returns the problems that
+    /// it reports. A commit that cannot be completed is given up.
+    pub(super) fn recover(&self) -> Vec<String> {
+        let swept = runi_io::commit::sweep(self.fixture.root(), &self.connectors()).unwrap();
+        let conflicts = swept.commits.conflicts.iter();
+        let mut problems: Vec<String> = conflicts.map(|found| format!("{found:?}")).collect();
+
+        for commit in swept.commits.unfinished {
+            std::fs::remove_file(self.fixture.root().join(&commit.journal)).unwrap();
+            problems.push(commit.message);
+        }
+        problems
+    }
+
+    /// `runi table widen`, for the Delta table.
+    pub(super) fn widen(&self) {
+        let storages = self.workload.tables();
+        let table = storages.iter().position(|it| *it == Storage::Delta);
+        let directory = self.tables[table.unwrap()].directory();
+
+        let binding = self.writer(0).sinks[0].contract.as_ref().unwrap();
+        let task = MaintenanceTask::Widen(&binding.contract);
+        self.fixture.maintain(&directory, task);
+    }
+
+    /// `runi table mask`.
+    pub(super) fn mask_rows(&self, writer: usize) -> Result<(), EngineError> {
+        let options = self.options(Command::default(), None);
+        mask_stored_rows(self.writer(writer), &options, MaskingMode::Apply).map(drop)
+    }
+
+    /// `runi replay --from`, with the correct cells of one row.
+    pub(super) fn replay(&self, version: Version) -> Report {
+        let options = self.options(Command::default(), None);
+        let replay = QuarantineReplay::open(self.writer(0), &options).unwrap();
+
+        let id = ("id".to_owned(), Some(version.id.to_string()));
+        let correct = |pending: &PendingRecord| {
+            let cells = cells(version).into_iter();
+            let record = cells.map(|(name, value)| (name.to_owned(), Some(value)));
+            (pending.id.clone(), record.collect::<Vec<_>>())
+        };
+        let records = replay.pending.iter().filter(|it| it.record.contains(&id));
+        let corrections: HashMap<_, _> = records.map(correct).collect();
+
+        let mut report = Report::default();
+        self.add_runs(&mut report, replay.run(&corrections).unwrap().runs);
+        report
+    }
+
+    /// Runs the writers, after their upstream scenario.
+    pub(super) fn run(&self, command: Command, crash: Option<Crash>) -> Report {
+        if self.workload.source == Source::Upstream {
+            let report = self.run_scenarios(&[UPSTREAM], Command::default(), None);
+            assert!(report.failure.is_none(), "{report:?}");
+        }
+
+        let writers = self.workload.selected(command).into_iter();
+        let slugs: Vec<&str> = writers.map(|writer| self.slug(writer)).collect();
+        self.run_scenarios(&slugs, command, crash)
+    }
+
+    /// Runs a command while the file that has `version` is archived.
+    pub(super) fn run_without_file(&self, command: Command, version: Version) -> Report {
+        let file = self.fixture.path(&self.sources.path_of(version).unwrap());
+        let archive = self.fixture.path("archived.csv");
+
+        std::fs::rename(&file, &archive).unwrap();
+        let report = self.run(command, None);
+        std::fs::rename(&archive, &file).unwrap();
+        report
+    }
+
+    pub(super) fn run_reader(&self, command: Command) -> Report {
+        self.run_scenarios(&[READER], command, None)
+    }
+
+    fn run_scenarios(&self, slugs: &[&str], command: Command, crash: Option<Crash>) -> Report {
+        let pipelines: Vec<Pipeline> = slugs
+            .iter()
+            .map(|slug| self.pipeline(slug).clone())
+            .collect();
+        let options = self.options(command, crash);
+        let request = RunnerRequest {
+            range: IntervalRange {
+                start: command.range.map(|(first, _)| interval(first)),
+                end: command.range.map(|(_, last)| interval(last)),
+            },
+            now: interval(DAYS + 1).start() + 3600,
+            ..RunnerRequest::default()
         };
 
-        let source_key = match (self.workload.source, self.workload.mode) {
-            (Source::NewFiles, Mode::Merge) => {
-                format!("  @key({key}, duplicates=keep_last, order=revision)\n")
+        let mut report = Report::default();
+        let runner = match Runner::new(&pipelines, &options, &request) {
+            Ok(runner) => runner,
+            Err(error) => {
+                let (code, message) = match error {
+                    BackfillError::UnknownIntervals { .. } => {
+                        ("", format!("{error}; add `--start`"))
+                    }
+                    BackfillError::Engine(error) => (error.code(), error.to_string()),
+                    _ => panic!("{error}"),
+                };
+                let run = self.run_of(slugs[0], None);
+                report.failure = Some(Failure { run, code, message });
+                return report;
             }
-            (Source::Cursor, _) | (_, Mode::Merge) => format!("  @key({key})\n"),
-            _ => String::new(),
-        };
-        let sink_key = match self.workload.mode {
-            Mode::Merge => format!("  @key({key})\n"),
-            _ => String::new(),
         };
 
-        let fields = format!(
-            "  id int64 @required\n  revision int64 @required\n  day date @required\n  \
-             amount {ty} @required\n  email string @required{label}"
-        );
-        format!(
-            "Contract: Item\n{source_key}{fields}\n\nContract: Stored\n{sink_key}{fields}{mask}\n"
-        )
+        let summary = runner.run(&mut |event| {
+            if let RunnerEvent::Notice {
+                pipeline,
+                notice: BackfillNotice::OlderCode { .. } | BackfillNotice::Gaps(_),
+            } = event
+            {
+                let writer = self.run_of(&pipeline.slug, None).writer;
+                report.names_remaining_days.push(writer);
+            }
+        });
+
+        for fresh in summary.fresh {
+            if fresh.intervals.is_empty() {
+                report.fresh.push(self.run_of(&fresh.slug, None));
+            }
+            for interval in fresh.intervals {
+                let run = self.run_of(&fresh.slug, Some(interval.to_string()));
+                report.fresh.push(run);
+            }
+        }
+        self.add_runs(&mut report, summary.runs);
+        report
     }
 
-    fn feature(&self) -> String {
-        let source = match self.workload.source {
-            Source::Cursor => r#"type=sqlite, path="source.db", table=items, since=revision"#,
-            Source::NewFiles => r#"type=csv, path="in/*.csv", since=last"#,
-            Source::Days => r#"type=csv, path="in/${start}.csv""#,
-            Source::Snapshot => r#"type=csv, path="in/*.csv""#,
-        };
-        let mut lines = vec![format!("@source({source}, contract=Item) as src")];
+    fn add_runs(&self, report: &mut Report, outcomes: Vec<RunOutcome>) {
+        for outcome in outcomes {
+            assert!(outcome.log_error.is_none(), "{:?}", outcome.log_error);
+            let record = outcome.record;
+            let run = Run {
+                notices: record.notices.clone(),
+                ..self.run_of(&record.slug, record.interval.clone())
+            };
 
-        if self.workload.source == Source::Days {
-            lines.push("@interval(day)".to_owned());
-        }
-        if self.settings.code.has_filter {
-            lines.push("@step(name=Large)".to_owned());
-            lines.push(format!("  @do keep where amount >= {MIN_AMOUNT}"));
-        }
+            if let Some(error) = outcome.error {
+                let (code, message) = (error.code(), error.to_string());
+                report.failure = Some(Failure { run, code, message });
+                continue;
+            }
 
-        let mut sink = self.target.sink_arguments();
-        if self.settings.allows_empty {
-            sink += ", allow_empty=true";
+            assert_eq!(record.status, RunStatus::Succeeded);
+            for (total, sink) in report.changes.iter_mut().zip(SINKS) {
+                let changes = record.changes.get(sink).copied().unwrap_or_default();
+                total.inserted += changes.inserted;
+                total.updated += changes.updated;
+                total.deleted += changes.deleted;
+            }
+            report.loaded.push(run);
         }
-        lines.push(format!("@sink({sink}, name=dst, contract=Stored)"));
+    }
 
-        format!(
-            "Feature: Load\n\nScenario: Load\n  {}\n",
-            lines.join("\n  ")
-        )
+    /// Scenarios that are not writers count as the first one.
+    fn run_of(&self, slug: &str, interval: Option<String>) -> Run {
+        Run {
+            writer: usize::from(slug == self.slug(1)),
+            day: (1..=DAYS).find(|day| interval == Some(date(*day))),
+            notices: Vec::new(),
+        }
+    }
+
+    fn slug(&self, writer: usize) -> &'static str {
+        writer_slug(writer, self.settings.names)
+    }
+
+    fn writer(&self, writer: usize) -> &Pipeline {
+        self.pipeline(self.slug(writer))
+    }
+
+    fn pipeline(&self, slug: &str) -> &Pipeline {
+        let mut pipelines = self.pipelines().iter();
+        pipelines.find(|pipeline| pipeline.slug == slug).unwrap()
+    }
+
+    fn pipelines(&self) -> &[Pipeline] {
+        self.pipelines.get_or_init(|| {
+            let (workload, settings) = (self.workload, self.settings);
+            let contracts = scenarios::contracts(workload, settings.code);
+            let feature = scenarios::feature(workload, settings, &self.tables, &self.summary);
+
+            self.fixture.write("contracts/item.contract", contracts);
+            self.fixture.write("features/load.dsl", feature);
+            self.fixture.pipelines()
+        })
     }
 
     /// New connectors, which share no cache or connection with those of earlier commands.
     fn connectors(&self) -> Connectors {
         let mut settings = ConnectorSettings::new(self.fixture.root().to_owned());
-        if let Some(url) = self.target.server_url() {
+        if let Some(url) = self.tables[0].server_url() {
             let login = DatabaseLogin {
                 url,
                 password: None,
@@ -199,144 +314,32 @@ impl Workspace {
         all_connectors(&settings)
     }
 
-    /// Completes the commits of crashed runs, as each command does first.
-    pub(super) fn recover(&self) {
-        let swept = runi_io::commit::sweep(self.fixture.root(), &self.connectors()).unwrap();
-        let commits = swept.commits;
-        assert!(
-            commits.conflicts.is_empty() && commits.unfinished.is_empty(),
-            "{commits:?}"
-        );
-    }
-
-    pub(super) fn widen(&self) {
-        let binding = self.pipelines[0].sinks[0].contract.as_ref().unwrap();
-        let task = MaintenanceTask::Widen(&binding.contract);
-        self.fixture.maintain(&self.target.directory(), task);
-    }
-
-    pub(super) fn mask_rows(&self) {
-        let options = self.options(Command::Run, None);
-        mask_stored_rows(&self.pipelines[0], &options, MaskingMode::Apply).unwrap();
-    }
-
-    pub(super) fn run(&self, command: Command, crash: Option<Crash>) -> Report {
-        let options = self.options(command, crash);
-        let request = RunnerRequest {
-            range: match command {
-                Command::Backfill { first, last, .. } => IntervalRange {
-                    start: Some(interval(first)),
-                    end: Some(interval(last)),
-                },
-                _ => IntervalRange::default(),
-            },
-            now: interval(DAYS + 1).start() + 3600,
-            ..RunnerRequest::default()
-        };
-
-        let mut report = Report::default();
-        let runner = Runner::new(&self.pipelines, &options, &request).unwrap();
-        let summary = runner.run(&mut |event| {
-            if let RunnerEvent::Notice { notice, .. } = event {
-                report.names_older_days |= matches!(notice, BackfillNotice::OlderCode { .. });
-            }
-        });
-
-        for outcome in summary.runs {
-            assert!(outcome.log_error.is_none(), "{:?}", outcome.log_error);
-            let record = outcome.record;
-            let interval = record.interval.as_ref();
-            let day = (1..=DAYS).find(|day| interval == Some(&date(*day)));
-            report.notices.extend(record.notices);
-
-            if let Some(error) = outcome.error {
-                report.failure = Some(Failure {
-                    day,
-                    code: error.code(),
-                    message: error.to_string(),
-                });
-                continue;
-            }
-
-            assert_eq!(record.status, RunStatus::Succeeded);
-            let changes = record.changes.get("dst").copied().unwrap_or_default();
-            report.changes.inserted += changes.inserted;
-            report.changes.updated += changes.updated;
-            report.changes.deleted += changes.deleted;
-            report.loaded.push(day);
-        }
-        report
-    }
-
     fn options(&self, command: Command, crash: Option<Crash>) -> RunOptions {
-        let mut connectors = self.connectors();
-        if let Some(crash) = crash {
-            connectors = connectors.map_sinks(|inner| Arc::new(CrashingSink { inner, crash }));
-        }
+        let connectors = match crash {
+            Some(crash) => with_crash(self.connectors(), crash),
+            None => self.connectors(),
+        };
+        let is_renamed = self.settings.names.is_workspace_renamed;
+        let project = if is_renamed { "renamed" } else { "test" };
 
         let key = Zeroizing::new(self.settings.mask_key_bytes().to_vec());
         let key = SecretOrigin::Given(GivenSecret::new(key));
-        let references = self.pipelines[0].secrets();
+        let references = self.pipelines().iter().flat_map(Pipeline::secrets);
+        let secrets = references.map(|reference| (reference.clone(), key.clone()));
+        let slugs = self.pipelines().iter().map(|it| it.slug.clone());
 
-        RunOptions {
-            force: match command {
-                Command::Backfill { is_forced, .. } => is_forced,
-                _ => command == Command::Force,
-            },
-            resolution: match command {
-                Command::FullRefresh => Resolution::FullRefresh,
-                Command::Adopt => Resolution::Adopt,
-                _ => Resolution::Strict,
-            },
-            secrets: references
-                .map(|reference| (reference.clone(), key.clone()))
-                .collect(),
-            ..RunOptions::new(self.fixture.root(), "test", connectors)
-        }
+        let mut options = RunOptions {
+            force: command.is_forced,
+            resolution: command.resolution,
+            secrets: secrets.collect(),
+            scenarios: Some(Arc::new(slugs.collect())),
+            ..RunOptions::new(self.fixture.root(), project, connectors)
+        };
+        options.stream.accepts_gaps = command.accepts_gaps;
+        options
     }
-}
-
-fn date(day: i64) -> String {
-    format!("2026-01-{day:02}")
 }
 
 fn interval(day: i64) -> Interval {
     date(day).parse().unwrap()
-}
-
-fn csv_line(version: Version) -> String {
-    let Version {
-        id,
-        revision,
-        amount,
-    } = version;
-    let (day, email) = (date(version.day()), version.email());
-    format!("{id},{revision},{day},{amount},{email}\n")
-}
-
-/// Fails in phase two, which leaves the journal and the staged files behind, as a kill does.
-#[derive(Debug)]
-struct CrashingSink {
-    inner: Arc<DynSink>,
-    crash: Crash,
-}
-
-impl TransactionalSink for CrashingSink {
-    type Prepared = PreparedCommit;
-
-    fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn SinkWriter>, StorageError> {
-        self.inner.begin(spec)
-    }
-
-    fn commit(&self, prepared: Vec<PreparedCommit>) -> Vec<Result<CommitOutcome, StorageError>> {
-        let outputs = prepared.len();
-        if self.crash.is_after_commit {
-            for result in self.inner.commit(prepared) {
-                result.unwrap();
-            }
-        }
-
-        let error = || StorageError::io("write", "target")(std::io::Error::other("crashed"));
-        (0..outputs).map(|_| Err(error())).collect()
-    }
 }

@@ -61,6 +61,11 @@ impl<'a> RunRequest<'a> {
         self
     }
 
+    pub(crate) fn adopt(mut self) -> Self {
+        self.resolution = Resolution::Adopt;
+        self
+    }
+
     pub(crate) fn accept_gaps(mut self) -> Self {
         self.stream.accepts_gaps = true;
         self

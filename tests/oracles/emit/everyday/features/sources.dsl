@@ -11,6 +11,16 @@ Scenario: Parquet
 Scenario: Merge
   @source(type=csv, path="data/stock.csv", contract=Stock) as changes
   @sink(type=delta, path="out/merged", contract=Stock, mode=merge)
+  @step(name=Dated)
+    @do   valid_from = make_date(2026, 1, cast(amount as int32))
+    @then valid_from is not null
+  @step(name=Low)
+    @do   keep where amount < 6
+  @sink(type=delta, path="out/low", contract=Stock, mode=merge, name=low)
+  @sink(type=delta, path="out/low-versions", mode=history, key=item, name=low_versions)
+  @step(name=Flagged)
+    @do   label = nullif(item, 'nut')
+  @sink(type=delta, path="out/labeled", contract=Label, mode=merge, delete="label is null", name=labeled)
 
 Scenario: Sums
   @source(type=csv, path="data/stock.csv", contract=Stock) as changes

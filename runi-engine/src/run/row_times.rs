@@ -1,0 +1,189 @@
+//! Measures which times the rows of a load have, so that the intervals that read them become stale.
+
+use arrow::array::{Array, AsArray, RecordBatch};
+use arrow::compute::{cast, max, min};
+use arrow::datatypes::{DataType, Int64Type, TimeUnit};
+use runi_io::StorageError;
+use runi_io::dataset::{RowTimes, calendar_of};
+use runi_io::sink::{
+    BatchIdentity, BoxedStagedOutput, OutputSummary, PreparedCommit, SinkSpec, SinkWriter,
+    StagedOutput,
+};
+use runi_model::interval::Period;
+use runi_model::ir::{RowRoute, SinkColumn, SinkNode, VALID_FROM, VALID_TO, WriteMode};
+use runi_model::record::RowChanges;
+
+const HOUR: i64 = 3_600;
+const DAY: i64 = 86_400;
+
+/// Makes `output` commit the [`RowTimes`] of its rows, unless each load overwrites all of them.
+pub(super) fn wrap(
+    sink: &SinkNode,
+    spec: &SinkSpec<'_>,
+    output: Box<dyn SinkWriter>,
+) -> Box<dyn SinkWriter> {
+    let dataset = &spec.dataset;
+    let has_several_loads = dataset.interval.is_some() || dataset.mode.is_incremental();
+    if !has_several_loads || dataset.is_anonymous() || sink.route == RowRoute::Invalid {
+        return output;
+    }
+
+    let measure = |column: &SinkColumn| {
+        let zone = calendar_of(&column.ty, dataset.zone)?;
+        Some(ColumnTimes {
+            name: column.name.clone(),
+            interval: dataset.interval.map(|interval| interval.period(zone)),
+            ranges: [None; 3],
+        })
+    };
+    let columns = sink
+        .columns
+        .iter()
+        .filter(|column| is_measured(sink, column) && spec.schema.index_of(&column.name).is_ok())
+        .filter_map(measure)
+        .collect();
+    Box::new(TimesWriter { output, columns })
+}
+
+/// The state holds no sensitive value, and the validity of a version is only known in the table.
+fn is_measured(sink: &SinkNode, column: &SinkColumn) -> bool {
+    let is_validity = matches!(sink.mode, WriteMode::History { .. })
+        && [VALID_FROM, VALID_TO].contains(&column.name.as_str());
+
+    !is_validity
+        && column.category.is_none()
+        && column.mask.is_none()
+        && sink.stored_labels(column).is_empty()
+}
+
+/// Where a value is, relative to the interval of its load.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Position {
+    Before,
+    Within,
+    After,
+}
+
+#[derive(Debug)]
+struct ColumnTimes {
+    name: String,
+    /// The period of the load's interval, in the calendar of this column.
+    interval: Option<Period>,
+    /// The hull of the values at each [`Position`].
+    ranges: [Option<Period>; 3],
+}
+
+impl ColumnTimes {
+    /// Returns `None` if the values are not times.
+    fn add_values(&mut self, values: &dyn Array) -> Option<()> {
+        let (multiplier, divisor): (i64, i64) = match values.data_type() {
+            DataType::Date32 => (DAY, 1),
+            DataType::Timestamp(TimeUnit::Second, _) => (1, 1),
+            DataType::Timestamp(TimeUnit::Millisecond, _) | DataType::Date64 => (1, 1_000),
+            DataType::Timestamp(TimeUnit::Microsecond, _) => (1, 1_000_000),
+            DataType::Timestamp(TimeUnit::Nanosecond, _) => (1, 1_000_000_000),
+            _ => return None,
+        };
+        let seconds = |value: i64| value.saturating_mul(multiplier).div_euclid(divisor);
+        let values = cast(values, &DataType::Int64).ok()?;
+        let values = values.as_primitive_opt::<Int64Type>()?;
+
+        match min(values).map(seconds).zip(max(values).map(seconds)) {
+            Some((first, last)) if self.position(first) == self.position(last) => {
+                self.add(first);
+                self.add(last);
+            }
+            _ => {
+                for value in values.iter().flatten() {
+                    self.add(seconds(value));
+                }
+            }
+        }
+        Some(())
+    }
+
+    fn position(&self, time: i64) -> Position {
+        match self.interval {
+            Some(interval) if time >= interval.end => Position::After,
+            Some(interval) if time >= interval.start => Position::Within,
+            _ => Position::Before,
+        }
+    }
+
+    fn add(&mut self, time: i64) {
+        // A stream commits every second. With whole days, its state grows by one period a day.
+        let precision = if self.interval.is_some() { HOUR } else { DAY };
+        let start = time.saturating_sub(time.rem_euclid(precision));
+        let period = Period {
+            start,
+            end: start.saturating_add(precision),
+        };
+
+        let range = &mut self.ranges[self.position(time) as usize];
+        *range = Some(range.map_or(period, |range| range.hull(period)));
+    }
+
+    /// No interval accounts for the rows of an ad hoc load, not even for those within its own.
+    fn periods(&self, is_ad_hoc: bool) -> Vec<Period> {
+        let [before, within, after] = self.ranges;
+        let periods = [before, within.filter(|_| is_ad_hoc), after];
+        periods.into_iter().flatten().collect()
+    }
+}
+
+#[derive(Debug)]
+struct TimesWriter {
+    output: Box<dyn SinkWriter>,
+    columns: Vec<ColumnTimes>,
+}
+
+impl SinkWriter for TimesWriter {
+    fn write(&mut self, batch: &RecordBatch) -> Result<(), StorageError> {
+        self.columns.retain_mut(|column| {
+            let values = batch.column_by_name(&column.name);
+            values.is_some_and(|values| column.add_values(values.as_ref()).is_some())
+        });
+        self.output.write(batch)
+    }
+
+    fn finish(self: Box<Self>) -> Result<BoxedStagedOutput, StorageError> {
+        let Self { output, columns } = *self;
+        Ok(Box::new(TimesOutput {
+            output: output.finish()?,
+            columns,
+        }))
+    }
+}
+
+#[derive(Debug)]
+struct TimesOutput {
+    output: BoxedStagedOutput,
+    columns: Vec<ColumnTimes>,
+}
+
+impl StagedOutput for TimesOutput {
+    fn summary(&self) -> OutputSummary {
+        self.output.summary()
+    }
+
+    fn prepare(&mut self, batch: &BatchIdentity) -> Result<PreparedCommit, StorageError> {
+        let times = self
+            .columns
+            .iter()
+            .map(|column| (column.name.clone(), column.periods(batch.is_ad_hoc)))
+            .collect();
+
+        self.output.prepare(&BatchIdentity {
+            times: Some(RowTimes(times)),
+            ..batch.clone()
+        })
+    }
+
+    fn changes(&self) -> RowChanges {
+        self.output.changes()
+    }
+
+    fn keep(&mut self, is_needed: bool) {
+        self.output.keep(is_needed);
+    }
+}

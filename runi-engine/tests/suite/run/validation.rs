@@ -1,0 +1,191 @@
+//! A reader skips the rules that a validation record proves, and has the same result as without it.
+
+use super::support::Fixture;
+use runi_connectors::delta::MaintenanceTask;
+use runi_connectors::file_connectors;
+use runi_engine::run::{RunOptions, run};
+use runi_io::dataset::{DatasetState, Fingerprint, Resolution};
+use runi_io::secret::SecretOrigin;
+use runi_model::record::{RunRecord, RunStatus};
+
+const DELTA: &str = r#"type=delta, path="stored""#;
+const PARQUET: &str = r#"type=parquet, path="stored.parquet""#;
+const STATE: &str = "_runi/stored.parquet.state";
+
+const FIELDS: &str = "id int64 @required
+  n int64 @range(min=0)
+  code string @length(max=2)
+  @rule \"ordered\": n <= id";
+const ALL_RULES: [&str; 3] = ["range:n", "length:code", "rule:ordered"];
+
+/// The scenario `load` writes a dataset as `Stored`, and `export` reads it as `Read`.
+struct Chain {
+    fixture: Fixture,
+}
+
+impl Chain {
+    fn new(location: &str, mode: &str) -> Self {
+        let feature = format!(
+            "Feature: F\n\nScenario: Load\n  \
+             @source(type=csv, path=\"in.csv\", contract=Raw)\n  \
+             @sink({location}, contract=Stored{mode})\n  \
+             @sink(type=json, path=\"rejected.jsonl\", on=invalid)\n\n\
+             Scenario: Export\n  @source({location}, contract=Read) as stored\n  \
+             @sink(type=csv, path=\"out.csv\")\n  \
+             @sink(type=json, path=\"invalid.jsonl\", on=invalid)\n"
+        );
+        let chain = Self {
+            fixture: Fixture::new(&[("features/f.dsl", &feature)]),
+        };
+
+        chain.declare("Raw", "id int64 @required\n  n int64\n  code string");
+        chain.declare("Stored", FIELDS);
+        chain.declare("Read", FIELDS);
+        chain
+    }
+
+    fn declare(&self, contract: &str, fields: &str) {
+        self.fixture.write(
+            &format!("contracts/{}.contract", contract.to_lowercase()),
+            format!("Contract: {contract}\n  {fields}\n"),
+        );
+    }
+
+    #[track_caller]
+    fn run(&self, slug: &str, resolution: Resolution) -> RunRecord {
+        let mut pipelines = self.fixture.pipelines().into_iter();
+        let pipeline = pipelines.find(|pipeline| pipeline.slug == slug).unwrap();
+        let options = RunOptions {
+            resolution,
+            secrets: pipeline
+                .secrets()
+                .map(|reference| (reference.clone(), SecretOrigin::Test))
+                .collect(),
+            ..RunOptions::new(self.fixture.root(), "test", file_connectors())
+        };
+
+        let outcome = run(&pipeline, &options);
+        let status = outcome.record.status;
+        assert_eq!(status, RunStatus::Succeeded, "{:?}", outcome.error);
+        outcome.record
+    }
+
+    #[track_caller]
+    fn load(&self, rows: &str, resolution: Resolution) {
+        self.fixture.write("in.csv", format!("id,n,code\n{rows}\n"));
+        self.run("load", resolution);
+    }
+
+    /// Runs `export`, and asserts which rules it skips and how many rows it quarantines.
+    #[track_caller]
+    fn assert_export(&self, skipped: &[&str], quarantined: u64) -> RunRecord {
+        let record = self.run("export", Resolution::Strict);
+        let found = record.skipped_rules.get("stored").cloned();
+        assert_eq!(found.unwrap_or_default(), skipped);
+        assert_eq!(record.rows_quarantined(), quarantined);
+        record
+    }
+
+    /// Edits the state of the Parquet file, as anybody can who may write to its directory.
+    fn forge(&self, edit: impl FnOnce(&mut DatasetState)) {
+        let mut state = DatasetState::decode(&self.fixture.bytes(STATE)).unwrap();
+        edit(&mut state);
+        self.fixture.write(STATE, state.encode());
+    }
+}
+
+#[test]
+fn the_result_is_the_same_with_and_without_a_record() {
+    let chain = Chain::new(PARQUET, "");
+    chain.declare(
+        "Read",
+        &FIELDS.replace("id int64", "id int64 @range(max=5)"),
+    );
+    chain.load("1,1,a\n2,-1,b\n3,1,long\n4,9,d\n6,,", Resolution::Strict);
+
+    let result = |skipped: &[&str]| {
+        let mut record = chain.assert_export(skipped, 1);
+        for stage in &mut record.stages {
+            stage.busy_ms = 0;
+        }
+        (
+            record.stages,
+            record.verdicts,
+            chain.fixture.text("out.csv"),
+        )
+    };
+    let with_record = result(&ALL_RULES);
+
+    chain.forge(|state| state.validation = None);
+    assert_eq!(result(&[]), with_record);
+}
+
+#[test]
+fn appends_keep_the_record_only_if_they_enforce_the_same_rules() {
+    let chain = Chain::new(DELTA, ", mode=append");
+    chain.load("1,1,a", Resolution::Strict);
+    chain.load("2,1,b", Resolution::Strict);
+    chain.assert_export(&ALL_RULES, 0);
+
+    chain.declare("Stored", &FIELDS.replace("min=0", "min=-9"));
+    chain.load("3,-1,c", Resolution::Strict);
+    chain.assert_export(&[], 1);
+
+    // Adopting rows does not check them.
+    chain.declare("Stored", FIELDS);
+    chain.load("4,1,d", Resolution::Adopt);
+    chain.assert_export(&[], 1);
+
+    chain.load("5,1,e", Resolution::FullRefresh);
+    chain.assert_export(&ALL_RULES, 0);
+}
+
+#[test]
+fn a_record_does_not_cover_rewritten_files() {
+    let chain = Chain::new(DELTA, ", mode=append");
+    chain.load("1,1,a", Resolution::Strict);
+    chain.load("2,1,b", Resolution::Strict);
+
+    chain.fixture.maintain("stored", MaintenanceTask::Compact);
+    chain.assert_export(&[], 0);
+}
+
+#[test]
+fn warnings_masks_and_the_clock_prove_nothing() {
+    let chain = Chain::new(PARQUET, "");
+    let fields = format!("{FIELDS}\n  @rule \"past\": id < date_part('year', now())");
+    chain.declare("Read", &fields);
+    chain.declare(
+        "Stored",
+        &fields
+            .replace("min=0", "min=0, on_fail=warn")
+            .replace("max=2)", "max=2) @pii(code) @mask(hash)"),
+    );
+    chain.load("1,-1,\n2,1,b\n3,1,", Resolution::Strict);
+
+    chain.assert_export(&["rule:ordered"], 2);
+}
+
+#[test]
+fn a_forged_record_is_ignored() {
+    let chain = Chain::new(PARQUET, "");
+    chain.load("1,1,a", Resolution::Strict);
+    let mut authentic = None;
+    chain.forge(|state| authentic.clone_from(&state.validation));
+
+    chain.forge(|state| {
+        let rules = &mut state.validation.as_mut().unwrap().rules;
+        rules.insert(Fingerprint::of(["another rule"]));
+    });
+    chain.assert_export(&[], 0);
+
+    // Only the digest of the file shows that this record belongs to another one.
+    chain.declare("Stored", &FIELDS.replace("min=0", "min=-9"));
+    chain.load("1,-1,a", Resolution::Strict);
+    let mut copied = authentic.unwrap();
+    copied.bytes = chain.fixture.bytes("stored.parquet").len() as u64;
+    chain.forge(|state| state.validation = Some(copied));
+
+    chain.assert_export(&[], 1);
+    assert_eq!(chain.fixture.lines("invalid.jsonl").len(), 1);
+}
