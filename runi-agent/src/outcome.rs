@@ -16,6 +16,8 @@ use std::time::Duration;
 
 /// The maximum size of a record that the cluster stores, in bytes.
 pub(crate) const MAX_RECORD: usize = 1 << 20;
+/// The maximum number of stale intervals in one report. A later run reports the others.
+const MAX_STALE_INTERVALS: usize = 20_000;
 /// The exit code for errors in the workspace or its data.
 const PROBLEMS: i32 = 1;
 /// The exit code after a graceful shutdown on a signal.
@@ -35,6 +37,8 @@ pub(crate) struct AttemptOutcome {
     /// The run record as JSON. Empty if there is none, or if it is too large.
     pub record: String,
     pub examples: Vec<QuarantinedRow>,
+    /// The completed intervals that have to be reloaded, oldest first.
+    pub stale_intervals: Vec<String>,
     /// Set only for jobs.
     pub output: Option<JobOutput>,
     /// Whether the run failed because a step's slice exited.
@@ -99,6 +103,7 @@ impl AttemptOutcome {
             reported,
             record,
             examples: examples(&output),
+            stale_intervals: stale_intervals(&output),
             has_lost_step,
             ..Self::failed(reason)
         }
@@ -141,6 +146,17 @@ fn examples(output: &Value) -> Vec<QuarantinedRow> {
         .into_iter()
         .flatten()
         .map(example)
+        .collect()
+}
+
+fn stale_intervals(output: &Value) -> Vec<String> {
+    output["stale_intervals"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(Value::as_str)
+        .take(MAX_STALE_INTERVALS)
+        .map(str::to_owned)
         .collect()
 }
 

@@ -120,6 +120,7 @@ pub(crate) async fn run(agent: &Agent, start: Start, cancelled: watch::Receiver<
         reason: end.reason,
         record: end.record,
         examples: end.examples,
+        stale_intervals: end.stale_intervals,
         output: end.output,
         usage: Some(usage),
         work: work.unwrap_or_default(),
@@ -531,6 +532,12 @@ fn command_line(run: &Run, limits: &Resources) -> Vec<String> {
     }
     if run.force && !run.full_refresh {
         command.push("--force");
+    }
+    if run.repeat {
+        command.push("--repeat");
+    }
+    if run.due.is_some() && (run.repeat || run.reload) {
+        command.push("--automatic");
     }
     if run.following.is_some() {
         command.push("--follow");

@@ -6,6 +6,7 @@ use crate::render::status::interval_range;
 use crate::render::text::{plural, shell_word};
 use crate::shell::Shell;
 use clap::Args;
+use runi_engine::run::full_refresh_warning;
 use runi_engine::runner::{BackfillError, BackfillNotice, IntervalRange};
 use runi_lang::select::select;
 use runi_lang::workspace::Workspace;
@@ -46,9 +47,7 @@ impl From<BackfillError> for CommandError {
                 last_complete.unit.as_str()
             )),
             BackfillError::TooLong { .. } => usage.hint("start later, or set an earlier `--end`"),
-            BackfillError::SharedDataset { second, .. } => usage.hint(format!(
-                "refresh only `{second}`, and then load the rows of the other writers again"
-            )),
+            BackfillError::SharedDataset(shared) => usage.hint(shared.next_step()),
             BackfillError::UnknownIntervals { first_recorded, .. } => {
                 let recorded = first_recorded
                     .map(|first| format!("; the first recorded one is {first}"))
@@ -97,7 +96,12 @@ pub(crate) fn print_notice(
         BackfillNotice::UnreadableState(error) => shell.warn(&format!(
             "cannot tell which {unit}s of `{slug}` are loaded: {error}"
         )),
-        BackfillNotice::Gaps(gaps) => print_gaps(slug, gaps, global, shell),
+        BackfillNotice::Gaps(gaps) => print_own_gaps(pipeline, gaps, global, shell),
+        BackfillNotice::UpstreamGaps { scenario, gaps } => {
+            if let Some(gaps) = describe_gaps(scenario, gaps, global) {
+                shell.warn(&format!("the input of `{slug}` is incomplete: {gaps}"));
+            }
+        }
         BackfillNotice::OlderCode { first, last, count } => {
             let reload = reload(first, last);
             let intervals = plural(*count as u64, unit);
@@ -110,24 +114,17 @@ pub(crate) fn print_notice(
             plural(*count as u64, unit),
             interval_range(*first, *last)
         )),
-        BackfillNotice::Discarded(ranges) => {
-            let ranges: Vec<String> = ranges
-                .iter()
-                .map(|(first, last)| interval_range(*first, *last))
-                .collect();
-            shell.warn(&format!(
-                "this full refresh of `{slug}` does not load {} again, so these {unit}s will be \
-                 missing; leave out `--start` and `--end` to reload all of them",
-                ranges.join(", ")
-            ));
-        }
+        BackfillNotice::Discarded(ranges) => shell.warn(&describe_discarded(slug, unit, ranges)),
         BackfillNotice::PossiblyStale { first, last, count } => {
             let intervals = plural(*count as u64, unit);
             shell.warn(&format!(
-                "{intervals} of `{slug}` may be stale, because an input has changed; reload with \
-                 `{}`",
+                "{intervals} of `{slug}` may be stale, because an input has changed; unless old \
+                 input rows were purged, reload with `{}`",
                 reload(first, last)
             ));
+        }
+        BackfillNotice::LoadedEarly { first, last } => {
+            shell.warn(&describe_early_load(pipeline, *first, *last, global));
         }
         BackfillNotice::WaitsForUpstream { interval } => shell.note(&format!(
             "{interval} of `{slug}` waits for an upstream interval that has not ended in its time \
@@ -141,7 +138,8 @@ pub(crate) fn print_notice(
             ));
         }
         BackfillNotice::Overwritten { first, last } => shell.warn(&format!(
-            "an earlier {unit} of `{slug}` may have replaced rows of {}; `{}` brings them back",
+            "an earlier {unit} of `{slug}` or another tool may have replaced rows of {}; `{}` \
+             brings them back",
             interval_range(*first, *last),
             command(&format!("--start {first} --end {last}"))
         )),
@@ -163,6 +161,58 @@ pub(crate) fn print_notice(
             command(&format!("--start {next} --end {last} --force"))
         )),
     }
+
+    if suggests_full_refresh(pipeline, notice)
+        && let Some(warning) = full_refresh_warning(pipeline)
+    {
+        shell.warn(&warning);
+    }
+}
+
+fn describe_discarded(slug: &str, unit: &str, ranges: &[(Interval, Interval)]) -> String {
+    let ranges: Vec<String> = ranges
+        .iter()
+        .map(|(first, last)| interval_range(*first, *last))
+        .collect();
+    format!(
+        "this full refresh of `{slug}` does not load {} again, so these {unit}s will be \
+         missing; leave out `--start` and `--end` to reload all of them",
+        ranges.join(", ")
+    )
+}
+
+fn describe_early_load(
+    pipeline: &Pipeline,
+    first: Interval,
+    last: Interval,
+    global: &GlobalArgs,
+) -> String {
+    let slug = &pipeline.slug;
+    let arguments = if pipeline.reads_previous() {
+        format!("{slug} --full-refresh")
+    } else {
+        format!("{slug} --start {first} --end {last} --force")
+    };
+
+    format!(
+        "`{slug}` has loaded {} too early, unless the clock is behind now; rows may be missing, so \
+         reload with `{}` after {last} has ended",
+        interval_range(first, last),
+        run_command(&arguments, global)
+    )
+}
+
+fn suggests_full_refresh(pipeline: &Pipeline, notice: &BackfillNotice) -> bool {
+    pipeline.reads_previous()
+        && matches!(
+            notice,
+            BackfillNotice::OlderCode { .. }
+                | BackfillNotice::PossiblyStale { .. }
+                | BackfillNotice::LoadedEarly { .. }
+                | BackfillNotice::Overwritten { .. }
+                | BackfillNotice::NotReloaded { .. }
+                | BackfillNotice::InvalidatesLater { .. }
+        )
 }
 
 /// Names the missing intervals of a scenario. Each gap is given by its first and its last one.
@@ -172,9 +222,31 @@ pub(crate) fn print_gaps(
     global: &GlobalArgs,
     shell: &Shell,
 ) {
-    let (Some((start, _)), Some((_, end))) = (gaps.first(), gaps.last()) else {
+    if let Some(gaps) = describe_gaps(slug, gaps, global) {
+        shell.warn(&gaps);
+    }
+}
+
+/// Like [`print_gaps`], but also says how to close a gap whose input will never arrive.
+fn print_own_gaps(
+    pipeline: &Pipeline,
+    gaps: &[(Interval, Interval)],
+    global: &GlobalArgs,
+    shell: &Shell,
+) {
+    let Some(mut warning) = describe_gaps(&pipeline.slug, gaps, global) else {
         return;
     };
+
+    if pipeline.external_interval_sources().next().is_some() {
+        warning.push_str("; add `--accept-gaps` to load an interval without input as empty");
+    }
+    shell.warn(&warning);
+}
+
+/// Names the `gaps` and the command that loads them. `None` if there are none.
+fn describe_gaps(slug: &str, gaps: &[(Interval, Interval)], global: &GlobalArgs) -> Option<String> {
+    let ((start, _), (_, end)) = gaps.first().zip(gaps.last())?;
 
     let shown = gaps.iter().take(GAPS_SHOWN);
     let mut ranges: Vec<String> = shown
@@ -185,10 +257,10 @@ pub(crate) fn print_gaps(
     }
 
     let command = run_command(&format!("{slug} --start {start} --end {end}"), global);
-    shell.warn(&format!(
+    Some(format!(
         "`{slug}` is missing {}; `{command}` backfills the gap",
         ranges.join(", ")
-    ));
+    ))
 }
 
 /// After rows were replaced, names the downstream scenarios that were not selected.

@@ -84,7 +84,7 @@ pub fn add_evidence(
                 location,
                 contract: after,
                 before,
-                sensitive: &sensitive,
+                sensitive: &with_masked_columns(&sensitive, pipelines, location),
                 root,
             };
             let results = match data.run_queries(&probe, &queries) {
@@ -219,6 +219,23 @@ pub fn add_live_drift(
     }
 
     diff.unchecked.extend(unchecked);
+}
+
+/// Adds the columns that the writers of a source's location mask. Stored rows may predate a mask.
+fn with_masked_columns(
+    sensitive: &[String],
+    pipelines: &[Pipeline],
+    location: &DataLocation,
+) -> Vec<String> {
+    let mut columns = sensitive.to_vec();
+    for pipeline in pipelines {
+        let sources = pipeline.sources();
+        for (node, _) in sources.filter(|(_, source)| source.location == *location) {
+            let sinks = pipeline.sinks_read_by(node.id);
+            columns.extend(sinks.flat_map(|sink| sink.masked_labels.keys().cloned()));
+        }
+    }
+    columns
 }
 
 /// The data of all sources and sinks with this contract, without duplicates.

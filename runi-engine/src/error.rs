@@ -107,9 +107,9 @@ pub enum EngineError {
     StateNotKept { slug: String, why: String },
 
     #[error(
-        "source `{source_name}` {why}, so its checkpoint would skip or repeat rows; reload \
-         everything with `runi run {slug} --full-refresh`, or continue even though rows may be \
-         missing: `runi run {slug} --accept-gaps`"
+        "source `{source_name}` {why}, so its checkpoint could skip or repeat rows; keep the \
+         loaded rows and continue, even though some may be missing, with `runi run {slug} \
+         --accept-gaps`, or delete them and reload everything with `runi run {slug} --full-refresh`"
     )]
     SourceReplaced {
         slug: String,

@@ -5,39 +5,53 @@
 //! values asks for the [`sensitive_columns`].
 
 use crate::error::EngineError;
+use crate::run::datasets::dataset_spec;
 use crate::run::{RunOptions, stream_layouts};
 use runi_io::connector::{Connector, StateTarget, StoredState};
 use runi_io::dataset::{
-    DatasetLayout, DatasetState, LabelPendingIntervals, LoadRecord, Resolution, RowIntegrity,
-    StoredColumn, ValidationRecord, WriterState,
+    DatasetLayout, DatasetState, Fingerprint, LabelPendingIntervals, LoadRecord, Resolution,
+    RowIntegrity, StoredColumn, ValidationRecord, WriterState,
 };
 use runi_io::source::local::{display_path, list_files};
 use runi_io::source::{ReadOptions, SourceSpec};
 use runi_io::{ErrorCategory, StorageError};
 use runi_model::contract::{Contract, Field, PrivacyLabel};
 use runi_model::diagnostics::run::STATE_UNREADABLE;
-use runi_model::glob::{is_glob, literal_prefix, trim_path};
+use runi_model::glob::{is_glob, literal_prefix, partitioned_directory, trim_path};
 use runi_model::interval::Interval;
 use runi_model::ir::{
-    DataLocation, Pipeline, PipelineNode, RecordFormat, SourceColumnMatch, SourceNode, is_bucket,
+    DataLocation, Pipeline, PipelineNode, RecordFormat, SinkNode, SourceColumnMatch, SourceNode,
+    UpstreamSink, is_bucket, is_interval_template,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 
+/// Stands for the slug in a suggested command.
+const UNKNOWN_WRITER: &str = "SCENARIO";
+
 /// The names of the columns whose stored values have labels, and of the fields of `contract` that
-/// read them. `datasets` are the paths of the workspace's sinks whose rows the location includes.
+/// read them. `sinks` are those of the workspace whose rows the location includes, and `datasets`
+/// are their paths.
 ///
 /// # Errors
 /// If a state cannot be read.
 pub fn sensitive_columns(
     location: &DataLocation,
     datasets: &[String],
+    sinks: &[UpstreamSink],
     contract: Option<&Contract>,
     options: &RunOptions,
 ) -> Result<BTreeSet<String>, EngineError> {
+    let search = RowSearch {
+        location,
+        datasets,
+        sinks,
+        is_written: !sinks.is_empty(),
+        options,
+    };
+    let found = search.find(Lookup::StateOnly)?;
+
     let mut names = BTreeSet::new();
-    let is_written = !datasets.is_empty();
-    let found = find_rows(location, datasets, is_written, Lookup::StateOnly, options)?;
     for rows in found.rows_or_denial(location)? {
         for (position, column) in rows.labeled_columns() {
             let fields = contract.map(|it| {
@@ -64,8 +78,15 @@ pub(crate) fn stored_columns(
         return Ok(Vec::new());
     }
 
+    let search = RowSearch {
+        location,
+        datasets: &[],
+        sinks: &[],
+        is_written: true,
+        options,
+    };
+    let mut found = search.find(Lookup::StateOnly)?;
     // A lost state must not stand in the way of an erasure.
-    let mut found = find_rows(location, &[], true, Lookup::StateOnly, options)?;
     found.lost = None;
     let rows = found.rows_or_denial(location)?.into_iter();
     Ok(rows.flat_map(|rows| rows.layout.columns).collect())
@@ -79,6 +100,10 @@ pub(crate) struct StoredSources {
     pub(crate) labeled_columns: BTreeMap<String, Vec<String>>,
     /// The loads of the scenarios that have written them.
     pub(crate) loads: Vec<LoadRecord>,
+    /// See [`DatasetSpec::upstream_code`](runi_io::dataset::DatasetSpec::upstream_code).
+    pub(crate) upstream_code: BTreeSet<Fingerprint>,
+    /// By source.
+    pub(crate) states: BTreeMap<String, Vec<DatasetState>>,
     /// By source.
     pub(crate) validations: BTreeMap<String, ValidationRecord>,
     /// By source.
@@ -127,10 +152,16 @@ pub(crate) fn check_sources(
         if let Some(record) = found.iter().find_map(|rows| rows.validation.clone()) {
             sources.validations.insert(node.name.clone(), record);
         }
+        let states = found.iter_mut().filter_map(|rows| rows.state.take());
+        sources.states.insert(node.name.clone(), states.collect());
         let incomplete = found.iter().flat_map(StoredRows::incomplete_columns);
         sources
             .incomplete_columns
             .insert(node.name.clone(), incomplete.collect());
+        if !source.previous {
+            let code_versions = found.iter().flat_map(|rows| &rows.code_versions);
+            sources.upstream_code.extend(code_versions);
+        }
         sources
             .loads
             .extend(found.into_iter().flat_map(|rows| rows.loads));
@@ -148,12 +179,19 @@ struct SourceCheck<'a> {
 impl SourceCheck<'_> {
     fn find(&self, lookup: Lookup) -> Result<Vec<StoredRows>, EngineError> {
         let (location, options) = (&self.source.location, self.options);
-        let datasets = self.pipeline.dataset_paths(self.node.id);
-        let is_written = self.pipeline.written_sources.contains(&self.node.name);
-        let found = find_rows(location, &datasets, is_written, lookup, options);
-        let error = match found
-            .and_then(|found| self.with_declared_masks(found).rows_or_denial(location))
-        {
+        let upstream = self.pipeline.sinks_read_by(self.node.id).cloned();
+        let own = self.own_sinks().map(|sink| self.as_upstream(sink));
+        let sinks: Vec<UpstreamSink> = upstream.chain(own).collect();
+
+        let search = RowSearch {
+            location,
+            datasets: &self.pipeline.dataset_paths(self.node.id),
+            sinks: &sinks,
+            is_written: !sinks.is_empty() && !self.source.previous,
+            options,
+        };
+        let found = search.find(lookup);
+        let error = match found.and_then(|found| self.adopt(found).rows_or_denial(location)) {
             Ok(found) => return Ok(found),
             Err(error) => error,
         };
@@ -170,36 +208,46 @@ impl SourceCheck<'_> {
         }
     }
 
-    /// Labels the columns that their sink now masks, but that were stored without a mask.
-    fn with_declared_masks(&self, mut found: FoundRows) -> FoundRows {
-        let path = &self.source.location.path;
-        let upstream = self.pipeline.upstream_masks.iter();
-        let mut masks: Vec<_> = upstream
-            .filter(|masks| masks.source == self.node.name)
-            .map(|masks| (masks.dataset.clone(), masks.labels.clone()))
-            .collect();
+    /// The sinks whose earlier output the source reads with `type=previous`.
+    fn own_sinks(&self) -> impl Iterator<Item = &SinkNode> {
+        let source = self.source;
+        let sinks = self.pipeline.sinks.iter();
+        sinks.filter(move |sink| source.previous && sink.location.path == source.location.path)
+    }
 
-        if self.source.previous {
-            let own = self.pipeline.sinks.iter();
-            for sink in own.filter(|sink| sink.location.path == *path) {
-                masks.push((sink.dataset_location().path, sink.masked_labels()));
-            }
+    fn as_upstream(&self, sink: &SinkNode) -> UpstreamSink {
+        let mut columns = sink.columns.iter();
+        let is_sensitive =
+            columns.any(|column| column.mask.is_some() || !sink.stored_labels(column).is_empty());
 
-            // This very run gives the rows the labels that its sink declares.
-            let has_masks = masks.iter().any(|(_, labels)| !labels.is_empty());
-            if self.options.resolution == Resolution::Adopt && !has_masks {
-                found.lost = None;
-            }
+        UpstreamSink {
+            scenario: self.pipeline.slug.clone(),
+            path: sink.dataset_location().path,
+            alternative_path: None,
+            // A test provides the previous output without a state.
+            is_sensitive: is_sensitive && self.options.recorded,
+            masked_labels: sink.masked_labels(),
         }
+    }
 
-        for rows in &mut found.rows {
-            for (dataset, columns) in &masks {
-                if trim_path(dataset) == trim_path(&rows.dataset) {
-                    for (name, labels) in columns {
-                        rows.layout.label_unmasked(name, labels);
-                    }
-                }
-            }
+    /// Replaces a lost state of the previous output with the one that `--adopt` is about to commit.
+    fn adopt(&self, mut found: FoundRows) -> FoundRows {
+        if self.options.resolution != Resolution::Adopt || !self.source.previous {
+            return found;
+        }
+        let Some(LostState { path, .. }) = found.lost.take() else {
+            return found;
+        };
+
+        for sink in self.own_sinks() {
+            let spec = dataset_spec(self.pipeline, sink, self.options);
+            let mut layout = spec.layout.without_masks();
+            layout.label_unmasked(&spec.masked_labels);
+
+            let kind = RowsKind::of_path(&path);
+            found
+                .rows
+                .push(StoredRows::new(&path, layout, &spec.scenario, kind));
         }
         found
     }
@@ -252,10 +300,7 @@ impl SourceCheck<'_> {
         let is_adopted = self.source.previous
             && self.options.resolution == Resolution::Adopt
             && self
-                .pipeline
-                .sinks
-                .iter()
-                .filter(|sink| sink.location.path == self.source.location.path)
+                .own_sinks()
                 .flat_map(|sink| &sink.columns)
                 .any(|written| written.name == column.name && written.mask.is_none());
 
@@ -272,36 +317,43 @@ fn has_names(location: &DataLocation) -> bool {
     }
 }
 
+/// A dataset whose rows have unknown labels.
+struct LostState {
+    path: String,
+    /// The slug of a scenario that writes it, if the workspace has one.
+    writer: Option<String>,
+}
+
 /// The result of looking for the states of a location.
 #[derive(Default)]
 struct FoundRows {
     rows: Vec<StoredRows>,
     /// Why the user may not read one of the states.
     denial: Option<StorageError>,
-    /// The path of a dataset that has rows, but whose state is damaged or missing.
-    lost: Option<String>,
+    /// A dataset that has rows, but whose state is damaged or missing.
+    lost: Option<LostState>,
     /// Whether a scenario of the workspace writes the location.
     is_written: bool,
 }
 
 impl FoundRows {
-    /// A denial is only an error if a scenario of the workspace writes the location, or if a table's
-    /// log names the state. Most other sources are no datasets, and their readers have no access to
-    /// the place for a state.
+    /// A denial is only an error if the reader [`needs_state_access`].
     fn rows_or_denial(self, location: &DataLocation) -> Result<Vec<StoredRows>, StorageError> {
-        if let Some(path) = self.lost {
+        if let Some(LostState { path, writer }) = self.lost {
+            let writer = writer.as_deref().unwrap_or(UNKNOWN_WRITER);
             return Err(StorageError::External {
                 code: STATE_UNREADABLE.id,
                 category: ErrorCategory::Data,
                 message: format!(
                     "the privacy labels of `{path}` are unknown, because its state is damaged, \
-                     missing or from a later version of Runi; restore the state, or run the \
-                     scenario that writes it with `--full-refresh`, or with `--adopt` to keep its rows"
+                     missing or from a later version of Runi; restore the state, keep its rows with \
+                     `runi run {writer} --adopt`, or reload them with \
+                     `runi run {writer} --full-refresh`"
                 ),
             });
         }
 
-        let is_dataset = self.is_written || location.format.is_versioned();
+        let is_dataset = needs_state_access(location, self.is_written);
         let Some(denial) = self.denial.filter(|_| is_dataset) else {
             return Ok(self.rows);
         };
@@ -317,39 +369,56 @@ impl FoundRows {
         })
     }
 
-    /// Like [`read_rows`], but keeps a lost state or a denial for later. Returns `None` if there is
-    /// no such dataset, or after a denial.
+    /// Like [`DatasetRead::rows`], but keeps a lost state or a denial for later. Returns `None` if
+    /// there is no such dataset, or after a denial.
     fn read(
         &mut self,
-        location: &DataLocation,
+        dataset: &DatasetRead<'_>,
         lookup: Lookup,
-        options: &RunOptions,
     ) -> Result<Option<Vec<StoredRows>>, StorageError> {
-        let error = match read_rows(location, self.is_written, lookup, options) {
+        let error = match dataset.rows(lookup) {
             Ok(DatasetRows::Absent) => return Ok(None),
-            Ok(DatasetRows::Known(rows)) => return Ok(Some(rows)),
+            Ok(DatasetRows::Known(mut rows)) => {
+                for found in &mut rows {
+                    dataset.label_unmasked(found);
+                }
+                return Ok(Some(rows));
+            }
             Ok(DatasetRows::Lost) => {
-                self.lost = Some(location.path.clone());
+                self.lost = Some(LostState {
+                    path: dataset.location.path.clone(),
+                    writer: dataset.writers.first().map(|sink| sink.scenario.clone()),
+                });
                 return Ok(Some(Vec::new()));
             }
             Err(error) => error,
         };
 
-        match &error {
-            StorageError::Io { source, .. } if source.kind() == ErrorKind::PermissionDenied => {
-                self.denial = Some(error);
-                Ok(None)
-            }
-            _ => Err(error),
+        if !is_denial(&error) {
+            return Err(error);
         }
+        self.denial = Some(error);
+        Ok(None)
     }
+}
+
+/// Whether the user lacks a permission.
+pub(crate) fn is_denial(error: &StorageError) -> bool {
+    matches!(error, StorageError::Io { source, .. } if source.kind() == ErrorKind::PermissionDenied)
+}
+
+/// Whether a reader needs access to the state at `location`: if a scenario of the workspace writes
+/// it, or if a table's log names the state. Most other sources are no datasets, and their readers
+/// have no access to the place for a state.
+pub(crate) fn needs_state_access(location: &DataLocation, is_written: bool) -> bool {
+    is_written || location.format.is_versioned()
 }
 
 /// What the state of one dataset says.
 enum DatasetRows {
     /// There is no such dataset.
     Absent,
-    /// It has rows, and had a state.
+    /// It has rows, and had a state or needs one.
     Lost,
     Known(Vec<StoredRows>),
 }
@@ -357,16 +426,20 @@ enum DatasetRows {
 /// Rows of a dataset that share a layout.
 struct StoredRows {
     path: String,
-    /// The path before the environment's redirect.
-    dataset: String,
     layout: DatasetLayout,
     /// The slug of a scenario that has written them.
     writer: String,
     kind: RowsKind,
+    /// Only the rows with the current layout of a dataset have it.
+    state: Option<DatasetState>,
     loads: Vec<LoadRecord>,
+    /// The [`WriterState::code_version`] of each writer.
+    code_versions: Vec<Fingerprint>,
     validation: Option<ValidationRecord>,
     /// See [`DatasetState::incomplete_columns`].
     incomplete: Vec<String>,
+    /// The names of the columns whose new values come through upstream masks.
+    masked_upstream: BTreeSet<String>,
 }
 
 enum RowsKind {
@@ -376,40 +449,70 @@ enum RowsKind {
     SeparateOutputs,
     /// The outputs of the intervals in this inclusive range, which predate a full refresh.
     Outdated(Interval, Interval),
+    /// The outputs of intervals in this inclusive range that the state does not record.
+    Unrecorded(Interval, Interval),
+}
+
+impl RowsKind {
+    fn of_path(path: &str) -> Self {
+        if is_interval_template(path) {
+            Self::SeparateOutputs
+        } else {
+            Self::Maskable
+        }
+    }
 }
 
 impl StoredRows {
-    fn of_state(path: &str, state: DatasetState) -> Vec<Self> {
+    fn new(path: &str, layout: DatasetLayout, writer: &str, kind: RowsKind) -> Self {
+        Self {
+            path: path.to_owned(),
+            layout,
+            writer: writer.to_owned(),
+            kind,
+            state: None,
+            loads: Vec::new(),
+            code_versions: Vec::new(),
+            validation: None,
+            incomplete: Vec::new(),
+            masked_upstream: BTreeSet::new(),
+        }
+    }
+
+    /// `outputs` are the result of [`DatasetRead::interval_outputs`].
+    fn of_state(path: &str, state: DatasetState, outputs: &[Vec<Interval>]) -> Vec<Self> {
+        let unrecorded = unrecorded_intervals(Some(&state), outputs);
+        let unrecorded = unrecorded.map(|range| (range, state.layout.without_masks()));
+
         let loads = state.writers.values().flat_map(WriterState::loads);
         let loads = loads.copied().collect();
 
-        let mut writers = state.writers.into_values().map(|writer| writer.scenario);
-        let writer = writers.find(|slug| !slug.is_empty());
-        let rows = |layout, kind, loads| Self {
-            path: path.to_owned(),
-            dataset: path.to_owned(),
-            layout,
-            writer: writer.clone().unwrap_or_else(|| "SCENARIO".to_owned()),
-            kind,
-            loads,
-            validation: None,
-            incomplete: Vec::new(),
-        };
+        let code_versions = state
+            .writers
+            .values()
+            .map(WriterState::code_version)
+            .collect();
 
-        let kind = if is_template(path) {
-            RowsKind::SeparateOutputs
-        } else {
-            RowsKind::Maskable
-        };
+        let mut writers = state.writers.values().map(|writer| writer.scenario.clone());
+        let writer = writers.find(|slug| !slug.is_empty());
+        let writer = writer.as_deref().unwrap_or(UNKNOWN_WRITER);
+        let rows = |layout, kind| Self::new(path, layout, writer, kind);
+
         let mut found = vec![Self {
+            state: Some(state.clone()),
+            loads,
+            code_versions,
             validation: state.validation,
             incomplete: state.incomplete_columns.into_iter().collect(),
-            ..rows(state.layout, kind, loads)
+            ..rows(state.layout, RowsKind::of_path(path))
         }];
 
         let LabelPendingIntervals { intervals, layout } = state.label_pending;
         if let (Some(first), Some(last)) = (intervals.first(), intervals.last()) {
-            found.push(rows(layout, RowsKind::Outdated(*first, *last), Vec::new()));
+            found.push(rows(layout, RowsKind::Outdated(*first, *last)));
+        }
+        if let Some(((first, last), layout)) = unrecorded {
+            found.push(rows(layout, RowsKind::Unrecorded(first, last)));
         }
         found
     }
@@ -444,7 +547,18 @@ impl StoredRows {
                 "replace the outputs that a full refresh has left out with \
                  `runi run {writer} --start {first} --end {last}`, or delete them"
             ),
-            _ if column.mask.is_some() => {
+            RowsKind::Unrecorded(first, last) => format!(
+                "replace the outputs that its state does not record with \
+                 `runi run {writer} --start {first} --end {last}`, or delete them"
+            ),
+            _ if self.masked_upstream.contains(&column.name) => {
+                format!("replace the rows from before the upstream mask with {refresh}")
+            }
+            RowsKind::Maskable if column.mask.is_some() => format!(
+                "mask the values that are not masked yet with `runi table mask {writer} --adopt`, \
+                 or reload all rows with {refresh}"
+            ),
+            RowsKind::SeparateOutputs if column.mask.is_some() => {
                 format!("replace the rows from before the mask with {refresh}")
             }
             RowsKind::SeparateOutputs => {
@@ -464,63 +578,87 @@ enum Lookup {
     ExistingRows,
 }
 
-/// The stored rows that a source with this location reads.
-fn find_rows(
-    location: &DataLocation,
-    datasets: &[String],
+/// Finds the stored rows that a source reads.
+struct RowSearch<'a> {
+    location: &'a DataLocation,
+    /// The paths of the datasets that it reads under another path.
+    datasets: &'a [String],
+    sinks: &'a [UpstreamSink],
+    /// See [`FoundRows::is_written`].
     is_written: bool,
-    lookup: Lookup,
-    options: &RunOptions,
-) -> Result<FoundRows, StorageError> {
-    let is_on_web = location.scheme().is_some() && !is_bucket(&location.path);
-    if is_on_web && !location.format.is_database() {
-        return Ok(FoundRows::default());
-    }
+    options: &'a RunOptions,
+}
 
-    // The files of intervals share one state, but a database may have one for each table.
-    let has_own_state = location.format.is_database() || !datasets.iter().any(|it| is_template(it));
-    let own = own_dataset(location)
-        .filter(|own| has_own_state && datasets.iter().all(|it| trim_path(it) != trim_path(own)));
-
-    let mut found = FoundRows {
-        is_written,
-        ..FoundRows::default()
-    };
-    for path in own.iter().chain(datasets) {
-        let declared = location.with_template(Some(path));
-        let redirected = options.connectors.written(&declared);
-
-        // A source prefers the environment's own output, if it exists.
-        let mut rows = None;
-        if redirected != declared {
-            rows = found.read(&redirected, Lookup::ExistingRows, options)?;
-        }
-        if rows.is_none() {
-            rows = found.read(&declared, lookup, options)?;
-        }
-        let rows = rows.into_iter().flatten();
-        found.rows.extend(rows.map(|rows| StoredRows {
-            dataset: path.clone(),
-            ..rows
-        }));
-    }
-
-    for path in indirect_datasets(location, options) {
-        let mut known = own.iter().chain(datasets);
-        if known.any(|known| trim_path(known) == trim_path(&path)) {
-            continue;
+impl RowSearch<'_> {
+    fn find(&self, lookup: Lookup) -> Result<FoundRows, StorageError> {
+        let (location, datasets) = (self.location, self.datasets);
+        let is_on_web = location.scheme().is_some() && !is_bucket(&location.path);
+        if is_on_web && !location.format.is_database() {
+            return Ok(FoundRows::default());
         }
 
-        // The source reads only a part of such a dataset, which its loads do not describe.
-        let rows = found.read(&location.with_template(Some(&path)), lookup, options)?;
-        let rows = rows.into_iter().flatten();
-        found.rows.extend(rows.map(|rows| StoredRows {
-            loads: Vec::new(),
-            validation: None,
-            ..rows
-        }));
+        // The files of intervals share one state, but a database may have one for each table.
+        let has_own_state =
+            location.format.is_database() || !datasets.iter().any(|it| is_interval_template(it));
+        let own = own_dataset(location).filter(|own| {
+            has_own_state && datasets.iter().all(|it| trim_path(it) != trim_path(own))
+        });
+
+        let mut found = FoundRows {
+            is_written: self.is_written,
+            ..FoundRows::default()
+        };
+        for path in own.iter().chain(datasets) {
+            let declared = self.dataset(path);
+
+            // A source prefers the environment's own output, if it exists.
+            let mut rows = None;
+            if let Some(redirected) = declared.redirected() {
+                rows = found.read(&redirected, Lookup::ExistingRows)?;
+            }
+            if rows.is_none() {
+                rows = found.read(&declared, lookup)?;
+            }
+            found.rows.extend(rows.into_iter().flatten());
+        }
+
+        for path in indirect_datasets(location, self.options) {
+            let mut known = own.iter().chain(datasets);
+            if known.any(|known| trim_path(known) == trim_path(&path)) {
+                continue;
+            }
+
+            // The source reads only a part of such a dataset, which its loads do not describe.
+            let rows = found.read(&self.dataset(&path), lookup)?;
+            let rows = rows.into_iter().flatten();
+            found.rows.extend(rows.map(|rows| StoredRows {
+                loads: Vec::new(),
+                validation: None,
+                ..rows
+            }));
+        }
+        Ok(found)
     }
-    Ok(found)
+
+    fn dataset(&self, path: &str) -> DatasetRead<'_> {
+        let mut writers: Vec<&UpstreamSink> = self.sinks.iter().collect();
+        writers.retain(|sink| trim_path(&sink.path) == trim_path(path));
+
+        // The path may lead there through a link.
+        let resolve = |path: &str| self.options.root.join(path).canonicalize().ok();
+        if writers.is_empty() && !self.sinks.is_empty() {
+            let target = resolve(path);
+            let sinks = self.sinks.iter();
+            writers.extend(sinks.filter(|sink| target.is_some() && resolve(&sink.path) == target));
+        }
+
+        DatasetRead {
+            search: self,
+            location: self.location.with_template(Some(path)),
+            source: self.location.clone(),
+            writers,
+        }
+    }
 }
 
 /// The paths of the datasets that a source reaches through a partition, or through a link.
@@ -530,7 +668,11 @@ fn indirect_datasets(location: &DataLocation, options: &RunOptions) -> BTreeSet<
         return BTreeSet::new();
     }
 
-    let mut paths = BTreeSet::from_iter(partitioned_directory(literal_prefix(&location.path)));
+    let directory_of = |file: &str| partitioned_directory(file).map(|path| format!("{path}/"));
+    // The path may name a partition, or a file in one.
+    let prefix = literal_prefix(&location.path);
+    let named = directory_of(prefix).or_else(|| directory_of(&format!("{prefix}/")));
+    let mut paths = BTreeSet::from_iter(named);
     if location.scheme().is_some() {
         return paths;
     }
@@ -545,25 +687,12 @@ fn indirect_datasets(location: &DataLocation, options: &RunOptions) -> BTreeSet<
         match target.flatten() {
             Some(target) => {
                 let path = display_path(&real_root, &target);
-                paths.insert(partitioned_directory(&path).unwrap_or(path));
+                paths.insert(directory_of(&path).unwrap_or(path));
             }
-            None => paths.extend(partitioned_directory(&display_path(root, &file))),
+            None => paths.extend(directory_of(&display_path(root, &file))),
         }
     }
     paths
-}
-
-/// The directory above the partitions, if `path` is a partition such as `day=1`, or a file in one.
-fn partitioned_directory(path: &str) -> Option<String> {
-    let (mut directory, name) = path.rsplit_once('/')?;
-    let mut is_partitioned = name.contains('=');
-    while let Some((parent, _)) = directory
-        .rsplit_once('/')
-        .filter(|(_, it)| it.contains('='))
-    {
-        (directory, is_partitioned) = (parent, true);
-    }
-    is_partitioned.then(|| format!("{directory}/"))
 }
 
 /// The path at which a location may have a state. A glob may select the files of a directory.
@@ -578,79 +707,198 @@ fn own_dataset(location: &DataLocation) -> Option<String> {
     (!location.format.is_table()).then(|| format!("{directory}/"))
 }
 
-fn is_template(path: &str) -> bool {
-    path.contains("${start}") || path.contains("${end}")
+/// One dataset that a source reads.
+struct DatasetRead<'a> {
+    search: &'a RowSearch<'a>,
+    location: DataLocation,
+    /// The location of the source, in the same environment.
+    source: DataLocation,
+    /// The sinks that write exactly this dataset.
+    writers: Vec<&'a UpstreamSink>,
 }
 
-fn read_rows(
-    location: &DataLocation,
-    is_written: bool,
-    lookup: Lookup,
-    options: &RunOptions,
-) -> Result<DatasetRows, StorageError> {
-    let path = &location.path;
-    let connector = options.connectors.get(location).ok();
-    let Some(store) = connector.and_then(Connector::state) else {
-        return Ok(DatasetRows::Absent);
-    };
+impl DatasetRead<'_> {
+    /// The environment's own copy of the dataset, if it redirects outputs.
+    fn redirected(&self) -> Option<Self> {
+        let connectors = &self.search.options.connectors;
+        let location = connectors.written(&self.location);
 
-    if location.scheme().is_none() && !location.format.is_table() {
-        let streams = stream_layouts(&options.root.join(path))?;
-        let rows = |(writer, layout)| StoredRows {
-            path: path.clone(),
-            dataset: path.clone(),
-            layout,
-            writer,
-            kind: RowsKind::SeparateOutputs,
-            loads: Vec::new(),
-            validation: None,
-            incomplete: Vec::new(),
+        (location != self.location).then(|| Self {
+            search: self.search,
+            location,
+            source: connectors.written(&self.source),
+            writers: self.writers.clone(),
+        })
+    }
+
+    /// Whether only a state can tell which of its values are sensitive.
+    fn needs_state(&self) -> bool {
+        self.writers.iter().any(|sink| sink.is_sensitive)
+    }
+
+    /// Labels the columns that now come through a mask, but that were stored without it.
+    fn label_unmasked(&self, rows: &mut StoredRows) {
+        // Any of the sinks may have written it under another path, such as that of another day.
+        let sinks: Vec<&UpstreamSink> = if self.writers.is_empty() {
+            self.search.sinks.iter().collect()
+        } else {
+            self.writers.clone()
         };
-        if !streams.is_empty() {
-            return Ok(DatasetRows::Known(streams.into_iter().map(rows).collect()));
-        }
-    }
 
-    let target = StateTarget {
-        root: &options.root,
-        location,
-    };
-    let rows_of = |state| StoredRows::of_state(path, state);
-    // Views and copies have the tags of a table too, so these only count if a sink writes it.
-    let trusts_tags = is_written && location.format.is_database();
-    if lookup == Lookup::StateOnly {
-        match store.read_state(&target)? {
-            StoredState::Absent if !trusts_tags => return Ok(DatasetRows::Absent),
-            // Only the rows show whether a restore has undone a mask.
-            StoredState::Found(state) if !state.was_masked() => {
-                return Ok(DatasetRows::Known(rows_of(*state)));
+        for sink in sinks {
+            rows.layout.label_unmasked(&sink.masked_labels);
+
+            let masks = sink.masked_labels.iter();
+            for (name, masked) in masks.filter(|(_, masked)| masked.upstream.is_some()) {
+                let names = std::iter::once(name).chain(&masked.former_names);
+                rows.masked_upstream.extend(names.cloned());
             }
-            _ => {}
         }
     }
 
-    let stored = store.load(&target)?.with_restored_labels();
-    if stored.state.is_none() && stored.has_rows {
-        let is_lost = trusts_tags && stored.has_lost_state()
-            || matches!(store.read_state(&target)?, StoredState::Lost);
-        if is_lost {
-            return Ok(DatasetRows::Lost);
+    fn rows(&self, lookup: Lookup) -> Result<DatasetRows, StorageError> {
+        let (location, options) = (&self.location, self.search.options);
+        let path = &location.path;
+        let connector = options.connectors.get(location).ok();
+        let Some(store) = connector.and_then(Connector::state) else {
+            return Ok(DatasetRows::Absent);
+        };
+
+        if location.scheme().is_none() && !location.format.is_table() {
+            let streams = stream_layouts(&options.root.join(path))?;
+            let rows = |(writer, layout): (String, DatasetLayout)| {
+                StoredRows::new(path, layout, &writer, RowsKind::SeparateOutputs)
+            };
+            if !streams.is_empty() {
+                return Ok(DatasetRows::Known(streams.into_iter().map(rows).collect()));
+            }
         }
+
+        let target = StateTarget {
+            root: &options.root,
+            location,
+        };
+        // A state is committed after its rows, so it is also read after they are listed.
+        let outputs = self.interval_outputs()?;
+        let rows_of = |state| StoredRows::of_state(path, state, &outputs);
+        // Views and copies have the tags of a table too, so these only count if a sink writes it.
+        // The same goes for the names of the files in partitions.
+        let is_own_directory =
+            !self.writers.is_empty() && !location.format.is_table() && !is_interval_template(path);
+        let trusts_tags =
+            self.search.is_written && (location.format.is_database() || is_own_directory);
+        if lookup == Lookup::StateOnly {
+            match store.read_state(&target)? {
+                StoredState::Absent if !trusts_tags && !self.needs_state() => {
+                    return Ok(DatasetRows::Absent);
+                }
+                // Only the rows show whether a restore has undone a mask.
+                StoredState::Found(state) if !state.was_masked() => {
+                    return Ok(DatasetRows::Known(rows_of(*state)));
+                }
+                _ => {}
+            }
+        }
+
+        let stored = store.load(&target)?.with_restored_labels();
+        let has_rows = stored.has_rows || !outputs.is_empty();
+        if stored.state.is_none() && has_rows {
+            let is_lost = self.needs_state()
+                || trusts_tags && stored.has_lost_state()
+                || matches!(store.read_state(&target)?, StoredState::Lost);
+            if is_lost {
+                return Ok(DatasetRows::Lost);
+            }
+        }
+
+        let has_outdated_rows = stored
+            .state
+            .iter()
+            .any(|state| !state.label_pending.is_empty());
+        if has_rows || has_outdated_rows {
+            return Ok(DatasetRows::Known(
+                stored.state.map(rows_of).unwrap_or_default(),
+            ));
+        }
+        let exists = stored.state.is_some() && stored.integrity != RowIntegrity::Emptied;
+        Ok(if exists {
+            DatasetRows::Known(Vec::new())
+        } else {
+            DatasetRows::Absent
+        })
     }
 
-    let has_outdated_rows = stored
-        .state
-        .iter()
-        .any(|state| !state.label_pending.is_empty());
-    if stored.has_rows || has_outdated_rows {
-        return Ok(DatasetRows::Known(
-            stored.state.map(rows_of).unwrap_or_default(),
-        ));
+    /// For each file or table of an interval that the source reads, the intervals that have its path.
+    /// Empty unless the dataset [needs a state](Self::needs_state).
+    fn interval_outputs(&self) -> Result<Vec<Vec<Interval>>, StorageError> {
+        let (source, options) = (&self.source, self.search.options);
+        let template = &self.location.path;
+        if !self.needs_state() || !is_interval_template(template) || source.format.is_database() {
+            return Ok(Vec::new());
+        }
+        outputs_of_intervals(template, source, options)
     }
-    let exists = stored.state.is_some() && stored.integrity != RowIntegrity::Emptied;
-    Ok(if exists {
-        DatasetRows::Known(Vec::new())
+}
+
+/// For each output at `template` that `source` reads, the intervals that have its path.
+fn outputs_of_intervals(
+    template: &str,
+    source: &DataLocation,
+    options: &RunOptions,
+) -> Result<Vec<Vec<Interval>>, StorageError> {
+    let connector = options.connectors.get(source)?;
+    let spec = SourceSpec::of(&source.path, source, None, &options.root);
+    let paths: Vec<String> = if source.format.is_table() {
+        match connector.source().map(|tables| tables.status(&spec, None)) {
+            None | Some(Err(StorageError::NoInput { .. })) => Vec::new(),
+            Some(status) => status.map(|_| vec![source.path.clone()])?,
+        }
     } else {
-        DatasetRows::Absent
-    })
+        let files = connector.existing_files(&spec)?;
+        files.iter().map(|file| file.name.to_string()).collect()
+    };
+
+    let absolute = |path: &str| options.root.join(trim_path(path)).display().to_string();
+    let template = absolute(template);
+    let outputs = paths
+        .iter()
+        .map(|path| Interval::of_path(&template, &absolute(path)));
+    Ok(outputs.filter(|intervals| !intervals.is_empty()).collect())
+}
+
+/// The first and the last interval whose files at the `template` are not known to have the masks
+/// in `state`.
+///
+/// # Errors
+/// If the files cannot be listed.
+pub(crate) fn unrecorded_files(
+    template: &DataLocation,
+    state: Option<&DatasetState>,
+    options: &RunOptions,
+) -> Result<Option<(Interval, Interval)>, StorageError> {
+    let outputs = outputs_of_intervals(&template.path, &template.of_all_intervals(), options)?;
+    Ok(unrecorded_intervals(state, &outputs))
+}
+
+/// The first and the last interval of the `outputs` that predate `state`, or that Runi has not
+/// written. Nothing shows that they are masked.
+fn unrecorded_intervals(
+    state: Option<&DatasetState>,
+    outputs: &[Vec<Interval>],
+) -> Option<(Interval, Interval)> {
+    let is_recorded = |interval: &Interval| {
+        let Some(state) = state else {
+            return false;
+        };
+        let (mut writers, mut pending) = (state.writers.values(), state.reload_pending.values());
+        writers.any(|writer| writer.load_of(Some(*interval)).is_some())
+            || pending.any(|intervals| intervals.contains(interval))
+    };
+
+    let unrecorded: BTreeSet<Interval> = outputs
+        .iter()
+        .filter(|intervals| !intervals.iter().any(is_recorded))
+        .filter_map(|intervals| intervals.first().copied())
+        .collect();
+    Some((*unrecorded.first()?, *unrecorded.last()?))
 }

@@ -263,6 +263,28 @@ impl StorageError {
             .is_some_and(|cause| cause.is::<StaleSnapshot>())
     }
 
+    /// Names the scenarios that write a missing input. Any other error stays the same.
+    #[must_use]
+    pub fn with_writers<'a>(self, slugs: impl IntoIterator<Item = &'a str>) -> Self {
+        let writers: std::collections::BTreeSet<&str> = slugs.into_iter().collect();
+        match &self {
+            Self::NoInput {
+                source_name,
+                pattern,
+                ..
+            } if !writers.is_empty() => Self::External {
+                code: self.code(),
+                category: self.category(),
+                message: format!(
+                    "source `{source_name}`: {}; first run {}, whose output it reads",
+                    missing(pattern),
+                    runi_model::text::quoted(&writers)
+                ),
+            },
+            _ => self,
+        }
+    }
+
     /// The stable code, which `runi explain` explains.
     #[must_use]
     pub fn code(&self) -> &'static str {

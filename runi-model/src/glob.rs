@@ -39,6 +39,16 @@ pub fn parents(path: &str) -> impl DoubleEndedIterator<Item = &str> {
         .filter_map(|(end, _)| path.get(..end))
 }
 
+/// The directory above the Hive partitions of a file: `out` for `out/day=1/part.parquet`.
+#[must_use]
+pub fn partitioned_directory(file: &str) -> Option<&str> {
+    let is_partition = |path: &&str| path.rsplit('/').next().is_some_and(|it| it.contains('='));
+
+    let mut directories = parents(file).rev();
+    directories.next().filter(is_partition)?;
+    directories.find(|path| !is_partition(path))
+}
+
 /// Removes `./` at the beginning and `/` at the end, so that different spellings of a path are
 /// equal.
 #[must_use]

@@ -113,6 +113,21 @@ pub struct Interval {
 }
 
 impl Interval {
+    /// A number with the same order as the intervals. It grows by one from each to the next.
+    #[must_use]
+    pub fn to_bits(self) -> u64 {
+        (self.unit as u64) << 32 | u64::from(self.number.wrapping_add(1 << 31) as u32)
+    }
+
+    /// The inverse of [`Interval::to_bits`]. `None` if the number has no unit.
+    #[must_use]
+    pub fn from_bits(bits: u64) -> Option<Self> {
+        Some(Self {
+            unit: *IntervalUnit::ALL.get((bits >> 32) as usize)?,
+            number: i64::from(bits as u32) - (1 << 31),
+        })
+    }
+
     #[must_use]
     pub fn next(self) -> Self {
         Self {
@@ -134,6 +149,15 @@ impl Interval {
     pub fn earlier_by(self, count: u16) -> Self {
         Self {
             number: self.number - i64::from(count),
+            ..self
+        }
+    }
+
+    /// The interval that is `count` intervals after this one.
+    #[must_use]
+    pub fn later_by(self, count: u16) -> Self {
+        Self {
+            number: self.number + i64::from(count),
             ..self
         }
     }
@@ -215,6 +239,24 @@ impl Interval {
             .replace("${end}", &self.next().path_text())
     }
 
+    /// The inverse of [`Interval::in_path`]: the intervals for which `template` is `path`, or a
+    /// directory that contains it. A month has the same path as its first day, which comes first.
+    #[must_use]
+    pub fn of_path(template: &str, path: &str) -> Vec<Self> {
+        let bounds = ["${start}", "${end}"].into_iter();
+        let first_bound = bounds.filter_map(|bound| template.find(bound)).min();
+        let Some(text) = first_bound.and_then(|start| path.get(start..)) else {
+            return Vec::new();
+        };
+
+        ["2026-01-05T13", "2026-01-05", "2026-01"]
+            .into_iter()
+            .filter_map(|example| text.get(..example.len())?.parse::<Self>().ok())
+            .flat_map(|named| [named, named.previous()])
+            .filter(|interval| std::path::Path::new(path).starts_with(interval.in_path(template)))
+            .collect()
+    }
+
     /// The start as part of a path. It has no colons, which some file systems do not allow.
     fn path_text(self) -> String {
         let date = Date::from_unix(self.start());
@@ -294,6 +336,20 @@ pub fn gaps(intervals: &BTreeSet<Interval>) -> Vec<(Interval, Interval)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_intervals_of_a_path_are_found() {
+        for (template, path, expected) in [
+            ("a/${start}.csv", "a/2026-01-05.csv", vec!["2026-01-05"]),
+            ("${start}/t", "2026-01-05T13/t/a.csv", vec!["2026-01-05T13"]),
+            ("${end}", "2026-02-01", vec!["2026-01-31", "2026-01"]),
+            ("a/${start}.csv", "b/2026-01-05.csv", vec![]),
+        ] {
+            let found = Interval::of_path(template, path);
+            let found: Vec<String> = found.iter().map(Interval::to_string).collect();
+            assert_eq!(found, expected, "{path}");
+        }
+    }
 
     fn interval(unit: IntervalUnit, date: &str) -> Interval {
         unit.containing(date.parse::<Date>().unwrap().to_unix())

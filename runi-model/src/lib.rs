@@ -28,7 +28,7 @@
 //! |---|---|
 //! | [`contract`], [`schema`], [`types`] | datasets, columns and data types |
 //! | [`ir`] | checked scenarios, ready to run |
-//! | [`graph`] | the dependency graph of scenarios |
+//! | [`graph`], [`refresh`] | the dependency graph of scenarios; their shared datasets in a full refresh |
 //! | [`schedule`], [`interval`] | cron schedules and data intervals |
 //! | [`record`] | run results |
 //! | [`compatibility`] | the rules that classify changes as compatible or breaking |
@@ -52,6 +52,7 @@ pub mod path;
 pub mod pattern;
 pub mod probe;
 pub mod record;
+pub mod refresh;
 pub mod release;
 pub mod scalar;
 pub mod schedule;
@@ -69,4 +70,14 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 /// still be able to finish.
 pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// One step of `SplitMix64`, a fast hash of 64 bits. Stored checksums depend on its exact result.
+#[inline]
+#[must_use]
+pub fn splitmix64(value: u64) -> u64 {
+    let mut bits = value.wrapping_add(0x9e37_79b9_7f4a_7c15);
+    bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    bits ^ (bits >> 31)
 }

@@ -199,6 +199,14 @@ pub struct RowChanges {
     pub deleted: u64,
 }
 
+impl RowChanges {
+    /// Whether the target had rows, at most `stored` of them, and each was updated or deleted.
+    #[must_use]
+    pub fn replace_all(self, stored: u64) -> bool {
+        stored > 0 && self.updated.saturating_add(self.deleted) >= stored
+    }
+}
+
 /// The state of a stream after a batch.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StreamRecord {
@@ -379,12 +387,17 @@ pub struct FileRecord {
 }
 
 impl RunRecord {
-    /// Whether a threshold or an assertion failed. Freshness is only reported and does not count.
-    #[must_use]
-    pub fn has_failed_checks(&self) -> bool {
+    /// The thresholds and assertions that failed. Freshness is only reported and does not count.
+    pub fn failed_checks(&self) -> impl Iterator<Item = &VerdictRecord> {
         self.verdicts
             .iter()
-            .any(|verdict| !verdict.holds && verdict.kind != "freshness")
+            .filter(|verdict| !verdict.holds && verdict.kind != "freshness")
+    }
+
+    /// Whether there are [failed checks](Self::failed_checks).
+    #[must_use]
+    pub fn has_failed_checks(&self) -> bool {
+        self.failed_checks().next().is_some()
     }
 
     /// Rows that all sources read.

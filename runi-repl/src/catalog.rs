@@ -6,7 +6,8 @@ use runi_lang::workspace::plugin::InstalledPlugin;
 use runi_lang::workspace::{DeclaredLabels, Workspace};
 use runi_model::contract::{Contract, Field, Sensitivity};
 use runi_model::ir::{
-    ContractBinding, NodeId, NodeKind, Pipeline, PipelineNode, RowRoute, SinkNode, SourceNode,
+    ContractBinding, Lookahead, NodeId, NodeKind, Pipeline, PipelineNode, RowRoute, SinkNode,
+    SourceNode,
 };
 use runi_model::schema::Column;
 use runi_model::types::DataType;
@@ -120,8 +121,10 @@ impl ReplCatalog {
             for (at, sink) in pipeline.sinks.iter().enumerate() {
                 let declared = labels.next().unwrap_or_default();
                 let node = output(pipeline, sink, &declared);
-                let datasets = declared.datasets.into_iter();
+                let datasets = declared.writers.datasets.into_iter();
                 let upstream_paths = datasets.map(|path| (node.id, path)).collect();
+                let writers = declared.writers.sinks.into_iter();
+                let upstream_sinks = writers.map(|writer| (node.id, writer)).collect();
 
                 let entry = CatalogTable {
                     pipeline: catalog.pipelines.len() + readers.len(),
@@ -140,6 +143,7 @@ impl ReplCatalog {
                     slug: pipeline.slug.clone(),
                     during: pipeline.during.clone(),
                     upstream_paths,
+                    upstream_sinks,
                     ..reader
                 });
             }
@@ -369,8 +373,10 @@ fn output(pipeline: &Pipeline, sink: &SinkNode, labels: &DeclaredLabels) -> Pipe
         only_new: false,
         since: None,
         previous: false,
+        has_inferred_contract: false,
         is_confined_to_interval: false,
         time_columns: Vec::new(),
+        lookahead: Lookahead::None,
     };
 
     PipelineNode {

@@ -10,7 +10,9 @@ use runi_lang::syntax::write;
 use runi_lang::workspace::plugin::InstalledPlugin;
 use runi_lang::workspace::{MemoryTree, Workspace};
 use runi_model::contract::{Contract, Field, OnFail};
-use runi_model::ir::{NodeId, NodeKind, Pipeline, PipelineNode, QueryNode, SourceOrigin};
+use runi_model::ir::{
+    NodeId, NodeKind, Pipeline, PipelineNode, QueryNode, SourceOrigin, UpstreamSink,
+};
 use runi_model::sql::{SqlBindings, SqlEngine, quote_name};
 use runi_model::types::DataType;
 use runi_sql::DataFusionEngine;
@@ -335,6 +337,8 @@ struct PipelineMerger {
     ids: BTreeMap<usize, BTreeMap<NodeId, NodeId>>,
     /// As [`Pipeline::upstream_paths`], with the new ids.
     upstream_paths: Vec<(NodeId, String)>,
+    /// As [`Pipeline::upstream_sinks`], with the new ids.
+    upstream_sinks: Vec<(NodeId, UpstreamSink)>,
 }
 
 /// The plan of one node, with all unrelated nodes removed.
@@ -378,6 +382,8 @@ impl PipelineMerger {
 
                 let paths = pipeline.dataset_paths(node.id).into_iter();
                 self.upstream_paths.extend(paths.map(|path| (added, path)));
+                let sinks = pipeline.sinks_read_by(node.id).cloned();
+                self.upstream_sinks.extend(sinks.map(|sink| (added, sink)));
             }
         }
         let id = ids.get(&id).copied().unwrap_or(id);
@@ -446,6 +452,7 @@ impl PipelineMerger {
             pipeline: Pipeline {
                 nodes: self.nodes,
                 upstream_paths: self.upstream_paths,
+                upstream_sinks: self.upstream_sinks,
                 ..Pipeline::new("Session", SourceOrigin::default(), environment)
             },
             node,

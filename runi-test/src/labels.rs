@@ -2,7 +2,7 @@
 
 use runi_engine::EngineError;
 use runi_engine::run::RunOptions;
-use runi_lang::workspace::Workspace;
+use runi_lang::workspace::{LocationWriters, Workspace};
 use runi_model::contract::Contract;
 use runi_model::ir::DataLocation;
 use std::collections::BTreeSet;
@@ -21,8 +21,9 @@ pub fn sensitive_columns(
     let declared = workspace.declared_labels(&[(location, contract)]);
     let declared = declared.into_iter().next().unwrap_or_default();
 
+    let LocationWriters { datasets, sinks } = &declared.writers;
     let mut names =
-        runi_engine::labels::sensitive_columns(location, &declared.datasets, contract, options)?;
+        runi_engine::labels::sensitive_columns(location, datasets, sinks, contract, options)?;
     names.extend(declared.sensitive);
     Ok(names)
 }

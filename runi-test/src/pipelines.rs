@@ -4,10 +4,11 @@ use runi_lang::ast::{ScenarioDef, StepDef, StepUse};
 use runi_lang::check::WorkspaceLookup;
 use runi_model::contract::Contract;
 use runi_model::ir::{
-    ContractBinding, DataLocation, NodeId, NodeKind, Pipeline, PipelineNode, RowRoute, SinkColumn,
-    SinkNode, SourceNode, SourceOrigin, StorageFormat, WriteMode,
+    ContractBinding, DataLocation, Lookahead, NodeId, NodeKind, Pipeline, PipelineNode, RowRoute,
+    SinkColumn, SinkNode, SourceNode, SourceOrigin, StorageFormat, WriteMode,
 };
 use runi_model::schema::Schema;
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -37,8 +38,10 @@ pub(crate) fn source(
         only_new: false,
         since: None,
         previous: false,
+        has_inferred_contract: false,
         is_confined_to_interval: false,
         time_columns: Vec::new(),
+        lookahead: Lookahead::None,
     });
     PipelineNode {
         id: NodeId(0),
@@ -69,6 +72,7 @@ pub(crate) fn sink(
         allow_overlap: false,
         allow_late: false,
         allow_new_writer: false,
+        upstream_masks: BTreeMap::new(),
         retractions: Vec::new(),
         duplicates_from: None,
         has_inferred_contract: false,

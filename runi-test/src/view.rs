@@ -292,6 +292,7 @@ pub fn masked(
         sinks: vec![sink],
         variables: pipeline.variables.clone(),
         upstream_paths: upstream_paths.collect(),
+        upstream_sinks: pipeline.upstream_sinks.clone(),
         ..Pipeline::new(
             pipeline.scenario.clone(),
             pipeline.origin.clone(),

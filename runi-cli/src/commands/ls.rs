@@ -11,8 +11,7 @@ use crate::workspace;
 use clap::Args;
 use runi_engine::run::RunOptions;
 use runi_engine::runner::{BackfillNotice, Runner, RunnerRequest, ScenarioPlan};
-use runi_engine::status::{DatasetSummary, IntervalSpan, ScenarioState, StaleReason, Status};
-use runi_model::interval::Interval;
+use runi_engine::status::{DatasetSummary, IntervalSpan, ScenarioState, Status};
 use runi_model::ir::Pipeline;
 use serde::Serialize;
 
@@ -104,7 +103,11 @@ fn list(
     let first_due = plan.due().next();
     let (interval, status) = match first_due {
         Some(run) => (run.interval, run.status.clone()),
-        None => plan.notices.iter().find_map(stale_interval).unzip(),
+        None => plan
+            .held
+            .first_key_value()
+            .map(|(interval, status)| (*interval, status.clone()))
+            .unzip(),
     };
     let status = status.unwrap_or(Status::Fresh);
     let reason = match (interval, status.reason()) {
@@ -120,18 +123,6 @@ fn list(
         intervals: intervals.clone(),
     });
     Ok(listed.collect())
-}
-
-/// The first interval that a notice reports as stale, although no run would load it.
-fn stale_interval(notice: &BackfillNotice) -> Option<(Interval, Status)> {
-    let (interval, reason) = match notice {
-        BackfillNotice::PossiblyStale { first, .. } => {
-            (first, StaleReason::InputsChanged(Vec::new()))
-        }
-        BackfillNotice::Overwritten { first, .. } => (first, StaleReason::EarlierInterval),
-        _ => return None,
-    };
-    Some((*interval, Status::Stale(reason)))
 }
 
 fn to_text(datasets: &[ListedDataset]) -> String {

@@ -42,6 +42,18 @@ fn scenarios_pass_rows_through_the_tables_of_one_file() {
 }
 
 #[test]
+fn an_overwrite_names_the_column_that_it_no_longer_writes() {
+    let sink = format!("@sink({FILE})");
+    let renaming = format!("@do rename name to nickname\n  @sink({TABLE})");
+    let space = Space::rows_with(ROWS, &[(&sink, &renaming)]);
+    space.runi(&["run"]).exits(0);
+
+    space.replace("features/copy.dsl", "nickname", "label");
+    let done = space.runi(&["run"]).exits(0);
+    done.stdout_has(&["`alter table people drop column nickname;`"]);
+}
+
+#[test]
 fn an_append_that_cannot_replace_an_upserted_batch_names_the_mode() {
     let upsert = "mode=replace, by=id";
     let space = Space::rows_with(ROWS, &[(FILE, &format!("{TABLE}, {upsert}"))]);
@@ -267,6 +279,33 @@ fn a_server_that_accepts_but_never_answers_ends_the_run() {
         .runi(&["run"])
         .exits(4)
         .stderr_has(&["did not respond within 2 s"]);
+}
+
+#[test]
+fn a_timeout_ends_the_wait_for_the_state_of_a_table() {
+    // It accepts connections, but never responds.
+    let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let sink = "@timeout(200ms)\n  @retry(times=1, backoff=10ms)\n  \
+                @sink(type=postgres, connection=db, table=rows, mode=append)";
+    let space = Space::rows_with(
+        "id,name\n1,a\n",
+        &[("@sink(type=csv, path=\"out/rows.csv\")", sink)],
+    );
+    let url = format!(
+        "postgres://u@{}/db?connect_timeout=600",
+        server.local_addr().unwrap()
+    );
+    space.write(
+        "Runi.toml",
+        format!("[workspace]\nname = \"rows\"\n[env.dev.connections.db]\nurl = \"{url}\"\n"),
+    );
+
+    // The first attempt waits for the status, and the second for the comparison with the sink.
+    space
+        .runi(&["run"])
+        .exits(4)
+        .stderr_has(&["E0819", "Retry"]);
+    assert_eq!(space.records().len(), 2);
 }
 
 #[test]

@@ -434,6 +434,67 @@ fn a_snapshot_reports_how_its_history_differs() {
 }
 
 #[test]
+fn the_documented_snapshot_ends_a_deleted_row_and_reopens_it() {
+    let page = include_str!("../../../docs/dbt.md");
+    let mut blocks = page.split("```");
+    let scenario = blocks.find(|block| block.contains("Scenario: customer_history"));
+    let fields = "  id int64 @required\n  city string\n  updated_at timestamp @required\n";
+
+    let space = Space::empty();
+    space.write("Runi.toml", "[workspace]\nname = \"shop\"\n");
+    space.write(
+        "contracts/all.contract",
+        format!(
+            "Contract: Customer\n  @key(id)\n{fields}\n\
+             Contract: CustomerVersion\n  @key(id, valid_from)\n{fields}  \
+             valid_from timestamp\n  valid_to timestamp\n"
+        ),
+    );
+    space.write(
+        "features/all.dsl",
+        format!(
+            "Feature: All\n{}\nScenario: cities\n  \
+             @do select city from customer_history where valid_to is null order by id\n  \
+             @sink(type=csv, path=\"out/cities.csv\")\n",
+            scenario.unwrap()
+        ),
+    );
+
+    for (second, cities) in [
+        ("2,Oslo,2020-01-02T00:00:00\n", "Rome\nOslo\n"),
+        ("", "Rome\n"),
+        ("2,Oslo,2020-01-02T00:00:00\n", "Rome\nOslo\n"),
+        ("2,Bern,2020-01-03T00:00:00\n", "Rome\nBern\n"),
+    ] {
+        let rows = format!("id,city,updated_at\n1,Rome,2020-01-01T00:00:00\n{second}");
+        space.write("customers.csv", rows);
+        space.runi(&["run"]).exits(0);
+        assert_eq!(space.text("out/cities.csv"), format!("city\n{cities}"));
+    }
+}
+
+#[test]
+fn an_external_location_can_be_a_call() {
+    let sources = "sources:\n- name: s\n  tables:\n  \
+        - {name: a, meta: {external_location: \"read_csv_auto('./{name}.csv', header=1, sep=';')\"}}\n  \
+        - {name: b, meta: {external_location: \"read_json('b.jsonl')\"}}\n";
+    let model = "select x, y from {{ source('s', 'a') }} join {{ source('s', 'b') }} using (id)";
+    let json = "{\"id\": 1, \"y\": 30}\n";
+    let space = project(&[
+        ("models/sources.yml", sources),
+        ("models/m.sql", model),
+        ("a.csv", "id;x\n1;20\n"),
+        ("b.jsonl", json),
+    ]);
+
+    let report = import(&space, &[], 0);
+    assert!(report.contains("expect `b.jsonl`"), "{report}");
+
+    space.write("b.jsonl", json);
+    space.runi(&["run"]).exits(0).stdout_has(&["m: 1 inserted"]);
+}
+
+#[test]
 fn nothing_is_overwritten() {
     let space = project(&[("seeds/s.csv", "n\n1\n")]);
     import(&space, &["--dry-run"], 0);

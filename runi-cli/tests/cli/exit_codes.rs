@@ -397,6 +397,19 @@ fn a_missed_threshold_exits_with_1_and_keeps_the_outputs() {
 }
 
 #[test]
+fn a_quiet_run_reports_a_missed_threshold() {
+    let threshold = ("on=invalid)\n", "on=invalid)\n\n  @quality(min_rows=9)\n");
+    let space = Space::rows_with(DATA, &[threshold]);
+
+    for format in ["human", "json"] {
+        space
+            .runi(&["run", "--quiet", "--format", format])
+            .exits(1)
+            .stderr_has(&["error[E0805]", "`rows` has at least 9 valid rows"]);
+    }
+}
+
+#[test]
 fn a_false_assertion_exits_with_1() {
     let space = Space::rows_with(
         DATA,
@@ -409,6 +422,10 @@ fn a_false_assertion_exits_with_1() {
         .runi(&["run"])
         .exits(1)
         .stdout_has(&["FAIL assert: three"]);
+    space
+        .runi(&["run", "--quiet"])
+        .exits(1)
+        .stderr_has(&["error[E0805]", "three (`valid(rows) = 3` is false)"]);
     assert!(!space.exists("out/rows.csv"));
     space.write("data/rows.csv", "id,name\n1,a\n2,b\n3,c\n");
     space

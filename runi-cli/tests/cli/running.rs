@@ -171,11 +171,33 @@ fn a_directory_is_read_after_its_files_are_written() {
 }
 
 #[test]
+fn a_day_without_a_file_can_be_closed_until_the_file_arrives() {
+    let space = Space::rows_with(
+        "id,name\n",
+        &[
+            ("data/rows.csv", "data/${start}.csv"),
+            (" as rows\n", " as rows\n  @interval(day)\n"),
+            ("out/rows.csv", "out/${start}.csv"),
+            ("out/bad.jsonl", "out/bad-${start}.jsonl"),
+        ],
+    );
+    let backfill = ["run", "--start", "2026-01-01", "--end", "2026-01-01"];
+    space.runi(&backfill).exits(4).stderr_has(&["E0802"]);
+
+    let accepting = [backfill.as_slice(), &["--accept-gaps"]].concat();
+    space.runi(&accepting).exits(0);
+    space.runi(&backfill).exits(0).stdout_has(&["Fresh"]);
+
+    space.write("data/2026-01-01.csv", "id,name\n1,a\n");
+    space.runi(&backfill).exits(0);
+    assert_eq!(space.text("out/2026-01-01.csv"), "id,name\n1,a\n");
+}
+
+#[test]
 fn accepting_gaps_without_a_checkpoint_is_a_usage_error() {
     let space = Space::rows("id,name\n1,a\n");
-    space
-        .runi(&["run", "--accept-gaps"])
-        .exits(2)
-        .stderr_has(&["`--accept-gaps` only applies to streams and incremental sources"]);
+    space.runi(&["run", "--accept-gaps"]).exits(2).stderr_has(&[
+        "`--accept-gaps` only applies to streams, incremental sources and backfills",
+    ]);
     assert!(!space.exists("out/rows.csv"));
 }

@@ -68,6 +68,13 @@ fn an_output_is_read_with_its_types_and_without_sensitive_values() {
         "features/shop.dsl",
         format!("Feature: Shop\n\nScenario: a\n  {source}\n  {sinks}\n"),
     );
+    space.write("out/all.csv", "id,amount,email\n1,1,a@b.co\n");
+    space
+        .runi(&["show", "order", "--output"])
+        .exits(1)
+        .stderr_has(&["E0868"]);
+
+    space.runi(&["run"]).exits(0);
     space.write(
         "out/all.csv",
         (0..30).fold("id,amount,email\n".to_owned(), |rows, id| {

@@ -56,6 +56,34 @@ fn table_mask_is_a_dry_run_without_yes() {
 }
 
 #[test]
+fn no_command_trusts_a_mask_that_came_with_the_label() {
+    let space = space(r#"@sink(type=csv, path="out/people.csv", contract=Stored)"#);
+    let labeled = space.text(CONTRACTS);
+    space.replace(CONTRACTS, "@pii(email) @access(support)", "");
+    space.replace(CONTRACTS, "@access(support) @pii(email)", "");
+    space.runi(&["run"]).exits(0);
+
+    let masked = labeled.replace("@access(support) @pii(email)", "@pii(email) @mask(hash)");
+    space.write(CONTRACTS, masked);
+    space.write(
+        "features/export.dsl",
+        "Feature: Export\n\nScenario: Export\n  \
+         @source(type=csv, path=\"out/people.csv\", contract=Open) as stored\n  \
+         @sink(type=csv, path=\"public.csv\")\n",
+    );
+
+    for command in [["run", "export"], ["show", "export.stored"]] {
+        space.runi(&command).exits(1).stderr_has(&["E0850"]);
+    }
+
+    let like = ["--like", "out/people.csv", "--out", "synthetic.csv"];
+    space
+        .runi(&[&["synth", "Open"][..], &like].concat())
+        .exits(0);
+    assert!(!space.text("synthetic.csv").contains(ADDRESS));
+}
+
+#[test]
 fn stored_rows_stay_hidden_after_their_labels_are_removed() {
     let space = space(r#"@sink(type=csv, path="out/people.csv", name=stored, contract=Stored)"#);
     space.runi(&["run"]).exits(0);

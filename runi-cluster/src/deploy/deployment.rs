@@ -65,6 +65,9 @@ pub(crate) struct DeployedScenario {
     /// A hash of the scenario, excluding its schedule and source spans.
     digest: String,
     pub outputs: Vec<SinkOutput>,
+    /// See [`Pipeline::refreshed_paths`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub refreshed_paths: Vec<String>,
     /// Its upstream scenarios.
     pub after: BTreeSet<String>,
     /// The required secret references, and whether each is generated if missing.
@@ -228,6 +231,7 @@ impl DeclaredState {
                 herd: pipeline.herd_in(artifact.name()),
                 digest: digest(pipeline, manifest.environments.get(environment)),
                 outputs: sink_outputs(pipeline, manifest.environments.get(environment)),
+                refreshed_paths: pipeline.refreshed_paths().map(str::to_owned).collect(),
                 after,
                 secrets: secrets(pipeline, &manifest, environment),
                 resources: pipeline.resources,

@@ -357,7 +357,7 @@ impl<'c> SchedulingRound<'c> {
         }
         if uses_latest_version(&run) {
             run.artifact.clone_from(&deployment.artifact);
-            run.force |= backfill::has_reprocessed_upstream(barn, &run)?;
+            run.repeat |= backfill::has_reprocessed_upstream(barn, &run)?;
         }
 
         if !run.job().is_preview() {

@@ -1,14 +1,18 @@
 //! The flags of `runi run` that a request can pass to its runs.
 
-use crate::deploy::deployment::Deployment;
+use crate::deploy::deployment::{DeployedScenario, Deployment};
 use runi_api::v1::{Run, StartRunsRequest};
+use runi_model::refresh::{RefreshedDatasets, SharedDatasetError};
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 /// Why the flags do not apply to the scenarios of a request.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum RunFlagsError {
-    #[error("`--accept-gaps` only applies to streams and incremental sources")]
+    #[error(
+        "`--accept-gaps` only applies to streams, incremental sources and backfills with `--start`"
+    )]
     NoCheckpoints,
     #[error("`--full-refresh` and `--adopt` cannot be combined")]
     TwoResolutions,
@@ -16,6 +20,11 @@ pub(crate) enum RunFlagsError {
     NoScenario,
     #[error("a full refresh deletes all intervals of `{0}`; name the first to load with `--start`")]
     NoStart(String),
+    #[error("{error}; {next_step}")]
+    SharedDataset {
+        error: SharedDatasetError,
+        next_step: String,
+    },
 }
 
 /// Except for `force`, the flags apply only to the named scenarios, not to those downstream.
@@ -60,7 +69,7 @@ impl RunFlags {
 
         let has_checkpoints =
             named().any(|(_, scenario)| scenario.is_stream || scenario.is_incremental);
-        if self.accept_gaps && !self.full_refresh && !has_checkpoints {
+        if self.accept_gaps && !self.full_refresh && !self.has_start && !has_checkpoints {
             return Err(RunFlagsError::NoCheckpoints);
         }
         if self.full_refresh && self.adopt {
@@ -79,27 +88,68 @@ impl RunFlags {
     }
 
     /// Sets the flags of `runs`, which must be in the order of their intervals.
-    pub(crate) fn apply(&self, runs: &mut [Run]) {
-        let mut refreshing: BTreeMap<String, String> = BTreeMap::new();
+    pub(crate) fn apply(
+        &self,
+        deployment: &Deployment,
+        runs: &mut [Run],
+    ) -> Result<(), RunFlagsError> {
+        let mut first_runs: BTreeMap<String, String> = BTreeMap::new();
+        for run in runs.iter() {
+            let first = first_runs.entry(run.scenario.clone());
+            first.or_insert_with(|| run.id.clone());
+        }
+
+        let refreshers = self.refreshers(deployment)?;
         for run in runs {
             let is_named = self.named.contains(&run.scenario);
             // A stream never repeats a batch.
             run.force = self.force && run.following.is_none();
             run.accept_gaps = self.accept_gaps && is_named;
             run.adopt = self.adopt && is_named;
-            if !self.full_refresh || !is_named {
-                continue;
-            }
 
-            // The first interval deletes all rows, so the others must not run before it.
-            match refreshing.get(&run.scenario) {
-                Some(first) => run.after.push(first.clone()),
-                None => {
+            // One run deletes all rows of a dataset, so no other may write it before.
+            let scenarios = refreshers.get(run.scenario.as_str()).into_iter().flatten();
+            for first in scenarios.filter_map(|name| first_runs.get(*name)) {
+                if *first == run.id {
                     run.full_refresh = true;
-                    refreshing.insert(run.scenario.clone(), run.id.clone());
+                } else if !run.after.contains(first) {
+                    run.after.push(first.clone());
                 }
             }
         }
+        Ok(())
+    }
+
+    /// For each scenario of a full refresh, the scenarios whose first run deletes its rows.
+    fn refreshers<'d>(
+        &self,
+        deployment: &'d Deployment,
+    ) -> Result<BTreeMap<&'d str, BTreeSet<&'d str>>, RunFlagsError> {
+        let mut refreshed: Vec<(&'d String, &'d DeployedScenario)> = deployment
+            .scenarios
+            .iter()
+            .filter(|(name, _)| self.full_refresh && self.named.contains(*name))
+            .collect();
+        // A scenario has more downstream scenarios than any of its readers.
+        refreshed.sort_by_cached_key(|(name, _)| {
+            let own = BTreeSet::from([(*name).clone()]);
+            Reverse(deployment.with_downstream(own).len())
+        });
+
+        let mut datasets = RefreshedDatasets::default();
+        let mut refreshers = BTreeMap::new();
+        for (name, deployed) in refreshed {
+            let paths = deployed.refreshed_paths.iter().map(String::as_str);
+            let mut writers = datasets.add(name, paths).map_err(|error| {
+                let next_step = error.next_step();
+                RunFlagsError::SharedDataset { error, next_step }
+            })?;
+            if writers.is_empty() {
+                writers.insert(name.as_str());
+            }
+            refreshers.insert(name.as_str(), writers);
+        }
+        Ok(refreshers)
     }
 }
 
@@ -122,31 +172,74 @@ impl fmt::Display for RunFlags {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
 
-    #[test]
-    fn only_the_first_interval_of_a_named_scenario_is_a_full_refresh() {
+    /// Plans a full refresh of `named`, with a run for each of `runs`. Returns for each run whether
+    /// it deletes rows, and the runs that it waits for.
+    fn refresh(named: &[&str], runs: &[&str]) -> Result<Vec<(bool, String)>, RunFlagsError> {
+        let scenario = |paths: &[&str], after: &[&str]| {
+            json!({
+                "herd": "shop",
+                "digest": "",
+                "outputs": [],
+                "secrets": {},
+                "refreshed_paths": paths,
+                "after": after,
+            })
+        };
+        let deployment: Deployment = serde_json::from_value(json!({
+            "version": 1,
+            "artifact": "",
+            "workspace": "shop",
+            "environment": "dev",
+            "scenarios": {
+                "import": scenario(&["orders"], &[]),
+                "load": scenario(&["orders"], &[]),
+                "split": scenario(&["orders", "returns"], &[]),
+                "total": scenario(&["totals"], &["load"]),
+            },
+        }))
+        .unwrap();
+
         let flags = RunFlags::of(&StartRunsRequest {
-            scenarios: vec!["load+".to_owned()],
-            start: "2026-01-01".to_owned(),
+            scenarios: named.iter().map(ToString::to_string).collect(),
             full_refresh: true,
             ..StartRunsRequest::default()
         });
-        let mut runs = [("1", "load"), ("2", "total"), ("3", "load")].map(|(id, scenario)| Run {
-            id: id.to_owned(),
-            scenario: scenario.to_owned(),
+        let run = |(index, scenario): (usize, &&str)| Run {
+            id: index.to_string(),
+            scenario: (*scenario).to_owned(),
             ..Run::default()
-        });
+        };
+        let mut runs: Vec<Run> = runs.iter().enumerate().map(run).collect();
 
-        flags.apply(&mut runs);
+        flags.apply(&deployment, &mut runs)?;
+        let planned = |run: &Run| (run.full_refresh, run.after.join(" "));
+        Ok(runs.iter().map(planned).collect())
+    }
 
-        let planned = runs.map(|run| (run.full_refresh, run.after.join(" ")));
+    #[test]
+    fn only_the_first_interval_of_a_named_scenario_is_a_full_refresh() {
         assert_eq!(
-            planned,
+            refresh(&["load+"], &["load", "total", "load"]).unwrap(),
             [
                 (true, String::new()),
                 (false, String::new()),
-                (false, "1".to_owned())
+                (false, "0".to_owned())
             ]
         );
+    }
+
+    #[test]
+    fn the_rows_of_a_shared_dataset_are_deleted_once() {
+        let both = ["import", "load"];
+        assert_eq!(
+            refresh(&both, &both).unwrap(),
+            [(false, "1".to_owned()), (true, String::new())]
+        );
+
+        let both = ["load", "split"];
+        let error = refresh(&both, &both).unwrap_err().to_string();
+        assert!(error.contains("refresh only `split`"), "{error}");
     }
 }

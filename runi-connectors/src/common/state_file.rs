@@ -23,7 +23,7 @@
 //!
 //! | In | Call |
 //! |---|---|
-//! | `StateStore` | [`load_intervals`] and [`count_interval_rows`], if [`is_template`] |
+//! | `StateStore` | [`load_intervals`] and [`count_interval_rows`], if the path has `${start}` or `${end}` |
 //! | `begin` | [`StateWriter::open`] |
 //! | `prepare` | [`StateWriter::plan_interval`], then [`commit::PlannedLoad::finish`] |
 //! | `commit` | [`StateCommit::commit`] |
@@ -44,7 +44,7 @@ pub(crate) use files::{
     FileCommit, FileLoad, FileTarget, NewFile, RowCommit, count_rows, load, load_for, read_state,
 };
 pub(crate) use intervals::{
-    count_interval_rows, is_template, load_intervals, record_erasure, shared_directory,
+    count_interval_rows, lacks_nested_output, load_intervals, record_erasure, shared_directory,
 };
 pub(crate) use listing::{find_partition, list_directory, local_stamp, object_stamp};
 pub(crate) use storage::download_state;
@@ -150,7 +150,7 @@ impl StateDocument {
         };
 
         state.writers.values().all(|writer| {
-            let loads = &writer.intervals.0;
+            let loads = &writer.intervals;
             !intervals
                 .iter()
                 .any(|interval| loads.contains_key(interval))

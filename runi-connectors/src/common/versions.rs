@@ -8,7 +8,9 @@ use runi_model::sql::quote_name;
 /// the target's columns.
 ///
 /// `new` may have [markers](runi_model::ir::WriteMode::History). Each is a low-ranking end, which
-/// the stored version at its time overrides if the marker is a confirmation.
+/// the stored version at its time overrides if the marker is a confirmation. Among the events of a
+/// key at one time, the highest rank wins: an end (0), a confirmation (1), a stored version (2) or
+/// a new row (3).
 ///
 /// Its own columns begin with `$`, so that a field can have a name such as `rank`.
 pub(crate) fn versions_query(
@@ -26,13 +28,31 @@ pub(crate) fn versions_query(
     };
     let values: Vec<&&str> = columns.iter().filter(is_value).collect();
 
+    // A row that replaces a stored version takes over the columns that the sink does not write.
+    let same_time = format!("over (partition by {key_list}, \"$at\" order by \"$rank\" desc)");
+    let replaces_stored = format!("lead(\"$rank\") {same_time} = 2");
+    let value = |name: &str| {
+        if is_written(name) {
+            quote_name(name)
+        } else {
+            quote_name(&format!("{name} kept"))
+        }
+    };
+    let mut kept = String::new();
+    for name in columns.iter().filter(|name| !is_written(name)) {
+        let (column, alias) = (quote_name(name), value(name));
+        kept += &format!(
+            ", case when {replaces_stored} then lead({column}) {same_time} else {column} end as {alias}"
+        );
+    }
+
     let before = |name: &str| quote_name(&format!("{name} before"));
     let earlier: String = values
         .iter()
         .map(|name| {
             format!(
                 ", lag({}) over (partition by {key_list} order by \"$at\") as {}",
-                quote_name(name),
+                value(name),
                 before(name)
             )
         })
@@ -44,11 +64,11 @@ pub(crate) fn versions_query(
         let is_old = if is_written(name) {
             ""
         } else {
-            "\"$rank\" = 1 and "
+            "\"$is_stored\" and "
         };
         format!(
             " or {is_old}{} is distinct from {}",
-            quote_name(name),
+            value(name),
             before(name)
         )
     };
@@ -57,7 +77,7 @@ pub(crate) fn versions_query(
     let result = list(&mut columns.iter().map(|name| match *name {
         VALID_FROM => format!("\"$at\" as {VALID_FROM}"),
         VALID_TO => format!("\"$until\" as {VALID_TO}"),
-        name => quote_name(name),
+        name => value(name),
     }));
 
     let stored = list(&mut columns.iter().map(|name| format!("o.{}", quote_name(name))));
@@ -69,15 +89,16 @@ pub(crate) fn versions_query(
         "with events as (
   select {all}, {VALID_FROM} as \"$at\",
     case when {VALID_TO} = {VALID_FROM} then true else coalesce(\"{DELETED}\", false) end as \"$ends\",
-    case when {VALID_TO} = {VALID_FROM} then 0 else 2 end as \"$rank\" from new
+    case when {VALID_TO} = {VALID_FROM} then 0 else 3 end as \"$rank\" from new
   union all select {stored}, n.{VALID_FROM} as \"$at\", false as \"$ends\", 1 as \"$rank\"
     from new n join old o on {same_key}o.{VALID_FROM} < n.{VALID_FROM}
       and (o.{VALID_TO} is null or o.{VALID_TO} > n.{VALID_FROM})
     where n.{VALID_TO} = n.{VALID_FROM} and not coalesce(n.\"{DELETED}\", false)
-  union all select {all}, {VALID_FROM}, false, 1 from old
+  union all select {all}, {VALID_FROM}, false, 2 from old
   union all select {all}, {VALID_TO}, true, 0 from old where {VALID_TO} is not null
 ), ranked as (
-  select *, row_number() over (partition by {key_list}, \"$at\" order by \"$rank\" desc) as \"$place\" from events
+  select *, row_number() {same_time} as \"$place\", (\"$rank\" = 2 or {replaces_stored}) as \"$is_stored\"{kept}
+  from events
 ), compared as (
   select *, coalesce(lag(\"$ends\") over (partition by {key_list} order by \"$at\"), true) as \"$ended\"{earlier}
   from ranked where \"$place\" = 1

@@ -6,6 +6,7 @@ use super::deletion_vector::id_of;
 use super::expire::oldest_version;
 use super::log::{checkpoint_name, entry_name, wrapped};
 use super::state::superseded_states;
+use super::storage::storage;
 use super::vacuum::{check_retention, delete};
 use arrow::array::{Array, AsArray, BooleanArray, RecordBatch};
 use arrow::compute::filter_record_batch;
@@ -13,6 +14,7 @@ use arrow::datatypes::Int64Type;
 use buoyant_kernel::checkpoint::CheckpointWriter;
 use buoyant_kernel::engine::arrow_data::{ArrowEngineData, EngineDataArrowExt};
 use buoyant_kernel::{EngineData, Snapshot};
+use deltalake_core::logstore::LogStoreRef;
 use deltalake_core::table::config::TablePropertiesExt;
 use deltalake_core::{DeltaResult, DeltaTable, checkpoints};
 use object_store::ObjectStoreExt;
@@ -53,20 +55,15 @@ impl LogCheckpointPolicy {
         let Some(found) = sink.cache.load(&sink.stores, path).await? else {
             return Ok(());
         };
-        let table = &found.table;
 
         if self.is_stream {
-            create_small(table, version).await?;
+            create_small(found.table().await?, version).await?;
             sync(path, version)?;
         } else {
-            create_full(table, path).await?;
-            if self.is_on_table_interval(version)
-                && table
-                    .snapshot()?
-                    .table_config()
-                    .enable_expired_log_cleanup()
-            {
-                clean_up_log(table).await?;
+            create_full(&found.log, found.version(), path)?;
+            let cleans_up = found.lazy.table_properties().enable_expired_log_cleanup();
+            if cleans_up && self.is_on_table_interval(version) {
+                clean_up_log(found.table().await?).await?;
             }
         }
 
@@ -81,14 +78,9 @@ impl LogCheckpointPolicy {
         let base = (old - old % self.interval)
             .checked_sub(1)
             .map_or_else(|| entry_name(0), checkpoint_name);
-        if table
-            .log_store()
-            .object_store(None)
-            .head(&base.into())
-            .await
-            .is_ok()
-        {
-            delete(table, vec![checkpoint_name(old)]).await?;
+        let storage = storage(&sink.stores, path);
+        if storage.has(&base).map_err(wrapped)? {
+            storage.remove(&checkpoint_name(old)).map_err(wrapped)?;
         }
         Ok(())
     }
@@ -105,10 +97,15 @@ async fn clean_up_log(table: &DeltaTable) -> DeltaResult<()> {
     delete(table, superseded_states(table, first_kept).await?).await
 }
 
-/// Writes a checkpoint of the version that `table` has loaded.
-pub(super) async fn create_full(table: &DeltaTable, path: &Path) -> DeltaResult<()> {
-    checkpoints::create_checkpoint(table, None).await?;
-    sync(path, table.snapshot()?.version())
+/// Writes a checkpoint of `version`. Call it inside the I/O runtime.
+pub(super) fn create_full(log: &LogStoreRef, version: u64, path: &Path) -> DeltaResult<()> {
+    let engine = log.engine(None);
+    let snapshot = Snapshot::builder_for(log.root_url().clone())
+        .at_version(version)
+        .build(&*engine)?;
+
+    snapshot.checkpoint(&*engine, None)?;
+    sync(path, version)
 }
 
 /// Syncs a local checkpoint. delta-rs does not, and a table cannot be opened if its last checkpoint

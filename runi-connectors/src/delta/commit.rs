@@ -5,18 +5,19 @@
 
 use super::DeltaSinkTable;
 use super::cache::TableSnapshot;
+use super::checksum::ChecksumUpdate;
 use super::data_file::{NewFile, with_original_paths};
 use super::error::IncompatibleTable;
 use super::expire::{STREAM_TIME_TRAVEL, with_time_travel};
 use super::log::url;
-use super::protocol::{self, WithoutInvariants};
+use super::protocol;
 use super::restore::RestoreActions;
-use super::state::{StateNumber, Witness, mark_restored};
+use super::state::{StateNumber, Witness};
 use super::storage::FilePlacement;
 use super::vectors::{self, DeletionVectors};
-use deltalake_core::kernel::transaction::{CommitBuilder, CommitProperties, TableReference};
+use buoyant_kernel::table_configuration::TableConfiguration;
+use deltalake_core::kernel::transaction::{CommitData, TransactionError};
 use deltalake_core::kernel::{Action, Add, DeletionVectorDescriptor, MetadataExt};
-use deltalake_core::logstore::CommitOrBytes;
 use deltalake_core::operations::create::CreateBuilder;
 use deltalake_core::protocol::{DeltaOperation, SaveMode};
 use deltalake_core::table::config::TablePropertiesExt;
@@ -52,6 +53,8 @@ pub(super) struct DeltaChange {
     /// The files that lose rows. They get a deletion vector, or their remaining rows are rewritten.
     pub(super) removed: RemovedFiles,
     pub(super) vectors: DeletionVectors,
+    #[serde(default)]
+    pub(super) checksum: ChecksumUpdate,
     /// `None` for maintenance, and for the table of one interval.
     pub(super) state: Option<PendingState>,
     /// Whether a stream makes the commit. Its table gets smaller checkpoints.
@@ -147,6 +150,10 @@ impl DeltaChange {
             files: Vec::new(),
             removed: RemovedFiles::new(),
             vectors: DeletionVectors::default(),
+            checksum: match purpose {
+                CommitPurpose::Record => ChecksumUpdate::Keep,
+                _ => ChecksumUpdate::Discard,
+            },
             state: None,
             is_stream: false,
         }
@@ -202,22 +209,22 @@ impl DeltaChange {
             return self.first_entry(stored).await;
         };
 
-        let state = found.table.snapshot()?;
-        let version = state.version() + 1;
-        self.table.check(state)?;
+        let config = found.config();
+        let version = found.version() + 1;
+        self.table.check(config)?;
 
         let (actions, operation, restored) = match self.purpose {
             CommitPurpose::Write => {
-                let (actions, operation) = self.write(state, stored)?;
+                let (actions, operation) = self.write(found, stored).await?;
                 (actions, operation, None)
             }
             CommitPurpose::Record => (Vec::new(), write_operation(SaveMode::Append), None),
             CommitPurpose::Compact | CommitPurpose::Erase => {
-                let (actions, operation) = self.rewrite(state, stored)?;
+                let (actions, operation) = self.rewrite(found.files().await?, stored)?;
                 (actions, operation, None)
             }
             CommitPurpose::Restore(target) => {
-                let undo = RestoreActions::plan(&found.table, target).await?;
+                let undo = RestoreActions::plan(found.table().await?, target).await?;
                 let mut actions: Vec<_> = undo.removed.into_iter().map(Action::Remove).collect();
                 actions.extend(undo.added.into_iter().map(Action::Add));
                 actions.extend(undo.metadata.map(Action::Metadata));
@@ -230,36 +237,47 @@ impl DeltaChange {
             }
         };
 
+        let deletes_rows = actions
+            .iter()
+            .any(|action| matches!(action, Action::Remove(file) if file.data_change));
+        let is_restore = matches!(self.purpose, CommitPurpose::Restore(_));
+        if deletes_rows && !is_restore && protocol::is_append_only(config) {
+            return Err(DeltaTableError::from(TransactionError::DeltaTableAppendOnly).into());
+        }
+
         let new_state = match restored {
             Some(mut restored) => {
                 let current = stored.state.as_ref();
-                let mut witness = Witness::after(Some(found), current, &actions);
+                let mut witness = Witness::after(Some(found), current, &actions).await?;
                 // The restored files are also in earlier versions.
                 witness.added_file = None;
+                witness.checksum = Witness::of(&restored).and_then(|earlier| earlier.checksum);
 
                 if let Some(current) = current {
                     restored.restore_over(current);
                 }
-                mark_restored(&mut restored, version);
+                restored.mark_restored(version);
                 Some(NewState::of_maintenance(restored, &witness, Vec::new()))
             }
-            None if self.purpose == CommitPurpose::Erase => erased_state(found, stored, &actions),
-            None => self.next_state(Some(found), stored, &actions)?,
+            None if self.purpose == CommitPurpose::Erase => {
+                erased_state(found, stored, &actions, &self.checksum).await?
+            }
+            None => self.next_state(Some(found), stored, &actions).await?,
         };
 
-        let text = text(
-            &found.table,
-            Some(&WithoutInvariants::new(state)?),
-            self.properties(new_state.as_ref()),
-            actions,
-            operation,
-        )
-        .await?;
+        let removes_files = actions
+            .iter()
+            .any(|action| matches!(action, Action::Remove(_)));
+        let mut text = self.text(actions, operation, new_state.as_ref())?;
+        if removes_files {
+            text = with_original_paths(text, found.files().await?)?;
+        }
+
         Ok(DeltaLogEntry {
             version,
-            text: with_original_paths(text, state)?,
+            text,
             state: new_state,
-            checkpoint_interval: state.table_config().checkpoint_interval(),
+            checkpoint_interval: config.table_properties().checkpoint_interval(),
         })
     }
 
@@ -299,9 +317,8 @@ impl DeltaChange {
             metadata,
         };
 
-        let new_state = self.next_state(None, stored, &actions)?;
-        let properties = self.properties(new_state.as_ref());
-        let text = text(&new, None, properties, actions, operation).await?;
+        let new_state = self.next_state(None, stored, &actions).await?;
+        let text = self.text(actions, operation, new_state.as_ref())?;
         Ok(DeltaLogEntry {
             version: 0,
             text,
@@ -311,7 +328,7 @@ impl DeltaChange {
     }
 
     /// The state that a load commits with these actions.
-    fn next_state(
+    async fn next_state(
         &self,
         found: Option<&TableSnapshot>,
         stored: &StoredDataset,
@@ -331,7 +348,8 @@ impl DeltaChange {
         }
 
         let current = stored.state.as_ref();
-        let mut witness = Witness::after(found, current, actions);
+        let mut witness = Witness::after(found, current, actions).await?;
+        witness.checksum = self.checksum.apply(stored);
         let retired = witness.retire_states(current, self.is_stream);
         let changes = TargetChanges {
             witness: Some(witness.encode()),
@@ -351,31 +369,38 @@ impl DeltaChange {
         }
     }
 
-    fn properties(&self, state: Option<&NewState>) -> CommitProperties {
+    /// Serializes the log entry, which refers to `state`.
+    fn text(
+        &self,
+        actions: Vec<Action>,
+        operation: DeltaOperation,
+        state: Option<&NewState>,
+    ) -> DeltaResult<Vec<u8>> {
         let mut notes = self.table.notes.clone();
         notes.insert(COMMIT_ID.to_owned(), self.id.to_string().into());
 
-        let transaction = state.map(|state| state.number.transaction());
-        CommitProperties::default()
-            .with_metadata(notes)
-            .with_application_transactions(transaction.into_iter().collect())
+        let transactions = Vec::from_iter(state.map(|state| state.number.transaction()));
+        let commit = CommitData::new(actions, operation, notes, transactions);
+        Ok(commit.get_bytes()?.to_vec())
     }
 
     /// The actions and the operation of a sink's write.
-    fn write(
+    async fn write(
         &self,
-        state: &DeltaTableState,
+        found: &TableSnapshot,
         stored: &StoredDataset,
     ) -> Result<(Vec<Action>, DeltaOperation), CommitError> {
-        let mut actions = self.removals(state, true)?;
-        let mode = if self.table.keeps_rows && actions.is_empty() {
-            SaveMode::Append
+        let is_append = self.table.keeps_rows && self.removed.is_empty();
+        let (mut actions, vectors, mode) = if is_append {
+            (Vec::new(), Vec::new(), SaveMode::Append)
         } else {
-            SaveMode::Overwrite
+            let files = found.files().await?;
+            let removals = self.removals(files, true)?;
+            (removals, self.vectors.actions(files), SaveMode::Overwrite)
         };
 
-        actions.extend(self.settings(state)?);
-        actions.extend(self.vectors.actions(state).into_iter().map(Action::Add));
+        actions.extend(self.settings(found.config())?);
+        actions.extend(vectors.into_iter().map(Action::Add));
         actions.extend(self.additions(stored).into_iter().map(Action::Add));
         Ok((actions, write_operation(mode)))
     }
@@ -387,7 +412,7 @@ impl DeltaChange {
         stored: &StoredDataset,
     ) -> Result<(Vec<Action>, DeltaOperation), CommitError> {
         let mut actions = self.removals(state, false)?;
-        actions.extend(self.settings(state)?);
+        actions.extend(self.settings(state.snapshot().table_configuration())?);
         actions.extend(self.additions(stored).into_iter().map(|file| {
             Action::Add(Add {
                 data_change: false,
@@ -407,25 +432,25 @@ impl DeltaChange {
     }
 
     /// The protocol and metadata actions, if the table's features or schema change.
-    fn settings(&self, state: &DeltaTableState) -> Result<Vec<Action>, CommitError> {
-        let schema = self.table.new_schema(state)?;
-        let mut metadata = with_time_travel(state.metadata().clone(), self.table.time_travel)?;
-        let mut protocol = state.protocol().clone();
+    fn settings(&self, config: &TableConfiguration) -> Result<Vec<Action>, CommitError> {
+        let schema = self.table.new_schema(config)?;
+        let mut metadata = with_time_travel(config.metadata().clone(), self.table.time_travel)?;
+        let mut protocol = config.protocol().clone();
         if let Some(schema) = &schema {
             metadata = metadata
                 .with_schema(schema)
                 .map_err(DeltaTableError::from)?;
             protocol = protocol::for_schema(&protocol, schema)?;
         }
-        if self.table.deletion_vectors && !vectors::are_enabled(state) {
+        if self.table.deletion_vectors && !vectors::are_enabled(config) {
             (protocol, metadata) = vectors::enable(&protocol, metadata)?;
         }
 
         let mut actions = Vec::new();
-        if protocol != *state.protocol() {
+        if protocol != *config.protocol() {
             actions.push(Action::Protocol(protocol));
         }
-        if schema.is_some() || metadata.configuration() != state.metadata().configuration() {
+        if schema.is_some() || metadata.configuration() != config.metadata().configuration() {
             actions.push(Action::Metadata(metadata));
         }
         Ok(actions)
@@ -439,10 +464,6 @@ impl DeltaChange {
         data_change: bool,
     ) -> Result<Vec<Action>, CommitError> {
         let mut actions = Vec::new();
-        if self.removed.is_empty() && self.table.keeps_rows {
-            return Ok(actions);
-        }
-
         for file in state.log_data().iter() {
             match self.removed.get(&*file.path()) {
                 Some(vector) if *vector == file.deletion_vector_descriptor() => {
@@ -469,18 +490,23 @@ impl DeltaChange {
 }
 
 /// The state after an erasure with these actions. `None` if the table has none.
-fn erased_state(
+async fn erased_state(
     found: &TableSnapshot,
     stored: &StoredDataset,
     actions: &[Action],
-) -> Option<NewState> {
-    let mut state = stored.state.clone()?;
-    let mut witness = Witness::after(Some(found), Some(&state), actions);
+    checksum: &ChecksumUpdate,
+) -> DeltaResult<Option<NewState>> {
+    let Some(mut state) = stored.state.clone() else {
+        return Ok(None);
+    };
+
+    let mut witness = Witness::after(Some(found), Some(&state), actions).await?;
     let retired = witness.retire_states(Some(&state), false);
     witness.unresolved = stored.integrity;
+    witness.checksum = checksum.apply(stored);
 
     state.record_erasure();
-    Some(NewState::of_maintenance(state, &witness, retired))
+    Ok(Some(NewState::of_maintenance(state, &witness, retired)))
 }
 
 fn write_operation(mode: SaveMode) -> DeltaOperation {
@@ -488,29 +514,5 @@ fn write_operation(mode: SaveMode) -> DeltaOperation {
         mode,
         partition_by: None,
         predicate: None,
-    }
-}
-
-async fn text(
-    table: &DeltaTable,
-    state: Option<&dyn TableReference>,
-    properties: CommitProperties,
-    actions: Vec<Action>,
-    operation: DeltaOperation,
-) -> DeltaResult<Vec<u8>> {
-    let commit = CommitBuilder::from(properties).with_actions(actions).build(
-        state,
-        table.log_store(),
-        operation,
-    );
-    match commit
-        .into_prepared_commit_future()
-        .await?
-        .commit_or_bytes()
-    {
-        CommitOrBytes::LogBytes(text) => Ok(text.to_vec()),
-        CommitOrBytes::TmpCommit(path) => Err(DeltaTableError::generic(format!(
-            "the library has written `{path}`"
-        ))),
     }
 }

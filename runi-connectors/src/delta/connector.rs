@@ -8,16 +8,15 @@ use super::old_files::list;
 use super::step::TableStep;
 use super::{ACCESS, sink};
 use crate::common::staging::{StagingArea, remote_staging};
-use crate::common::state_file::{
-    self, StateCommit, count_interval_rows, is_template, load_intervals,
-};
+use crate::common::state_file::{self, StateCommit, count_interval_rows, load_intervals};
 use crate::object::ObjectStores;
+use deltalake_core::DeltaTableError;
 use runi_io::StorageError;
 use runi_io::connector::{
     ColumnRewrite, Connector, DeliveryGuarantee, Eraser, ErasureFilter, ErasureMatches,
     ErasureSpec, PendingCompaction, StateStore, StateTarget, TableMaintenance,
 };
-use runi_io::dataset::{DatasetSpec, StoredDataset};
+use runi_io::dataset::{DatasetSpec, RowIntegrity, StoredDataset};
 use runi_io::path::{is_directory, table_directory};
 use runi_io::runtime::block_on;
 use runi_io::sink::{CommitOutcome, LocalEffect, SinkSpec, SinkWriter, TransactionalSink};
@@ -25,7 +24,7 @@ use runi_io::source::{
     CursorColumn, DataFile, OpenSource, ReadOptions, Source, SourceSpec, SourceStatus,
 };
 use runi_model::interval::Interval;
-use runi_model::ir::{DataLocation, OBJECT_SCHEMES, StorageFormat};
+use runi_model::ir::{DataLocation, OBJECT_SCHEMES, StorageFormat, is_interval_template};
 use runi_model::record::NotWritten;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
@@ -93,13 +92,23 @@ impl Source for DeltaConnector {
         super::read::list_files(&self.stores, spec)
     }
 
-    fn version(&self, spec: &SourceSpec<'_>) -> Option<String> {
+    fn version(&self, spec: &SourceSpec<'_>) -> Result<Option<String>, StorageError> {
+        let target = StateTarget {
+            root: spec.root,
+            location: spec.location,
+        };
         let path = table_path(spec.root, spec.location);
-        let table = block_on("cannot read a Delta table", load(&self.stores, &path))
-            .ok()?
-            .ok()??;
-        let state = table.snapshot().ok()?;
-        Some(format!("{} {}", state.metadata().id(), state.version()))
+        if spec.location.scheme().is_none() && !is_directory(&path)? {
+            return Ok(None);
+        }
+
+        let failed = |error: DeltaTableError| read_error(&target, &path, &error);
+        let Some(table) = block_on(ACCESS, load(&self.stores, &path))?.map_err(failed)? else {
+            return Ok(None);
+        };
+        let state = table.snapshot().map_err(failed)?;
+        let version = format!("{} {}", state.metadata().id(), state.version());
+        Ok(Some(version))
     }
 }
 
@@ -165,7 +174,7 @@ impl TransactionalSink for DeltaConnector {
 
 impl StateStore for DeltaConnector {
     fn load(&self, target: &StateTarget<'_>) -> Result<StoredDataset, StorageError> {
-        if is_template(&target.location.path) {
+        if is_interval_template(&target.location.path) {
             return load_intervals(&self.stores, target);
         }
         let Some(path) = existing_path(target)? else {
@@ -174,10 +183,7 @@ impl StateStore for DeltaConnector {
 
         match block_on(ACCESS, self.cache.load_with_state(&self.stores, &path))? {
             Ok((_, stored)) => Ok(stored),
-            Err(error) => Err(match io_error(&error) {
-                Some(source) => StorageError::io("read", &path)(source),
-                None => StorageError::sink(&target.location.path, message(&error)),
-            }),
+            Err(error) => Err(read_error(target, &path, &error)),
         }
     }
 
@@ -186,10 +192,40 @@ impl StateStore for DeltaConnector {
         target: &StateTarget<'_>,
         intervals: &[Interval],
     ) -> Result<StoredDataset, StorageError> {
-        if is_template(&target.location.path) {
+        if is_interval_template(&target.location.path) {
             return state_file::load_for(&self.stores, target, intervals);
         }
         self.load(target)
+    }
+
+    fn verify_rows(
+        &self,
+        target: &StateTarget<'_>,
+        interval: Option<Interval>,
+    ) -> Result<RowIntegrity, StorageError> {
+        let path = interval.map(|interval| interval.in_path(&target.location.path));
+        let location = target.location.with_template(path.as_deref());
+        let own = StateTarget {
+            root: target.root,
+            location: &location,
+        };
+        let Some(path) = existing_path(&own)? else {
+            return Ok(RowIntegrity::Emptied);
+        };
+
+        let checked = block_on(ACCESS, async {
+            match self.cache.load(&self.stores, &path).await? {
+                Some(found) => found.has_missing_files(&self.stores).await.map(Some),
+                None => Ok(None),
+            }
+        })?;
+        let has_missing_files = checked.map_err(|error| read_error(&own, &path, &error))?;
+
+        Ok(match has_missing_files {
+            Some(false) => RowIntegrity::Intact,
+            Some(true) => RowIntegrity::Modified,
+            None => RowIntegrity::Emptied,
+        })
     }
 
     fn record_erasure(&self, target: &StateTarget<'_>) -> Result<(), StorageError> {
@@ -197,7 +233,7 @@ impl StateStore for DeltaConnector {
     }
 
     fn count_rows(&self, target: &StateTarget<'_>) -> Result<u64, StorageError> {
-        if is_template(&target.location.path) {
+        if is_interval_template(&target.location.path) {
             return count_interval_rows(&self.stores, target);
         }
         let Some(path) = existing_path(target)? else {
@@ -299,6 +335,13 @@ impl DeltaConnector {
     ) -> Result<ExistingTable, StorageError> {
         let path = table_path(target.root, target.location);
         ExistingTable::open(&self.stores, target.root, &path, Arc::clone(interrupt))
+    }
+}
+
+fn read_error(target: &StateTarget<'_>, path: &Path, error: &DeltaTableError) -> StorageError {
+    match io_error(error) {
+        Some(source) => StorageError::io("read", path)(source),
+        None => StorageError::sink(&target.location.path, message(error)),
     }
 }
 

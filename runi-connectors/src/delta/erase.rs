@@ -98,6 +98,10 @@ impl ExistingTable {
             change.files.extend(rest);
             change.removed.insert(name(hit), hit.file.vector.clone());
         }
+
+        let (_, stored) = self.table.wait(self.table.load_with_state())?;
+        let state = table.snapshot().map_err(|error| self.table.failed(error))?;
+        change.update_checksum(Some(state), &stored, &state.schema(), &[], None)?;
         self.commit(change, staging, purge).map(|()| found)
     }
 
@@ -308,7 +312,11 @@ impl ExistingTable {
         if !earlier.is_empty()
             && (has_scrubbed || !files.is_empty() || !checkpoints_before(last_removal).is_empty())
         {
-            create_full(&table, &self.table.path).await?;
+            create_full(
+                &table.log_store(),
+                table.snapshot()?.version(),
+                &self.table.path,
+            )?;
             vacuum::delete(&table, earlier).await?;
         }
 

@@ -49,6 +49,13 @@ impl FileStatistics {
         self.min_values.contains_key(name) || self.max_values.contains_key(name)
     }
 
+    /// The lowest and the highest value of the integer column `name`. Their lowest bits may be wrong.
+    pub(super) fn integer_bounds(&self, name: &str) -> Option<[i64; 2]> {
+        let lowest = self.min_values.get(name)?.as_i64()?;
+        let highest = self.max_values.get(name)?.as_i64()?;
+        Some([lowest, highest])
+    }
+
     /// Whether the column `name` may be null in a row of the file.
     pub(crate) fn may_have_nulls(&self, name: &str) -> bool {
         let nulls = self.null_count.get(name).and_then(Value::as_u64);

@@ -199,7 +199,7 @@ impl ExistingTable {
         let planned = block_on(ACCESS, async {
             let table = self.load().await?;
             let state = table.snapshot()?;
-            self.table.check(state)?;
+            self.table.check(state.snapshot().table_configuration())?;
 
             let mut outdated = Vec::new();
             let change = match task {

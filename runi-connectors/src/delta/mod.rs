@@ -3,6 +3,7 @@
 
 mod cache;
 mod checkpoint;
+mod checksum;
 mod commit;
 mod compact;
 pub(crate) mod connector;
@@ -25,6 +26,7 @@ mod replace;
 mod restore;
 mod rewrite;
 mod schema;
+mod series;
 mod sink;
 mod state;
 mod statistics;
@@ -38,15 +40,14 @@ pub use maintenance::{ExistingTable, MaintenanceTask, TableChange, TableVersion}
 
 use crate::object::ObjectStores;
 use arrow::datatypes::FieldRef;
+use buoyant_kernel::table_configuration::TableConfiguration;
 use cache::{TableCache, TableSnapshot};
 use deltalake_core::kernel::engine::arrow_conversion::TryIntoKernel;
-use deltalake_core::kernel::transaction::PROTOCOL;
 use deltalake_core::kernel::{DataType, StructField, StructType};
 use deltalake_core::table::state::DeltaTableState;
 use deltalake_core::{DeltaResult, DeltaTableError};
 use error::IncompatibleTable;
 use log::{io_error, message};
-use protocol::WithoutInvariants;
 use runi_formats::encode::columns::schema_of;
 use runi_io::StorageError;
 use runi_io::dataset::{Resolution, StoredDataset};
@@ -159,15 +160,11 @@ impl DeltaSinkTable {
         };
 
         let incompatible = |error: IncompatibleTable| rejected(error.to_string());
-        let state = found
-            .table
-            .snapshot()
-            .map_err(|error| table.failed(error))?;
         if table.keeps_rows {
-            check_names(spec, &state.schema()).map_err(incompatible)?;
-            check_types(spec, fields, &state.snapshot().arrow_schema()).map_err(incompatible)?;
+            check_names(spec, &found.lazy.schema()).map_err(incompatible)?;
+            check_types(spec, fields, &found.lazy.arrow_schema()).map_err(incompatible)?;
         }
-        table.check(state).map_err(incompatible)?;
+        table.check(found.config()).map_err(incompatible)?;
         Ok(table)
     }
 
@@ -176,31 +173,42 @@ impl DeltaSinkTable {
         self.cache.load_with_state(&self.stores, &self.path).await
     }
 
+    /// Lists the files of a version, which takes time for each of them.
+    fn files_of<'a>(
+        &self,
+        found: Option<&'a TableSnapshot>,
+    ) -> Result<Option<&'a DeltaTableState>, StorageError> {
+        found.map(|found| self.wait(found.files())).transpose()
+    }
+
     /// Fails if the rows cannot be written to the table.
-    fn check(&self, state: &DeltaTableState) -> Result<(), IncompatibleTable> {
-        check_writable(state)?;
-        check_partitions(&self.partitioned_by, state.metadata().partition_columns())?;
-        self.new_schema(state).map(|_| ())
+    fn check(&self, config: &TableConfiguration) -> Result<(), IncompatibleTable> {
+        check_writable(config)?;
+        check_partitions(&self.partitioned_by, config.metadata().partition_columns())?;
+        self.new_schema(config).map(|_| ())
     }
 
     /// The columns of the table after a commit.
     fn schema_after(
         &self,
-        state: Option<&DeltaTableState>,
+        config: Option<&TableConfiguration>,
     ) -> Result<StructType, IncompatibleTable> {
-        let Some(state) = state else {
+        let Some(config) = config else {
             return Ok(self.schema.clone());
         };
         Ok(self
-            .new_schema(state)?
-            .unwrap_or_else(|| state.schema().as_ref().clone()))
+            .new_schema(config)?
+            .unwrap_or_else(|| config.logical_schema().as_ref().clone()))
     }
 
     /// The columns of the table after a commit, if they change.
-    fn new_schema(&self, state: &DeltaTableState) -> Result<Option<StructType>, IncompatibleTable> {
+    fn new_schema(
+        &self,
+        config: &TableConfiguration,
+    ) -> Result<Option<StructType>, IncompatibleTable> {
         schema::changed(
             &self.schema,
-            &state.schema(),
+            &config.logical_schema(),
             self.keeps_rows,
             self.notes.contains_key(runi_io::sink::CONTRACT),
         )
@@ -228,14 +236,10 @@ impl DeltaSinkTable {
 }
 
 /// Rejects tables with features that this writer does not support.
-fn check_writable(state: &DeltaTableState) -> Result<(), IncompatibleTable> {
-    let table = WithoutInvariants::new(state)
-        .map_err(|error| IncompatibleTable::InvalidSchema(message(&error)))?;
-    PROTOCOL
-        .can_write_to(&table)
-        .map_err(|error| IncompatibleTable::UnsupportedProtocol(error.to_string()))?;
+fn check_writable(config: &TableConfiguration) -> Result<(), IncompatibleTable> {
+    protocol::check_supported(config.protocol())?;
 
-    let configuration = state.metadata().configuration();
+    let configuration = config.metadata().configuration();
     if let Some(key) = configuration
         .keys()
         .find(|key| key.starts_with("delta.constraints."))
@@ -249,7 +253,7 @@ fn check_writable(state: &DeltaTableState) -> Result<(), IncompatibleTable> {
         return Err(IncompatibleTable::ColumnMapping);
     }
 
-    for field in state.schema().fields() {
+    for field in config.logical_schema().fields() {
         if let Some(key) = ["delta.invariants", "delta.generationExpression"]
             .into_iter()
             .find(|key| has_metadata(field, key))

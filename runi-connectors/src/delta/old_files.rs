@@ -3,11 +3,13 @@
 use super::DeltaSinkTable;
 use super::commit::RemovedFiles;
 use super::data_file::{NewFile, live_rows};
-use super::deletion_vector::{ReadError, read_vector};
+use super::deletion_vector::{ReadError, file_of, read_vector};
+use super::references::is_canonical;
 use super::sink::load_field;
-use super::storage::storage;
+use super::storage::{ExpectedFiles, storage};
 use crate::common::new_keys::{KeyMatch, NewKeys, RankedKeySet, WantedKeys};
 use crate::common::partition::PartitionValues;
+use crate::object::ObjectStores;
 use arrow::array::{
     ArrayRef, AsArray, BooleanArray, BooleanBufferBuilder, RecordBatch, new_null_array,
 };
@@ -28,10 +30,11 @@ use runi_formats::parquet::DeletedRows;
 use runi_formats::typed::aligned;
 use runi_io::StorageError;
 use runi_io::batches::batch_of;
-use runi_io::dataset::{LOAD_COLUMN, LoadId};
+use runi_io::dataset::{LOAD_COLUMN, LoadId, LoadSeries};
 use runi_io::source::DataFile;
 use runi_model::ir::Compression;
 use std::collections::{BTreeSet, HashMap};
+use std::path::Path;
 use std::sync::Arc;
 
 /// The number of rows that are read at the same time.
@@ -117,47 +120,85 @@ impl DeltaSinkTable {
 
     /// Opens files of the table.
     pub(super) fn old_files(&self, files: Vec<ListedFile>) -> Result<Vec<OldFile>, StorageError> {
-        let open = |ListedFile {
-                        name,
-                        values,
-                        bytes,
-                        vector,
-                        ..
-                    }: ListedFile| {
-            let partition = PartitionValues(
-                self.partitioned_by
-                    .iter()
-                    .map(|name| (name.clone(), values.get(name).cloned().flatten()))
-                    .collect(),
-            );
-            let file = storage(&self.stores, &self.path).open(&name, bytes)?;
-            let file = OldFile {
-                partition,
-                ..OldFile::new(&self.sink, name, file)?
-            };
+        open_files(
+            &self.stores,
+            &self.path,
+            &self.sink,
+            &self.partitioned_by,
+            files,
+        )
+    }
+}
 
-            let Some(vector) = vector else {
-                return Ok(file);
-            };
-            let read = read_vector(&vector, file.metadata().num_rows(), |name, bytes| {
-                storage(&self.stores, &self.path).open(name, bytes)
-            });
-            match read {
-                Ok(deleted) => Ok(OldFile {
-                    vector: Some(vector),
-                    deleted: Arc::new(deleted),
-                    ..file
-                }),
-                Err(ReadError::Invalid(why)) => Err(StorageError::sink(
-                    &self.sink,
-                    format!("the deletion vector of `{}` {why}", file.name),
-                )),
-                Err(ReadError::Engine(error)) => Err(error),
-            }
+/// Opens files of the table at this path. Errors name the `sink`.
+pub(super) fn open_files(
+    stores: &ObjectStores,
+    table: &Path,
+    sink: &str,
+    partitioned_by: &[String],
+    files: Vec<ListedFile>,
+) -> Result<Vec<OldFile>, StorageError> {
+    let open = |ListedFile {
+                    name,
+                    values,
+                    bytes,
+                    vector,
+                    ..
+                }: ListedFile| {
+        let partition = PartitionValues(
+            partitioned_by
+                .iter()
+                .map(|name| (name.clone(), values.get(name).cloned().flatten()))
+                .collect(),
+        );
+        let file = storage(stores, table).open(&name, bytes)?;
+        let file = OldFile {
+            partition,
+            ..OldFile::new(sink, name, file)?
         };
 
-        files.into_par_iter().map(open).collect()
+        let Some(vector) = vector else {
+            return Ok(file);
+        };
+        let read = read_vector(&vector, file.metadata().num_rows(), |name, bytes| {
+            storage(stores, table).open(name, bytes)
+        });
+        match read {
+            Ok(deleted) => Ok(OldFile {
+                vector: Some(vector),
+                deleted: Arc::new(deleted),
+                ..file
+            }),
+            Err(ReadError::Invalid(why)) => Err(StorageError::sink(
+                sink,
+                format!("the deletion vector of `{}` {why}", file.name),
+            )),
+            Err(ReadError::Engine(error)) => Err(error),
+        }
+    };
+
+    files.into_par_iter().map(open).collect()
+}
+
+/// Whether a data file or a deletion vector of this version is missing, or a data file has another
+/// size than the log says. Files outside of the table are not checked.
+pub(super) fn has_missing_files(
+    stores: &ObjectStores,
+    table: &Path,
+    state: &DeltaTableState,
+) -> Result<bool, StorageError> {
+    let mut expected = ExpectedFiles::new();
+    for file in state.log_data().iter() {
+        expected.insert(file.path().into_owned(), u64::try_from(file.size()).ok());
+
+        let vector = file.deletion_vector_descriptor();
+        if let Some(name) = vector.as_ref().and_then(file_of) {
+            expected.insert(name, None);
+        }
     }
+
+    expected.retain(|name, _| is_canonical(name));
+    Ok(!storage(stores, table).has_all(&expected)?)
 }
 
 /// The files of the newest version.
@@ -348,6 +389,19 @@ impl OldFile {
         })
         .map_err(|error| error.at(sink, self.file.path()))?;
         Ok(loads)
+    }
+
+    /// The series of the load IDs in the rows that are not deleted.
+    pub(super) fn series(&self, sink: &str) -> Result<BTreeSet<LoadSeries>, StorageError> {
+        let kept = self.deleted.kept(0..self.stored_rows());
+        let mut series = BTreeSet::new();
+        self.visit_loads(|row, load| {
+            if kept.value(row) {
+                series.insert(load.series());
+            }
+        })
+        .map_err(|error| error.at(sink, self.file.path()))?;
+        Ok(series)
     }
 
     /// Calls `visit` with the index and the load ID of each row that has one.

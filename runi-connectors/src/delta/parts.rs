@@ -14,7 +14,7 @@ use deltalake_core::table::state::DeltaTableState;
 use deltalake_core::{DeltaResult, DeltaTable};
 use parquet::file::metadata::FileMetaData;
 use runi_io::StorageError;
-use runi_io::dataset::LoadId;
+use runi_io::dataset::{LoadId, WriterState};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -68,8 +68,8 @@ pub(super) async fn last_loads(table: &DeltaTable) -> DeltaResult<BTreeSet<LoadI
         return Ok(BTreeSet::new());
     };
 
-    let loads = state.writers.values().filter_map(|writer| writer.last);
-    Ok(loads.map(|(load, _)| load).collect())
+    let writers = state.writers.values();
+    Ok(writers.flat_map(WriterState::replaceable_loads).collect())
 }
 
 /// Merges the adjacent parts that belong to none of the `last` loads.
@@ -153,7 +153,10 @@ impl DeltaSinkTable {
             }
             removal.rows += file.count(RowSubset::Matched) as u64;
             removal.rest.extend(rewritten);
-            removal.removed.insert(file.name, file.vector);
+            removal
+                .removed
+                .insert(file.name.clone(), file.vector.clone());
+            removal.old.push(file);
         }
 
         Ok((removal.rows.saturating_add(erased) == rows).then_some(removal))

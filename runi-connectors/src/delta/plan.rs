@@ -9,6 +9,7 @@ use super::replace::ReplacedFiles;
 use super::sink::StagedTable;
 use super::state::was_loaded;
 use crate::common::state_file::StateWriter;
+use buoyant_kernel::table_configuration::TableConfiguration;
 use deltalake_core::table::state::DeltaTableState;
 use runi_io::dataset::{
     LOAD_COLUMN, LoadAction, LoadPlan, ReplacedRows, Resolution, RowIntegrity, StateConflict,
@@ -20,12 +21,9 @@ use runi_model::ir::WriteMode;
 use runi_model::record::RowChanges;
 use std::io;
 
-/// Whether the statistics of a file allow a row without a load ID.
-fn may_have_untagged_rows(table: &DeltaTableState) -> bool {
-    let files = table.log_data();
-    files
-        .iter()
-        .any(|file| FileStatistics::new(file.stats().as_deref()).may_have_nulls(LOAD_COLUMN))
+fn is_stream(batch: &BatchIdentity) -> bool {
+    let checkpoint = batch.checkpoint.as_ref();
+    checkpoint.is_some_and(|checkpoint| checkpoint.is_stream)
 }
 
 impl StagedTable {
@@ -42,14 +40,19 @@ impl StagedTable {
         }
 
         if let Some(found) = found
-            && self.has_lost_state(found, &stored)?
+            && self.has_rows_of_earlier_loads(found, &stored)?
         {
             stored.integrity = RowIntegrity::Diverged;
         }
 
+        if stored.needs_verification(&self.dataset) && self.overwrites_missing_files(found)? {
+            stored.mark_modified(None);
+        }
+
         let planned = stored.plan(&self.table.sink, &self.dataset, batch, &self.summary);
-        let Some(LoadPlan { action, update }) = planned.map_err(|error| self.conflict(error))?
-        else {
+        let planned = planned.map_err(|error| self.conflict(error))?;
+        self.check_files(found, batch, planned.as_ref().map(|plan| plan.action))?;
+        let Some(LoadPlan { action, update }) = planned else {
             return Ok(DeltaCommit::Unchanged);
         };
 
@@ -59,15 +62,15 @@ impl StagedTable {
                 TargetChanges::default(),
             ),
             LoadAction::Write(replaced) => {
-                let (change, changes) = self.plan_write(found, replaced)?;
+                let (change, mut changes) = self.plan_write(found, &stored, replaced)?;
+                if update.needs_series() {
+                    changes.series = self.table.stored_series(found)?;
+                }
                 self.check_intervals_are_tagged(found, &stored, replaced, changes.rows.deleted)?;
                 (change, changes)
             }
         };
-        change.is_stream = batch
-            .checkpoint
-            .as_ref()
-            .is_some_and(|checkpoint| checkpoint.is_stream);
+        change.is_stream = is_stream(batch);
         change.state = Some(PendingState {
             update,
             changes,
@@ -87,7 +90,11 @@ impl StagedTable {
         found: Option<&TableSnapshot>,
         stored: &StoredDataset,
     ) -> Result<DeltaCommit, StorageError> {
-        let Some(load) = intervals.plan_interval(batch, &self.summary, stored.has_rows)? else {
+        // Like a deleted table, one that has lost files must not get its erased rows back.
+        let has_output = stored.has_rows && !self.overwrites_missing_files(found)?;
+        let planned = intervals.plan_interval(batch, &self.summary, has_output)?;
+        self.check_files(found, batch, planned.as_ref().map(|load| load.action()))?;
+        let Some(load) = planned else {
             return Ok(DeltaCommit::Unchanged);
         };
         let LoadAction::Write(replaced) = load.action() else {
@@ -95,7 +102,10 @@ impl StagedTable {
             return Ok(DeltaCommit::Interval { state, table: None });
         };
 
-        let (change, changes) = self.plan_write(found, replaced)?;
+        let (change, mut changes) = self.plan_write(found, stored, replaced)?;
+        if load.needs_series() {
+            changes.series = self.table.stored_series(found)?;
+        }
 
         // Untagged rows may be those of an earlier load that another tool has rewritten.
         let deleted = changes.rows.deleted;
@@ -105,9 +115,7 @@ impl StagedTable {
         if misses_rows
             && matches!(replaced, ReplacedRows::Interval(_))
             && self.dataset.resolution == Resolution::Strict
-            && found
-                .and_then(TableSnapshot::state)
-                .is_some_and(may_have_untagged_rows)
+            && self.may_have_untagged_rows(found)?
         {
             return Err(self.conflict(StateConflict::LoadNotFound));
         }
@@ -117,28 +125,73 @@ impl StagedTable {
         Ok(DeltaCommit::Interval { state, table })
     }
 
+    /// Whether the load is an overwrite, and so would repair a table that has lost data files.
+    fn overwrites_missing_files(
+        &self,
+        found: Option<&TableSnapshot>,
+    ) -> Result<bool, StorageError> {
+        match found.filter(|_| !self.dataset.mode.is_incremental()) {
+            Some(found) => self.table.wait(found.has_missing_files(&self.table.stores)),
+            None => Ok(false),
+        }
+    }
+
+    /// Rejects a load that writes nothing because the table should have its rows, if files are
+    /// missing. The check takes time for each file, so streams and all other loads skip it.
+    fn check_files(
+        &self,
+        found: Option<&TableSnapshot>,
+        batch: &BatchIdentity,
+        action: Option<LoadAction>,
+    ) -> Result<(), StorageError> {
+        let writes_rows = matches!(action, Some(LoadAction::Write(_)));
+        if let Some(found) = found.filter(|_| !writes_rows && !is_stream(batch))
+            && self
+                .table
+                .wait(found.has_missing_files(&self.table.stores))?
+        {
+            return Err(self.conflict(StateConflict::FilesMissing));
+        }
+        Ok(())
+    }
+
     /// Whether a table without any state has rows that Runi has loaded, and that this load would
     /// keep. Finding out is slow, so readers leave it to the first load.
-    fn has_lost_state(
+    fn has_rows_of_earlier_loads(
         &self,
         found: &TableSnapshot,
         stored: &StoredDataset,
     ) -> Result<bool, StorageError> {
         let spec = &self.dataset;
         let is_checked = found.state_number.is_none() && stored.has_rows && spec.keeps_rows();
-        if !is_checked || !self.table.wait(was_loaded(&found.table))? {
+        if !is_checked {
+            return Ok(false);
+        }
+
+        let table = self.table.wait(found.table())?;
+        if !self.table.wait(was_loaded(table))? {
             return Ok(false);
         }
 
         // The usual advice, to adopt the rows, would duplicate the intervals without load IDs.
         let needs_tags = spec.mode == WriteMode::Append && spec.resolution == Resolution::Strict;
-        if needs_tags
-            && spec.tags_interval_rows()
-            && found.state().is_some_and(may_have_untagged_rows)
-        {
+        if needs_tags && spec.tags_interval_rows() && self.may_have_untagged_rows(Some(found))? {
             return Err(self.conflict(StateConflict::LoadNotFound));
         }
         Ok(true)
+    }
+
+    /// Whether the statistics of a file allow a row without a load ID.
+    fn may_have_untagged_rows(&self, found: Option<&TableSnapshot>) -> Result<bool, StorageError> {
+        let Some(table) = self.table.files_of(found)? else {
+            return Ok(false);
+        };
+
+        let files = table.log_data();
+        let has_nulls = files
+            .iter()
+            .any(|file| FileStatistics::new(file.stats().as_deref()).may_have_nulls(LOAD_COLUMN));
+        Ok(has_nulls)
     }
 
     fn conflict(&self, conflict: StateConflict) -> StorageError {
@@ -161,7 +214,7 @@ impl StagedTable {
             && spec.resolution == Resolution::Strict
             && replaced != ReplacedRows::All
             && stored.has_rows;
-        let Some(table) = found.and_then(TableSnapshot::state).filter(|_| is_checked) else {
+        let Some(table) = found.filter(|_| is_checked) else {
             return Ok(());
         };
 
@@ -169,23 +222,23 @@ impl StagedTable {
         // forget them, and with them the evidence, so all of them count.
         let reconciled = stored.reconcile(spec);
         let trusted = reconciled.map_err(|error| self.conflict(error))?.writer;
-        let lacks_column = table.schema().field(LOAD_COLUMN).is_none();
+        let lacks_column = table.lazy.schema().field(LOAD_COLUMN).is_none();
         let misses_rows = stored
             .state
             .iter()
             .flat_map(|state| state.writers.values())
             .filter(|writer| writer.seed == trusted.seed)
-            .flat_map(|writer| writer.intervals.0.iter())
-            .any(|(interval, load)| {
-                if lacks_column || trusted.intervals.0.is_empty() {
-                    return load.rows > 0;
+            .any(|writer| {
+                if lacks_column || trusted.intervals.is_empty() {
+                    return writer.intervals.values().any(|load| load.rows > 0);
                 }
-                let is_replaced = matches!(replaced, ReplacedRows::Interval(_));
-                is_replaced && spec.interval == Some(*interval) && deleted < load.rows
+                let previous = writer.load_of(spec.interval);
+                matches!(replaced, ReplacedRows::Interval(_))
+                    && previous.is_some_and(|load| deleted < load.rows)
             });
 
         // Otherwise, an erasure or a retention job has deleted the missing rows.
-        if misses_rows && (lacks_column || may_have_untagged_rows(table)) {
+        if misses_rows && (lacks_column || self.may_have_untagged_rows(found)?) {
             return Err(self.conflict(StateConflict::LoadNotFound));
         }
         Ok(())
@@ -195,17 +248,22 @@ impl StagedTable {
     fn plan_write(
         &mut self,
         found: Option<&TableSnapshot>,
+        stored: &StoredDataset,
         replaced: ReplacedRows,
     ) -> Result<(DeltaChange, TargetChanges), StorageError> {
         self.table.keeps_rows = self.table.mode.is_incremental() && replaced != ReplacedRows::All;
-        let state = found.and_then(TableSnapshot::state);
+        let config = found.map(TableSnapshot::config);
+
+        let may_remove_rows =
+            !self.table.keeps_rows || replaced != ReplacedRows::None || self.keys.is_some();
+        let state = self.table.files_of(found.filter(|_| may_remove_rows))?;
         let removal = match state {
             Some(state) => self.remove_rows(state, replaced)?,
             None => ReplacedFiles::default(),
         };
 
         let rows = if matches!(self.table.mode, WriteMode::History { .. }) {
-            self.write_history(state, &removal)?
+            self.write_history(config, &removal)?
         } else {
             let written: u64 = self.files.iter().map(|file| file.rows).sum();
             RowChanges {
@@ -235,9 +293,24 @@ impl StagedTable {
 
         let mut change = DeltaChange::new(&self.table, CommitPurpose::Write);
         change.files = std::mem::take(&mut self.files);
-        change.files.extend(removal.rest);
         change.removed = removal.removed;
         change.vectors = removal.vectors;
+
+        // An overwrite is simply repeated if its rows are in doubt.
+        if self.table.mode.is_incremental() && !self.dataset.is_per_interval {
+            let table = &self.table;
+            let columns = table
+                .schema_after(config)
+                .map_err(|error| StorageError::sink(&table.sink, error.to_string()))?;
+
+            // An upsert drops the staged rows for which the table has a newer version.
+            let staged: u64 = change.files.iter().map(|file| file.rows).sum();
+            let added = self.checksum.take().filter(|_| staged == self.summary.rows);
+            let needs_files = may_remove_rows || table.needs_rehash(stored);
+            let before = table.files_of(found.filter(|_| needs_files))?;
+            change.update_checksum(before, stored, &columns, &removal.old, added)?;
+        }
+        change.files.extend(removal.rest);
         Ok((change, changes))
     }
 
@@ -275,12 +348,12 @@ impl StagedTable {
     /// Replaces the staged changes with all versions of their keys.
     fn write_history(
         &mut self,
-        state: Option<&DeltaTableState>,
+        config: Option<&TableConfiguration>,
         removal: &ReplacedFiles,
     ) -> Result<RowChanges, StorageError> {
         let table = &self.table;
         let columns = table
-            .schema_after(state)
+            .schema_after(config)
             .map_err(|error| StorageError::sink(&table.sink, error.to_string()))?;
 
         let incoming = std::mem::take(&mut self.files);

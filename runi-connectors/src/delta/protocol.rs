@@ -2,16 +2,31 @@
 //!
 //! [table features]: https://github.com/delta-io/delta/blob/master/PROTOCOL.md#table-features
 
+use super::error::IncompatibleTable;
+use buoyant_kernel::table_configuration::TableConfiguration;
 use deltalake_core::DeltaResult;
-use deltalake_core::kernel::transaction::TableReference;
-use deltalake_core::kernel::{
-    EagerSnapshot, Metadata, Protocol, StructType, contains_timestampntz,
-};
-use deltalake_core::table::state::DeltaTableState;
+use deltalake_core::kernel::transaction::PROTOCOL;
+use deltalake_core::kernel::{Protocol, StructType, contains_timestampntz};
+use deltalake_core::table::config::TablePropertiesExt;
 use serde_json::json;
 
-/// Spark needs this feature for columns that must not be null.
+const APPEND_ONLY: &str = "appendOnly";
+
+/// Spark needs this feature for columns that must not be null. Tables that really have an invariant
+/// are rejected separately.
 const INVARIANTS: &str = "invariants";
+
+/// The features that a table may require of this writer.
+const WRITER_FEATURES: [&str; 8] = [
+    APPEND_ONLY,
+    "checkpointProtection",
+    "deletionVectors",
+    INVARIANTS,
+    "timestampNtz",
+    "v2Checkpoint",
+    "variantType",
+    "variantType-preview",
+];
 
 /// Upgrades `protocol` if a type at any depth of `schema` needs it. Readers reject a table whose
 /// protocol lacks such a feature.
@@ -33,7 +48,7 @@ pub(super) fn require_feature(protocol: &Protocol, feature: &str) -> DeltaResult
     // Legacy protocol versions imply the first two writer features.
     with_features(protocol, |readers, writers| {
         readers.push(feature.to_owned());
-        writers.extend(["appendOnly", INVARIANTS, feature].map(str::to_owned));
+        writers.extend([APPEND_ONLY, INVARIANTS, feature].map(str::to_owned));
     })
 }
 
@@ -61,40 +76,41 @@ fn with_features(
     )?)
 }
 
-/// A view of a table that delta-rs accepts for a commit. Tables with deletion vectors usually
-/// declare the `invariants` feature, for which delta-rs requires its own query engine. Tables that
-/// really have an invariant are rejected separately.
-pub(super) struct WithoutInvariants<'a> {
-    state: &'a DeltaTableState,
-    protocol: Protocol,
-}
+/// Rejects a protocol that asks more of a writer than this one does. delta-rs has a similar check,
+/// but only for a table whose files are all listed.
+pub(super) fn check_supported(protocol: &Protocol) -> Result<(), IncompatibleTable> {
+    let unsupported = IncompatibleTable::UnsupportedProtocol;
+    PROTOCOL
+        .can_read_from_protocol(protocol)
+        .map_err(|error| unsupported(error.to_string()))?;
 
-impl<'a> WithoutInvariants<'a> {
-    pub(super) fn new(state: &'a DeltaTableState) -> DeltaResult<Self> {
-        let protocol = match state.protocol().reader_features() {
-            Some(_) => with_features(state.protocol(), |_, writers| {
-                writers.retain(|feature| feature != INVARIANTS)
-            })?,
-            None => state.protocol().clone(),
-        };
-        Ok(Self { state, protocol })
+    // Versions 3 to 6 imply features such as check constraints.
+    let version = protocol.min_writer_version();
+    if !matches!(version, 0..=2 | 7) {
+        return Err(unsupported(format!(
+            "the table needs Delta writer version {version}, which is not supported"
+        )));
+    }
+
+    let mut features = writer_features(protocol);
+    match features.find(|feature| !WRITER_FEATURES.contains(&feature.as_str())) {
+        Some(feature) => Err(unsupported(format!(
+            "the table has the feature `{feature}`, which is not supported"
+        ))),
+        None => Ok(()),
     }
 }
 
-impl TableReference for WithoutInvariants<'_> {
-    fn config(&self) -> &buoyant_kernel::table_properties::TableProperties {
-        self.state.table_config()
-    }
+/// Whether writers must not delete or update rows.
+pub(super) fn is_append_only(config: &TableConfiguration) -> bool {
+    let protocol = config.protocol();
+    let has_feature = protocol.min_writer_version() == 2
+        || writer_features(protocol).any(|feature| feature == APPEND_ONLY);
 
-    fn protocol(&self) -> &Protocol {
-        &self.protocol
-    }
+    has_feature && config.table_properties().append_only()
+}
 
-    fn metadata(&self) -> &Metadata {
-        self.state.metadata()
-    }
-
-    fn eager_snapshot(&self) -> &EagerSnapshot {
-        self.state.snapshot()
-    }
+fn writer_features(protocol: &Protocol) -> impl Iterator<Item = String> {
+    let features = protocol.writer_features().into_iter().flatten();
+    features.map(ToString::to_string)
 }

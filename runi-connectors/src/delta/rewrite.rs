@@ -4,7 +4,6 @@
 //! the replaced files of the versions that it has missed.
 
 use super::DeltaSinkTable;
-use super::cache::TableSnapshot;
 use super::commit::{CommitPurpose, DeltaChange, PendingState};
 use super::data_file::NewFile;
 use super::maintenance::ExistingTable;
@@ -38,7 +37,7 @@ impl ExistingTable {
         let rejected = |conflict: StateConflict| conflict.into_error(&self.table.sink, dataset);
 
         let plan = stored.plan_rewrite(dataset).map_err(rejected)?;
-        let Some(state) = found.as_deref().and_then(TableSnapshot::state) else {
+        let Some(state) = self.table.files_of(found.as_deref())? else {
             return Err(rejected(StateConflict::ConcurrentRun));
         };
 
@@ -46,10 +45,11 @@ impl ExistingTable {
         let table = DeltaSinkTable {
             schema: schema_after(&earlier, columns)?,
             keeps_rows: false,
+            labeled_columns: dataset.layout.labeled_columns().cloned().collect(),
             ..self.table.clone()
         };
         table
-            .check(state)
+            .check(state.snapshot().table_configuration())
             .map_err(|error| StorageError::sink(&table.sink, error.to_string()))?;
 
         let rewriter = FileRewriter {
@@ -67,6 +67,7 @@ impl ExistingTable {
             }
         }
 
+        change.update_checksum(Some(state), &stored, &table.schema, &[], None)?;
         change.state = Some(PendingState {
             update: plan.update,
             changes: TargetChanges::default(),

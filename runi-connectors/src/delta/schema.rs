@@ -4,8 +4,8 @@ use super::error::IncompatibleTable;
 use deltalake_core::kernel::{ArrayType, DataType, MapType, StructField, StructType};
 
 /// The table's new schema, if a sink with the columns `ours` changes it. An overwrite replaces the
-/// schema. Other modes can add or omit nullable columns and struct fields. Without a contract, all
-/// added columns are nullable.
+/// schema. Other modes can add or omit nullable columns and struct fields. An omitted column becomes
+/// nullable, and without a contract, so do all added ones.
 ///
 /// # Errors
 /// When the rows that the table keeps do not fit.
@@ -42,12 +42,10 @@ fn combined(
     for column in table.fields() {
         let name = column.name();
         let Some(field) = ours.field(name) else {
-            if !column.is_nullable() {
-                differences.push(format!(
-                    "the sink does not have the column `{name}`, which must not be null"
-                ));
-            }
-            fields.push(column.clone());
+            fields.push(StructField {
+                nullable: true,
+                ..column.clone()
+            });
             continue;
         };
 

@@ -1,6 +1,7 @@
 //! A sink that writes to a Delta table.
 
 use super::cache::TableCache;
+use super::checksum::{RowChecksum, RunningChecksum};
 use super::connector::DeltaCommit;
 use super::data_file::{NewFile, id_for_load};
 use super::{ACCESS, DeltaSinkTable};
@@ -36,6 +37,8 @@ struct TableSink {
     dataset: DatasetSpec,
     intervals: Option<StateWriter>,
     files: DataFiles,
+    /// `None` if the table gets other rows than these, or has no checksum.
+    checksum: Option<RunningChecksum>,
     /// Whether the last column of a batch marks deletes, which are not written.
     drops_deleted: bool,
     keys: Option<NewKeys>,
@@ -50,6 +53,8 @@ pub(super) struct StagedTable {
     /// The state of the dataset, if each interval has its own table.
     pub(super) intervals: Option<StateWriter>,
     pub(super) files: Vec<NewFile>,
+    /// The checksum of the rows in the summary, if it was computed while they were encoded.
+    pub(super) checksum: Option<RowChecksum>,
     /// The keys of the new rows. `None` unless the sink upserts.
     pub(super) keys: Option<NewKeys>,
     pub(super) changes: RowChanges,
@@ -94,6 +99,9 @@ pub(super) fn open(
             *field = Arc::new(field.as_ref().clone().with_nullable(true));
         }
     }
+
+    let is_hashed = spec.mode.is_incremental() && !is_history && !spec.dataset.is_per_interval;
+    let checksum = is_hashed.then(|| RunningChecksum::new(&table, fields.clone()));
     let files = DataFiles::new(
         spec.name,
         target,
@@ -107,6 +115,7 @@ pub(super) fn open(
         dataset: spec.dataset.clone(),
         intervals,
         files,
+        checksum,
         drops_deleted,
         keys,
         staging,
@@ -173,7 +182,12 @@ impl SinkWriter<DeltaCommit> for TableSink {
         if self.dataset.tags_interval_rows() {
             rows = with_load_column(&rows, self.dataset.load)?;
         }
-        self.files.write(&rows, &mut self.staging)
+
+        self.files.write(&rows, &mut self.staging)?;
+        match &mut self.checksum {
+            Some(checksum) => checksum.add(&self.table, &rows),
+            None => Ok(()),
+        }
     }
 
     fn finish(self: Box<Self>) -> Result<BoxedStagedOutput<DeltaCommit>, StorageError> {
@@ -182,6 +196,7 @@ impl SinkWriter<DeltaCommit> for TableSink {
             dataset,
             intervals,
             files,
+            checksum,
             keys,
             mut staging,
             ..
@@ -218,6 +233,7 @@ impl SinkWriter<DeltaCommit> for TableSink {
             dataset,
             intervals,
             files,
+            checksum: checksum.map(|checksum| checksum.total),
             keys,
             changes: RowChanges::default(),
             staging,

@@ -10,7 +10,7 @@ use super::storage::{EntryId, FilePlacement, TableStorage, UploadedFiles, storag
 use super::{ACCESS, DeltaSinkTable};
 use crate::common::staging::StagingArea;
 use crate::object::ObjectStores;
-use deltalake_core::{DeltaResult, DeltaTable};
+use deltalake_core::DeltaResult;
 use runi_io::StorageError;
 use runi_io::dataset::StoredDataset;
 use runi_io::path::{exists, relocate, remote_address};
@@ -335,12 +335,10 @@ impl TableStep {
         let table = &self.change.table;
         let (found, stored) = table.load_with_state().await?;
         let found = found.as_deref();
-        let next = found
-            .and_then(TableSnapshot::state)
-            .map_or(0, |state| state.version() + 1);
+        let next = found.map_or(0, |found| found.version() + 1);
 
         if let Some(found) = found
-            && let Some(outcome) = self.find_commit(&found.table, &stored, next).await?
+            && let Some(outcome) = self.find_commit(found, &stored).await?
         {
             return Ok(outcome);
         }
@@ -371,18 +369,17 @@ impl TableStep {
         }
     }
 
-    /// Looks for this commit in the versions before `next`. Returns `None` if it has certainly not
+    /// Looks for this commit in the versions up to `found`. Returns `None` if it has certainly not
     /// happened. The log comes first, because the state forgets old commits and restored ones.
     async fn find_commit(
         &self,
-        table: &DeltaTable,
+        found: &TableSnapshot,
         stored: &StoredDataset,
-        next: u64,
     ) -> DeltaResult<Option<ConflictState>> {
         let id = self.change.id.to_string();
         let mut has_expired = false;
-        for version in self.version..next {
-            match table.log_store().read_commit_entry(version).await? {
+        for version in self.version..=found.version() {
+            match found.log.read_commit_entry(version).await? {
                 Some(entry) if String::from_utf8_lossy(&entry).contains(&id) => {
                     return Ok(Some(ConflictState::Committed(version)));
                 }

@@ -9,6 +9,7 @@ use super::protocol::require_feature;
 use super::step::write_synced;
 use super::storage::FilePlacement;
 use crate::common::staging::StagingArea;
+use buoyant_kernel::table_configuration::TableConfiguration;
 use deltalake_core::DeltaResult;
 use deltalake_core::kernel::{Add, DeletionVectorDescriptor, Metadata, MetadataExt, Protocol};
 use deltalake_core::table::state::DeltaTableState;
@@ -87,7 +88,7 @@ impl DeltaSinkTable {
         files: &[OldFile],
         staging: &mut StagingArea,
     ) -> Result<DeletionVectors, StorageError> {
-        if !self.deletion_vectors && !are_enabled(state) {
+        if !self.deletion_vectors && !are_enabled(state.snapshot().table_configuration()) {
             return Ok(DeletionVectors::default());
         }
         let mut output = VectorFile::new();
@@ -114,14 +115,14 @@ impl DeltaSinkTable {
     }
 }
 
-pub(super) fn are_enabled(state: &DeltaTableState) -> bool {
-    let is_set = state
+pub(super) fn are_enabled(config: &TableConfiguration) -> bool {
+    let is_set = config
         .metadata()
         .configuration()
         .get(PROPERTY)
         .is_some_and(|value| value.eq_ignore_ascii_case("true"));
     is_set
-        && state
+        && config
             .protocol()
             .reader_features()
             .into_iter()

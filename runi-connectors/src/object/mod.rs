@@ -24,7 +24,7 @@ use partitions::{ObjectPrefix, PrefixPlan, for_all};
 use runi_formats::open_files;
 use runi_io::StorageError;
 use runi_io::connector::{Connector, DeliveryGuarantee, StateStore, StateTarget, StoredState};
-use runi_io::dataset::{Fingerprint, StoredDataset};
+use runi_io::dataset::{Fingerprint, RowIntegrity, StoredDataset};
 use runi_io::sink::{CommitOutcome, SinkSpec, SinkWriter, TransactionalSink};
 use runi_io::source::{DataFile, OpenSource, ReadOptions, Source, SourceSpec};
 use runi_model::interval::Interval;
@@ -149,6 +149,19 @@ impl StateStore for ObjectStoreConnector {
 
     fn read_state(&self, target: &StateTarget<'_>) -> Result<StoredState, StorageError> {
         state_file::read_state(&self.stores, target)
+    }
+
+    fn verify_rows(
+        &self,
+        target: &StateTarget<'_>,
+        interval: Option<Interval>,
+    ) -> Result<RowIntegrity, StorageError> {
+        match interval {
+            Some(interval) if state_file::lacks_nested_output(&self.stores, target, interval)? => {
+                Ok(RowIntegrity::Emptied)
+            }
+            _ => Ok(RowIntegrity::Intact),
+        }
     }
 
     fn record_erasure(&self, target: &StateTarget<'_>) -> Result<(), StorageError> {

@@ -8,7 +8,7 @@ use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt};
 use runi_io::StorageError;
 use runi_io::source::local::no_input;
 use runi_io::source::{
-    Blob, DELTA_LOG, DataFile, ReadAt, SourceSpec, reject_delta_files, reject_delta_log,
+    Blob, DELTA_LOG, DataFile, ReadAt, SourceSpec, reject_delta_files, reject_metadata_files,
 };
 use runi_model::glob::{is_glob, literal_prefix, matcher};
 use runi_model::ir::{Compression, is_bucket};
@@ -125,7 +125,7 @@ pub(crate) fn list(
     }
 
     let keys = found.iter().map(|meta| meta.location.as_ref());
-    reject_delta_log(spec, keys.map(std::path::Path::new::<str>))?;
+    reject_metadata_files(spec, keys.map(std::path::Path::new::<str>))?;
 
     let base = std::path::Path::new(path.as_ref());
     let listed = found

@@ -274,6 +274,18 @@ pub(super) fn exists(session: &PgSession, name: &str) -> Result<bool, StorageErr
         .is_empty())
 }
 
+/// Whether a rule or a trigger can replace or skip the insert or the delete of a row.
+pub(super) fn diverts_rows(session: &PgSession, table: &PgTableName) -> Result<bool, StorageError> {
+    // The bits of `tgtype` are 1 for `for each row`, 2 and 64 for `before` and `instead of`, and 4
+    // and 8 for `insert` and `delete`. An `ev_type` of 1 defines a view.
+    let query = format!(
+        "{UNDERLYING_RELATIONS} select from underlying where exists (select from pg_rewrite where \
+         ev_class = id and is_instead and ev_type <> '1') or exists (select from pg_trigger where \
+         tgrelid = id and tgtype & 1 <> 0 and tgtype & 66 <> 0 and tgtype & 12 <> 0)"
+    );
+    Ok(!session.query(query, &[&table.to_string()])?.is_empty())
+}
+
 /// The size of the rows of a table in bytes, and the number of its blocks, which can be read one
 /// after another. Both are 0 for a view.
 pub(super) fn size(session: &PgSession, table: &PgTableName) -> Result<(u64, u64), StorageError> {

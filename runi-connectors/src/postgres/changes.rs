@@ -37,7 +37,9 @@ pub(super) struct PgChanges<'a> {
     pub(super) key_is_unique: bool,
     /// Whether the upsert stands for an overwrite.
     pub(super) deletes_other_keys: bool,
-    pub(super) has_staged_rows: bool,
+    pub(super) staged_rows: u64,
+    /// See [`diverts_rows`](super::catalog::diverts_rows).
+    pub(super) diverts_rows: bool,
     pub(super) columns: Vec<NewColumn>,
     /// The value for [`LOAD_COLUMN`], which is not among the `columns`.
     pub(super) tag: Option<LoadTag>,
@@ -71,7 +73,7 @@ impl PgChanges<'_> {
     /// Whether a new table gets its key after its rows, which builds the index faster. Other loads
     /// need it first, because a replicated table without a key rejects deletes.
     fn defers_key(&self) -> bool {
-        self.is_direct() && self.has_staged_rows
+        self.is_direct() && self.staged_rows > 0
     }
 
     /// Gives a new table its primary key, or else an index by which loads find the rows of a key.
@@ -144,31 +146,81 @@ impl PgChanges<'_> {
         })
     }
 
-    /// Changes the rows, after [`PgChanges::stage`].
-    pub(super) fn apply(&self, rows: &LoadRows) -> Result<(), StorageError> {
+    /// Changes the rows, after [`PgChanges::stage`]. If the table diverts rows, this returns by how
+    /// many it has grown.
+    pub(super) fn apply(&self, rows: &LoadRows) -> Result<Option<i64>, StorageError> {
         let Self { session, table, .. } = self;
+        let appended_tag = self.tag.filter(|_| self.mode == WriteMode::Append);
+        let rows_before = (self.diverts_rows && appended_tag.is_none())
+            .then(|| self.count_affected_rows())
+            .transpose()?;
+
+        let mut copied = None;
         if self.is_direct() {
             if self.target.is_some() && self.mode != WriteMode::Append {
                 session.execute(format!("delete from {table}"))?;
             }
             let names = self.inserted_names();
             let copy = format!("copy {table} ({names}) from stdin (format binary)");
-            session.copy_in(copy, rows, self.tag)?;
+            copied = Some(session.copy_in(copy, rows, self.tag)?);
         } else {
             session.execute(format!("create temp sequence {WRITTEN_ROWS} cache 1000"))?;
             for statement in self.statements() {
                 session.execute(statement)?;
             }
-            session.execute(format!("drop table {ROWS}; drop sequence {WRITTEN_ROWS}"))?;
         }
 
+        let growth = match (rows_before, appended_tag) {
+            (Some(before), _) => Some(self.count_affected_rows()? - before),
+            (None, Some(tag)) if self.diverts_rows => Some(self.count_appended_rows(tag, copied)?),
+            (None, _) => None,
+        };
+
+        if !self.is_direct() {
+            session.execute(format!("drop table {ROWS}; drop sequence {WRITTEN_ROWS}"))?;
+        }
         if self.defers_key() {
             self.add_key()?;
         }
         if self.target.is_none() {
             session.execute(format!("analyze {table}"))?;
         }
-        Ok(())
+        Ok(growth)
+    }
+
+    /// The number of rows of the table after [`PgChanges::apply`], if one `copy` writes all of them.
+    pub(super) fn copied_table_rows(&self) -> Option<u64> {
+        let keeps_rows = self.target.is_some() && self.mode == WriteMode::Append;
+        (self.is_direct() && !keeps_rows && !self.diverts_rows).then_some(self.staged_rows)
+    }
+
+    /// Counts the rows that have a staged key, or all rows if the load is not confined to those.
+    fn count_affected_rows(&self) -> Result<i64, StorageError> {
+        if self.mode.key().is_empty() || self.deletes_other_keys {
+            return self.count_rows("true");
+        }
+
+        let same_key = self.same_key();
+        self.count_rows(&format!("exists (select from {ROWS} s where {same_key})"))
+    }
+
+    /// Counts the rows with this `tag`. `copied` is what the server has reported for a direct `copy`.
+    /// It leaves out the rows that a trigger has moved to a child table, where they can be found.
+    fn count_appended_rows(&self, tag: LoadTag, copied: Option<u64>) -> Result<i64, StorageError> {
+        let staged = i64::try_from(self.staged_rows).unwrap_or(i64::MAX);
+        if copied == Some(self.staged_rows)
+            || self.count_rows(&format!("{LOAD_COLUMN} = {tag}"))? == staged
+        {
+            return Ok(staged);
+        }
+
+        // The rows of a large batch that the index leaves out take a scan.
+        self.count_rows(&format!("{LOAD_COLUMN} in ({tag}, -{tag})"))
+    }
+
+    fn count_rows(&self, predicate: &str) -> Result<i64, StorageError> {
+        let query = format!("select count(*) from {} t where {predicate}", self.table);
+        self.session.count(query, &[])
     }
 
     fn strategy(&self) -> UpsertStrategy {
@@ -244,7 +296,11 @@ impl PgChanges<'_> {
                     .to_owned(),
                 Err(error) => rejection_reason(error)?,
             };
-            return Err(session.rejects(format!("column `{}`: {why}", column.name)));
+            let advice = column
+                .retype_statement(&self.table.to_string())
+                .map(|statement| format!("; to change the type, run `{statement}`"))
+                .unwrap_or_default();
+            return Err(session.rejects(format!("column `{}`: {why}{advice}", column.name)));
         }
         Ok(())
     }
@@ -271,7 +327,7 @@ impl PgChanges<'_> {
             .unwrap_or_default();
 
         match self.strategy() {
-            UpsertStrategy::InPlace => vec![self.merge(&same_key, &not_newer)],
+            UpsertStrategy::InPlace => self.merge(&same_key, &not_newer),
             UpsertStrategy::Synchronize => {
                 let unwritten: Vec<&str> = self
                     .unwritten_values()
@@ -283,7 +339,7 @@ impl PgChanges<'_> {
                     "delete from {table} t where not exists (select from {ROWS} s where {same_key})"
                 )];
                 statements.extend(clear_columns(&table.to_string(), &unwritten));
-                statements.push(self.merge(&same_key, &not_newer));
+                statements.extend(self.merge(&same_key, &not_newer));
                 statements
             }
             UpsertStrategy::Reinsert | UpsertStrategy::ReplaceGroups => {
@@ -372,7 +428,7 @@ impl PgChanges<'_> {
     }
 
     /// Updates rows in place, because other tables may refer to them, and skips unchanged ones.
-    fn merge(&self, same_key: &str, not_newer: &str) -> String {
+    fn merge(&self, same_key: &str, not_newer: &str) -> Vec<String> {
         let table = self.table;
         let deleted = format!("s.{}", quote_name(DELETED));
         let existing = self.target.iter().flat_map(|target| &target.columns);
@@ -398,23 +454,30 @@ impl PgChanges<'_> {
         let sets: Vec<String> = values
             .map(|column| format!("{} = {}", quote_name(&column.name), column.value("s")))
             .collect();
-        let update = if sets.is_empty() {
-            String::new()
-        } else {
-            format!(
-                " when matched{not_newer} and ({}) then update set {}",
+
+        let mut actions = vec![format!("when matched and {deleted}{not_newer} then delete")];
+        if !sets.is_empty() {
+            actions.push(format!(
+                "when matched{not_newer} and ({}) then update set {}",
                 differs.join(" or "),
                 join(sets.into_iter().chain(self.tag_assignment()))
-            )
-        };
-
-        format!(
-            "merge into {table} t using {ROWS} s on {same_key} when matched and \
-             {deleted}{not_newer} then delete{update} when not matched and {deleted} is not true \
-             then insert ({}) overriding system value values ({})",
+            ));
+        }
+        actions.push(format!(
+            "when not matched and {deleted} is not true then insert ({}) overriding system value \
+             values ({})",
             self.inserted_names(),
             self.inserted_values(self.values())
-        )
+        ));
+
+        // A row may take over a unique value that another one gives up, and the order of the rows
+        // within a statement is undefined.
+        if self.target.iter().all(|target| target.unique.len() < 2) {
+            actions = vec![actions.join(" ")];
+        }
+        let statement =
+            |action: &String| format!("merge into {table} t using {ROWS} s on {same_key} {action}");
+        actions.iter().map(statement).collect()
     }
 
     /// Creates the table [`VERSIONS`] from the stored and the staged versions of the staged keys.

@@ -231,6 +231,15 @@ impl NewColumn {
         Some(format!("select from {rows} s where {is_changed} limit 1"))
     }
 
+    /// The statement that gives the column of `table` the type of the staged values. `None` for an
+    /// array.
+    pub(super) fn retype_statement(&self, table: &str) -> Option<String> {
+        let (name, ty) = (quote_name(&self.name), &self.own);
+        matches!(self.conversion, PgConversion::Cast).then(|| {
+            format!("alter table {table} alter column {name} type {ty} using {name}::{ty}")
+        })
+    }
+
     /// The predicate that `stored` does not convert back to `sent`, whose type is `ty`.
     fn differs(&self, sent: &str, stored: &str, ty: &str) -> String {
         match ty {

@@ -4,7 +4,7 @@
 use super::output_lock::PgTableLock;
 use super::session::PgSession;
 use super::state::PgDataset;
-use super::{PgDatabases, PgTableName, catalog};
+use super::{PgDatabases, PgTableName, catalog, checksum};
 use crate::common::ChangeMode;
 use crate::common::table_load::Observation;
 use arrow::array::{ArrayRef, RecordBatch, StringArray};
@@ -47,8 +47,11 @@ pub(super) fn erase(
     } else {
         dataset.lock()?;
         session.execute(format!("lock table {table} in share row exclusive mode"))?;
-        Some(Observation::of(&mut dataset)?)
+        Some(Observation::with_checksum(&mut dataset)?)
     };
+
+    // If the table belongs to one interval, the erasure must not look like a reason to reload it.
+    let updates_checksum = !is_preview && checksum::is_unchanged(&session, table)? == Some(true);
 
     let needed = relation
         .columns
@@ -103,6 +106,10 @@ pub(super) fn erase(
     session.execute("close searched")?;
     if let Some(observed) = observed.filter(|_| found.own() > 0) {
         observed.record_erasure(&mut dataset)?;
+    }
+    if updates_checksum && found.own() > 0 {
+        let omitted = checksum::omitted_columns(&session, table)?;
+        checksum::record(&session, table, &omitted)?;
     }
     session.commit()?;
     Ok(found)

@@ -77,6 +77,7 @@ impl<'a> PgWriter<'a> {
         } else {
             None
         };
+        let diverts_rows = target.is_some() && catalog::diverts_rows(session, table)?;
 
         Ok(Self {
             dataset,
@@ -88,7 +89,8 @@ impl<'a> PgWriter<'a> {
                 mode: load.mode.clone(),
                 key_is_unique: load.key_is_unique,
                 deletes_other_keys: false,
-                has_staged_rows: rows > 0,
+                staged_rows: rows,
+                diverts_rows,
                 columns: Vec::new(),
                 tag: None,
             },
@@ -197,9 +199,16 @@ impl TableWriter for PgWriter<'_> {
         Ok(None)
     }
 
-    fn apply(&mut self, rows: &LoadRows) -> Result<(), StorageError> {
-        self.changes.apply(rows)?;
+    fn diverts_rows(&self) -> bool {
+        self.changes.diverts_rows
+    }
+
+    fn apply(&mut self, rows: &LoadRows) -> Result<Option<i64>, StorageError> {
+        let growth = self.changes.apply(rows)?;
+        self.dataset.copied_rows = self.changes.copied_table_rows();
+
         // Check deferred constraints now, in phase one.
-        self.dataset.execute("set constraints all immediate")
+        self.dataset.execute("set constraints all immediate")?;
+        Ok(growth)
     }
 }

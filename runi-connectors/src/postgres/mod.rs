@@ -5,6 +5,7 @@
 
 mod catalog;
 mod changes;
+mod checksum;
 mod columns;
 mod definition;
 mod erase;
@@ -24,7 +25,7 @@ mod write;
 
 use crate::common::ChangeMode;
 use crate::common::connections::{DatabaseLogin, InUse, in_use};
-use crate::common::table_load::{Observation, count_rows, read_state};
+use crate::common::table_load::{Observation, count_rows, read_state, verify_rows};
 use crate::common::transaction::Transactions;
 use load::PgLoad;
 use runi_io::StorageError;
@@ -32,14 +33,17 @@ use runi_io::connector::{
     Connector, DeliveryGuarantee, Eraser, ErasureFilter, ErasureMatches, ErasureSpec, StateStore,
     StateTarget, StoredState,
 };
-use runi_io::dataset::StoredDataset;
+use runi_io::dataset::{RowIntegrity, StoredDataset};
 use runi_io::secret::SecretOrigins;
 use runi_io::sink::{CommitOutcome, SinkSpec, SinkWriter, TransactionalSink};
 use runi_io::source::{
     ChangeFeed, ChangeSource, CursorColumn, OpenSource, ReadOptions, Source, SourceSpec,
     SourceStatus, TargetKey,
 };
-use runi_model::ir::{DataLocation, POSTGRES, StorageFormat, TableName, database};
+use runi_model::interval::Interval;
+use runi_model::ir::{
+    DataLocation, POSTGRES, StorageFormat, TableName, database, is_interval_template,
+};
 use runi_model::sql::quote_name;
 use session::PgSession;
 use snapshot::PgSnapshot;
@@ -187,6 +191,12 @@ impl Source for PostgresConnector {
         options: &ReadOptions,
     ) -> Result<OpenSource, StorageError> {
         let (connection, table) = parts(spec.location)?;
+        if format!("{}.{}", table.schema, table.name) == state::DATASETS {
+            let why = "is the table in which Runi keeps the state of datasets; read the table of a \
+                       dataset instead";
+            return Err(spec.bad_input(&spec.location.path, why));
+        }
+
         let connect = || {
             self.databases
                 .session(connection, "read", &spec.location.path)
@@ -255,6 +265,24 @@ impl StateStore for PostgresConnector {
         Ok(Observation::of(&mut dataset)?.stored)
     }
 
+    fn verify_rows(
+        &self,
+        target: &StateTarget<'_>,
+        interval: Option<Interval>,
+    ) -> Result<RowIntegrity, StorageError> {
+        let (connection, dataset) = parts(target.location)?;
+        let session = self
+            .databases
+            .session(connection, "read", &target.location.path)?;
+
+        let own = interval.map(|interval| PgTableName {
+            schema: interval.in_path(&dataset.schema),
+            name: interval.in_path(&dataset.name),
+        });
+        let table = own.as_ref().unwrap_or(&dataset);
+        verify_rows(&mut PgDataset::new(&session, table, &dataset))
+    }
+
     fn read_state(&self, target: &StateTarget<'_>) -> Result<StoredState, StorageError> {
         let (connection, table) = parts(target.location)?;
         let session = self
@@ -262,6 +290,17 @@ impl StateStore for PostgresConnector {
             .session(connection, "read", &target.location.path)?;
 
         read_state(&mut PgDataset::new(&session, &table, &table))
+    }
+
+    fn record_erasure(&self, target: &StateTarget<'_>) -> Result<(), StorageError> {
+        let path = &target.location.path;
+        if !is_interval_template(path) {
+            return Ok(());
+        }
+
+        let (connection, template) = parts(target.location)?;
+        let session = self.databases.session(connection, "write", path)?;
+        state::record_erasure(&session, &template)
     }
 
     fn count_rows(&self, target: &StateTarget<'_>) -> Result<u64, StorageError> {

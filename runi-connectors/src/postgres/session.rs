@@ -226,13 +226,13 @@ impl PgSession {
     }
 
     /// Sends a file in the binary format of `copy` to a `copy` statement. The `tag`, if there is
-    /// one, becomes the first column.
+    /// one, becomes the first column. Returns the number of rows that the server has stored.
     pub(super) fn copy_in(
         &self,
         sql: String,
         rows: &LoadRows,
         tag: Option<LoadTag>,
-    ) -> Result<(), StorageError> {
+    ) -> Result<u64, StorageError> {
         let client = Arc::clone(&self.client);
         let file = File::open(&rows.path).map_err(StorageError::io("read", &rows.path))?;
         let interrupt = Arc::clone(&rows.interrupt);
@@ -256,7 +256,7 @@ impl PgSession {
         let copied = wait(copy)
             .and_then(|copied| copied)
             .map_err(StorageError::io(self.action, &self.address))?;
-        copied.map(drop).ok_or(StorageError::Interrupted)
+        copied.ok_or(StorageError::Interrupted)
     }
 
     /// The same connection, whose errors name another table.
@@ -335,8 +335,9 @@ pub(super) fn io_error(error: &Error) -> io::Error {
             return io::Error::new(ErrorKind::ResourceBusy, format!("{why}; {RETRY_HINT}"));
         }
         &SqlState::UNIQUE_VIOLATION => {
-            let next = "use `mode=merge` to replace rows. If the `@key` has new fields, add them \
-                 to this constraint";
+            let next = "a merge only replaces rows with the same `@key`, so correct the values that \
+                 repeat in any other unique column. If the sink appends, use `mode=merge` to \
+                 replace rows. If the `@key` has new fields, add them to this constraint";
             return io::Error::new(
                 ErrorKind::InvalidData,
                 format!("{}; {next}", message(reported)),

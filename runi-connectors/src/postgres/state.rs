@@ -6,12 +6,17 @@
 
 use super::PgTableName;
 use super::catalog::{self, UNDERLYING_RELATIONS};
+use super::checksum;
 use super::session::PgSession;
 use crate::common::table_load::{
-    DatasetTable, StateRow, TableCatalog, WITNESS_COLUMNS, witness_definitions,
+    DatasetTable, StateRow, TableCatalog, WITNESS_COLUMNS, read_state, witness_definitions,
 };
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
 use runi_io::StorageError;
-use runi_io::dataset::LOAD_COLUMN;
+use runi_io::connector::StoredState;
+use runi_io::dataset::{DatasetState, LOAD_COLUMN};
+use runi_model::ir::is_interval_template;
 use runi_model::sql::literal;
 use std::io::ErrorKind;
 use tokio_postgres::Row;
@@ -19,7 +24,7 @@ use tokio_postgres::Row;
 /// Runi's own schema.
 pub(super) const STATE: &str = "runi";
 
-const DATASETS: &str = "runi.datasets";
+pub(super) const DATASETS: &str = "runi.datasets";
 
 /// What `${start}` and `${end}` become in the name of a table.
 const INTERVAL_PATTERN: &str = r"\d{4}-\d\d-\d\d(T\d\d)?";
@@ -57,12 +62,32 @@ pub(super) fn create(session: &PgSession, sink: &str) -> Result<(), StorageError
     })
 }
 
+/// Records an erasure in the state that the tables of all intervals of a `template` share.
+pub(super) fn record_erasure(
+    session: &PgSession,
+    template: &PgTableName,
+) -> Result<(), StorageError> {
+    session.execute("begin")?;
+    let mut dataset = PgDataset::new(session, template, template);
+    dataset.lock()?;
+
+    if let StoredState::Found(mut state) = read_state(&mut dataset)? {
+        state.record_erasure();
+        let (name, document) = (template.to_string(), BASE64_STANDARD.encode(state.encode()));
+        let update = format!("update {DATASETS} set document = $2 where name = $1");
+        session.query(update, &[&name, &document])?;
+    }
+    session.commit()
+}
+
 /// A table and the dataset to which it belongs.
 pub(super) struct PgDataset<'a> {
     pub(super) session: &'a PgSession,
     table: &'a PgTableName,
     /// The same as `table`, unless it has `${start}` or `${end}`.
     dataset: &'a PgTableName,
+    /// The number of rows, if this transaction has written all of them with one `copy`.
+    pub(super) copied_rows: Option<u64>,
 }
 
 impl<'a> PgDataset<'a> {
@@ -75,6 +100,7 @@ impl<'a> PgDataset<'a> {
             session,
             table,
             dataset,
+            copied_rows: None,
         }
     }
 
@@ -115,7 +141,7 @@ impl DatasetTable for PgDataset<'_> {
 
     fn catalog(&mut self) -> Result<TableCatalog, StorageError> {
         let dataset = self.dataset.to_string();
-        let is_template = dataset.contains("${start}") || dataset.contains("${end}");
+        let is_template = is_interval_template(&dataset);
         let select = format!(
             "select nspname::text, relname::text, exists (select from pg_attribute where attrelid \
              = c.oid and attname = '{LOAD_COLUMN}') from pg_class c join pg_namespace n on n.oid \
@@ -162,6 +188,9 @@ impl DatasetTable for PgDataset<'_> {
     }
 
     fn retag(&mut self, predicate: &str, value: &str, rows: u64) -> Result<(), StorageError> {
+        // The block is a subtransaction, which has its own ID.
+        self.copied_rows = None;
+
         let table = self.table;
         // A view has no `ctid`, and a published table may lack a replica identity.
         let block = format!(
@@ -173,6 +202,34 @@ impl DatasetTable for PgDataset<'_> {
              null; end"
         );
         self.session.execute(format!("do {}", literal(&block)))
+    }
+
+    fn checksum(&mut self, columns: &[&str]) -> Result<String, StorageError> {
+        let relation = catalog::find(self.session, self.table)?;
+        let stored = relation.map(|it| it.columns).unwrap_or_default();
+
+        let found = columns
+            .iter()
+            .filter_map(|name| stored.iter().find(|column| column.name == *name));
+        Ok(checksum::expression(self.table, found))
+    }
+
+    fn version_checksum(&mut self) -> Result<Option<String>, StorageError> {
+        checksum::of_versions(self.session, self.table, self.copied_rows)
+    }
+
+    fn is_modified_interval(&mut self) -> Result<bool, StorageError> {
+        Ok(self.table != self.dataset
+            && checksum::is_unchanged(self.session, self.table)? == Some(false))
+    }
+
+    fn record_interval_checksum(&mut self, state: &DatasetState) -> Result<(), StorageError> {
+        if self.table == self.dataset {
+            return Ok(());
+        }
+
+        let labeled: Vec<String> = state.layout.labeled_columns().cloned().collect();
+        checksum::record(self.session, self.table, &labeled)
     }
 
     fn read_state(&mut self) -> Result<Option<StateRow>, StorageError> {

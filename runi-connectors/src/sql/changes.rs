@@ -1,8 +1,8 @@
 //! Applies staged rows to their table, through a temporary table with the rows' own types.
 
 use super::session::{
-    ColumnDomain, SqlRelation, SqlSession, StagedColumn, StagedRows, column_name, has_row, list,
-    rejected,
+    ColumnDomain, RelationColumn, SqlRelation, SqlSession, StagedColumn, StagedRows, column_name,
+    has_row, list, rejected,
 };
 use crate::common::table_load::{LoadTag, Upsert, UpsertStrategy, WriteEffect, clear_columns};
 use runi_io::dataset::LOAD_COLUMN;
@@ -179,6 +179,63 @@ impl SqlChanges {
                     _ => error,
                 })?;
         }
+        self.check_key_formats(session, table, target)
+    }
+
+    /// Checks that no row has the key of a staged one with a date or a time in another format. SQLite
+    /// compares them as strings, so the row would not be replaced.
+    fn check_key_formats(
+        &self,
+        session: &mut dyn SqlSession,
+        table: &str,
+        target: &SqlRelation,
+    ) -> io::Result<()> {
+        let key = self.mode.key();
+        let is_time = |name: &String| {
+            let own = self.columns.iter().find(|column| column.name == *name);
+            own.is_some_and(|own| matches!(own.ty, DataType::Date | DataType::Timestamp { .. }))
+                && target
+                    .column(name)
+                    .is_some_and(|column| column.values == ColumnDomain::Mixed)
+        };
+        if self.deletes_other_keys || !key.iter().any(is_time) {
+            return Ok(());
+        }
+
+        // The bounds let the index of the key skip the rows of other days.
+        let staged = session.rows();
+        let (mut values, mut bounds) = (Vec::new(), Vec::new());
+        for column in key {
+            let name = quote_name(column);
+            if is_time(column) {
+                // `julianday` rounds to milliseconds.
+                values.push(format!(
+                    "julianday({name}), case when substr({name}, 20, 1) = '.' then \
+                     cast(substr({name}, 20) as real) else 0 end"
+                ));
+                bounds.push(format!(
+                    "{name} between (select date(min({name}), '-1 day') from {staged}) and \
+                     (select date(max({name}), '+2 days') from {staged})"
+                ));
+            } else {
+                bounds.push(format!("{name} in (select {name} from {staged})"));
+                values.push(name);
+            }
+        }
+
+        let (bounds, values) = (bounds.join(" and "), values.join(", "));
+        let texts = list(key, str::to_owned);
+        let misspelled = format!(
+            "{table} where {bounds} and case when ({texts}) in (select {texts} from {staged}) then \
+             false else ({values}) in (select {values} from {staged}) end"
+        );
+        if has_row(session, &misspelled)? {
+            return Err(rejected(
+                "a row of the table has the key of a new row, but with a date or a time in another \
+                 format, so it would not be replaced; store them as in `2026-01-05`, \
+                 `2026-01-05 10:00:00`, or with a zone, `2026-01-05 10:00:00+00:00`",
+            ));
+        }
         Ok(())
     }
 
@@ -211,6 +268,16 @@ impl SqlChanges {
             ));
         }
         // MySQL and Snowflake normalize JSON, so it does not round-trip as text.
+        if let Some(is_rounded) = session.rounds_json().filter(|_| column.ty == "json") {
+            let query = format!("select {name} from {staged} s where {kept}");
+            return session.query(&query, &mut |cells| match cells {
+                [Some(json)] if is_rounded(json) => Err(rejected(
+                    "the type `json` would round a number; change the column to `longtext`, or \
+                     write the number as a string",
+                )),
+                _ => Ok(()),
+            });
+        }
         if column
             .ty
             .eq_ignore_ascii_case(&session.column_type(&own.ty))
@@ -218,6 +285,33 @@ impl SqlChanges {
         {
             return Ok(());
         }
+
+        let key = self.mode.key();
+        let ty = session
+            .key_type(&own.ty, key.len())
+            .filter(|_| key.contains(&own.name))
+            .unwrap_or_else(|| session.column_type(&own.ty));
+        let advice = session.retype_advice(table, column, &ty);
+
+        self.check_conversion(session, table, target, own, column)
+            .map_err(|error| match error.kind() {
+                ErrorKind::InvalidData => rejected(format!("{error}; {advice}")),
+                _ => error,
+            })
+    }
+
+    /// Checks that the values of `own` survive a round trip through the type of `column`.
+    fn check_conversion(
+        &self,
+        session: &mut dyn SqlSession,
+        table: &str,
+        target: &SqlRelation,
+        own: &Column,
+        column: &RelationColumn,
+    ) -> io::Result<()> {
+        let name = column_name(&own.name);
+        let kept = self.is_kept();
+        let staged = session.rows();
 
         // MariaDB copies the `check` of a column, which each `json` has. It names the column, so
         // the copy must have the same name.
@@ -234,6 +328,12 @@ impl SqlChanges {
             "insert into {TRIAL} ({name}, _runi_sent) select {name}, {name} from {staged} s \
              where {name} is not null and {is_written}"
         ))?;
+        if let Some(is_rejected) = session.rejected_values(target, column)
+            && has_row(session, &format!("{TRIAL} where {is_rejected}"))?
+        {
+            return Err(rejected("a value does not fit the type of its column"));
+        }
+
         session.scratch(&format!("update {TRIAL} set _runi_back = {name}"))?;
 
         let changed = format!("{TRIAL} where _runi_back is null or _runi_back <> _runi_sent");

@@ -9,7 +9,7 @@ use super::endpoint::JOURNALS;
 use super::session::{
     ColumnDomain, DUPLICATE, ROWS, ReferencingTable, RelationColumn, RowCallback, SessionAccess,
     SqlRelation, SqlSession, StagedColumn, StagedRows, create_rows, query_references,
-    query_strings, rejected,
+    query_strings, rejected, rename_advice,
 };
 use super::values;
 use arrow::array::{Array, ArrayRef, AsArray};
@@ -364,6 +364,11 @@ impl SqlSession for DuckDbSession {
             catalog_filter(table, "referenced_table")
         );
         query_references(self, &query)
+    }
+
+    fn retype_advice(&self, table: &str, _column: &RelationColumn, _ty: &str) -> String {
+        // Only this session has attached the file as `db`.
+        rename_advice(table.strip_prefix("db.").unwrap_or(table))
     }
 
     fn name(&self, table: &TableName) -> String {

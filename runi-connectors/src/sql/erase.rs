@@ -156,7 +156,7 @@ fn delete_rows(
     }
 
     let mut dataset = SqlDataset::lock(session, address)?;
-    let observed = Observation::of(&mut dataset).map_err(io::Error::other)?;
+    let observed = Observation::with_checksum(&mut dataset).map_err(io::Error::other)?;
     for sql in deletes {
         dataset.session.execute(sql)?;
     }

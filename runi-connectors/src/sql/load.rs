@@ -168,8 +168,9 @@ impl TableWriter for SqlWriter<'_> {
         self.find_cascade(deleted).map_err(failed)
     }
 
-    fn apply(&mut self, rows: &LoadRows) -> Result<(), StorageError> {
+    fn apply(&mut self, rows: &LoadRows) -> Result<Option<i64>, StorageError> {
         let failed = self.dataset.failed();
-        self.change_rows(rows).map_err(failed)
+        self.change_rows(rows).map_err(failed)?;
+        Ok(None)
     }
 }

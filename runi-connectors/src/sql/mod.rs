@@ -27,12 +27,13 @@ mod sqlite;
 mod state;
 mod status;
 mod transaction;
+mod uncommitted;
 mod values;
 mod write;
 
 use crate::common::ChangeMode;
 use crate::common::connections::{DatabaseLogin, InUse};
-use crate::common::table_load::{DatasetTable, Observation, count_rows, read_state};
+use crate::common::table_load::{DatasetTable, Observation, count_rows, read_state, verify_rows};
 use crate::common::transaction::Transactions;
 use endpoint::TableAddress;
 use load::SqlLoad;
@@ -41,10 +42,11 @@ use runi_io::connector::{
     Connector, DeliveryGuarantee, Eraser, ErasureFilter, ErasureMatches, ErasureSpec, StateStore,
     StateTarget, StoredState,
 };
-use runi_io::dataset::StoredDataset;
+use runi_io::dataset::{RowIntegrity, StoredDataset};
 use runi_io::secret::SecretOrigins;
 use runi_io::sink::{CommitOutcome, SinkSpec, SinkWriter, TransactionalSink};
 use runi_io::source::{CursorColumn, OpenSource, ReadOptions, Source, SourceSpec, SourceStatus};
+use runi_model::interval::Interval;
 use runi_model::ir::{DataLocation, DatabaseSystem, StorageFormat, TableName};
 use session::{SessionAccess, SqlSession};
 use state::SqlDataset;
@@ -188,6 +190,14 @@ impl StateStore for SqlConnector {
 
     fn read_state(&self, target: &StateTarget<'_>) -> Result<StoredState, StorageError> {
         self.inspect(target, read_state)
+    }
+
+    fn verify_rows(
+        &self,
+        target: &StateTarget<'_>,
+        _: Option<Interval>,
+    ) -> Result<RowIntegrity, StorageError> {
+        self.inspect(target, verify_rows)
     }
 
     fn count_rows(&self, target: &StateTarget<'_>) -> Result<u64, StorageError> {

@@ -260,7 +260,7 @@ fn conditions(relation: &SqlRelation, names: &[String], spec: &SourceSpec<'_>) -
 }
 
 /// `None` if the database may compare the values differently from Runi.
-fn condition(column: &RelationColumn, comparison: &ColumnComparison) -> Option<String> {
+pub(super) fn condition(column: &RelationColumn, comparison: &ColumnComparison) -> Option<String> {
     let name = quote_name(&column.name);
     let operator = comparison.operator.sql();
     let value = &comparison.value;

@@ -170,6 +170,17 @@ pub(super) trait SqlSession: Debug + Send {
         None
     }
 
+    /// The next step for a column that cannot store values of the SQL type `ty`. Most systems can
+    /// only change the types of some columns.
+    fn retype_advice(&self, table: &str, _column: &RelationColumn, _ty: &str) -> String {
+        rename_advice(table)
+    }
+
+    /// The predicate for the values that `column` rejects, although a copy of it accepts them.
+    fn rejected_values(&self, _table: &SqlRelation, _column: &RelationColumn) -> Option<String> {
+        None
+    }
+
     /// Adds the column [`LOAD_COLUMN`], with an index unless the system prunes by minimum and
     /// maximum. Its name is never quoted.
     fn add_load_column(&mut self, table: &TableName) -> io::Result<()> {
@@ -211,6 +222,23 @@ pub(super) trait SqlSession: Debug + Send {
     /// An expression without null, which differs for rows with other values in these columns. Its
     /// text has only letters, digits and commas.
     fn fingerprint(&self, columns: &[&RelationColumn]) -> String;
+
+    /// The expression for [`DatasetTable::checksum`](crate::common::table_load::DatasetTable::checksum).
+    fn checksum(&mut self, table: &str, columns: &[&RelationColumn]) -> io::Result<String> {
+        let hashed = columns.iter().filter(|column| column.has_hash());
+        let mut values = vec!["1".to_owned()];
+        values.extend(hashed.map(|column| column_name(&column.name)));
+
+        Ok(sum_of_hashes(
+            table,
+            &format!("hash({}) % 2147483647", values.join(", ")),
+        ))
+    }
+
+    /// The test for texts with a number that a `json` column would round, if it rounds any.
+    fn rounds_json(&self) -> Option<fn(&[u8]) -> bool> {
+        None
+    }
 
     /// Deletes the rows that match a row of the subquery `rows`. The condition compares the `key`
     /// columns.
@@ -258,6 +286,15 @@ pub(super) trait SqlSession: Debug + Send {
     fn insert_into(&self) -> &'static str {
         "insert into"
     }
+}
+
+/// The subquery that adds up the `hash` of each row, which has at most 32 bits. The modulus keeps
+/// the sum within a `bigint`.
+pub(super) fn sum_of_hashes(table: &str, hash: &str) -> String {
+    format!(
+        "(select cast(coalesce(sum({hash}), 0) % 1000000000000000000 as decimal(18, 0)) from \
+         {table})"
+    )
 }
 
 /// A table with a foreign key.
@@ -347,6 +384,13 @@ pub(super) struct RelationColumn {
     pub(super) is_generated: bool,
 }
 
+impl RelationColumn {
+    /// Whether the function `hash` of DuckDB and Snowflake accepts the column.
+    pub(super) fn has_hash(&self) -> bool {
+        !["geography", "geometry", "vector", "file"].contains(&self.ty.as_str())
+    }
+}
+
 /// The values of a column, as far as the database compares them as Runi does.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ColumnDomain {
@@ -422,6 +466,17 @@ pub(super) fn rejected(why: impl Into<String>) -> io::Error {
 
 /// Explains the error for a second row with the same key, without the key.
 pub(super) const DUPLICATE: &str = "two rows would have the same key in a unique index of the \
-     table; its collation may ignore case, accents or spaces at the end; use `mode=merge` to \
-     replace rows, or a binary collation to keep such keys apart. If the `@key` has new fields, \
-     add them to the index";
+     table; a merge only replaces rows with the same `@key`, so correct the values that repeat in \
+     any other unique column. If the sink appends, use `mode=merge` to replace rows. If the \
+     collation ignores case, accents or trailing spaces, use a binary one. If the `@key` has new \
+     fields, add them to the index";
+
+/// Suggests moving a table aside, so that the next run creates it again.
+pub(super) fn rename_advice(table: &str) -> String {
+    let name = table.rsplit_once('.').map_or(table, |(_, name)| name);
+    let backup = quote_name(&format!("{}_old", name.trim_matches('"')));
+    format!(
+        "after `alter table {table} rename to {backup}`, the next run loads a new table with \
+             the types of the sink"
+    )
+}

@@ -327,6 +327,13 @@ impl SqlSession for SqliteSession {
         .to_owned()
     }
 
+    /// An `integer primary key` is the row ID.
+    fn rejected_values(&self, table: &SqlRelation, column: &RelationColumn) -> Option<String> {
+        let is_key = table.primary_key == std::slice::from_ref(&column.name);
+        (is_key && column.ty == "integer")
+            .then(|| format!("typeof({}) <> 'integer'", quote_name(&column.name)))
+    }
+
     fn equal(&self, _: &RelationColumn, left: &str, right: &str) -> String {
         // The first part finds the row in an index. Without the `+`, `'07'` in a text column would
         // be equal to the number 7.
@@ -352,6 +359,28 @@ impl SqlSession for SqliteSession {
             .map(part)
             .collect::<Vec<_>>()
             .join(" || ',' || ")
+    }
+
+    /// SQLite has no hash function, so the expression is a literal.
+    fn checksum(&mut self, table: &str, columns: &[&RelationColumn]) -> io::Result<String> {
+        let mut values = vec!["1".to_owned()];
+        values.extend(columns.iter().map(|column| quote_name(&column.name)));
+        let query = format!("select {} from {table}", values.join(", "));
+
+        let (mut sum, mut row) = (0_i64, Vec::new());
+        self.query(&query, &mut |cells| {
+            row.clear();
+            for cell in cells {
+                let length = cell.map_or(u64::MAX, |bytes| bytes.len() as u64);
+                row.extend_from_slice(&length.to_le_bytes());
+                row.extend_from_slice(cell.unwrap_or_default());
+            }
+
+            let [a, b, c, d, ..] = *blake3::hash(&row).as_bytes();
+            sum = sum.wrapping_add(i32::from_le_bytes([a, b, c, d]).into());
+            Ok(())
+        })?;
+        Ok(sum.to_string())
     }
 
     fn delete_matching(&self, table: &str, key: &[String], rows: &str, condition: &str) -> String {

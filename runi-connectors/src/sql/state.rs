@@ -4,7 +4,7 @@
 //! row also has the witness.
 
 use super::endpoint::TableAddress;
-use super::session::{SqlSession, query_strings};
+use super::session::{RelationColumn, SqlSession, query_strings};
 use crate::common::table_load::{
     DatasetTable, StateRow, TableCatalog, WITNESS_COLUMNS, witness_definitions,
 };
@@ -159,6 +159,22 @@ impl DatasetTable for SqlDataset<'_> {
         }
     }
 
+    fn checksum(&mut self, columns: &[&str]) -> Result<String, StorageError> {
+        let found = self.session.describe(&self.address.table);
+        let relation = found.map_err(self.failed())?.unwrap_or_default();
+        let find = |name: &&str| {
+            let mut stored = relation.columns.iter();
+            relation
+                .column(name)
+                .or_else(|| stored.find(|column| column.name.eq_ignore_ascii_case(name)))
+        };
+        let columns: Vec<&RelationColumn> = columns.iter().filter_map(find).collect();
+
+        let table = self.name();
+        let checksum = self.session.checksum(&table, &columns);
+        checksum.map_err(self.failed())
+    }
+
     fn read_state(&mut self) -> Result<Option<StateRow>, StorageError> {
         if !has_states(self.session, self.address).map_err(self.failed())? {
             return Ok(None);
@@ -169,7 +185,7 @@ impl DatasetTable for SqlDataset<'_> {
             WITNESS_COLUMNS.join(", "),
             self.state_rows()
         );
-        let parts: Vec<[String; 6]> = query_strings(self.session, &query).map_err(self.failed())?;
+        let parts: Vec<[String; 8]> = query_strings(self.session, &query).map_err(self.failed())?;
 
         let mut parts = parts.into_iter();
         let Some([mut document, witness @ ..]) = parts.next() else {
@@ -186,11 +202,10 @@ impl DatasetTable for SqlDataset<'_> {
         self.execute(&delete)?;
 
         for (part, bytes) in document.as_bytes().chunks(PART_BYTES).enumerate() {
+            // Base64 is ASCII, and has no character that needs escaping.
+            let text = str::from_utf8(bytes).unwrap_or_default();
             let mut columns = "target, part, document".to_owned();
-            let mut values = format!(
-                "{target}, {part}, {}",
-                literal(&String::from_utf8_lossy(bytes))
-            );
+            let mut values = format!("{target}, {part}, '{text}'");
             if part == 0 {
                 columns = format!("{columns}, {}", WITNESS_COLUMNS.join(", "));
                 values = format!("{values}, {witness}");

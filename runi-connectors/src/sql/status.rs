@@ -6,6 +6,7 @@ use super::read::field_names;
 use super::session::{
     ColumnDomain, RelationColumn, SessionAccess, SqlSession, number, query_strings,
 };
+use super::uncommitted::UncommittedRows;
 use crate::common::horizon::{integer_horizon, lingering_transactions};
 use runi_io::StorageError;
 use runi_io::source::{CommitHorizon, CursorColumn, SourceIdentity, SourceSpec, SourceStatus};
@@ -70,7 +71,9 @@ pub(super) fn find(
         if let Some(cursor) = cursor
             && let Some((column, _)) = fields().find(|(_, field)| *field == cursor.name)
         {
-            status.horizon = mysql_horizon(session, &address, column, cursor.is_integer)
+            let table = session.name(&address.table);
+            let uncommitted = UncommittedRows::new(&table, &relation, column, cursor, spec);
+            status.horizon = mysql_horizon(session, &table, column, cursor, &uncommitted)
                 .map_err(address.failed("read"))?;
         }
     }
@@ -101,22 +104,23 @@ fn mysql_generation(
 
 fn mysql_horizon(
     session: &mut dyn SqlSession,
-    address: &TableAddress,
+    table: &str,
     column: &RelationColumn,
-    is_integer: bool,
+    cursor: CursorColumn<'_>,
+    uncommitted: &UncommittedRows,
 ) -> io::Result<Option<CommitHorizon>> {
-    let value = if !is_integer {
+    let value = if !cursor.is_integer {
         let seconds = number(session, "select unix_timestamp()")?;
         seconds.map(|seconds| i128::from(seconds) * 1_000_000_000)
     } else if column.values == ColumnDomain::Integers {
-        let (name, table) = (quote_name(&column.name), session.name(&address.table));
+        let name = quote_name(&column.name);
         let mut found: Vec<[String; 1]> =
             query_strings(session, &format!("select max({name}) from {table}"))?;
         found.pop().and_then(|[text]| integer_horizon(&text))
     } else {
         None
     };
-    let Some(value) = value else {
+    let Some(mut value) = value else {
         return Ok(None);
     };
 
@@ -125,8 +129,12 @@ fn mysql_horizon(
         Ok(ids.into_iter().flatten().collect())
     });
     let open_transactions = match lingering {
-        // Without the privilege `PROCESS`, only the overlap between runs covers them.
-        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => BTreeSet::new(),
+        // Without the privilege `PROCESS`, only their rows are visible.
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+            let lowest = uncommitted.lowest_cursor(session)?;
+            value = lowest.map_or(value, |lowest| lowest.min(value));
+            BTreeSet::new()
+        }
         lingering => lingering?,
     };
     Ok(Some(CommitHorizon {

@@ -17,8 +17,8 @@ use runi_lang::ast::{DoBlock, Spanned, SpannedSql, StepAction, StepBody, TitledS
 use runi_model::contract::Contract;
 use runi_model::diagnostic::TextRange;
 use runi_model::ir::{
-    AssertNode, CheckNode, ContractBinding, NodeId, NodeKind, Pipeline, PipelineNode, QualityNode,
-    RowAction, RowCondition, RowRoute, SinkColumn, SinkNode, SourceOrigin, WriteMode,
+    AssertNode, CheckNode, ContractBinding, Lookahead, NodeId, NodeKind, Pipeline, PipelineNode,
+    QualityNode, RowAction, RowCondition, RowRoute, SinkColumn, SinkNode, SourceOrigin, WriteMode,
 };
 use runi_model::schema::Schema;
 use runi_model::sql::{SqlBindings, SqlEngine, SqlEquivalence, token_form};
@@ -413,6 +413,7 @@ fn without_body(node: &PipelineNode) -> (PipelineNode, StepBody) {
             source.contract = only_name(source.contract.as_ref());
             source.is_confined_to_interval = false;
             source.time_columns.clear();
+            source.lookahead = Lookahead::None;
         }
         NodeKind::Rows(rows) => {
             (rows.input, rows.uses) = (NodeId(0), None);
@@ -469,6 +470,7 @@ fn own_sink(sink: &SinkNode, other: &SinkNode) -> SinkNode {
         input: NodeId(0),
         origin: SourceOrigin::default(),
         contract: only_name(sink.contract.as_ref()),
+        upstream_masks: BTreeMap::new(),
         columns: sink
             .columns
             .iter()
@@ -515,8 +517,7 @@ fn without_parts(pipeline: &Pipeline, other: &Pipeline) -> Pipeline {
         schedule: None,
         lookback: None,
         upstream_paths: Vec::new(),
-        written_sources: Vec::new(),
-        upstream_masks: Vec::new(),
+        upstream_sinks: Vec::new(),
         retry: None,
         timeout: None,
         resources: None,

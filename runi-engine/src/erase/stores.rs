@@ -21,7 +21,7 @@ use runi_io::sink::{BatchIdentity, SinkSpec};
 use runi_io::source::{DecodedBatch, SourceSpec, WARN_ABOUT_DRIFT};
 use runi_model::contract::{Contract, DriftPolicy, Field, OnFail};
 use runi_model::glob::is_glob;
-use runi_model::ir::{DataLocation, SinkNode, StorageFormat, WriteMode};
+use runi_model::ir::{DataLocation, SinkNode, StorageFormat, WriteMode, is_interval_template};
 use std::collections::BTreeSet;
 
 /// One file, directory of partitions, or table of a target.
@@ -154,13 +154,25 @@ impl<'a> ErasureStore<'a> {
         };
 
         match self.eraser()? {
-            Some(eraser) => Ok(eraser.erase(&self.spec(&before_purge), matcher)?),
+            Some(eraser) => {
+                if self.is_database_table_of_interval() && self.search(matcher)?.own() > 0 {
+                    self.record_erasure()?;
+                }
+                Ok(eraser.erase(&self.spec(&before_purge), matcher)?)
+            }
             None if self.search(matcher)?.rows == 0 => Ok(ErasureMatches::default()),
             None => {
                 self.record_erasure()?;
                 self.rewrite(matcher)
             }
         }
+    }
+
+    fn is_database_table_of_interval(&self) -> bool {
+        self.target.sink.is_some_and(|sink| {
+            let location = sink.dataset_location();
+            location.format.is_database() && is_interval_template(&location.path)
+        })
     }
 
     /// Updates the state that the outputs of all intervals share. This comes first, because a

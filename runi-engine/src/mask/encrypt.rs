@@ -29,6 +29,22 @@ const BLOCK_LEN: usize = 80;
 /// Begins the padding; zeros follow.
 const PADDING_MARKER: u8 = 0x80;
 
+/// Whether `text` has the form of an encrypted value: the version, the ID of a key and whole blocks.
+pub(super) fn looks_encrypted(text: &str) -> bool {
+    let is_key_id = |id: &str| id.len() == 8 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let is_sealed = |part: &str| {
+        let bytes = URL_SAFE_NO_PAD.decode(part).unwrap_or_default();
+        let padded = bytes.len().saturating_sub(NONCE_LEN + TAG_LEN);
+        padded > 0 && padded.is_multiple_of(BLOCK_LEN)
+    };
+
+    let mut parts = text.split('.');
+    parts.next() == Some(VERSION)
+        && parts.next().is_some_and(is_key_id)
+        && parts.next().is_some_and(is_sealed)
+        && parts.next().is_none()
+}
+
 /// A key for the `encrypt` mask. It cannot be printed, compared or serialized, and is zeroized on
 /// drop.
 #[derive(Clone)]

@@ -24,7 +24,9 @@ pub(crate) fn looks_masked(text: &[u8], is_hash: bool) -> bool {
     if is_hash {
         text.len() == HASH_LEN && text.iter().all(u8::is_ascii_hexdigit)
     } else {
-        text.len() == TOKEN_LEN && text.starts_with(TOKEN_PREFIX)
+        let is_digit = |byte: &u8| matches!(byte, b'a'..=b'z' | b'2'..=b'7');
+        text.strip_prefix(TOKEN_PREFIX)
+            .is_some_and(|digits| digits.len() == TOKEN_DIGITS && digits.iter().all(is_digit))
     }
 }
 

@@ -51,7 +51,7 @@ fn hidden_columns(
 ) -> Result<Vec<String>, EngineError> {
     // The name of the workspace only matters to a writer.
     let options = RunOptions::new(probe.root, "", connectors.clone());
-    let mut columns = sensitive_columns(probe.location, &[], Some(probe.contract), &options)?;
+    let mut columns = sensitive_columns(probe.location, &[], &[], Some(probe.contract), &options)?;
 
     columns.extend(probe.sensitive.iter().cloned());
     Ok(columns.into_iter().collect())

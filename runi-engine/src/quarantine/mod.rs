@@ -25,6 +25,7 @@ use runi_model::ir::{
     Compression, DataLocation, NodeId, Pipeline, RowRoute, SinkNode, SourceOrigin, StorageFormat,
     WriteMode,
 };
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Why a row was quarantined.
@@ -71,6 +72,7 @@ pub(crate) fn default_sink(location: DataLocation) -> SinkNode {
         allow_overlap: false,
         allow_late: false,
         allow_new_writer: false,
+        upstream_masks: BTreeMap::new(),
         retractions: Vec::new(),
         duplicates_from: None,
         has_inferred_contract: false,

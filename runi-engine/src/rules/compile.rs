@@ -139,7 +139,8 @@ impl ContractRules {
 
     /// Assumes that all rows satisfy the rules with these [names](RuleInfo::name).
     pub(crate) fn skip(&mut self, names: &[String]) {
-        self.skipped = self.select(|rule| names.contains(&rule.name()));
+        self.skipped =
+            self.select(|rule| self.skipped.contains(rule.bit) || names.contains(&rule.name()));
     }
 
     /// All `@key` and `@unique` rules, including those of fields, with their bits.

@@ -1,5 +1,6 @@
 //! Compiles a pipeline to trees of stages, and connects the trees with feeds.
 
+use super::RunOptions;
 use super::checkpoint::ResumePoint;
 use super::context::RunContext;
 use super::contract_stage::{ContractStage, ReferenceAvailability, SharedSet};
@@ -15,9 +16,11 @@ use super::slices::RemoteQuery;
 use super::step_stage::StepStage;
 use super::tree::{BufferedContract, NodeStage, ReferenceCollector, StageTree};
 use super::unstorable::StorabilityCheck;
+use super::unused_columns::unused_required_columns;
 use super::validation::ProvenRules;
 use crate::error::EngineError;
 use crate::mask::{MaskKeys, MaskPlan};
+use crate::status::loaded_partitions;
 use arrow::datatypes::SchemaRef;
 use datafusion::catalog::TableProvider;
 use datafusion::common::ScalarValue;
@@ -66,6 +69,7 @@ const SNAPSHOT_RETRIES: usize = 5;
 /// If a source cannot be opened, or its contract does not allow the drift.
 pub(crate) fn open_sources(
     pipeline: &Pipeline,
+    options: &RunOptions,
     context: &RunContext,
     read: &ReadOptions,
 ) -> Result<BTreeMap<NodeId, OpenSource>, EngineError> {
@@ -77,7 +81,7 @@ pub(crate) fn open_sources(
     // All sources are reopened, so that they still share one snapshot.
     let mut retries = 0;
     loop {
-        match open_batch_sources(pipeline, context, read, &streamed) {
+        match open_batch_sources(pipeline, options, context, read, &streamed) {
             Err(EngineError::Storage(error))
                 if error.is_stale_snapshot() && retries < SNAPSHOT_RETRIES =>
             {
@@ -91,6 +95,7 @@ pub(crate) fn open_sources(
 /// Opens the sources that are not in `streamed`.
 fn open_batch_sources(
     pipeline: &Pipeline,
+    options: &RunOptions,
     context: &RunContext,
     read: &ReadOptions,
     streamed: &BTreeMap<NodeId, OpenSource>,
@@ -134,11 +139,28 @@ fn open_batch_sources(
             {
                 OpenSource::empty(contract)
             }
-            (found, _) => found?,
+            (Err(StorageError::NoInput { .. }), Some(contract))
+                if reads_empty_partition(pipeline, source, options)
+                    || context.datasets.can_load_empty()
+                        && pipeline.external_interval_sources().any(|id| id == node.id) =>
+            {
+                OpenSource::empty(contract)
+            }
+            (found, _) => {
+                let sinks = pipeline.sinks_read_by(node.id);
+                let writers = sinks.map(|sink| sink.scenario.as_str());
+                found.map_err(|error| error.with_writers(writers))?
+            }
         };
         opened.insert(node.id, found);
     }
     Ok(opened)
+}
+
+/// Whether a source without files reads a partition for which its upstream interval had no rows.
+fn reads_empty_partition(pipeline: &Pipeline, source: &SourceNode, options: &RunOptions) -> bool {
+    let interval = pipeline.bound_interval();
+    loaded_partitions(pipeline, interval.as_slice(), options).contains(&source.location.path)
 }
 
 /// Compiles a pipeline into stage trees and feeds.
@@ -360,6 +382,8 @@ impl ExecutorBuilder<'_> {
                 if let Some(proven) = proven {
                     contract.stage.rely_on(proven);
                 }
+                let unused = unused_required_columns(self.pipeline, node.id, source);
+                contract.stage.allow_nulls(unused);
                 Some(contract)
             }
             None => None,

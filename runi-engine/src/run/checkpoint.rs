@@ -148,7 +148,7 @@ impl RereadReason {
     pub(super) fn notice(self) -> String {
         let reason = match self {
             Self::NoCommonCheckpoint => "the tables have no checkpoint in common",
-            Self::CodeChanged => "the scenario or a contract has changed",
+            Self::CodeChanged => "the scenario, a contract or an upstream scenario has changed",
         };
         format!("the sources are read from the start, because {reason}")
     }
@@ -158,8 +158,9 @@ impl RereadReason {
 #[derive(Debug)]
 struct AheadTable {
     sink: String,
-    /// Whether the run removes valid rows of this batch.
-    loses_rows: bool,
+    /// Whether the run must deliver all valid rows of this batch again. An append would otherwise
+    /// lose them, and after an upsert, the other tables would never get them.
+    needs_all_rows: bool,
     batch: RunCheckpoint,
 }
 
@@ -240,18 +241,20 @@ impl ResumePoint {
                 read.extend(batch.added);
                 inputs = batch.inputs;
             } else {
+                // An upsert keeps its rows, so the others can catch up on part of the batch.
+                let is_checked = sink.mode == WriteMode::Append || !accepts_gaps;
                 ahead.push(AheadTable {
                     sink: sink.name.clone(),
-                    loses_rows: sink.mode == WriteMode::Append && sink.route != RowRoute::Invalid,
+                    needs_all_rows: is_checked && sink.route != RowRoute::Invalid,
                     batch,
                 });
             }
         }
 
-        ahead.sort_by_key(|ahead| !ahead.loses_rows);
+        ahead.sort_by_key(|ahead| !ahead.needs_all_rows);
         let replaced = ahead
             .iter()
-            .filter(|ahead| ahead.loses_rows)
+            .filter(|ahead| ahead.needs_all_rows)
             .flat_map(|ahead| ahead.batch.added.files.clone())
             .collect();
         let ReadInputs { files, sources } = read;
@@ -320,6 +323,11 @@ impl ResumePoint {
         self.reread.as_ref().map(|reread| reread.reason)
     }
 
+    /// Whether the run may deliver rows that earlier runs have delivered, for whatever reason.
+    pub(super) fn redelivers(&self) -> bool {
+        self.reread.is_some() || self.sources.values().any(IncrementalSource::redelivers)
+    }
+
     /// Fails if a run that starts over has not found all files again.
     fn check_reread(&self, pipeline: &Pipeline, added: &ReadInputs) -> Result<(), EngineError> {
         let mut earlier = self.reread.iter().flat_map(|reread| &reread.files);
@@ -379,6 +387,7 @@ impl ResumePoint {
         &mut self,
         pipeline: &Pipeline,
         options: &RunOptions,
+        datasets: &Datasets,
         mask_keys: &MaskKeys,
         started: DateTime<Utc>,
         redeliveries: &BTreeMap<String, Redelivery>,
@@ -386,13 +395,14 @@ impl ResumePoint {
         let settings = SourceSettings {
             pipeline,
             options,
+            datasets,
             mask_key: mask_keys.hashes.as_ref(),
             started,
             stored: self.has_checkpoint().then_some(&self.stored),
             replaced: self
                 .ahead
                 .iter()
-                .filter(|ahead| ahead.loses_rows)
+                .filter(|ahead| ahead.needs_all_rows)
                 .map(|ahead| (ahead.sink.as_str(), &ahead.batch.added))
                 .collect(),
             redeliveries,
@@ -546,7 +556,9 @@ impl ResumePoint {
             let now = added.sources.get(*name).and_then(version);
             !self.sources.contains_key(*name) || now < version(then)
         });
-        file.or(source.filter(|_| ahead.loses_rows).map(|(name, _)| name))
+        file.or(source
+            .filter(|_| ahead.needs_all_rows)
+            .map(|(name, _)| name))
     }
 
     /// What a run has read for the first time.

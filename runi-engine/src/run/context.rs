@@ -28,6 +28,8 @@ pub(crate) struct RunContext {
     pub(crate) datasets: Arc<Datasets>,
     /// See [`RunOptions::force`](super::RunOptions::force).
     pub(crate) is_forced: bool,
+    /// See [`RunOptions::rewrites`](super::RunOptions::rewrites).
+    pub(crate) rewrites: bool,
     pub(crate) resolution: Resolution,
     /// See [`RunOptions::input_versions`](super::RunOptions::input_versions).
     pub(crate) input_versions: Option<InputFingerprint>,

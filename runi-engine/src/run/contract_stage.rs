@@ -240,6 +240,13 @@ impl ContractStage {
         self.proven = Some(proven);
     }
 
+    /// Stops checking that the required `columns` have values.
+    pub(crate) fn allow_nulls<'a>(&mut self, columns: impl IntoIterator<Item = &'a str>) {
+        let rule_name = |column: &str| format!("required:{column}");
+        let names: Vec<String> = columns.into_iter().map(rule_name).collect();
+        self.rules.skip(&names);
+    }
+
     pub(crate) fn proven(&self) -> Option<&ProvenRules> {
         self.proven.as_ref()
     }

@@ -2,26 +2,32 @@
 //! run reads anything.
 
 use super::RunOptions;
+use super::abandoned::reject_abandoned_sources;
+use super::dropped_columns::dropped_columns_notice;
 use super::identity::{hash, scenario_digest};
 use super::key_origin::key_origin;
 use super::tombstones::SharedTombstones;
 use crate::error::EngineError;
 use crate::labels::{IncompleteColumn, StoredSources, check_sources};
 use crate::mask::MaskKeys;
-use runi_io::connector::StateTarget;
+use crate::status::is_missing;
+use runi_io::connector::{Connector, StateTarget, StoredState};
 use runi_io::dataset::{
-    DatasetLayout, DatasetOwner, DatasetSpec, DeletePolicy, Fingerprint, LoadId, LoadRecord,
-    Reconciled, Resolution, RowIntegrity, StateConflict, StateNotice, StoredCheckpoint,
+    DatasetLayout, DatasetOwner, DatasetSpec, DatasetState, DeletePolicy, Fingerprint, LoadId,
+    LoadRecord, Reconciled, Resolution, RowIntegrity, StateConflict, StateNotice, StoredCheckpoint,
     StoredColumn, StoredDataset, ValidationRecord,
 };
 use runi_io::redaction::SourcePrivacy;
 use runi_io::sink::BatchIdentity;
 use runi_model::contract::Mask;
 use runi_model::interval::Interval;
-use runi_model::ir::{DataLocation, NodeKind, Pipeline, RowRoute, SinkColumn, SinkNode, WriteMode};
-use runi_model::record::BatchRecord;
-use runi_model::text::quoted;
-use std::collections::BTreeMap;
+use runi_model::ir::{
+    DataLocation, NodeKind, Pipeline, RowRoute, SinkColumn, SinkNode, WriteMode,
+    is_interval_template,
+};
+use runi_model::record::{BatchRecord, RunRecord};
+use runi_model::text::{plural, quoted};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 /// Identifies a scenario of a workspace in one environment.
@@ -29,9 +35,18 @@ pub(crate) fn writer_id(project: &str, pipeline: &Pipeline) -> String {
     [project, &pipeline.environment, &pipeline.slug].join("\0")
 }
 
-/// Identifies everything besides the inputs that determines the rows of a scenario, including the
-/// values of its variables. It is the same for all intervals, and survives a rename.
-pub(crate) fn code_fingerprint(pipeline: &Pipeline) -> Fingerprint {
+/// The fingerprints of the code of a scenario.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct CodeFingerprint {
+    /// See [`DatasetSpec::code`].
+    pub(crate) with_variables: Fingerprint,
+    /// See [`DatasetSpec::definition`].
+    definition: Fingerprint,
+}
+
+/// Identifies everything besides the inputs that determines the rows of a scenario. It is the same
+/// for all intervals, and survives a rename.
+pub(crate) fn code_fingerprint(pipeline: &Pipeline) -> CodeFingerprint {
     let mut code = pipeline.clone();
     let sources = code
         .nodes
@@ -60,14 +75,44 @@ pub(crate) fn code_fingerprint(pipeline: &Pipeline) -> Fingerprint {
         .filter(|(name, binding)| binding.function().is_none() && !is_bound_per_run(name))
         .collect();
 
-    Fingerprint::of([scenario_digest(&code), hash(&variables)])
+    let with_variables = Fingerprint::of([scenario_digest(&code), hash(&variables)]);
+    if variables.is_empty() {
+        return CodeFingerprint {
+            with_variables,
+            definition: with_variables,
+        };
+    }
+
+    // A path may contain the value of a variable.
+    for node in &mut code.nodes {
+        if let NodeKind::Source(source) = &mut node.kind {
+            source.location.path.clear();
+        }
+    }
+    for sink in &mut code.sinks {
+        sink.location.path.clear();
+    }
+    CodeFingerprint {
+        with_variables,
+        definition: Fingerprint::of([scenario_digest(&code)]),
+    }
 }
 
-/// What a run of `pipeline` stores in the dataset of `sink`. It lacks the fingerprints of mask keys,
-/// so that no secret is needed.
+/// What a run of `pipeline` stores in the dataset of `sink`. It lacks the fingerprints of mask keys
+/// and of upstream code, so that no secret and no other state is needed.
 pub(crate) fn dataset_spec(
     pipeline: &Pipeline,
     sink: &SinkNode,
+    options: &RunOptions,
+) -> DatasetSpec {
+    dataset_spec_with_code(pipeline, sink, code_fingerprint(pipeline), options)
+}
+
+/// As [`dataset_spec`], for a caller with many sinks: the [`code_fingerprint`] hashes all of them.
+pub(crate) fn dataset_spec_with_code(
+    pipeline: &Pipeline,
+    sink: &SinkNode,
+    code: CodeFingerprint,
     options: &RunOptions,
 ) -> DatasetSpec {
     let path = sink.dataset_location().path;
@@ -85,8 +130,11 @@ pub(crate) fn dataset_spec(
         scenario: pipeline.slug.clone(),
         writer: writer_id(&options.project, pipeline),
         former_writer: None,
+        allows_new_writer: sink.allow_new_writer,
         scenarios: options.scenarios.clone(),
-        code: code_fingerprint(pipeline),
+        code: code.with_variables,
+        definition: code.definition,
+        upstream_code: BTreeSet::new(),
         layout: layout(sink),
         mode: options.connectors.written_mode(&sink.location, &sink.mode),
         is_quarantine: sink.route == RowRoute::Invalid,
@@ -95,12 +143,9 @@ pub(crate) fn dataset_spec(
             .unwrap_or_default(),
         key_origin: key_origin(pipeline, sink),
         masked_labels: sink.masked_labels(),
-        interval: pipeline
-            .during
-            .as_ref()
-            .and_then(|interval| interval.parse().ok()),
+        interval: pipeline.bound_interval(),
         zone: pipeline.interval_zone,
-        is_per_interval: path.contains("${start}") || path.contains("${end}"),
+        is_per_interval: is_interval_template(&path),
         needs_checkpoint: needs_checkpoint(pipeline, sink),
         load: LoadId::random(),
         deletes: delete_policy(sink),
@@ -152,6 +197,10 @@ fn layout(sink: &SinkNode) -> DatasetLayout {
         labels: sink.stored_labels(column).into_iter().collect(),
         mask: column.mask.clone(),
         mask_key: None,
+        upstream_masks: sink
+            .upstream_masks
+            .get(&column.name)
+            .and_then(|masked| masked.upstream),
     };
 
     DatasetLayout {
@@ -247,8 +296,14 @@ struct SinkDataset {
     counted_inputs: Option<Fingerprint>,
     /// The last load, if the sink appends the whole input of each batch.
     last_append: Option<LoadRecord>,
+    /// The row count of the interval's previous load, if the sink merges by key.
+    merged_rows: Option<u64>,
     /// `None` if the sink ignores tombstones.
     tombstones: Option<SharedTombstones>,
+    /// Whether a load without input would delete or replace no stored row.
+    can_load_empty: bool,
+    /// Names the columns of a database table that the sink no longer writes.
+    dropped_columns: Option<String>,
     /// Always empty for a quarantine, which only collects whatever rows come next.
     findings: Findings,
 }
@@ -267,12 +322,26 @@ struct Findings {
     needs_reread: bool,
     /// Whether reading the sources from the start leaves no rows of earlier code.
     is_rebuilt_by_reread: bool,
+    /// The number of stored rows, if it is known and the sink upserts without reading them.
+    replaceable_rows: Option<u64>,
+    /// Whether the sink continues from a checkpoint, unless the run ignores it.
+    resumes: bool,
     /// Whether the stored rows have labels that the sink no longer declares.
     has_more_labels: bool,
+    /// Set if a history has versions that the run keeps.
+    versions: Option<KeptVersions>,
     /// Whether the checkpoint was stored under another name of the scenario.
     is_renamed: bool,
     /// Whether the dataset has loads of this scenario. `None` unless the sink is incremental.
     has_loads: Option<bool>,
+}
+
+/// How the stored versions of a history relate to the scenario.
+#[derive(Debug, Clone)]
+struct KeptVersions {
+    /// Whether the writer's last load, or that of this interval, had other code.
+    is_edited: bool,
+    added_columns: Vec<String>,
 }
 
 impl Datasets {
@@ -285,8 +354,14 @@ impl Datasets {
         options: &RunOptions,
         keys: &MaskKeys,
     ) -> Result<Self, EngineError> {
-        let mut datasets = Self::of_sinks(pipeline, options, keys)?;
-        datasets.sources = check_sources(pipeline, options)?;
+        // A conflict of a sink is reported first, because it may also affect a source.
+        let sources = check_sources(pipeline, options);
+        let unknown = BTreeSet::new();
+        let upstream_code = sources.as_ref().map_or(&unknown, |it| &it.upstream_code);
+        let mut datasets = Self::of_sinks(pipeline, options, keys, upstream_code)?;
+        datasets.sources = sources?;
+
+        reject_abandoned_sources(pipeline, options)?;
         Ok(datasets)
     }
 
@@ -294,13 +369,16 @@ impl Datasets {
         pipeline: &Pipeline,
         options: &RunOptions,
         keys: &MaskKeys,
+        upstream_code: &BTreeSet<Fingerprint>,
     ) -> Result<Self, EngineError> {
         let mut by_sink = BTreeMap::new();
         // The directory of a stream keeps its state in a checkpoint file.
         let has_state = |sink: &&SinkNode| pipeline.stream.is_none() || !sink.adds_files();
         if options.recorded {
+            let code = code_fingerprint(pipeline);
             for sink in pipeline.sinks.iter().filter(has_state) {
-                let dataset = SinkDataset::reconcile(pipeline, sink, options, keys)?;
+                let dataset =
+                    SinkDataset::reconcile(pipeline, sink, options, keys, code, upstream_code)?;
                 by_sink.insert(sink.name.clone(), dataset);
             }
         }
@@ -320,7 +398,7 @@ impl Datasets {
             resolution: Resolution::Inspect,
             ..options.clone()
         };
-        Self::of_sinks(pipeline, &options, &MaskKeys::default())
+        Self::of_sinks(pipeline, &options, &MaskKeys::default(), &BTreeSet::new())
     }
 
     /// The datasets for the later batches of a stream, once the first has resolved all differences.
@@ -331,6 +409,8 @@ impl Datasets {
             dataset.spec.resolution = Resolution::Strict;
             dataset.checkpoint = None;
             dataset.discarded.clear();
+            dataset.dropped_columns = None;
+            dataset.merged_rows = None;
             dataset.findings = Findings::default();
         }
         resolved
@@ -356,6 +436,11 @@ impl Datasets {
     /// The validation record in the state of a source's dataset. It may be forged or outdated.
     pub(super) fn validation(&self, source: &str) -> Option<&ValidationRecord> {
         self.sources.validations.get(source)
+    }
+
+    /// The states of the datasets that a source reads, from before any source was opened.
+    pub(super) fn source_states(&self, source: &str) -> &[DatasetState] {
+        self.sources.states.get(source).map_or(&[], Vec::as_slice)
     }
 
     /// The columns that the older rows of a source lack.
@@ -428,9 +513,27 @@ impl Datasets {
         self.by_sink.get(&sink.name)?.tombstones.clone()
     }
 
-    /// Whether the checkpoint of a table skips rows that earlier code has processed.
+    /// Whether the checkpoint of a table skips rows that earlier code has processed, and no history
+    /// would have its versions rewritten by reading them again.
     pub(super) fn needs_reread(&self) -> bool {
         self.findings().any(|findings| findings.needs_reread)
+            && self.findings().all(|findings| findings.versions.is_none())
+    }
+
+    /// The columns that the stored versions of a history lack. `None` unless the run may deliver
+    /// versions again that other code has loaded. `rereads` is whether it delivers old input.
+    pub(super) fn added_since_edit(&self, sink: &SinkNode, rereads: bool) -> Option<&[String]> {
+        let findings = &self.by_sink.get(&sink.name)?.findings;
+        let versions = findings.versions.as_ref()?;
+
+        (versions.is_edited || rereads && findings.has_older_code)
+            .then_some(versions.added_columns.as_slice())
+    }
+
+    /// The ID that all loads of the run's interval share. `None` if there is no interval.
+    pub(super) fn interval_load(&self, sink: &SinkNode) -> Option<LoadId> {
+        let spec = &self.by_sink.get(&sink.name)?.spec;
+        spec.interval.map(|_| spec.load)
     }
 
     /// Warns about each sink that appends the bytes of its last batch as a new one.
@@ -449,6 +552,25 @@ impl Datasets {
                 )
             })
             .collect()
+    }
+
+    /// Warns if `sink` merges fewer `rows` for its interval than the previous load did.
+    pub(super) fn fewer_rows_notice(&self, sink: &str, rows: u64) -> Option<String> {
+        let dataset = self.by_sink.get(sink)?;
+        let previous = dataset.merged_rows.filter(|previous| *previous > rows)?;
+
+        Some(format!(
+            "`{sink}` got {} for this interval instead of {previous}, and a merge keeps the \
+             others; remove them with `runi run {} --full-refresh`. To replace the rows of an \
+             interval on every reload, use `mode=append`, or `mode=replace` with `by=` its date",
+            plural(rows, "row"),
+            dataset.spec.scenario
+        ))
+    }
+
+    /// Whether the run may load its interval without input, because all stored rows would survive.
+    pub(super) fn can_load_empty(&self) -> bool {
+        !self.by_sink.is_empty() && self.by_sink.values().all(|dataset| dataset.can_load_empty)
     }
 
     /// Whether a checkpoint was stored under another name of the scenario.
@@ -478,53 +600,88 @@ impl Datasets {
         let mut notices: Vec<String> = of_directories
             .map(|(sink, notice)| format!("`{sink}` {notice}"))
             .collect();
-        for (sink, SinkDataset { spec, findings, .. }) in &self.by_sink {
-            let resolved = findings.notices.iter();
+        for (sink, dataset) in &self.by_sink {
+            let resolved = dataset.findings.notices.iter();
             notices.extend(resolved.map(|notice| format!("`{sink}` {notice}")));
-            if reads_all && findings.is_rebuilt_by_reread {
-                continue;
-            }
-
-            let refresh = format!("`runi run {} --full-refresh`", spec.scenario);
-            if !reads_all && !findings.added_columns.is_empty() {
-                notices.push(format!(
-                    "`{sink}` gains {}, which stays null in the rows of earlier loads; reload \
-                     them with {refresh}",
-                    quoted(&findings.added_columns)
-                ));
-            } else if findings.has_older_code && findings.has_more_labels {
-                // Adopting would remove the labels from values that may still be sensitive.
-                notices.push(format!(
-                    "`{sink}` keeps what an earlier version of the scenario has loaded, and the \
-                     privacy labels of these rows; reload it with {refresh}"
-                ));
-            } else if findings.has_older_code {
-                let retract = if findings.lacks_retractions {
-                    "; with `retract=true`, the sink deletes the rows that stop passing a filter"
-                } else {
-                    ""
-                };
-                notices.push(format!(
-                    "`{sink}` keeps what an earlier version of the scenario has loaded; reload it \
-                     with {refresh}, or accept it with `--adopt`{retract}"
-                ));
-            }
+            notices.extend(dataset.older_rows_notice(sink, reads_all));
+            notices.extend(dataset.dropped_columns.clone());
         }
         notices
+    }
+
+    /// Removes the [notices](Self::notices) about earlier rows, if the commit has replaced all of
+    /// them.
+    pub(super) fn withdraw_notices(&self, record: &mut RunRecord, reads_all: bool) {
+        for (sink, dataset) in &self.by_sink {
+            let findings = &dataset.findings;
+            let is_replaced = (record.changes.get(sink).zip(findings.replaceable_rows))
+                .is_some_and(|(changes, stored)| changes.replace_all(stored));
+
+            if is_replaced && (reads_all || !findings.resumes) {
+                let obsolete = dataset.older_rows_notice(sink, reads_all);
+                record.notices.retain(|it| Some(it) != obsolete.as_ref());
+            }
+        }
     }
 }
 
 impl SinkDataset {
+    /// Describes the rows of earlier code that the run may keep.
+    fn older_rows_notice(&self, sink: &str, reads_all: bool) -> Option<String> {
+        let Self { spec, findings, .. } = self;
+        if reads_all && findings.is_rebuilt_by_reread {
+            return None;
+        }
+
+        let refresh = format!("`runi run {} --full-refresh`", spec.scenario);
+        if !reads_all && !findings.added_columns.is_empty() {
+            return Some(format!(
+                "`{sink}` gains {}, which stays null in the rows of earlier loads; reload them \
+                 with {refresh}",
+                quoted(&findings.added_columns)
+            ));
+        }
+        if !findings.has_older_code {
+            return None;
+        }
+
+        let code = if spec.upstream_code.is_empty() {
+            "an earlier version of the scenario"
+        } else {
+            "an earlier version of the scenario or of an upstream scenario"
+        };
+        // Adopting would remove the labels from values that may still be sensitive.
+        if findings.has_more_labels {
+            return Some(format!(
+                "`{sink}` keeps what {code} has loaded, and the privacy labels of these rows; \
+                 reload it with {refresh}"
+            ));
+        }
+
+        let retract = if findings.lacks_retractions {
+            "; with `retract=true`, the sink deletes the rows that stop passing a filter"
+        } else {
+            ""
+        };
+        Some(format!(
+            "`{sink}` keeps what {code} has loaded; reload it with {refresh}, or accept it with \
+             `--adopt`{retract}"
+        ))
+    }
+
     fn reconcile(
         pipeline: &Pipeline,
         sink: &SinkNode,
         options: &RunOptions,
         keys: &MaskKeys,
+        code: CodeFingerprint,
+        upstream_code: &BTreeSet<Fingerprint>,
     ) -> Result<Self, EngineError> {
         let is_quarantine = sink.route == RowRoute::Invalid;
         let mut spec = DatasetSpec {
+            upstream_code: upstream_code.clone(),
             layout: layout_with_keys(sink, keys),
-            ..dataset_spec(pipeline, sink, options)
+            ..dataset_spec_with_code(pipeline, sink, code, options)
         };
         // Whenever its code or its tables have changed, a CDC stream overwrites them with a snapshot.
         let is_cdc = pipeline.cdc_source().is_some();
@@ -532,10 +689,20 @@ impl SinkDataset {
             spec.mode = WriteMode::OVERWRITE;
         }
 
-        // A load that keeps nothing cannot be in conflict with anything, so spare it the requests.
+        // An overwrite of the workspace's own rows is only compared in phase one, to spare requests.
         let resumes = pipeline.has_checkpoints() && sink.location.format.is_table();
         let is_read = reads_sink(pipeline, sink);
-        let stored = if resumes || is_read || spec.keeps_rows() || spec.tags_interval_rows() {
+        let builds_on_state = resumes || is_read || spec.keeps_rows() || spec.tags_interval_rows();
+        let overwritten = if builds_on_state {
+            None
+        } else {
+            overwritten_state(sink, &spec, options)
+        };
+        let has_other_owner = spec.resolution == Resolution::Strict
+            && overwritten
+                .as_ref()
+                .is_some_and(|state| state.owner.workspace != spec.owner.workspace);
+        let stored = if builds_on_state || has_other_owner {
             let own_interval = spec.interval.as_ref().filter(|_| !is_read);
             let intervals = own_interval.map(std::slice::from_ref);
             load_dataset_for(&sink.dataset_location(), intervals, options)?
@@ -546,10 +713,11 @@ impl SinkDataset {
         let stored = stored.unwrap_or_default();
 
         // A new writer would not delete the rows that its intervals had under the earlier name.
-        let owns_rows = spec.tags_interval_rows() && !is_quarantine && !sink.allow_new_writer;
+        let owns_rows = spec.owns_interval_rows();
 
         // The other sinks follow one that appends, so that they keep a checkpoint in common.
-        if owns_rows || pipeline.sinks.iter().any(rejects_new_writer) {
+        let has_append = pipeline.sinks.iter().any(rejects_new_writer);
+        if owns_rows || has_append || adopts_intervals(&spec, &stored) {
             spec.former_writer = match stored.former_writer(&spec) {
                 Err(conflict) if owns_rows || rejects_new_writer(sink) => {
                     return Err(conflict.into_error(&sink.name, &spec).into());
@@ -581,23 +749,22 @@ impl SinkDataset {
         // The changes of a CDC stream are already in order.
         let needs_tombstones =
             !is_cdc && !spec.is_per_interval && spec.mode.tombstone_columns().next().is_some();
-        let discarded = stored
-            .state
-            .iter()
-            .filter(|_| spec.resolution == Resolution::FullRefresh)
-            .flat_map(|state| state.possible_writers(&spec))
-            .filter_map(|writer| writer.checkpoint.clone())
-            .map(|checkpoint| DiscardedCheckpoint {
-                stored: checkpoint,
-                has_rows: stored.has_rows && !is_quarantine,
-            })
-            .collect();
+        let discarded = discarded_checkpoints(&spec, &stored);
+        let state = stored.state.as_ref().or(overwritten.as_ref());
 
         let last_load = reconciled.writer.load_of(spec.interval);
         let appends_batches = spec.mode == WriteMode::Append && !is_quarantine && !resumes;
+        let merges = matches!(spec.mode, WriteMode::Replace { .. })
+            && spec.mode.is_incremental()
+            && !spec.layout.key.is_empty()
+            && spec.interval.is_some()
+            && !spec.is_per_interval;
         Ok(Self {
+            merged_rows: last_load.filter(|_| merges).map(|load| load.rows),
             last_append: last_load.filter(|_| appends_batches).copied(),
             counted_inputs: last_load.filter(|_| is_read).and_then(|load| load.inputs),
+            can_load_empty: can_load_empty(pipeline, sink, &spec, &stored, options),
+            dropped_columns: state.and_then(|it| dropped_columns_notice(sink, &spec, it, options)),
             spec,
             tombstones: needs_tombstones.then(|| Arc::new(Mutex::new(reconciled.tombstones))),
             checkpoint: reconciled.writer.checkpoint,
@@ -618,7 +785,7 @@ impl Findings {
         let writer = &reconciled.writer;
         let resumes = pipeline.has_checkpoints() && writer.checkpoint.is_some();
         let has_loads =
-            writer.last.is_some() || writer.checkpoint.is_some() || !writer.intervals.0.is_empty();
+            writer.last.is_some() || writer.checkpoint.is_some() || !writer.intervals.is_empty();
         let keeps_loads = spec.resolution == Resolution::Strict
             && spec.mode.is_incremental()
             && !spec.is_per_interval;
@@ -631,7 +798,7 @@ impl Findings {
         let upserts_all = spec.upserts_without_interval() && !pipeline.has_checkpoints();
         let keeps_other_keys =
             upserts_all && keeps_rows && has_loads && !writer.is_rebuilt_by_reread(spec);
-        let is_edited = writer.has_rows_of_older_code || writer.code != spec.code;
+        let is_edited = writer.has_rows_of_older_code() || writer.is_edited(spec);
 
         let added_columns = stored
             .state
@@ -640,6 +807,10 @@ impl Findings {
             .flat_map(|state| state.layout.added_columns(&spec.layout));
 
         let mut notices = reconciled.notices.clone();
+        if has_loads && writer.is_edited(spec) {
+            notices.extend(kept_column_notices(pipeline, spec, stored));
+        }
+
         let reads_itself = pipeline.reads_previous();
         if spec.resolution == Resolution::Adopt && stored.has_rows && !reads_itself {
             let conflict = reconciled.batching_conflict(spec, pipeline.has_checkpoints());
@@ -656,16 +827,170 @@ impl Findings {
             added_columns: added_columns.map(str::to_owned).collect(),
             has_older_code: (skips_rows || builds_on_rows || keeps_other_keys) && is_edited,
             lacks_retractions: upserts_all && sink.retractions.is_empty(),
-            needs_reread: skips_rows && (writer.needs_reread || writer.code != spec.code),
+            needs_reread: skips_rows && (writer.needs_reread() || writer.is_edited(spec)),
             is_rebuilt_by_reread: writer.is_rebuilt_by_reread(spec),
+            replaceable_rows: stored
+                .state
+                .as_ref()
+                .filter(|_| stored.integrity == RowIntegrity::Intact)
+                .filter(|_| spec.upserts_without_interval() && !reads_itself)
+                .and_then(|state| state.row_count),
+            resumes,
             has_more_labels: stored
                 .state
                 .as_ref()
                 .is_some_and(|state| state.layout.has_more_labels(&spec.layout)),
+            versions: KeptVersions::new(spec, stored, reconciled),
             is_renamed: resumes && writer.scenario != spec.scenario,
             has_loads: spec.mode.is_incremental().then_some(has_loads),
         }
     }
+}
+
+/// Names the columns that a scenario with sensitive inputs no longer writes, but whose values stay.
+/// The state does not know which fields they came from, so it cannot give them their labels.
+fn kept_column_notices(
+    pipeline: &Pipeline,
+    spec: &DatasetSpec,
+    stored: &StoredDataset,
+) -> Vec<StateNotice> {
+    let keeps_rows = spec.keeps_rows()
+        && spec.resolution != Resolution::FullRefresh
+        && (stored.has_rows || spec.is_per_interval);
+    let is_sensitive = pipeline
+        .sources()
+        .any(|(node, _)| !node.sensitive.is_empty());
+
+    let state = stored.state.iter().filter(|_| keeps_rows && is_sensitive);
+    state
+        .flat_map(|state| state.layout.dropped_plain_columns(&spec.layout))
+        .map(|column| StateNotice::ColumnKept {
+            column: column.to_owned(),
+        })
+        .collect()
+}
+
+impl KeptVersions {
+    fn new(spec: &DatasetSpec, stored: &StoredDataset, reconciled: &Reconciled) -> Option<Self> {
+        let keeps_versions =
+            matches!(spec.mode, WriteMode::History { .. }) && spec.keeps_rows() && stored.has_rows;
+        let state = stored.state.as_ref().filter(|_| keeps_versions)?;
+
+        let writer = &reconciled.writer;
+        let previous = writer.load_of(spec.interval);
+        let added = state.layout.added_columns(&spec.layout);
+        Some(Self {
+            is_edited: writer.is_edited(spec)
+                || spec.interval.is_some() && previous.is_some_and(|load| load.code != spec.code),
+            added_columns: added.into_iter().map(str::to_owned).collect(),
+        })
+    }
+}
+
+/// The warning that belongs to each suggestion of a full refresh. `None` unless a sink of the
+/// scenario has `mode=history`.
+#[must_use]
+pub fn full_refresh_warning(pipeline: &Pipeline) -> Option<String> {
+    let sinks = pipeline.sinks.iter();
+    let histories: Vec<&String> = sinks
+        .filter(|sink| matches!(sink.mode, WriteMode::History { .. }))
+        .map(|sink| &sink.name)
+        .collect();
+
+    (!histories.is_empty()).then(|| {
+        format!(
+            "a full refresh permanently deletes the versions in {} that the sources no longer have",
+            quoted(histories)
+        )
+    })
+}
+
+/// The state of a dataset that a sink overwrites, if the run needs its owner or its columns. An
+/// error is left for the commit to report.
+fn overwritten_state(
+    sink: &SinkNode,
+    spec: &DatasetSpec,
+    options: &RunOptions,
+) -> Option<DatasetState> {
+    let is_needed = spec.resolution == Resolution::Strict || sink.location.format.is_database();
+    if !is_needed || spec.is_quarantine {
+        return None;
+    }
+
+    let location = options.connectors.written(&sink.dataset_location());
+    let target = StateTarget {
+        root: &options.root,
+        location: &location,
+    };
+    let connector = options.connectors.get(&location).ok();
+    let store = connector.and_then(Connector::state)?;
+
+    match store.read_state(&target) {
+        Ok(StoredState::Found(state)) => Some(*state),
+        _ => None,
+    }
+}
+
+/// The checkpoints that a full refresh discards.
+fn discarded_checkpoints(spec: &DatasetSpec, stored: &StoredDataset) -> Vec<DiscardedCheckpoint> {
+    stored
+        .state
+        .iter()
+        .filter(|_| spec.resolution == Resolution::FullRefresh)
+        .flat_map(|state| state.possible_writers(spec))
+        .filter_map(|writer| writer.checkpoint.clone())
+        .map(|checkpoint| DiscardedCheckpoint {
+            stored: checkpoint,
+            has_rows: stored.has_rows && !spec.is_quarantine,
+        })
+        .collect()
+}
+
+/// Whether `--adopt` looks for the intervals of an earlier name, even if no rows would be duplicated
+/// without them. A writer that merely belongs to another workspace is not enough.
+fn adopts_intervals(spec: &DatasetSpec, stored: &StoredDataset) -> bool {
+    let state = stored.state.as_ref();
+    spec.resolution == Resolution::Adopt
+        && spec.interval.is_some()
+        && !spec.allows_new_writer
+        && state.is_some_and(|state| state.possible_writers(spec).next().is_some())
+}
+
+/// Whether all stored rows of `sink` survive if the run loads its interval without input.
+fn can_load_empty(
+    pipeline: &Pipeline,
+    sink: &SinkNode,
+    spec: &DatasetSpec,
+    stored: &StoredDataset,
+    options: &RunOptions,
+) -> bool {
+    if !options.accepts_missing_inputs {
+        return false;
+    }
+    if spec.is_quarantine {
+        return true;
+    }
+
+    let keeps_rows = if spec.is_per_interval {
+        is_missing(&options.connectors.written(&sink.location), options)
+    } else {
+        // An empty snapshot would end or delete every key.
+        let may_be_snapshot =
+            matches!(spec.mode, WriteMode::History { .. }) || reads_sink(pipeline, sink);
+        let has_untracked_rows = stored.has_rows && stored.may_have_untracked_rows();
+        // An outer join still has rows, which an upsert would write over those of other intervals.
+        let may_update_rows =
+            stored.has_rows && !spec.tags_interval_rows() && pipeline.sources().count() > 1;
+        spec.keeps_rows() && !may_be_snapshot && !has_untracked_rows && !may_update_rows
+    };
+    let is_loaded = |state: &DatasetState| {
+        let mut loaded = state.recorded_intervals(spec);
+        loaded.any(|loaded| spec.interval.is_some_and(|own| own.overlaps(loaded)))
+    };
+
+    keeps_rows
+        && spec.resolution != Resolution::FullRefresh
+        && !stored.state.as_ref().is_some_and(is_loaded)
 }
 
 /// Whether a sink would duplicate its rows if a rename made it a new writer.

@@ -1,6 +1,7 @@
 //! The end of a run: checks the row counts, thresholds and assertions, and commits the outputs.
 
 use super::build::CompiledPipeline;
+use super::checkpoint::ResumePoint;
 use super::context::RunContext;
 use super::executor::Executor;
 use super::identity::{ad_hoc_batch, batch, input_path, unknown_batch};
@@ -11,6 +12,7 @@ use super::sink_writer::SinkThread;
 use super::stream::StreamBatch;
 use super::tombstones;
 use super::tree::NodeStage;
+use super::unordered_rows;
 use super::validation;
 use super::verdict::{NodeCounts, verdicts};
 use crate::error::EngineError;
@@ -21,7 +23,7 @@ use runi_io::run_log::RunLog;
 use runi_io::sink::{BatchIdentity, BoxedStagedOutput, SinkSpec};
 use runi_io::source::local::display_path;
 use runi_io::source::{OpenSource, SchemaDrift};
-use runi_model::ir::{NodeId, NodeKind, Pipeline, PipelineNode, RowRoute};
+use runi_model::ir::{NodeId, NodeKind, Pipeline, PipelineNode, RowRoute, WriteMode};
 use runi_model::record::{
     DriftRecord, FileRecord, NotWritten, RunError, RunRecord, RunStatus, StageRecord,
     UnwrittenRecord, VerdictRecord,
@@ -80,6 +82,7 @@ pub(crate) fn open_sinks(
 
         let output = span.in_scope(|| context.connectors.write(&spec))?;
         let output = row_times::wrap(sink, &spec, output);
+        let output = unordered_rows::wrap(sink, &spec, context, compiled, output);
         let mut output = tombstones::wrap(pipeline, sink, schema, context, output)?;
         if let Some(replaced) = context
             .stream
@@ -197,6 +200,7 @@ pub(crate) fn finish(
         let identity = batch.identity.as_ref();
         batch.checkpoint = Some(start.change(pipeline, context, record, identity, has_rows)?);
     }
+    batch.lacks_valid_rows = !has_rows || lacks_valid_rows(pipeline, &staged);
     batch.input_versions = context.input_versions;
     batch.validations = validation::sign(pipeline, &staged, context);
     record.batch.clone_from(&batch.identity);
@@ -234,8 +238,27 @@ fn failed_batch(pipeline: &Pipeline, context: &RunContext, batch: BatchIdentity)
     if completes_interval || context.resolution == Resolution::FullRefresh {
         ad_hoc_batch()
     } else {
-        batch
+        BatchIdentity {
+            lacks_valid_rows: true,
+            ..batch
+        }
     }
+}
+
+/// Whether there are `staged` outputs of valid rows, and all are empty. If some of them append, only
+/// those count.
+fn lacks_valid_rows(pipeline: &Pipeline, staged: &[(String, BoxedStagedOutput)]) -> bool {
+    let appends = |name: &str| {
+        let mut sinks = pipeline.sinks.iter();
+        sinks.any(|sink| sink.name == name && sink.mode == WriteMode::Append)
+    };
+    let has_append = staged.iter().any(|(name, _)| appends(name));
+
+    !staged.is_empty()
+        && staged
+            .iter()
+            .filter(|(name, _)| !has_append || appends(name))
+            .all(|(_, output)| output.summary().rows == 0)
 }
 
 /// Drops the empty quarantines of a failed run, which would only overwrite those of an earlier run.
@@ -282,6 +305,14 @@ fn commit_run(
         alerts: pipeline.alerts.clone(),
     });
 
+    let fewer_rows: Vec<String> = outputs
+        .iter()
+        .filter_map(|(sink, output)| {
+            let rows = output.summary().rows;
+            context.datasets.fewer_rows_notice(sink, rows)
+        })
+        .collect();
+
     let (outcome, written) = runi_io::commit::commit_outputs(
         &context.root,
         &context.connectors,
@@ -294,6 +325,11 @@ fn commit_run(
     let rejection = outcome.error(record).map(EngineError::from);
     record.outputs = outcome.written;
     record.changes = outcome.changes;
+    let reread = context.start.as_ref().and_then(ResumePoint::reread_reason);
+    context.datasets.withdraw_notices(record, reread.is_some());
+    if rejection.is_none() {
+        record.notices.extend(fewer_rows);
+    }
     record.unwritten.extend(outcome.unwritten);
     rejection.map_or(Ok(()), Err)
 }

@@ -8,8 +8,11 @@ use runi_io::dataset::{Fingerprint, LoadRecord};
 use runi_io::digests::{digest, directory_digest};
 use runi_io::rewrites::InputRewrites;
 use runi_io::sink::BatchIdentity;
-use runi_model::glob::parents;
-use runi_model::ir::{ContractBinding, NodeKind, Pipeline, PluginLimits, SourceOrigin, plugins_in};
+use runi_model::glob::partitioned_directory;
+use runi_model::ir::{
+    ContractBinding, Lookahead, NodeKind, Pipeline, PluginLimits, QueryNode, RowsNode,
+    SourceOrigin, plugins_in,
+};
 use runi_model::record::{BatchRecord, FileRecord};
 use serde::Serialize;
 use serde_json::Value;
@@ -131,19 +134,11 @@ fn input_contents<'a>(
     contents
 }
 
-/// The directory above the Hive partitions of a file: `out` for `out/day=1/part.parquet`.
-fn partitioned_directory(file: &str) -> Option<&str> {
-    let is_partition = |path: &&str| path.rsplit('/').next().is_some_and(|it| it.contains('='));
-
-    let mut directories = parents(file).rev();
-    directories.next().filter(is_partition)?;
-    directories.find(|path| !is_partition(path))
-}
-
 /// A batch without digests, which is never mistaken for another.
 pub(crate) fn unknown_batch(pipeline: &Pipeline, context: &RunContext) -> BatchIdentity {
     BatchIdentity {
         is_forced: context.is_forced,
+        rewrites: context.rewrites,
         reads_itself: pipeline.reads_previous(),
         ..BatchIdentity::default()
     }
@@ -171,14 +166,15 @@ pub(crate) fn input_path<'a>(pipeline: &Pipeline, input: &'a FileRecord) -> &'a 
 }
 
 /// A digest of everything that determines a scenario's output rows. Source spans are excluded, so
-/// moving a scenario within its file does not change it. So are the results of analyses that do
-/// not affect the rows.
+/// moving a scenario within its file does not change it. So are the metadata of contracts, and the
+/// results of analyses that do not affect the rows.
 ///
 /// Datasets store this digest, and treat any change as an edit of the scenario. A test pins it.
 pub fn scenario_digest(pipeline: &Pipeline) -> String {
     let mut contracts: Vec<Option<String>> = Vec::new();
     let mut take = |binding: &mut Option<Arc<ContractBinding>>| {
-        contracts.push(binding.take().map(|binding| binding.hash.clone()))
+        let binding = binding.take();
+        contracts.push(binding.map(|binding| binding.contract.without_metadata().hash()));
     };
 
     let mut pipeline = pipeline.clone();
@@ -192,8 +188,10 @@ pub fn scenario_digest(pipeline: &Pipeline) -> String {
         take(&mut node.contract);
         match &mut node.kind {
             NodeKind::Source(source) => {
+                source.has_inferred_contract = false;
                 source.is_confined_to_interval = false;
                 source.time_columns.clear();
+                source.lookahead = Lookahead::None;
                 take(&mut source.contract);
             }
             // Variables are hashed with the inputs: the same files on another day are another
@@ -204,7 +202,12 @@ pub fn scenario_digest(pipeline: &Pipeline) -> String {
             NodeKind::Query(query) if query.uses.is_none() => query
                 .bindings
                 .retain(|(_, binding)| binding.function().is_some()),
-            NodeKind::Rows(_) | NodeKind::Query(_) => {}
+            NodeKind::Rows(RowsNode { uses, .. }) | NodeKind::Query(QueryNode { uses, .. }) => {
+                // The step is expanded, so its version adds nothing.
+                if let Some(step) = uses {
+                    step.truncate(step.find('@').unwrap_or(step.len()));
+                }
+            }
         }
     }
 
@@ -216,6 +219,7 @@ pub fn scenario_digest(pipeline: &Pipeline) -> String {
         (sink.allow_empty, sink.allow_overlap, sink.allow_late) = (false, false, false);
         sink.allow_new_writer = false;
         sink.duplicates_from = None;
+        sink.upstream_masks.clear();
         take(&mut sink.contract);
     }
 

@@ -8,6 +8,7 @@
 //! A failed run leaves the previous outputs unchanged, but still commits a non-empty quarantine,
 //! which explains the failure. An interrupted run commits nothing.
 
+mod abandoned;
 mod backlog;
 mod buffer;
 mod build;
@@ -16,6 +17,7 @@ mod context;
 mod contract_stage;
 pub(crate) mod datasets;
 mod delivery;
+mod dropped_columns;
 mod executor;
 mod feed;
 mod feed_writer;
@@ -49,11 +51,15 @@ mod timeout;
 mod tombstones;
 mod tree;
 mod turn;
+mod unordered_rows;
 mod unstorable;
+mod unused_columns;
 mod validation;
+mod value_ranges;
 mod verdict;
 
 pub(crate) use build::written_schema;
+pub use datasets::full_refresh_warning;
 pub use identity::scenario_digest;
 pub use progress::InputProgress;
 pub use promote::Promotion;
@@ -64,6 +70,7 @@ pub(crate) use stream::drive::{BatchEvent, catch_up};
 pub use stream::drive::{follow, follow_watched};
 pub(crate) use stream::stream_layouts;
 pub use stream::{StreamMode, StreamOptions, StreamRunner};
+pub(crate) use timeout::with_timeout;
 pub use turn::CommitTurn;
 
 use crate::error::EngineError;
@@ -114,8 +121,14 @@ pub struct RunOptions {
     /// The digest of the artifact that runs, for the run log.
     pub artifact: Option<String>,
     /// Whether an interval or a repeated batch replaces its own rows, even if nothing has changed.
-    /// It never duplicates rows, and never ignores checkpoints.
+    /// It never duplicates rows, and never ignores checkpoints. It also lifts the guards against
+    /// losing rows, so only a user may set it.
     pub force: bool,
+    /// Whether a new interval is loaded as empty if its `${start}` input does not exist. This never
+    /// replaces stored rows.
+    pub accepts_missing_inputs: bool,
+    /// Whether an interval replaces its own rows even if nothing has changed, with all guards.
+    pub rewrites: bool,
     /// How to resolve differences between the scenario and the state of its datasets. A stream
     /// applies it to its first batch only.
     pub resolution: Resolution,
@@ -171,6 +184,8 @@ impl RunOptions {
             scenarios: None,
             artifact: None,
             force: false,
+            accepts_missing_inputs: false,
+            rewrites: false,
             resolution: Resolution::Strict,
             input_versions: None,
             replayed: Vec::new(),
@@ -220,6 +235,15 @@ pub fn run(pipeline: &Pipeline, options: &RunOptions) -> RunOutcome {
     run_batch(pipeline, options, Ok(None))
 }
 
+/// Records a run that failed with `error` before it could start, and sends its alerts.
+pub(crate) fn fail_run(
+    pipeline: &Pipeline,
+    options: &RunOptions,
+    error: EngineError,
+) -> RunOutcome {
+    run_batch(pipeline, options, Err(error))
+}
+
 /// Executes one batch. `stream` holds the rows released by a stream, or the error from reading
 /// them, which the run only records.
 fn run_batch(
@@ -236,7 +260,7 @@ fn run_batch(
 
     let (mut journal, examples) = (None, Arc::<QuarantineExamples>::default());
     let mut privacy = SourcePrivacy::new(pipeline);
-    let result = timeout::with_timeout(pipeline.timeout, options, |options| {
+    let result = with_timeout(pipeline.timeout, options, |options| {
         let stream = stream?;
         let mut retry = RetryPlan::default();
         loop {
@@ -272,6 +296,20 @@ fn run_batch(
         code: error.code().to_owned(),
         message: error.to_string(),
     });
+    // The notices would offer `--adopt`, or report its effect, but it cannot resolve these errors.
+    if matches!(
+        error,
+        Some(
+            EngineError::RowsAmbiguous { .. }
+                | EngineError::RowsUnrecognized { .. }
+                | EngineError::SourceReplaced { .. }
+        )
+    ) {
+        record.notices.clear();
+    }
+    if suggests_full_refresh(&record) {
+        record.notices.extend(full_refresh_warning(pipeline));
+    }
 
     record.finished_at = runi_io::run_log::rfc3339(RunClock::now().0);
     record.duration_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
@@ -305,6 +343,13 @@ fn run_batch(
         log_error,
         quarantined: examples.take(),
     }
+}
+
+/// Looks at the text, because most errors that suggest it do not know the sinks of the scenario.
+fn suggests_full_refresh(record: &RunRecord) -> bool {
+    let errors = record.error.iter().map(|error| &error.message);
+    let mut messages = record.notices.iter().chain(errors);
+    messages.any(|message| message.contains("--full-refresh"))
 }
 
 /// The versions that the datasets record with this run. A stream or a replay has none.
@@ -414,7 +459,14 @@ impl RunStart {
                     ResumePoint::find(pipeline, options, &datasets, retry.partial_batch())?;
                 if let Some(start) = &mut checkpoint {
                     let redeliveries = &retry.redeliveries;
-                    start.check_sources(pipeline, options, &mask_keys, clock.0, redeliveries)?;
+                    start.check_sources(
+                        pipeline,
+                        options,
+                        &datasets,
+                        &mask_keys,
+                        clock.0,
+                        redeliveries,
+                    )?;
                 }
                 (Arc::new(datasets), checkpoint)
             }
@@ -473,6 +525,7 @@ fn attempt(
         scenario: pipeline.scenario.clone(),
         datasets: start.datasets,
         is_forced: options.force,
+        rewrites: options.rewrites,
         resolution: options.resolution,
         input_versions: options.input_versions,
         start: start.checkpoint,
@@ -492,7 +545,7 @@ fn attempt(
     });
 
     let read = ReadOptions::default();
-    let sources = build::open_sources(pipeline, &context, &read)?;
+    let sources = build::open_sources(pipeline, options, &context, &read)?;
     let workers = options.workers.unwrap_or_else(|| workers_for(&sources));
     let session = query_session(&context, options, &read, workers)?;
     record.drift = finish::drift_records(pipeline, &sources);

@@ -9,9 +9,10 @@ use super::build::written_schema;
 use super::datasets::{dataset_spec, layout_with_keys, load_dataset};
 use super::{RunOptions, recover};
 use crate::error::EngineError;
+use crate::labels::unrecorded_files;
 use crate::mask::MaskKeys;
 use crate::mask::keys::mask_keys;
-use crate::mask::stored::column_rewrite;
+use crate::mask::stored::{changes_masked_values, column_rewrite};
 use arrow::array::{ArrayRef, RecordBatch};
 use arrow::datatypes::{Field as ArrowField, Schema, SchemaRef};
 use runi_io::StorageError;
@@ -19,13 +20,15 @@ use runi_io::batches::batch_of;
 use runi_io::commit::commit_outputs;
 use runi_io::connector::{ColumnRewrite, Connector, StateTarget, contract_of, drain};
 use runi_io::dataset::{
-    DatasetLayout, DatasetSpec, DeletePolicy, Fingerprint, LOAD_COLUMN, Resolution, RowIntegrity,
-    StoredColumn,
+    DatasetLayout, DatasetSpec, DatasetState, DeletePolicy, Fingerprint, LOAD_COLUMN, Resolution,
+    RowIntegrity, StoredColumn,
 };
 use runi_io::sink::{BatchIdentity, SinkSpec};
 use runi_io::source::{OpenSource, ReadOptions, SchemaDrift, SourceSpec, WARN_ABOUT_DRIFT};
-use runi_model::contract::{Contract, DriftPolicy, Field, Mask, OnFail, RenamedField};
-use runi_model::ir::{DataLocation, METADATA, Pipeline, SinkColumn, SinkNode, WriteMode};
+use runi_model::contract::{Contract, DriftPolicy, Field, OnFail, RenamedField};
+use runi_model::ir::{
+    DataLocation, METADATA, Pipeline, SinkColumn, SinkNode, WriteMode, is_interval_template,
+};
 use runi_model::types::DataType;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -55,6 +58,10 @@ pub struct MaskedDataset {
 
 /// Masks the stored rows of all sinks of `pipeline`, which must not be bound to an interval. Returns
 /// the datasets that needed it.
+///
+/// A column may have both masked and unmasked values, or its state may have been lost. If its mask
+/// would change a value again, [`RunOptions::resolution`] must be [`Resolution::Adopt`]: the user
+/// confirms that the values in the form of a hash, a token or a ciphertext are already masked.
 ///
 /// # Errors
 /// If a dataset cannot be masked without losing columns or rows, or cannot be written. That dataset
@@ -129,13 +136,27 @@ impl<'a> UnmaskedDataset<'a> {
 
         let stored = load_dataset(&sink.location, options)?.unwrap_or_default();
         let stored = stored.with_restored_labels();
+        if is_interval_template(&location.path) {
+            check_intervals(
+                pipeline,
+                &location,
+                &planned,
+                stored.state.as_ref(),
+                options,
+            )?;
+        }
         if !stored.has_rows {
             return Ok(None);
         }
         let Some(state) = stored.state else {
-            let why =
-                "their state is missing or damaged, so it is unknown which of them are masked";
-            return Err(needs_refresh(pipeline, &location, why));
+            let why = format!(
+                "their state is missing or damaged, so it is unknown which of them are masked; {}",
+                adoption_advice(pipeline)
+            );
+            return Err(EngineError::NotMaskable {
+                path: location.path,
+                why,
+            });
         };
         if let Some(why) = changed_mask(&planned, &state.layout) {
             return Err(needs_refresh(pipeline, &location, &why));
@@ -167,7 +188,7 @@ impl<'a> UnmaskedDataset<'a> {
             self.check_column(column, stored)?;
         }
         if self.connector.maintenance().is_none() {
-            self.open()?;
+            self.open(&self.stored_contract())?;
         }
 
         let store = self.connector.state();
@@ -200,33 +221,31 @@ impl<'a> UnmaskedDataset<'a> {
         let is_described = self.integrity == RowIntegrity::Intact
             || self.integrity == RowIntegrity::Modified && !is_single_file;
         if !is_described {
-            return Err(self.needs_refresh(
-                "they were restored or replaced, so it is unknown which of them are masked",
-            ));
+            return Err(self.rejects(format!(
+                "they were restored or replaced, so it is unknown which of them are masked; {}",
+                adoption_advice(self.pipeline)
+            )));
         }
         Ok(())
     }
 
     fn check_column(&self, column: &SinkColumn, stored: &StoredColumn) -> Result<(), EngineError> {
         let name = &stored.name;
-        if self.layout.partition.contains(name) {
-            return Err(self.needs_refresh(&format!(
-                "`{name}` divides them into partitions, whose paths have its values"
+        let is_adopted = self.options.resolution == Resolution::Adopt;
+        if stored.mask.as_ref().is_some_and(changes_masked_values) && !is_adopted {
+            let scenario = &self.pipeline.slug;
+            return Err(self.rejects(format!(
+                "some values of `{name}` may already be masked, by a later load or an interrupted \
+                 `runi table mask`; if no unmasked value has the form of a masked one, mask only \
+                 the others with `runi table mask {scenario} --adopt`, or else reload all rows \
+                 with `runi run {scenario} --full-refresh`"
             )));
         }
 
-        let mut tombstone_columns = self.sink.mode.tombstone_columns();
-        if self.has_tombstones && tombstone_columns.any(|it| it == column.name) {
-            return Err(self.needs_refresh(&format!(
-                "the table remembers earlier changes by the unmasked values of `{name}`"
-            )));
-        }
-
-        let changes_again = |mask: &Mask| mask.is_keyed() || *mask == Mask::Encrypt;
-        if stored.mask.as_ref().is_some_and(changes_again) {
-            return Err(self.needs_refresh(&format!(
-                "some values of `{name}` are already masked, and cannot be told from the others"
-            )));
+        if let Some(why) = self.why_immutable(column, stored)
+            && (stored.mask.is_none() || self.has_unmasked_values(column, stored)?)
+        {
+            return Err(self.needs_refresh(&why));
         }
 
         let becomes_text = column.ty.is_textual() && !stored.ty.is_textual();
@@ -238,6 +257,54 @@ impl<'a> UnmaskedDataset<'a> {
             )));
         }
         Ok(())
+    }
+
+    /// Why a rewrite must not change any value of a column.
+    fn why_immutable(&self, column: &SinkColumn, stored: &StoredColumn) -> Option<String> {
+        let (name, mode) = (&stored.name, &self.sink.mode);
+
+        if self.layout.partition.contains(name) {
+            Some(format!(
+                "`{name}` divides them into partitions, whose paths have its values"
+            ))
+        } else if self.has_tombstones && mode.tombstone_columns().any(|it| it == column.name) {
+            Some(format!(
+                "the table remembers earlier changes by the unmasked values of `{name}`"
+            ))
+        } else if stored.mask.is_some() && mode.key().contains(&column.name) {
+            Some(format!(
+                "`{name}` is part of the key and only partly masked, so masking the rest could \
+                 create duplicates"
+            ))
+        } else {
+            None
+        }
+    }
+
+    /// Reads all rows to find out whether the mask of a column would change any of them.
+    fn has_unmasked_values(
+        &self,
+        column: &SinkColumn,
+        stored: &StoredColumn,
+    ) -> Result<bool, EngineError> {
+        let Self { sink, options, .. } = self;
+        let keys = mask_keys(self.pipeline, &options.secrets, &options.root)?;
+        let rewrite = column_rewrite(sink, column, stored, &keys, &options.interrupt)?;
+        let source = self.open(&Contract {
+            drift: WARN_ABOUT_DRIFT,
+            ..self.stored_contract()
+        })?;
+
+        let mut is_masked = true;
+        drain::<EngineError>(Ok(source), &mut |decoded| {
+            is_masked &= decoded.malformed.is_empty() && decoded.failures.is_empty();
+            is_masked &= match decoded.rows.batch.column_by_name(&stored.name) {
+                Some(values) => (rewrite.convert)(values)?.to_data() == values.to_data(),
+                None => false,
+            };
+            Ok(())
+        })?;
+        Ok(!is_masked)
     }
 
     fn mask(&self, keys: &MaskKeys, rows: u64) -> Result<(), EngineError> {
@@ -293,7 +360,7 @@ impl<'a> UnmaskedDataset<'a> {
         rows: u64,
     ) -> Result<(), EngineError> {
         let Self { sink, options, .. } = self;
-        let source = self.open()?;
+        let source = self.open(&self.stored_contract())?;
         let schema = masked_schema(&source, rewrites);
 
         let run_id = uuid::Uuid::now_v7().to_string();
@@ -333,6 +400,8 @@ impl<'a> UnmaskedDataset<'a> {
             ));
         }
 
+        self.check_unchanged_masks()?;
+
         let staged = vec![(sink.name.clone(), output.finish()?)];
         let batch = BatchIdentity::default();
         let (report, journal) =
@@ -349,14 +418,29 @@ impl<'a> UnmaskedDataset<'a> {
         }
     }
 
-    /// Opens the stored rows with all of their columns.
-    fn open(&self) -> Result<OpenSource, EngineError> {
+    /// Fails if another command has masked some partitions while they were read.
+    fn check_unchanged_masks(&self) -> Result<(), EngineError> {
+        if self.layout.partition.is_empty() {
+            return Ok(());
+        }
+
+        let stored = load_dataset(&self.sink.location, self.options)?.unwrap_or_default();
+        if stored
+            .state
+            .is_some_and(|state| state.layout == self.layout)
+        {
+            return Ok(());
+        }
+        Err(self.rejects("another writer has changed their masks; try again".to_owned()))
+    }
+
+    /// Opens the stored rows.
+    fn open(&self, contract: &Contract) -> Result<OpenSource, EngineError> {
         let mut location = self.location.clone();
         if !location.format.is_table() && !self.layout.partition.is_empty() {
             location.path = format!("{}/**/part-runi.*", location.path.trim_end_matches('/'));
         }
 
-        let contract = self.stored_contract();
         let key = self.options.connectors.key(&location)?;
         let spec = SourceSpec {
             key: key.as_ref(),
@@ -364,7 +448,7 @@ impl<'a> UnmaskedDataset<'a> {
             ..SourceSpec::of(
                 &self.sink.name,
                 &location,
-                Some(&contract),
+                Some(contract),
                 &self.options.root,
             )
         };
@@ -448,6 +532,37 @@ impl<'a> UnmaskedDataset<'a> {
     }
 }
 
+/// Fails if the layout of `state` does not describe the outputs of all intervals.
+fn check_intervals(
+    pipeline: &Pipeline,
+    location: &DataLocation,
+    planned: &DatasetLayout,
+    state: Option<&DatasetState>,
+    options: &RunOptions,
+) -> Result<(), EngineError> {
+    let pending = state.map(|state| &state.label_pending).filter(|pending| {
+        let masked = planned.columns.iter().filter(|it| it.mask.is_some());
+        let mut stored = masked.filter_map(|column| pending.layout.predecessor(column));
+        stored.any(|column| column.mask.is_none() || !column.labels.is_empty())
+    });
+    let mut range = pending.and_then(|it| Some((*it.intervals.first()?, *it.intervals.last()?)));
+    if range.is_none() && !location.format.is_table() && !location.format.is_database() {
+        range = unrecorded_files(location, state, options)?;
+    }
+
+    let Some((first, last)) = range else {
+        return Ok(());
+    };
+    Err(EngineError::NotMaskable {
+        path: location.path.clone(),
+        why: format!(
+            "the outputs of some intervals are not known to be masked; replace them with \
+             `runi run {} --start {first} --end {last}`, or delete them",
+            pipeline.slug
+        ),
+    })
+}
+
 fn needs_refresh(pipeline: &Pipeline, location: &DataLocation, why: &str) -> EngineError {
     EngineError::NotMaskable {
         path: location.path.clone(),
@@ -456,6 +571,14 @@ fn needs_refresh(pipeline: &Pipeline, location: &DataLocation, why: &str) -> Eng
             pipeline.slug
         ),
     }
+}
+
+fn adoption_advice(pipeline: &Pipeline) -> String {
+    let scenario = &pipeline.slug;
+    format!(
+        "keep them with `runi run {scenario} --adopt` and then `runi table mask {scenario} \
+         --adopt`, or reload them with `runi run {scenario} --full-refresh`"
+    )
 }
 
 /// Describes a column whose `stored` values have another mask than the `planned` one.

@@ -1,10 +1,11 @@
 //! Measures which times the rows of a load have, so that the intervals that read them become stale.
 
+use super::value_ranges;
 use arrow::array::{Array, AsArray, RecordBatch};
 use arrow::compute::{cast, max, min};
 use arrow::datatypes::{DataType, Int64Type, TimeUnit};
 use runi_io::StorageError;
-use runi_io::dataset::{RowTimes, calendar_of};
+use runi_io::dataset::{RowTimes, ValueRanges, calendar_of};
 use runi_io::sink::{
     BatchIdentity, BoxedStagedOutput, OutputSummary, PreparedCommit, SinkSpec, SinkWriter,
     StagedOutput,
@@ -12,19 +13,19 @@ use runi_io::sink::{
 use runi_model::interval::Period;
 use runi_model::ir::{RowRoute, SinkColumn, SinkNode, VALID_FROM, VALID_TO, WriteMode};
 use runi_model::record::RowChanges;
+use runi_model::zone::Zone;
 
 const HOUR: i64 = 3_600;
 const DAY: i64 = 86_400;
 
-/// Makes `output` commit the [`RowTimes`] of its rows, unless each load overwrites all of them.
+/// Makes `output` commit the [`RowTimes`] and the [`ValueRanges`] of its rows.
 pub(super) fn wrap(
     sink: &SinkNode,
     spec: &SinkSpec<'_>,
     output: Box<dyn SinkWriter>,
 ) -> Box<dyn SinkWriter> {
     let dataset = &spec.dataset;
-    let has_several_loads = dataset.interval.is_some() || dataset.mode.is_incremental();
-    if !has_several_loads || dataset.is_anonymous() || sink.route == RowRoute::Invalid {
+    if dataset.is_anonymous() || sink.route == RowRoute::Invalid {
         return output;
     }
 
@@ -36,13 +37,25 @@ pub(super) fn wrap(
             ranges: [None; 3],
         })
     };
-    let columns = sink
+    let measured = sink
         .columns
         .iter()
-        .filter(|column| is_measured(sink, column) && spec.schema.index_of(&column.name).is_ok())
-        .filter_map(measure)
-        .collect();
-    Box::new(TimesWriter { output, columns })
+        .filter(|column| is_measured(sink, column) && spec.schema.index_of(&column.name).is_ok());
+    let ranges = measured
+        .clone()
+        .filter(|column| {
+            column.ty.is_integer() || calendar_of(&column.ty, Some(Zone::UTC)).is_some()
+        })
+        .map(|column| (column.name.clone(), None));
+
+    // The state has no times for a dataset that each load overwrites.
+    let has_times = dataset.interval.is_some() || dataset.mode.is_incremental();
+
+    Box::new(TimesWriter {
+        output,
+        ranges: ValueRanges(ranges.collect()),
+        columns: measured.filter(|_| has_times).filter_map(measure).collect(),
+    })
 }
 
 /// The state holds no sensitive value, and the validity of a version is only known in the table.
@@ -135,6 +148,7 @@ impl ColumnTimes {
 struct TimesWriter {
     output: Box<dyn SinkWriter>,
     columns: Vec<ColumnTimes>,
+    ranges: ValueRanges,
 }
 
 impl SinkWriter for TimesWriter {
@@ -143,14 +157,20 @@ impl SinkWriter for TimesWriter {
             let values = batch.column_by_name(&column.name);
             values.is_some_and(|values| column.add_values(values.as_ref()).is_some())
         });
+        value_ranges::add_batch(&mut self.ranges, batch);
         self.output.write(batch)
     }
 
     fn finish(self: Box<Self>) -> Result<BoxedStagedOutput, StorageError> {
-        let Self { output, columns } = *self;
+        let Self {
+            output,
+            columns,
+            ranges,
+        } = *self;
         Ok(Box::new(TimesOutput {
             output: output.finish()?,
             columns,
+            ranges,
         }))
     }
 }
@@ -159,6 +179,7 @@ impl SinkWriter for TimesWriter {
 struct TimesOutput {
     output: BoxedStagedOutput,
     columns: Vec<ColumnTimes>,
+    ranges: ValueRanges,
 }
 
 impl StagedOutput for TimesOutput {
@@ -175,6 +196,7 @@ impl StagedOutput for TimesOutput {
 
         self.output.prepare(&BatchIdentity {
             times: Some(RowTimes(times)),
+            ranges: self.ranges.clone(),
             ..batch.clone()
         })
     }

@@ -10,14 +10,20 @@ use std::time::Instant;
 /// How often the time is checked.
 const STEP: std::time::Duration = std::time::Duration::from_millis(20);
 
-/// Calls `run` with options that interrupt it once `timeout` has elapsed.
-pub(super) fn with_timeout(
+/// Calls `run` with options that interrupt it once `timeout` has elapsed. An interrupt also ends
+/// the wait for the state of a dataset.
+pub(crate) fn with_timeout<T>(
     timeout: Option<Duration>,
     options: &RunOptions,
-    run: impl FnOnce(&RunOptions) -> Result<(), EngineError>,
-) -> Result<(), EngineError> {
+    run: impl FnOnce(&RunOptions) -> Result<T, EngineError>,
+) -> Result<T, EngineError> {
+    let with_interrupt = |interrupt: &Arc<AtomicBool>| RunOptions {
+        interrupt: Arc::clone(interrupt),
+        connectors: options.connectors.clone().with_interrupt(interrupt),
+        ..options.clone()
+    };
     let Some(after) = timeout else {
-        return run(options);
+        return run(&with_interrupt(&options.interrupt));
     };
 
     let interrupt = Arc::new(AtomicBool::new(false));
@@ -42,10 +48,7 @@ pub(super) fn with_timeout(
             }
         });
 
-        let result = run(&RunOptions {
-            interrupt: Arc::clone(&interrupt),
-            ..options.clone()
-        });
+        let result = run(&with_interrupt(&interrupt));
         is_done.store(true, Relaxed);
         match result {
             Err(EngineError::Interrupted) if is_late.load(Relaxed) => {

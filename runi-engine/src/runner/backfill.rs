@@ -3,6 +3,7 @@
 use crate::EngineError;
 use runi_model::interval::{Interval, IntervalUnit};
 use runi_model::ir::Pipeline;
+use runi_model::refresh::SharedDatasetError;
 use runi_model::zone::Zone;
 
 /// The maximum number of intervals per scenario. A typo such as `0206-01-05` would request far more.
@@ -29,15 +30,8 @@ pub enum BackfillError {
     },
     #[error("`--start` ({start}) is more than {MAX_INTERVALS} {}s before {end}", end.unit.as_str())]
     TooLong { start: Interval, end: Interval },
-    #[error(
-        "a full refresh of `{second}` would delete the rows that `{first}` has just loaded into \
-         `{path}`"
-    )]
-    SharedDataset {
-        first: String,
-        second: String,
-        path: String,
-    },
+    #[error(transparent)]
+    SharedDataset(#[from] SharedDatasetError),
     #[error(
         "`{scenario}` has rows whose intervals are not recorded, so a full refresh would delete \
          them without loading them again"
@@ -113,6 +107,11 @@ pub enum BackfillNotice {
     UnreadableState(EngineError),
     /// The first and the last interval of each gap that remains.
     Gaps(Vec<(Interval, Interval)>),
+    /// The upstream `scenario` has not loaded these ranges, although the requested intervals read them.
+    UpstreamGaps {
+        scenario: String,
+        gaps: Vec<(Interval, Interval)>,
+    },
     /// Earlier code has loaded `count` of the intervals from `first` to `last`.
     OlderCode {
         first: Interval,
@@ -134,6 +133,9 @@ pub enum BackfillNotice {
         last: Interval,
         count: usize,
     },
+    /// The intervals from `first` to `last` are loaded but have not ended, so a clock was wrong. They
+    /// lack the rows that have yet to arrive.
+    LoadedEarly { first: Interval, last: Interval },
     /// This interval and later ones do not run, because an upstream interval in another time zone
     /// overlaps it and has not ended.
     WaitsForUpstream { interval: Interval },

@@ -17,7 +17,7 @@ mod scheduler;
 mod speculative;
 
 pub use backfill::{BackfillError, BackfillNotice, IntervalRange};
-pub use plan::{PlannedRun, ScenarioPlan};
+pub use plan::{PlannedRun, Requester, ScenarioPlan, stale_intervals};
 pub use promotion::{EnvironmentKeys, PromotionError, PromotionPlan, PromotionRequest};
 
 use crate::error::EngineError;
@@ -39,8 +39,11 @@ use std::time::Duration;
 #[derive(Debug, Clone)]
 pub struct RunnerRequest {
     /// Without a start, each scenario runs its last complete interval, its lookback, and the
-    /// intervals whose period an upstream load has touched.
+    /// [`stale_intervals`].
     pub range: IntervalRange,
+    /// Who has chosen the range. An automatic request skips the loaded intervals whose reload could
+    /// lose rows.
+    pub requester: Requester,
     /// A Unix timestamp in seconds.
     pub now: i64,
     /// Whether a failure stops only its downstream scenarios.
@@ -56,6 +59,7 @@ impl Default for RunnerRequest {
     fn default() -> Self {
         Self {
             range: IntervalRange::default(),
+            requester: Requester::User,
             now: chrono::Utc::now().timestamp(),
             keep_going: false,
             never_skipped: BTreeSet::new(),
@@ -216,7 +220,7 @@ impl<'a> Runner<'a> {
         let planner = Planner {
             options,
             request,
-            history: RunHistory::read(&options.root, request.names_inputs),
+            history: Arc::new(RunHistory::read(&options.root, request.names_inputs)),
         };
         Ok(Self {
             scenarios,
@@ -226,7 +230,7 @@ impl<'a> Runner<'a> {
     }
 
     /// Plans all scenarios without running any, in dependency order. It assumes that each run
-    /// changes its outputs.
+    /// changes its outputs, and that the readers of a held interval are stale, too.
     #[must_use]
     pub fn preview(&self) -> Vec<(&'a Pipeline, ScenarioPlan)> {
         let mut plans: Vec<(&'a Pipeline, ScenarioPlan)> = Vec::new();
@@ -236,13 +240,12 @@ impl<'a> Runner<'a> {
                 let Some((pipeline, plan)) = plans.get(*writer) else {
                     continue;
                 };
-                pending.extend(plan.due().map(|run| {
-                    PendingRun {
-                        slug: &pipeline.slug,
-                        period: run
-                            .interval
-                            .map(|interval| interval.period(pipeline.zone())),
-                    }
+                let due = plan.due().map(|run| run.interval);
+                let held = plan.held.keys().copied().map(Some);
+                pending.extend(due.chain(held).map(|interval| PendingRun {
+                    slug: &pipeline.slug,
+                    interval,
+                    period: interval.map(|interval| interval.period(pipeline.zone())),
                 }));
             }
 

@@ -2,16 +2,28 @@
 
 use super::{BackfillNotice, RequestedScenario, RunnerRequest};
 use crate::error::EngineError;
-use crate::run::RunOptions;
+use crate::run::{RunOptions, with_timeout};
 use crate::status::{InputChange, RunHistory, ScenarioState, StaleReason, Status};
 use runi_io::dataset::{Fingerprint, Resolution};
 use runi_model::interval::{Interval, Period, gaps};
 use runi_model::ir::{Pipeline, SinkNode, WriteMode};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// The number of most recent intervals whose local input files a run checks for changes. The limit
 /// keeps the cost of a run independent of its history. A preview checks all of them.
 const FILE_CHECK_LIMIT: usize = 100;
+
+/// Who has asked for a run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Requester {
+    /// A command or a schedule names it, or it is the last complete interval or in the lookback.
+    User,
+    /// Runi reloads a completed interval on its own. Such a run is never forced, and its failure
+    /// stops no other run.
+    Automatic,
+}
 
 /// A scenario or one of its intervals, with its status.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,8 +31,9 @@ pub struct PlannedRun {
     pub interval: Option<Interval>,
     /// `None` if the request runs it whatever its status is.
     pub status: Option<Status>,
-    /// The value for [`RunOptions::force`].
-    pub(super) is_forced: bool,
+    pub requester: Requester,
+    /// The value for [`RunOptions::rewrites`].
+    pub(super) rewrites: bool,
 }
 
 impl PlannedRun {
@@ -35,6 +48,8 @@ impl PlannedRun {
 pub struct ScenarioPlan {
     /// In chronological order, including the requested runs that are fresh.
     pub runs: Vec<PlannedRun>,
+    /// The stale intervals that only the user can decide to reload.
+    pub held: BTreeMap<Interval, Status>,
     pub notices: Vec<BackfillNotice>,
 }
 
@@ -45,10 +60,11 @@ impl ScenarioPlan {
     }
 }
 
-/// An upstream run that a preview has planned, so that no state shows it yet.
+/// An upstream run that a preview has planned or held, so that no state shows it yet.
 #[derive(Debug)]
 pub(super) struct PendingRun<'a> {
     pub(super) slug: &'a str,
+    pub(super) interval: Option<Interval>,
     /// The instants of its interval.
     pub(super) period: Option<Period>,
 }
@@ -60,10 +76,34 @@ type LoadedIntervals = BTreeMap<Interval, Fingerprint>;
 pub(super) struct Planner<'a> {
     pub(super) options: &'a RunOptions,
     pub(super) request: &'a RunnerRequest,
-    pub(super) history: RunHistory,
+    pub(super) history: Arc<RunHistory>,
 }
 
 impl Planner<'_> {
+    /// As [`Planner::plan`], for a scenario that is about to run.
+    ///
+    /// # Errors
+    /// After a signal, or if planning takes longer than the scenario's `@timeout`.
+    pub(super) fn plan_with_timeout(
+        &self,
+        scenario: &RequestedScenario<'_>,
+    ) -> Result<ScenarioPlan, EngineError> {
+        with_timeout(scenario.pipeline.timeout, self.options, |options| {
+            let planner = Planner {
+                options,
+                request: self.request,
+                history: Arc::clone(&self.history),
+            };
+            let plan = planner.plan(scenario, None);
+
+            // The plan may be based on reads that were abandoned.
+            if options.interrupt.load(Relaxed) {
+                return Err(EngineError::Interrupted);
+            }
+            Ok(plan)
+        })
+    }
+
     /// Only a `preview` has pending upstream runs.
     pub(super) fn plan(
         &self,
@@ -107,19 +147,21 @@ impl Planner<'_> {
         let run = |interval| PlannedRun {
             interval,
             status: status.cloned(),
-            is_forced: self.options.force,
+            requester: Requester::User,
+            rewrites: false,
         };
 
         if scenario.pipeline.interval.is_none() {
             return ScenarioPlan {
                 runs: vec![run(None)],
-                notices: Vec::new(),
+                ..ScenarioPlan::default()
             };
         }
 
         let (intervals, waiting) = self.ready_intervals(scenario, scenario.complete_until);
         ScenarioPlan {
             runs: intervals.into_iter().map(Some).map(run).collect(),
+            held: BTreeMap::new(),
             notices: Vec::from_iter(waiting),
         }
     }
@@ -154,7 +196,7 @@ impl Planner<'_> {
     }
 
     /// Lets the runs report the error: they are logged, send alerts, and can be retried.
-    fn plan_without_state(
+    pub(super) fn plan_without_state(
         &self,
         scenario: &RequestedScenario<'_>,
         error: EngineError,
@@ -183,6 +225,25 @@ impl Planner<'_> {
         }
     }
 
+    /// Adds the loaded intervals that have not ended to `held`, and reports them. Once they have
+    /// ended, nothing shows that they were loaded too early.
+    fn hold_unfinished(
+        &self,
+        pipeline: &Pipeline,
+        loaded: &LoadedIntervals,
+        held: &mut BTreeMap<Interval, Status>,
+    ) -> Option<BackfillNotice> {
+        let unit = pipeline.interval?;
+        let current = unit.containing_in(self.request.now, pipeline.zone());
+        let early = || loaded.range(current..).map(|(interval, _)| *interval);
+
+        held.extend(early().map(|interval| (interval, Status::Stale(StaleReason::LoadedEarly))));
+        Some(BackfillNotice::LoadedEarly {
+            first: early().next()?,
+            last: early().next_back()?,
+        })
+    }
+
     fn plan_intervals(
         &self,
         scenario: &RequestedScenario<'_>,
@@ -197,59 +258,71 @@ impl Planner<'_> {
         // The stored states also know the upstream scenarios that are not selected.
         let stored_until = state.inputs_complete_until(self.request.now);
         let complete_until = scenario.complete_until.min(stored_until);
-        let (requested, waiting) = self.ready_intervals(scenario, complete_until);
+        let (ready, waiting) = self.ready_intervals(scenario, complete_until);
         let status = |interval| self.status(state, Some(interval), pending, complete_until);
 
+        let (unrequested, requested): (BTreeSet<Interval>, BTreeSet<Interval>) =
+            ready.into_iter().partition(|interval| {
+                self.request.requester == Requester::Automatic
+                    && loaded.contains_key(interval)
+                    && !state.is_in_lookback(*interval, complete_until)
+            });
+
         let mut statuses: BTreeMap<Interval, Option<Status>> = BTreeMap::new();
-        for &interval in &requested {
+        for &interval in requested.union(&safe_reloads(pipeline, state, &loaded, &unrequested)) {
             let found = self.may_skip(pipeline).then(|| status(interval));
             statuses.insert(interval, found);
         }
 
-        let has_upstream = state.has_upstream();
-        let changed = if has_range {
-            BTreeMap::new()
-        } else {
-            let limit = preview.map_or(FILE_CHECK_LIMIT, |_| loaded.len());
-            state.changed_intervals(loaded.keys().rev().take(limit).min().copied())
-        };
-        if !has_range && has_upstream {
-            let is_outdated = |interval: &Interval| {
-                changed.get(interval) == Some(&InputChange::Certain)
-                    || pending_writer(state, Some(*interval), pending, complete_until).is_some()
-            };
-            for interval in loaded.keys().copied().filter(is_outdated) {
+        let mut stale = Vec::from_iter(unrequested);
+        if !has_range {
+            let (reloaded, changed) =
+                outdated_intervals(pipeline, state, &loaded, preview, complete_until);
+            for interval in reloaded {
                 statuses
                     .entry(interval)
                     .or_insert_with(|| Some(status(interval)));
             }
+            stale.extend(changed);
         }
-        let stale = changed
-            .into_keys()
-            .filter(|interval| !statuses.contains_key(interval));
-        let mut stale: Vec<Interval> = stale.collect();
+        stale.retain(|interval| !statuses.contains_key(interval));
 
         let mut notices = Vec::from_iter(waiting);
+        let mut not_reloaded = BTreeMap::new();
         let depends_on_order = pipeline.sinks.iter().any(depends_on_load_order);
         if !pipeline.reads_previous() && depends_on_order {
             repeat_later_intervals(&mut statuses, &loaded, has_range);
         } else if pipeline.reads_previous() && !self.options.force {
-            notices.extend(keep_loaded_intervals(&mut statuses, &loaded));
+            not_reloaded = keep_loaded_intervals(&mut statuses, &loaded);
+            let first = not_reloaded.keys().next().copied();
+            notices.extend(first.map(|interval| BackfillNotice::NotReloaded { interval }));
         }
 
-        let mut runs: Vec<PlannedRun> = statuses
+        // A sink skips a batch that it has had before, even if its rows were replaced since. After an
+        // edit, it only does so with `--adopt`.
+        let adopts = self.options.resolution == Resolution::Adopt;
+        let sink_would_skip = |interval: Interval| {
+            let code = loaded.get(&interval);
+            code.is_some_and(|code| adopts || *code == state.code())
+        };
+        let runs: Vec<PlannedRun> = statuses
             .into_iter()
             .map(|(interval, status)| PlannedRun {
                 interval: Some(interval),
                 status,
-                // A sink skips a batch that it has had before, even if its rows were replaced since.
-                is_forced: self.options.force || depends_on_order && loaded.contains_key(&interval),
+                requester: if requested.contains(&interval) {
+                    Requester::User
+                } else {
+                    Requester::Automatic
+                },
+                rewrites: depends_on_order && sink_would_skip(interval),
             })
             .collect();
 
         let due = runs.iter().filter(|run| run.is_due());
         let due: BTreeSet<Interval> = due.filter_map(|run| run.interval).collect();
         notices.extend(out_of_order(pipeline, &due, &loaded));
+        notices.extend(upstream_gaps(state, &runs, pending));
         if !has_range {
             notices.extend(remaining_work(pipeline, state, &due, &loaded));
         }
@@ -259,21 +332,156 @@ impl Planner<'_> {
             let count = stale.len();
             notices.push(BackfillNotice::PossiblyStale { first, last, count });
         }
+        let mut held = held_intervals(state, &due, &loaded, &stale);
+        held.extend(not_reloaded);
+        notices.extend(self.hold_unfinished(pipeline, &loaded, &mut held));
+
+        let mut plan = ScenarioPlan {
+            runs,
+            held,
+            notices,
+        };
         if self.options.resolution == Resolution::Adopt {
-            notices.retain(|notice| match notice {
+            plan.notices.retain(|notice| match notice {
                 BackfillNotice::OlderCode { .. } => false,
                 BackfillNotice::Overwritten { .. } => !pipeline.reads_previous(),
                 _ => true,
             });
-            plan_adoption(&mut runs, requested.last().copied());
+            plan_adoption(&mut plan.runs, requested.last().copied());
             if let Some((first, last, count)) = older_code(state, &due, &loaded)
-                && !runs.is_empty()
+                && !plan.runs.is_empty()
             {
-                notices.push(BackfillNotice::Adopted { first, last, count });
+                let adopted = BackfillNotice::Adopted { first, last, count };
+                plan.notices.push(adopted);
             }
         }
-        ScenarioPlan { runs, notices }
+        plan
     }
+}
+
+/// The completed intervals that a run without a range would reload, in chronological order. A
+/// cluster starts a run for each. `pipeline` must not be bound to an interval.
+///
+/// # Errors
+/// If the storage of a sink cannot be read.
+pub fn stale_intervals(
+    pipeline: &Pipeline,
+    options: &RunOptions,
+) -> Result<Vec<Interval>, EngineError> {
+    if pipeline.interval.is_none() {
+        return Ok(Vec::new());
+    }
+
+    let state = ScenarioState::load(pipeline, options)?;
+    let loaded: LoadedIntervals = state.loaded_intervals().collect();
+    let changed = changed_intervals(&state, &loaded, FILE_CHECK_LIMIT);
+    let mut stale = intervals_to_reload(pipeline, &state, &loaded, &changed);
+
+    if let Some(&first) = stale.first()
+        && pipeline.sinks.iter().any(depends_on_load_order)
+    {
+        stale.extend(loaded.range(first..).map(|(interval, _)| *interval));
+    }
+    Ok(stale.into_iter().collect())
+}
+
+/// The loaded intervals that a run without a range reloads, and all whose inputs have changed.
+fn outdated_intervals(
+    pipeline: &Pipeline,
+    state: &ScenarioState<'_>,
+    loaded: &LoadedIntervals,
+    preview: Option<&[PendingRun<'_>]>,
+    now: i64,
+) -> (BTreeSet<Interval>, Vec<Interval>) {
+    let limit = preview.map_or(FILE_CHECK_LIMIT, |_| loaded.len());
+    let changed = changed_intervals(state, loaded, limit);
+    let mut reloaded = intervals_to_reload(pipeline, state, loaded, &changed);
+
+    let pending = preview.unwrap_or_default();
+    if !pending.is_empty() && state.has_upstream() {
+        let is_pending =
+            |interval: &Interval| pending_writer(state, Some(*interval), pending, now).is_some();
+        reloaded.extend(loaded.keys().copied().filter(is_pending));
+    }
+    (reloaded, changed.into_keys().collect())
+}
+
+/// Checks the local files of only the `file_limit` most recent intervals.
+fn changed_intervals(
+    state: &ScenarioState<'_>,
+    loaded: &LoadedIntervals,
+    file_limit: usize,
+) -> BTreeMap<Interval, InputChange> {
+    state.changed_intervals(loaded.keys().rev().take(file_limit).min().copied())
+}
+
+/// The loaded intervals that are stale, and whose reload can neither lose nor duplicate rows.
+fn intervals_to_reload(
+    pipeline: &Pipeline,
+    state: &ScenarioState<'_>,
+    loaded: &LoadedIntervals,
+    changed: &BTreeMap<Interval, InputChange>,
+) -> BTreeSet<Interval> {
+    if pipeline.reads_previous() {
+        return BTreeSet::new();
+    }
+
+    let mut stale: BTreeSet<Interval> = changed
+        .iter()
+        .filter(|(_, change)| **change == InputChange::Loaded && state.has_upstream())
+        .map(|(interval, _)| *interval)
+        .collect();
+    let intervals = loaded.keys().copied();
+    stale.extend(intervals.filter(|interval| state.is_overwritten(*interval)));
+
+    safe_reloads(pipeline, state, loaded, &stale)
+}
+
+/// Those of the `candidates` that can be reloaded without losing rows.
+fn safe_reloads(
+    pipeline: &Pipeline,
+    state: &ScenarioState<'_>,
+    loaded: &LoadedIntervals,
+    candidates: &BTreeSet<Interval>,
+) -> BTreeSet<Interval> {
+    let Some(&first) = candidates.first() else {
+        return BTreeSet::new();
+    };
+
+    let intervals = candidates.iter().copied();
+    if !pipeline.sinks.iter().any(depends_on_load_order) {
+        return intervals
+            .filter(|interval| state.is_reloadable(*interval))
+            .collect();
+    }
+
+    // A reload overwrites rows of the later intervals, so all of them must be reloaded in turn.
+    let mut later = loaded.range(first..).map(|(interval, _)| *interval);
+    let last_unsafe = later.rfind(|interval| !state.is_reloadable(*interval));
+    intervals
+        .filter(|interval| Some(*interval) > last_unsafe)
+        .collect()
+}
+
+/// The intervals that stay stale after the `due` runs. `changed` are those with other inputs.
+fn held_intervals(
+    state: &ScenarioState<'_>,
+    due: &BTreeSet<Interval>,
+    loaded: &LoadedIntervals,
+    changed: &[Interval],
+) -> BTreeMap<Interval, Status> {
+    let overwritten = loaded
+        .keys()
+        .filter(|interval| state.is_overwritten(**interval) && !due.contains(*interval))
+        .map(|interval| (*interval, StaleReason::EarlierInterval));
+    let changed = changed
+        .iter()
+        .map(|interval| (*interval, StaleReason::InputsChanged(Vec::new())));
+
+    overwritten
+        .chain(changed)
+        .map(|(interval, reason)| (interval, Status::Stale(reason)))
+        .collect()
 }
 
 /// Makes sure that a run commits the adoption. If none is due, the `last` requested interval runs,
@@ -281,7 +489,7 @@ impl Planner<'_> {
 fn plan_adoption(runs: &mut Vec<PlannedRun>, last: Option<Interval>) {
     if let Some(first) = runs.iter_mut().find(|run| run.is_due()) {
         // Sinks do not know that a shared input counts within the lookback.
-        first.is_forced |= matches!(
+        first.rewrites |= matches!(
             first.status,
             Some(Status::Stale(StaleReason::InputsChanged(_)))
         );
@@ -290,7 +498,8 @@ fn plan_adoption(runs: &mut Vec<PlannedRun>, last: Option<Interval>) {
         runs.push(PlannedRun {
             interval: last,
             status: None,
-            is_forced: false,
+            requester: Requester::User,
+            rewrites: false,
         });
     }
 }
@@ -301,6 +510,29 @@ fn consecutive_ranges(intervals: &[Interval]) -> Vec<(Interval, Interval)> {
         .chunk_by(|one, other| one.next() == *other)
         .filter_map(|range| Some((*range.first()?, *range.last()?)))
         .collect()
+}
+
+/// The upstream intervals that these `runs` lack, unless a `pending` run loads them.
+fn upstream_gaps(
+    state: &ScenarioState<'_>,
+    runs: &[PlannedRun],
+    pending: &[PendingRun<'_>],
+) -> Vec<BackfillNotice> {
+    let reading: BTreeSet<Interval> = runs.iter().filter_map(|run| run.interval).collect();
+
+    let mut notices = Vec::new();
+    for (scenario, mut missing) in state.missing_upstream_intervals(&reading) {
+        let loading = pending.iter().filter(|run| run.slug == scenario);
+        for interval in loading.filter_map(|run| run.interval) {
+            missing.remove(&interval);
+        }
+
+        let gaps = consecutive_ranges(&Vec::from_iter(missing));
+        if !gaps.is_empty() {
+            notices.push(BackfillNotice::UpstreamGaps { scenario, gaps });
+        }
+    }
+    notices
 }
 
 /// The scenario of a pending run that can make this one stale.
@@ -319,7 +551,7 @@ fn pending_writer<'p>(
 }
 
 /// Whether the rows of a sink depend on the order in which intervals are loaded.
-fn depends_on_load_order(sink: &SinkNode) -> bool {
+pub(super) fn depends_on_load_order(sink: &SinkNode) -> bool {
     matches!(sink.mode, WriteMode::History { .. })
         || sink.mode.is_unordered_replace() && sink.has_unique_key()
 }
@@ -347,22 +579,22 @@ fn repeat_later_intervals(
     }
 }
 
-/// Keeps a scenario that reads its own output from counting the rows of an interval twice.
+/// Keeps a scenario that reads its own output from counting the rows of an interval twice. Returns
+/// the stale intervals among those that it removes.
 fn keep_loaded_intervals(
     statuses: &mut BTreeMap<Interval, Option<Status>>,
     loaded: &LoadedIntervals,
-) -> Option<BackfillNotice> {
-    let mut first_stale = None;
+) -> BTreeMap<Interval, Status> {
+    let mut stale = BTreeMap::new();
     statuses.retain(|interval, status| {
         if !loaded.contains_key(interval) || *status == Some(Status::Fresh) {
             return true;
         }
-        if status.is_some() {
-            first_stale.get_or_insert(*interval);
-        }
+
+        stale.extend(status.take().map(|status| (*interval, status)));
         false
     });
-    first_stale.map(|interval| BackfillNotice::NotReloaded { interval })
+    stale
 }
 
 /// Detects an interval that runs after later ones even though the result depends on their order.

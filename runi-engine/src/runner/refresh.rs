@@ -3,17 +3,17 @@
 use super::{BackfillError, IntervalRange, RequestedScenario, RunnerRequest};
 use crate::error::EngineError;
 use crate::run::RunOptions;
-use crate::status::{ScenarioState, is_missing};
+use crate::status::{ScenarioState, is_missing, is_unreadable, loaded_partitions};
 use runi_io::dataset::Resolution;
 use runi_io::{ErrorCategory, StorageError};
 use runi_model::diagnostics::run::REFRESH_INPUT_MISSING;
-use runi_model::glob::trim_path;
 use runi_model::graph::ScenarioGraph;
 use runi_model::interval::{Interval, IntervalUnit};
-use runi_model::ir::{DataLocation, Pipeline, RowRoute};
+use runi_model::ir::{DataLocation, is_interval_template};
+use runi_model::refresh::RefreshedDatasets;
 use runi_model::text::quoted;
 use runi_model::zone::Zone;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// How many missing inputs an error names.
 const NAMED_INPUTS: usize = 10;
@@ -25,10 +25,12 @@ pub(super) fn prepare(
     options: &RunOptions,
     request: &RunnerRequest,
 ) -> Result<(), BackfillError> {
-    let mut first_writers: BTreeMap<&str, &str> = BTreeMap::new();
+    let mut datasets = RefreshedDatasets::default();
     let mut deleted = Vec::new();
     for scenario in scenarios.iter_mut() {
-        if !is_first_writer(scenario.pipeline, &mut first_writers)? {
+        let pipeline = scenario.pipeline;
+        let first_writers = datasets.add(&pipeline.slug, pipeline.refreshed_paths())?;
+        if !first_writers.is_empty() {
             scenario.resolution = Resolution::Strict;
         }
         deleted.push(plan_intervals(scenario, options, request)?);
@@ -92,7 +94,7 @@ fn missing_inputs(
 ) -> Vec<String> {
     // The run that deletes the rows has read the inputs that all intervals share.
     let deletes_rows = scenario.resolution == Resolution::FullRefresh;
-    let missing: Vec<DataLocation> = scenario
+    let mut missing: Vec<DataLocation> = scenario
         .pipeline
         .sources()
         .filter(|(_, source)| !source.previous)
@@ -104,6 +106,9 @@ fn missing_inputs(
     if missing.is_empty() {
         return Vec::new();
     }
+
+    let empty = loaded_partitions(scenario.pipeline, intervals, options);
+    missing.retain(|location| !empty.contains(&location.path) || is_unreadable(location, options));
 
     let mut written = Vec::new();
     for writer in requested {
@@ -130,7 +135,7 @@ fn missing_inputs(
 }
 
 fn is_per_interval(location: &DataLocation) -> bool {
-    location.of_all_intervals().path != location.path
+    is_interval_template(&location.path)
 }
 
 /// The locations that `location` names in these intervals.
@@ -159,38 +164,6 @@ fn missing_inputs_error(slug: &str, paths: &[String]) -> EngineError {
              find {inputs}; nothing was changed. Restore these inputs, or keep their rows and \
              reload other intervals with `--force` and `--start`"
         ),
-    })
-}
-
-/// Whether no earlier scenario writes the datasets of `pipeline`. `first_writers` has the slugs by
-/// path.
-fn is_first_writer<'a>(
-    pipeline: &'a Pipeline,
-    first_writers: &mut BTreeMap<&'a str, &'a str>,
-) -> Result<bool, BackfillError> {
-    let (shared, own): (Vec<&str>, Vec<&str>) = pipeline
-        .sinks
-        .iter()
-        .filter(|sink| sink.route != RowRoute::Invalid && !sink.location.only_appends())
-        .map(|sink| trim_path(&sink.location.path))
-        .partition(|path| first_writers.contains_key(path));
-
-    let Some((path, first)) = shared
-        .first()
-        .and_then(|path| first_writers.get_key_value(path))
-    else {
-        first_writers.extend(own.into_iter().map(|path| (path, pipeline.slug.as_str())));
-        return Ok(true);
-    };
-    if own.is_empty() {
-        return Ok(false);
-    }
-
-    // A run refreshes all of its sinks or none.
-    Err(BackfillError::SharedDataset {
-        first: (*first).to_owned(),
-        second: pipeline.slug.clone(),
-        path: (*path).to_owned(),
     })
 }
 

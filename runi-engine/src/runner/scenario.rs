@@ -1,11 +1,11 @@
 //! Executes the due runs of one scenario in order, with retries.
 
-use super::plan::{PlannedRun, Planner};
+use super::plan::{PlannedRun, Planner, Requester, depends_on_load_order};
 use super::scheduler::JobPool;
 use super::speculative::SpeculativeRun;
 use super::{BackfillNotice, FreshScenario, RequestedScenario};
 use crate::error::EngineError;
-use crate::run::{BatchEvent, InputProgress, RunOptions, RunOutcome, catch_up, run};
+use crate::run::{BatchEvent, InputProgress, RunOptions, RunOutcome, catch_up, fail_run, run};
 use runi_http::RetryPolicy;
 use runi_io::commit::OutputLocks;
 use runi_io::dataset::Resolution;
@@ -80,7 +80,22 @@ impl ScenarioRun<'_> {
             }
         }
 
-        let plan = self.shared.planner.plan(self.scenario, None);
+        // If planning times out, that is the first attempt of the first run.
+        let planner = self.shared.planner;
+        let (plan, timeout) = match planner.plan_with_timeout(self.scenario) {
+            Ok(plan) => (plan, None),
+            Err(EngineError::TimedOut { after }) => {
+                let error = || EngineError::TimedOut { after };
+                (
+                    planner.plan_without_state(self.scenario, error()),
+                    Some(error()),
+                )
+            }
+            Err(_) => {
+                report(self.not_run(None, NotRunReason::Interrupted));
+                return failures;
+            }
+        };
         for notice in plan.notices {
             report(Report::Notice(notice));
         }
@@ -102,13 +117,19 @@ impl ScenarioRun<'_> {
         }
 
         if !due.is_empty() {
-            failures.extend(self.run_in_order(&due, report));
+            failures.extend(self.run_in_order(&due, timeout, report));
         }
         failures
     }
 
-    /// While one interval runs, free jobs compute the rows of the next ones.
-    fn run_in_order(&self, due: &[PlannedRun], report: &mut dyn FnMut(Report)) -> Vec<Failure> {
+    /// While one interval runs, free jobs compute the rows of the next ones. The first attempt
+    /// fails with the `planning_error`, if there is one.
+    fn run_in_order(
+        &self,
+        due: &[PlannedRun],
+        mut planning_error: Option<EngineError>,
+        report: &mut dyn FnMut(Report),
+    ) -> Vec<Failure> {
         let mut failures = Vec::new();
         let mut base = RunOptions {
             memory_limit: self.shared.memory_limit,
@@ -138,10 +159,14 @@ impl ScenarioRun<'_> {
 
                 report(Report::Due(planned.clone()));
                 let (pipeline, options) = self.bind(planned, &base);
-                let status = with_retries(&pipeline, own, &options, report);
+                let status = with_retries(&pipeline, own, planning_error.take(), &options, report);
 
                 let resolution = std::mem::take(&mut base.resolution);
-                if status == RunStatus::Failed {
+                // A failed reload keeps the earlier rows, on which the other runs can build. But if
+                // the order of loads matters, the reload before it may have overwritten them.
+                let is_needed = planned.requester == Requester::User
+                    || pipeline.sinks.iter().any(depends_on_load_order);
+                if status == RunStatus::Failed && is_needed {
                     let mut failure = self.fail(planned.interval);
                     // The other intervals must not be added to the rows that were to be deleted.
                     if resolution == Resolution::FullRefresh {
@@ -183,7 +208,8 @@ impl ScenarioRun<'_> {
             None => Cow::Borrowed(pipeline),
         };
         let options = RunOptions {
-            force: planned.is_forced,
+            force: base.force && planned.requester == Requester::User,
+            rewrites: planned.rewrites,
             ..base.clone()
         };
         (bound, options)
@@ -257,10 +283,11 @@ impl ScenarioRun<'_> {
 }
 
 /// Runs a pipeline, retrying transient failures. `speculative` is the first attempt, if it has
-/// already started.
+/// already started, and `planning_error` its result, if it has already failed.
 fn with_retries(
     pipeline: &Pipeline,
     mut speculative: Option<SpeculativeRun<'_>>,
+    mut planning_error: Option<EngineError>,
     options: &RunOptions,
     report: &mut dyn FnMut(Report),
 ) -> RunStatus {
@@ -268,7 +295,10 @@ fn with_retries(
     let mut lock_backoff = LOCK_RETRY.backoff();
 
     loop {
-        let outcome = attempt(pipeline, speculative.take(), options, report);
+        let outcome = match planning_error.take() {
+            Some(error) => failed_attempt(pipeline, error, options, report),
+            None => attempt(pipeline, speculative.take(), options, report),
+        };
         let status = outcome.record.status;
         let is_locked = matches!(
             outcome.error,
@@ -295,6 +325,23 @@ fn with_retries(
             return status;
         }
     }
+}
+
+/// Reports and records an attempt that has already failed.
+fn failed_attempt(
+    pipeline: &Pipeline,
+    error: EngineError,
+    options: &RunOptions,
+    report: &mut dyn FnMut(Report),
+) -> RunOutcome {
+    let progress = Arc::new(InputProgress::for_new_run());
+    report(Report::Started(Arc::clone(&progress)));
+
+    let options = RunOptions {
+        progress,
+        ..options.clone()
+    };
+    fail_run(pipeline, &options, error)
 }
 
 /// Returns the outcome, which for a stream is that of its last batch.

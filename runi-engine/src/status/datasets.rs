@@ -57,8 +57,8 @@ impl ScenarioState<'_> {
         let rows = store.map(|store| store.count_rows(&target)).transpose()?;
 
         let has_rows_of_older_code = output.writer.as_ref().is_some_and(|writer| {
-            let mut loads = writer.intervals.0.values();
-            writer.has_rows_of_older_code || loads.any(|load| load.code != self.code)
+            let mut loads = writer.intervals.values();
+            writer.has_rows_of_older_code() || loads.any(|load| load.code != self.code)
         });
 
         let id = writer_id(&self.options.project, self.pipeline);

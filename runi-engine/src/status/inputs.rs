@@ -6,33 +6,43 @@
 
 use super::StaleReason;
 use super::upstream::{IntervalVersion, RowSelection, UpstreamDataset, WriterIntervals, mix};
-use super::versions::{Observation, Version, find_dataset, observe, observe_storage};
+use super::versions::{
+    Observation, Version, count_rows, find_dataset, ignore_denial, observe, observe_storage,
+};
 use super::volatility::volatility;
 use crate::run::RunOptions;
+use runi_io::StorageError;
 use runi_io::dataset::{Fingerprint, InputFingerprint, LoadRecord, RowIntegrity, StoredDataset};
 use runi_io::secret::find_key;
 use runi_model::interval::{Interval, IntervalUnit};
-use runi_model::ir::{DataLocation, Pipeline, PipelineNode, SourceNode};
+use runi_model::ir::{
+    DataLocation, Lookahead, Pipeline, PipelineNode, SourceNode, is_interval_template,
+};
 use runi_model::zone::Zone;
-use std::collections::BTreeMap;
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// How the inputs of a completed interval differ from those of its load.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum InputChange {
-    /// A file has another version, or a change of unknown extent may include rows of the interval.
-    Possible,
-    /// An upstream load has touched its period, or a key has changed.
-    Certain,
+    /// An upstream load may have touched its period, or a key has changed.
+    Loaded,
+    /// Another tool has changed an input. That may be a correction or the purge of old rows, after
+    /// which a reload would delete the results of the interval. The same applies if an input cannot
+    /// be read.
+    Ambiguous,
 }
 
-impl InputChange {
-    fn between(stored: InputFingerprint, current: IntervalVersion) -> Option<Self> {
-        if stored.certain != Fingerprint::from_bits(current.certain) {
-            Some(Self::Certain)
-        } else {
-            (stored.possible != current.possible as u32).then_some(Self::Possible)
-        }
-    }
+/// Whether a load was made before the latest upstream load or the latest key.
+fn has_other_loads(load: &LoadRecord, current: IntervalVersion) -> bool {
+    load.input_versions
+        .is_some_and(|stored| stored.loads != Fingerprint::from_bits(current.loads))
+}
+
+/// Whether a load has read other files, or was made before a change by another tool.
+fn has_other_edits(load: &LoadRecord, current: IntervalVersion) -> bool {
+    load.input_versions
+        .is_some_and(|stored| stored.edits != current.edits as u32)
 }
 
 /// The value for [`RunOptions::input_versions`]. Call it just before the run reads its sources.
@@ -40,6 +50,36 @@ impl InputChange {
 #[must_use]
 pub fn input_versions(pipeline: &Pipeline, options: &RunOptions) -> Option<InputFingerprint> {
     InputVersions::before_run(pipeline, options).fingerprint()
+}
+
+/// The source paths of these `intervals` that are empty if they have no files, rather than missing,
+/// because they name partitions of a dataset that has loaded the interval.
+pub(crate) fn loaded_partitions(
+    pipeline: &Pipeline,
+    intervals: &[Interval],
+    options: &RunOptions,
+) -> BTreeSet<String> {
+    let mut paths = BTreeSet::new();
+    if intervals.is_empty() {
+        return paths;
+    }
+
+    let inputs = ScenarioInputs::observe(pipeline, options);
+    for part in inputs.parts() {
+        let SourcePart::Path(path) = part else {
+            continue;
+        };
+
+        let loaded: Vec<String> = intervals
+            .iter()
+            .filter(|interval| path.is_loaded(**interval))
+            .map(|interval| interval.in_path(&path.template.path))
+            .collect();
+        if !loaded.is_empty() && path.matches_any_interval(options) {
+            paths.extend(loaded);
+        }
+    }
+    paths
 }
 
 #[derive(Debug, Clone)]
@@ -57,6 +97,10 @@ pub(crate) struct InputVersions {
     own: Vec<Input>,
     /// The hashes of `own`.
     own_version: IntervalVersion,
+    /// Whether another tool may be the cause of a change of [`IntervalVersion::edits`].
+    may_be_foreign: bool,
+    /// See [`UpstreamDataset::has_wide_loads`].
+    has_wide_loads: bool,
     shared: Vec<Input>,
     volatility: Option<&'static str>,
 }
@@ -67,7 +111,7 @@ impl InputVersions {
     /// If a file was written a moment ago, this waits until another write would get a later
     /// timestamp. A write during the wait is either read or changes the version, or both.
     pub(crate) fn before_run(pipeline: &Pipeline, options: &RunOptions) -> Self {
-        let interval = pipeline.during.as_ref().and_then(|text| text.parse().ok());
+        let interval = pipeline.bound_interval();
         let versions = ScenarioInputs::observe(pipeline, options).versions(interval);
 
         let racy_for = versions.all().map(|input| input.observed.racy_for).max();
@@ -80,8 +124,8 @@ impl InputVersions {
         if self.has_interval {
             // The versions of some inputs still tell whether these have changed.
             return Some(InputFingerprint {
-                certain: Fingerprint::from_bits(self.own_version.certain),
-                possible: self.own_version.possible as u32,
+                loads: Fingerprint::from_bits(self.own_version.loads),
+                edits: self.own_version.edits as u32,
                 shared: combine(&self.shared).to_bits() as u32,
             });
         }
@@ -117,22 +161,51 @@ impl InputVersions {
         let of_input = |input: &Input| match input.observed.version {
             Version::Known(_) => None,
             Version::Unversioned => Some(StaleReason::Unversioned(input.name.clone())),
-            Version::Unavailable => Some(StaleReason::Unavailable(input.name.clone())),
+            Version::Missing | Version::Unreadable => {
+                Some(StaleReason::Unavailable(input.name.clone()))
+            }
         };
         let volatile = self.volatility.map(StaleReason::Volatile);
         volatile.or_else(|| self.all().find_map(of_input))
     }
 
+    /// Names an input that an error hides, and that may therefore have changed.
+    pub(super) fn read_failure(&self) -> Option<StaleReason> {
+        self.all()
+            .find(|input| input.observed.version == Version::Unreadable)
+            .map(|input| StaleReason::Unavailable(input.name.clone()))
+    }
+
     /// How the interval's own inputs differ from those of its `loads`. An interval whose input was
     /// archived or deleted cannot be loaded again, so it counts as unchanged.
     pub(super) fn interval_change(&self, loads: &[LoadRecord]) -> Option<InputChange> {
-        let is_available = |input: &Input| input.observed.version != Version::Unavailable;
+        if self.read_failure().is_some() {
+            return Some(InputChange::Ambiguous);
+        }
+        if !self.are_available() {
+            return None;
+        }
 
-        loads
-            .iter()
-            .filter_map(|load| InputChange::between(load.input_versions?, self.own_version))
-            .max()
-            .filter(|_| self.all().all(is_available))
+        // The restore may have been meant to undo a reload from purged inputs.
+        if loads.iter().any(LoadRecord::is_superseded) {
+            return Some(InputChange::Ambiguous);
+        }
+
+        let current = self.own_version;
+        let is_loaded = loads.iter().any(|load| has_other_loads(load, current));
+        let is_edited = loads.iter().any(|load| has_other_edits(load, current));
+
+        // A wide load also affects the intervals whose rows are long gone.
+        if is_edited && self.may_be_foreign && (!is_loaded || self.has_wide_loads) {
+            Some(InputChange::Ambiguous)
+        } else {
+            (is_loaded || is_edited).then_some(InputChange::Loaded)
+        }
+    }
+
+    pub(super) fn are_available(&self) -> bool {
+        self.all()
+            .all(|input| input.observed.version.is_available())
     }
 
     fn all(&self) -> impl Iterator<Item = &Input> {
@@ -172,8 +245,12 @@ struct IntervalPath {
     writers: Vec<WriterIntervals>,
     /// The datasets that it reads under another path, such as one of their partitions.
     other_datasets: Vec<UpstreamDataset>,
+    /// Whether the files of those datasets may lack loads that their states record.
+    has_lost_loads: bool,
     /// Whether a replay has added rows to one of its tables.
     has_replays: bool,
+    /// Whether the states of those datasets show that only loads have changed the files.
+    is_only_loaded: bool,
 }
 
 /// One observation of the inputs of a scenario, from which the versions for each interval follow.
@@ -183,6 +260,11 @@ pub(super) struct ScenarioInputs<'a> {
     /// The versions that are the same for all intervals.
     common: InputVersions,
     by_interval: Vec<IntervalSource>,
+    /// The sources whose old rows another tool can delete without making an interval stale, each
+    /// with the number of rows that Runi has loaded into it, if that is known.
+    purgeable: Vec<(DataLocation, Option<u64>)>,
+    /// Whether one of them may lack rows. Checked on first use, because counting takes a scan.
+    may_be_purged: OnceCell<bool>,
 }
 
 impl<'a> ScenarioInputs<'a> {
@@ -193,14 +275,18 @@ impl<'a> ScenarioInputs<'a> {
             common: InputVersions {
                 has_interval: pipeline.interval.is_some(),
                 own_version: IntervalVersion {
-                    certain: combine(&keys).to_bits(),
-                    possible: 0,
+                    loads: combine(&keys).to_bits(),
+                    edits: 0,
                 },
                 own: keys,
+                may_be_foreign: false,
+                has_wide_loads: false,
                 shared: vec![settings(pipeline)],
                 volatility: volatility(pipeline),
             },
             by_interval: Vec::new(),
+            purgeable: Vec::new(),
+            may_be_purged: OnceCell::new(),
         };
 
         for (index, (node, source)) in pipeline.sources().enumerate() {
@@ -227,19 +313,28 @@ impl<'a> ScenarioInputs<'a> {
             .iter()
             .filter(|(reader, _)| has_interval && *reader == node.id)
             .map(|(_, path)| location.with_template(Some(path)))
-            .filter_map(|path| find_dataset(&path, options).map(|dataset| (path, dataset)))
+            .filter_map(|path| {
+                let dataset = self.dataset_or_unreadable(&name, find_dataset(&path, options))?;
+                Some((path, dataset))
+            })
             .collect();
 
+        let is_written = pipeline.sinks_read_by(node.id).next().is_some();
         if has_interval && is_template(location) {
-            let path = IntervalPath::observe(location, &datasets, pipeline.interval_zone, options);
+            let lookup = ignore_denial(find_dataset(location, options), location, is_written);
+            let dataset = self.dataset_or_unreadable(&name, lookup);
+            let dataset = dataset.unwrap_or_default();
+            let path = IntervalPath::new(location, &dataset, &datasets, pipeline.interval_zone);
             let part = SourcePart::Path(Box::new(path));
             self.by_interval.push(IntervalSource { name, part });
             return;
         }
 
         let (observed, dataset) = observe(location, has_interval, options);
-        let dataset = dataset.filter(|_| has_interval);
-        datasets.extend(dataset.map(|dataset| (location.clone(), dataset)));
+        let dataset = ignore_denial(dataset, location, is_written);
+        if has_interval && let Some(dataset) = self.dataset_or_unreadable(&name, dataset) {
+            datasets.push((location.clone(), dataset));
+        }
         self.common.shared.push(Input {
             name: name.clone(),
             observed,
@@ -248,6 +343,7 @@ impl<'a> ScenarioInputs<'a> {
         let selection = RowSelection {
             time_columns: &source.time_columns,
             is_confined: source.is_confined_to_interval,
+            lookahead: source.lookahead,
             zone: pipeline.interval_zone,
         };
         let (mut upstream, mut is_lost) = (Vec::new(), false);
@@ -261,12 +357,22 @@ impl<'a> ScenarioInputs<'a> {
             let is_edited =
                 dataset.integrity != RowIntegrity::Intact && !location.format.is_versioned();
             if let Some(version) = observed.version.known().filter(|_| is_edited) {
-                rows.add_unbounded(version);
+                rows.add_foreign_change(version);
             }
+            self.common.may_be_foreign |= rows.has_foreign_changes() || is_template(path);
+            self.common.has_wide_loads |= rows.has_wide_loads();
             is_lost |= dataset.integrity == RowIntegrity::Emptied;
             upstream.push(rows);
+
+            if location.format.is_database() {
+                let loaded_rows = dataset.state.as_ref().and_then(|state| state.row_count);
+                self.purgeable.push((path.clone(), loaded_rows));
+            }
         }
 
+        if upstream.is_empty() && !source.time_columns.is_empty() {
+            self.purgeable.push((location.clone(), None));
+        }
         if !upstream.is_empty() {
             let part = if is_lost {
                 SourcePart::Lost
@@ -275,6 +381,21 @@ impl<'a> ScenarioInputs<'a> {
             };
             self.by_interval.push(IntervalSource { name, part });
         }
+    }
+
+    /// Returns the dataset of the input `name`. If its state cannot be read, no interval is fresh.
+    fn dataset_or_unreadable(
+        &mut self,
+        name: &str,
+        lookup: Result<Option<StoredDataset>, StorageError>,
+    ) -> Option<StoredDataset> {
+        lookup.unwrap_or_else(|_| {
+            self.common.shared.push(Input {
+                name: name.to_owned(),
+                observed: Version::Unreadable.into(),
+            });
+            None
+        })
     }
 
     /// The versions for one interval, or with `None`, for a scenario without intervals.
@@ -286,6 +407,10 @@ impl<'a> ScenarioInputs<'a> {
 
         for source in &self.by_interval {
             let (version, observed) = source.part.observe(interval, self.options);
+            if let SourcePart::Path(path) = &source.part {
+                // Without its files, an interval has no hash of their versions.
+                versions.may_be_foreign |= !path.is_only_loaded || version.edits == 0;
+            }
             versions.own_version = versions.own_version.combine(version, mix);
             versions.own.push(Input {
                 name: source.name.clone(),
@@ -309,27 +434,38 @@ impl<'a> ScenarioInputs<'a> {
             })
         };
 
-        // With such a path, the hash of the possible changes includes the version of a file.
+        // With such a path, the hash of the edits includes the version of a file.
         let has_paths = paths().next().is_some();
         let is_local = paths().all(|path| path.template.scheme().is_none());
-        let has_possible_changes = paths().any(|path| path.has_replays)
-            || self.datasets().any(UpstreamDataset::has_possible_changes);
+        let has_edits = paths().any(|path| path.has_untimed_changes())
+            || self.datasets().any(UpstreamDataset::has_foreign_changes);
         let checks_files_since = checks_files_since.filter(|_| is_local);
 
         move |interval: Interval, load: &LoadRecord| {
             let current = self.parts().fold(self.common.own_version, |version, part| {
                 version.combine(part.recorded_version(interval), mix)
             });
-            let stored = load.input_versions;
-            let change = stored.and_then(|stored| InputChange::between(stored, current));
-
-            if !has_paths {
-                return change.is_some();
+            if has_other_loads(load, current) {
+                return true;
             }
-            has_possible_changes
-                || change == Some(InputChange::Certain)
-                || checks_files_since.is_some_and(|first| interval >= first)
+            if !has_paths {
+                return has_other_edits(load, current);
+            }
+            has_edits || checks_files_since.is_some_and(|first| interval >= first)
         }
+    }
+
+    /// Whether a [wide load](UpstreamDataset::has_wide_loads) may affect intervals whose input rows
+    /// were deleted without a trace in any state.
+    pub(super) fn may_reload_purged_rows(&self) -> bool {
+        let may_lack_rows = |(location, loaded_rows): &(DataLocation, Option<u64>)| {
+            loaded_rows.is_none() || count_rows(location, self.options) != *loaded_rows
+        };
+
+        self.common.has_wide_loads
+            && *self
+                .may_be_purged
+                .get_or_init(|| self.purgeable.iter().any(may_lack_rows))
     }
 
     /// Whether a source reads a dataset whose state tells which intervals a commit affects.
@@ -342,6 +478,36 @@ impl<'a> ScenarioInputs<'a> {
 
     pub(super) fn reads_earlier_intervals(&self) -> bool {
         self.datasets().any(|dataset| !dataset.is_confined())
+    }
+
+    /// Whether `interval` can read rows of the `later` one.
+    pub(super) fn reads_ahead(&self, interval: Interval, later: Interval) -> bool {
+        self.datasets()
+            .any(|dataset| dataset.last_read(interval).is_none_or(|last| later <= last))
+    }
+
+    /// See [`UpstreamDataset::missing_intervals`].
+    pub(super) fn missing_upstream_intervals(
+        &self,
+        reading: &BTreeSet<Interval>,
+        current: &BTreeSet<&str>,
+    ) -> BTreeMap<String, BTreeSet<Interval>> {
+        let datasets = self.parts().flat_map(|part| match part {
+            SourcePart::Rows(datasets) => datasets.as_slice(),
+            SourcePart::Path(path) => path.other_datasets.as_slice(),
+            SourcePart::Lost => &[],
+        });
+
+        let mut by_scenario: BTreeMap<String, BTreeSet<Interval>> = BTreeMap::new();
+        for dataset in datasets {
+            for (slug, missing) in dataset.missing_intervals(reading, current) {
+                by_scenario
+                    .entry(slug.to_owned())
+                    .or_default()
+                    .extend(missing);
+            }
+        }
+        by_scenario
     }
 
     /// The time until which all upstream intervals that are no longer than `unit` have ended.
@@ -381,31 +547,74 @@ impl<'a> ScenarioInputs<'a> {
 }
 
 impl IntervalPath {
-    fn observe(
+    fn new(
         template: &DataLocation,
+        dataset: &StoredDataset,
         others: &[(DataLocation, StoredDataset)],
         zone: Option<Zone>,
-        options: &RunOptions,
     ) -> Self {
-        let dataset = find_dataset(template, options).unwrap_or_default();
         let times = dataset.state.as_ref().map(|state| &state.times);
 
         let time_columns = partition_columns(&template.path);
         let selection = RowSelection {
             time_columns: &time_columns,
             is_confined: true,
+            lookahead: Lookahead::None,
             zone,
         };
         let other_datasets = others.iter().filter_map(|(_, other)| {
             UpstreamDataset::new(other, WriterIntervals::of(other, |_| 0), selection)
         });
 
+        // A state does not notice if the own file of an interval is edited.
+        let is_only_loaded = !others.is_empty()
+            && others.iter().all(|(path, other)| {
+                !is_template(path) && other.state.is_some() && other.foreign_changes().is_none()
+            });
+
         Self {
+            is_only_loaded,
             template: template.clone(),
-            writers: WriterIntervals::of(&dataset, |_| 0),
+            writers: WriterIntervals::of(dataset, |_| 0),
             other_datasets: other_datasets.collect(),
+            has_lost_loads: others.iter().any(|(_, other)| {
+                [RowIntegrity::Emptied, RowIntegrity::Diverged].contains(&other.integrity)
+            }),
             has_replays: times.is_some_and(|times| times.without_interval.is_some()),
         }
+    }
+
+    /// Whether the other datasets have all rows of this interval. A missing partition is then empty
+    /// rather than archived, because deleting a partition also removes the record of its load.
+    fn is_loaded(&self, interval: Interval) -> bool {
+        let is_covered = |dataset: &UpstreamDataset| {
+            let writers = &dataset.writers;
+            !writers.is_empty() && writers.iter().all(|writer| writer.covers(interval))
+        };
+
+        // Any other path may name the partition of another interval, as `day=${end}` does.
+        let is_own_partition = !partition_columns(&self.template.path).is_empty();
+        let datasets = &self.other_datasets;
+        is_own_partition
+            && !self.has_lost_loads
+            && !datasets.is_empty()
+            && datasets.iter().all(is_covered)
+    }
+
+    /// Whether any interval has files at this path. If not, the path may be misspelled.
+    fn matches_any_interval(&self, options: &RunOptions) -> bool {
+        let files = self.template.of_all_intervals();
+        let below = format!("{}/**", files.path.trim_end_matches('/'));
+
+        [files.with_template(Some(&below)), files]
+            .iter()
+            .any(|location| observe_storage(location, options).version.is_available())
+    }
+
+    /// Whether only the files can tell which intervals an upstream commit has changed.
+    fn has_untimed_changes(&self) -> bool {
+        let mut others = self.other_datasets.iter();
+        self.has_replays || others.any(UpstreamDataset::has_wide_loads)
     }
 
     /// The hash of the loads that have written this very path, or 0 if there are none.
@@ -420,13 +629,13 @@ impl SourcePart {
     fn recorded_version(&self, interval: Interval) -> IntervalVersion {
         match self {
             Self::Path(path) => {
-                // The versions of the files cover the possible changes.
+                // The versions of the files cover the other changes.
                 let others = path.other_datasets.iter();
                 IntervalVersion {
-                    certain: others
-                        .map(|dataset| dataset.version(interval).certain)
+                    loads: others
+                        .map(|dataset| dataset.narrow_loads(interval))
                         .fold(path.written_version(interval), u64::wrapping_add),
-                    possible: 0,
+                    edits: 0,
                 }
             }
             Self::Rows(datasets) => datasets
@@ -442,31 +651,31 @@ impl SourcePart {
     fn observe(&self, interval: Interval, options: &RunOptions) -> (IntervalVersion, Observation) {
         let mut version = self.recorded_version(interval);
         let known = |version: IntervalVersion| {
-            Version::Known(Fingerprint::from_bits(mix(
-                version.certain,
-                version.possible,
-            )))
+            Version::Known(Fingerprint::from_bits(mix(version.loads, version.edits)))
         };
 
         let observed = match self {
             Self::Path(path) => {
                 let mut observed = observe_interval(&path.template, interval, options);
                 let stored = observed.version.known();
-                version.possible = stored.unwrap_or_default().to_bits();
-                if stored.is_some() || path.written_version(interval) != 0 {
+                version.edits = stored.unwrap_or_default().to_bits();
+                let is_empty = observed.version == Version::Missing && path.is_loaded(interval);
+                let is_written =
+                    observed.version != Version::Unreadable && path.written_version(interval) != 0;
+                if stored.is_some() || is_empty || is_written {
                     observed.version = known(version);
                 }
                 observed
             }
             Self::Rows(_) => known(version).into(),
-            Self::Lost => Version::Unavailable.into(),
+            Self::Lost => Version::Missing.into(),
         };
         (version, observed)
     }
 }
 
 fn is_template(location: &DataLocation) -> bool {
-    location.path.contains("${start}") || location.path.contains("${end}")
+    is_interval_template(&location.path)
 }
 
 /// The columns that a path compares with the start of an interval, as in `day=${start}`.
@@ -506,7 +715,7 @@ fn keys(pipeline: &Pipeline, options: &RunOptions) -> Vec<Input> {
                 let derived = blake3::derive_key("runi 2026 version of a key", &key);
                 Version::Known(Fingerprint::of([derived]))
             }
-            Err(_) => Version::Unavailable,
+            Err(_) => Version::Unreadable,
         };
         Input {
             name: format!("secret {reference}"),

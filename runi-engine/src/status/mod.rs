@@ -5,8 +5,9 @@
 //! agree, and a deleted table is missing. Only failures come from the local run log.
 //!
 //! A run of a scenario without intervals is fresh if nothing that it depends on has changed. A
-//! completed interval is history: it becomes stale only if its code changes, or a commit may have
-//! touched the rows that it reads. Within the lookback, the stricter rule applies to intervals too.
+//! completed interval is history: it becomes stale only if its code changes, a commit may have
+//! touched the rows that it reads, or its own file was replaced. Within the lookback, the stricter
+//! rule applies to intervals too.
 
 mod datasets;
 mod history;
@@ -18,19 +19,20 @@ mod volatility;
 pub use datasets::{DatasetSummary, IntervalSpan};
 pub use history::RunHistory;
 pub use inputs::input_versions;
-pub(crate) use inputs::{InputChange, InputVersions};
-pub(crate) use versions::is_missing;
+pub(crate) use inputs::{InputChange, InputVersions, loaded_partitions};
+pub(crate) use versions::{is_missing, is_unreadable};
 pub(crate) use volatility::has_volatile_rows;
 
 use crate::error::EngineError;
 use crate::run::RunOptions;
-use crate::run::datasets::{code_fingerprint, dataset_spec, load_dataset_for};
+use crate::run::datasets::{code_fingerprint, dataset_spec_with_code, load_dataset_for};
 use inputs::ScenarioInputs;
+use runi_io::connector::StateTarget;
 use runi_io::dataset::{
     DatasetSpec, Fingerprint, LoadRecord, Resolution, RowIntegrity, StoredDataset, WriterState,
 };
 use runi_model::interval::{Interval, Period};
-use runi_model::ir::{Pipeline, RowRoute, SinkNode};
+use runi_model::ir::{Pipeline, RowRoute, SinkNode, is_interval_template};
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -71,6 +73,8 @@ pub enum StaleReason {
     Upstream(String),
     /// An earlier interval runs or has run since, whose rows could replace the newer ones of this interval.
     EarlierInterval,
+    /// The interval has not ended, so the clock of its load was ahead.
+    LoadedEarly,
 }
 
 impl Status {
@@ -120,6 +124,7 @@ impl fmt::Display for StaleReason {
             Self::Unreadable(message) => f.write_str(message),
             Self::Upstream(slug) => write!(f, "`{slug}` may change its inputs"),
             Self::EarlierInterval => f.write_str("an earlier interval may replace its rows"),
+            Self::LoadedEarly => f.write_str("it was loaded before it ended"),
         }
     }
 }
@@ -146,15 +151,38 @@ struct OutputState<'a> {
     /// Whether the rows have another key or mask than the sink. `runi table mask` changes them
     /// without changing their loads.
     has_other_layout: bool,
+    /// Checked on first use, unless each interval has its own output.
+    has_external_changes: OnceCell<bool>,
 }
 
 impl OutputState<'_> {
-    fn record(&self, interval: Option<Interval>) -> Option<LoadRecord> {
-        let writer = self.writer.as_ref()?;
-        match interval {
-            Some(interval) => writer.intervals.0.get(&interval).copied(),
-            None => writer.last.map(|(_, record)| record),
+    fn has_external_changes(
+        &self,
+        interval: Option<Interval>,
+        options: &RunOptions,
+    ) -> Result<bool, EngineError> {
+        if let Some(known) = self.has_external_changes.get() {
+            return Ok(*known);
         }
+
+        let location = options.connectors.written(&self.sink.location);
+        let target = StateTarget {
+            root: &options.root,
+            location: &location,
+        };
+        let Some(store) = options.connectors.get(&location)?.state() else {
+            return Ok(false);
+        };
+
+        let is_changed = store.verify_rows(&target, interval)? != RowIntegrity::Intact;
+        if !is_interval_template(&location.path) {
+            self.has_external_changes.get_or_init(|| is_changed);
+        }
+        Ok(is_changed)
+    }
+
+    fn record(&self, interval: Option<Interval>) -> Option<LoadRecord> {
+        self.writer.as_ref()?.load_of(interval).copied()
     }
 }
 
@@ -173,12 +201,13 @@ impl<'a> ScenarioState<'a> {
         intervals: Option<&[Interval]>,
         options: &'a RunOptions,
     ) -> Result<Self, EngineError> {
+        let code = code_fingerprint(pipeline);
         let load = |sink: &'a SinkNode| -> Result<OutputState<'a>, EngineError> {
             // Conflicts are for the run to report. Their causes make the outputs stale or missing.
             let spec = DatasetSpec {
                 interval: pipeline.interval.map(|unit| unit.containing(0)),
                 resolution: Resolution::Inspect,
-                ..dataset_spec(pipeline, sink, options)
+                ..dataset_spec_with_code(pipeline, sink, code, options)
             };
             let stored = load_dataset_for(&sink.location, intervals, options)?;
             let reconciled = stored
@@ -195,6 +224,7 @@ impl<'a> ScenarioState<'a> {
                 spec,
                 stored,
                 has_other_layout,
+                has_external_changes: OnceCell::new(),
                 writer: reconciled.map(|reconciled| reconciled.writer),
             })
         };
@@ -202,7 +232,7 @@ impl<'a> ScenarioState<'a> {
         Ok(Self {
             pipeline,
             options,
-            code: code_fingerprint(pipeline),
+            code: code.with_variables,
             outputs: pipeline.sinks.iter().map(load).collect::<Result<_, _>>()?,
             inputs: OnceCell::new(),
         })
@@ -251,7 +281,9 @@ impl<'a> ScenarioState<'a> {
         };
 
         let reason = if interval.is_some_and(|interval| !self.is_in_lookback(interval, now)) {
-            versions.interval_change(&records).map(|_| changed())
+            versions
+                .read_failure()
+                .or_else(|| versions.interval_change(&records).map(|_| changed()))
         } else {
             let current = versions.fingerprint();
             let is_other = |record: &LoadRecord| record.input_versions != current;
@@ -261,13 +293,31 @@ impl<'a> ScenarioState<'a> {
                 .or_else(|| records.iter().any(is_other).then(changed))
                 .or_else(|| self.unrecorded_change().filter(|_| interval.is_none()))
         };
-        reason.map_or(Status::Fresh, Status::Stale)
+        reason
+            .or_else(|| self.damaged_output(interval))
+            .map_or(Status::Fresh, Status::Stale)
+    }
+
+    /// An output that lacks files or has other rows. Finding out can be slow, so this is checked last.
+    fn damaged_output(&self, interval: Option<Interval>) -> Option<StaleReason> {
+        self.tracked().find_map(|output| {
+            match output.has_external_changes(interval, self.options) {
+                Ok(false) => None,
+                Ok(true) => Some(StaleReason::OutputModified(output.sink.name.clone())),
+                Err(error) => Some(StaleReason::Unreadable(error.to_string())),
+            }
+        })
     }
 
     /// A change of the outputs, or of the scenario's name, that only a run can record.
     fn unrecorded_change(&self) -> Option<StaleReason> {
-        let is_modified =
-            |output: &&OutputState<'_>| output.stored.integrity != RowIntegrity::Intact;
+        let is_modified = |output: &&OutputState<'_>| {
+            output.stored.integrity != RowIntegrity::Intact
+                || output
+                    .writer
+                    .as_ref()
+                    .is_some_and(|writer| writer.needs_repair)
+        };
         if let Some(output) = self.tracked().find(is_modified) {
             return Some(StaleReason::OutputModified(output.sink.name.clone()));
         }
@@ -283,7 +333,21 @@ impl<'a> ScenarioState<'a> {
     pub(crate) fn is_overwritten(&self, interval: Interval) -> bool {
         let mut writers = self.tracked().filter_map(|output| output.writer.as_ref());
 
-        writers.any(|writer| writer.overwritten.contains(&interval))
+        writers.any(|writer| writer.needs_reload.contains(&interval))
+    }
+
+    /// Whether the inputs of a loaded interval still exist, and no other tool may have purged them.
+    pub(crate) fn is_reloadable(&self, interval: Interval) -> bool {
+        let versions = self.inputs().versions(Some(interval));
+        let change = self
+            .records(Some(interval))
+            .and_then(|records| versions.interval_change(&records));
+
+        match change {
+            None => versions.are_available(),
+            Some(InputChange::Loaded) => !self.inputs().may_reload_purged_rows(),
+            Some(InputChange::Ambiguous) => false,
+        }
     }
 
     /// Whether late rows are still expected for `interval`.
@@ -303,7 +367,7 @@ impl<'a> ScenarioState<'a> {
             .and_then(|first| first.writer.as_ref());
         first
             .into_iter()
-            .flat_map(|writer| writer.intervals.0.iter())
+            .flat_map(|writer| writer.intervals.iter())
             .filter(|(interval, _)| Some(interval.unit) == self.pipeline.interval)
             .filter_map(|(interval, load)| {
                 let mut code = load.code;
@@ -338,7 +402,7 @@ impl<'a> ScenarioState<'a> {
                 sink, spec, stored, ..
             } = output;
             let location = sink.dataset_location();
-            let is_shared = location.of_all_intervals().path == location.path;
+            let is_shared = !is_interval_template(&location.path);
             let is_untracked = stored
                 .state
                 .as_ref()
@@ -374,7 +438,7 @@ impl<'a> ScenarioState<'a> {
         let candidates: BTreeSet<Interval> = self
             .tracked()
             .filter_map(|output| output.writer.as_ref())
-            .flat_map(|writer| writer.intervals.0.iter())
+            .flat_map(|writer| writer.intervals.iter())
             .filter(|(interval, _)| Some(interval.unit) == self.pipeline.interval)
             .filter(|(interval, load)| may_have_changed(**interval, load))
             .map(|(interval, _)| *interval)
@@ -390,9 +454,23 @@ impl<'a> ScenarioState<'a> {
 
     /// Whether `interval` can depend on the upstream interval with the period `written`.
     pub(crate) fn depends_on(&self, interval: Interval, written: Period) -> bool {
-        let read = interval.period(self.pipeline.zone());
+        let zone = self.pipeline.zone();
+        let read = interval.period(zone);
+        let first_written = interval.unit.containing_in(written.start, zone);
+
         written.overlaps(read)
             || written.start < read.start && self.inputs().reads_earlier_intervals()
+            || written.start >= read.end && self.inputs().reads_ahead(interval, first_written)
+    }
+
+    /// The upstream intervals within the `reading` ones that are not loaded, by scenario.
+    pub(crate) fn missing_upstream_intervals(
+        &self,
+        reading: &BTreeSet<Interval>,
+    ) -> BTreeMap<String, BTreeSet<Interval>> {
+        let sinks = self.pipeline.upstream_sinks.iter();
+        let current: BTreeSet<&str> = sinks.map(|(_, sink)| sink.scenario.as_str()).collect();
+        self.inputs().missing_upstream_intervals(reading, &current)
     }
 
     fn inputs(&self) -> &ScenarioInputs<'a> {

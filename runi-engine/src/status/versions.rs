@@ -7,6 +7,7 @@
 //! | other files and objects | their names and [`DataFile::version`]s |
 //! | a database, a log, a plugin's connector | none |
 
+use crate::labels::{is_denial, needs_state_access};
 use crate::run::RunOptions;
 use runi_io::StorageError;
 use runi_io::connector::StateTarget;
@@ -21,15 +22,22 @@ pub(super) enum Version {
     Known(Fingerprint),
     /// The location has no versions.
     Unversioned,
-    /// The location does not exist or cannot be read. A run reports why.
-    Unavailable,
+    /// The location does not exist, for example because it was archived.
+    Missing,
+    /// An error hides the version, so the rows may have changed. A run reports the error.
+    Unreadable,
 }
 
 impl Version {
+    /// Whether the location exists and can be read.
+    pub(super) fn is_available(self) -> bool {
+        !matches!(self, Self::Missing | Self::Unreadable)
+    }
+
     pub(super) fn known(self) -> Option<Fingerprint> {
         match self {
             Self::Known(version) => Some(version),
-            Self::Unversioned | Self::Unavailable => None,
+            Self::Unversioned | Self::Missing | Self::Unreadable => None,
         }
     }
 }
@@ -50,38 +58,49 @@ impl From<Version> for Observation {
     }
 }
 
+/// The result of [`find_dataset`].
+type DatasetLookup = Result<Option<StoredDataset>, StorageError>;
+
 /// The version of a location, and its dataset if it may be one. A database is only asked for its
 /// state if the caller `needs_dataset`.
 pub(super) fn observe(
     location: &DataLocation,
     needs_dataset: bool,
     options: &RunOptions,
-) -> (Observation, Option<StoredDataset>) {
+) -> (Observation, DatasetLookup) {
+    let dataset_if = |is_needed: bool| {
+        if is_needed {
+            find_dataset(location, options)
+        } else {
+            Ok(None)
+        }
+    };
+
     if location.only_appends() {
-        return (Version::Unversioned.into(), None);
+        return (Version::Unversioned.into(), Ok(None));
     }
     // An `update` by another client may leave no trace that the state could reveal.
     if location.format.is_database() {
-        let dataset = needs_dataset.then(|| find_dataset(location, options));
-        return (Version::Unversioned.into(), dataset.flatten());
+        return (Version::Unversioned.into(), dataset_if(needs_dataset));
     }
     if location.format.is_versioned() {
         let dataset = find_dataset(location, options);
-        let version = data_version(dataset.as_ref());
+        let version = data_version(&dataset);
         let version = version.unwrap_or_else(|| table_version(location, options));
         return (version.into(), dataset);
     }
 
     // Comparing a large directory with its state would list it once more.
-    let files = list_files(location, options);
+    let files = match list_files(location, options) {
+        Ok(files) => files,
+        Err(error) => return (Version::Unreadable.into(), Err(error)),
+    };
     let is_partition =
         |file: &DataFile| file.name.rsplit('/').next().is_some_and(is_partition_file);
     let may_be_dataset = files.len() == 1 || files.iter().any(is_partition);
-    let dataset = may_be_dataset
-        .then(|| find_dataset(location, options))
-        .flatten();
+    let dataset = dataset_if(may_be_dataset);
 
-    let observation = match data_version(dataset.as_ref()) {
+    let observation = match data_version(&dataset) {
         Some(version) if location.shape.file_modified.is_none() => version.into(),
         _ => observe_files(location, &files),
     };
@@ -95,14 +114,17 @@ pub(super) fn observe_storage(location: &DataLocation, options: &RunOptions) -> 
     } else if location.format.is_versioned() {
         table_version(location, options).into()
     } else {
-        observe_files(location, &list_files(location, options))
+        match list_files(location, options) {
+            Ok(files) => observe_files(location, &files),
+            Err(_) => Version::Unreadable.into(),
+        }
     }
 }
 
 /// Whether a run would find no input at this location. Files that cannot be listed count as missing.
 pub(crate) fn is_missing(location: &DataLocation, options: &RunOptions) -> bool {
     if !location.format.is_database() {
-        return observe_storage(location, options).version == Version::Unavailable;
+        return !observe_storage(location, options).version.is_available();
     }
 
     let spec = SourceSpec::of(&location.path, location, None, &options.root);
@@ -110,69 +132,123 @@ pub(crate) fn is_missing(location: &DataLocation, options: &RunOptions) -> bool 
     matches!(status, Err(StorageError::NoInput { .. }))
 }
 
-/// The dataset that a source with this location reads. `None` if it cannot be one, and after an
-/// error.
-pub(super) fn find_dataset(location: &DataLocation, options: &RunOptions) -> Option<StoredDataset> {
+/// Whether an error hides the files or the version of this location.
+pub(crate) fn is_unreadable(location: &DataLocation, options: &RunOptions) -> bool {
+    observe_storage(location, options).version == Version::Unreadable
+}
+
+/// The dataset that a source with this location reads. `None` if it cannot be one, or does not exist.
+///
+/// # Errors
+/// If its state cannot be read.
+pub(super) fn find_dataset(
+    location: &DataLocation,
+    options: &RunOptions,
+) -> Result<Option<StoredDataset>, StorageError> {
     let fixed = location.path.replace("${start}", "").replace("${end}", "");
     let is_on_web = location.scheme().is_some() && !is_bucket(&location.path);
     if is_glob(&fixed) || is_on_web && !location.format.is_database() {
-        return None;
+        return Ok(None);
     }
 
-    let load = |location: &DataLocation| {
+    let load = |location: &DataLocation| -> DatasetLookup {
         let target = StateTarget {
             root: &options.root,
             location,
         };
-        let store = options.connectors.get(location).ok()?.state()?;
-        store.load(&target).ok()
+        let store = options.connectors.get(location)?.state();
+        match store.map(|store| store.load(&target)) {
+            Some(Err(StorageError::NoInput { .. })) => Ok(None),
+            stored => stored.transpose(),
+        }
     };
 
     // A source prefers the environment's own output, if it exists.
     let redirected = options.connectors.written(location);
-    if redirected != *location {
-        let stored = load(&redirected)?;
+    if redirected != *location
+        && let Some(stored) = load(&redirected)?
+    {
         let is_loaded = stored.state.is_some() && stored.integrity != RowIntegrity::Emptied;
         if is_loaded || stored.has_rows {
-            return Some(stored);
+            return Ok(Some(stored));
         }
     }
     load(location)
 }
 
-fn data_version(dataset: Option<&StoredDataset>) -> Option<Version> {
+/// Like a run, takes a source for no dataset if its reader is denied a state that it does not need.
+/// `is_written` is whether a scenario of the workspace writes the location.
+pub(super) fn ignore_denial(
+    lookup: DatasetLookup,
+    location: &DataLocation,
+    is_written: bool,
+) -> DatasetLookup {
+    match lookup {
+        Err(error) if is_denial(&error) && !needs_state_access(location, is_written) => Ok(None),
+        lookup => lookup,
+    }
+}
+
+/// The number of rows in the dataset that a source with this location reads. `None` if they cannot
+/// be counted.
+pub(super) fn count_rows(location: &DataLocation, options: &RunOptions) -> Option<u64> {
+    let count = |location: &DataLocation| {
+        let target = StateTarget {
+            root: &options.root,
+            location,
+        };
+        let store = options.connectors.get(location).ok()?.state()?;
+        store.count_rows(&target).ok()
+    };
+
+    // A source prefers the environment's own output, if it exists.
+    let redirected = options.connectors.written(location);
+    match count(&redirected)? {
+        0 if redirected != *location => count(location),
+        rows => Some(rows),
+    }
+}
+
+/// Without a state, the caller falls back to the version that the storage reports.
+fn data_version(lookup: &DatasetLookup) -> Option<Version> {
+    let dataset = lookup.as_ref().ok()?.as_ref();
     let dataset = dataset.filter(|dataset| dataset.integrity == RowIntegrity::Intact)?;
     Some(Version::Known(dataset.state.as_ref()?.data_version))
 }
 
 fn table_version(location: &DataLocation, options: &RunOptions) -> Version {
-    let version = |location: &DataLocation| {
+    let version = |location: &DataLocation| -> Result<Option<String>, StorageError> {
         let spec = SourceSpec::of(&location.path, location, None, &options.root);
-        let source = options.connectors.get(location).ok()?.source()?;
-        source.version(&spec)
+        let source = options.connectors.get(location)?.source();
+        source.map_or(Ok(None), |source| source.version(&spec))
     };
 
     let redirected = options.connectors.written(location);
-    (redirected != *location)
-        .then(|| version(&redirected))
-        .flatten()
-        .or_else(|| version(location))
-        .map_or(Version::Unavailable, |version| {
-            Version::Known(Fingerprint::of([version]))
-        })
+    let found = match version(&redirected) {
+        Ok(None) if redirected != *location => version(location),
+        found => found,
+    };
+    match found {
+        Ok(Some(version)) => Version::Known(Fingerprint::of([version])),
+        Ok(None) => Version::Missing,
+        Err(_) => Version::Unreadable,
+    }
 }
 
-fn list_files(location: &DataLocation, options: &RunOptions) -> Vec<DataFile> {
+fn list_files(
+    location: &DataLocation,
+    options: &RunOptions,
+) -> Result<Vec<DataFile>, StorageError> {
     let spec = SourceSpec {
         interrupt: &options.interrupt,
         ..SourceSpec::of(&location.path, location, None, &options.root)
     };
-    options.connectors.files(&spec).unwrap_or_default()
+    options.connectors.files(&spec)
 }
 
 fn observe_files(location: &DataLocation, files: &[DataFile]) -> Observation {
     if files.is_empty() {
-        return Version::Unavailable.into();
+        return Version::Missing.into();
     }
 
     let describe = |file: &DataFile| {

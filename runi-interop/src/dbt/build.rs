@@ -608,9 +608,8 @@ impl<'p> ResourceBuilder<'p> {
                 self.report_change(
                     resource,
                     &setting.location,
-                    "a row that is gone stays valid; to end it, read the history with \
-                     `type=previous`, add its missing keys with `union all`, and match these \
-                     rows with `delete=` in the sink",
+                    "a row that is gone stays valid; to end it with `type=previous`, and reopen it \
+                     if it returns, see `runi docs dbt.md#hard-deletes-in-snapshots`",
                 );
             }
         }

@@ -62,7 +62,8 @@ impl ProjectFiles {
         self.text_up_to(path, MAX_BYTES)
     }
 
-    pub(super) fn text_up_to(&self, path: &str, bytes: usize) -> Result<String, ImportRejection> {
+    /// The real path of a regular file in the project that has at most this many `bytes`.
+    pub(super) fn locate(&self, path: &str, bytes: usize) -> Result<PathBuf, ImportRejection> {
         let reject = |error: ProjectFileError| {
             ImportRejection::new(&ProjectLocation::new(path, 1), error.to_string())
         };
@@ -85,12 +86,16 @@ impl ProjectFiles {
                 limit_mib: bytes >> 20,
             }));
         }
+        Ok(real)
+    }
 
-        let text = std::fs::read_to_string(real).map_err(|error| {
-            reject(ProjectFileError::Unreadable {
+    pub(super) fn text_up_to(&self, path: &str, bytes: usize) -> Result<String, ImportRejection> {
+        let text = std::fs::read_to_string(self.locate(path, bytes)?).map_err(|error| {
+            let error = ProjectFileError::Unreadable {
                 path: path.to_owned(),
                 error,
-            })
+            };
+            ImportRejection::new(&ProjectLocation::new(path, 1), error.to_string())
         })?;
         Ok(text
             .strip_prefix('\u{feff}')

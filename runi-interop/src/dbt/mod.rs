@@ -15,6 +15,7 @@
 
 mod build;
 mod examples;
+mod external;
 mod files;
 mod jinja;
 mod project;

@@ -2,15 +2,19 @@
 
 use super::DbtDialect;
 use super::build::{BuiltResource, ResourceBuilder};
+use super::external::{ExternalFile, ExternalFormat};
 use super::project::{DbtResource, ResourceConfig, items, plain, text};
 use super::report::{ImportRejection, ProjectLocation};
 use super::sql::data_type;
+use crate::ImportError;
+use crate::import::{ImportFormat, ImportInput, ImportOptions, import};
 use chrono::{NaiveDate, NaiveDateTime};
 use runi_lang::syntax::write;
-use runi_model::contract::OnFail;
+use runi_model::contract::{Contract, OnFail};
 use runi_model::schema::{Column, Schema};
 use runi_model::types::{DataType, TimeUnit};
 use serde_json::Value;
+use std::path::Path;
 
 const MAX_CSV_BYTES: usize = 128 * 1024 * 1024;
 
@@ -83,6 +87,33 @@ fn csv_line<'c>(cells: impl Iterator<Item = &'c str>) -> String {
     cells.map(quoted).collect::<Vec<_>>().join(",") + "\n"
 }
 
+/// The columns of a JSON or Parquet file, and the other arguments that a source needs to read it.
+fn sample_columns(
+    format: ImportFormat,
+    name: &str,
+    file: &Path,
+) -> Result<(Schema, Vec<String>), ImportError> {
+    let options = ImportOptions {
+        // A Parquet file declares its types.
+        rows: (format == ImportFormat::Parquet).then_some(1),
+        ..ImportOptions::default()
+    };
+    let input = ImportInput {
+        name,
+        bytes: &[],
+        path: Some(file),
+        options: &options,
+    };
+    let imported = import(format, &input)?;
+
+    let contract = imported.contracts.first();
+    let mut schema = contract.map(Contract::schema).unwrap_or_default();
+    for column in &mut schema.columns {
+        column.nullable = true;
+    }
+    Ok((schema, imported.arguments))
+}
+
 impl ResourceBuilder<'_> {
     fn known_type(
         &self,
@@ -104,7 +135,7 @@ impl ResourceBuilder<'_> {
         resource: &DbtResource,
         config: &mut ResourceConfig,
     ) -> Result<BuiltResource, ImportRejection> {
-        self.csv(index, resource, config, &resource.location.file)
+        self.csv(index, resource, config, &resource.location.file, None)
     }
 
     /// Copies a CSV file, with the names and the nulls that the table would have in the warehouse.
@@ -114,11 +145,13 @@ impl ResourceBuilder<'_> {
         resource: &DbtResource,
         config: &mut ResourceConfig,
         file: &str,
+        delimiter: Option<u8>,
     ) -> Result<BuiltResource, ImportRejection> {
         let location = ProjectLocation::new(file, 1);
         let delimiter = self
             .take_setting(index, config, "delimiter")?
             .and_then(|text| text.bytes().next())
+            .or(delimiter)
             .unwrap_or(b',');
         let records = read_csv(
             &self.project.files.text_up_to(file, MAX_CSV_BYTES)?,
@@ -222,25 +255,12 @@ impl ResourceBuilder<'_> {
                 .map(|setting| setting.value)
         });
 
-        if let Some(file) = external.as_ref().map(|file| {
-            plain(file)
+        if let Some(location) = external.as_ref().map(plain) {
+            let location = location
                 .replace("{name}", &table)
-                .replace("{identifier}", &table)
-        }) {
-            // A URL can contain a password, so it must not appear in a message.
-            if !file.ends_with(".csv") || file.contains("://") {
-                return Err(ImportRejection::new(
-                    &resource.location,
-                    "its `external_location` is not the path of a CSV file in the project",
-                ));
-            }
-            self.report_change(
-                resource,
-                &resource.location,
-                "scenarios read a copy of its file in `data/`",
-            );
+                .replace("{identifier}", &table);
             return self
-                .csv(index, resource, config, &file)
+                .external_source(index, resource, config, &location)
                 .map_err(|rejection| ImportRejection::new(&resource.location, rejection.reason));
         }
 
@@ -284,6 +304,44 @@ impl ResourceBuilder<'_> {
         // Integers of all sizes are read as `int64`.
         built.contract.drift.retyped = OnFail::Warn;
         Ok(built)
+    }
+
+    /// A source that DuckDB reads from the file at its `external_location`.
+    fn external_source(
+        &mut self,
+        index: usize,
+        resource: &DbtResource,
+        config: &mut ResourceConfig,
+        location: &str,
+    ) -> Result<BuiltResource, ImportRejection> {
+        let reject = |reason: String| ImportRejection::new(&resource.location, reason);
+        let ExternalFile { path, format } =
+            ExternalFile::parse(location).map_err(|error| reject(error.to_string()))?;
+
+        let (format, ty) = match format {
+            ExternalFormat::Json => (ImportFormat::Json, "json"),
+            ExternalFormat::Parquet => (ImportFormat::Parquet, "parquet"),
+            ExternalFormat::Csv { delimiter } => {
+                let reason = "scenarios read a copy of its file in `data/`";
+                self.report_change(resource, &resource.location, reason);
+                return self.csv(index, resource, config, &path, delimiter);
+            }
+        };
+
+        let file = self.project.files.locate(&path, usize::MAX)?;
+        let (schema, options) =
+            sample_columns(format, &path, &file).map_err(|error| reject(error.to_string()))?;
+        let quoted = write::text(&path)
+            .ok_or_else(|| reject("its path contains a line break".to_owned()))?;
+        let reason = format!("scenarios expect `{path}` in the workspace");
+        self.report_change(resource, &resource.location, &reason);
+
+        let mut arguments = vec![format!("type={ty}"), format!("path={quoted}")];
+        arguments.extend(options);
+        Ok(BuiltResource {
+            location: Some(arguments.join(", ")),
+            ..BuiltResource::new(resource, &schema)
+        })
     }
 
     /// The columns in dbt's catalog, or else those of the YAML file.

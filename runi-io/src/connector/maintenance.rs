@@ -34,7 +34,7 @@ pub trait TableMaintenance: Debug + Send + Sync {
 
     /// Replaces the values of some columns in all rows, and commits them with the update of
     /// [`StoredDataset::plan_rewrite`](crate::dataset::StoredDataset::plan_rewrite). Each row still
-    /// belongs to its load. None of the `columns` may be a partition column.
+    /// belongs to its load. The values of a partition column stay as they are.
     ///
     /// # Errors
     /// When the table cannot be changed, or a conversion fails. The table then stays as it is.

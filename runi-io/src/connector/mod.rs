@@ -29,6 +29,7 @@
 mod discovery;
 mod drain;
 mod erasure;
+mod interruptible;
 mod maintenance;
 mod redirect;
 mod registry;

@@ -1,6 +1,7 @@
 //! Resolves locations to connectors.
 
 use super::Connector;
+use super::interruptible::InterruptibleStore;
 use super::redirect::OutputRedirect;
 use crate::error::StorageError;
 use crate::secret::file_key::FileKeys;
@@ -12,6 +13,7 @@ use crate::source::{
 use runi_model::ir::{DataLocation, WriteMode};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 /// The connectors of a run. The default registry is empty.
 #[derive(Debug, Clone, Default)]
@@ -62,6 +64,19 @@ impl Connectors {
     pub fn map_sinks(mut self, wrap: impl Fn(Arc<DynSink>) -> Arc<DynSink>) -> Self {
         for connector in &mut self.registered {
             connector.sink = connector.sink.take().map(&wrap);
+        }
+        self
+    }
+
+    /// Makes each read of a state fail with [`StorageError::Interrupted`] if it is still blocked
+    /// after `interrupt` is set, as by a table lock or an unresponsive server.
+    #[must_use]
+    pub fn with_interrupt(mut self, interrupt: &Arc<AtomicBool>) -> Self {
+        for connector in &mut self.registered {
+            if let Some(inner) = connector.state.take() {
+                let interrupt = Arc::clone(interrupt);
+                connector.state = Some(Arc::new(InterruptibleStore { inner, interrupt }));
+            }
         }
         self
     }
@@ -146,7 +161,7 @@ impl Connectors {
                 .ok()?
                 .source()
                 .filter(|_| self.outputs.is_none())?;
-            return source.version(spec);
+            return source.version(spec).ok()?;
         }
 
         let files = self.files(spec).ok().filter(|files| !files.is_empty())?;

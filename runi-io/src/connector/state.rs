@@ -1,6 +1,6 @@
 //! Reads the state that a sink commits with its rows.
 
-use crate::dataset::{DatasetState, StoredDataset};
+use crate::dataset::{DatasetState, RowIntegrity, StoredDataset};
 use crate::error::StorageError;
 use runi_model::interval::Interval;
 use runi_model::ir::DataLocation;
@@ -67,6 +67,24 @@ pub trait StateStore: Debug + Send + Sync {
             .state
             .map(Box::new)
             .map_or(StoredState::Absent, StoredState::Found))
+    }
+
+    /// Looks for the changes of other tools that [`StateStore::load`] does not detect, such as a
+    /// deleted data file or an updated row. If each interval has its own output, only that of
+    /// `interval` is checked.
+    ///
+    /// This can list all files or scan a table, so it is only called before a run is skipped as
+    /// fresh. A sink makes the same check before it skips a load, and if it
+    /// [must verify before writing](StoredDataset::needs_verification).
+    ///
+    /// # Errors
+    /// When the storage cannot be read.
+    fn verify_rows(
+        &self,
+        _target: &StateTarget<'_>,
+        _interval: Option<Interval>,
+    ) -> Result<RowIntegrity, StorageError> {
+        Ok(RowIntegrity::Intact)
     }
 
     /// Records that rows are about to be erased from the file or table of one interval. `target` has

@@ -6,7 +6,7 @@ use runi_model::diagnostics::run::{
     CHANGE_TOO_LATE, DELETE_REJECTED, LAYOUT_CHANGED, STATE_DIVERGED,
 };
 use runi_model::interval::Interval;
-use runi_model::text::quoted;
+use runi_model::text::{plural, quoted};
 
 /// Why a load would lose, duplicate or expose rows. Nothing has been changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -29,6 +29,16 @@ pub enum StateConflict {
 
     #[error("`{column}` is now part of the key, but is null in the rows from before it was added")]
     KeyIncomplete { column: String },
+
+    #[error(
+        "the key column `{column}` was loaded as `{stored}`, but is now `{planned}`, so new rows \
+         may not match the stored ones"
+    )]
+    KeyRetyped {
+        column: String,
+        stored: String,
+        planned: String,
+    },
 
     #[error("`{column}` now has a mask, but the stored rows are not masked")]
     MaskAdded { column: String },
@@ -87,6 +97,21 @@ pub enum StateConflict {
     )]
     NewWriter { writers: Vec<String> },
 
+    #[error(
+        "it has intervals of an unknown writer, which may be this scenario under another name or \
+         with another `@interval`, so their rows could be appended again or left behind"
+    )]
+    UnknownWriter,
+
+    #[error("it belongs to the workspace `{workspace}`, whose rows this run would overwrite")]
+    OtherOwner { workspace: String },
+
+    #[error(
+        "the scenario builds on its previous output, in which {first} was computed before an \
+         earlier interval was loaded"
+    )]
+    PreviousOutdated { first: Interval },
+
     #[error("the scenario builds on its previous output, which lacks the intervals from {first}")]
     IntervalSkipped { first: Interval },
 
@@ -111,7 +136,7 @@ pub enum StateConflict {
     #[error("another run has written to it since this one started")]
     ConcurrentRun,
 
-    #[error("this run would delete all of its {rows} rows")]
+    #[error("this run would leave it empty by deleting {}", plural(*rows, "row"))]
     WouldEmpty { rows: u64 },
 
     #[error("this run would delete rows that another interval or scenario has loaded")]
@@ -124,16 +149,38 @@ pub enum StateConflict {
     WouldShrink { stored: u64, loaded: u64 },
 
     #[error(
+        "this run would empty an interval with {} that is only reloaded because the code has \
+         changed, and that the sources may have purged",
+        plural(*rows, "row")
+    )]
+    WouldEmptyInterval { rows: u64 },
+
+    #[error(
+        "this run would change or delete {} that other code has loaded",
+        plural(*versions, "stored version")
+    )]
+    VersionsRewritten { versions: u64 },
+
+    #[error(
+        "this interval may no longer have some of the changes that it has loaded before, and a \
+         history cannot take them back"
+    )]
+    ChangesWithdrawn,
+
+    #[error(
         "this run deletes rows, and a foreign key with `on delete` would also delete or change \
          rows of the table `{table}`"
     )]
     Cascade { table: String },
 
     #[error(
-        "this interval has no rows now, and the state does not record which partitions had its \
-         earlier ones"
+        "it has adopted partitions that this run does not replace, and the state does not record \
+         whether they have earlier rows of this interval"
     )]
     PartitionsUnknown,
+
+    #[error("some of its data files are missing or truncated, so it cannot be read")]
+    FilesMissing,
 
     /// At least two conflicts. `--adopt` would resolve them all at once, so the user must see each.
     #[error("{}", join_conflicts(.0))]
@@ -179,6 +226,7 @@ impl StateConflict {
             Self::KeyChanged { .. }
             | Self::KeyAdded { .. }
             | Self::KeyIncomplete { .. }
+            | Self::KeyRetyped { .. }
             | Self::MaskAdded { .. }
             | Self::MaskChanged { .. }
             | Self::MaskUndone { .. }
@@ -186,12 +234,17 @@ impl StateConflict {
             Self::StateLost
             | Self::ConcurrentRun
             | Self::PartitionsUnknown
+            | Self::FilesMissing
             | Self::ErasureUndone
             | Self::UnknownRows
             | Self::BatchingChanged
             | Self::ZoneChanged
+            | Self::ChangesWithdrawn
             | Self::IntervalSkipped { .. }
+            | Self::PreviousOutdated { .. }
+            | Self::OtherOwner { .. }
             | Self::NewWriter { .. }
+            | Self::UnknownWriter
             | Self::Diverged
             | Self::MissingCheckpoint
             | Self::LoadNotFound
@@ -202,11 +255,14 @@ impl StateConflict {
             Self::WouldEmpty { .. }
             | Self::IntervalsOverlap
             | Self::WouldShrink { .. }
+            | Self::WouldEmptyInterval { .. }
+            | Self::VersionsRewritten { .. }
             | Self::Cascade { .. } => DELETE_REJECTED.id,
         }
     }
 
     /// `--full-refresh` is safe to paste: without `--yes`, it only counts the rows to delete.
+    #[expect(clippy::too_many_lines, reason = "one match arm per conflict")]
     fn next_step(&self, spec: &DatasetSpec) -> String {
         let scenario = &spec.scenario;
         let refresh = format!("reload it with `runi run {scenario} --full-refresh`");
@@ -215,16 +271,18 @@ impl StateConflict {
         match self {
             Self::Several(conflicts) => Self::common_next_step(conflicts, spec, &refresh),
             Self::PartitionsUnknown => {
-                format!(
-                    "delete these partitions, if there are any, and add `--force`; or {refresh}"
-                )
+                format!("delete those that do, if any, and add `--force`; or {refresh}")
             }
+            Self::FilesMissing => format!("restore these files from a backup, or {refresh}"),
             Self::KeyChanged { .. } | Self::MaskChanged { .. } => {
                 format!("undo the change, or {refresh}")
             }
             Self::KeyAdded { .. } => {
                 format!("undo the change, or {refresh}; if its rows are unique, use {adopt}")
             }
+            Self::KeyRetyped { .. } => format!(
+                "undo the change, or {refresh}; if you have converted the stored values, use {adopt}"
+            ),
             Self::KeyIncomplete { .. } => {
                 format!("undo the change, or {refresh}; if all rows have a value, use {adopt}")
             }
@@ -239,6 +297,10 @@ impl StateConflict {
             Self::NewWriter { .. } => "change only one name between two runs, or add \
                  `allow_new_writer=true` to the sink if this scenario has other rows"
                 .to_owned(),
+            Self::UnknownWriter => format!(
+                "load one interval under the earlier name, or {refresh}; if these rows belong to \
+                 another scenario, add `allow_new_writer=true` to the sink"
+            ),
             Self::MaskUndone { .. } => format!(
                 "{refresh}; `--adopt` keeps the rows instead, along with their privacy labels"
             ),
@@ -253,12 +315,14 @@ impl StateConflict {
                 "a generated key exists only in one `.runi`, so name the earlier key in \
                  `[env.NAME.secrets]`, or {refresh}"
             ),
-            Self::StateLost if spec.can_reload() => rebuild_advice(spec, &adopt, &refresh),
+            Self::StateLost if spec.can_reload() => {
+                format!("keep the rows and rebuild the state with {adopt}, or {refresh}")
+            }
             Self::UnknownRows => format!(
                 "if its rows came from elsewhere, keep them with {adopt}; otherwise, {refresh}"
             ),
             Self::Diverged => format!(
-                "if its latest rows were deleted on purpose, continue with `--adopt`; after a \
+                "if its rows were changed on purpose, continue with `--adopt`; after a \
                  restore, that may duplicate or miss rows, so {refresh}"
             ),
             Self::StateLost
@@ -281,6 +345,13 @@ impl StateConflict {
             Self::TombstonesUnusable => {
                 format!("undo the change, {refresh}, or forget the deletes with {adopt}")
             }
+            Self::OtherOwner { .. } => format!(
+                "give the sink another location; if that was the earlier name of this workspace, \
+                 take it over with {adopt}"
+            ),
+            Self::PreviousOutdated { .. } => {
+                format!("{refresh}; if the order of the intervals does not matter, use {adopt}")
+            }
             Self::IntervalSkipped { first } => format!(
                 "once its sources have them, load them with `runi run {scenario} --start {first}`; \
                  `--force` leaves the gap instead"
@@ -297,6 +368,23 @@ impl StateConflict {
             Self::IntervalsOverlap => "replace by a column that differs between intervals, or \
                  add `allow_overlap=true` to the sink"
                 .to_owned(),
+            Self::WouldEmptyInterval { .. } => format!(
+                "keep the loaded intervals with {adopt}, or add `--force` to delete these rows"
+            ),
+            Self::VersionsRewritten { .. } if spec.interval.is_some() => {
+                "undo the edit, keep the loaded intervals with `--adopt`, or add `--force` to \
+                 rewrite these versions"
+                    .to_owned()
+            }
+            Self::VersionsRewritten { .. } => {
+                "undo the edit, give the changed rows a later `valid_from`, or add `--force` to \
+                 rewrite these versions"
+                    .to_owned()
+            }
+            Self::ChangesWithdrawn => format!(
+                "restore these rows in the input, or {refresh}; `--adopt` keeps the rows instead, \
+                 including the versions that the input no longer has"
+            ),
             Self::WouldShrink { .. } => {
                 "if the sources still have all of its rows, add `--force`".to_owned()
             }
@@ -329,21 +417,6 @@ impl StateConflict {
             "{condition}{refresh}; `--adopt` keeps the rows instead and accepts all of this, but \
              may duplicate or miss some"
         )
-    }
-}
-
-/// The next step for a lost state, if loading the same input again is idempotent.
-fn rebuild_advice(spec: &DatasetSpec, adopt: &str, refresh: &str) -> String {
-    let rebuild = format!("keep the rows and rebuild the state with {adopt}");
-
-    // The load IDs of intervals derive from the first name of their writer.
-    if spec.tags_interval_rows() {
-        format!(
-            "{refresh}; if the scenario, its workspace and its environment were never renamed, \
-             you can {rebuild}"
-        )
-    } else {
-        format!("{rebuild}, or {refresh}")
     }
 }
 
@@ -382,6 +455,12 @@ pub enum StateNotice {
          their labels"
     )]
     Unmasked { column: String },
+
+    #[error(
+        "no longer writes `{column}`, but its earlier rows keep their values, which have no label; \
+         if they are sensitive, reload all rows with `--full-refresh`"
+    )]
+    ColumnKept { column: String },
 
     #[error("no longer has the label `{label}` on `{column}`, not even in its earlier rows")]
     LabelRemoved { column: String, label: String },

@@ -1,9 +1,10 @@
 //! The guard that every delete passes: a run may delete only what its write mode gives it.
 
-use super::{DatasetSpec, LoadId, Resolution, StateConflict};
+use super::{DatasetSpec, LoadId, LoadSeries, Resolution, StateConflict};
 use runi_model::record::RowChanges;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// The options of a sink that relax the guard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,14 +31,18 @@ pub struct TargetChanges {
     pub is_emptied: bool,
     /// The loads that lose rows. Only needed if [`DatasetSpec::tags_interval_rows`].
     pub replaced_loads: BTreeSet<LoadId>,
+    /// The series of the interval IDs in a table before the commit. Only needed if
+    /// [`StateUpdate::needs_series`](super::StateUpdate::needs_series).
+    pub series: BTreeSet<LoadSeries>,
     /// A table whose rows a foreign key would delete or change as well.
     pub cascades_to: Option<String>,
     /// See [`DatasetState::witness`](super::DatasetState::witness).
-    pub witness: Option<String>,
+    pub witness: Option<Arc<str>>,
 }
 
 impl TargetChanges {
-    /// `has_same_code` is whether the writer's previous load had the code of this one.
+    /// `has_same_code` is whether the writer's previous load had the code of this one, including
+    /// that of its upstream scenarios.
     pub(super) fn check(
         &self,
         spec: &DatasetSpec,

@@ -1,12 +1,12 @@
 //! The columns, key, labels and masks of stored rows.
 
 use super::{Fingerprint, StateConflict};
-use runi_model::contract::{Mask, PrivacyLabel};
+use runi_model::contract::{Mask, MaskedLabels, PrivacyLabel, UpstreamMasks};
 use runi_model::interval::Interval;
 use runi_model::ir::RecordFormat;
 use runi_model::types::DataType;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// The shape and the sensitivity of a dataset's rows.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,6 +39,19 @@ pub struct StoredColumn {
     /// if there is no key, or it is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mask_key: Option<Fingerprint>,
+    /// The masks of other sinks through which all of its values have come.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub upstream_masks: Option<UpstreamMasks>,
+}
+
+impl StoredColumn {
+    /// Whether some values may have bypassed one of the `current` upstream masks.
+    fn predates(&self, current: Option<UpstreamMasks>) -> bool {
+        let stored = self.upstream_masks.unwrap_or_default();
+        self.mask.is_none()
+            && !stored.covers_all
+            && current.is_some_and(|current| stored.count < current.count)
+    }
 }
 
 /// The outputs of intervals that a full refresh has not replaced yet, if they are more sensitive
@@ -71,17 +84,55 @@ impl DatasetLayout {
         names.find_map(|name| self.column(name))
     }
 
-    /// Gives these labels to a column that was stored without a mask, at a time when nobody knew
-    /// that its values are sensitive.
-    pub fn label_unmasked(&mut self, name: &str, labels: &BTreeSet<PrivacyLabel>) {
-        for column in &mut self.columns {
-            if column.name == name && column.mask.is_none() && column.labels.is_empty() {
-                column.labels.clone_from(labels);
+    /// [`DatasetLayout::predecessor`] with an index, for looking up every column of a wide table.
+    pub(super) fn predecessors<'a>(&'a self) -> impl Fn(&StoredColumn) -> Option<&'a StoredColumn> {
+        let columns = self.columns.iter();
+        let by_name: HashMap<&str, &StoredColumn> = columns
+            .map(|column| (column.name.as_str(), column))
+            .collect();
+
+        move |planned| {
+            let mut names = std::iter::once(&planned.name).chain(&planned.former_names);
+            names.find_map(|name| by_name.get(name.as_str()).copied())
+        }
+    }
+
+    /// Labels the columns that were stored without one of these masks, at a time when nobody knew
+    /// that their values are sensitive. A column may be stored under a former name.
+    pub fn label_unmasked(&mut self, masks: &BTreeMap<String, MaskedLabels>) {
+        for (name, masked) in masks {
+            for column in &mut self.columns {
+                let is_same = column.name == *name || masked.former_names.contains(&column.name);
+                let is_unmasked = match masked.upstream {
+                    Some(_) => column.predates(masked.upstream),
+                    None => column.mask.is_none(),
+                };
+                if is_same && is_unmasked && column.labels.is_empty() {
+                    column.labels.clone_from(&masked.labels);
+                }
             }
         }
     }
 
-    pub(super) fn without_masks(&self) -> Self {
+    /// Records that some values may have gained the masks of these
+    /// [`columns`](super::DatasetSpec::masked_columns). The others keep their labels.
+    pub fn mark_partly_masked(&mut self, columns: &[StoredColumn]) {
+        for masked in columns {
+            for column in &mut self.columns {
+                if column.name == masked.name && column.mask.is_none() {
+                    if column.labels.is_empty() {
+                        column.labels.clone_from(&masked.labels);
+                    }
+                    column.mask.clone_from(&masked.mask);
+                    column.mask_key = masked.mask_key;
+                }
+            }
+        }
+    }
+
+    /// The layout of rows that are not known to be masked.
+    #[must_use]
+    pub fn without_masks(&self) -> Self {
         let mut layout = self.clone();
         for column in &mut layout.columns {
             (column.mask, column.mask_key) = (None, None);
@@ -100,16 +151,34 @@ impl DatasetLayout {
     /// The names of the `planned` columns that the stored rows lack.
     #[must_use]
     pub fn added_columns<'a>(&self, planned: &'a Self) -> Vec<&'a str> {
+        let predecessor = self.predecessors();
         planned
             .columns
             .iter()
-            .filter(|column| self.predecessor(column).is_none())
+            .filter(|column| predecessor(column).is_none())
             .map(|column| column.name.as_str())
             .collect()
     }
 
-    /// Checks that rows with the `planned` layout can join the stored ones. Types are left to the
-    /// connector, which knows what its storage can widen.
+    /// The names of the columns without labels or masks that `planned` no longer writes.
+    #[must_use]
+    pub fn dropped_plain_columns(&self, planned: &Self) -> Vec<&str> {
+        let written: BTreeSet<&String> = planned
+            .columns
+            .iter()
+            .flat_map(|column| std::iter::once(&column.name).chain(&column.former_names))
+            .collect();
+
+        self.columns
+            .iter()
+            .filter(|column| column.labels.is_empty() && column.mask.is_none())
+            .filter(|column| !written.contains(&column.name))
+            .map(|column| column.name.as_str())
+            .collect()
+    }
+
+    /// Checks that rows with the `planned` layout can join the stored ones. It does not compare
+    /// types, because only the connector knows what its storage can widen.
     ///
     /// # Errors
     /// If the key is narrower, or a mask or its key differs.
@@ -122,8 +191,9 @@ impl DatasetLayout {
     pub fn conflicts(&self, planned: &Self) -> Vec<StateConflict> {
         let mut conflicts = Vec::from_iter(self.check_key(planned).err());
 
+        let predecessor = self.predecessors();
         for column in &planned.columns {
-            let Some(stored) = self.predecessor(column) else {
+            let Some(stored) = predecessor(column) else {
                 continue;
             };
 
@@ -160,6 +230,30 @@ impl DatasetLayout {
         Err(StateConflict::KeyChanged {
             stored: self.key.clone(),
             planned: planned.key.clone(),
+        })
+    }
+
+    /// The first column of `key` whose stored values may not equal the same values in the `planned`
+    /// type. A database keeps the type of its column, and a mask keeps none. A Delta table rejects
+    /// other types by itself, and can be widened.
+    pub(super) fn retyped_key(&self, planned: &Self, key: &[String]) -> Option<StateConflict> {
+        let is_database = matches!(
+            planned.format,
+            Some(RecordFormat::Database | RecordFormat::Postgres)
+        );
+
+        key.iter().find_map(|name| {
+            let column = planned.column(name)?;
+            let stored = self.predecessor(column)?;
+            let is_checked = is_database || column.mask.is_some();
+
+            (is_checked && !has_same_representation(&stored.ty, &column.ty)).then(|| {
+                StateConflict::KeyRetyped {
+                    column: name.clone(),
+                    stored: stored.ty.to_string(),
+                    planned: column.ty.to_string(),
+                }
+            })
         })
     }
 
@@ -204,7 +298,8 @@ impl DatasetLayout {
     }
 
     /// Like [`DatasetLayout::merged`], but the user has declared that the stored rows have the
-    /// `planned` labels. A masked column keeps its labels, because nothing has masked these rows.
+    /// `planned` labels. A column that has gained a mask, here or upstream, keeps its labels, because
+    /// nothing has masked these rows.
     #[must_use]
     pub fn adopted(&self, planned: &Self) -> Self {
         let mut adopted = self.merged(planned);
@@ -212,7 +307,8 @@ impl DatasetLayout {
             for column in &mut adopted.columns {
                 let is_former = declared.former_names.contains(&column.name)
                     && planned.column(&column.name).is_none();
-                if column.name == declared.name || is_former {
+                let is_same = column.name == declared.name || is_former;
+                if is_same && !column.predates(declared.upstream_masks) {
                     column.labels.clone_from(&declared.labels);
                 }
             }
@@ -229,9 +325,17 @@ impl DatasetLayout {
         }
 
         let mut merged = planned.clone();
+        let predecessor = self.predecessors();
         for column in &mut merged.columns {
-            if let Some(stored) = self.predecessor(column) {
+            if let Some(stored) = predecessor(column) {
                 column.labels.extend(stored.labels.iter().cloned());
+                if stored.predates(column.upstream_masks) {
+                    column.upstream_masks = stored.upstream_masks;
+                } else if let (Some(masks), Some(earlier)) =
+                    (&mut column.upstream_masks, stored.upstream_masks)
+                {
+                    masks.covers_all &= earlier.covers_all;
+                }
                 if column.mask == stored.mask {
                     column.mask_key = column.mask_key.or(stored.mask_key);
                 }
@@ -239,15 +343,28 @@ impl DatasetLayout {
         }
 
         // Earlier rows keep the values of columns that the scenario no longer writes.
+        let written: BTreeSet<&String> = planned.columns.iter().map(|it| &it.name).collect();
         let dropped = self
             .columns
             .iter()
-            .filter(|column| planned.column(&column.name).is_none());
+            .filter(|column| !written.contains(&column.name));
         merged.columns.extend(dropped.cloned());
 
         if planned.key.is_empty() {
             merged.key.clone_from(&self.key);
         }
         merged
+    }
+}
+
+/// Whether a value of both types is written the same way, even as text.
+fn has_same_representation(stored: &DataType, planned: &DataType) -> bool {
+    match (stored, planned) {
+        (DataType::String | DataType::Enum(_), DataType::String | DataType::Enum(_)) => true,
+        (DataType::Decimal { scale: old, .. }, DataType::Decimal { scale: new, .. }) => old == new,
+        (DataType::Timestamp { zone: old, .. }, DataType::Timestamp { zone: new, .. }) => {
+            old.is_some() == new.is_some()
+        }
+        _ => stored == planned || stored.is_integer() && planned.is_integer(),
     }
 }

@@ -12,15 +12,23 @@
 //!
 //! A run reconciles before it reads any source. Each connector then plans in phase one of the
 //! commit, while it holds its lock.
+//!
+//! The modules `reconcile` and `decision` begin with tables of their rules. `baseline` selects the
+//! parts of a state that still apply, and `update` computes the next state.
 
+mod baseline;
+mod cache;
 mod conflict;
+mod decision;
 mod guard;
 mod layout;
+mod load_id;
+mod packed;
 mod plan;
 mod provenance;
+mod reconcile;
 mod renames;
 mod restore;
-mod sharing;
 mod spec;
 #[cfg(test)]
 mod tests;
@@ -28,26 +36,25 @@ mod times;
 mod tombstones;
 mod update;
 mod validation;
-mod words;
+mod write_order;
 
 pub use conflict::{StateConflict, StateNotice};
 pub use guard::{DeletePolicy, TargetChanges};
 pub use layout::{DatasetLayout, LabelPendingIntervals, StoredColumn};
-pub use plan::{
-    IntervalSearch, LoadAction, LoadPlan, Reconciled, ReplacedRows, RowIntegrity, StoredDataset,
-};
+pub use load_id::{LOAD_COLUMN, LoadId, LoadSeries};
+pub use packed::{InvalidPage, PackedKey, PackedMap, PackedValue};
+pub use plan::{IntervalSearch, LoadAction, LoadPlan, ReplacedRows};
 pub use provenance::{
-    Fingerprint, InputFingerprint, IntervalLoads, LOAD_COLUMN, LoadId, LoadRecord,
-    StoredCheckpoint, WriterState,
+    Fingerprint, InputFingerprint, IntervalLoads, LoadRecord, StoredCheckpoint, WriterState,
 };
+pub use reconcile::{Reconciled, RowIntegrity, StoredDataset};
 pub use renames::KnownWriter;
-pub use sharing::CopyOnWrite;
 pub use spec::{DatasetOwner, DatasetSpec, Resolution};
 pub use times::{ColumnChanges, RowTimes, TimeChange, TimeIndex, calendar_of};
 pub use tombstones::{StoredTombstones, TombstoneChange};
 pub use update::{StateUpdate, UpdateError};
 pub use validation::ValidationRecord;
-pub use words::{pack_words, unpack_words};
+pub use write_order::{UNKNOWN_VALUE, ValueRange, ValueRanges, WritePosition};
 
 use restore::Erasure;
 use runi_model::contract::PrivacyLabel;
@@ -57,7 +64,9 @@ use runi_model::zone::Zone;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::sync::Arc;
 use uuid::Uuid;
+use write_order::WriteOrder;
 
 /// The version of the format of a [`DatasetState`].
 const FORMAT_VERSION: u32 = 1;
@@ -84,6 +93,10 @@ pub struct DatasetState {
     /// The columns that are null in some rows, because they were added after those were loaded.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub incomplete_columns: BTreeSet<String>,
+    /// The number of rows, unless they are versions in a history or each interval has its own table.
+    /// It is too high if rows were deleted without notice.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub row_count: Option<u64>,
     /// The intervals whose own file or table dates from before the last full refresh.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     refresh_pending: BTreeSet<Interval>,
@@ -100,11 +113,16 @@ pub struct DatasetState {
     pub validation: Option<ValidationRecord>,
     #[serde(default, skip_serializing_if = "TimeIndex::is_empty")]
     pub times: TimeIndex,
+    #[serde(default)]
+    write_order: WriteOrder,
     /// Whether there may be rows that no recorded load accounts for.
     pub has_untracked_rows: bool,
+    /// Whether the connector could not add [`LOAD_COLUMN`], and so cannot find the rows of a load.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_load_column: bool,
     /// The connector's description of the target after the last commit, from which it derives the
     /// [`RowIntegrity`].
-    pub witness: Option<String>,
+    pub witness: Option<Arc<str>>,
     /// The latest commits, oldest first, so that recovery can tell whether one has happened.
     recent_commits: Vec<Uuid>,
 }
@@ -130,6 +148,10 @@ impl DatasetState {
     /// Encodes the state as two lines: the BLAKE3 hash of the second one, and a JSON document.
     #[must_use]
     pub fn encode(&self) -> String {
+        if let Some(document) = cache::find_document(self) {
+            return document;
+        }
+
         // Serializing fails only for map keys that are not strings.
         let json = serde_json::to_string(self).unwrap_or_default();
         format!("{}\n{json}", blake3::hash(json.as_bytes()).to_hex())
@@ -140,20 +162,26 @@ impl DatasetState {
     /// # Errors
     /// If the bytes were changed, or a later version of Runi wrote them.
     pub fn decode(bytes: &[u8]) -> Result<Self, DamagedState> {
-        let (checksum, json) = str::from_utf8(bytes)
-            .ok()
-            .and_then(|text| text.split_once('\n'))
-            .ok_or(DamagedState::Checksum)?;
-        let hash = blake3::hash(json.as_bytes());
+        if let Some(state) = cache::find_state(bytes) {
+            return Ok(state);
+        }
+
+        let document = str::from_utf8(bytes).map_err(|_| DamagedState::Checksum)?;
+        let (checksum, json) = document.split_once('\n').ok_or(DamagedState::Checksum)?;
         // Git may have converted the line ending.
-        if hash.to_hex().as_str() != checksum.trim_end_matches('\r') {
+        if blake3::hash(json.as_bytes()).to_hex().as_str() != checksum.trim_end_matches('\r') {
             return Err(DamagedState::Checksum);
         }
 
-        sharing::parse_state(json, hash).map_err(|error| match serde_json::from_str(json) {
-            Ok(StateHeader { version }) if version > FORMAT_VERSION => DamagedState::Newer(version),
-            _ => DamagedState::Format(error),
-        })
+        let state =
+            serde_json::from_str(json).map_err(|error| match serde_json::from_str(json) {
+                Ok(StateHeader { version }) if version > FORMAT_VERSION => {
+                    DamagedState::Newer(version)
+                }
+                _ => DamagedState::Format(error),
+            })?;
+        cache::insert(document, &state);
+        Ok(state)
     }
 
     /// As [`DatasetState::decode`], but returns `None` for a damaged state, which a run may replace.
@@ -170,15 +198,37 @@ impl DatasetState {
         }
     }
 
+    /// Whether the sink that has written this dataset has since loaded other inputs into `other`,
+    /// which is at another location.
+    #[must_use]
+    pub fn has_moved_to(&self, other: &Self) -> bool {
+        let has_same_inputs = |own: &WriterState, later: &WriterState| {
+            let loads = own.load_of(None).zip(later.load_of(None));
+            loads.is_some_and(|(own, later)| {
+                own.has_same_inputs(later)
+                    || own.input_versions.is_some() && own.input_versions == later.input_versions
+            })
+        };
+        let has_moved = other.writers.iter().any(|(id, later)| {
+            let own = self.writers.get(id);
+            own.is_some_and(|own| !has_same_inputs(own, later))
+        });
+
+        // The ID of a commit begins with its time.
+        has_moved
+            && self.owner.name == other.owner.name
+            && self.recent_commits.last() < other.recent_commits.last()
+    }
+
     /// The period from the first to the last recorded interval of all writers, in UTC.
     fn loaded_period(&self) -> Option<Period> {
         let bounds = self.writers.values().flat_map(|writer| {
-            let intervals = &writer.intervals.0;
-            [intervals.first_key_value(), intervals.last_key_value()]
+            let intervals = &writer.intervals;
+            [intervals.keys().next(), intervals.keys().next_back()]
         });
         bounds
             .flatten()
-            .map(|(interval, _)| interval.period(Zone::UTC))
+            .map(|interval| interval.period(Zone::UTC))
             .reduce(Period::hull)
     }
 }

@@ -1,7 +1,6 @@
 //! The loads of each writer: which code and which inputs produced the stored rows.
 
-use super::CopyOnWrite;
-use super::{DatasetSpec, pack_words, unpack_words};
+use super::{DatasetSpec, LoadId, PackedKey, PackedMap, PackedValue};
 use crate::sink::BatchIdentity;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -9,14 +8,10 @@ use runi_model::interval::Interval;
 use runi_model::zone::Zone;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use uuid::Uuid;
-
-/// The `bigint` column that holds the [`LoadId`] of a row. Sources hide it. A SQL database assigns
-/// its own IDs, which are ordered, and stores a tag that is derived from them.
-pub const LOAD_COLUMN: &str = "_runi_load";
 
 /// The first 64 bits of a BLAKE3 hash, written as 16 hex digits.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -79,52 +74,32 @@ impl<'de> Deserialize<'de> for Fingerprint {
     }
 }
 
-/// Identifies the rows that one load added: a number from 0 to 2⁶² − 1. All loads of one interval
-/// share their ID, so each can replace the rows of the others.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct LoadId(pub i64);
-
-impl LoadId {
-    const MASK: u64 = (1 << 62) - 1;
-
-    /// The ID for a load without an interval.
-    #[must_use]
-    pub fn random() -> Self {
-        Self((Uuid::new_v4().as_u64_pair().1 & Self::MASK).cast_signed())
-    }
-
-    /// `seed` is [`WriterState::seed`].
-    #[must_use]
-    pub fn of_interval(seed: Fingerprint, interval: Interval) -> Self {
-        let hash = Fingerprint::of([seed.to_string(), interval.to_string()]);
-        Self((hash.0 & Self::MASK).cast_signed())
-    }
-}
-
-impl fmt::Display for LoadId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
 /// Identifies the versions of the inputs of a load. An interval has one hash for each kind of input,
 /// because their changes have different consequences.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InputFingerprint {
     /// Changes with the upstream loads that have touched the interval. Without an interval, it
     /// covers all inputs.
-    pub certain: Fingerprint,
+    pub loads: Fingerprint,
     /// Changes with whatever may have touched the interval, such as an edit by another tool.
-    pub possible: u32,
+    pub edits: u32,
     /// Changes with the inputs that all intervals share, such as lookup tables.
     pub shared: u32,
 }
 
+impl InputFingerprint {
+    /// Marks an interval whose reload a restore has undone. It matches no version of the inputs.
+    pub const UNDONE_RELOAD: Self = Self {
+        loads: Fingerprint(u64::MAX),
+        edits: 0,
+        shared: 0,
+    };
+}
+
 impl From<Fingerprint> for InputFingerprint {
-    fn from(certain: Fingerprint) -> Self {
+    fn from(loads: Fingerprint) -> Self {
         Self {
-            certain,
+            loads,
             ..Self::default()
         }
     }
@@ -150,6 +125,9 @@ pub struct LoadRecord {
     pub input_versions: Option<InputFingerprint>,
     /// Of the digest of the written rows. Downstream intervals depend on it.
     pub output: Fingerprint,
+    /// See [`BatchIdentity::unordered_rows`]. `None` for an interval.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unordered_rows: Option<Fingerprint>,
     /// Identifies the batch for its readers. It survives a retry or an edit that writes other bytes
     /// for the same inputs, and new inputs that result in the same snapshot.
     pub origin: Fingerprint,
@@ -173,6 +151,23 @@ impl LoadRecord {
             && self.contents != contents
     }
 
+    /// Whether a restore has brought this load back, although its inputs had changed since.
+    #[must_use]
+    pub fn is_superseded(&self) -> bool {
+        self.input_versions == Some(InputFingerprint::UNDONE_RELOAD)
+    }
+
+    /// Whether only a `later` load of the interval shows that the inputs have changed, because
+    /// their versions do not.
+    pub(super) fn is_superseded_by(&self, later: &Self) -> bool {
+        if self.output == later.output {
+            return later.is_superseded();
+        }
+
+        let own_versions = |load: &Self| load.input_versions.map(|it| (it.loads, it.edits));
+        self.code == later.code && own_versions(self) == own_versions(later)
+    }
+
     /// Whether both loads have processed the same batch, even if the states of its upstream datasets
     /// were missing for one of them.
     pub(super) fn has_same_inputs(&self, other: &Self) -> bool {
@@ -193,6 +188,24 @@ pub struct StoredCheckpoint {
     pub bytes: Arc<[u8]>,
 }
 
+/// What remains in a dataset of the earlier code of a writer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum OlderCode {
+    Nothing,
+    /// The current code has read all input, but may not have replaced all rows.
+    Rows,
+    /// The checkpoint also skips input that only earlier code has processed.
+    RowsAndCheckpoint,
+}
+
+/// A change of the code that is more than another value of a variable.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct CodeEdit {
+    /// The latest interval that was loaded before it.
+    pub(super) last_interval: Option<Interval>,
+}
+
 /// What one scenario has loaded into a dataset.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriterState {
@@ -200,26 +213,39 @@ pub struct WriterState {
     pub scenario: String,
     /// The code of the latest load.
     pub code: Fingerprint,
+    /// The [`DatasetSpec::definition`] of the latest load.
+    pub(super) definition: Fingerprint,
+    /// The latest change of that definition, or of upstream code.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) last_edit: Option<CodeEdit>,
+    /// The [`DatasetSpec::upstream_code`] of the latest load for which it was known.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) upstream_code: BTreeSet<Fingerprint>,
     /// The source of the [`LoadId`]s of intervals. It survives a rename of the scenario.
     pub seed: Fingerprint,
     /// The latest load without an interval.
     pub last: Option<(LoadId, LoadRecord)>,
+    /// In a quarantine, the load before the latest batches without valid rows. For the other sinks
+    /// of the scenario, it is still the last one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) displaced: Option<(LoadId, LoadRecord)>,
     pub intervals: IntervalLoads,
     /// The intervals after which an earlier one was upserted, which may have replaced their rows.
     /// If the scenario reads its own output, any load of an earlier interval counts, because they
-    /// were computed without it.
+    /// were computed without it. A verification adds the intervals whose own table was modified.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub overwritten: BTreeSet<Interval>,
+    pub needs_reload: BTreeSet<Interval>,
+    /// Whether another tool may have changed its rows, and another writer has committed since. The
+    /// [`RowIntegrity`](super::RowIntegrity) then no longer shows this.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub needs_repair: bool,
     /// The time zone of the intervals, as of the latest load. `None` is UTC.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<Zone>,
     pub checkpoint: Option<StoredCheckpoint>,
     /// The latest commit of rows that belong to no batch, such as those of a replay.
     pub(super) last_ad_hoc_load: Option<Uuid>,
-    /// Whether an incremental load has kept rows that earlier code produced.
-    pub has_rows_of_older_code: bool,
-    /// Whether the checkpoint skips input that only earlier code has processed.
-    pub needs_reread: bool,
+    pub(super) older_code: OlderCode,
     /// The [`DatasetSpec::key_origin`] that all of its loads have had, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) key_origin: Option<Fingerprint>,
@@ -236,38 +262,100 @@ pub struct WriterState {
 impl WriterState {
     /// The latest load of each interval, and the latest one without an interval.
     pub fn loads(&self) -> impl Iterator<Item = &LoadRecord> {
-        self.intervals.0.values().chain(self.load_of(None))
+        self.intervals.values().chain(self.load_of(None))
     }
 
     /// The latest load of an interval, or with `None`, the latest load without one.
     #[must_use]
     pub fn load_of(&self, interval: Option<Interval>) -> Option<&LoadRecord> {
         match interval {
-            Some(interval) => self.intervals.0.get(&interval),
+            Some(interval) => self.intervals.get(&interval),
             None => self.last.as_ref().map(|(_, record)| record),
         }
     }
 
+    /// The loads without an interval whose rows a later run may still replace.
+    pub fn replaceable_loads(&self) -> impl Iterator<Item = LoadId> + use<> {
+        let loads = [self.last, self.displaced].into_iter().flatten();
+        loads.map(|(load, _)| load)
+    }
+
+    /// Identifies all code that has produced the rows, including that of upstream scenarios. It also
+    /// changes when rows of earlier code are replaced, because a reader may still have copies. To a
+    /// reader, another value of a variable only means other rows.
+    #[must_use]
+    pub fn code_version(&self) -> Fingerprint {
+        let last_edited = self.last_edit.and_then(|edit| edit.last_interval);
+        let older_intervals = self
+            .intervals
+            .iter()
+            .filter(|(interval, load)| Some(**interval) <= last_edited && load.code != self.code)
+            .count();
+        let own = [
+            self.definition.0,
+            u64::from(self.last_edit.is_some() && self.has_rows_of_older_code()),
+            older_intervals as u64,
+        ];
+
+        let upstream = self.upstream_code.iter().map(|code| code.0);
+        Fingerprint::of(own.into_iter().chain(upstream).map(u64::to_be_bytes))
+    }
+
+    /// Whether the scenario, or one whose rows it reads, has changed since the latest load.
+    #[must_use]
+    pub fn is_edited(&self, spec: &DatasetSpec) -> bool {
+        self.code != spec.code || self.is_edited_upstream(spec)
+    }
+
+    /// A new writer of an upstream dataset only adds rows, so it is not an edit.
+    pub(super) fn is_edited_upstream(&self, spec: &DatasetSpec) -> bool {
+        !spec.upstream_code.is_empty() && !self.upstream_code.is_subset(&spec.upstream_code)
+    }
+
+    /// Whether an incremental load has kept rows that earlier code produced.
+    #[must_use]
+    pub fn has_rows_of_older_code(&self) -> bool {
+        self.older_code != OlderCode::Nothing
+    }
+
+    /// Whether the checkpoint skips input that only earlier code has processed.
+    #[must_use]
+    pub fn needs_reread(&self) -> bool {
+        self.older_code == OlderCode::RowsAndCheckpoint
+    }
+
     /// Whether reading the sources from the start replaces or deletes each row of earlier code.
-    /// Otherwise, a row stays if `spec` filters it out or gives it another key.
+    /// Otherwise, a row stays if `spec` or an upstream scenario filters it out or gives it another
+    /// key.
     #[must_use]
     pub fn is_rebuilt_by_reread(&self, spec: &DatasetSpec) -> bool {
-        spec.key_origin.is_some() && self.key_origin == spec.key_origin
+        spec.key_origin.is_some()
+            && self.key_origin == spec.key_origin
+            && !self.is_edited_upstream(spec)
+    }
+
+    /// Whether each of its runs upserts all of its rows, and so restores those that were changed.
+    pub(super) fn merges_entire_input(&self) -> bool {
+        self.last.is_some() && self.checkpoint.is_none() && !self.unique_key.is_empty()
     }
 
     pub(super) fn new(seed: Fingerprint) -> Self {
         Self {
             scenario: String::new(),
             code: Fingerprint::default(),
+            definition: Fingerprint::default(),
+            last_edit: None,
+            upstream_code: BTreeSet::new(),
             seed,
             last: None,
+            displaced: None,
             intervals: IntervalLoads::default(),
-            overwritten: BTreeSet::new(),
+            needs_reload: BTreeSet::new(),
+            needs_repair: false,
             zone: None,
             checkpoint: None,
             last_ad_hoc_load: None,
-            has_rows_of_older_code: false,
-            needs_reread: false,
+            older_code: OlderCode::Nothing,
             key_origin: None,
             unique_key: Vec::new(),
             has_diverged: false,
@@ -275,109 +363,102 @@ impl WriterState {
         }
     }
 
+    /// Makes the displaced load the last one again, if `record` repeats its batch.
+    pub(super) fn reinstate_batch(&mut self, record: &LoadRecord) {
+        let repeated = self
+            .displaced
+            .take_if(|(_, displaced)| displaced.has_same_inputs(record));
+        self.last = repeated.or(self.last);
+    }
+
     /// Forgets all loads and the checkpoint, so that the writer loads everything again.
     pub(super) fn forget_loads(&mut self) {
         self.last = None;
-        self.intervals.0.clear();
-        self.overwritten.clear();
+        self.displaced = None;
+        self.intervals.clear();
+        self.needs_reload.clear();
+        self.needs_repair = false;
         self.checkpoint = None;
-        self.has_rows_of_older_code = false;
-        self.needs_reread = false;
+        self.older_code = OlderCode::Nothing;
         self.has_diverged = false;
         self.has_untagged_intervals = false;
     }
 }
 
-/// The latest load of each interval. Consecutive intervals of the same code are stored as one range.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct IntervalLoads(pub CopyOnWrite<BTreeMap<Interval, LoadRecord>>);
+/// The latest load of each interval.
+pub type IntervalLoads = PackedMap<Interval, LoadRecord>;
 
-/// The number of big-endian words per interval in [`PackedRange::loads`].
-const WORDS: usize = 6;
+impl PackedKey for Interval {
+    fn pack(self) -> u64 {
+        self.to_bits()
+    }
 
-#[derive(Serialize, Deserialize)]
-struct PackedRange {
-    first: Interval,
-    code: Fingerprint,
-    /// For each [`LoadRecord`]: `inputs`, `scenario`, two words of `input_versions`, `output` and `rows`.
-    #[serde(with = "base64_bytes")]
-    loads: Vec<u8>,
-    /// Each [`LoadRecord::origin`] that differs from its `inputs`, by position in the range.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    origins: BTreeMap<usize, Fingerprint>,
-}
-
-impl Serialize for IntervalLoads {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut ranges: Vec<PackedRange> = Vec::new();
-        let mut expected = None;
-        for (interval, load) in &*self.0 {
-            if expected != Some((*interval, load.code)) {
-                ranges.push(PackedRange {
-                    first: *interval,
-                    code: load.code,
-                    loads: Vec::new(),
-                    origins: BTreeMap::new(),
-                });
-            }
-            expected = Some((interval.next(), load.code));
-
-            let versions = load.input_versions.unwrap_or_default();
-            let words: [u64; WORDS] = [
-                load.inputs.unwrap_or_default().0,
-                load.scenario.unwrap_or_default().0,
-                versions.certain.0,
-                u64::from(versions.possible) << 32 | u64::from(versions.shared),
-                load.output.0,
-                load.rows,
-            ];
-            if let Some(range) = ranges.last_mut() {
-                if load.origin != load.inputs.unwrap_or_default() {
-                    let position = range.loads.len() / (WORDS * 8);
-                    range.origins.insert(position, load.origin);
-                }
-                pack_words(&mut range.loads, words);
-            }
-        }
-
-        ranges.serialize(serializer)
+    fn unpack(word: u64) -> Option<Self> {
+        Self::from_bits(word)
     }
 }
 
-impl<'de> Deserialize<'de> for IntervalLoads {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let mut loads = Vec::new();
-        for range in Vec::<PackedRange>::deserialize(deserializer)? {
-            let packed = unpack_words::<WORDS>(&range.loads)
-                .ok_or_else(|| D::Error::custom("a range of intervals is truncated"))?;
+impl PackedKey for Fingerprint {
+    fn pack(self) -> u64 {
+        self.0
+    }
 
-            let mut interval = range.first;
-            for (position, words) in packed.enumerate() {
-                let [inputs, scenario, certain, other_versions, output, rows] = words;
-                let input_versions = Fingerprint::unpack(certain).map(|certain| InputFingerprint {
-                    certain,
-                    possible: (other_versions >> 32) as u32,
-                    shared: other_versions as u32,
-                });
+    fn unpack(word: u64) -> Option<Self> {
+        Some(Self(word))
+    }
+}
 
-                let load = LoadRecord {
-                    code: range.code,
-                    inputs: Fingerprint::unpack(inputs),
-                    contents: None,
-                    input_bytes: None,
-                    scenario: Fingerprint::unpack(scenario),
-                    input_versions,
-                    output: Fingerprint(output),
-                    origin: *range.origins.get(&position).unwrap_or(&Fingerprint(inputs)),
-                    rows,
-                };
-                loads.push((interval, load));
-                interval = interval.next();
-            }
+/// Leaves out the fields that are `None` for an interval.
+impl PackedValue for LoadRecord {
+    type Words = [u64; 9];
+
+    fn pack(&self) -> Self::Words {
+        let inputs = self.inputs.unwrap_or_default();
+        let versions = self.input_versions.unwrap_or_default();
+        [
+            self.code.0,
+            inputs.0,
+            self.scenario.unwrap_or_default().0,
+            versions.loads.0,
+            versions.edits.into(),
+            versions.shared.into(),
+            self.output.0,
+            // They are usually equal, and a constant takes no space.
+            self.origin.0 ^ inputs.0,
+            self.rows,
+        ]
+    }
+
+    fn unpack(words: Self::Words) -> Self {
+        let [
+            code,
+            inputs,
+            scenario,
+            loads,
+            edits,
+            shared,
+            output,
+            origin,
+            rows,
+        ] = words;
+        let input_versions = Fingerprint::unpack(loads).map(|loads| InputFingerprint {
+            loads,
+            edits: edits as u32,
+            shared: shared as u32,
+        });
+
+        Self {
+            code: Fingerprint(code),
+            inputs: Fingerprint::unpack(inputs),
+            contents: None,
+            input_bytes: None,
+            scenario: Fingerprint::unpack(scenario),
+            input_versions,
+            output: Fingerprint(output),
+            unordered_rows: None,
+            origin: Fingerprint(origin ^ inputs),
+            rows,
         }
-
-        let loads: BTreeMap<Interval, LoadRecord> = loads.into_iter().collect();
-        Ok(Self(loads.into()))
     }
 }
 

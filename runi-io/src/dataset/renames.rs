@@ -50,6 +50,20 @@ impl DatasetState {
             .map(|(_, writer)| writer)
     }
 
+    /// The [possible writers](Self::possible_writers), and those of other workspaces.
+    pub(super) fn possible_predecessors<'a>(
+        &'a self,
+        spec: &'a DatasetSpec,
+    ) -> impl Iterator<Item = &'a WriterState> {
+        self.writers
+            .iter()
+            .filter(move |(id, writer)| {
+                let known = KnownWriter::of(id, writer);
+                spec.may_be(known) || spec.may_have_moved_from(known)
+            })
+            .map(|(_, writer)| writer)
+    }
+
     /// The intervals that the [possible writers](Self::possible_writers) have loaded, even if their
     /// rows are gone. Some may occur twice.
     pub fn recorded_intervals<'a>(
@@ -63,7 +77,7 @@ impl DatasetState {
             .flat_map(|(_, intervals)| intervals);
 
         self.possible_writers(spec)
-            .flat_map(|writer| writer.intervals.0.keys())
+            .flat_map(|writer| writer.intervals.keys())
             .chain(forgotten)
             .copied()
     }
@@ -74,7 +88,7 @@ impl DatasetState {
     pub fn has_foreign_intervals(&self, spec: &DatasetSpec) -> bool {
         self.writers.iter().any(|(id, writer)| {
             let known = KnownWriter::of(id, writer);
-            !writer.intervals.0.is_empty() && !spec.shares_workspace(known) && !spec.may_be(known)
+            !writer.intervals.is_empty() && !spec.shares_workspace(known) && !spec.may_be(known)
         })
     }
 }
@@ -93,6 +107,12 @@ impl DatasetSpec {
         // A copy beside its original has the same code, but is a new writer.
         let has_moved = exists.map_or(writer.code == self.code, |exists| !exists);
         !writer.id.is_empty() && (has_moved || writer.scenario == self.scenario)
+    }
+
+    /// Whether `writer` is in another workspace. That may be this one, with a scenario that was also
+    /// renamed and edited.
+    fn may_have_moved_from(&self, writer: KnownWriter<'_>) -> bool {
+        self.scenarios.is_some() && !writer.id.is_empty() && !self.shares_workspace(writer)
     }
 
     /// Whether `writer` is certainly this one: it has the same code, and only its scenario has
@@ -119,11 +139,9 @@ impl DatasetSpec {
     ) -> Result<Option<String>, StateConflict> {
         let (mut similar, others): (Vec<_>, Vec<_>) =
             writers.partition(|writer| self.may_be(*writer));
-        if similar.is_empty() && self.scenarios.is_some() {
-            // Another workspace may be this one, with a scenario that was also renamed and edited.
-            let is_foreign =
-                |writer: &KnownWriter<'_>| !writer.id.is_empty() && !self.shares_workspace(*writer);
-            similar.extend(others.into_iter().filter(is_foreign));
+        if similar.is_empty() {
+            let others = others.into_iter();
+            similar.extend(others.filter(|writer| self.may_have_moved_from(*writer)));
         }
         let mut candidates: Vec<&str> = similar.iter().map(|writer| writer.id).collect();
 

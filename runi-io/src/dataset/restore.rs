@@ -1,8 +1,8 @@
-//! What a restore must not undo silently: erasures and masks.
+//! What a restore must not undo silently: erasures, masks and corrections.
 
 use super::{
-    DatasetLayout, DatasetSpec, DatasetState, Fingerprint, Resolution, RowIntegrity, StateConflict,
-    StoredDataset,
+    DatasetLayout, DatasetSpec, DatasetState, Fingerprint, InputFingerprint, Resolution,
+    RowIntegrity, StateConflict, StoredDataset, ValueRanges, WriterState,
 };
 use runi_model::interval::Period;
 use runi_model::zone::Zone;
@@ -39,6 +39,7 @@ impl DatasetState {
             revision: self.revision,
             intervals: periods.reduce(Period::hull),
         });
+        self.write_order.forget_values();
         self.data_version = Fingerprint::of([self.data_version.to_string(), "erased".to_owned()]);
     }
 
@@ -55,8 +56,25 @@ impl DatasetState {
             let mut writers = self.writers.values();
             erased.overlaps(interval.period(Zone::UTC))
                 && !spec.tolerates_duplicates()
-                && writers.all(|writer| !writer.intervals.0.contains_key(&interval))
+                && writers.all(|writer| !writer.intervals.contains_key(&interval))
         })
+    }
+
+    /// Whether loading an interval again would add its rows a second time, because nothing
+    /// identifies the earlier ones.
+    pub(super) fn would_duplicate(&self, spec: &DatasetSpec) -> bool {
+        self.lacks_load_column && spec.tags_interval_rows() && !spec.tolerates_duplicates()
+    }
+
+    /// Whether each run overwrites or merges its entire input, and so restores the rows that another
+    /// tool has changed or deleted.
+    #[must_use]
+    pub fn is_repaired_by_rerun(&self, spec: &DatasetSpec) -> bool {
+        let is_incremental =
+            |writer: &WriterState| writer.checkpoint.is_some() || !writer.intervals.is_empty();
+
+        (!spec.mode.is_incremental() || spec.upserts_without_interval())
+            && !self.writers.values().any(is_incremental)
     }
 
     /// Prepares an earlier state to replace the `newer` one, after their rows were restored.
@@ -64,6 +82,33 @@ impl DatasetState {
         if newer.erasure.is_some() && newer.erasure != self.erasure {
             self.erasure = Some(Erasure::Undone);
         }
+
+        // Readers may have seen the commits that are undone.
+        self.revision = self.revision.max(newer.revision);
+        self.write_order.clone_from(&newer.write_order);
+        self.write_order.forget_sensitive(&self.layout);
+
+        for writer in self.writers.values_mut() {
+            // The seed survives a rename.
+            let seed = writer.seed;
+            let later = newer.writers.values().filter(|later| later.seed == seed);
+            for (interval, reload) in later.flat_map(|later| later.intervals.iter()) {
+                if let Some(load) = writer.intervals.get_mut(interval)
+                    && load.is_superseded_by(reload)
+                {
+                    load.input_versions = Some(InputFingerprint::UNDONE_RELOAD);
+                }
+            }
+        }
+    }
+
+    /// Gives a state that a table's `version` has restored a revision above those of all earlier
+    /// versions, so that no update that was planned for them applies to it. For a cursor, the
+    /// restore is a commit that may have written any row.
+    pub fn mark_restored(&mut self, version: u64) {
+        self.revision = self.revision.max(version).saturating_add(1);
+        self.write_order
+            .add_commit(self.revision, &ValueRanges::default());
     }
 
     /// The state after a restore to a time before its first load.
@@ -104,9 +149,9 @@ impl DatasetState {
     /// Sets the layout, and remembers the labels that its masks remove.
     pub(super) fn replace_layout(&mut self, next: DatasetLayout) {
         let mut masked_labels = BTreeMap::new();
-        for column in &next.columns {
-            let is_masked = column.mask.is_some() && column.labels.is_empty();
-            let Some(stored) = self.layout.predecessor(column).filter(|_| is_masked) else {
+        let masked = next.columns.iter().filter(|column| column.mask.is_some());
+        for column in masked.filter(|column| column.labels.is_empty()) {
+            let Some(stored) = self.layout.predecessor(column) else {
                 continue;
             };
 
@@ -155,10 +200,13 @@ impl StoredDataset {
     }
 
     /// Whether repeating a load to repair the changes of another tool could undo an erasure.
-    pub(super) fn repair_undoes_erasure(&self, spec: &DatasetSpec) -> bool {
+    pub(super) fn repair_undoes_erasure(&self, spec: &DatasetSpec, writer: &WriterState) -> bool {
         let erasure = self.state.as_ref().and_then(|state| state.erasure);
-        let needs_repair =
-            self.integrity != RowIntegrity::Intact || erasure == Some(Erasure::Undone);
+        let own_output = spec.interval.filter(|_| spec.is_per_interval);
+        let needs_repair = self.integrity != RowIntegrity::Intact
+            || writer.needs_repair
+            || own_output.is_some_and(|interval| writer.needs_reload.contains(&interval))
+            || erasure == Some(Erasure::Undone);
 
         erasure.is_some()
             && needs_repair

@@ -1,7 +1,7 @@
 //! What a run intends to store in a dataset.
 
-use super::{DatasetLayout, DeletePolicy, Fingerprint, LoadId};
-use runi_model::contract::PrivacyLabel;
+use super::{DatasetLayout, DeletePolicy, Fingerprint, LoadId, StoredColumn};
+use runi_model::contract::MaskedLabels;
 use runi_model::interval::Interval;
 use runi_model::ir::WriteMode;
 use runi_model::zone::Zone;
@@ -43,14 +43,21 @@ pub struct DatasetSpec {
     /// The stored writer whose loads this one takes over with `--adopt`; see
     /// [`StoredDataset::former_writer`](super::StoredDataset::former_writer).
     pub former_writer: Option<String>,
+    /// Whether the rows of unknown writers are those of other scenarios: `allow_new_writer=true`.
+    pub allows_new_writer: bool,
     /// The slugs of all scenarios in the workspace, if they are known. Only planning needs them.
     #[serde(skip)]
     pub scenarios: Option<Arc<BTreeSet<String>>>,
     /// The digest of the scenario and its contracts, before an interval is bound.
     pub code: Fingerprint,
+    /// As [`DatasetSpec::code`], but without the values of variables.
+    pub definition: Fingerprint,
+    /// The [`WriterState::code_version`](super::WriterState::code_version) of each writer of the datasets that
+    /// the scenario reads. Empty if there are none, or they are unknown.
+    pub upstream_code: BTreeSet<Fingerprint>,
     pub layout: DatasetLayout,
-    /// The labels that the masks of the sink remove, by column.
-    pub masked_labels: BTreeMap<String, BTreeSet<PrivacyLabel>>,
+    /// The labels that the masks of the sink and upstream masks remove, by column.
+    pub masked_labels: BTreeMap<String, MaskedLabels>,
     pub mode: WriteMode,
     /// Whether the sink receives the invalid rows of its scenario.
     pub is_quarantine: bool,
@@ -80,6 +87,29 @@ pub struct DatasetSpec {
 }
 
 impl DatasetSpec {
+    /// The masked columns of the layout, each with the labels that its mask removes. A column that
+    /// is stored under a former name has those of all masks, so that it is never without a label.
+    #[must_use]
+    pub fn masked_columns(&self) -> Vec<StoredColumn> {
+        let with_labels = |column: &StoredColumn| StoredColumn {
+            labels: match self.masked_labels.get(&column.name) {
+                Some(masked) => masked.labels.clone(),
+                None => self
+                    .masked_labels
+                    .values()
+                    .flat_map(|masked| masked.labels.iter().cloned())
+                    .collect(),
+            },
+            ..column.clone()
+        };
+
+        let columns = self.layout.columns.iter();
+        columns
+            .filter(|column| column.mask.is_some())
+            .map(with_labels)
+            .collect()
+    }
+
     /// A spec for a sink without a scenario, whose layout is unknown.
     #[must_use]
     pub fn anonymous(mode: WriteMode) -> Self {
@@ -88,8 +118,11 @@ impl DatasetSpec {
             scenario: String::new(),
             writer: String::new(),
             former_writer: None,
+            allows_new_writer: false,
             scenarios: None,
             code: Fingerprint::default(),
+            definition: Fingerprint::default(),
+            upstream_code: BTreeSet::new(),
             layout: DatasetLayout::default(),
             masked_labels: BTreeMap::new(),
             mode,
@@ -136,6 +169,12 @@ impl DatasetSpec {
         needs_tags && self.interval.is_some()
     }
 
+    /// Whether the load must find the earlier rows of its interval even if its writer was renamed.
+    #[must_use]
+    pub fn owns_interval_rows(&self) -> bool {
+        self.tags_interval_rows() && !self.is_quarantine && !self.allows_new_writer
+    }
+
     /// Whether the load upserts by a key, and so keeps each earlier row whose key it lacks.
     #[must_use]
     pub fn upserts_without_interval(&self) -> bool {
@@ -143,6 +182,10 @@ impl DatasetSpec {
             && self.mode.is_incremental()
             && !self.layout.key.is_empty()
             && self.interval.is_none()
+    }
+
+    pub(super) fn adopts(&self) -> bool {
+        self.resolution == Resolution::Adopt
     }
 
     /// Whether the workspace has a scenario with this slug. `None` if that is unknown.

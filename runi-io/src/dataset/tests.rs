@@ -152,6 +152,62 @@ fn an_empty_batch_does_not_make_the_last_one_new() {
     assert_eq!(action, replaces_last(&spec));
 }
 
+#[test]
+fn a_quarantine_recognizes_its_last_batch_after_batches_without_valid_rows() {
+    let quarantine = || DatasetSpec {
+        is_quarantine: true,
+        ..append("load")
+    };
+    let without_valid_rows = |inputs| BatchIdentity {
+        lacks_valid_rows: true,
+        ..batch(inputs)
+    };
+    let (mut table, first) = (Table::default(), quarantine());
+    table.load(&first, &batch("a"));
+
+    let action = table.load_rows(&quarantine(), &without_valid_rows("empty"), 0);
+    assert_eq!(action, Ok(ADDS));
+    let actions = [(); 2].map(|()| table.load(&quarantine(), &without_valid_rows("broken")));
+    assert_eq!(actions, [ADDS, None]);
+    assert_eq!(table.load(&quarantine(), &batch("a")), None);
+
+    let action = table.load(&edited(quarantine()), &batch_of("a", "second"));
+    assert_eq!(action, replaces_last(&first));
+
+    // The other sinks append a batch again if another one with valid rows came in between.
+    table.load(&quarantine(), &without_valid_rows("broken"));
+    table.load_rows(&quarantine(), &batch("valid"), 0).unwrap();
+    assert_eq!(table.load(&quarantine(), &batch("a")), ADDS);
+}
+
+#[test]
+fn the_rows_of_another_workspace_are_only_overwritten_on_request() {
+    let overwrite_from_elsewhere = |scenario: &str| {
+        let mut spec = DatasetSpec {
+            mode: WriteMode::OVERWRITE,
+            ..append(scenario)
+        };
+        spec.owner.workspace = "store".to_owned();
+        spec.writer = format!("store\0dev\0{scenario}");
+        spec
+    };
+    let mut table = Table::default();
+    table.load(&append("load"), &batch("a"));
+
+    let renamed = overwrite_from_elsewhere("load");
+    assert!(table.plan(&renamed, &batch("b"), 2).is_ok());
+
+    let other = overwrite_from_elsewhere("import");
+    let workspace = "shop".to_owned();
+    assert_eq!(
+        table.conflict(&other, &batch("b")),
+        StateConflict::OtherOwner { workspace }
+    );
+
+    table.load(&resolving(Resolution::Adopt, other.clone()), &batch("b"));
+    assert_eq!(table.load(&edited(other), &batch("c")), ADDS);
+}
+
 fn column(name: &str) -> StoredColumn {
     StoredColumn {
         name: name.to_owned(),
@@ -160,6 +216,7 @@ fn column(name: &str) -> StoredColumn {
         labels: BTreeSet::new(),
         mask: None,
         mask_key: None,
+        upstream_masks: None,
     }
 }
 
@@ -352,7 +409,7 @@ mod encoding {
     }
 
     #[test]
-    fn consecutive_intervals_of_the_same_code_are_one_range() {
+    fn the_loads_of_intervals_survive_encoding() {
         let load = |code: &str, rows: u64| LoadRecord {
             code: Fingerprint::of([code]),
             inputs: Some(Fingerprint::of([rows.to_string()])),
@@ -360,16 +417,18 @@ mod encoding {
             input_bytes: None,
             scenario: None,
             input_versions: (rows > 1).then(|| InputFingerprint {
-                certain: Fingerprint::of(["versions"]),
-                possible: u32::MAX,
+                loads: Fingerprint::of(["versions"]),
+                edits: u32::MAX,
                 shared: 7,
             }),
             output: Fingerprint::of(["output"]),
+            unordered_rows: None,
             origin: Fingerprint::of([rows.min(1).to_string()]),
             rows,
         };
         let loads = [
-            ("2025-12-31", load("a", 0)),
+            ("2026-03-01T05", load("a", 2)),
+            ("1969-12-31", load("a", 0)),
             ("2026-01-01", load("a", 1)),
             ("2026-01-02", load("a", u64::MAX)),
             ("2026-01-04", load("a", 3)),
@@ -377,24 +436,13 @@ mod encoding {
             ("2026-02", load("b", 5)),
         ];
         let loads = loads.map(|(interval, load)| (interval.parse::<Interval>().unwrap(), load));
-        let loads = IntervalLoads(BTreeMap::from(loads).into());
 
-        let mut json = serde_json::to_value(&loads).unwrap();
-        let ranges = json.as_array().unwrap().iter();
-        let firsts: Vec<&str> = ranges
-            .map(|range| range["first"].as_str().unwrap())
-            .collect();
-        assert_eq!(
-            firsts,
-            ["2025-12-31", "2026-01-04", "2026-01-05", "2026-02"]
-        );
-        assert_eq!(
-            serde_json::from_value::<IntervalLoads>(json.clone()).unwrap(),
-            loads
-        );
+        let json = serde_json::to_string(&IntervalLoads::from_iter(loads)).unwrap();
+        let decoded: IntervalLoads = serde_json::from_str(&json).unwrap();
+        let decoded = decoded.iter().map(|(interval, load)| (*interval, *load));
+        assert_eq!(Vec::from_iter(decoded), loads);
 
-        json[0]["loads"] = "AAAA".into();
-        assert!(serde_json::from_value::<IntervalLoads>(json).is_err());
+        assert!(serde_json::from_str::<IntervalLoads>(r#""AAAA""#).is_err());
     }
 
     #[test]
@@ -962,7 +1010,7 @@ mod checkpoints {
         let mut table = checkpointed(&original);
         table.load_rows(&spec, &resumed("", 2, 2, None), 0).unwrap();
         table.load(&spec, &resumed("c", 2, 2, Some(3)));
-        assert!(table.writer(&spec).has_rows_of_older_code);
+        assert!(table.writer(&spec).has_rows_of_older_code());
 
         let mut reread = resumed("all", NO_CHECKPOINT, 3, Some(4));
         reread.checkpoint.as_mut().unwrap().reads_all = true;
@@ -970,7 +1018,7 @@ mod checkpoints {
         for (resolved, batch) in [(&spec, reread), (&adopt, resumed("", 3, 3, None))] {
             let mut table = table.clone();
             table.load(resolved, &batch);
-            assert!(!table.writer(&spec).has_rows_of_older_code);
+            assert!(!table.writer(&spec).has_rows_of_older_code());
         }
     }
 
@@ -989,7 +1037,7 @@ mod checkpoints {
             table.load(&spec, &reread);
 
             let writer = table.writer(&spec);
-            assert!(writer.has_rows_of_older_code && !writer.needs_reread);
+            assert!(writer.has_rows_of_older_code() && !writer.needs_reread());
             assert!(!writer.is_rebuilt_by_reread(&spec));
         }
     }
@@ -1319,6 +1367,71 @@ mod writers {
         assert_eq!(table.0.former_writer(&copy), Ok(None));
     }
 
+    #[test]
+    fn a_rename_does_not_hide_that_appended_rows_may_repeat_a_new_key() {
+        let mut table = Table::default();
+        table.load(&append("load"), &batch("a"));
+        let upsert = edited(renamed(&merge(&["id"])));
+        let mut moved = upsert.clone();
+        moved.owner.workspace = "store".to_owned();
+        moved.writer = "store\0dev\0import".to_owned();
+
+        for spec in [upsert.clone(), moved] {
+            let key = names(&["id"]);
+            assert_eq!(
+                table.conflict(&among(&["import"], spec), &batch("b")),
+                StateConflict::KeyAdded { key }
+            );
+        }
+
+        let second = among(&["import", "load"], upsert);
+        assert_eq!(table.load(&second, &batch("b")), ADDS);
+    }
+
+    #[test]
+    fn intervals_without_a_state_must_belong_to_known_writers() {
+        let mut table = Table(StoredDataset {
+            state: None,
+            integrity: RowIntegrity::Diverged,
+            has_rows: true,
+        });
+        let adopt = among(&["load", "other"], resolving(Resolution::Adopt, day(1)));
+        let check = |spec: &DatasetSpec, writers: &[&str]| {
+            let series = |scenario: &&str| {
+                let seed = Fingerprint::of([append(scenario).writer]);
+                LoadId::of_interval(seed, day(2).interval.unwrap()).series()
+            };
+            let changes = TargetChanges {
+                series: writers.iter().map(series).collect(),
+                ..TargetChanges::default()
+            };
+            let plan = table.plan(spec, &batch("a"), 2).unwrap().unwrap();
+            let applied = plan.update.apply(None, &changes);
+            applied.err().map(StateConflict::from)
+        };
+
+        assert_eq!(check(&adopt, &["load", "other"]), None);
+        let hourly = during("2026-01-01T00", adopt.clone());
+        for (spec, writers) in [
+            (&adopt, &["earlier"][..]),
+            (&adopt, &["load", "earlier"][..]),
+            (&adopt, &["other"][..]),
+            (&hourly, &["load"][..]),
+        ] {
+            assert_eq!(check(spec, writers), Some(StateConflict::UnknownWriter));
+        }
+
+        let allowed = DatasetSpec {
+            allows_new_writer: true,
+            ..adopt.clone()
+        };
+        assert_eq!(check(&allowed, &["earlier"]), None);
+
+        table.load(&adopt, &batch("a"));
+        let next = table.plan(&day(2), &batch("b"), 2).unwrap().unwrap();
+        assert!(!next.update.needs_series());
+    }
+
     fn among(scenarios: &[&str], spec: DatasetSpec) -> DatasetSpec {
         DatasetSpec {
             scenarios: Some(Arc::new(BTreeSet::from_iter(names(scenarios)))),
@@ -1406,7 +1519,7 @@ mod divergence {
         let state = table.0.state.as_mut().unwrap();
         state.record_erasure();
         let writer = state.writers.values_mut().next().unwrap();
-        writer.intervals.0.clear();
+        writer.intervals.clear();
 
         assert_eq!(table.load(&day(3), &batch("c")), ADDS);
         let conflict = table.conflict(&day(1), &batch("a"));
@@ -1414,6 +1527,23 @@ mod divergence {
 
         table.load(&resolving(Resolution::Adopt, day(1)), &batch("a"));
         assert_eq!(table.load(&day(2), &batch("b")), ADDS);
+    }
+
+    #[test]
+    fn rows_from_elsewhere_do_not_count_as_masked() {
+        let labels = BTreeSet::from([PrivacyLabel::Pii("name".to_owned())]);
+        let mut spec = merge(&["id"]);
+        spec.layout.columns[1].mask = Some(Mask::Hash);
+        let masked = runi_model::contract::MaskedLabels {
+            labels: labels.clone(),
+            ..Default::default()
+        };
+        spec.masked_labels.insert("line".to_owned(), masked);
+
+        let mut table = Table::default();
+        (table.0.has_rows, table.0.integrity) = (true, RowIntegrity::Modified);
+        table.load(&spec, &batch("a"));
+        assert_eq!(table.state().layout.columns[1].labels, labels);
     }
 
     #[test]
@@ -1572,4 +1702,74 @@ mod divergence {
         assert_eq!(table.load(&adopt, &batch("a")), replaces_interval(&day(1)));
         assert_eq!(table.load(&day(2), &batch("b")), replaces_interval(&day(2)));
     }
+}
+
+#[test]
+fn a_cursor_notices_a_restore_however_many_versions_the_table_has() {
+    let writing = |inputs: &str, lowest: i64, highest: i64| BatchIdentity {
+        ranges: ValueRanges([("id".to_owned(), Some(ValueRange { lowest, highest }))].into()),
+        ..batch(inputs)
+    };
+    let (mut table, spec) = (Table::default(), merge(&["id"]));
+    table.load(&spec, &writing("a", 1, 50));
+    let mut restored = table.state().clone();
+    table.load(&spec, &writing("b", 51, 100));
+    let before = table.state().write_position("id");
+
+    restored.restore_over(table.state());
+    restored.mark_restored(140);
+    let after = restored.write_position("id");
+    table.0.state = Some(restored);
+    table.load(&spec, &writing("corrected", 51, 100));
+
+    let lowest = |position: WritePosition| table.state().lowest_written_since(&position, "id");
+    assert_eq!(lowest(before), Some(UNKNOWN_VALUE));
+    assert_eq!(lowest(after), Some(51));
+}
+
+#[test]
+fn an_erasure_removes_the_values_of_the_write_order() {
+    let (lowest, highest) = (1, 7_346_173_461_734);
+    let written = BatchIdentity {
+        ranges: ValueRanges([("id".to_owned(), Some(ValueRange { lowest, highest }))].into()),
+        ..batch("a")
+    };
+    let mut table = Table::default();
+    table.load(&merge(&["id"]), &written);
+    let mut state = table.state().clone();
+    assert!(state.encode().contains(&highest.to_string()));
+
+    state.record_erasure();
+    assert!(!state.encode().contains(&highest.to_string()));
+
+    // Readers from before and after the erasure still know how far the next load goes back.
+    let positions = [table.state(), &state].map(|state| state.write_position("id"));
+    table.0.state = Some(state);
+    let next = BatchIdentity {
+        ranges: ValueRanges([("id".to_owned(), Some(ValueRange { lowest: 5, highest }))].into()),
+        ..batch("b")
+    };
+    table.load(&merge(&["id"]), &next);
+    for position in positions {
+        assert_eq!(table.state().lowest_written_since(&position, "id"), Some(5));
+    }
+}
+
+#[test]
+fn the_modified_table_of_an_interval_does_not_get_erased_rows_back() {
+    let spec = DatasetSpec {
+        is_per_interval: true,
+        ..day(1)
+    };
+    let mut table = Table::default();
+    table.load(&spec, &batch("a"));
+    table.0.state.as_mut().unwrap().record_erasure();
+    assert!(table.0.needs_verification(&spec));
+
+    table.0.mark_modified(spec.interval);
+
+    assert_eq!(
+        table.conflict(&spec, &batch("a")),
+        StateConflict::ErasureUndone
+    );
 }

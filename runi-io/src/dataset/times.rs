@@ -6,7 +6,6 @@
 //! or early rows, loads without an interval, and changes whose times are unknown.
 
 use super::provenance::base64_bytes;
-use super::words::{pack_words, unpack_words};
 use super::{DatasetLayout, Fingerprint, RowIntegrity, StoredDataset};
 use runi_model::interval::{Interval, Period};
 use runi_model::types::DataType;
@@ -204,6 +203,19 @@ fn chain(earlier: Option<Fingerprint>, next: Fingerprint) -> Fingerprint {
 
 /// The number of big-endian words in an encoded [`TimeChange`].
 const WORDS: usize = 5;
+
+/// Appends one record to `bytes` as big-endian words, which take less space than JSON.
+fn pack_words<const N: usize>(bytes: &mut Vec<u8>, words: [u64; N]) {
+    bytes.extend_from_slice(words.map(u64::to_be_bytes).as_flattened());
+}
+
+/// The records that [`pack_words`] has appended. `None` if the last one is truncated.
+fn unpack_words<const N: usize>(bytes: &[u8]) -> Option<impl Iterator<Item = [u64; N]>> {
+    let records = bytes.as_chunks::<8>().0.as_chunks::<N>().0.iter();
+    let is_complete = bytes.len().is_multiple_of(N * 8);
+
+    is_complete.then(|| records.map(|words| words.map(u64::from_be_bytes)))
+}
 
 impl Serialize for ColumnChanges {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

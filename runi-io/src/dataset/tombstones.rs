@@ -26,7 +26,7 @@ pub struct TombstoneChange {
     pub found: Option<Fingerprint>,
     /// `None` if they stay as they are.
     pub next: Option<StoredTombstones>,
-    /// Why the rows might undo a delete, if the tombstones cannot rule that out.
+    /// Why the rows might undo a delete, or would falsify a history.
     #[serde(skip)]
     pub conflict: Option<StateConflict>,
     /// Identifies the rows before the tombstones have added markers to them. It replaces the digest

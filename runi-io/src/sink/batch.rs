@@ -2,7 +2,7 @@
 
 use crate::dataset::{
     DatasetSpec, Fingerprint, InputFingerprint, RowTimes, StoredCheckpoint, TombstoneChange,
-    ValidationRecord,
+    ValidationRecord, ValueRanges,
 };
 use runi_model::record::BatchRecord;
 use std::collections::BTreeMap;
@@ -14,14 +14,20 @@ pub const NO_CHECKPOINT: i64 = 0;
 /// [`StoredDataset::plan`](crate::dataset::StoredDataset::plan) compares it with the previous one.
 #[derive(Debug, Clone, Default)]
 pub struct BatchIdentity {
-    /// Whether to replace the rows of the same batch, even if nothing has changed: `--force`.
+    /// Whether the user has passed `--force`, which also accepts the loss of rows.
     pub is_forced: bool,
+    /// Whether to replace the rows of the same batch, even if nothing has changed. Unlike
+    /// [`BatchIdentity::is_forced`], this lifts no guard.
+    pub rewrites: bool,
     /// Whether the run reads a sink's previous output. Its rows then add to the last run's rows
     /// instead of replacing them.
     pub reads_itself: bool,
     /// Whether the rows belong to no batch, as those of a replay, of an erasure, or of the
     /// quarantine of a run that stopped early. They are always written, and complete no interval.
     pub is_ad_hoc: bool,
+    /// Whether the sinks of valid rows get none, because the batch has none or the run has failed.
+    /// If some of these sinks append, only those count.
+    pub lacks_valid_rows: bool,
     /// The digests of the batch. `None` if a source does not report what it has read.
     pub identity: Option<BatchRecord>,
     /// Identifies the bytes of the inputs, without their paths or any variable. `None` if unknown.
@@ -37,6 +43,11 @@ pub struct BatchIdentity {
     pub tombstones: Option<TombstoneChange>,
     /// This also belongs to one output. `None` if its rows may have any time.
     pub times: Option<RowTimes>,
+    /// This also belongs to one output. Identifies its code and its rows, in any order. Only set if
+    /// their order is arbitrary, so that the digest of their bytes differs between runs.
+    pub unordered_rows: Option<Fingerprint>,
+    /// This also belongs to one output.
+    pub ranges: ValueRanges,
 }
 
 /// How a batch advances the checkpoint of its scenario.
@@ -60,6 +71,12 @@ pub struct CheckpointChange {
 }
 
 impl BatchIdentity {
+    /// Whether a sink writes the batch even if it already has it.
+    #[must_use]
+    pub fn is_never_skipped(&self) -> bool {
+        self.is_forced || self.rewrites
+    }
+
     /// An idempotency key for the rows with this `digest`, for a receiver that may get duplicates.
     /// It differs between writers and intervals, and a forced run gets a new one.
     #[must_use]
@@ -74,7 +91,7 @@ impl BatchIdentity {
         let origin = self
             .identity
             .as_ref()
-            .filter(|_| !self.is_forced)
+            .filter(|_| !self.is_never_skipped())
             .map_or(run_id, |identity| &identity.inputs);
         let interval = dataset.interval.map(|interval| interval.to_string());
         let interval = interval.as_deref().unwrap_or_default();

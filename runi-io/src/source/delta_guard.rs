@@ -2,6 +2,7 @@
 //! store. Only the log tells which of their rows still exist.
 
 use super::SourceSpec;
+use crate::connector::STATE_DIRECTORY;
 use crate::error::StorageError;
 use runi_model::ir::StorageFormat;
 use std::collections::HashSet;
@@ -10,15 +11,23 @@ use std::path::Path;
 /// The directory that makes its parent a Delta table.
 pub const DELTA_LOG: &str = "_delta_log";
 
-/// Fails if one of the `files` is in the log of a Delta table. Its statistics have values of the
-/// table without their labels.
-pub fn reject_delta_log<'a>(
+/// Fails if one of the `files` is in the log of a Delta table, or is the state of a dataset. Both
+/// have values of its rows without their labels.
+pub fn reject_metadata_files<'a>(
     spec: &SourceSpec<'_>,
-    mut files: impl Iterator<Item = &'a Path>,
+    files: impl Iterator<Item = &'a Path>,
 ) -> Result<(), StorageError> {
-    if files.any(|file| file.iter().any(|name| name == DELTA_LOG)) {
-        let why = "matches the log of a Delta table, which can contain sensitive values; write \
-                   `type=delta` with the path of the table";
+    for file in files {
+        let below_root = file.strip_prefix(spec.root).unwrap_or(file);
+        let why = if file.iter().any(|name| name == DELTA_LOG) {
+            "matches the log of a Delta table, which can contain sensitive values; write \
+             `type=delta` with the path of the table"
+        } else if below_root.iter().any(|name| name == STATE_DIRECTORY) {
+            "matches the state of a dataset in `_runi`, which can contain sensitive values; write \
+             the path of the dataset"
+        } else {
+            continue;
+        };
         return Err(spec.bad_input(&spec.location.path, why));
     }
     Ok(())

@@ -2,7 +2,7 @@
 //! the workspace.
 
 use super::SourceSpec;
-use super::delta_guard::{DELTA_LOG, reject_delta_files, reject_delta_log};
+use super::delta_guard::{DELTA_LOG, reject_delta_files, reject_metadata_files};
 use super::file::{Blob, DataFile, ReadAt};
 use crate::connector::STATE_DIRECTORY;
 use crate::error::StorageError;
@@ -244,7 +244,7 @@ pub fn list_files(spec: &SourceSpec<'_>) -> Result<Vec<DataFile>, StorageError> 
     if paths.is_empty() {
         return Err(no_input(spec));
     }
-    reject_delta_log(spec, paths.iter().map(PathBuf::as_path))?;
+    reject_metadata_files(spec, paths.iter().map(PathBuf::as_path))?;
 
     // Check each directory once instead of each regular file: resolving 100,000 paths would take
     // seconds.

@@ -28,7 +28,7 @@ pub use change_feed::{
     SnapshotTransactions, TargetKey,
 };
 pub use comparison::{ColumnComparison, Comparator};
-pub use delta_guard::{DELTA_LOG, reject_delta_files, reject_delta_log};
+pub use delta_guard::{DELTA_LOG, reject_delta_files, reject_metadata_files};
 pub use drift::{SchemaDrift, WARN_ABOUT_DRIFT};
 pub use file::{
     Blob, BlobReader, DataFile, FileReadOptions, LineConverter, LineReader, OpenFile, ReadAt,
@@ -80,9 +80,13 @@ pub trait Source: Debug + Send + Sync {
         None
     }
 
-    /// An opaque string that changes whenever the rows do. `None` if it is unknown.
-    fn version(&self, _spec: &SourceSpec<'_>) -> Option<String> {
-        None
+    /// An opaque string that changes whenever the rows do. `None` if the table does not exist,
+    /// or has no versions.
+    ///
+    /// # Errors
+    /// When the table cannot be read.
+    fn version(&self, _spec: &SourceSpec<'_>) -> Result<Option<String>, StorageError> {
+        Ok(None)
     }
 
     /// Describes a table with `since=`. A run asks before it opens any source, so the answer

@@ -42,7 +42,8 @@ pub struct CursorColumn<'a> {
     pub is_integer: bool,
 }
 
-/// A lower bound for the cursor of each row that a read from now on does not see.
+/// A lower bound for the cursor of each row that a read from now on does not see. It need not hold
+/// for rows that [`SourceSpec::needed`](super::SourceSpec::needed) excludes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommitHorizon {
     /// An integer, or nanoseconds since 1970 on the source's clock.

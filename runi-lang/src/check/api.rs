@@ -9,12 +9,13 @@ use super::rows_between::SinkRows;
 use super::shared_keys::HerdKey;
 use crate::ast::{ParamType, Spanned, StepAction, StepDef};
 use crate::workspace::{Environment, Herd};
-use runi_model::contract::{OnFail, PrivacyRelease};
+use runi_model::contract::{MaskedLabels, OnFail, PrivacyRelease};
 use runi_model::diagnostic::{Diagnostic, DiagnosticSpan, SpanTarget};
-use runi_model::ir::{ContractBinding, RecordFormat};
+use runi_model::ir::{ContractBinding, RecordFormat, UpstreamSink};
+use runi_model::sql::ColumnRef;
 use runi_model::types::DataType;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Gives checks access to other files. Only [`WorkspaceLookup::step_body`] returns bodies or
@@ -259,6 +260,8 @@ pub struct EndpointFacts {
     pub(crate) all_days_glob: Option<String>,
     /// The path with its `${start}` and `${end}`, if it has any.
     pub(crate) template: Option<String>,
+    /// See [`UpstreamSink::alternative_path`].
+    pub(crate) alternative_path: Option<String>,
     /// For a sink that writes files with `partition=`, the glob of these files.
     pub(crate) partition_files: Option<String>,
     pub format: RecordFormat,
@@ -280,6 +283,10 @@ pub struct EndpointFacts {
     pub(crate) presences: Vec<RevealedPresence>,
     /// For a sink, the columns with masks.
     pub(crate) masked: Vec<MaskedSinkColumn>,
+    /// For a sink, the labels that its masks remove, by column.
+    pub(crate) masked_labels: BTreeMap<String, MaskedLabels>,
+    /// For a sink, its columns in order, each with the source fields whose values it depends on.
+    pub(crate) origins: Vec<(String, Vec<ColumnRef>)>,
     /// For a sink, what decides its rows.
     pub(crate) rows: SinkRows,
     /// The name of the source or the sink.
@@ -320,6 +327,7 @@ impl EndpointFacts {
             path,
             all_days_glob: None,
             template: None,
+            alternative_path: None,
             partition_files: None,
             format,
             is_incremental: false,
@@ -330,6 +338,8 @@ impl EndpointFacts {
             labeled: Vec::new(),
             presences: Vec::new(),
             masked: Vec::new(),
+            masked_labels: BTreeMap::new(),
+            origins: Vec::new(),
             rows: SinkRows::default(),
             view: String::new(),
             previous: false,
@@ -338,6 +348,27 @@ impl EndpointFacts {
             has_raw_records: false,
             table: None,
             at,
+        }
+    }
+
+    /// For a sink, whether its contract has labels or masks.
+    pub(super) fn is_sensitive(&self) -> bool {
+        !self.has_raw_records && !self.labeled.is_empty() || !self.masked_labels.is_empty()
+    }
+
+    /// The path before an interval is bound.
+    pub(super) fn dataset_path(&self) -> &str {
+        self.template.as_ref().unwrap_or(&self.path)
+    }
+
+    /// Describes a sink of `scenario` to its readers.
+    pub(crate) fn as_upstream(&self, scenario: &ScenarioFacts) -> UpstreamSink {
+        UpstreamSink {
+            scenario: scenario.slug.clone(),
+            path: self.dataset_path().to_owned(),
+            alternative_path: self.alternative_path.clone(),
+            is_sensitive: self.is_sensitive(),
+            masked_labels: self.masked_labels.clone(),
         }
     }
 

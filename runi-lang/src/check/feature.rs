@@ -6,11 +6,12 @@ use super::extras::check_extras;
 use super::flow::StepFlows;
 use super::interval::any_interval_glob;
 use super::labeled::{LabeledColumn, columns_of_raw_records, columns_of_sink, columns_of_source};
-use super::location::{ResolvedEndpoint, SinkMode};
+use super::location::{ResolvedEndpoint, SinkMode, alternative_path};
 use super::reusable::check_steps;
 use super::scenario::ScenarioChecker;
 use super::shared_keys::HerdKey;
 use super::sinks::{CheckedSink, check_sinks};
+use super::upstream_masks::value_origins;
 use crate::ast::{FeatureFile, SinkRoute, SourceTag, TagArgs};
 use runi_model::document::DocumentVersion;
 use runi_model::ir::{CsvDialect, Pipeline};
@@ -56,9 +57,12 @@ pub fn check_feature(
                 .as_ref()
                 .filter(|_| sink.route == SinkRoute::Invalid);
             let mut labeled = raw_columns.cloned().unwrap_or_default();
-            let mut columns = Vec::new();
+            let (mut columns, mut masked_labels) = (Vec::new(), BTreeMap::new());
             match ctx.contract_of(&sink.args) {
-                Some(contract) => labeled.extend(columns_of_sink(&contract, &checked_sink)),
+                Some(contract) => {
+                    labeled.extend(columns_of_sink(&contract, &checked_sink));
+                    masked_labels = contract.binding.contract.masked_labels();
+                }
                 None => {
                     let written = checked_sink.written_columns().into_iter();
                     columns.extend(written.map(|column| (column.name, column.ty)));
@@ -76,22 +80,30 @@ pub fn check_feature(
                 endpoint,
                 ..
             } = checked_sink;
+            let alternative_path = endpoint
+                .location
+                .as_ref()
+                .filter(|_| sink.has_default_location())
+                .and_then(|location| alternative_path(location, ctx.lookup.environment()));
             let partition_files = endpoint
                 .location
                 .and_then(|location| location.partition_files(&endpoint.partition));
             let partition_files = partition_files.as_deref().map(any_interval_glob);
-            let has_raw_records = raw_columns.is_some();
+            let lineage = sinks.lineage.iter().find(|lineage| lineage.sink == name);
             facts.sinks.extend(facts_of_sink.map(|sink| EndpointFacts {
                 // The initial snapshot of a CDC stream replaces all rows.
                 is_incremental: sink.is_incremental && (rows.is_quarantine || !is_cdc_stream),
                 view: name,
                 retracts,
-                has_raw_records,
+                has_raw_records: raw_columns.is_some(),
+                origins: lineage.map(value_origins).unwrap_or_default(),
                 columns,
                 presences,
                 rows,
                 masked,
+                masked_labels,
                 partition_files,
+                alternative_path,
                 ..sink
             }));
         }
@@ -245,8 +257,7 @@ pub fn build_pipelines(
             interval_zone: scenario.zone(),
             lookback: std::num::NonZeroU16::new(scenario.lookback),
             upstream_paths: Vec::new(),
-            written_sources: Vec::new(),
-            upstream_masks: Vec::new(),
+            upstream_sinks: Vec::new(),
             during: None,
             unbound_locations: Vec::new(),
             stream: checker.streaming.map(|streaming| streaming.stream),

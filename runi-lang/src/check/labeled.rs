@@ -12,7 +12,9 @@ use globset::GlobSet;
 use runi_model::contract::{Contract, Field, PrivacyLabel};
 use runi_model::diagnostic::DiagnosticSpan;
 use runi_model::glob::{is_glob, literal_prefix, matcher, parents};
-use runi_model::ir::{DataLocation, RecordFormat, SourceColumnMatch, path_in_location};
+use runi_model::ir::{
+    DataLocation, RecordFormat, SourceColumnMatch, UpstreamSink, path_in_location,
+};
 use runi_model::sql::MaskSet;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -373,6 +375,9 @@ impl<'f> LabeledSources<'f> {
 pub struct SensitiveColumns<'f> {
     sources: LabeledSources<'f>,
     sinks: LabeledSinks<'f>,
+    /// Also has the sinks that mask all of their sensitive columns.
+    sensitive_sinks: LabeledSinks<'f>,
+    scenarios: Vec<&'f ScenarioFacts>,
 }
 
 impl<'f> SensitiveColumns<'f> {
@@ -381,7 +386,19 @@ impl<'f> SensitiveColumns<'f> {
         Self {
             sources: LabeledSources::new(scenarios, links),
             sinks: LabeledSinks::new(scenarios, links),
+            sensitive_sinks: LabeledSinks::with(scenarios, links, EndpointFacts::is_sensitive),
+            scenarios: scenarios.iter().map(|(_, facts)| *facts).collect(),
         }
+    }
+
+    /// The sinks with labels or masks whose rows a location may include.
+    #[must_use]
+    pub fn writers_at(&self, location: &DataLocation) -> Vec<UpstreamSink> {
+        let sinks = self.sensitive_sinks.read_by(&reader_at(location));
+        sinks
+            .into_iter()
+            .filter_map(|sink| Some(sink.facts.as_upstream(self.scenarios.get(sink.scenario)?)))
+            .collect()
     }
 
     /// The names of the sensitive columns in a source's files, including those that its own
@@ -405,11 +422,7 @@ impl<'f> SensitiveColumns<'f> {
     /// receive their values.
     #[must_use]
     pub fn at(&self, location: &DataLocation, contract: Option<&Contract>) -> BTreeSet<String> {
-        let reader = EndpointFacts::new(
-            location.of_all_intervals().path,
-            location.record_format(),
-            DiagnosticSpan::file("").at,
-        );
+        let reader = reader_at(location);
         let others = self
             .sources
             .sharing_files_with(&reader)
@@ -433,6 +446,15 @@ impl<'f> SensitiveColumns<'f> {
         }
         names
     }
+}
+
+/// A source without a contract that reads all intervals of a location.
+fn reader_at(location: &DataLocation) -> EndpointFacts {
+    EndpointFacts::new(
+        location.of_all_intervals().path,
+        location.record_format(),
+        DiagnosticSpan::file("").at,
+    )
 }
 
 /// The files that a source may read. Each set comes with its path, or with the directory in which

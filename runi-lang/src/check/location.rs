@@ -8,6 +8,8 @@ mod plugin;
 mod shapes;
 mod topic;
 
+pub(super) use defaults::alternative_path;
+
 use super::ctx::CheckContext;
 use super::interval::{BOUNDS, any_interval_glob};
 use super::since::SinceArgument;
@@ -362,6 +364,7 @@ pub(crate) fn resolve_endpoint(
     let mut arguments = EndpointArguments {
         ctx,
         kind,
+        slug,
         name,
         tag: &tag,
         values,

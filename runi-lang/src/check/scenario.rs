@@ -23,8 +23,8 @@ use runi_model::diagnostics::names::{
     dbt_ref, duplicate_name, exceeds_quota, no_source, unknown_herd,
 };
 use runi_model::ir::{
-    DataLocation, NodeId, NodeKind, PipelineNode, ResourceRequest, SourceNode, SourceOrigin,
-    StorageFormat,
+    DataLocation, Lookahead, NodeId, NodeKind, PipelineNode, ResourceRequest, SourceNode,
+    SourceOrigin, StorageFormat,
 };
 use runi_model::name::slug;
 use runi_model::schedule::ScheduleTrigger;
@@ -378,8 +378,9 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
 
         self.require_input(source, &endpoint);
         let mut rows = RowChoices::of_source(&name);
+        let is_declared = source.args.named("contract").is_some() || writer.is_declared();
         if let Some(entry) = &entry {
-            if source.args.named("contract").is_some() || writer.is_declared() {
+            if is_declared {
                 let name = entry.binding.contract.name.clone();
                 self.facts.contracts.push(name);
             }
@@ -426,6 +427,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         let kind = NodeKind::Source(SourceNode {
             location,
             contract: entry.map(|entry| entry.binding),
+            has_inferred_contract: !is_declared && writer.found().is_some(),
             only_new: matches!(endpoint.since, Some(SinceArgument::Last)),
             since: column.map(|since| runi_model::ir::IncrementalCursor {
                 column: since.name.clone(),
@@ -434,6 +436,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
             previous: endpoint.previous,
             is_confined_to_interval: false,
             time_columns: Vec::new(),
+            lookahead: Lookahead::None,
         });
 
         self.add_node(name, &cols, kind, source.range);

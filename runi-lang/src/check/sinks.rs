@@ -456,9 +456,7 @@ fn check_sink(
         columns = written_columns(&cols, entry.as_ref());
         check_format(checker, &columns, &endpoint, &span);
         super::topics::check_sink(ctx, &endpoint, &cols, &columns, &span);
-        if checker.builds_pipeline {
-            checked.lineage.push(lineage(&name, &cols, &columns));
-        }
+        checked.lineage.push(lineage(&name, &cols, &columns));
     }
 
     if is_quarantine {
@@ -478,6 +476,7 @@ fn check_sink(
             allow_overlap: endpoint.allow_overlap,
             allow_late: endpoint.allow_late,
             allow_new_writer: endpoint.allow_new_writer,
+            upstream_masks: BTreeMap::new(),
             retractions: Vec::new(),
             duplicates_from: None,
             partition,

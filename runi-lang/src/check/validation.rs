@@ -4,7 +4,8 @@ use super::ContractEntry;
 use super::column::{schema, sensitive_names};
 use super::sources::columns;
 use runi_model::ir::{
-    DataLocation, NodeId, NodeKind, Pipeline, PipelineNode, QualityNode, SourceNode, SourceOrigin,
+    DataLocation, Lookahead, NodeId, NodeKind, Pipeline, PipelineNode, QualityNode, SourceNode,
+    SourceOrigin,
 };
 use runi_model::scalar::Percent;
 use std::sync::Arc;
@@ -38,8 +39,10 @@ pub fn validation(
             only_new: false,
             since: None,
             previous: false,
+            has_inferred_contract: false,
             is_confined_to_interval: false,
             time_columns: Vec::new(),
+            lookahead: Lookahead::None,
         }),
         contract: None,
         origin: SourceOrigin::default(),

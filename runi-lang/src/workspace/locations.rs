@@ -2,11 +2,14 @@
 
 use super::Workspace;
 use super::links::DiskLinks;
-use crate::check::{EndpointFacts, LinkResolver, ScenarioFacts, SensitiveColumns};
+use crate::check::{
+    DerivedFromMasks, EndpointFacts, LinkResolver, ScenarioFacts, SensitiveColumns,
+    derived_from_masks,
+};
 use runi_model::contract::Contract;
 use runi_model::glob::{matcher, trim_path};
 use runi_model::graph::ScenarioGraph;
-use runi_model::ir::DataLocation;
+use runi_model::ir::{DataLocation, UpstreamSink};
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -16,8 +19,17 @@ use std::path::Path;
 pub struct DeclaredLabels {
     /// The sensitive columns, and the fields of the reader's contract that may receive their values.
     pub sensitive: BTreeSet<String>,
-    /// The paths of the sinks whose rows it includes. They may contain `${start}` or `${end}`.
+    pub writers: LocationWriters,
+}
+
+/// The sinks of a workspace whose rows a location includes.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct LocationWriters {
+    /// Their paths, which may contain `${start}` or `${end}`. Links are ignored, so that an artifact
+    /// compiles to the same result.
     pub datasets: Vec<String>,
+    /// Includes those with labels or masks that the location reaches through a link.
+    pub sinks: Vec<UpstreamSink>,
 }
 
 impl Workspace {
@@ -41,26 +53,37 @@ impl Workspace {
             locations.push(location);
         }
 
+        let derived = self.derived_from_masks(&scenarios, &links);
         readers
             .iter()
-            .zip(included_datasets(&locations, &scenarios))
-            .map(|(&(location, contract), datasets)| DeclaredLabels {
+            .zip(find_writers(&locations, &scenarios, &sensitive, &derived))
+            .map(|(&(location, contract), writers)| DeclaredLabels {
                 sensitive: sensitive.at(location, contract),
-                datasets: datasets.into_iter().collect(),
+                writers,
             })
             .collect()
     }
+
+    /// The columns that come through upstream masks. `scenarios` must be all of the workspace.
+    pub(super) fn derived_from_masks(
+        &self,
+        scenarios: &[(&str, &ScenarioFacts)],
+        links: &dyn LinkResolver,
+    ) -> DerivedFromMasks {
+        derived_from_masks(scenarios, links, &|name| self.index.contract(name))
+    }
 }
 
-/// For each location, the paths of the sinks whose rows it includes. Links are ignored, so that an
-/// artifact compiles to the same result.
-pub(super) fn included_datasets(
+/// Finds the writers of each location among `scenarios`, which must be all of the workspace.
+pub(super) fn find_writers(
     locations: &[DataLocation],
     scenarios: &[(&str, &ScenarioFacts)],
-) -> Vec<BTreeSet<String>> {
-    let sinks: Vec<&EndpointFacts> = scenarios
+    sensitive: &SensitiveColumns<'_>,
+    derived: &DerivedFromMasks,
+) -> Vec<LocationWriters> {
+    let sinks: Vec<(&ScenarioFacts, &EndpointFacts)> = scenarios
         .iter()
-        .flat_map(|(_, facts)| &facts.sinks)
+        .flat_map(|&(_, scenario)| scenario.sinks.iter().map(move |sink| (scenario, sink)))
         .collect();
     let of_all_intervals: Vec<DataLocation> = locations
         .iter()
@@ -68,7 +91,7 @@ pub(super) fn included_datasets(
         .collect();
 
     // The graph has a node for each sink, followed by one for each location.
-    let writers = sinks.iter().map(|sink| {
+    let writers = sinks.iter().map(|(_, sink)| {
         let paths = std::iter::once(&sink.path).chain(&sink.partition_files);
         (None, paths.collect::<Vec<_>>())
     });
@@ -80,21 +103,35 @@ pub(super) fn included_datasets(
     // A location can also name the output of a single interval.
     let per_interval: Vec<_> = sinks
         .iter()
-        .filter(|sink| sink.template.is_some())
-        .filter_map(|sink| Some((matcher(trim_path(&sink.path))?, sink)))
+        .filter(|(_, sink)| sink.template.is_some())
+        .filter_map(|writer| Some((matcher(trim_path(&writer.1.path))?, writer)))
         .collect();
 
-    let mut included = Vec::with_capacity(locations.len());
+    let mut found = Vec::with_capacity(locations.len());
     for (index, location) in locations.iter().enumerate() {
         let own = trim_path(&location.path);
         let upstream = graph.upstream(sinks.len() + index).iter();
         let matching = per_interval.iter().filter(|(glob, _)| glob.is_match(own));
 
-        let paths = upstream
+        let mut included: BTreeSet<UpstreamSink> = upstream
             .filter_map(|writer| sinks.get(*writer))
-            .chain(matching.map(|(_, sink)| *sink))
-            .map(|sink| sink.template.as_ref().unwrap_or(&sink.path));
-        included.push(paths.cloned().collect());
+            .chain(matching.map(|(_, writer)| *writer))
+            .map(|(scenario, sink)| sink.as_upstream(scenario))
+            .collect();
+        let datasets: BTreeSet<String> = included.iter().map(|sink| sink.path.clone()).collect();
+
+        included.extend(sensitive.writers_at(location));
+        let with_upstream_masks = |mut sink: UpstreamSink| {
+            for (name, masked) in derived.get(&sink.path).into_iter().flatten() {
+                let entry = sink.masked_labels.entry(name.clone());
+                entry.or_insert_with(|| masked.clone());
+            }
+            sink
+        };
+        found.push(LocationWriters {
+            datasets: datasets.into_iter().collect(),
+            sinks: included.into_iter().map(with_upstream_masks).collect(),
+        });
     }
-    included
+    found
 }

@@ -12,6 +12,8 @@ use std::path::Path;
 const MAX_DEPTH: usize = 6;
 /// The maximum number of names, so that a large data directory does not slow down every check.
 const MAX_ENTRIES: usize = 10_000;
+/// A directory with one of these has outputs, whose number grows with each load.
+const OUTPUT_MARKERS: [&str; 2] = ["_runi", "_delta_log"];
 
 /// Whether a path has a Runi extension, or a similar one, but does not belong to the workspace.
 pub(super) fn is_stray(scope: &WorkspaceScope, path: &str) -> bool {
@@ -22,7 +24,7 @@ pub(super) fn is_stray(scope: &WorkspaceScope, path: &str) -> bool {
 }
 
 /// Finds misplaced files below `root`, outside the workspace's own directories, which the listing
-/// covers. Skips other workspaces and hidden and ignored files, and does not follow links.
+/// covers. Skips other workspaces, outputs, and hidden and ignored files, and does not follow links.
 pub(super) fn below(root: &Path, scope: &WorkspaceScope) -> Vec<String> {
     let folders = scope.roots();
     let mut open: Vec<(String, WorkspaceDirectory, usize)> = WorkspaceDirectory::open(root)
@@ -32,6 +34,11 @@ pub(super) fn below(root: &Path, scope: &WorkspaceScope) -> Vec<String> {
     let (mut found, mut entries) = (Vec::new(), 0);
 
     while let Some((path, directory, depth)) = open.pop() {
+        let has_marker = |name: &&str| root.join(&path).join(name).is_dir();
+        if depth > 1 && OUTPUT_MARKERS.iter().any(has_marker) {
+            continue;
+        }
+
         let Ok(mut listing) = directory.read() else {
             continue;
         };

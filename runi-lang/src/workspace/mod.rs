@@ -41,7 +41,7 @@ pub use cache::build_key;
 pub use datasets::{DatasetIndex, SinkContractError};
 pub use files::FileTree;
 pub use herd::Herd;
-pub use locations::DeclaredLabels;
+pub use locations::{DeclaredLabels, LocationWriters};
 pub use manifest::{
     ConnectionConfig, DEFAULT_ENVIRONMENT, EndpointOverride, Environment, SecretSource,
     WorkspaceManifest,

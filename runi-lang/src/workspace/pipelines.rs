@@ -2,12 +2,12 @@
 
 use super::index::{ExportNamespace, WorkspaceIndex};
 use super::links::DiskLinks;
-use super::locations::included_datasets;
+use super::locations::find_writers;
 use super::{DatasetIndex, FileTree, ScannedFile, Workspace};
 use crate::ast::{FeatureFile, StepDef};
 use crate::check::{
-    ContractEntry, DatasetEntry, DatasetKey, ScenarioFacts, SensitiveColumns, StepEntry, StepKey,
-    WorkspaceLookup, build_pipelines,
+    ContractEntry, DatasetEntry, DatasetKey, DerivedFromMasks, ScenarioFacts, SensitiveColumns,
+    StepEntry, StepKey, WorkspaceLookup, build_pipelines,
 };
 use crate::db;
 use crate::db::{CompilerDatabase, HerdsByName};
@@ -17,7 +17,7 @@ use crate::workspace::{Environment, Herd};
 use rayon::prelude::*;
 use runi_model::diagnostic::render::LineIndex;
 use runi_model::glob::trim_path;
-use runi_model::ir::{Pipeline, UpstreamMasks};
+use runi_model::ir::Pipeline;
 use runi_model::sql::SqlEngine;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -105,7 +105,13 @@ impl Workspace {
             pipelines.push(pipeline);
         }
 
-        add_upstream_paths(&mut pipelines, &all);
+        let derived = self.derived_from_masks(&all, &links);
+        for sink in pipelines.iter_mut().flat_map(|it| &mut it.sinks) {
+            let masks = derived.get(&sink.dataset_location().path);
+            sink.upstream_masks = masks.cloned().unwrap_or_default();
+        }
+
+        add_writers(&mut pipelines, &all, &sensitive, &derived);
         pipelines
     }
 
@@ -143,46 +149,36 @@ impl Workspace {
     }
 }
 
-/// Sets [`Pipeline::upstream_paths`], [`Pipeline::written_sources`] and
-/// [`Pipeline::upstream_masks`].
-fn add_upstream_paths(pipelines: &mut [Pipeline], scenarios: &[(&str, &ScenarioFacts)]) {
+/// Sets [`Pipeline::upstream_paths`] and [`Pipeline::upstream_sinks`]. They follow from all
+/// `scenarios` of the workspace, so that a pipeline is the same in every selection.
+fn add_writers(
+    pipelines: &mut [Pipeline],
+    scenarios: &[(&str, &ScenarioFacts)],
+    sensitive: &SensitiveColumns<'_>,
+    derived: &DerivedFromMasks,
+) {
     let (mut readers, mut locations) = (Vec::new(), Vec::new());
     for (index, pipeline) in pipelines.iter().enumerate() {
         for (node, source) in pipeline.sources().filter(|(_, source)| !source.previous) {
-            readers.push((index, node.id, node.name.clone()));
+            readers.push((index, node.id));
             locations.push(source.location.clone());
         }
     }
 
-    let mut masks: BTreeMap<String, Vec<_>> = BTreeMap::new();
-    for sink in pipelines.iter().flat_map(|pipeline| &pipeline.sinks) {
-        let labels = sink.masked_labels();
-        if !labels.is_empty() {
-            let path = trim_path(&sink.dataset_location().path).to_owned();
-            masks.entry(path).or_default().push(labels);
-        }
-    }
-
-    let included = included_datasets(&locations, scenarios);
+    let found = find_writers(&locations, scenarios, sensitive, derived);
     let sources = readers.into_iter().zip(&locations);
-    for (((index, node, name), location), paths) in sources.zip(included) {
-        let Some(pipeline) = pipelines.get_mut(index).filter(|_| !paths.is_empty()) else {
+    for (((index, node), location), writers) in sources.zip(found) {
+        let Some(pipeline) = pipelines.get_mut(index) else {
             continue;
         };
 
-        pipeline.written_sources.push(name.clone());
-        for path in paths {
-            for labels in masks.get(trim_path(&path)).into_iter().flatten() {
-                pipeline.upstream_masks.push(UpstreamMasks {
-                    source: name.clone(),
-                    dataset: path.clone(),
-                    labels: labels.clone(),
-                });
-            }
+        for path in writers.datasets {
             if trim_path(&path) != trim_path(&location.path) {
                 pipeline.upstream_paths.push((node, path));
             }
         }
+        let sinks = writers.sinks.into_iter().map(|sink| (node, sink));
+        pipeline.upstream_sinks.extend(sinks);
     }
 }
 

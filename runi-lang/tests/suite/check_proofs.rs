@@ -286,9 +286,12 @@ fn the_body_of_a_step_in_another_file_does_not_change_the_check() {
         "  @do size = cast('1' as int)\n  @then $column is not null",
         "  @do this is no step at all",
     ] {
-        let (_, other_found, other_facts) = check(body);
-        assert_eq!((&other_found, &other_facts), (&found, &facts), "{body}");
+        assert_eq!(check(body).1, found, "{body}");
     }
+    // The facts depend only on which columns the body derives from which.
+    let same_flow = "  @do $column = upper($column), size = length($column) + 1";
+    assert_eq!(check(same_flow).2, facts);
+
     // The pipeline contains the body, with the declared types.
     let pipelines = workspace.pipelines(&*engine(), &[]).unwrap();
     let NodeKind::Rows(rows) = &pipelines[0].nodes[1].kind else {

@@ -8,7 +8,7 @@ mod label;
 pub use classification::Classification;
 pub use compatibility::{Compatibility, CompatibilityHistory, CompatibilityMode, InvalidHistory};
 pub use field::{Field, FieldRules, Mask, Sensitivity, ValueRange};
-pub use label::PrivacyLabel;
+pub use label::{MaskedLabels, PrivacyLabel, UpstreamMasks};
 
 use crate::lookup::position;
 use crate::scalar::{Date, Duration, SemanticVersion};
@@ -314,6 +314,32 @@ impl Contract {
         };
         Schema {
             columns: self.fields.iter().map(column).collect(),
+        }
+    }
+
+    /// The contract without descriptions, ownership, versioning and other metadata that cannot
+    /// change which rows are read or written.
+    #[must_use]
+    pub fn without_metadata(&self) -> Self {
+        let field = |field: &Field| Field {
+            unit: None,
+            deprecated: None,
+            description: String::new(),
+            ..field.clone()
+        };
+
+        Self {
+            doc: String::new(),
+            version: None,
+            owner: None,
+            compliance: Vec::new(),
+            compatibility: Compatibility::default(),
+            fields: self.fields.iter().map(field).collect(),
+            retention: None,
+            deprecated: None,
+            reserved: Vec::new(),
+            accepted: Vec::new(),
+            ..self.clone()
         }
     }
 

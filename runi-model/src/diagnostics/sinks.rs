@@ -37,6 +37,8 @@ codes! {
     UNUSED_STEP = "W0412", "unused-step", Warning;
     /// Each interval appends rows that do not depend on the interval.
     REPEATED_APPEND = "W0413", "repeated-append", Warning;
+    /// A condition includes `$end`, which belongs to the next interval.
+    INCLUSIVE_END = "W0414", "inclusive-end", Warning;
 }
 
 /// Builds [`REPEATED_APPEND`]. `unit` is that of the interval, such as `day`.
@@ -52,6 +54,18 @@ pub fn repeated_append(span: DiagnosticSpan, unit: &str) -> Diagnostic {
         "select the rows of the {unit}, as in `@do keep where COLUMN >= $start and COLUMN < $end`; \
          if each {unit} should append all rows, add `per_batch=true`"
     ))
+}
+
+/// Builds [`INCLUSIVE_END`].
+#[must_use]
+pub fn inclusive_end(span: DiagnosticSpan) -> Diagnostic {
+    Diagnostic::new(
+        &INCLUSIVE_END,
+        span,
+        "this condition includes `$end`, which is the start of the next interval",
+    )
+    .with_label("two intervals read the rows at `$end`")
+    .with_help("write `COLUMN >= $start and COLUMN < $end` instead of `between` or `<= $end`")
 }
 
 /// Builds [`UNUSED_STEP`].

@@ -1,10 +1,16 @@
 //! Specializes a pipeline for one data interval.
 
-use super::{DataLocation, NodeId, NodeKind, Pipeline, StorageFormat};
+use super::{DataLocation, NodeId, NodeKind, Pipeline, StorageFormat, UpstreamSink};
 use crate::glob::{literal_prefix, trim_path};
 use crate::interval::Interval;
 use crate::sql::SqlBindings;
 use crate::zone::Zone;
+
+/// Whether a path has `${start}` or `${end}`, and so names another location for each interval.
+#[must_use]
+pub fn is_interval_template(path: &str) -> bool {
+    path.contains("${start}") || path.contains("${end}")
+}
 
 impl DataLocation {
     /// Replaces `${start}` and `${end}` with wildcards, to match the paths of all intervals.
@@ -36,6 +42,14 @@ impl DataLocation {
 }
 
 impl Pipeline {
+    /// The [`Pipeline::upstream_sinks`] of one source.
+    pub fn sinks_read_by(&self, source: NodeId) -> impl Iterator<Item = &UpstreamSink> {
+        self.upstream_sinks
+            .iter()
+            .filter(move |(reader, _)| *reader == source)
+            .map(|(_, sink)| sink)
+    }
+
     /// The paths of the datasets that a source reads, apart from its own path: that path before an
     /// interval was bound, and the [`Pipeline::upstream_paths`].
     #[must_use]
@@ -69,6 +83,23 @@ impl Pipeline {
             .filter(|path| *path != own && is_related(path))
             .cloned()
             .collect()
+    }
+
+    /// The sources with `${start}` or `${end}` in their path that no scenario of the workspace writes.
+    pub fn external_interval_sources(&self) -> impl Iterator<Item = NodeId> {
+        let sources = self.sources().enumerate();
+        sources.filter_map(move |(index, (node, source))| {
+            let unbound = self.unbound_locations.get(index);
+            let path = &unbound.unwrap_or(&source.location).path;
+            let is_external = self.sinks_read_by(node.id).next().is_none();
+            (is_external && is_interval_template(path)).then_some(node.id)
+        })
+    }
+
+    /// The interval that [`Pipeline::during`] has bound, if any.
+    #[must_use]
+    pub fn bound_interval(&self) -> Option<Interval> {
+        self.during.as_ref()?.parse().ok()
     }
 
     /// The time zone of its days or months.

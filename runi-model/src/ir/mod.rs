@@ -28,6 +28,7 @@ pub use cdc::{COMMIT_TIME_FIELD, DELETED_FIELD};
 pub use column_match::SourceColumnMatch;
 pub use connector_type::{CONNECTOR_TYPES, ConnectorType, is_default_argument};
 pub use database::DatabaseSystem;
+pub use during::is_interval_template;
 pub use golden::{GoldenMode, GoldenNode, InvalidTolerance, METRICS, SyntheticNode, Tolerance};
 pub use kafka::{KAFKA, KafkaUrl, MessageFormat, TopicOptions};
 pub use location::{
@@ -45,7 +46,7 @@ pub use shape::{
     UTF_16, ValueNotation,
 };
 pub use sheet::{CellRange, MergedCells, SHEET_COLUMNS, SheetOptions, column_letters};
-pub use sink::{METADATA, RetractionInput, RowRoute, SinkColumn, SinkNode, UpstreamMasks};
+pub use sink::{METADATA, RetractionInput, RowRoute, SinkColumn, SinkNode, UpstreamSink};
 pub use snowflake::{SnowflakeAuthenticator, SnowflakeUrl};
 pub use stream::{EventTime, StreamSource, StreamSpec, StreamWindow, WindowKind, WindowUpdates};
 pub use table_name::TableName;
@@ -120,12 +121,9 @@ pub struct Pipeline {
     /// contain `${start}` or `${end}`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub upstream_paths: Vec<(NodeId, String)>,
-    /// The names of the sources that read the output of a sink in the workspace.
+    /// The sinks whose outputs each source reads, among all scenarios of the workspace.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub written_sources: Vec<String>,
-    /// The masks of those sinks. The compiler trusts them, but rows of earlier code may lack them.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub upstream_masks: Vec<UpstreamMasks>,
+    pub upstream_sinks: Vec<(NodeId, UpstreamSink)>,
     /// When a cluster triggers the scenario.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<Schedule>,
@@ -349,6 +347,9 @@ pub struct SourceNode {
     /// The contract for each row. Without one, the schema is that of the file (for CSV, all columns
     /// are strings).
     pub contract: Option<Arc<ContractBinding>>,
+    /// Whether the compiler has derived the contract from a sink that declares none.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_inferred_contract: bool,
     /// Whether it reads only files, or versions of a Delta table, that no successful run of the
     /// scenario has read.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -369,6 +370,28 @@ pub struct SourceNode {
     /// scenario compares with `$start` or `$end`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub time_columns: Vec<String>,
+    #[serde(default, skip_serializing_if = "Lookahead::is_none")]
+    pub lookahead: Lookahead,
+}
+
+/// How far beyond its end an interval reads a source.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Lookahead {
+    /// It reads no later rows, or does not select rows by `$start` or `$end`.
+    #[default]
+    None,
+    /// It reads rows of at most this many later intervals.
+    Intervals(u16),
+    /// It selects rows by `$start` or `$end`, but the compiler has found no upper bound.
+    Unbounded,
+}
+
+impl Lookahead {
+    #[must_use]
+    pub fn is_none(&self) -> bool {
+        *self == Self::None
+    }
 }
 
 /// The cursor of an incremental source: `since=updated_at, lookback=1d`.

@@ -1,11 +1,11 @@
 //! Sinks, their rows and their columns.
 
 use super::{ContractBinding, DataLocation, NodeId, SourceOrigin, WriteMode};
-use crate::contract::{Mask, PrivacyLabel};
+use crate::contract::{Contract, Mask, MaskedLabels, PrivacyLabel};
 use crate::scalar::Duration;
 use crate::sql::quote_name;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// An output of a pipeline.
@@ -38,6 +38,9 @@ pub struct SinkNode {
     /// Whether an append may start beside a stored writer that could be its earlier name.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_new_writer: bool,
+    /// The columns of its dataset that are derived from masked columns of other sinks.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub upstream_masks: BTreeMap<String, MaskedLabels>,
     /// The nodes whose keys are deleted from the target unless the run writes a row for them. In a
     /// history, each delivered version that is not written ends the one before it. If there are any
     /// such nodes, [`SinkNode::mode`] has a `delete` condition, so that it accepts deletes.
@@ -126,16 +129,13 @@ impl SinkNode {
             .unwrap_or_default()
     }
 
-    /// The labels that its masks remove, by column.
+    /// The labels that its own masks and upstream masks remove, by column.
     #[must_use]
-    pub fn masked_labels(&self) -> BTreeMap<String, BTreeSet<PrivacyLabel>> {
-        let labels_of = |column: &SinkColumn| {
-            let contract = &self.contract.as_ref()?.contract;
-            let labels = contract.labels_of(contract.field(&column.name)?);
-            Some((column.name.clone(), BTreeSet::from_iter(labels)))
-        };
-        let masked = self.columns.iter().filter(|column| column.mask.is_some());
-        masked.filter_map(labels_of).collect()
+    pub fn masked_labels(&self) -> BTreeMap<String, MaskedLabels> {
+        let contract = self.contract.as_ref().map(|binding| &binding.contract);
+        let mut masked = self.upstream_masks.clone();
+        masked.extend(contract.into_iter().flat_map(Contract::masked_labels));
+        masked
     }
 
     /// Whether the columns of [`WriteMode::key`] are a key of the contract, and so identify a row.
@@ -148,15 +148,24 @@ impl SinkNode {
     }
 }
 
-/// The masks of a sink whose output a source reads.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct UpstreamMasks {
-    /// The name of the source.
-    pub source: String,
-    /// The path of the sink's [`SinkNode::dataset_location`].
-    pub dataset: String,
+/// What the workspace declares about a sink whose output a source reads. The compiler trusts its
+/// masks, but rows of earlier code may lack them.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct UpstreamSink {
+    /// The slug of its scenario.
+    pub scenario: String,
+    /// The path of its [`SinkNode::dataset_location`].
+    pub path: String,
+    /// Where it would write with another `mode=`: a file instead of a Delta table, or the reverse.
+    /// Only set for a default location.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub alternative_path: Option<String>,
+    /// Whether its contract has labels or masks.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_sensitive: bool,
     /// See [`SinkNode::masked_labels`].
-    pub labels: BTreeMap<String, BTreeSet<PrivacyLabel>>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub masked_labels: BTreeMap<String, MaskedLabels>,
 }
 
 /// A node that delivers keys to a sink, before the steps that can filter their rows out.

@@ -427,18 +427,22 @@ impl<'a> TermScope<'a> {
         let Expr::Literal(ScalarValue::IntervalMonthDayNano(Some(interval)), _) = interval else {
             return None;
         };
-        let ArrowType::Timestamp(unit, zone) = time.get_type(self.schema).ok()? else {
-            return None;
-        };
-        let tick_nanos = match unit {
-            TimeUnit::Second => 1_000_000_000,
-            TimeUnit::Millisecond => 1_000_000,
-            TimeUnit::Microsecond | TimeUnit::Nanosecond => 1_000,
+        let (tick_nanos, has_dst) = match time.get_type(self.schema).ok()? {
+            ArrowType::Date32 => (86_400_000_000_000, false),
+            ArrowType::Timestamp(unit, zone) => {
+                let tick_nanos = match unit {
+                    TimeUnit::Second => 1_000_000_000,
+                    TimeUnit::Millisecond => 1_000_000,
+                    TimeUnit::Microsecond | TimeUnit::Nanosecond => 1_000,
+                };
+                (tick_nanos, !is_utc(zone.as_deref()))
+            }
+            _ => return None,
         };
 
         // Months vary in length, and so do days across a DST change.
         let is_exact = interval.months == 0
-            && (interval.days == 0 || is_utc(zone.as_deref()))
+            && (interval.days == 0 || !has_dst)
             && interval.nanoseconds % tick_nanos == 0;
         i64::from(interval.days)
             .checked_mul(86_400_000_000)?

@@ -125,6 +125,44 @@ def test_a_role_without_privileges_sees_open_transactions(pg_source):
     assert pg_source.load() == [1, 2]
 
 
+def test_a_reader_needs_no_access_to_the_states_of_other_tables(pg_source):
+    sql("insert into src values (1, now())")
+    pg_source.write(
+        "features/load.dsl",
+        """Feature: Copy
+
+Scenario: Copy
+  @source(type=postgres, connection=shop, table=src, contract=Item) as src
+  @sink(type=postgres, connection=shop, table=copied, contract=Item, mode=overwrite)
+""",
+    )
+    pg_source.run("run")
+
+    sql("create role guest login password 'secret'; grant select on src to guest")
+    pg_source.write(
+        "Runi.toml", pg_source.read("Runi.toml").replace("tests@", "guest@")
+    )
+    pg_source.define("id")
+    assert pg_source.load() == [1]
+
+    sql("insert into src values (2, now())")
+    assert pg_source.load() == [1, 2]
+
+
+@pytest.mark.parametrize("since", ["id, lookback=0", "at"])
+def test_a_user_without_privileges_sees_uncommitted_rows(mysql_source, since):
+    source = mysql_source
+    source.write("Runi.toml", source.read("Runi.toml").replace("tests@", "read_only@"))
+    source.define(since)
+    source.sql("insert into src values (1, now() - interval 2 hour)")
+    source.load()
+
+    with source.transaction("insert into src values (2, now() - interval 1 hour)"):
+        source.sql("insert into src values (3, now())")
+        assert source.load() == [1, 3]
+    assert source.load() == [1, 2, 3]
+
+
 @pytest.mark.parametrize("since", ["id", "at"])
 def test_concurrent_writers_lose_no_row(source, since):
     source.define(since)

@@ -662,6 +662,153 @@ def test_a_view_takes_new_days_but_no_day_twice(pg_workspace):
     assert ids() == "1 2"
 
 
+@pytest.mark.parametrize("mode", ["append", "merge"])
+def test_a_restore_behind_a_view_loses_no_rows(pg_workspace, mode):
+    sql("create table base (id bigint); create view dst as table base")
+    for id in (1, 2):
+        load_new_files(pg_workspace, mode, [id])
+    sql("truncate base; insert into base values (1)")
+
+    if mode == "append":
+        assert "E0841" in load_new_files(pg_workspace, mode, [3], exit=1)
+        pg_workspace.run("run", "--full-refresh", "--yes")
+    else:
+        load_new_files(pg_workspace, mode, [3])
+
+    assert ids() == "1 2 3"
+
+
+def test_adopting_a_change_behind_a_view_adds_no_day_twice(pg_workspace):
+    sql("create table base (id bigint); create view dst as table base")
+    load_days(pg_workspace, 2)
+    sql("insert into base values (9)")
+    assert "E0841" in run_days(pg_workspace, 1, 2, exit=1)
+
+    run_days(pg_workspace, 1, 2, "--adopt")
+    run_days(pg_workspace, 1, 2)
+
+    assert ids() == "1 2 9"
+
+
+def test_an_edited_table_is_overwritten_again(pg_workspace):
+    load_json(pg_workspace, '{"id": 1}\n{"id": 2}', "id int64")
+    assert "Fresh" in pg_workspace.run("run")
+    sql("update dst set id = 9 where id = 1")
+
+    pg_workspace.run("run")
+
+    assert ids() == "1 2"
+    assert "Fresh" in pg_workspace.run("run")
+
+
+@pytest.mark.parametrize("mode", ["overwrite", "merge"])
+def test_a_large_table_is_fresh_until_it_is_edited(pg_workspace, mode):
+    rows = "".join(f'{{"id": {id}}}\n' for id in range(200))
+    load_json(pg_workspace, rows, "@key(id)\n  id int64 @required", mode)
+    sql("vacuum (full, freeze) dst")
+    assert "Fresh" in pg_workspace.run("run")
+    sql("delete from dst where id = 7")
+
+    pg_workspace.run("run")
+
+    assert sql("select count(*) from dst") == "200"
+    assert "Fresh" in pg_workspace.run("run")
+
+
+INHERITED = (
+    "create table dst (id bigint, _runi_load bigint); "
+    "create table child () inherits (dst)"
+)
+TRIGGER = (
+    "create function f() returns trigger language plpgsql as 'begin {}; end'; "
+    "create trigger t before insert on dst for each row execute function f()"
+)
+
+
+@pytest.mark.parametrize("mode", ["append", "merge"])
+@pytest.mark.parametrize(
+    "diversion",
+    [
+        "create rule r as on insert to dst where new.id > 1 do instead insert into child values (new.id + 100)",
+        TRIGGER.format("if new.id > 1 then return null; end if; return new"),
+    ],
+    ids=["rule", "trigger"],
+)
+def test_diverted_rows_fail_the_load(pg_workspace, diversion, mode):
+    sql(f"{INHERITED}; {diversion}")
+
+    output = load_new_files(pg_workspace, mode, [1, 2], exit=1)
+
+    assert "E0822" in output and "a rule or a trigger" in output, output
+    assert ids() == ""
+
+
+@pytest.mark.parametrize("mode", ["append", "merge"])
+def test_a_trigger_may_move_rows_to_a_child_table(pg_workspace, mode):
+    move = TRIGGER.format("insert into child values (new.*); return null")
+    sql(f"{INHERITED}; {move}")
+
+    for id in (1, 2):
+        load_new_files(pg_workspace, mode, [id])
+
+    assert ids("child") == "1 2"
+
+
+def test_a_rule_that_keeps_deleted_rows_fails_an_overwrite(pg_workspace):
+    load_json(pg_workspace, '{"id": 1}', "id int64")
+    sql("create rule r as on delete to dst do instead nothing")
+
+    assert "E0822" in load_json(pg_workspace, '{"id": 2}', "id int64", exit=1)
+    assert ids() == "1"
+
+
+def test_an_edited_mysql_table_is_merged_again(workspace, mysql):
+    define(
+        workspace,
+        '@source(type=csv, path="in.csv", contract=Item) as src',
+        "@sink(type=mysql, connection=shop, table=dst, contract=Item, mode=merge)",
+        fields="@key(id)\n  id int64 @required\n  v int64",
+    )
+    workspace.write("in.csv", "id,v\n1,5\n")
+    workspace.run("run")
+    assert "Fresh" in workspace.run("run")
+    query(mysql, "update dst set v = null")
+
+    workspace.run("run")
+
+    assert query(mysql, "select v from dst").strip() == "5"
+
+
+def test_a_sqlite_key_in_another_time_format_is_not_stored_twice(workspace):
+    define(
+        workspace,
+        '@source(type=csv, path="in.csv", contract=Item) as src',
+        '@sink(type=sqlite, path="shop.db", table=dst, contract=Item, mode=merge)',
+        fields="@key(at)\n  at timestamp @required",
+    )
+    workspace.write("in.csv", "at\n2026-01-05 10:00:00\n")
+    with contextlib.closing(
+        sqlite3.connect(workspace.root / "shop.db", isolation_level=None)
+    ) as database:
+        database.execute("create table dst (at datetime primary key)")
+        database.execute("insert into dst values ('2026-01-05T10:00:00')")
+        assert "another format" in workspace.run("run", exit=1)
+
+        database.execute("update dst set at = datetime(at)")
+        workspace.run("run")
+
+        assert database.execute("select count(*) from dst").fetchall() == [(1,)]
+
+
+def test_the_emptied_table_of_a_day_is_loaded_again(pg_workspace):
+    load_days(pg_workspace, 2, f'{POSTGRES}, table="tests.dst_${{start}}"')
+    sql('truncate "dst_2026-01-01"')
+
+    run_days(pg_workspace, 1, 2)
+
+    assert (ids('"dst_2026-01-01"'), ids('"dst_2026-01-02"')) == ("1", "2")
+
+
 def test_the_dropped_table_of_a_day_is_loaded_again(pg_workspace):
     load_days(pg_workspace, 2, f'{POSTGRES}, table="tests.dst_${{start}}"')
     sql('drop table "dst_2026-01-01"')
@@ -769,3 +916,39 @@ def test_a_rejection_has_no_value(pg_workspace, table, expected):
     )
 
     assert expected in output and "7346119" not in output, output
+
+
+def test_a_full_refresh_names_the_statement_for_a_new_type(pg_workspace):
+    sql("create table dst (id bigint)")
+    define(
+        pg_workspace,
+        '@source(type=csv, path="in.csv", contract=Item) as src',
+        f"@sink({TARGET}, contract=Item, mode=append)",
+        fields="id string @required",
+    )
+    pg_workspace.write("in.csv", "id\nA7\n")
+    refresh = ["run", "--full-refresh", "--yes"]
+    output = pg_workspace.run(*refresh, exit=1)
+
+    sql(output[output.index("`alter table ") :].split("`")[1])
+    pg_workspace.run(*refresh)
+    assert ids() == "A7"
+
+
+def test_a_merge_moves_a_unique_value_to_a_new_row(pg_workspace):
+    sql("create table dst (id bigint primary key, v text unique)")
+    define(
+        pg_workspace,
+        '@source(type=csv, path="in.csv", contract=Item) as src',
+        f"@sink({TARGET}, contract=Item, mode=merge)",
+        fields="@key(id)\n  id int64 @required\n  v string",
+    )
+    pg_workspace.write("in.csv", "id,v\n1,a\n")
+    pg_workspace.run("run")
+
+    pg_workspace.write("in.csv", "id,v\n2,a\n")
+    assert "any other unique column" in pg_workspace.run("run", exit=1)
+
+    pg_workspace.write("in.csv", "id,v\n2,a\n1,b\n")
+    pg_workspace.run("run")
+    assert sql("select id, v from dst order by id").split() == ["1|b", "2|a"]

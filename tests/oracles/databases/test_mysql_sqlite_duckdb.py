@@ -788,3 +788,51 @@ def test_authentication_and_tls(workspace, mariadb):
     )
     workspace.run("run")
     workspace.expect("select * from orders", ["1|5"], ["mysql"])
+
+
+def define_keyed(workspace, key_type, systems):
+    workspace.write_all(
+        files(
+            contract("Item", f"id {key_type} @required; v string", "@key(id)"),
+            scenario(
+                "Load",
+                'type=csv, path="in.csv", contract=Item',
+                sinks("items", "contract=Item, mode=merge", systems),
+            ),
+        )
+    )
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "value"),
+    [
+        ("decimal(18, 2)", "decimal(20, 4)", "7.5"),
+        ("timestamp", "timestamp(UTC)", "2026-01-01T10:00:00"),
+    ],
+)
+def test_a_retyped_key_does_not_duplicate_rows(workspace, old, new, value):
+    define_keyed(workspace, old, ["sqlite"])
+    workspace.write("in.csv", f"id,v\n{value},old\n")
+    workspace.run("run")
+
+    define_keyed(workspace, new, ["sqlite"])
+    workspace.write("in.csv", f"id,v\n{value},new\n")
+    workspace.fails("E0840", "run")
+    workspace.expect("select v from items", ["old"], ["sqlite"])
+
+
+@pytest.mark.parametrize("system", SYSTEMS)
+def test_a_full_refresh_names_the_statement_for_a_new_type(workspace, system):
+    define_keyed(workspace, "int64", [system])
+    workspace.write("in.csv", "id,v\n7,old\n")
+    workspace.run("run")
+
+    define_keyed(workspace, "string", [system])
+    workspace.write("in.csv", "id,v\nA7,new\n")
+    refresh = ["run", "--full-refresh", "--yes"]
+    output = workspace.fails("`alter table ", *refresh)
+
+    statement = output[output.index("`alter table ") :].split("`")[1]
+    workspace.sql(system, statement)
+    workspace.run(*refresh)
+    workspace.expect("select id from items", ["A7"], [system])

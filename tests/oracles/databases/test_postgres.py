@@ -387,7 +387,8 @@ def test_every_mode(workspace):
             1,
         ),
     )
-    workspace.run("run")
+    assert "E0842" in workspace.run("run", exit=1)
+    workspace.run("run", "--force")
     assert workspace.read("shown/append-delta.csv") == workspace.read(
         "shown/append-postgres.csv"
     )

@@ -178,7 +178,7 @@ def test_views_rules_triggers_and_policies(workspace, postgres):
     cases = [
         (f"{copied}; create view tests.orders as table tests.other", "other", "1|5"),
         (
-            f"{plain}; {copied}; create rule r as on insert to tests.orders do instead insert into tests.other values (new.*)",
+            f"{plain}; {copied}; create rule r as on insert to tests.orders do also insert into tests.other values (new.*)",
             "other",
             "1|5",
         ),

@@ -179,6 +179,8 @@ def run_mariadb(directory):
     (directory / "init.sql").write_text(
         "create user tests@localhost identified by 'secret';\n"
         "grant all on *.* to tests@localhost;\n"
+        "create user read_only@localhost identified by 'secret';\n"
+        "grant select on *.* to read_only@localhost;\n"
     )
 
     port = free_port()

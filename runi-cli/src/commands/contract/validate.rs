@@ -169,10 +169,13 @@ fn validate(
     let mut options = workspace::run_options(global, workspace, &workspace::root(global)?, &[]);
     options.recorded = false;
 
-    // The run reads the state again, and reports it if that fails.
+    // If the stored labels are unknown, any field may have one.
     let contract = &entry.binding.contract;
     let labeled = sensitive_columns(workspace, &location, Some(contract), &options);
-    let labeled = labeled.unwrap_or_default();
+    let labeled = labeled.unwrap_or_else(|_| {
+        let fields = contract.fields.iter();
+        fields.map(|field| field.name.clone()).collect()
+    });
 
     let mut pipeline = validation(entry, location, data, &workspace.environment().name);
     for node in &mut pipeline.nodes {

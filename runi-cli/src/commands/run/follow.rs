@@ -19,12 +19,13 @@ pub(crate) fn check_flags(
     // A slice runs one scenario of a selection that the server has checked as a whole.
     if args.accept_gaps
         && !args.full_refresh
+        && args.intervals.range().start.is_none()
         && global.slice.is_none()
         && !pipelines.iter().any(Pipeline::has_checkpoints)
     {
         return Err(CommandError::ignored_flag(
             "--accept-gaps",
-            "streams and incremental sources",
+            "streams, incremental sources and backfills with `--start`",
         ));
     }
 

@@ -19,18 +19,19 @@ use clap::Args;
 use reporter::RunReporter;
 use runi_diff::DiffRequest;
 use runi_engine::run::{RunOptions, RunOutcome};
-use runi_engine::runner::{Runner, RunnerRequest, RunnerSummary};
+use runi_engine::runner::{Requester, Runner, RunnerRequest, RunnerSummary, stale_intervals};
 use runi_io::alerts::send_not_started;
 use runi_io::commit::RecoveredCommits;
 use runi_io::dataset::Resolution;
 use runi_lang::workspace::manifest::SignaturePurpose;
 use runi_lang::workspace::{MissingRequirements, RunnableScenarios};
+use runi_model::interval::Interval;
 use runi_model::ir::{Pipeline, SinkNode};
 use runi_model::record::{NotRun, NotRunReason, RunRecord, RunStatus};
 use runi_sbom::{
     Artifact, ArtifactReference, ArtifactSigner, ArtifactTree, record_last_version, sign_outputs,
 };
-use serde_json::json;
+use serde_json::{Value, json};
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -84,6 +85,12 @@ pub(crate) struct RunArgs {
     /// Run even if fresh; intervals and repeated batches replace their own rows
     #[arg(long)]
     pub force: bool,
+    /// For a cluster: run even if fresh, but keep the guards that `--force` lifts
+    #[arg(long, hide = true)]
+    pub repeat: bool,
+    /// For a cluster: skip the loaded intervals whose reload could lose rows
+    #[arg(long, hide = true)]
+    pub automatic: bool,
     /// Delete all rows and checkpoints, and load everything again; needs `--yes` to do more than
     /// count the rows
     #[arg(long, conflicts_with_all = ["force", "adopt"])]
@@ -100,7 +107,8 @@ pub(crate) struct RunArgs {
     /// Close streams: process the available records, then flush all open windows
     #[arg(long)]
     pub close: bool,
-    /// Resume streams and incremental sources despite lost records or an incompatible checkpoint
+    /// Continue despite lost records or an incompatible checkpoint; with --start, load a new
+    /// interval as empty if its input does not exist
     #[arg(long)]
     pub accept_gaps: bool,
     /// Output format
@@ -179,7 +187,7 @@ pub(super) fn exec(
         if is_json && args.is_preview() {
             shell.print_json(&preview::to_json(&[], &[]))?;
         } else if is_json {
-            print_json(&RunnerSummary::default(), shell)?;
+            shell.print_json(&to_json(&RunnerSummary::default()))?;
         }
         return Ok(Exit::Ok);
     }
@@ -242,7 +250,11 @@ pub(super) fn exec(
         sign_runs(&summary, &root, name, key, shell)?;
     }
     if is_json {
-        print_json(&summary, shell)?;
+        let mut report = to_json(&summary);
+        if global.slice.is_some() && summary.category().is_none() {
+            report["stale_intervals"] = json!(find_stale_intervals(pipelines, &options, shell));
+        }
+        shell.print_json(&report)?;
     }
 
     let failure = summary.category().map(Exit::from);
@@ -257,12 +269,17 @@ fn request(args: &RunArgs, global: &GlobalArgs, pipelines: &[Pipeline]) -> Runne
         let is_assigned = global.slice.is_some() && pipeline.interval.is_none();
         // A signature attests a run, and the run log is no proof of an earlier one.
         let is_signed = args.sign.is_some() && pipeline.sinks.iter().any(is_local_file);
-        is_assigned || is_signed || args.accept_gaps && pipeline.has_checkpoints()
+        is_assigned || args.repeat || is_signed || args.accept_gaps && pipeline.has_checkpoints()
     };
 
     let never_skipped = pipelines.iter().filter(must_run);
     RunnerRequest {
         range: args.intervals.range(),
+        requester: if args.automatic {
+            Requester::Automatic
+        } else {
+            Requester::User
+        },
         now: comparison::now(),
         keep_going: args.keep_going,
         names_inputs: args.is_preview() || global.verbose > 0,
@@ -464,6 +481,7 @@ fn configure(options: &mut RunOptions, args: &RunArgs, global: &GlobalArgs) {
     };
     options.stream.closes = args.close;
     options.stream.accepts_gaps = args.accept_gaps;
+    options.accepts_missing_inputs = args.accept_gaps && args.intervals.range().start.is_some();
 
     if let Some(slice) = &global.slice {
         options.slices = slice.steps.clone();
@@ -501,17 +519,34 @@ fn sign_runs(
     Ok(())
 }
 
-fn print_json(summary: &RunnerSummary, shell: &Shell) -> Result<(), CommandError> {
+/// The intervals for which the cluster has to start further runs. A slice has only one scenario.
+fn find_stale_intervals(
+    pipelines: &[Pipeline],
+    options: &RunOptions,
+    shell: &Shell,
+) -> Vec<Interval> {
+    let Some(pipeline) = pipelines.first() else {
+        return Vec::new();
+    };
+
+    // The run has committed its rows, and the next one looks again.
+    stale_intervals(pipeline, options).unwrap_or_else(|error| {
+        shell.warn(&format!("cannot tell which intervals are stale: {error}"));
+        Vec::new()
+    })
+}
+
+fn to_json(summary: &RunnerSummary) -> Value {
     let runs: Vec<&RunRecord> = summary.runs.iter().map(|outcome| &outcome.record).collect();
     let quarantined: Vec<_> = summary
         .runs
         .iter()
         .flat_map(|outcome| &outcome.quarantined)
         .collect();
-    shell.print_json(&json!({
+    json!({
         "runs": runs,
         "fresh": summary.fresh,
         "not_run": summary.not_run,
         "quarantined": quarantined,
-    }))
+    })
 }

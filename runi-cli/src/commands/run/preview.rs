@@ -7,7 +7,7 @@ use crate::intervals::print_notice;
 use crate::render::status::plan_lines;
 use crate::render::text::{plural, shell_word};
 use crate::shell::{Shell, StatusTone, status_line};
-use runi_engine::run::RunOptions;
+use runi_engine::run::{RunOptions, full_refresh_warning};
 use runi_engine::runner::{FreshScenario, ScenarioPlan};
 use runi_engine::status::{DatasetSummary, ScenarioState, Status};
 use runi_model::ir::Pipeline;
@@ -41,6 +41,9 @@ pub(super) fn print(
     for (pipeline, plan) in plans {
         for notice in &plan.notices {
             print_notice(pipeline, notice, global, shell);
+        }
+        if let Some(warning) = full_refresh_warning(pipeline).filter(|_| args.full_refresh) {
+            shell.warn(&warning);
         }
     }
     if args.full_refresh {

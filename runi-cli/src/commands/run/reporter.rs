@@ -3,6 +3,7 @@
 
 use super::{not_run_reason, print_errors};
 use crate::cli::GlobalArgs;
+use crate::error::{CommandError, Exit};
 use crate::intervals::print_notice;
 use crate::progress::ProgressThread;
 use crate::render::run::{problems, run_line, to_text};
@@ -13,8 +14,9 @@ use crate::telemetry::TelemetryExporter;
 use runi_engine::run::{InputProgress, RunOutcome};
 use runi_engine::runner::{RunnerEvent, RunnerSummary};
 use runi_engine::status::Status;
+use runi_model::diagnostics::run::RULE_FAILED;
 use runi_model::ir::Pipeline;
-use runi_model::record::{NotRunReason, RunStatus};
+use runi_model::record::{NotRunReason, RunRecord, RunStatus};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -106,6 +108,9 @@ impl<'a> RunReporter<'a> {
             self.print(&problems(record));
         }
 
+        if self.global.quiet {
+            print_failed_checks(record, self.shell);
+        }
         print_errors(outcome, self.shell);
         if let Some(wait) = retry_in {
             super::print_retry(&pipeline.slug, wait, self.shell);
@@ -137,6 +142,21 @@ impl<'a> RunReporter<'a> {
         if self.is_shown {
             self.shell.print(text);
         }
+    }
+}
+
+/// Prints the failed thresholds and assertions as errors. Otherwise, only the report has them.
+fn print_failed_checks(record: &RunRecord, shell: &Shell) {
+    let name = run_name(&record.slug, record.interval.as_ref());
+    for check in record.failed_checks() {
+        let message = format!(
+            "`{name}` failed a check, so nothing was published: {} ({})",
+            check.title, check.observed
+        );
+        shell.error(&CommandError {
+            code: Some(RULE_FAILED.id.to_owned()),
+            ..CommandError::new(Exit::Problems, message)
+        });
     }
 }
 

@@ -8,6 +8,7 @@ use crate::shell::{Shell, StatusTone};
 use crate::workspace;
 use clap::Args;
 use runi_engine::run::{MaskedDataset, MaskingMode, mask_stored_rows};
+use runi_io::dataset::Resolution;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -21,6 +22,9 @@ pub(crate) struct TableMaskArgs {
     /// Scenario whose sinks have the masks
     #[arg(value_name = "SCENARIO")]
     pub scenario: String,
+    /// Keep the values that look like hashes, tokens or ciphertexts, and mask only the others
+    #[arg(long)]
+    pub adopt: bool,
     /// Apply the changes (default: dry run)
     #[arg(long)]
     pub yes: bool,
@@ -40,6 +44,9 @@ pub(super) fn exec(
     let root = workspace::root(global)?;
     let mut options = workspace::run_options(global, &workspace, &root, &pipelines);
     options.interrupt = interrupt_flag();
+    if args.adopt {
+        options.resolution = Resolution::Adopt;
+    }
 
     let mode = if args.yes {
         MaskingMode::Apply

@@ -366,6 +366,70 @@ fn a_backfill_has_a_run_for_each_day_and_readers_follow() {
     );
 }
 
+/// A cluster that has applied [`FEATURE`] without its cron schedule, and two earlier days.
+fn cluster_with_days() -> (Space, Cluster, [String; 2]) {
+    let first = IntervalUnit::Day.containing(now() - 5 * DAY);
+    let feature = FEATURE.replace("  @schedule(\"0 6 * * *\", late=30m)\n", "");
+    let space = days(&feature, first);
+
+    let cluster = Cluster::start(space.root());
+    cluster.text(space.root(), &["apply", "--wait"]);
+    (
+        space,
+        cluster,
+        [first, first.next()].map(|day| day.to_string()),
+    )
+}
+
+fn load_day(cluster: &Cluster, root: &Path, day: &str) {
+    let arguments = [
+        "runs", "trigger", "load", "--start", day, "--end", day, "--wait",
+    ];
+    cluster.text(root, &arguments);
+}
+
+#[test]
+fn late_rows_reach_the_earlier_day_of_a_reader() {
+    let (space, cluster, [one, two]) = cluster_with_days();
+    load_day(&cluster, space.root(), &one);
+    cluster.wait_for_row(&space, &one);
+
+    space.write(
+        &format!("data/{two}.csv"),
+        format!("day,id\n{one},7\n{two},1\n"),
+    );
+    load_day(&cluster, space.root(), &two);
+    cluster.wait_for_row(&space, &format!("{one},7"));
+}
+
+#[test]
+fn a_restored_cluster_brings_its_readers_up_to_date() {
+    let (space, mut cluster, [one, _]) = cluster_with_days();
+    let root = space.root();
+    let [backup, state] = ["backup", "two"].map(|name| cluster.home.path().join(name));
+    let (backup, state) = (backup.to_str().unwrap(), state.to_str().unwrap());
+    cluster.text(root, &["cluster", "backup", backup]);
+
+    // The backup knows nothing of what `copy` publishes now.
+    cluster.text(root, &["runs", "pause", "total"]);
+    load_day(&cluster, root, &one);
+    let followed = format!("{one} SUCCEEDED");
+    cluster.wait_for(root, &["runs", "ps"], |_| {
+        cluster.scheduled(root, "copy").contains(&followed)
+    });
+    cluster.kill("one");
+    assert!(!space.text("out/total.csv").contains(&one));
+
+    cluster.text(
+        root,
+        &[
+            "cluster", "restore", backup, "--name", "two", "--state", state,
+        ],
+    );
+    cluster.add("two", root, SERVER);
+    cluster.wait_for_row(&space, &one);
+}
+
 fn check_invalid_backfills(cluster: &Cluster, root: &Path, one: &str, two: &str) {
     for (arguments, message) in [
         (

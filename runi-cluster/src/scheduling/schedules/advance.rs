@@ -86,7 +86,7 @@ pub(super) fn advance(
         for run in ended
             .of(name)
             .iter()
-            .filter(|run| run.state() == run::State::Succeeded)
+            .filter(|run| run.state() == run::State::Succeeded && !run.reload)
         {
             state.succeeded(run, interval_of(run, deployment));
         }
@@ -99,6 +99,7 @@ pub(super) fn advance(
             ended,
         };
         state.inputs.observe_upstream(&reader);
+        state.inputs.observe_stale_intervals(&reader);
         state.clear_consumed_inputs(&reader);
 
         let busy = activity(deployed, schedule.overlap, active.of(name), now);
@@ -138,6 +139,12 @@ pub(super) fn advance(
         }
         if schedule.trigger != ScheduleTrigger::Inputs {
             add_lookback(&mut decision.runs, deployed);
+        }
+
+        let is_idle = busy == ScenarioActivity::Idle && decision.runs.is_empty();
+        let has_room = changes.runs.len().max(*backlog) < MAX_RUNS;
+        if is_idle && has_room && state.paused_by.is_none() {
+            decision.runs = state.inputs.take_reloads(&reader);
         }
         *backlog += decision.runs.len().saturating_sub(1);
 
@@ -258,7 +265,9 @@ fn activity(
         own if policy == OverlapPolicy::Cancel && !own.iter().all(is_replaced) => {
             ScenarioActivity::Irreplaceable
         }
-        own if own.iter().all(|run| run.due.is_some()) => ScenarioActivity::Scheduled,
+        own if own.iter().all(|run| run.due.is_some() && !run.reload) => {
+            ScenarioActivity::Scheduled
+        }
         _ => ScenarioActivity::Irreplaceable,
     }
 }
@@ -301,7 +310,8 @@ fn create_runs(
             interval,
             time: due,
             caused,
-            is_forced,
+            is_repeat,
+            is_reload,
         },
         id,
     ) in decision.runs.into_iter().zip(&mut *ids)
@@ -310,7 +320,8 @@ fn create_runs(
             interval: text(interval),
             due: Some(timestamp(due)),
             caused: caused.map(timestamp),
-            force: is_forced,
+            repeat: is_repeat,
+            reload: is_reload,
             ..new(id)
         };
         if deployed

@@ -3,6 +3,9 @@
 //! A scenario waits for the upstream runs that were in flight when it became due, and for the runs
 //! that those trigger. The bottom of a diamond therefore runs once, even after a backfill, and a
 //! busy upstream cannot starve it.
+//!
+//! Only the datasets know which other intervals a load has made stale, for example by late rows. So
+//! each run reports them, and any schedule, even one with a cron expression, reloads them.
 
 use super::advance::{RunsByScenario, interval_of};
 use super::state::{
@@ -30,6 +33,16 @@ pub(super) struct UpstreamState {
     failed: BTreeSet<(String, String)>,
     /// The end of the newest successful interval, by upstream scenario.
     reached: BTreeMap<String, i64>,
+    /// What the latest run of the reader has reported, without the intervals that have a run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    stale: Option<StaleIntervals>,
+}
+
+/// The completed intervals that a run has found stale.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+struct StaleIntervals {
+    intervals: BTreeSet<Interval>,
+    cause: TriggerCause,
 }
 
 /// The run at the start of a trigger chain. Each downstream run inherits it.
@@ -155,6 +168,59 @@ impl UpstreamState {
         }
     }
 
+    /// Keeps the latest report of stale intervals. Those of reloads are ignored, because agents with
+    /// different copies of an input file would otherwise reload it in turn, forever.
+    pub(super) fn observe_stale_intervals(&mut self, reader: &DownstreamScenario<'_>) {
+        let is_report = |run: &&Run| {
+            run.state() == run::State::Succeeded && !run.reload && !run.job().is_some()
+        };
+        let Some(run) = reader.ended.of(reader.name).iter().rfind(is_report) else {
+            return;
+        };
+
+        let intervals: BTreeSet<Interval> = run
+            .stale_intervals
+            .iter()
+            .filter_map(|interval| interval.parse::<Interval>().ok())
+            .filter(|interval| Some(interval.unit) == reader.deployed.interval)
+            .collect();
+        self.stale = (!intervals.is_empty()).then(|| StaleIntervals {
+            intervals,
+            cause: TriggerCause::from_run(run),
+        });
+    }
+
+    /// Takes the runs for the stale intervals that need not wait. They skip an interval that is
+    /// fresh again by then.
+    pub(super) fn take_reloads(&mut self, reader: &DownstreamScenario<'_>) -> Vec<DueRun> {
+        let Some(mut stale) = self.stale.take() else {
+            return Vec::new();
+        };
+
+        let TriggerCause { created, due, .. } = stale.cause;
+        let ancestors = ancestors(reader);
+        let mut runs = Vec::new();
+        stale.intervals.retain(|interval| {
+            let interval = Some(*interval);
+            let waits = runs.len() >= MAX_RUNS
+                || self.fresh.contains_key(&text(interval))
+                || self.obstacle(reader, &ancestors, interval, due).is_some();
+            if !waits {
+                runs.push(DueRun {
+                    interval,
+                    time: due,
+                    caused: Some(created),
+                    is_repeat: false,
+                    is_reload: true,
+                });
+            }
+            waits
+        });
+
+        self.stale = Some(stale).filter(|stale| !stale.intervals.is_empty());
+        runs
+    }
+
     /// The end of an upstream scenario's newest successful interval. Its intervals have this `unit`
     /// and `zone`.
     fn reached(&self, writer: &str, unit: IntervalUnit, zone: Zone) -> i64 {
@@ -248,7 +314,7 @@ impl UpstreamState {
 
 impl ScheduleState {
     /// Assumes that all upstream scenarios have published since the backup from which the cluster
-    /// was restored at `now`. The datasets know whether they have, so the runs are not forced.
+    /// was restored at `now`. The datasets know whether they have, so fresh runs are skipped.
     pub(super) fn assume_published(&mut self, deployed: &DeployedScenario, now: i64) {
         let cause = TriggerCause {
             created: now,
@@ -274,7 +340,9 @@ impl ScheduleState {
         }
 
         for interval in intervals {
-            self.inputs.fresh.entry(text(interval)).or_insert(cause);
+            // Otherwise, a run that ended just before the backup would count as having read them.
+            let pending = self.inputs.fresh.entry(text(interval)).or_insert(cause);
+            pending.newest = pending.newest.max(cause.newest);
         }
     }
 
@@ -345,7 +413,8 @@ impl ScheduleState {
                         interval,
                         time: due,
                         caused: Some(created),
-                        is_forced: interval.is_some() && !cause.is_restore,
+                        is_repeat: interval.is_some() && !cause.is_restore,
+                        is_reload: false,
                     });
                 }
                 None => {}

@@ -61,7 +61,9 @@ pub(super) struct DueRun {
     /// With `after=inputs`, when the run at the start of the chain was created.
     pub caused: Option<i64>,
     /// Whether an upstream run has published its inputs, so that it runs even if it is complete.
-    pub is_forced: bool,
+    pub is_repeat: bool,
+    /// Whether an earlier run has found its interval stale.
+    pub is_reload: bool,
 }
 
 /// The result of evaluating a schedule.
@@ -267,7 +269,8 @@ impl ScheduleState {
                     interval,
                     time: due,
                     caused: None,
-                    is_forced: false,
+                    is_repeat: false,
+                    is_reload: false,
                 })
                 .collect();
         }

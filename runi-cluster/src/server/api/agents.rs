@@ -239,11 +239,14 @@ impl api::agents_server::Agents for AgentsService {
             usage,
             work,
             examples,
+            stale_intervals,
             output,
         } = request.into_inner();
 
         let usage = usage.unwrap_or_default();
-        if record.len().max(work.len()).max(usage.encoded_len()) > MAX_RECORD {
+        let stale_bytes: usize = stale_intervals.iter().map(|text| text.len() + 1).sum();
+        let sizes = [record.len(), work.len(), usage.encoded_len(), stale_bytes];
+        if sizes.iter().any(|size| *size > MAX_RECORD) {
             return Err(Status::invalid_argument(format!(
                 "a run record must not exceed {MAX_RECORD} bytes"
             )));
@@ -270,6 +273,7 @@ impl api::agents_server::Agents for AgentsService {
         loop {
             let (mut run, revision) = self.own_run(attempt.as_ref(), &name).await?;
             run.record.clone_from(&record);
+            run.stale_intervals.clone_from(&stale_intervals);
 
             let was_stopped = state == State::Cancelled && run.cancelled_by.is_empty();
             let cause = match state {

@@ -263,7 +263,9 @@ pub(super) async fn start_runs(
         .map(|backfill| format!(" {backfill}"))
         .unwrap_or_default();
     let during = format!("{during}{flags}");
-    flags.apply(&mut runs);
+    flags
+        .apply(&deployment, &mut runs)
+        .map_err(invalid_argument)?;
     for run in &mut runs {
         run.traceparent.clone_from(&parent);
     }

@@ -4,7 +4,7 @@
 //! before it. A load that is planned later cannot tell whether the claimant is still alive. It takes
 //! the claim over, and only the first of the two can record its state.
 
-use runi_io::dataset::{DatasetState, Fingerprint, LoadId};
+use runi_io::dataset::{DatasetState, Fingerprint, LoadId, StoredColumn};
 use runi_model::interval::Interval;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -30,12 +30,18 @@ pub(super) enum ClaimScope {
     Files(BTreeSet<Fingerprint>),
     /// A whole directory.
     All,
+    /// A whole directory, whose `files` keep their rows while these `columns` gain their masks.
+    Masks {
+        files: BTreeSet<Fingerprint>,
+        columns: Vec<StoredColumn>,
+    },
 }
 
 impl Claim {
     pub(super) fn overlaps(&self, other: &Self) -> bool {
         match (&self.scope, &other.scope) {
-            (ClaimScope::All, _) | (_, ClaimScope::All) => true,
+            (ClaimScope::All | ClaimScope::Masks { .. }, _)
+            | (_, ClaimScope::All | ClaimScope::Masks { .. }) => true,
             (ClaimScope::Files(own), ClaimScope::Files(others)) => {
                 other.is_of(&self.writer, self.interval) || !own.is_disjoint(others)
             }
@@ -49,11 +55,25 @@ impl Claim {
 
     /// Whether the claim lists the file with this key.
     pub(super) fn lists(&self, key: Fingerprint) -> bool {
-        matches!(&self.scope, ClaimScope::Files(keys) if keys.contains(&key))
+        match &self.scope {
+            ClaimScope::Files(files) | ClaimScope::Masks { files, .. } => files.contains(&key),
+            ClaimScope::Interval { .. } | ClaimScope::All => false,
+        }
     }
 
-    /// Removes the provenance of the load that this one repeats or follows.
+    /// Whether the files keep all of their rows.
+    pub(super) fn only_masks(&self) -> bool {
+        matches!(self.scope, ClaimScope::Masks { .. })
+    }
+
+    /// Removes the provenance of the load that this one repeats or follows. Masking keeps all
+    /// loads, but leaves it unknown which values are masked.
     pub(super) fn retract(&self, state: &mut DatasetState) {
+        if let ClaimScope::Masks { columns, .. } = &self.scope {
+            state.layout.mark_partly_masked(columns);
+            return;
+        }
+
         let affects_all = self.scope == ClaimScope::Interval { is_overwrite: true };
         let writers = state
             .writers
@@ -63,7 +83,7 @@ impl Claim {
         for (id, writer) in writers {
             if let Some(interval) = self.interval {
                 // Its rows may still be there, so a full refresh must load it again.
-                if writer.intervals.0.remove(&interval).is_some() && *id == self.writer {
+                if writer.intervals.remove(&interval).is_some() && *id == self.writer {
                     let pending = state.reload_pending.entry(id.clone()).or_default();
                     pending.insert(interval);
                 }

@@ -172,9 +172,9 @@ impl StateWriter {
             .state
             .iter()
             .flat_map(|state| state.writers.values());
-        self.spec.interval.is_some_and(|interval| {
-            writers.any(|writer| writer.intervals.0.contains_key(&interval))
-        })
+        self.spec
+            .interval
+            .is_some_and(|interval| writers.any(|writer| writer.intervals.contains_key(&interval)))
     }
 }
 
@@ -191,6 +191,11 @@ pub(crate) struct PlannedLoad {
 impl PlannedLoad {
     pub(crate) fn action(&self) -> LoadAction {
         self.commit.plan.action
+    }
+
+    /// See [`StateUpdate::needs_series`](runi_io::dataset::StateUpdate::needs_series).
+    pub(crate) fn needs_series(&self) -> bool {
+        self.commit.plan.update.needs_series()
     }
 
     /// Checks the `changes` of an interval's own table, and returns the step for the journal. For
@@ -387,7 +392,11 @@ impl StateCommit {
         if let Some(claim) = &self.claim
             && !document.claims.contains(claim)
         {
-            document.claims.push(claim.clone());
+            let mut claim = claim.clone();
+            if claim.only_masks() {
+                claim.scope = ClaimScope::All;
+            }
+            document.claims.push(claim);
             return false;
         }
         let Ok(state) = self.next_state(document, stamps) else {
@@ -426,9 +435,10 @@ impl StateCommit {
         changes.witness = Some(witness.encode());
 
         let mut state = update.apply(current.as_ref(), &changes)?;
-        if witness.has_foreign_content() {
-            // The digest of an overwrite does not cover the files of other tools.
-            state.data_version = Fingerprint::of([update.commit_id()]);
+        // The digest of an overwrite does not cover the files of other tools.
+        let of_commit = Fingerprint::of([update.commit_id()]);
+        if state.data_version != of_commit && witness.has_foreign_content() {
+            state.data_version = of_commit;
         }
         Ok(state)
     }
@@ -452,14 +462,14 @@ impl StateCommit {
 
 fn interval_record(state: Option<&DatasetState>, spec: &DatasetSpec) -> Option<LoadRecord> {
     let writer = state?.writers.get(&spec.writer)?;
-    writer.intervals.0.get(&spec.interval?).copied()
+    writer.intervals.get(&spec.interval?).copied()
 }
 
 /// Removes the interval of `spec`, whose output is gone, from all writers.
 fn forget_interval(state: Option<&mut DatasetState>, spec: &DatasetSpec) {
     if let (Some(state), Some(interval)) = (state, spec.interval) {
         for writer in state.writers.values_mut() {
-            writer.intervals.0.remove(&interval);
+            writer.intervals.remove(&interval);
         }
     }
 }

@@ -10,8 +10,8 @@ use super::partitions::{
 use super::rewrite::RewriteCommit;
 use super::witness::{FileContent, FileDiff, FileEntry, Witness, WitnessChange, key_of};
 use super::{
-    StateCommit, StateDocument, StateFile, StateWriter, count_interval_rows, is_template,
-    list_directory, load_intervals, locate,
+    StateCommit, StateDocument, StateFile, StateWriter, count_interval_rows, list_directory,
+    load_intervals, locate,
 };
 use crate::object::ObjectStores;
 use runi_io::StorageError;
@@ -24,7 +24,7 @@ use runi_io::path::{is_directory, relocate};
 use runi_io::sink::{BatchIdentity, CommitOutcome, LocalEffect, OutputSummary, SinkSpec};
 use runi_io::source::{ReadOptions, Source, SourceSpec};
 use runi_model::interval::Interval;
-use runi_model::ir::{is_bucket, is_partition_file};
+use runi_model::ir::{is_bucket, is_interval_template, is_partition_file};
 use runi_model::record::{NotWritten, RowChanges};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -134,6 +134,13 @@ impl Observation {
         let mut state = self.document.trusted_state();
         self.diff.lost_loads.forget(state.as_mut());
 
+        // If no file has changed, an interrupted mask has masked nothing.
+        if self.diff.integrity == RowIntegrity::Intact
+            && let Some((state, stored)) = state.as_mut().zip(self.document.state.as_ref())
+        {
+            state.layout.clone_from(&stored.layout);
+        }
+
         StoredDataset {
             state,
             integrity: self.diff.integrity,
@@ -147,7 +154,7 @@ pub(crate) fn load(
     stores: &ObjectStores,
     target: &StateTarget<'_>,
 ) -> Result<StoredDataset, StorageError> {
-    if is_template(&target.location.path) {
+    if is_interval_template(&target.location.path) {
         return load_intervals(stores, target);
     }
     Ok(Observation::of_target(stores, target)?.stored())
@@ -167,7 +174,7 @@ pub(crate) fn load_for(
     };
 
     let path = &target.location.path;
-    if is_template(path) {
+    if is_interval_template(path) {
         let document = read_template(stores, target)?;
         if !document.lacks_intervals(intervals) {
             return load_intervals(stores, target);
@@ -191,7 +198,7 @@ pub(crate) fn read_state(
     target: &StateTarget<'_>,
 ) -> Result<StoredState, StorageError> {
     let path = &target.location.path;
-    if is_template(path) {
+    if is_interval_template(path) {
         return Ok(read_template(stores, target)?.stored_state());
     }
 
@@ -217,7 +224,7 @@ pub(crate) fn count_rows(
     source: &dyn Source,
 ) -> Result<u64, StorageError> {
     let location = target.location;
-    if is_template(&location.path) {
+    if is_interval_template(&location.path) {
         return count_interval_rows(stores, target);
     }
 
@@ -351,8 +358,7 @@ impl FileTarget {
                 let is_unrecorded = planned.as_ref().is_some_and(|load| {
                     load.previous.is_none() && load.action() != LoadAction::Write(ReplacedRows::All)
                 });
-                let is_doubtful = is_unrecorded && observed.diff.has_unknown_owners;
-                if is_doubtful && summary.rows == 0 && !batch.is_forced {
+                if is_unrecorded && observed.diff.has_unknown_owners && !batch.is_forced {
                     return Err(writer.conflict(StateConflict::PartitionsUnknown));
                 }
                 (observed.diff, planned.into())
@@ -544,6 +550,10 @@ impl FileLoad<'_> {
         };
         let scope = match target.kind {
             OutputKind::File => None,
+            OutputKind::Directory if spec.rewrites.is_some() => Some(ClaimScope::Masks {
+                files: witness.keys(),
+                columns: spec.masked_columns(),
+            }),
             OutputKind::Directory if spec.keeps_rows() => Some(ClaimScope::Files(witness.keys())),
             OutputKind::Directory => Some(ClaimScope::All),
         };

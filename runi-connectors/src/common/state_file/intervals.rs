@@ -3,7 +3,7 @@
 //! It has no witness, whose size would grow with every interval. An interval is loaded if it is
 //! recorded and its output exists.
 
-use super::listing::OutputIndex;
+use super::listing::{OutputIndex, find_file, list_directory};
 use super::{StateDocument, StateFile, child, locate};
 use crate::object::ObjectStores;
 use runi_io::StorageError;
@@ -11,15 +11,11 @@ use runi_io::connector::{STATE_DIRECTORY, StateTarget};
 use runi_io::dataset::{DatasetState, Fingerprint, LoadRecord, RowIntegrity, StoredDataset};
 use runi_io::path::state_directory;
 use runi_model::glob::trim_path;
-use runi_model::ir::scheme;
+use runi_model::interval::Interval;
+use runi_model::ir::{is_interval_template, scheme};
 use std::path::Path;
 
 const BOUNDS: [&str; 2] = ["${start}", "${end}"];
-
-/// Whether each interval has its own output at this path.
-pub(crate) fn is_template(path: &str) -> bool {
-    BOUNDS.iter().any(|bound| path.contains(bound))
-}
 
 /// The directory that all intervals of a path share. It is empty, or ends with `/`.
 pub(crate) fn shared_directory(template: &str) -> &str {
@@ -61,7 +57,7 @@ impl StateFile {
     }
 }
 
-/// Reads the state file of a location that [`is_template`].
+/// Reads the state file of a location that [`is_interval_template`].
 pub(super) fn read_template(
     stores: &ObjectStores,
     target: &StateTarget<'_>,
@@ -73,7 +69,7 @@ pub(super) fn read_template(
 }
 
 /// As [`StateStore::load`](runi_io::connector::StateStore::load), for a location that
-/// [`is_template`]. Intervals whose output was deleted are left out.
+/// [`is_interval_template`]. Intervals whose output was deleted are left out.
 ///
 /// # Errors
 /// When the state or the shared directory cannot be read.
@@ -104,13 +100,13 @@ pub(crate) fn load_intervals(
     }
     for writer in state.writers.values_mut() {
         let mut missing = Vec::new();
-        for interval in writer.intervals.0.keys() {
+        for interval in writer.intervals.keys() {
             if !outputs.contains(&interval.in_path(template.rest))? {
                 missing.push(*interval);
             }
         }
         for interval in missing {
-            writer.intervals.0.remove(&interval);
+            writer.intervals.remove(&interval);
         }
     }
 
@@ -127,13 +123,32 @@ pub(crate) fn load_intervals(
     })
 }
 
+/// Whether an object store lacks the output of `interval`, in a place that [`load_intervals`] does
+/// not list, such as `${start}/a.csv`.
+///
+/// # Errors
+/// When the store cannot be read.
+pub(crate) fn lacks_nested_output(
+    stores: &ObjectStores,
+    target: &StateTarget<'_>,
+    interval: Interval,
+) -> Result<bool, StorageError> {
+    let path = &target.location.path;
+    if !is_interval_template(path) || !Template::parse(path).rest.contains('/') {
+        return Ok(false);
+    }
+
+    let output = locate(target.root, &interval.in_path(path));
+    Ok(find_file(stores, &output)?.is_none() && list_directory(stores, &output)?.is_empty())
+}
+
 /// Implements [`StateStore::record_erasure`](runi_io::connector::StateStore::record_erasure).
 pub(crate) fn record_erasure(
     stores: &ObjectStores,
     target: &StateTarget<'_>,
 ) -> Result<(), StorageError> {
     let path = &target.location.path;
-    if !is_template(path) || read_template(stores, target)?.state.is_none() {
+    if !is_interval_template(path) || read_template(stores, target)?.state.is_none() {
         return Ok(());
     }
 
@@ -161,7 +176,7 @@ pub(super) fn records(state: &DatasetState) -> impl Iterator<Item = &LoadRecord>
     state
         .writers
         .values()
-        .flat_map(|writer| writer.intervals.0.values())
+        .flat_map(|writer| writer.intervals.values())
 }
 
 #[cfg(test)]

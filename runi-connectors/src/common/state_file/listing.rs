@@ -1,6 +1,7 @@
 //! Lists the files of an output, on the local disk or in an object store.
 
 use crate::object::{ObjectStores, wait};
+use chrono::{DateTime, Utc};
 use futures::TryStreamExt;
 use object_store::path::Path as ObjectPath;
 use object_store::{ObjectMeta, ObjectStoreExt};
@@ -23,6 +24,8 @@ pub(crate) struct ListedFile {
     pub(super) bytes: u64,
     /// Changes with every write, and possibly with a copy. `None` if the storage has no such value.
     pub(super) stamp: Option<Fingerprint>,
+    /// `None` if the file system has no modification times.
+    pub(super) modified: Option<DateTime<Utc>>,
 }
 
 impl ListedFile {
@@ -31,6 +34,7 @@ impl ListedFile {
             name,
             bytes: metadata.len(),
             stamp: Some(local_stamp(metadata)),
+            modified: metadata.modified().ok().map(DateTime::from),
         }
     }
 
@@ -39,6 +43,7 @@ impl ListedFile {
             name,
             bytes: meta.size,
             stamp: meta.e_tag.as_deref().map(object_stamp),
+            modified: Some(meta.last_modified),
         }
     }
 }

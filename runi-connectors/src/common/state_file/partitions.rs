@@ -111,6 +111,7 @@ pub(super) fn assign_unowned_partitions(
             })
     };
     let column = spec.layout.partition.iter().find(names_intervals);
+    let end = interval.period(spec.zone.unwrap_or_default()).end;
 
     for name in &unowned {
         let Some(entry) = diff.files.get_mut(name) else {
@@ -123,8 +124,13 @@ pub(super) fn assign_unowned_partitions(
                 diff.corrections.insert(key_of(name), Some(*entry));
             }
             Some(_) => {}
-            // The witness knows the content of what a load without an interval has written.
-            None => diff.has_unknown_owners |= entry.content.is_none(),
+            None => {
+                // The witness knows the content of what a load without an interval has written, and
+                // no interval is loaded before it has ended.
+                let may_be_own = entry.content.is_none()
+                    && diff.written_at.get(name).is_none_or(|time| *time >= end);
+                diff.has_unknown_owners |= may_be_own && !written.contains(name);
+            }
         }
     }
 }

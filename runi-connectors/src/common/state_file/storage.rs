@@ -14,7 +14,7 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// A state takes about 50 bytes per interval, and 200 per partition.
+/// A state takes about 30 bytes per interval, and 50 per partition.
 const MAX_BYTES: u64 = 1 << 30;
 
 /// How often a PUT may lose against another writer. Each loss means that one of them is done.
@@ -102,7 +102,9 @@ impl StateFile {
         let read = runi_state::check_file(&self.0)
             .map_err(|error| error.source)
             .and_then(|()| File::open(&self.0))
-            .and_then(|file| BufReader::new(file.take(MAX_BYTES)).read_until(0, &mut bytes));
+            .and_then(|file| {
+                BufReader::with_capacity(256 << 10, file.take(MAX_BYTES)).read_until(0, &mut bytes)
+            });
         match read {
             Ok(_) => StateDocument::decode(&bytes).map_err(StorageError::io("read", &self.0)),
             // If a file is in the way, the sink reports it.

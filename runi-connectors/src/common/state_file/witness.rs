@@ -4,24 +4,17 @@ use super::claim::{Claim, ClaimScope};
 use super::listing::{ListedFile, digest, is_in_partition};
 use super::{StateDocument, child};
 use crate::object::ObjectStores;
-use base64::prelude::{BASE64_STANDARD, Engine};
 use runi_io::StorageError;
-use runi_io::dataset::{DatasetState, Fingerprint, LoadId, RowIntegrity, pack_words, unpack_words};
+use runi_io::dataset::{DatasetState, Fingerprint, LoadId, PackedMap, PackedValue, RowIntegrity};
 use runi_model::ir::is_partition_file;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-
-/// The number of big-endian words per file in an encoded witness.
-const WORDS: usize = 6;
-
-/// The flags in the word with [`FileEntry::load`], which needs only 62 bits.
-const HAS_LOAD: u64 = 1 << 62;
-const IS_LOADED: u64 = 1 << 63;
+use std::sync::Arc;
 
 /// The files by their [`key_of`].
 #[derive(Debug, Default)]
-pub(super) struct Witness(pub(super) BTreeMap<Fingerprint, FileEntry>);
+pub(super) struct Witness(pub(super) PackedMap<Fingerprint, FileEntry>);
 
 /// Identifies a file without its name, which may contain a sensitive partition value.
 pub(super) fn key_of(name: &str) -> Fingerprint {
@@ -65,37 +58,6 @@ impl FileEntry {
         self.bytes == file.bytes && self.stamp.is_some() && self.stamp == file.stamp
     }
 
-    fn pack(&self, key: Fingerprint) -> [u64; WORDS] {
-        let load = self
-            .load
-            .map_or(0, |load| HAS_LOAD | load.0.cast_unsigned());
-        [
-            key.to_bits(),
-            self.bytes,
-            self.stamp.map_or(0, Fingerprint::to_bits),
-            self.content.map_or(0, |content| content.digest.to_bits()),
-            self.rows(),
-            if self.is_loaded {
-                load | IS_LOADED
-            } else {
-                load
-            },
-        ]
-    }
-
-    fn unpack(words: [u64; WORDS]) -> Option<(Fingerprint, Self)> {
-        let [key, bytes, stamp, digest, rows, load] = words;
-        let id = LoadId((load & !(HAS_LOAD | IS_LOADED)).cast_signed());
-        let entry = Self {
-            bytes,
-            stamp: Fingerprint::unpack(stamp),
-            content: Fingerprint::unpack(digest).map(|digest| FileContent { digest, rows }),
-            load: (load & HAS_LOAD != 0).then_some(id),
-            is_loaded: load & IS_LOADED != 0,
-        };
-        Some((Fingerprint::unpack(key)?, entry))
-    }
-
     /// Whether the listed file still has the recorded bytes. It is only read if its stamp differs.
     fn describes(
         &self,
@@ -122,23 +84,40 @@ impl FileEntry {
     }
 }
 
-impl Witness {
-    pub(super) fn of(state: Option<&DatasetState>) -> Self {
-        let bytes = state
-            .and_then(|state| BASE64_STANDARD.decode(state.witness.as_ref()?).ok())
-            .unwrap_or_default();
+impl PackedValue for FileEntry {
+    type Words = [u64; 6];
 
-        let files = unpack_words::<WORDS>(&bytes).into_iter().flatten();
-        let entries = files.filter_map(FileEntry::unpack);
-        Self(entries.collect())
+    fn pack(&self) -> Self::Words {
+        [
+            self.bytes,
+            self.stamp.map_or(0, Fingerprint::to_bits),
+            self.content.map_or(0, |content| content.digest.to_bits()),
+            self.rows(),
+            self.load
+                .map_or(0, |load| load.0.cast_unsigned().wrapping_add(1)),
+            self.is_loaded.into(),
+        ]
     }
 
-    pub(super) fn encode(&self) -> String {
-        let mut bytes = Vec::with_capacity(self.0.len() * WORDS * 8);
-        for (key, entry) in &self.0 {
-            pack_words(&mut bytes, entry.pack(*key));
+    fn unpack([bytes, stamp, digest, rows, load, is_loaded]: Self::Words) -> Self {
+        Self {
+            bytes,
+            stamp: Fingerprint::unpack(stamp),
+            content: Fingerprint::unpack(digest).map(|digest| FileContent { digest, rows }),
+            load: load.checked_sub(1).map(|id| LoadId(id.cast_signed())),
+            is_loaded: is_loaded != 0,
         }
-        BASE64_STANDARD.encode(bytes)
+    }
+}
+
+impl Witness {
+    pub(super) fn of(state: Option<&DatasetState>) -> Self {
+        let files = state.and_then(|state| state.witness.as_ref()?.parse().ok());
+        Self(files.unwrap_or_default())
+    }
+
+    pub(super) fn encode(&self) -> Arc<str> {
+        self.0.to_string().into()
     }
 
     pub(super) fn has_foreign_content(&self) -> bool {
@@ -210,7 +189,9 @@ pub(super) struct FileDiff {
     /// Whether a commit is in progress or was interrupted, and may have written some of the files.
     pub(super) has_claims: bool,
     pub(super) integrity: RowIntegrity,
-    /// Whether some partitions may belong to any interval, because their state was lost.
+    /// When each file of unknown content was last written, as a Unix timestamp in seconds.
+    pub(super) written_at: BTreeMap<String, i64>,
+    /// Whether the load keeps partitions that may belong to its interval, because their state was lost.
     pub(super) has_unknown_owners: bool,
 }
 
@@ -221,7 +202,9 @@ impl FileDiff {
         listed: Vec<ListedFile>,
         document: &StateDocument,
     ) -> Result<Self, StorageError> {
-        let mut missing = Witness::of(document.state.as_ref());
+        let Witness(witness) = Witness::of(document.state.as_ref());
+        let mut missing: BTreeMap<Fingerprint, FileEntry> =
+            witness.iter().map(|(key, entry)| (*key, *entry)).collect();
         let claim_of = |key| document.claims.iter().find(|claim| claim.lists(key));
         let mut diff = Self {
             has_claims: !document.claims.is_empty(),
@@ -233,7 +216,7 @@ impl FileDiff {
 
         for file in listed {
             let key = key_of(&file.name);
-            let recorded = missing.0.remove(&key);
+            let recorded = missing.remove(&key);
             let entry = match recorded {
                 Some(entry) if entry.describes(stores, output, &file)? => FileEntry {
                     stamp: file.stamp,
@@ -253,14 +236,17 @@ impl FileDiff {
             if recorded != Some(entry) {
                 diff.corrections.insert(key, Some(entry));
             }
+            if let Some(time) = file.modified.filter(|_| entry.content.is_none()) {
+                diff.written_at.insert(file.name.clone(), time.timestamp());
+            }
             diff.files.insert(file.name, entry);
         }
 
-        for (key, entry) in missing.0 {
+        for (key, entry) in missing {
             is_modified = true;
             diff.corrections.insert(key, None);
             // A load that has claimed a file may also have deleted it.
-            if entry.is_loaded && claim_of(key).is_none() {
+            if entry.is_loaded && claim_of(key).is_none_or(Claim::only_masks) {
                 undone.insert(entry.load);
             }
         }
@@ -341,7 +327,7 @@ impl LostLoads {
 
         for (id, writer) in &mut state.writers {
             let (seed, forgotten) = (writer.seed, &mut state.reload_pending);
-            writer.intervals.0.retain(|interval, _| {
+            writer.intervals.retain(|interval, _| {
                 let load = LoadId::of_interval(seed, *interval);
                 if self.damaged.contains(&load) {
                     forgotten.entry(id.clone()).or_default().insert(*interval);

@@ -7,7 +7,7 @@
 use super::table::DatasetTable;
 use super::tag::LoadTag;
 use runi_io::StorageError;
-use runi_io::dataset::{DatasetState, LOAD_COLUMN};
+use runi_io::dataset::{DatasetState, LOAD_COLUMN, WriterState};
 
 /// A commit that writes this many rows needs no marks, because no application deletes all of them
 /// in its ordinary work.
@@ -26,7 +26,11 @@ pub(super) fn mark_rows(
 ) -> Result<(), StorageError> {
     // The last load of each writer can still be replaced, so its rows keep their tags.
     let mut earlier = tag.rows_of_earlier_batches();
-    for (load, _) in state.writers.values().filter_map(|writer| writer.last) {
+    for load in state
+        .writers
+        .values()
+        .flat_map(WriterState::replaceable_loads)
+    {
         earlier = format!("{earlier} and not ({})", LoadTag(load.0).rows_in_range());
     }
 

@@ -21,20 +21,23 @@ pub(crate) use table::{
     DatasetTable, DeleteScope, DeletedRows, LoadRows, TableCatalog, TableWriter,
 };
 pub(crate) use tag::LoadTag;
-pub(crate) use witness::{Observation, StateRow, WITNESS_COLUMNS, read_state, witness_definitions};
+pub(crate) use witness::{
+    Observation, StateRow, WITNESS_COLUMNS, read_state, verify_rows, witness_definitions,
+};
 
 use super::staged;
 use super::transaction::rejection_reason;
 use runi_io::StorageError;
 use runi_io::dataset::{
     DatasetSpec, IntervalSearch, LOAD_COLUMN, LoadAction, LoadId, LoadPlan, ReplacedRows,
-    Resolution, RowIntegrity, StateConflict, TargetChanges, UpdateError,
+    Resolution, RowIntegrity, StateConflict, StoredDataset, TargetChanges, UpdateError,
 };
 use runi_io::sink::{BatchIdentity, CommitOutcome, OutputSummary, SinkSpec};
 use runi_model::ir::WriteMode;
 use runi_model::record::{NotWritten, RowChanges};
 use runi_model::text::quoted;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -52,6 +55,11 @@ enum LoadError {
     Removed,
     #[error("two rows have the same {}, which is a unique key of the table", quoted(.0))]
     DuplicateKey(Vec<String>),
+    #[error(
+        "a rule or a trigger of the table has skipped or redirected rows, so later runs could not \
+         replace them; write to the table that stores the rows, or use declarative partitioning"
+    )]
+    Diverted,
 }
 
 impl From<StateConflict> for LoadError {
@@ -180,7 +188,15 @@ impl TableLoad {
     ) -> Result<CommitOutcome, LoadError> {
         let entry = DatasetEntry::read(writer.table())?;
         let mut target = DefinedTable::new(writer, entry, &request.dataset)?;
-        let Some(planned) = target.plan(&self.sink, &request.dataset, batch, output)? else {
+
+        // A load that writes its rows repairs them anyway, and so usually needs no scan.
+        let mut planned = target.plan(&self.sink, &request.dataset, batch, output)?;
+        let needs_scan = !planned.as_ref().is_some_and(PlannedLoad::writes_new_rows)
+            || target.observed.stored.needs_verification(&request.dataset);
+        if needs_scan && target.verify_checksum(&request.dataset)? {
+            planned = target.plan(&self.sink, &request.dataset, batch, output)?;
+        }
+        let Some(planned) = planned else {
             return Ok(CommitOutcome::NotWritten(NotWritten::Unchanged));
         };
 
@@ -245,8 +261,11 @@ impl TableLoad {
             return Err(UpdateError::Superseded.into());
         }
 
-        let target = DefinedTable::new(writer, entry, spec)?;
-        if target.observed.stored.integrity != planned.integrity {
+        let mut target = DefinedTable::new(writer, entry, spec)?;
+        if !planned.writes_new_rows() {
+            target.verify_checksum(spec)?;
+        }
+        if !planned.applies_to(&target.observed.stored) {
             return Err(UpdateError::Superseded.into());
         }
 
@@ -274,6 +293,25 @@ impl TableLoad {
 }
 
 impl PlannedLoad {
+    /// Whether the plan still holds for the `stored` rows. For a load that writes its rows, it does
+    /// not matter when another tool has modified the table.
+    fn applies_to(&self, stored: &StoredDataset) -> bool {
+        let has_all_loads = |integrity: RowIntegrity| {
+            matches!(integrity, RowIntegrity::Intact | RowIntegrity::Modified)
+        };
+
+        if self.writes_new_rows() && stored.state.is_some() && has_all_loads(self.integrity) {
+            has_all_loads(stored.integrity)
+        } else {
+            stored.integrity == self.integrity
+        }
+    }
+
+    fn writes_new_rows(&self) -> bool {
+        let LoadPlan { action, update } = &self.plan;
+        *action != LoadAction::RecordOnly && update.spec().rewrites.is_none()
+    }
+
     fn outcome(&self) -> CommitOutcome {
         match self.plan.action {
             LoadAction::RecordOnly => CommitOutcome::NotWritten(NotWritten::Unchanged),
@@ -282,8 +320,8 @@ impl PlannedLoad {
     }
 }
 
-/// Whether the rows of a load get a tag. The table of a single interval has no witness, so there
-/// they only need one to be replaced.
+/// Whether the rows of a load get a tag. The table of a single interval is verified by its
+/// checksum, so there they only need one to be replaced.
 fn needs_tags(spec: &DatasetSpec) -> bool {
     !spec.is_per_interval || spec.mode == WriteMode::Append
 }
@@ -318,6 +356,12 @@ impl<'a> DefinedTable<'a> {
             observed,
             has_load_column,
         })
+    }
+
+    /// Returns whether this has revealed a change by another tool.
+    fn verify_checksum(&mut self, spec: &DatasetSpec) -> Result<bool, StorageError> {
+        self.observed
+            .verify_checksum(self.writer.table(), spec.interval)
     }
 
     fn plan(
@@ -355,10 +399,7 @@ impl<'a> DefinedTable<'a> {
             return Ok(None);
         };
 
-        let previous = match spec.interval {
-            Some(interval) => loads.intervals.0.get(&interval).copied(),
-            None => loads.last.map(|(_, record)| record),
-        };
+        let previous = loads.load_of(spec.interval);
         let name = self.writer.table().name();
         Ok(Some(PlannedLoad {
             plan,
@@ -378,11 +419,22 @@ impl<'a> DefinedTable<'a> {
     ) -> Result<RowChanges, LoadError> {
         let LoadPlan { action, update } = &planned.plan;
         let spec = update.spec();
-        let changes = match *action {
-            LoadAction::RecordOnly => TargetChanges::default(),
+        let (changes, cleared_rows) = match *action {
+            LoadAction::RecordOnly => (TargetChanges::default(), 0),
             LoadAction::Write(replaced) => {
+                let has_tags = planned.table_existed && self.has_load_column;
+                let series = if has_tags && update.needs_series() {
+                    tag::stored_series(self.writer.table())?
+                } else {
+                    BTreeSet::new()
+                };
+
                 let cleared = self.clear(replaced, planned)?;
-                self.measure(spec, &cleared, rows, staged_rows)?
+                let changes = TargetChanges {
+                    series,
+                    ..self.measure(spec, &cleared, rows, staged_rows)?
+                };
+                (changes, cleared.count)
             }
         };
 
@@ -391,9 +443,15 @@ impl<'a> DefinedTable<'a> {
             return Err(UpdateError::Superseded.into());
         }
 
-        let state = update.apply(self.observed.stored.state.as_ref(), &changes)?;
-        if *action != LoadAction::RecordOnly {
-            self.writer.apply(rows)?;
+        let mut state = update.apply(self.observed.stored.state.as_ref(), &changes)?;
+        state.lacks_load_column = !self.has_load_column && !spec.is_per_interval;
+        if *action != LoadAction::RecordOnly
+            && let Some(growth) = self.writer.apply(rows)?
+        {
+            let deleted = changes.rows.deleted - cleared_rows;
+            if deleted.checked_add_signed(growth) != Some(changes.rows.inserted) {
+                return Err(LoadError::Diverted);
+            }
         }
 
         let (table, observed) = (self.writer.table(), &self.observed);
@@ -404,7 +462,11 @@ impl<'a> DefinedTable<'a> {
             }
             None => observed.unchanged_witness(self.has_load_column),
         };
-        witness.store(table, &state)?;
+        witness.store(
+            table,
+            &state,
+            observed.next_checksum(&witness, &planned.plan, &state),
+        )?;
         Ok(changes.rows)
     }
 
@@ -447,6 +509,10 @@ impl<'a> DefinedTable<'a> {
                 self.writer
                     .table()
                     .execute(&format!("delete from {from}"))?;
+
+                if self.writer.diverts_rows() && self.writer.table().has_more_than(0, &from)? {
+                    return Err(LoadError::Diverted);
+                }
             }
         }
 

@@ -6,6 +6,7 @@ use super::effect::WriteEffect;
 use super::tag::LoadTag;
 use super::witness::StateRow;
 use runi_io::StorageError;
+use runi_io::dataset::DatasetState;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -37,6 +38,26 @@ pub(crate) trait DatasetTable {
     /// greatest tags among the ones that match `predicate`. Does nothing if the table or the user's
     /// privileges do not allow it.
     fn retag(&mut self, predicate: &str, value: &str, rows: u64) -> Result<(), StorageError>;
+
+    /// An SQL expression for a 64-bit checksum of the values in these columns, whatever the order
+    /// of the rows. It scans the table, which must exist, and ignores the columns that it lacks.
+    fn checksum(&mut self, columns: &[&str]) -> Result<String, StorageError>;
+
+    /// An SQL expression for a 64-bit checksum that changes whenever a row is written or deleted,
+    /// even if all values stay the same. `None` unless it is cheaper than [`DatasetTable::checksum`].
+    fn version_checksum(&mut self) -> Result<Option<String>, StorageError> {
+        Ok(None)
+    }
+
+    /// Whether the table belongs to one interval, and another tool has changed it. This scans it.
+    fn is_modified_interval(&mut self) -> Result<bool, StorageError> {
+        Ok(false)
+    }
+
+    /// If the table belongs to one interval, stores its checksum without the labeled columns.
+    fn record_interval_checksum(&mut self, _state: &DatasetState) -> Result<(), StorageError> {
+        Ok(())
+    }
 
     fn read_state(&mut self) -> Result<Option<StateRow>, StorageError>;
 
@@ -104,9 +125,17 @@ pub(crate) trait TableWriter {
     /// reference to them.
     fn cascading_table(&mut self, deleted: &DeletedRows) -> Result<Option<String>, StorageError>;
 
+    /// Whether a rule or a trigger may keep a statement from inserting or deleting a row.
+    fn diverts_rows(&self) -> bool {
+        false
+    }
+
     /// Applies the write mode, and tags the rows that it inserts or changes. In a large batch, a
     /// sample of them is enough.
-    fn apply(&mut self, rows: &LoadRows) -> Result<(), StorageError>;
+    ///
+    /// If the table [diverts rows](TableWriter::diverts_rows), this returns by how many rows it has
+    /// grown. Rows only count if a later load can find them, by their key or their tag.
+    fn apply(&mut self, rows: &LoadRows) -> Result<Option<i64>, StorageError>;
 }
 
 /// The staged file of a load.

@@ -11,19 +11,19 @@
 //! Only intervals that are replaced by their tags have the first form. The flags of all other loads
 //! are zero in the rows that they append.
 
-use runi_io::dataset::{Fingerprint, LOAD_COLUMN, LoadId};
+use super::table::DatasetTable;
+use runi_io::StorageError;
+use runi_io::dataset::{Fingerprint, LOAD_COLUMN, LoadId, LoadSeries};
 use runi_model::interval::Interval;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::fmt;
 
 /// The number of tags that belong to one [`LoadId`].
-const REVISIONS: i64 = 1 << 8;
-
-/// The number of distinct start hours: about 950 years before and after 1970.
-const HOURS: i64 = 1 << 24;
+const REVISIONS: i64 = 1 << LoadId::REVISION_BITS;
 
 /// The number of tags that belong to the intervals of one writer.
-const SERIES: i64 = HOURS * REVISIONS;
+const SERIES: i64 = 1 << LoadId::SERIES_SHIFT;
 
 /// The lowest tag of a load without an interval.
 const FIRST_BATCH: i64 = 1 << 62;
@@ -49,12 +49,8 @@ pub(crate) struct LoadTag(pub(crate) i64);
 impl LoadTag {
     /// `seed` identifies the writer, and `revision` is that of the dataset's state.
     pub(super) fn of_interval(seed: Fingerprint, interval: Interval, revision: u64) -> Self {
-        let hash = blake3::hash(format!("{seed} {}", interval.unit.as_str()).as_bytes());
-        let [a, b, c, d, ..] = *hash.as_bytes();
-        let series = i64::from(u32::from_be_bytes([a, b, c, d]) >> 2);
-        let hour = (interval.start().div_euclid(3600) + HOURS / 2).rem_euclid(HOURS);
-
-        Self(series * SERIES + hour * REVISIONS + revision.cast_signed().rem_euclid(REVISIONS))
+        let LoadId(load) = LoadId::of_interval(seed, interval);
+        Self(load + revision.cast_signed().rem_euclid(REVISIONS))
     }
 
     /// A tag above the `greatest` one of the table. The gap is random, so that neither another
@@ -176,6 +172,28 @@ impl LoadTag {
             "{LOAD_COLUMN} is null or {LOAD_COLUMN} % 2 <> 0 and {LOAD_COLUMN} not between 0 and \
              {FIRST_BATCH}"
         )
+    }
+}
+
+/// The series of the intervals in a table with [`LOAD_COLUMN`]. Each takes one index lookup.
+pub(super) fn stored_series(
+    table: &mut dyn DatasetTable,
+) -> Result<BTreeSet<LoadSeries>, StorageError> {
+    let name = table.name();
+    let mut found = BTreeSet::new();
+    let mut highest = FIRST_BATCH - 1;
+
+    loop {
+        let query = format!(
+            "select max({LOAD_COLUMN}) from {name} where {LOAD_COLUMN} between 0 and {highest}"
+        );
+        let [Some(tag)] = table.first_row::<1>(&query)? else {
+            return Ok(found);
+        };
+
+        let series = LoadId(tag).series();
+        found.insert(series);
+        highest = series.first().0 - 1;
     }
 }
 

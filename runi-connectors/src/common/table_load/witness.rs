@@ -3,8 +3,16 @@
 //! Each commit stores a witness beside the state: a few values that are cheap to read again. The
 //! database evaluates them itself, because Snowflake applies a load only at its commit.
 //!
-//! A table is judged by the tags of its rows alone. So moving them is harmless, as a dump and
-//! restore or `vacuum full` does, but copying older rows back is noticed.
+//! A table is judged by its rows alone. So moving them is harmless, as a dump and restore or
+//! `vacuum full` does, but copying older rows back is noticed.
+//!
+//! The tags of the rows show a restore without a scan. The witness also has a checksum in two cases:
+//!
+//! - No tag shows the last commit. Any difference may then be a restore, so each observation
+//!   verifies the checksum.
+//! - A rerun would repair the changes of other tools. The checksum is then only verified before a
+//!   run or a load is skipped, before a rewrite or an erasure, and before a load that could undo an
+//!   erasure or hide the change from another scenario.
 
 use super::marks::{ENOUGH_ROWS, mark_rows, revise_rows};
 use super::table::{DatasetTable, TableCatalog};
@@ -13,17 +21,22 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use runi_io::StorageError;
 use runi_io::connector::StoredState;
-use runi_io::dataset::{DatasetState, LOAD_COLUMN, RowIntegrity, StoredDataset};
+use runi_io::dataset::{
+    DatasetState, LOAD_COLUMN, LoadAction, LoadPlan, RowIntegrity, StoredDataset,
+};
+use runi_model::interval::Interval;
 use runi_model::record::RowChanges;
 use std::collections::BTreeSet;
 
 /// The `bigint` columns of the witness in the table of states.
-pub(crate) const WITNESS_COLUMNS: [&str; 5] = [
+pub(crate) const WITNESS_COLUMNS: [&str; 7] = [
     "has_rows",
     "last_tag",
     "load_max",
     "series_max",
     "table_max",
+    "row_checksum",
+    "is_untagged",
 ];
 
 /// The [`WITNESS_COLUMNS`] in a `create table`.
@@ -39,14 +52,17 @@ pub(crate) struct StateRow {
     /// The tag of the latest commit that changed tagged rows.
     last_tag: Option<LoadTag>,
     tags: GreatestTags,
+    checksum: Option<i64>,
+    /// Whether no tag shows the last commit, so that any change of the rows may be a restore.
+    is_untagged: bool,
     is_moved: bool,
 }
 
 impl StateRow {
     /// `witness` has the [`WITNESS_COLUMNS`] as text, with an empty string for null. `is_moved`
     /// means that the catalog shows that the table was renamed or replaced since the last commit.
-    pub(crate) fn new(document: String, witness: [String; 5], is_moved: bool) -> Self {
-        let [has_rows, last_tag, load, series, table] = witness;
+    pub(crate) fn new(document: String, witness: [String; 7], is_moved: bool) -> Self {
+        let [has_rows, last_tag, load, series, table, checksum, untagged] = witness;
         let tag = |text: &str| text.parse().ok().map(LoadTag);
 
         Self {
@@ -58,6 +74,8 @@ impl StateRow {
                 series: tag(&series),
                 table: tag(&table),
             },
+            checksum: checksum.parse().ok(),
+            is_untagged: untagged == "1",
             is_moved,
         }
     }
@@ -70,9 +88,9 @@ impl StateRow {
         DatasetState::decode_unless_damaged(&bytes).map_err(StorageError::io("read", table))
     }
 
-    /// Whether the table that has these tags now is the one of the last commit.
+    /// Whether the table that has these tags now can be the one of the last commit.
     fn matches(&self, tags: &GreatestTags) -> bool {
-        self.tags.can_become(tags) && (!self.is_moved || tags.series.is_some())
+        self.tags.can_become(tags) && (!self.is_moved || self.is_untagged || tags.series.is_some())
     }
 }
 
@@ -132,6 +150,52 @@ impl GreatestTags {
     }
 }
 
+/// The columns that Runi writes, since other tools may fill others. Those with labels are left out,
+/// because a checksum would confirm a guess of their values.
+fn hashed_columns(state: &DatasetState) -> Vec<&str> {
+    let columns = state.layout.columns.iter();
+    let unlabeled = columns.filter(|column| column.labels.is_empty());
+    unlabeled.map(|column| column.name.as_str()).collect()
+}
+
+/// The SQL expression for the checksum of a table. With tags, a false alarm only causes a rerun, so
+/// it need not depend on the values. See [`StateRow::is_untagged`].
+fn checksum(
+    table: &mut dyn DatasetTable,
+    state: &DatasetState,
+    is_untagged: bool,
+) -> Result<String, StorageError> {
+    if !is_untagged && let Some(expression) = table.version_checksum()? {
+        return Ok(expression);
+    }
+    table.checksum(&hashed_columns(state))
+}
+
+/// Scans the table, and compares the result with the `stored` checksum.
+fn checksum_differs(
+    table: &mut dyn DatasetTable,
+    state: &DatasetState,
+    stored: i64,
+    is_untagged: bool,
+) -> Result<bool, StorageError> {
+    let query = format!("select {} as a", checksum(table, state, is_untagged)?);
+    let [current] = table.first_row(&query)?;
+    Ok(current != Some(stored))
+}
+
+/// Implements [`StateStore::verify_rows`](runi_io::connector::StateStore::verify_rows).
+pub(crate) fn verify_rows(table: &mut dyn DatasetTable) -> Result<RowIntegrity, StorageError> {
+    if table.is_modified_interval()? {
+        return Ok(RowIntegrity::Modified);
+    }
+
+    let row = table.read_state()?;
+    if row.is_none_or(|row| row.checksum.is_none() || row.is_untagged) {
+        return Ok(RowIntegrity::Intact);
+    }
+    Ok(Observation::with_checksum(table)?.stored.integrity)
+}
+
 /// Reads the state of a dataset without touching its table.
 pub(crate) fn read_state(table: &mut dyn DatasetTable) -> Result<StoredState, StorageError> {
     let Some(row) = table.read_state()? else {
@@ -144,7 +208,7 @@ pub(crate) fn read_state(table: &mut dyn DatasetTable) -> Result<StoredState, St
 }
 
 /// What the table of states and the catalog say about a dataset. Reading it does not touch the
-/// dataset's own table.
+/// dataset's own table, unless each interval has one.
 pub(super) struct DatasetEntry {
     pub(super) state: Option<DatasetState>,
     pub(super) catalog: TableCatalog,
@@ -164,7 +228,7 @@ impl DatasetEntry {
             // An interval whose table was dropped is missing again.
             let tables: BTreeSet<&String> = catalog.tables.iter().collect();
             for writer in state.writers.values_mut() {
-                let loads = &mut writer.intervals.0;
+                let loads = &mut writer.intervals;
                 loads.retain(|interval, _| tables.contains(&interval.in_path(template)));
             }
             let outdated = &mut state.label_pending.intervals;
@@ -186,7 +250,15 @@ impl DatasetEntry {
         loop {
             let has_rows = self.has_rows(table)?;
             let tags = self.greatest_tags(table)?;
-            let integrity = self.integrity(has_rows, &tags);
+            let is_untagged = self.row.as_ref().is_some_and(|row| row.is_untagged);
+
+            let mut integrity = self.integrity(has_rows, &tags);
+            let has_other_checksum = integrity == RowIntegrity::Intact
+                && has_rows
+                && self.has_other_untagged_rows(table)?;
+            if has_other_checksum {
+                integrity = RowIntegrity::Diverged;
+            }
 
             // Without a lock, a commit between the queries looks like a difference.
             if integrity != RowIntegrity::Intact && table.read_state()? != self.row {
@@ -202,8 +274,19 @@ impl DatasetEntry {
                 },
                 catalog: self.catalog,
                 tags,
-                last_tag: self.row.and_then(|row| row.last_tag),
+                last_tag: self.row.as_ref().and_then(|row| row.last_tag),
+                checksum: self.row.and_then(|row| row.checksum),
+                has_other_checksum,
+                is_untagged,
             });
+        }
+    }
+
+    fn has_other_untagged_rows(&self, table: &mut dyn DatasetTable) -> Result<bool, StorageError> {
+        let row = self.row.as_ref().filter(|row| row.is_untagged);
+        match (&self.state, row.and_then(|row| row.checksum)) {
+            (Some(state), Some(stored)) => checksum_differs(table, state, stored, true),
+            _ => Ok(false),
         }
     }
 
@@ -260,11 +343,56 @@ pub(crate) struct Observation {
     pub(super) catalog: TableCatalog,
     tags: GreatestTags,
     last_tag: Option<LoadTag>,
+    /// The checksum of the last commit.
+    checksum: Option<i64>,
+    /// Whether the rows only differ from the witness in their checksum.
+    has_other_checksum: bool,
+    /// See [`StateRow::is_untagged`].
+    is_untagged: bool,
 }
 
 impl Observation {
     pub(crate) fn of(table: &mut dyn DatasetTable) -> Result<Self, StorageError> {
         DatasetEntry::read(table)?.verify(table)
+    }
+
+    /// As [`Observation::of`], but this also verifies the checksum of a table with tags.
+    pub(crate) fn with_checksum(table: &mut dyn DatasetTable) -> Result<Self, StorageError> {
+        let mut observed = Self::of(table)?;
+        observed.verify_checksum(table, None)?;
+        Ok(observed)
+    }
+
+    /// Verifies the checksum of a table with tags, or of the own table of an `interval`. Returns
+    /// whether that has changed [`Observation::stored`].
+    pub(super) fn verify_checksum(
+        &mut self,
+        table: &mut dyn DatasetTable,
+        interval: Option<Interval>,
+    ) -> Result<bool, StorageError> {
+        let stored = &mut self.stored;
+        let Some(state) = &stored.state else {
+            return Ok(false);
+        };
+
+        if let Some(interval) = interval
+            && table.is_modified_interval()?
+        {
+            stored.mark_modified(Some(interval));
+            return Ok(true);
+        }
+
+        let is_unverified =
+            !self.is_untagged && stored.has_rows && stored.integrity == RowIntegrity::Intact;
+        let Some(expected) = self.checksum.filter(|_| is_unverified) else {
+            return Ok(false);
+        };
+
+        self.has_other_checksum = checksum_differs(table, state, expected, false)?;
+        if self.has_other_checksum {
+            stored.mark_modified(None);
+        }
+        Ok(self.has_other_checksum)
     }
 
     pub(super) fn greatest_tag(&self) -> Option<LoadTag> {
@@ -277,6 +405,7 @@ impl Observation {
             has_load_column,
             last_tag: self.last_tag,
             floor: self.tags.load,
+            is_untagged: !has_load_column || self.is_untagged,
         }
     }
 
@@ -305,7 +434,16 @@ impl Observation {
         {
             mark_rows(table, tag, state)?;
         }
-        Ok(NewWitness::new(tag, (written > 0).then_some(tag)))
+
+        let mut witness = NewWitness::new(tag, (written > 0).then_some(tag));
+        if tag.is_batch() && written == 0 && !table.defers_changes() {
+            // The user may lack the privilege to mark rows, or none of them can be marked.
+            let name = table.name();
+            let marked = format!("{name} where {}", tag.rows_of_commit());
+            witness.is_untagged =
+                !table.has_more_than(0, &marked)? && table.has_more_than(0, &name)?;
+        }
+        Ok(witness)
     }
 
     /// The witness of a rewrite, which has stored all rows again with the tags that they had.
@@ -324,14 +462,51 @@ impl Observation {
         Ok(NewWitness::new(tag, None))
     }
 
+    /// The checksum for the `witness` of a commit with this `plan`. `state` is the next one.
+    pub(super) fn next_checksum(
+        &self,
+        witness: &NewWitness,
+        plan: &LoadPlan,
+        state: &DatasetState,
+    ) -> NewChecksum {
+        let spec = plan.update.spec();
+        if spec.rewrites.is_some() {
+            return self.checksum_after_maintenance();
+        }
+
+        let is_needed = witness.is_untagged || state.is_repaired_by_rerun(spec);
+        if !is_needed || self.catalog.template.is_some() {
+            return NewChecksum::None;
+        }
+
+        // A load that writes no rows has just verified the checksum.
+        let is_current = plan.action == LoadAction::RecordOnly
+            && self.stored.integrity == RowIntegrity::Intact
+            && witness.is_untagged == self.is_untagged
+            && self.stored.state.as_ref().map(hashed_columns) == Some(hashed_columns(state));
+        let verified = self.checksum.filter(|_| is_current);
+        verified.map_or(NewChecksum::Current, NewChecksum::Kept)
+    }
+
+    /// A rewrite or an erasure repairs nothing, so it must not hide a difference from the next run.
+    fn checksum_after_maintenance(&self) -> NewChecksum {
+        match self.checksum {
+            Some(checksum) if self.has_other_checksum => NewChecksum::Kept(checksum),
+            Some(_) => NewChecksum::Current,
+            None => NewChecksum::None,
+        }
+    }
+
     /// Records that Runi itself has deleted rows since this observation, so that the next run does
-    /// not take this for a restore and load them again. An earlier difference stays visible.
+    /// not take this for a restore and load them again. An earlier difference stays visible, if this
+    /// is an [`Observation::with_checksum`].
     pub(crate) fn record_erasure(
         mut self,
         table: &mut dyn DatasetTable,
     ) -> Result<(), StorageError> {
-        let is_intact = self.stored.integrity == RowIntegrity::Intact;
-        let Some(mut state) = self.stored.state.take().filter(|_| is_intact) else {
+        let has_same_tags =
+            self.stored.integrity == RowIntegrity::Intact || self.has_other_checksum;
+        let Some(mut state) = self.stored.state.take().filter(|_| has_same_tags) else {
             return Ok(());
         };
         state.record_erasure();
@@ -344,8 +519,17 @@ impl Observation {
             mark_rows(table, tag, &state)?;
             witness.last_tag = Some(tag);
         }
-        witness.store(table, &state)
+        witness.store(table, &state, self.checksum_after_maintenance())
     }
+}
+
+/// The checksum that a commit stores.
+#[derive(Clone, Copy)]
+pub(super) enum NewChecksum {
+    None,
+    /// That of the rows after the commit.
+    Current,
+    Kept(i64),
 }
 
 /// What the witness of a commit covers.
@@ -354,6 +538,8 @@ pub(super) struct NewWitness {
     last_tag: Option<LoadTag>,
     /// A load up to `last_tag` that the table is known to have.
     floor: Option<LoadTag>,
+    /// See [`StateRow::is_untagged`].
+    is_untagged: bool,
 }
 
 impl NewWitness {
@@ -362,6 +548,7 @@ impl NewWitness {
             has_load_column: true,
             last_tag: Some(last_tag),
             floor,
+            is_untagged: false,
         }
     }
 
@@ -370,6 +557,7 @@ impl NewWitness {
         &self,
         table: &mut dyn DatasetTable,
         state: &DatasetState,
+        new_checksum: NewChecksum,
     ) -> Result<(), StorageError> {
         let name = table.name();
         let tags = if self.has_load_column {
@@ -378,12 +566,21 @@ impl NewWitness {
             "null, null, null".to_owned()
         };
 
+        let row_checksum = match new_checksum {
+            NewChecksum::None => "null".to_owned(),
+            NewChecksum::Current => checksum(table, state, self.is_untagged)?,
+            NewChecksum::Kept(value) => value.to_string(),
+        };
+
         let witness = [
             format!("(select count(*) from (select 1 as one from {name} limit 1) any_row)"),
             self.last_tag
                 .map_or_else(|| "null".to_owned(), |tag| tag.to_string()),
             tags,
+            row_checksum,
+            u8::from(self.is_untagged).to_string(),
         ];
+        table.record_interval_checksum(state)?;
         table.write_state(&BASE64_STANDARD.encode(state.encode()), &witness.join(", "))
     }
 }

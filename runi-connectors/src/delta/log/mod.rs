@@ -8,13 +8,17 @@ pub(crate) use cached_store::LogFiles;
 
 use crate::object::{self, ObjectStores};
 use buoyant_kernel::Error as KernelError;
+use bytes::Bytes;
 use cached_store::CachedStore;
-use deltalake_core::logstore::{StorageConfig, commit_uri_from_version, default_logstore};
+use deltalake_core::kernel::Snapshot;
+use deltalake_core::logstore::{
+    LogStoreRef, StorageConfig, commit_uri_from_version, default_logstore,
+};
 use deltalake_core::{DeltaResult, DeltaTable, DeltaTableBuilder, DeltaTableError};
 use futures::FutureExt;
 use local_store::LocalStore;
 use object_store::prefix::PrefixStore;
-use object_store::{ObjectStore, ObjectStoreExt};
+use object_store::{GetResult, ObjectStore, ObjectStoreExt};
 use runi_io::path::remote_address;
 use runi_io::{ErrorCategory, StorageError, if_found};
 use runi_model::error::with_causes;
@@ -59,41 +63,81 @@ fn escape(path: &str) -> Option<&str> {
 
 /// The newest version of a table. `None` if there is no table at this path or address.
 pub(crate) async fn load(stores: &ObjectStores, path: &Path) -> DeltaResult<Option<DeltaTable>> {
-    load_cached(stores, path, &LogFiles::default()).await
-}
-
-/// As [`load`]. `files` must be empty, or come from the same table.
-pub(crate) async fn load_cached(
-    stores: &ObjectStores,
-    path: &Path,
-    files: &LogFiles,
-) -> DeltaResult<Option<DeltaTable>> {
-    let mut table = open(stores, path, None, files)?;
+    let mut table = open(stores, path, None, &LogFiles::default())?;
     if !table.verify_deltatable_existence().await? {
         return Ok(None);
     }
-    table.load().await?;
 
-    // Unlike the listing of an object store, that of a directory can miss its newest entries.
-    if remote_address(path).is_none() {
-        let listed = table.snapshot()?.version();
-        let mut newest = listed;
-        while has_local_entry(path, newest + 1).map_err(wrapped)? {
-            newest += 1;
-        }
-        if newest > listed {
-            table.load_version(newest).await?;
-        }
+    table.load().await?;
+    if let Some(newest) = unlisted_version(path, table.snapshot()?.version())? {
+        table.load_version(newest).await?;
     }
 
-    // delta-rs ignores an empty entry, and with it the change that a writer meant to commit.
-    let entry = commit_uri_from_version(Some(table.snapshot()?.version()));
-    let found = table.log_store().object_store(None).get(&entry).await;
+    last_entry(&table.log_store(), table.snapshot()?.version()).await?;
+    Ok(Some(table))
+}
+
+/// A version of a table, without its list of files.
+pub(crate) struct LazyTable {
+    pub(crate) log: LogStoreRef,
+    pub(crate) snapshot: Snapshot,
+    /// The log entry of this version. Empty if only its checkpoint remains.
+    pub(crate) entry: Bytes,
+}
+
+/// As [`load`], but reads only the protocol and the metadata. `files` must be empty, or come from
+/// the same table.
+pub(crate) async fn load_lazily(
+    stores: &ObjectStores,
+    path: &Path,
+    files: &LogFiles,
+) -> DeltaResult<Option<LazyTable>> {
+    let log = open(stores, path, None, files)?.log_store();
+    if !log.is_delta_table_location().await? {
+        return Ok(None);
+    }
+
+    let mut snapshot = Snapshot::try_new(&*log, None).await?;
+    if let Some(newest) = unlisted_version(path, snapshot.version())? {
+        snapshot = Snapshot::try_new(&*log, Some(newest)).await?;
+    }
+
+    let entry = match last_entry(&log, snapshot.version()).await? {
+        Some(found) => found.bytes().await?,
+        None => Bytes::new(),
+    };
+    Ok(Some(LazyTable {
+        log,
+        snapshot,
+        entry,
+    }))
+}
+
+/// The newest version, if it is after the `listed` one. Unlike the listing of an object store, that
+/// of a directory can miss its newest entries.
+fn unlisted_version(table: &Path, listed: u64) -> DeltaResult<Option<u64>> {
+    if remote_address(table).is_some() {
+        return Ok(None);
+    }
+
+    let mut newest = listed;
+    while has_local_entry(table, newest + 1).map_err(wrapped)? {
+        newest += 1;
+    }
+    Ok((newest > listed).then_some(newest))
+}
+
+/// Opens the entry of the newest `version`. Fails if it is empty, because delta-rs would ignore it,
+/// and with it the change that a writer meant to commit.
+async fn last_entry(log: &LogStoreRef, version: u64) -> DeltaResult<Option<GetResult>> {
+    let entry = commit_uri_from_version(Some(version));
+    let found = log.object_store(None).get(&entry).await;
     match found {
         Ok(found) if found.meta.size == 0 => Err(DeltaTableError::generic(format!(
             "its last log entry `{entry}` is empty; restore it, or delete it to undo its change"
         ))),
-        Ok(_) | Err(object_store::Error::NotFound { .. }) => Ok(Some(table)),
+        Ok(found) => Ok(Some(found)),
+        Err(object_store::Error::NotFound { .. }) => Ok(None),
         Err(error) => Err(error.into()),
     }
 }

@@ -2,13 +2,16 @@
 //!
 //! Commits are judged by their files. Their operation only matters where the same files can mean
 //! two things: a restore looks like a delete, and updating every file looks like an overwrite.
+//! If they have expired from the log, the table itself must prove that no load was undone.
 
 use super::witness::{TableContents, Witness, file_digest};
 use super::{StateNumber, read_state};
+use crate::delta::checksum::RowChecksum;
 use crate::delta::commit::{COMMIT_ID, RUN_ID};
 use crate::delta::data_file::file_id;
 use crate::delta::log::{actions, earlier_version};
 use deltalake_core::kernel::Remove;
+use deltalake_core::logstore::LogStoreRef;
 use deltalake_core::table::state::DeltaTableState;
 use deltalake_core::{DeltaResult, DeltaTable};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -20,18 +23,44 @@ use std::collections::HashSet;
 /// The number of log entries that are fetched at the same time.
 const CONCURRENCY: usize = 16;
 
+/// The state with this `number`, if `version` has committed it. No other tool can have changed the
+/// table since, so its files are not needed.
+pub(in crate::delta) async fn committed_dataset(
+    log: &LogStoreRef,
+    version: u64,
+    number: StateNumber,
+) -> DeltaResult<Option<StoredDataset>> {
+    let found = read_state(log, number).await?;
+    let Some((state, witness)) = found.filter(|(_, witness)| witness.version == version) else {
+        return Ok(None);
+    };
+
+    Ok(Some(StoredDataset {
+        state: Some(state),
+        integrity: witness.integrity(),
+        has_rows: witness.contents.rows > 0,
+    }))
+}
+
 /// The state of the version that `table` has loaded, whose transaction identifier is `number`. After
 /// another tool's restore, this is the state of the restored version.
+///
+/// `has_checksum` reads the rows, and is only called if the log has expired.
 pub(in crate::delta) async fn stored_dataset(
     table: &DeltaTable,
     number: Option<StateNumber>,
+    has_checksum: &(dyn Fn(&RowChecksum) -> DeltaResult<bool> + Sync),
 ) -> DeltaResult<StoredDataset> {
     let snapshot = table.snapshot()?;
+    let log = table.log_store();
     let found = match number {
-        Some(number) => read_state(table, number).await?,
+        Some(number) => read_state(&log, number).await?,
         None => None,
     };
-    let contents = TableContents::of(snapshot, found.as_ref().map(|(_, witness)| witness));
+    let contents = found
+        .as_ref()
+        .and_then(|(_, witness)| witness.contents_at(snapshot.version()))
+        .unwrap_or_else(|| TableContents::without(snapshot, &HashSet::new()));
     let stored = |state: Option<DatasetState>, integrity: RowIntegrity| StoredDataset {
         state,
         integrity,
@@ -60,8 +89,15 @@ pub(in crate::delta) async fn stored_dataset(
         let (restore, target) = match later.scan(table, &witness, version).await? {
             ScanEnd::State => break false,
             ScanEnd::Expired => {
+                let has_same_rows = contents.rows == witness.contents.rows
+                    && witness.checksum.as_ref().map_or(Ok(false), has_checksum)?;
+                if has_same_rows {
+                    later.last_change = None;
+                    break false;
+                }
+
                 later.last_change.get_or_insert(snapshot.version());
-                break may_be_rolled_back(snapshot, contents, &witness);
+                break !has_added_file(snapshot, &witness);
             }
             ScanEnd::Replaced => break true,
             ScanEnd::LoadWithoutState => return Ok(stored(None, RowIntegrity::Diverged)),
@@ -82,15 +118,16 @@ pub(in crate::delta) async fn stored_dataset(
                 break true;
             }
             let mut initial = state.without_loads();
-            mark_restored(&mut initial, restore);
+            initial.mark_restored(restore);
             mark_changed(&mut initial, snapshot.version());
+            Witness::discard_checksum(&mut initial);
             return Ok(stored(Some(initial), RowIntegrity::Modified));
         };
-        let Some((mut earlier, earlier_witness)) = read_state(table, number).await? else {
+        let Some((mut earlier, earlier_witness)) = read_state(&log, number).await? else {
             break true;
         };
         earlier.restore_over(&state);
-        mark_restored(&mut earlier, restore);
+        earlier.mark_restored(restore);
         (state, witness) = (earlier, earlier_witness);
     };
 
@@ -99,23 +136,17 @@ pub(in crate::delta) async fn stored_dataset(
         .or(later.last_change);
     if let Some(version) = changed_in {
         mark_changed(&mut state, version);
+        Witness::discard_checksum(&mut state);
     }
 
     let is_emptied = changed_in.is_some() && contents.rows == 0 && witness.contents.rows > 0;
-    let integrity = match witness.unresolved {
+    let integrity = match witness.integrity() {
         _ if is_emptied => RowIntegrity::Emptied,
         _ if is_diverged => RowIntegrity::Diverged,
-        RowIntegrity::Emptied | RowIntegrity::Diverged => RowIntegrity::Diverged,
-        RowIntegrity::Intact if changed_in.is_none() => RowIntegrity::Intact,
-        RowIntegrity::Intact | RowIntegrity::Modified => RowIntegrity::Modified,
+        RowIntegrity::Intact if changed_in.is_some() => RowIntegrity::Modified,
+        integrity => integrity,
     };
     Ok(stored(Some(state), integrity))
-}
-
-/// Gives a state that `version` has restored a revision above those of all earlier versions, so
-/// that no update that was planned for them applies to it.
-pub(in crate::delta) fn mark_restored(state: &mut DatasetState, version: u64) {
-    state.revision = state.revision.max(version).saturating_add(1);
 }
 
 fn mark_changed(state: &mut DatasetState, version: u64) {
@@ -153,24 +184,14 @@ pub(in crate::delta) async fn was_loaded(table: &DeltaTable) -> DeltaResult<bool
     Ok(has_loaded_file)
 }
 
-/// Judges a table whose log has expired since its state was committed. A rollback or an overwrite
-/// removes the files of that commit. So does a compaction, but it keeps the number of rows.
-fn may_be_rolled_back(
-    snapshot: &DeltaTableState,
-    contents: TableContents,
-    witness: &Witness,
-) -> bool {
+/// Whether the table still has a file of its latest change, which a rollback or an overwrite would
+/// have removed.
+fn has_added_file(snapshot: &DeltaTableState, witness: &Witness) -> bool {
     let files = snapshot.log_data();
-    let has_added_file = files.iter().any(|file| {
+    files.iter().any(|file| {
         let vector = file.deletion_vector_descriptor();
         Some(file_digest(&file.path(), vector.as_ref())) == witness.added_file
-    });
-    let has_later_file = files
-        .iter()
-        .any(|file| file.modification_time() > witness.committed_at);
-
-    let is_compacted = has_later_file && contents.rows == witness.contents.rows;
-    !has_added_file && !is_compacted
+    })
 }
 
 /// The commits that the rows reflect, but the state does not.

@@ -9,12 +9,13 @@
 mod integrity;
 mod witness;
 
-pub(super) use integrity::{mark_restored, stored_dataset, was_loaded};
+pub(super) use integrity::{committed_dataset, stored_dataset, was_loaded};
 pub(super) use witness::Witness;
 
 use super::log::{earlier_version, wrapped};
 use crate::common::state_file::download_state;
 use deltalake_core::kernel::Transaction;
+use deltalake_core::logstore::LogStoreRef;
 use deltalake_core::{DeltaResult, DeltaTable, ObjectStoreError};
 use futures::TryStreamExt;
 use object_store::path::Path;
@@ -47,6 +48,19 @@ impl StateNumber {
         let log = table.log_store();
         let number = table.snapshot()?.transaction_version(&log, APP_ID).await?;
         Ok(number.map(Self))
+    }
+
+    /// The number that a log entry sets, if any.
+    pub(super) fn of_entry(entry: &[u8]) -> Option<Self> {
+        #[derive(Deserialize)]
+        struct Action {
+            txn: Option<Transaction>,
+        }
+
+        let actions = serde_json::Deserializer::from_slice(entry).into_iter::<Action>();
+        actions
+            .map_while(Result::ok)
+            .find_map(|action| Self::of_transaction(&action.txn?))
     }
 
     /// The number that a `txn` action sets, unless it belongs to another application.
@@ -84,19 +98,20 @@ pub(super) fn is_state_path(path: &str) -> bool {
     std::path::Path::new(path).starts_with(STATE_FILES)
 }
 
-/// The state of the version that `table` has loaded.
+/// The state of the version that `table` has loaded. This reads no rows, so it reports a divergence
+/// that only their checksum could rule out.
 pub(super) async fn state_of(table: &DeltaTable) -> DeltaResult<StoredDataset> {
     let number = StateNumber::of(table).await?;
-    stored_dataset(table, number).await
+    stored_dataset(table, number, &|_| Ok(false)).await
 }
 
 /// Returns `None` if the file is missing or damaged, or has the content of another one.
 async fn read_state(
-    table: &DeltaTable,
+    log: &LogStoreRef,
     number: StateNumber,
 ) -> DeltaResult<Option<(DatasetState, Witness)>> {
     let path = Path::from(number.file());
-    let bytes = match table.object_store().get(&path).await {
+    let bytes = match log.object_store(None).get(&path).await {
         Ok(found) => download_state(found).await?,
         Err(ObjectStoreError::NotFound { .. }) => return Ok(None),
         Err(error) => return Err(error.into()),

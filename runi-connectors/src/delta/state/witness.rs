@@ -2,13 +2,16 @@
 
 use super::StateNumber;
 use crate::delta::cache::TableSnapshot;
+use crate::delta::checksum::RowChecksum;
 use crate::delta::data_file::live_rows;
 use crate::delta::file_statistics::FileStatistics;
+use deltalake_core::DeltaResult;
 use deltalake_core::kernel::{Action, DeletionVectorDescriptor, LogicalFileView};
 use deltalake_core::table::state::DeltaTableState;
 use runi_io::dataset::{DatasetState, RowIntegrity};
 use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
+use std::sync::Arc;
 
 /// The number of the latest states that are kept for restores.
 const RETAINED_STATES: usize = 300;
@@ -30,9 +33,9 @@ pub(in crate::delta) struct Witness {
     pub(in crate::delta) number: StateNumber,
     /// The version that has committed the state.
     pub(super) version: u64,
-    /// In milliseconds since 1970.
-    pub(super) committed_at: i64,
     pub(super) contents: TableContents,
+    /// The [checksum](crate::delta::checksum) of the rows, if it is known.
+    pub(in crate::delta) checksum: Option<RowChecksum>,
     /// The [`file_digest`] of a file that no version from before the latest change of rows has.
     pub(in crate::delta) added_file: Option<u64>,
     /// What other tools had done before this commit, if it is not a load and so cannot resolve that.
@@ -48,16 +51,36 @@ impl Witness {
         serde_json::from_str(state.witness.as_deref()?).ok()
     }
 
+    /// Records that another tool has changed the rows, so that no commit builds on their checksum.
+    pub(super) fn discard_checksum(state: &mut DatasetState) {
+        if let Some(mut witness) = Self::of(state) {
+            witness.checksum = None;
+            state.witness = Some(witness.encode());
+        }
+    }
+
+    /// The integrity of the table right after the commit.
+    pub(super) fn integrity(&self) -> RowIntegrity {
+        match self.unresolved {
+            RowIntegrity::Emptied => RowIntegrity::Diverged,
+            unresolved => unresolved,
+        }
+    }
+
+    /// The files of `version`, if it has committed this witness.
+    pub(super) fn contents_at(&self, version: u64) -> Option<TableContents> {
+        (self.version == version).then_some(self.contents)
+    }
+
     /// Describes the table that `actions` leave, and chooses the number of its state. `found` is
     /// `None` for a new table, and `current` is its state.
-    pub(in crate::delta) fn after(
+    pub(in crate::delta) async fn after(
         found: Option<&TableSnapshot>,
         current: Option<&DatasetState>,
         actions: &[Action],
-    ) -> Self {
-        let before = found.and_then(TableSnapshot::state);
-        let version = before.map_or(0, |before| before.version() + 1);
-        let previous = current.and_then(Self::of);
+    ) -> DeltaResult<Self> {
+        let version = found.map_or(0, |found| found.version() + 1);
+        let current_number = found.and_then(|found| found.state_number);
 
         let mut removed = HashSet::new();
         for action in actions {
@@ -65,15 +88,25 @@ impl Witness {
                 removed.insert(file.path.as_str());
             }
         }
-        let (mut contents, mut added_file) = match before {
-            Some(before) if removed.is_empty() => (
-                TableContents::of(before, previous.as_ref()),
-                previous.and_then(|previous| previous.added_file),
-            ),
-            Some(before) => (TableContents::without(before, &removed), None),
-            None => (TableContents::default(), None),
+
+        // The previous witness says nothing about the files that survive a removal.
+        let previous = current.and_then(Self::of).filter(|_| removed.is_empty());
+        let mut contents = match found {
+            Some(found) => {
+                let known = previous.as_ref();
+                let known = known.and_then(|previous| previous.contents_at(found.version()));
+                match known {
+                    Some(contents) => contents,
+                    None => TableContents::without(found.files().await?, &removed),
+                }
+            }
+            None => TableContents::default(),
         };
 
+        // The file of a restored state is also in the versions that were undone.
+        let mut added_file = previous
+            .filter(|previous| Some(previous.number) == current_number)
+            .and_then(|previous| previous.added_file);
         for action in actions {
             if let Action::Add(file) = action {
                 let rows = FileStatistics::new(file.stats.as_deref()).rows();
@@ -82,16 +115,16 @@ impl Witness {
             }
         }
 
-        Self {
-            number: StateNumber::next(found.and_then(|found| found.state_number), version),
+        Ok(Self {
+            number: StateNumber::next(current_number, version),
             version,
-            committed_at: chrono::Utc::now().timestamp_millis(),
             contents,
+            checksum: None,
             added_file,
             unresolved: RowIntegrity::Intact,
             recent_states: Vec::new(),
             is_large: false,
-        }
+        })
     }
 
     /// Takes over the recent states of the `current` one. Returns those that drop out of them, to be
@@ -131,9 +164,9 @@ impl Witness {
             .collect()
     }
 
-    pub(in crate::delta) fn encode(&self) -> String {
+    pub(in crate::delta) fn encode(&self) -> Arc<str> {
         // Serializing numbers cannot fail.
-        serde_json::to_string(self).unwrap_or_default()
+        serde_json::to_string(self).unwrap_or_default().into()
     }
 }
 
@@ -147,15 +180,8 @@ pub(super) struct TableContents {
 }
 
 impl TableContents {
-    /// The files are only read if the `witness` describes another version.
-    pub(super) fn of(state: &DeltaTableState, witness: Option<&Witness>) -> Self {
-        match witness {
-            Some(witness) if witness.version == state.version() => witness.contents,
-            _ => Self::without(state, &HashSet::new()),
-        }
-    }
-
-    fn without(state: &DeltaTableState, removed: &HashSet<&str>) -> Self {
+    /// Summarizes all files of a version but the `removed` ones.
+    pub(super) fn without(state: &DeltaTableState, removed: &HashSet<&str>) -> Self {
         let mut contents = Self::default();
         for file in state.log_data().iter() {
             if !removed.contains(&*file.path()) {

@@ -1,9 +1,9 @@
 //! Tables on the local disk. A commit is a hard link, so that two writers cannot make the same one.
 
-use super::{EntryId, FilePlacement, TableStorage, not_empty};
+use super::{EntryId, ExpectedFiles, FilePlacement, TableStorage, not_empty};
 use crate::delta::data_file::file_id;
 use crate::delta::state::STATE_FILES;
-use runi_io::path::{FileId, exists, sync_directory, sync_parent};
+use runi_io::path::{FileId, exists, stat, sync_directory, sync_parent};
 use runi_io::source::DataFile;
 use runi_io::temp::{self, DIRECTORY};
 use runi_io::{StorageError, if_found};
@@ -102,6 +102,16 @@ impl TableStorage for LocalTableStorage<'_> {
 
     fn has(&self, name: &str) -> Result<bool, StorageError> {
         exists(&self.0.join(name))
+    }
+
+    fn has_all(&self, files: &ExpectedFiles) -> Result<bool, StorageError> {
+        for (name, bytes) in files {
+            let found = stat(&self.0.join(name))?;
+            if !found.is_some_and(|found| bytes.is_none_or(|bytes| bytes == found.len())) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     fn place_files(&self, files: &[FilePlacement]) -> Result<bool, StorageError> {

@@ -9,11 +9,15 @@ use runi_io::StorageError;
 use runi_io::path::FileId;
 use runi_io::source::DataFile;
 use serde::{Deserialize, Serialize};
+use std::collections::HashMap;
 use std::fmt::Debug;
 use std::path::{Path, PathBuf};
 
 /// A staged file on the local disk, and its name in the table.
 pub(crate) type FilePlacement = (PathBuf, String);
+
+/// Files by their name in the table, each with its size in bytes if that is known.
+pub(super) type ExpectedFiles = HashMap<String, Option<u64>>;
 
 /// Distinguishes an entry of the log from others with the same version.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,6 +51,9 @@ pub(super) trait TableStorage: Debug + Send + Sync {
 
     /// Whether the table has this file.
     fn has(&self, name: &str) -> Result<bool, StorageError>;
+
+    /// Whether the table has all of these files. In an object store, this lists the table.
+    fn has_all(&self, files: &ExpectedFiles) -> Result<bool, StorageError>;
 
     /// Moves staged files into the table, where readers ignore them until the commit. Returns
     /// `false` if one is missing.

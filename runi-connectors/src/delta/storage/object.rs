@@ -1,7 +1,7 @@
 //! Tables in an object store. A commit is a conditional put, which fails if the entry already
 //! exists.
 
-use super::{EntryId, FilePlacement, TableStorage, not_empty};
+use super::{EntryId, ExpectedFiles, FilePlacement, TableStorage, not_empty};
 use crate::delta::data_file::file_id;
 use crate::delta::log::entry_name;
 use crate::delta::state::is_state_path;
@@ -141,6 +141,21 @@ impl TableStorage for ObjectTableStorage<'_> {
 
     fn has(&self, name: &str) -> Result<bool, StorageError> {
         Ok(self.head(name)?.is_some())
+    }
+
+    fn has_all(&self, files: &ExpectedFiles) -> Result<bool, StorageError> {
+        let (store, table) = self.stores.get(self.address)?;
+        let prefix = table.clone();
+        let listed: Vec<ObjectMeta> =
+            wait(async move { store.list(Some(&prefix)).try_collect().await })
+                .map_err(StorageError::io("read", self.address))?;
+
+        let is_expected = |found: &&ObjectMeta| {
+            let name = found.location.as_ref().strip_prefix(table.as_ref());
+            name.and_then(|name| files.get(name.trim_start_matches('/')))
+                .is_some_and(|bytes| bytes.is_none_or(|bytes| bytes == found.size))
+        };
+        Ok(listed.iter().filter(is_expected).count() == files.len())
     }
 
     /// Only uploads files that were deleted since [`TableStorage::prepare`].

@@ -1,11 +1,12 @@
 //! MySQL and MariaDB databases.
 
 mod connection;
+mod json;
 
 use super::session::{
     ColumnDomain, ROWS, ReferencingTable, RelationColumn, RowCallback, SessionAccess, SqlRelation,
     SqlSession, StagedColumn, StagedRows, assignments, create_rows, number, query_references,
-    query_strings,
+    query_strings, sum_of_hashes,
 };
 use super::values::{self, BoundValue};
 use crate::common::table_load::LoadTag;
@@ -375,6 +376,13 @@ impl SqlSession for MySql {
         }
     }
 
+    /// Other clients do not accept names in double quotes.
+    fn retype_advice(&self, table: &str, column: &RelationColumn, ty: &str) -> String {
+        let (table, name) = (table.trim_matches('"'), &column.name);
+        let required = if column.is_required { " not null" } else { "" };
+        format!("to change the type, run `alter table {table} modify {name} {ty}{required}`")
+    }
+
     /// `select *` and an `insert` without names leave out an invisible column.
     fn add_load_column(&mut self, table: &TableName) -> io::Result<()> {
         self.define(&format!(
@@ -436,6 +444,25 @@ impl SqlSession for MySql {
             "sha2(concat_ws(',', {}), 256)",
             columns.iter().map(part).collect::<Vec<_>>().join(", ")
         )
+    }
+
+    fn checksum(&mut self, table: &str, columns: &[&RelationColumn]) -> io::Result<String> {
+        let mut parts = vec!["1".to_owned()];
+        for column in columns {
+            let name = quote_name(&column.name);
+            parts.push(format!("coalesce(crc32(cast({name} as binary)), -1)"));
+        }
+
+        // CRC-32 is fast but linear, so each row also passes through SHA-256.
+        let hash = format!(
+            "cast(conv(left(sha2(concat_ws(',', {}), 256), 8), 16, 10) as unsigned)",
+            parts.join(", ")
+        );
+        Ok(sum_of_hashes(table, &hash))
+    }
+
+    fn rounds_json(&self) -> Option<fn(&[u8]) -> bool> {
+        Some(json::has_inexact_number)
     }
 
     fn delete_matching(&self, table: &str, _: &[String], rows: &str, condition: &str) -> String {

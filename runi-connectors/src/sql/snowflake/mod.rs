@@ -384,10 +384,7 @@ impl SqlSession for SnowflakeSession {
             return list(&table.primary_key, str::to_owned);
         }
 
-        let has_hash = |column: &&RelationColumn| {
-            !["geography", "geometry", "vector", "file"].contains(&column.ty.as_str())
-        };
-        let columns = table.columns.iter().filter(has_hash);
+        let columns = table.columns.iter().filter(|column| column.has_hash());
         let names: Vec<String> = columns.map(|column| column.name.clone()).collect();
         format!("hash({})", list(&names, str::to_owned))
     }

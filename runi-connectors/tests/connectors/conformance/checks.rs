@@ -262,9 +262,9 @@ pub(super) fn a_written_dataset_is_discovered(fixture: &Fixture) {
 }
 
 /// Selects the rows in which `column` has `value`.
-struct EqualityFilter {
-    column: String,
-    value: i64,
+pub(super) struct EqualityFilter {
+    pub(super) column: String,
+    pub(super) value: i64,
 }
 
 impl ErasureFilter for EqualityFilter {

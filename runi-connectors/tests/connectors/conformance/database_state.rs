@@ -1,12 +1,14 @@
 //! What the load protocol of all databases notices about other tools, shown with SQLite.
 
+use super::checks::EqualityFilter;
 use super::database_file;
 use super::fixture::Fixture;
-use super::load::{Load, replace_by};
-use runi_io::connector::StateTarget;
+use super::load::{Load, replace_by, writer};
+use runi_io::connector::{ErasureSpec, StateTarget};
 use runi_io::dataset::Resolution;
 use runi_io::dataset::RowIntegrity::{self, Diverged, Emptied, Intact};
 use runi_model::ir::{DatabaseSystem, WriteMode};
+use std::sync::Arc;
 
 const DAYS: [&str; 3] = ["2026-01-01", "2026-01-02", "2026-01-03"];
 
@@ -27,6 +29,15 @@ fn execute(fixture: &Fixture, statements: &str) {
 
 fn integrity(fixture: &Fixture) -> RowIntegrity {
     fixture.stored().integrity
+}
+
+fn has_external_changes(fixture: &Fixture) -> bool {
+    let target = StateTarget {
+        root: fixture.root(),
+        location: &fixture.location,
+    };
+    let store = fixture.connector.state().unwrap();
+    store.verify_rows(&target, None).unwrap() != Intact
 }
 
 /// Appends one row, whose ID is the number of the day.
@@ -281,6 +292,111 @@ fn a_restore_that_undoes_a_commit_without_rows_is_noticed() {
 }
 
 #[test]
+fn a_restore_that_undoes_a_delete_without_marks_is_noticed() {
+    let fixture = table();
+    let other = |ids: &[i64], code: &str| {
+        let mut load = fixture.load_of("b", ids).with_code(code);
+        load.dataset.writer = "shop/dev/other".to_owned();
+        load.run()
+    };
+    other(&[2], "other");
+    // The last load of a scenario cannot be marked.
+    fixture.load_of("a", &[1]).run();
+    execute(&fixture, BACK_UP);
+    assert_eq!(other(&[], "edited"), [0, 0, 1]);
+    assert_eq!(integrity(&fixture), Intact);
+
+    execute(&fixture, RESTORE);
+
+    assert_eq!(integrity(&fixture), Diverged);
+}
+
+#[test]
+fn a_rerun_repairs_a_table_that_is_overwritten_or_merged_in_full() {
+    let changes = [
+        "delete from orders where id = 1",
+        "update orders set note = 'edited' where id = 1",
+    ];
+    for (mode, change) in [1, 3]
+        .into_iter()
+        .flat_map(|it| changes.map(|sql| (it, sql)))
+    {
+        let fixture = table();
+        let loads = in_each_mode(&fixture, "a", &[1, 2]);
+        loads[mode].run();
+        execute(
+            &fixture,
+            "alter table orders add column seen integer; update orders set seen = 1",
+        );
+        assert!(!has_external_changes(&fixture), "{mode}");
+
+        // Reading the state does not scan the table.
+        execute(&fixture, change);
+        assert_eq!(integrity(&fixture), Intact, "{mode}: {change}");
+        assert!(has_external_changes(&fixture), "{mode}: {change}");
+
+        loads[mode].run();
+        let query = "select count(*) from orders where note is not 'edited'";
+        let rows: i64 = connect(&fixture)
+            .query_row(query, [], |row| row.get(0))
+            .unwrap();
+        assert_eq!(rows, 2, "{mode}: {change}");
+        assert!(!has_external_changes(&fixture), "{mode}: {change}");
+    }
+}
+
+#[test]
+fn a_repair_does_not_undo_an_erasure() {
+    for mode in [1, 3] {
+        let fixture = table();
+        let loads = in_each_mode(&fixture, "a", &[1, 2]);
+        loads[mode].run();
+
+        let spec = ErasureSpec {
+            root: fixture.root(),
+            location: &fixture.location,
+            interrupt: &Arc::default(),
+            before_purge: &|| Ok(()),
+        };
+        let mut subject = EqualityFilter {
+            column: "id".to_owned(),
+            value: 2,
+        };
+        let eraser = fixture.connector.eraser().unwrap();
+        eraser.erase(&spec, &mut subject).unwrap();
+        execute(&fixture, "update orders set id = 14, note = null");
+
+        assert_eq!(loads[mode].rejection(), "E0841", "{mode}");
+        assert_eq!(fixture.ids(), [14], "{mode}");
+    }
+}
+
+#[test]
+fn the_load_of_another_scenario_does_not_hide_a_change() {
+    let fixture = table();
+    let other = |inputs: &str, ids: &[i64]| {
+        let mut load = fixture
+            .load_of(inputs, ids)
+            .with_key("id")
+            .with_code("other");
+        load.dataset.writer = "shop/dev/other".to_owned();
+        load.run();
+    };
+    let own = fixture.load_of("a", &[1]).with_key("id");
+    own.run();
+    other("b", &[2]);
+
+    execute(&fixture, "delete from orders where id = 1");
+    other("c", &[3]);
+    assert!(writer(fixture.stored()).needs_repair);
+
+    own.run();
+    assert_eq!(fixture.ids(), [1, 2, 3]);
+    let writers = fixture.stored().state.unwrap().writers;
+    assert!(writers.values().all(|writer| !writer.needs_repair));
+}
+
+#[test]
 fn a_restore_from_before_a_rewrite_is_noticed() {
     for day in [None, Some(DAYS[0])] {
         let fixture = table();
@@ -321,6 +437,7 @@ fn a_load_is_not_replaced_after_another_scenario_has_upserted_its_rows() {
     fixture.load_of("a", &[1, 2]).run();
     let mut upsert = fixture.load_of("b", &[1]).with_key("id").with_code("other");
     upsert.dataset.writer = "shop/dev/other".to_owned();
+    upsert.dataset.scenario = "other".to_owned();
     upsert.run();
 
     let edited = fixture.load_of("a", &[1, 2]).with_code("second");

@@ -42,6 +42,7 @@ impl Fixture {
             labels: BTreeSet::new(),
             mask: None,
             mask_key: None,
+            upstream_masks: None,
         };
         let dataset = DatasetSpec {
             owner: DatasetOwner {
@@ -268,6 +269,6 @@ pub(super) fn writer(stored: StoredDataset) -> WriterState {
 /// The recorded intervals, in order.
 #[track_caller]
 pub(super) fn intervals(stored: StoredDataset) -> Vec<String> {
-    let loads = writer(stored).intervals.0;
+    let loads = writer(stored).intervals;
     loads.keys().map(ToString::to_string).collect()
 }

@@ -243,18 +243,23 @@ fn a_partition_that_is_deleted_after_an_erasure_is_not_loaded_again() {
 }
 
 #[test]
-fn an_empty_interval_does_not_leave_adopted_partitions_that_may_be_its_own() {
+fn an_interval_does_not_leave_adopted_partitions_that_may_be_its_own() {
     let fixture = partitions();
-    fixture.load_of("a", &[1]).during(DAYS[0]).run();
-    fixture.load_of("b", &[2]).during(DAYS[1]).run();
+    fixture.load_of("a", &[1, 2]).during(DAYS[0]).run();
     fs::remove_file(state_file(&fixture)).unwrap();
 
-    let mut adopted = fixture.load_of("b", &[2]).during(DAYS[1]);
+    let mut adopted = fixture.load_of("b", &[3]).during("2999-01-01");
     adopted.dataset.resolution = Resolution::Adopt;
     adopted.run();
 
-    let empty = fixture.load_of("c", &[]).during(DAYS[0]);
-    assert_eq!(empty.rejection(), "E0841");
+    for ids in [&[][..], &[1]] {
+        let smaller = fixture.load_of("c", ids).during(DAYS[0]);
+        assert_eq!(smaller.rejection(), "E0841");
+    }
+
+    fs::remove_file(partition(&fixture, 2)).unwrap();
+    fixture.load_of("c", &[1]).during(DAYS[0]).run();
+    assert_eq!(fixture.ids(), [1, 3]);
 }
 
 #[test]

@@ -259,7 +259,7 @@ impl Table {
     fn status(&self) -> (RowIntegrity, usize) {
         let stored = self.stored();
         let writers = stored.state.iter().flat_map(|state| state.writers.values());
-        let intervals = writers.map(|writer| writer.intervals.0.len()).sum();
+        let intervals = writers.map(|writer| writer.intervals.len()).sum();
         (stored.integrity, intervals)
     }
 
@@ -416,6 +416,64 @@ fn state_numbers_rise_with_every_commit_including_a_restore() {
 }
 
 #[test]
+fn an_append_does_not_list_the_files_of_its_table() {
+    for [first, second, third] in [
+        [day(1, "a"), day(2, "a"), day(3, "a")],
+        [append("a"), append("b"), append("c")],
+    ] {
+        let table = Table::at("t");
+        table.load(&first, &ids(&[1]));
+        table.load(&second, &ids(&[2]));
+
+        // From now on, listing the files fails.
+        let entry = fs::read_to_string(table.entry(0)).unwrap();
+        let damaged = entry.replace(r#""size":"#, r#""size":"unknown","bytes":"#);
+        fs::write(table.entry(0), damaged).unwrap();
+        let table = Table {
+            connectors: file_connectors(),
+            ..table
+        };
+
+        assert_eq!(table.stored().integrity, RowIntegrity::Intact);
+        assert_eq!(table.load(&third, &ids(&[3])), changes(1, 0, 0));
+        let forced = Load {
+            is_forced: true,
+            ..third
+        };
+        table.try_load(&forced, &ids(&[4]), || ()).unwrap_err();
+
+        fs::write(table.entry(0), entry).unwrap();
+        assert_eq!(table.rows(), ["1", "2", "3"]);
+    }
+}
+
+#[test]
+fn the_protocol_of_a_table_restricts_its_writer() {
+    let table = Table::with_days(1);
+    let mut metadata = table.action(0, "metaData");
+    metadata["configuration"] = json!({"delta.appendOnly": "true"});
+    let change = |action: Value| table.foreign("SET TBLPROPERTIES", json!({}), vec![action]);
+    let rejection = |load: Load| {
+        let error = table.try_load(&load, &ids(&[9]), || ()).unwrap_err();
+        error.to_string()
+    };
+
+    change(json!({"metaData": metadata}));
+    table.load(&day(2, "a"), &ids(&[2]));
+    assert!(rejection(day(1, "b")).contains("append-only"));
+
+    change(json!({"protocol": {"minReaderVersion": 1, "minWriterVersion": 4}}));
+    assert!(rejection(day(3, "a")).contains("writer version 4"));
+
+    change(json!({"protocol": {
+        "minReaderVersion": 1,
+        "minWriterVersion": 7,
+        "writerFeatures": ["appendOnly", "changeDataFeed"],
+    }}));
+    assert!(rejection(day(3, "a")).contains("`changeDataFeed`"));
+}
+
+#[test]
 fn the_state_survives_a_foreign_vacuum_and_a_log_cleanup() {
     let table = Table::with_days(10);
     let active = active_files(&table.path(""));
@@ -447,7 +505,7 @@ fn foreign_commits_that_have_expired_are_judged_by_their_files() {
             |table| table.foreign("DELETE", json!({}), table.removals(&[0])),
             RowIntegrity::Modified,
         ),
-        (Table::foreign_optimize, RowIntegrity::Modified),
+        (Table::foreign_optimize, RowIntegrity::Intact),
         (
             |table| table.foreign("RESTORE", json!({"version": 0}), table.removals(&[1])),
             RowIntegrity::Diverged,
@@ -459,6 +517,75 @@ fn foreign_commits_that_have_expired_are_judged_by_their_files() {
         change(&table);
         table.expire_log(2);
         assert_eq!(table.status(), (integrity, 2));
+    }
+}
+
+#[test]
+fn an_expired_restore_of_the_same_size_is_not_mistaken_for_a_compaction() {
+    let table = Table::with_days(1);
+    table.load(&day(1, "b"), &ids(&[2]));
+
+    let mut actions = table.removals(&[1]);
+    actions.push(json!({"add": table.action(0, "add")}));
+    table.foreign("RESTORE", json!({"version": 0}), actions);
+    table.foreign_optimize();
+    table.expire_log(3);
+    assert_eq!(table.stored().integrity, RowIntegrity::Diverged);
+}
+
+#[test]
+fn an_expired_compaction_is_recognized_after_any_kind_of_commit() {
+    let commits: [ForeignChange; 4] = [
+        |table| {
+            let merge = Load {
+                mode: by_id(None, None),
+                ..append("c")
+            };
+            table.load(&merge, &ids(&[2, 4]));
+        },
+        |table| {
+            table.maintain(MaintenanceTask::Compact);
+            let forced = Load {
+                is_forced: true,
+                ..append("b")
+            };
+            table.load(&forced, &ids(&[4]));
+        },
+        |table| table.erase(2),
+        |table| table.maintain(MaintenanceTask::Restore(0)),
+    ];
+
+    for (number, commit) in commits.into_iter().enumerate() {
+        let table = Table::at("t");
+        table.load(&append("a"), &ids(&[1]));
+        table.load(&append("b"), &ids(&[2, 3]));
+        commit(&table);
+
+        table.foreign_optimize();
+        let versions = (0..).take_while(|version| table.entry(*version).exists());
+        table.expire_log(versions.last().unwrap());
+        assert_eq!(table.stored().integrity, RowIntegrity::Intact, "{number}");
+    }
+}
+
+#[test]
+fn a_load_is_not_skipped_if_a_data_file_is_missing_or_truncated() {
+    let faults: [fn(PathBuf); 2] = [
+        |file| fs::remove_file(file).unwrap(),
+        |file| fs::write(file, "PAR1").unwrap(),
+    ];
+
+    for inject in faults {
+        let table = Table::with_days(2);
+        inject(table.path(&active_files(&table.path(""))[0]));
+        table.assert_fails(&day(1, "a"), &ids(&[1]), "E0841");
+
+        let refresh = Load {
+            resolution: Resolution::FullRefresh,
+            ..day(1, "a")
+        };
+        table.load(&refresh, &ids(&[1]));
+        assert_eq!(table.rows(), ["1"]);
     }
 }
 
@@ -637,6 +764,21 @@ fn a_restore_does_not_load_erased_rows_again() {
         table.load(&day(3, "a"), &ids(&[4]));
         assert_eq!(table.rows(), ["1", "3", "4"]);
     }
+}
+
+#[test]
+fn a_missing_file_does_not_make_an_overwrite_undo_an_erasure() {
+    let overwrite = Load {
+        mode: WriteMode::OVERWRITE,
+        ..append("a")
+    };
+    let table = Table::at("t");
+    table.load(&overwrite, &ids(&[1, 2]));
+    table.erase(2);
+
+    fs::remove_file(table.path(&active_files(&table.path(""))[0])).unwrap();
+
+    table.assert_fails(&overwrite, &ids(&[1, 2]), "E0841");
 }
 
 #[test]

@@ -86,6 +86,7 @@ fn executor() -> (Executor, Vec<TreeInput>) {
         scenario: String::new(),
         datasets: Arc::default(),
         is_forced: false,
+        rewrites: false,
         resolution: runi_io::dataset::Resolution::Strict,
         input_versions: None,
         root: std::path::PathBuf::new(),

@@ -1,8 +1,8 @@
 //! Compares the rows of a run with those that a checkpoint remembers.
 
-use super::hasher::RowHash;
+use super::hasher::{KeyHash, RowHash};
 use super::position::{NULL, Position};
-use super::window::{RowDigest, RowFingerprint, RowState, StoredWindow};
+use super::window::{ContentDigest, RowDigest, RowFingerprint, RowState, StoredWindow};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The position, the validity and [`RowHash::identity`].
@@ -38,7 +38,8 @@ pub(super) enum Supersession {
     Always,
     /// Those with the same key, whose hash is [`RowHash::content`].
     SameKey,
-    /// Without a key, only the cursor value relates the versions of a row.
+    /// Without a key, only the cursor value relates the versions of a row. A row that is gone at
+    /// another value is [displaced](RowState::Displaced) by any new row.
     SamePosition,
 }
 
@@ -46,8 +47,10 @@ pub(super) enum Supersession {
 #[derive(Debug, Default)]
 struct Tally {
     listed: u32,
+    /// How many of the listed rows are [displaced](RowState::Displaced).
+    displaced: u32,
     found: u32,
-    content: u32,
+    content: u64,
 }
 
 #[derive(Debug)]
@@ -57,13 +60,19 @@ pub(super) struct Comparison {
     tallies: BTreeMap<RowId, Tally>,
     summary: RowDigest,
     null_summary: RowDigest,
+    /// The rows below the mark.
+    older: ContentDigest,
     /// The positions that have both listed and new valid rows.
     extended: BTreeSet<Position>,
     /// Each [`RowHash::content`] that a listed row has, but no new one.
-    untouched: BTreeSet<u32>,
+    untouched: BTreeSet<u64>,
+    key_hash: Option<KeyHash>,
+    /// The keys that the last run has found at or above the mark, and that this one has not.
+    pub(super) missing_keys: BTreeSet<u64>,
     /// The valid rows that have kept their identity, but not their content.
     changed: u64,
     has_unchanged_row: bool,
+    returned: Option<Position>,
 }
 
 /// The result of a [`Comparison`].
@@ -71,10 +80,14 @@ pub(super) struct Comparison {
 pub(super) struct Findings {
     /// Whether the rows that are not listed are provably the same.
     pub(super) has_same_summaries: bool,
+    /// By how many the rows that have a value but are not listed have decreased.
+    pub(super) lost_summarized_rows: u64,
     /// The number of rows that have kept their identity, but not their content.
     pub(super) changed: u64,
     /// A position at which a new row may be a remembered one in another form.
     pub(super) ambiguous: Option<Position>,
+    /// The position of a displaced row that the source has again. It counts as a new row.
+    pub(super) returned: Option<Position>,
     /// Whether the precision was better than [`Precision::Position`].
     pub(super) compares_identities: bool,
     /// Whether none of the remembered rows with a value was found as it was.
@@ -82,27 +95,42 @@ pub(super) struct Findings {
 }
 
 impl Comparison {
-    pub(super) fn new(window: StoredWindow, precision: Precision) -> Self {
+    pub(super) fn new(
+        window: StoredWindow,
+        precision: Precision,
+        key_hash: Option<KeyHash>,
+    ) -> Self {
         let mut tallies: BTreeMap<RowId, Tally> = BTreeMap::new();
         // When rows are only counted, one that is gone would stand in for a new one.
-        let counts =
-            |row: &&RowFingerprint| precision != Precision::Position || row.state != RowState::Gone;
+        let counts = |row: &&RowFingerprint| precision != Precision::Position || !row.is_gone();
         for row in window.listed.iter().filter(counts) {
             let tally = tallies.entry(row_id(row, precision)).or_default();
             tally.listed += 1;
+            tally.displaced += u32::from(row.state == RowState::Displaced);
             tally.content = row.hash.content;
         }
 
+        let missing_keys = window
+            .listed
+            .iter()
+            .filter(|row| row.is_valid && row.position != NULL && !row.is_gone())
+            .filter_map(|row| Some(key_hash?.of(row.hash)))
+            .collect();
+
         Self {
+            key_hash,
+            missing_keys,
             untouched: tallies.values().map(|tally| tally.content).collect(),
             window,
             precision,
             tallies,
             summary: RowDigest::default(),
             null_summary: RowDigest::default(),
+            older: ContentDigest::default(),
             extended: BTreeSet::new(),
             changed: 0,
             has_unchanged_row: false,
+            returned: None,
         }
     }
 
@@ -110,7 +138,11 @@ impl Comparison {
     pub(super) fn observe(&mut self, row: &RowFingerprint) -> Recognition {
         let position = row.position;
         if position < self.window.mark {
+            self.older.add(row);
             return Recognition::Older;
+        }
+        if let Some(key_hash) = self.key_hash {
+            self.missing_keys.remove(&key_hash.of(row.hash));
         }
         if !self.window.lists(position) {
             if position == NULL {
@@ -132,6 +164,10 @@ impl Comparison {
         };
 
         tally.found += 1;
+        if tally.found > tally.listed - tally.displaced {
+            self.returned = Some(position);
+            return Recognition::New;
+        }
         if row.is_valid {
             let is_changed =
                 self.precision == Precision::Content && tally.content != row.hash.content;
@@ -152,25 +188,38 @@ impl Comparison {
             || window
                 .listed
                 .iter()
-                .any(|row| row.is_valid && row.position != NULL && row.state != RowState::Gone);
+                .any(|row| row.is_valid && row.position != NULL && !row.is_gone());
         let has_summarized_rows = self.summary.rows > 0 && self.summary == window.summary;
 
         Findings {
             has_same_summaries: self.summary == window.summary
                 && self.null_summary == window.null_summary.unwrap_or_default(),
+            lost_summarized_rows: window.summary.rows.saturating_sub(self.summary.rows),
             changed: self.changed,
             ambiguous: self
                 .extended
                 .iter()
                 .copied()
                 .find(|position| self.precision == Precision::Position || lacks_row(position)),
+            returned: self.returned,
             compares_identities: self.precision != Precision::Position,
             has_lost_track: had_rows && !self.has_unchanged_row && !has_summarized_rows,
         }
     }
 
+    /// Whether the source has rows below the mark, and they are not exactly those that the mark has
+    /// passed. Only meaningful if the run has read all rows.
+    pub(super) fn has_other_older_rows(&self) -> bool {
+        !self.older.is_empty() && self.older != self.window.passed
+    }
+
     /// The listed rows that were not found, and that no new row has superseded.
-    pub(super) fn gone_rows(&self, rule: Supersession) -> impl Iterator<Item = RowFingerprint> {
+    pub(super) fn gone_rows(
+        &self,
+        rule: Supersession,
+        has_new_rows: bool,
+    ) -> impl Iterator<Item = RowFingerprint> {
+        let displaces = has_new_rows && rule == Supersession::SamePosition;
         self.tallies
             .iter()
             .filter(move |((position, ..), tally)| match rule {
@@ -179,7 +228,12 @@ impl Comparison {
                 Supersession::SameKey => self.untouched.contains(&tally.content),
                 Supersession::SamePosition => !self.extended.contains(position),
             })
-            .flat_map(|(&(position, is_valid, identity), tally)| {
+            .flat_map(move |(&(position, is_valid, identity), tally)| {
+                let state = if is_valid && displaces || tally.displaced > 0 {
+                    RowState::Displaced
+                } else {
+                    RowState::Gone
+                };
                 let row = RowFingerprint {
                     position,
                     is_valid,
@@ -187,7 +241,7 @@ impl Comparison {
                         identity,
                         content: tally.content,
                     },
-                    state: RowState::Gone,
+                    state,
                 };
                 (tally.found..tally.listed).map(move |_| row)
             })
@@ -209,20 +263,30 @@ pub(super) struct Repetition {
     /// How often each listed row has yet to be delivered.
     missing: BTreeMap<RowId, u32>,
     unlisted: RowDigest,
+    /// Set if another version with the same key can stand in for a listed row.
+    key_hash: Option<KeyHash>,
 }
 
 impl Repetition {
     /// `window` is what the replaced batch has stored.
-    pub(super) fn new(window: StoredWindow) -> Self {
+    pub(super) fn new(window: StoredWindow, key_hash: Option<KeyHash>) -> Self {
         let mut missing: BTreeMap<RowId, u32> = BTreeMap::new();
         for row in window.listed.iter().filter(|row| row.is_delivered()) {
-            *missing.entry(row_id(row, Precision::Identity)).or_default() += 1;
+            *missing.entry(Self::id(row, key_hash)).or_default() += 1;
         }
 
         Self {
             window,
             missing,
             unlisted: RowDigest::default(),
+            key_hash,
+        }
+    }
+
+    fn id(row: &RowFingerprint, key_hash: Option<KeyHash>) -> RowId {
+        match key_hash {
+            Some(key_hash) => (NULL, row.is_valid, key_hash.of(row.hash)),
+            None => row_id(row, Precision::Identity),
         }
     }
 
@@ -230,7 +294,7 @@ impl Repetition {
     pub(super) fn observe(&mut self, row: &RowFingerprint) {
         if !self.window.lists(row.position) {
             self.unlisted.add(row);
-        } else if let Some(count) = self.missing.get_mut(&row_id(row, Precision::Identity)) {
+        } else if let Some(count) = self.missing.get_mut(&Self::id(row, self.key_hash)) {
             *count = count.saturating_sub(1);
         }
     }

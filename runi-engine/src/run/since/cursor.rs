@@ -16,6 +16,7 @@ use runi_io::source::{ColumnComparison, Comparator, SourceStatus};
 use runi_model::ir::IncrementalCursor;
 use runi_model::lock;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::sync::Mutex;
 
 const CONTEXT: &str = "cannot find the new rows";
@@ -36,6 +37,22 @@ impl CursorCheckpoint {
     /// Whether the positions mean the same for this column.
     pub(super) fn is_for(&self, column: &str, ty: &CursorType) -> bool {
         self.column == column && self.ty.is_compatible(ty)
+    }
+
+    /// Whether the mark is in the future at the instant `now`, and so would hide new rows.
+    pub(super) fn is_ahead_of(&self, now: Position) -> bool {
+        let pending = self.pending.as_ref().map_or(START, |pending| pending.mark);
+        self.window.mark.max(pending) > self.ty.latest_reading(now)
+    }
+
+    /// The predicate for the rows that the mark has not passed. `None` for all rows.
+    pub(super) fn rows_from_mark(&self) -> Option<ColumnComparison> {
+        Some(ColumnComparison {
+            column: self.column.clone(),
+            operator: Comparator::GreaterOrEqual,
+            value: self.ty.constant(self.window.mark)?,
+            or_null: false,
+        })
     }
 
     /// Replaces the sampled rows below `mark` with those that the source has now.
@@ -64,6 +81,30 @@ pub(super) enum CursorMode {
     SkipAll,
 }
 
+/// Why a run reads rows below the mark of a dataset that Runi writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Rewind {
+    /// Rows were written at or above this position, so all rows from there are delivered again.
+    Redeliver(Position),
+    /// Rows may have been written below the mark, but a sink appends. The run checks that the rows
+    /// there are those that it has delivered before.
+    Verify,
+    /// The hashes have another basis, so the digest of the rows below the mark is computed again.
+    Rehash,
+}
+
+impl Rewind {
+    fn choose(settings: &CursorSettings<'_>, mark: Position, has_same_basis: bool) -> Option<Self> {
+        let lowest = settings.lowest_written.filter(|_| mark > START)?;
+        match (settings.sinks.appends, lowest < mark) {
+            (false, true) => Some(Self::Redeliver(lowest)),
+            (true, true) => Some(Self::Verify),
+            (true, false) if !has_same_basis => Some(Self::Rehash),
+            (_, false) => None,
+        }
+    }
+}
+
 /// The inputs of [`CursorTracker::new`].
 pub(super) struct CursorSettings<'a> {
     pub(super) since: &'a IncrementalCursor,
@@ -73,6 +114,8 @@ pub(super) struct CursorSettings<'a> {
     pub(super) sinks: SinkKinds,
     pub(super) mode: CursorMode,
     pub(super) stored: Option<&'a CursorCheckpoint>,
+    /// See [`UpstreamWrites::lowest`](super::upstream::UpstreamWrites::lowest).
+    pub(super) lowest_written: Option<Position>,
     /// The start of the run.
     pub(super) now: Position,
     pub(super) is_table: bool,
@@ -83,8 +126,9 @@ pub(super) struct CursorTracker {
     pub(super) column: String,
     pub(super) ty: CursorType,
     pub(super) mode: CursorMode,
-    /// Rows below it are not looked at.
+    /// The mark of the checkpoint.
     pub(super) floor: Position,
+    pub(super) rewind: Option<Rewind>,
     /// Whether the source has a key, so that a changed row is not mistaken for a new one.
     pub(super) has_key: bool,
     /// The older rows that the checkpoint knows.
@@ -115,6 +159,34 @@ struct Progress {
     range: Option<(Position, Position)>,
 }
 
+impl Progress {
+    /// `continued` is the checkpoint whose mark applies.
+    fn new(
+        comparison: Option<(Comparison, usize)>,
+        continued: Option<&CursorCheckpoint>,
+        sample: RowSample,
+        rewind: Option<Rewind>,
+    ) -> Self {
+        let window = match (continued.map(|stored| &stored.window), rewind) {
+            (None, _) => WindowBuilder::new(START, sample),
+            (Some(stored), Some(Rewind::Verify | Rewind::Rehash)) => {
+                WindowBuilder::new(stored.mark, RowSample::default())
+            }
+            (Some(stored), _) => WindowBuilder::new(stored.mark, sample).with_passed(stored.passed),
+        };
+
+        Self {
+            comparison,
+            repetitions: Vec::new(),
+            window,
+            stored_maximum: continued.map_or(START, |stored| stored.maximum),
+            maximum: START,
+            has_new_rows: false,
+            range: None,
+        }
+    }
+}
+
 /// What a run has found in a source.
 pub(super) struct CursorOutcome {
     pub(super) checkpoint: CursorCheckpoint,
@@ -124,6 +196,10 @@ pub(super) struct CursorOutcome {
     pub(super) findings: Option<Findings>,
     /// Whether the source has lost its greatest value.
     pub(super) has_shrunk: bool,
+    /// The keys that are no longer at or above the mark, for [`CursorTracker::has_older_row`].
+    pub(super) missing_keys: BTreeSet<u64>,
+    /// Whether [`Rewind::Verify`] has found other rows below the mark.
+    pub(super) has_other_older_rows: bool,
     pub(super) range: Option<(Position, Position)>,
     /// The index of a replaced batch with rows that the run has not delivered again.
     pub(super) incomplete: Option<usize>,
@@ -145,6 +221,9 @@ impl CursorTracker {
         let basis = columns.basis(&since.column, identifying);
         let (basis, supersession) = match key {
             _ if !sinks.upserts => (basis, Supersession::Never),
+            Some(key) if !sinks.appends && !key.contains(&since.column) => {
+                (basis.with_version_key(key), Supersession::Always)
+            }
             _ if !sinks.appends => (basis, Supersession::Always),
             Some(key) if identifying.is_none() => {
                 (basis.with_version_key(key), Supersession::SameKey)
@@ -163,17 +242,25 @@ impl CursorTracker {
                 Some(hasher) => (Precision::Identity, register(&mut hashers, hasher)),
                 None => (Precision::Position, 0),
             };
-            (Comparison::new(stored.window.clone(), precision), index)
+            let key_hash = hashers[index].key_hash;
+            let key_hash = key_hash.filter(|_| precision != Precision::Position);
+            (
+                Comparison::new(stored.window.clone(), precision, key_hash),
+                index,
+            )
         });
 
         let has_same_basis = stored.is_some_and(|stored| stored.basis == basis);
+        let continued = stored.filter(|_| settings.mode != CursorMode::Rebase);
+        let floor = continued.map_or(START, |stored| stored.window.mark);
+        let rewind = Rewind::choose(settings, floor, has_same_basis);
+        // The stored hashes would not show a change in a new column. And an older row must not
+        // replace a known one, so a rewind delivers both.
+        let redelivers = !sinks.appends && (!has_same_basis || rewind.is_some());
         let mode = match settings.mode {
-            // The stored hashes would not show a change in a new column.
-            CursorMode::Resume if !sinks.appends && !has_same_basis => CursorMode::Redeliver,
+            CursorMode::Resume if redelivers => CursorMode::Redeliver,
             mode => mode,
         };
-        let continued = stored.filter(|_| mode != CursorMode::Rebase);
-        let floor = continued.map_or(START, |stored| stored.window.mark);
         let horizon = settings.status.horizon.clone();
         let pending = continued.and_then(|stored| stored.pending.clone());
         let sample = match continued {
@@ -187,6 +274,7 @@ impl CursorTracker {
             ty: settings.ty.clone(),
             mode,
             floor,
+            rewind,
             has_key: key.is_some(),
             sample: sample.clone(),
             has_same_basis,
@@ -196,15 +284,7 @@ impl CursorTracker {
             hashers,
             key: columns.key.clone(),
             rule: MarkRule::new(&settings.ty, since.lookback, settings.now, horizon, pending),
-            progress: Mutex::new(Progress {
-                comparison,
-                repetitions: Vec::new(),
-                window: WindowBuilder::new(floor, sample),
-                stored_maximum: continued.map_or(START, |stored| stored.maximum),
-                maximum: START,
-                has_new_rows: false,
-                range: None,
-            }),
+            progress: Mutex::new(Progress::new(comparison, continued, sample, rewind)),
         })
     }
 
@@ -219,18 +299,35 @@ impl CursorTracker {
             return false;
         };
 
+        // An upsert only needs the current version of each row.
+        let is_upsert = self.supersession == Supersession::Always;
+        let key_hash = hasher.key_hash.filter(|_| is_upsert);
         let index = register(&mut self.hashers, hasher);
-        let repetition = Repetition::new(batch.window.clone());
+        let repetition = Repetition::new(batch.window.clone(), key_hash);
         lock(&self.progress).repetitions.push((repetition, index));
         true
+    }
+
+    /// Whether a key relates the versions of a row, each of which is appended.
+    pub(super) fn tracks_versions(&self) -> bool {
+        self.supersession == Supersession::SameKey
     }
 
     /// The predicate that all rows of interest satisfy.
     pub(super) fn pushdown(&self) -> Option<ColumnComparison> {
         Some(ColumnComparison {
             or_null: true,
-            ..self.predicate(Comparator::GreaterOrEqual, self.floor)?
+            ..self.predicate(Comparator::GreaterOrEqual, self.lowest_read())?
         })
+    }
+
+    /// Rows below this position are not looked at.
+    fn lowest_read(&self) -> Position {
+        match self.rewind {
+            None => self.floor,
+            Some(Rewind::Redeliver(lowest)) => lowest,
+            Some(Rewind::Verify | Rewind::Rehash) => START,
+        }
     }
 
     /// Compares the cursor with the value at or just below `position`.
@@ -257,6 +354,21 @@ impl CursorTracker {
         Ok(self.positions(batch)?.into_iter().zip(identities).collect())
     }
 
+    /// Whether a row below the mark has one of these `keys`, as the checkpoint hashes them.
+    pub(super) fn has_older_row(
+        &self,
+        batch: &RecordBatch,
+        keys: &BTreeSet<u64>,
+    ) -> Result<bool, EngineError> {
+        let Some((_, hasher)) = lock(&self.progress).comparison else {
+            return Ok(false);
+        };
+
+        let hashes = self.hashers[hasher].hash_keys(batch)?;
+        let mut rows = self.positions(batch)?.into_iter().zip(hashes);
+        Ok(rows.any(|(position, key)| position < self.floor && keys.contains(&key)))
+    }
+
     fn positions(&self, batch: &RecordBatch) -> Result<Vec<Position>, EngineError> {
         let column = batch.column_by_name(&self.column);
         positions(column.ok_or_else(|| EngineError::bug(CONTEXT, "the cursor is missing"))?)
@@ -269,9 +381,10 @@ impl CursorTracker {
         is_valid: bool,
     ) -> Result<BooleanBuffer, EngineError> {
         let positions = self.positions(batch)?;
+        let lowest_read = self.lowest_read();
         let in_window: BooleanBuffer = positions
             .iter()
-            .map(|position| *position >= self.floor)
+            .map(|position| *position >= lowest_read)
             .collect();
         let rows = filter_record_batch(batch, &BooleanArray::new(in_window.clone(), None))
             .map_err(EngineError::context(CONTEXT))?;
@@ -326,20 +439,26 @@ impl CursorTracker {
 
         let is_new = match (recognition, self.mode) {
             (Recognition::New, mode) => mode != CursorMode::SkipAll,
-            (Recognition::Summarized, CursorMode::Redeliver) => true,
+            (Recognition::Summarized | Recognition::Older, CursorMode::Redeliver) => true,
             (Recognition::Listed, CursorMode::Redeliver) => is_valid,
             _ => false,
         };
         progress.has_new_rows |= is_new;
+
+        if is_valid && position <= self.rule.latest {
+            progress.maximum = progress.maximum.max(position);
+        }
+        // The checkpoint may already account for such a row.
+        if position < self.floor && self.mode == CursorMode::Redeliver {
+            return is_new;
+        }
+
         if is_new && is_valid {
             for (repetition, hasher) in &mut progress.repetitions {
                 repetition.observe(&fingerprint(*hasher, RowState::New));
             }
         }
 
-        if is_valid && position <= self.rule.latest {
-            progress.maximum = progress.maximum.max(position);
-        }
         let state = if is_new {
             RowState::New
         } else {
@@ -367,7 +486,7 @@ impl CursorTracker {
         if let Some((comparison, _)) = progress.comparison.as_ref().filter(|_| is_continued) {
             // No mark ever passes a null, and rows of a table often get their value later.
             comparison
-                .gone_rows(self.supersession)
+                .gone_rows(self.supersession, progress.has_new_rows)
                 .filter(|row| !(self.is_table && row.position == NULL))
                 .for_each(|row| progress.window.add(row));
         }
@@ -384,9 +503,17 @@ impl CursorTracker {
                 basis: self.basis.clone(),
                 window: progress.window.finish(),
             },
-            is_changed: progress.has_new_rows || !is_continued || self.mode != CursorMode::Resume,
+            is_changed: progress.has_new_rows
+                || !is_continued
+                || self.mode != CursorMode::Resume
+                || self.rewind.is_some(),
+            has_other_older_rows: self.rewind == Some(Rewind::Verify)
+                && comparison.is_some_and(|(comparison, _)| comparison.has_other_older_rows()),
             findings: comparison.map(|(comparison, _)| comparison.findings()),
             has_shrunk: progress.maximum < progress.stored_maximum,
+            missing_keys: comparison
+                .map(|(comparison, _)| comparison.missing_keys.clone())
+                .unwrap_or_default(),
             range: progress.range,
             incomplete: progress
                 .repetitions

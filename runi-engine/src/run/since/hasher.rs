@@ -26,6 +26,25 @@ pub(super) struct HashBasis {
     others: Vec<HashedColumn>,
     /// Identifies the key, if an identifying column is sensitive.
     key: Option<Fingerprint>,
+    /// `None` if the source has no key, or one that includes the cursor.
+    key_hash: Option<KeyHash>,
+}
+
+/// The part of a [`RowHash`] that covers exactly the key of the source.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum KeyHash {
+    Identity,
+    Content,
+}
+
+impl KeyHash {
+    pub(super) fn of(self, hash: RowHash) -> u64 {
+        match self {
+            Self::Identity => hash.identity,
+            Self::Content => hash.content,
+        }
+    }
 }
 
 impl HashBasis {
@@ -34,6 +53,7 @@ impl HashBasis {
     pub(super) fn with_version_key(mut self, key: &[String]) -> Self {
         self.others.clone_from(&self.identifying);
         self.others.retain(|column| key.contains(&column.name));
+        self.key_hash = (self.others.len() == key.len()).then_some(KeyHash::Content);
         self
     }
 }
@@ -65,7 +85,8 @@ impl HashedColumn {
 pub(super) struct RowHash {
     pub(super) identity: u64,
     /// Of [`HashBasis::others`]. It shows that a row has changed, but keeps its identity.
-    pub(super) content: u32,
+    /// It has 32 bits, unless it stands for the key, which is searched among all rows.
+    pub(super) content: u64,
 }
 
 /// The columns of a source, and how to protect them.
@@ -95,6 +116,9 @@ impl SourceColumns<'_> {
             key: self
                 .key_id()
                 .filter(|_| identifying.iter().any(is_sensitive)),
+            key_hash: key
+                .filter(|key| key.len() == identifying.len())
+                .map(|_| KeyHash::Identity),
             identifying,
             others,
         }
@@ -109,6 +133,7 @@ impl SourceColumns<'_> {
         Some(RowHasher {
             identifying: self.indexes(&basis.identifying)?,
             others: self.indexes(&basis.others),
+            key_hash: basis.key_hash,
             key: basis.key.and(self.key.clone()),
         })
     }
@@ -137,6 +162,7 @@ pub(super) struct RowHasher {
     identifying: Vec<usize>,
     /// `None` if some of these columns can no longer be hashed.
     others: Option<Vec<usize>>,
+    pub(super) key_hash: Option<KeyHash>,
     key: Option<HashKey>,
 }
 
@@ -151,13 +177,23 @@ impl RowHasher {
         let others = self.others.as_deref().unwrap_or_default();
         let contents = hash_columns(batch, others, self.key.as_ref())?;
 
+        let is_key = self.key_hash == Some(KeyHash::Content);
         let hashes = identities.into_iter().zip(contents);
         Ok(hashes
             .map(|(identity, content)| RowHash {
                 identity,
-                content: (content >> 32) as u32,
+                content: if is_key { content } else { content >> 32 },
             })
             .collect())
+    }
+
+    /// Computes only the [`KeyHash`] of each row. The basis must have one.
+    pub(super) fn hash_keys(&self, batch: &RecordBatch) -> Result<Vec<u64>, EngineError> {
+        let columns = match (self.key_hash, &self.others) {
+            (Some(KeyHash::Content), Some(key)) => key,
+            _ => &self.identifying,
+        };
+        hash_columns(batch, columns, self.key.as_ref())
     }
 }
 

@@ -15,7 +15,7 @@ const OVERLAP_ROWS: usize = 10_000;
 /// A mark that becomes safe once these transactions have ended.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct PendingMark {
-    mark: Position,
+    pub(super) mark: Position,
     transactions: BTreeSet<String>,
 }
 

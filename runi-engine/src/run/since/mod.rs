@@ -15,6 +15,7 @@
 //! window     the rows to remember, in bounded memory
 //! sample     a sample of the older rows
 //! mark       how far the mark may advance
+//! upstream   what Runi itself has written below the mark
 //! ```
 
 mod compare;
@@ -25,6 +26,7 @@ mod mark;
 mod position;
 mod sample;
 mod source;
+mod upstream;
 mod window;
 
 pub(crate) use filter::NewRowFilter;

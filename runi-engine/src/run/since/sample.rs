@@ -4,7 +4,7 @@
 //! in place. A source that was emptied and refilled has none of it.
 
 use super::position::Position;
-use super::window::mix;
+use runi_model::splitmix64;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -46,6 +46,12 @@ impl RowSample {
         positions.get(positions.len() / 2).copied()
     }
 
+    /// The position of the newest row below `mark`.
+    pub(super) fn newest_below(&self, mark: Position) -> Option<Position> {
+        let mut positions = self.newest.iter().map(|row| row.0);
+        positions.rfind(|position| *position < mark)
+    }
+
     /// A sample that matches any row at one of these positions, for when rows get other hashes.
     pub(super) fn without_hashes(&self) -> Self {
         let mut sample = Self::default();
@@ -85,7 +91,7 @@ fn keep_greatest<T: Ord>(rows: &mut BTreeSet<T>, row: T) {
 
 /// The identity alone is the same for all rows if the cursor is their key.
 fn sample_hash(position: Position, identity: u64) -> u64 {
-    mix(mix(position as u64) ^ identity)
+    splitmix64(splitmix64(position as u64) ^ identity)
 }
 
 #[cfg(test)]

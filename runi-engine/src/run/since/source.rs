@@ -4,19 +4,25 @@
 //! unless the user accepts a gap.
 
 use super::compare::Findings;
-use super::cursor::{CursorCheckpoint, CursorMode, CursorOutcome, CursorSettings, CursorTracker};
+use super::cursor::{
+    CursorCheckpoint, CursorMode, CursorOutcome, CursorSettings, CursorTracker, Rewind,
+};
 use super::filter::{NewRowFilter, OldRows};
 use super::hasher::SourceColumns;
 use super::position::{CursorType, MILLISECOND, Position, START};
 use super::sample::RowSample;
+use super::upstream::UpstreamWrites;
 use super::window::MAX_LISTED;
 use super::{ReadInputs, Redelivery, SinkKinds};
 use crate::error::EngineError;
 use crate::mask::MaskKey;
 use crate::run::RunOptions;
 use crate::run::context::RunContext;
+use crate::run::datasets::Datasets;
+use arrow::array::RecordBatch;
 use chrono::{DateTime, Utc};
 use runi_io::StorageError;
+use runi_io::dataset::WritePosition;
 use runi_io::source::{
     ColumnComparison, Comparator, CursorColumn, ReadBefore, ReadOptions, SourceIdentity,
     SourceSpec, SourceStatus, TableVersion, contract_schema,
@@ -31,6 +37,8 @@ const OTHER_TABLE: &str = "is not the table that earlier runs have read";
 const OTHER_CURSOR: &str = "was read by earlier runs with another `since=`, name or cursor type";
 const REWOUND: &str = "has lost or replaced the newest rows that earlier runs have read, as after \
      a restore or a truncate";
+const FUTURE_MARK: &str = "has a low-water mark in the future, because the clock was ahead in an \
+     earlier run or is behind now";
 
 /// What a checkpoint stores for one source, apart from its files.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -43,23 +51,31 @@ pub(crate) struct SourceCheckpoint {
     /// Only for a Delta table with `since=last`.
     pub(crate) version: Option<TableVersion>,
     cursor: Option<CursorCheckpoint>,
+    /// How far a cursor has followed each dataset that Runi writes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    upstream: Vec<WritePosition>,
 }
 
 /// What all incremental sources of a run have in common.
 pub(in crate::run) struct SourceSettings<'a> {
     pub(in crate::run) pipeline: &'a Pipeline,
     pub(in crate::run) options: &'a RunOptions,
+    pub(in crate::run) datasets: &'a Datasets,
     pub(in crate::run) mask_key: Option<&'a MaskKey>,
     pub(in crate::run) started: DateTime<Utc>,
     /// The checkpoints of the sources. `None` in the first run.
     pub(in crate::run) stored: Option<&'a BTreeMap<String, SourceCheckpoint>>,
-    /// The batches whose appended rows the run replaces, each with the name of its sink.
+    /// The batches that the run must deliver again in full, each with the name of its sink.
     pub(in crate::run) replaced: Vec<(&'a str, &'a ReadInputs)>,
     /// What earlier attempts of the run have asked for, by source.
     pub(in crate::run) redeliveries: &'a BTreeMap<String, Redelivery>,
 }
 
 impl SourceSettings<'_> {
+    fn now(&self) -> Position {
+        Position::from(self.started.timestamp_millis()) * MILLISECOND
+    }
+
     /// The checkpoint of a source. That of a table survives a rename of the source.
     fn find(&self, name: &str, identity: Option<&SourceIdentity>) -> Option<&SourceCheckpoint> {
         self.stored?.get(name).or_else(|| {
@@ -78,13 +94,20 @@ impl SourceSettings<'_> {
             .map(|(_, checkpoint)| checkpoint)
     }
 
-    fn status(&self, name: &str, source: &SourceNode) -> Result<SourceStatus, EngineError> {
+    /// With a `range`, the horizon only has to hold for these rows.
+    fn status(
+        &self,
+        name: &str,
+        source: &SourceNode,
+        range: Option<&ColumnComparison>,
+    ) -> Result<SourceStatus, EngineError> {
         if !source.location.format.is_table() {
             return Ok(SourceStatus::default());
         }
 
         let contract = source.contract.as_ref().map(|binding| &binding.contract);
         let spec = SourceSpec {
+            needed: range.map(std::slice::from_ref).unwrap_or_default(),
             interrupt: &self.options.interrupt,
             ..SourceSpec::of(name, &source.location, contract, &self.options.root)
         };
@@ -124,6 +147,13 @@ impl SourceSettings<'_> {
             return Some(OTHER_CURSOR);
         }
 
+        let (now, horizon) = (self.now(), status.horizon.as_ref());
+        let clock = horizon.map_or(now, |horizon| horizon.value.max(now));
+        let cursor = stored.cursor.as_ref();
+        if cursor.is_some_and(|cursor| cursor.is_ahead_of(clock)) {
+            return Some(FUTURE_MARK);
+        }
+
         let (stored, current) = stored.identity.as_ref().zip(status.identity.as_ref())?;
         (!stored.matches(current)).then_some(OTHER_TABLE)
     }
@@ -150,6 +180,7 @@ pub(in crate::run) struct IncrementalSource {
     mismatch: Option<&'static str>,
     start: Start,
     cursor: Option<Arc<CursorTracker>>,
+    upstream: UpstreamWrites,
     /// The sink of each batch that the cursor expects to be repeated.
     repeated: Vec<String>,
 }
@@ -164,12 +195,20 @@ impl IncrementalSource {
         source: &SourceNode,
         settings: &SourceSettings<'_>,
     ) -> Result<Self, EngineError> {
-        let status = settings.status(&node.name, source)?;
+        let range = settings
+            .find(&node.name, None)
+            .filter(|_| !settings.options.stream.accepts_gaps)
+            .and_then(|stored| stored.cursor.as_ref()?.rows_from_mark());
+        let mut status = settings.status(&node.name, source, range.as_ref())?;
+
         let stored = settings.find(&node.name, status.identity.as_ref());
         let is_rewound = settings.redeliveries.get(&node.name) == Some(&Redelivery::All);
         let mismatch = settings
             .mismatch(source, stored, &status)
             .or(is_rewound.then_some(REWOUND));
+        if mismatch.is_some() && range.is_some() {
+            status = settings.status(&node.name, source, None)?;
+        }
 
         let mut incremental = Self {
             name: node.name.clone(),
@@ -181,6 +220,7 @@ impl IncrementalSource {
             mismatch,
             start: Start::Checkpoint,
             cursor: None,
+            upstream: UpstreamWrites::default(),
             repeated: Vec::new(),
         };
         incremental.start = match mismatch {
@@ -228,6 +268,11 @@ impl IncrementalSource {
             return Err(EngineError::bug("cannot find the new rows", why));
         };
 
+        let states = settings.datasets.source_states(&node.name);
+        let followed = self.resumed().map(|stored| stored.upstream.as_slice());
+        self.upstream =
+            UpstreamWrites::since(followed.unwrap_or_default(), states, &since.column, &ty);
+
         let mode = match self.start {
             Start::End => CursorMode::SkipAll,
             _ if self.sinks.appends && settings.options.stream.accepts_gaps => CursorMode::Rebase,
@@ -249,7 +294,8 @@ impl IncrementalSource {
             sinks: self.sinks,
             mode,
             stored: self.resumed().and_then(|stored| stored.cursor.as_ref()),
-            now: Position::from(settings.started.timestamp_millis()) * MILLISECOND,
+            lowest_written: self.upstream.lowest,
+            now: settings.now(),
             is_table: self.source.location.format.is_table(),
         };
         let mut tracker = CursorTracker::new(&cursor)?;
@@ -282,6 +328,12 @@ impl IncrementalSource {
     pub(in crate::run) fn starts_over(&self) -> bool {
         let reads_files = self.source.only_new && !self.source.location.format.is_table();
         self.start == Start::Beginning && !reads_files
+    }
+
+    /// Whether the run may deliver rows that earlier runs have delivered.
+    pub(in crate::run) fn redelivers(&self) -> bool {
+        let mode = self.cursor.as_ref().map(|cursor| cursor.mode);
+        self.starts_over() || mode == Some(CursorMode::Redeliver)
     }
 
     /// The revision of the checkpoint, if the same input has other new rows for another one.
@@ -327,10 +379,16 @@ impl IncrementalSource {
         let mut is_changed = self.mismatch.is_some() || self.stored.is_none() || version.is_some();
         if let Some(tracker) = &self.cursor {
             let mut outcome = tracker.finish();
-            if let Some(sink) = outcome.incomplete.and_then(|at| self.repeated.get(at)) {
+            let verified = self.verify(tracker, &mut outcome, context, record);
+            // Another attempt delivers more rows, which may complete the batch.
+            let is_retried = matches!(verified, Err(EngineError::RowsUnrecognized { .. }));
+            if let Some(sink) = outcome.incomplete.and_then(|at| self.repeated.get(at))
+                && !is_retried
+            {
                 return Err(self.gone_error(sink));
             }
-            self.verify(tracker, &mut outcome, context, record)?;
+            verified?;
+            record.notices.extend(self.rewind_notice(tracker));
 
             let name = format!("{}.{}", self.name, tracker.column);
             let maximum = outcome.checkpoint.maximum_text();
@@ -356,7 +414,22 @@ impl IncrementalSource {
             generation: self.status.generation.clone(),
             version,
             cursor,
+            upstream: self.upstream.positions.clone(),
         }))
+    }
+
+    /// Says why rows below the mark were delivered.
+    fn rewind_notice(&self, tracker: &CursorTracker) -> Option<String> {
+        let from = match tracker.rewind? {
+            Rewind::Redeliver(START) => "the start".to_owned(),
+            Rewind::Redeliver(lowest) => tracker.ty.text(lowest),
+            Rewind::Verify | Rewind::Rehash => return None,
+        };
+        Some(format!(
+            "source `{}` may have new or changed rows with an earlier `{}`, so it is read again \
+             from {from}",
+            self.name, tracker.column
+        ))
     }
 
     /// Checks that the checkpoint has told new rows from old ones correctly.
@@ -373,8 +446,17 @@ impl IncrementalSource {
         };
         let column = &tracker.column;
 
-        if self.is_rewound(tracker, outcome, &findings, context)? {
+        if self.is_rewound(tracker, outcome, &findings, context)?
+            || self.has_reverted_row(tracker, outcome, context)?
+        {
             return Err(self.retry_or(Redelivery::All, self.replaced_error(REWOUND)));
+        }
+        if outcome.has_other_older_rows {
+            return Err(self.ambiguous_error(format!(
+                "its rows with `{column}` below {} have changed since earlier runs read them, and \
+                 an append cannot tell which of them are new; `mode=merge` follows such changes",
+                tracker.ty.text(tracker.floor)
+            )));
         }
         if !findings.has_same_summaries && tracker.mode == CursorMode::Resume {
             let what = format!(
@@ -394,6 +476,18 @@ impl IncrementalSource {
             return Err(self.ambiguous_error(format!(
                 "a row whose `{column}` is {} may be new, or a changed one that was appended \
                  before; to tell these apart, the contract of the source needs a stable `@key`",
+                tracker.ty.text(position)
+            )));
+        }
+
+        if let Some(position) = findings.returned
+            && self.sinks.appends
+            && !tracker.tracks_versions()
+        {
+            return Err(self.ambiguous_error(format!(
+                "a row whose `{column}` is {} was appended before, and is back after other rows \
+                 that may have replaced it in a merge; give the contract of the source a `@key` \
+                 without `{column}`",
                 tracker.ty.text(position)
             )));
         }
@@ -432,8 +526,22 @@ impl IncrementalSource {
             .range
             .is_none_or(|(_, highest)| highest < tracker.floor);
         let generation = self.resumed().and_then(|stored| stored.generation.as_ref());
-        if !is_below_mark && !reuses_values && generation == self.status.generation.as_ref() {
+        let is_same_generation = generation == self.status.generation.as_ref();
+        // A digest has no keys, so its rows may have moved below the mark.
+        let may_be_reverted = findings.lost_summarized_rows > 0 && !self.sinks.appends;
+        if !is_below_mark && !reuses_values && !may_be_reverted && is_same_generation {
             return self.is_refilled(tracker, outcome, context);
+        }
+
+        // An integer may be used again. Without a key, an undone update would look like a delete.
+        let may_be_deleted = !is_integer
+            && is_same_generation
+            && tracker.has_key
+            && findings.compares_identities
+            && findings.lost_summarized_rows == 0
+            && tracker.rewind.is_none();
+        if may_be_deleted && self.is_intact_up_to_mark(tracker, context)? {
+            return Ok(false);
         }
 
         // A queue that was drained has no row that the mark could hide.
@@ -447,6 +555,46 @@ impl IncrementalSource {
         let older = tracker.predicate(Comparator::LessOrEqual, tracker.floor);
         self.find_row(tracker, context, older.as_ref(), |position, _| {
             position < tracker.floor
+        })
+    }
+
+    /// Whether the newest row that the mark has passed is still the last one below it. If so, a
+    /// restore can only have affected the rows that the checkpoint lists.
+    fn is_intact_up_to_mark(
+        &self,
+        tracker: &CursorTracker,
+        context: &RunContext,
+    ) -> Result<bool, EngineError> {
+        let Some(newest) = tracker.sample.newest_below(tracker.floor) else {
+            return Ok(false);
+        };
+
+        let mut has_newest = false;
+        let from_newest = tracker.predicate(Comparator::GreaterOrEqual, newest);
+        let is_unknown = |position: Position, identity: u64| {
+            has_newest |= position == newest && tracker.sample.contains(position, identity);
+            newest < position && position < tracker.floor
+        };
+        let has_unknown_row = self.find_row(tracker, context, from_newest.as_ref(), is_unknown)?;
+        Ok(has_newest && !has_unknown_row)
+    }
+
+    /// Whether a row has moved below the mark. This proves a restore even if other rows have stayed
+    /// in place. It takes a scan, but only if a recent key seems to be deleted.
+    fn has_reverted_row(
+        &self,
+        tracker: &CursorTracker,
+        outcome: &CursorOutcome,
+        context: &RunContext,
+    ) -> Result<bool, EngineError> {
+        // A run with a rewind already accounts for the rows below the mark.
+        if outcome.missing_keys.is_empty() || tracker.floor == START || tracker.rewind.is_some() {
+            return Ok(false);
+        }
+
+        let older = tracker.predicate(Comparator::LessOrEqual, tracker.floor);
+        self.find_batch(context, older.as_ref(), |batch| {
+            tracker.has_older_row(batch, &outcome.missing_keys)
         })
     }
 
@@ -492,6 +640,18 @@ impl IncrementalSource {
         predicate: Option<&ColumnComparison>,
         mut matches: impl FnMut(Position, u64) -> bool,
     ) -> Result<bool, EngineError> {
+        self.find_batch(context, predicate, |batch| {
+            let mut rows = tracker.identify(batch)?.into_iter();
+            Ok(rows.any(|(position, identity)| matches(position, identity)))
+        })
+    }
+
+    fn find_batch(
+        &self,
+        context: &RunContext,
+        predicate: Option<&ColumnComparison>,
+        mut matches: impl FnMut(&RecordBatch) -> Result<bool, EngineError>,
+    ) -> Result<bool, EngineError> {
         let source = &self.source;
         let contract = source.contract.as_ref().map(|binding| &binding.contract);
         let spec = SourceSpec {
@@ -503,8 +663,7 @@ impl IncrementalSource {
         let opened = context.connectors.read(&spec, &ReadOptions::default())?;
         while let Some(mut piece) = opened.reader.next()? {
             while let Some(decoded) = piece.next_batch()? {
-                let mut rows = tracker.identify(&decoded.rows.batch)?.into_iter();
-                if rows.any(|(position, identity)| matches(position, identity)) {
+                if matches(&decoded.rows.batch)? {
                     return Ok(true);
                 }
             }

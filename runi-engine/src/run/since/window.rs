@@ -6,10 +6,11 @@
 use super::hasher::RowHash;
 use super::position::{NULL, Position, START};
 use super::sample::RowSample;
+use runi_model::splitmix64;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::BTreeMap;
 
-/// How many rows with a cursor value a checkpoint lists. Each takes up to 15 bytes.
+/// How many rows with a cursor value a checkpoint lists. Each takes up to 19 bytes.
 pub(super) const MAX_LISTED: usize = 100_000;
 
 /// How many rows without a value a checkpoint lists.
@@ -38,9 +39,15 @@ pub(super) enum RowState {
     Known,
     /// The source no longer had the row. It is remembered in case it returns.
     Gone,
+    /// As [`RowState::Gone`], but a later row may have replaced it in a sink.
+    Displaced,
 }
 
 impl RowFingerprint {
+    pub(super) fn is_gone(&self) -> bool {
+        matches!(self.state, RowState::Gone | RowState::Displaced)
+    }
+
     pub(super) fn is_delivered(&self) -> bool {
         self.is_valid && self.state == RowState::New
     }
@@ -55,7 +62,7 @@ pub(super) struct RowDigest {
 
 impl RowDigest {
     pub(super) fn add(&mut self, row: &RowFingerprint) {
-        if row.state == RowState::Gone {
+        if row.is_gone() {
             return;
         }
 
@@ -65,7 +72,10 @@ impl RowDigest {
             u64::from(row.is_valid),
             row.hash.identity,
         ];
-        let sum = words.into_iter().fold(0, |hash, word| mix(hash ^ word));
+        // Without the hash, the positions 1 and 4 would sum up like 2 and 3.
+        let sum = words
+            .into_iter()
+            .fold(0, |hash, word| splitmix64(hash ^ word));
         self.merge(Self { rows: 1, sum });
     }
 
@@ -75,19 +85,39 @@ impl RowDigest {
     }
 }
 
-/// One step of `SplitMix64`. Without it, the positions 1 and 4 would sum up like 2 and 3.
-pub(super) fn mix(value: u64) -> u64 {
-    let value = value.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    let value = (value ^ value >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let value = (value ^ value >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-    value ^ value >> 31
+/// Like [`RowDigest`], but it also covers the content of a row with a key, and not its validity.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct ContentDigest(RowDigest);
+
+impl ContentDigest {
+    pub(super) fn add(&mut self, row: &RowFingerprint) {
+        let identity = splitmix64(row.hash.identity) ^ row.hash.content;
+        self.0.add(&RowFingerprint {
+            is_valid: true,
+            hash: RowHash {
+                identity,
+                ..row.hash
+            },
+            ..*row
+        });
+    }
+
+    pub(super) fn is_empty(self) -> bool {
+        self.0.rows == 0
+    }
+
+    fn merge(&mut self, other: Self) {
+        self.0.merge(other.0);
+    }
 }
 
 /// All rows that a run has found at or above the mark, or without a value.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct StoredWindow {
-    /// No run reads a row below it.
+    /// A run only reads the rows below it if Runi has written some since.
     pub(super) mark: Position,
+    /// The rows that the mark has passed.
+    pub(super) passed: ContentDigest,
     /// The rows from `mark` until here are only in `summary`.
     listed_from: Position,
     pub(super) summary: RowDigest,
@@ -114,7 +144,7 @@ impl StoredWindow {
 }
 
 /// A [`RowFingerprint`] with the distance to the previous position, which compresses well.
-type PackedRow = (Position, bool, u64, u32, RowState);
+type PackedRow = (Position, bool, u64, u64, RowState);
 
 fn pack<S: Serializer>(rows: &[RowFingerprint], serializer: S) -> Result<S::Ok, S::Error> {
     let packed = rows.iter().scan(0, |previous: &mut Position, row| {
@@ -145,8 +175,9 @@ fn unpack<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<RowFingerpri
 #[derive(Debug)]
 pub(super) struct WindowBuilder {
     window: StoredWindow,
-    /// The parts of [`StoredWindow::summary`], by `position >> shift`.
-    buckets: BTreeMap<Position, RowDigest>,
+    /// The parts of [`StoredWindow::summary`], by `position >> shift`. Each also has what it adds
+    /// to [`StoredWindow::passed`].
+    buckets: BTreeMap<Position, (RowDigest, ContentDigest)>,
     shift: u32,
 }
 
@@ -155,6 +186,7 @@ impl WindowBuilder {
         Self {
             window: StoredWindow {
                 mark,
+                passed: ContentDigest::default(),
                 listed_from: START,
                 summary: RowDigest::default(),
                 null_summary: None,
@@ -167,6 +199,12 @@ impl WindowBuilder {
         }
     }
 
+    /// Starts with the rows below the mark that the run does not read.
+    pub(super) fn with_passed(mut self, passed: ContentDigest) -> Self {
+        self.window.passed = passed;
+        self
+    }
+
     pub(super) fn add(&mut self, row: RowFingerprint) {
         if self.window.lists(row.position) {
             self.window.listed.push(row);
@@ -176,7 +214,7 @@ impl WindowBuilder {
         if row.is_delivered() {
             self.window.unlisted_deliveries.add(&row);
         }
-        if row.position != NULL && row.state != RowState::Gone {
+        if row.position != NULL && !row.is_gone() {
             self.window.sample.add(row.position, row.hash.identity);
         }
 
@@ -184,8 +222,12 @@ impl WindowBuilder {
             self.window.null_summary.get_or_insert_default().add(&row);
         } else if row.position >= self.window.mark {
             let bucket = row.position >> self.shift;
-            self.buckets.entry(bucket).or_default().add(&row);
+            let (digest, contents) = self.buckets.entry(bucket).or_default();
+            digest.add(&row);
+            contents.add(&row);
             self.merge_buckets();
+        } else {
+            self.window.passed.add(&row);
         }
     }
 
@@ -207,7 +249,7 @@ impl WindowBuilder {
         }
 
         let mut rows = listed as u64;
-        for (bucket, digest) in self.buckets.iter().rev() {
+        for (bucket, (digest, _)) in self.buckets.iter().rev() {
             rows += digest.rows;
             if rows >= count as u64 {
                 return bucket << self.shift;
@@ -218,14 +260,17 @@ impl WindowBuilder {
 
     /// Raises the mark to at most `target`, and stops listing the rows that exceed the limits.
     pub(super) fn advance(&mut self, target: Position) {
-        if target >= self.window.listed_from {
+        let remaining = if target >= self.window.listed_from {
             self.window.mark = self.window.mark.max(target);
-            self.buckets.clear();
+            BTreeMap::new()
         } else {
             // A digest cannot be split.
             let bucket = target >> self.shift;
             self.window.mark = self.window.mark.max(bucket << self.shift);
-            self.buckets = self.buckets.split_off(&bucket);
+            self.buckets.split_off(&bucket)
+        };
+        for (_, contents) in std::mem::replace(&mut self.buckets, remaining).into_values() {
+            self.window.passed.merge(contents);
         }
 
         let with_value = self.sort();
@@ -245,7 +290,7 @@ impl WindowBuilder {
     /// Call it after [`Self::advance`].
     pub(super) fn finish(&self) -> StoredWindow {
         let mut window = self.window.clone();
-        for digest in self.buckets.values() {
+        for (digest, _) in self.buckets.values() {
             window.summary.merge(*digest);
         }
         window
@@ -261,8 +306,10 @@ impl WindowBuilder {
     fn merge_buckets(&mut self) {
         while self.buckets.len() > MAX_BUCKETS {
             self.shift += 1;
-            for (bucket, digest) in std::mem::take(&mut self.buckets) {
-                self.buckets.entry(bucket >> 1).or_default().merge(digest);
+            for (bucket, (digest, contents)) in std::mem::take(&mut self.buckets) {
+                let merged = self.buckets.entry(bucket >> 1).or_default();
+                merged.0.merge(digest);
+                merged.1.merge(contents);
             }
         }
     }
@@ -301,6 +348,10 @@ mod tests {
             expected.add(&row(position));
         }
         assert_eq!(window.summary, expected);
+
+        let mut passed = ContentDigest::default();
+        (0..window.mark).for_each(|position| passed.add(&row(position)));
+        assert_eq!(window.passed, passed);
         assert_eq!(window.unlisted_deliveries.rows, 250_003);
     }
 

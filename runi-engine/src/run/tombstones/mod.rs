@@ -5,15 +5,19 @@
 //! this module corrects the rows on their way to the connector. See ADR 0107 for the design.
 //!
 //! ```text
-//! set      what is remembered, its retention and its encoding
-//! writer   corrects the rows of a load, and commits the new tombstones with them
-//! expired  checks the rows of a history that are older than what is remembered
-//! markers  rows that tell a history table about a time, instead of adding a version
+//! set          what is remembered, its retention and its encoding
+//! writer       corrects the rows of a load, and commits the new tombstones with them
+//! expired      checks the rows of a history that are older than what is remembered
+//! restatement  checks that an edit or a corrected interval leaves a history consistent
+//! table        reads the stored versions for these checks
+//! markers      rows that tell a history table about a time, instead of adding a version
 //! ```
 
 mod expired;
 mod markers;
+mod restatement;
 mod set;
+mod table;
 mod writer;
 
 use super::context::RunContext;
@@ -42,16 +46,8 @@ pub(super) fn wrap(
     mut output: Box<dyn SinkWriter>,
 ) -> Result<Box<dyn SinkWriter>, EngineError> {
     if let Some(shared) = context.datasets.tombstones(sink) {
-        // A retraction only guards against older versions that arrive later. If there can be none,
-        // its tombstone would merely hide a version whose ordering value has been corrected.
-        let remembers_retractions = !reads_current_versions(pipeline);
         output = Box::new(TombstoneWriter::new(
-            sink,
-            schema,
-            context,
-            shared,
-            remembers_retractions,
-            output,
+            pipeline, sink, schema, context, shared, output,
         ));
     }
 

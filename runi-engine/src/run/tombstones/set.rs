@@ -3,9 +3,9 @@
 use crate::mask::EncryptionKey;
 use crate::run::since::Position;
 use runi_io::StorageError;
-use runi_io::dataset::StoredTombstones;
+use runi_io::dataset::{LoadId, StoredTombstones};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 
 /// The first byte of the encoding.
@@ -46,6 +46,9 @@ pub(super) struct Tombstones {
     horizon: Option<Position>,
     /// The position of the newest version start that has expired.
     version_horizon: Option<Position>,
+    /// For a history, identifies the keys and positions of the changes in each interval.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) intervals: BTreeMap<LoadId, u64>,
 }
 
 impl Tombstones {
@@ -76,6 +79,13 @@ impl Tombstones {
     pub(super) fn precedes_expired_version(&self, position: Position) -> bool {
         self.version_horizon
             .is_some_and(|horizon| position < horizon)
+    }
+
+    /// Whether a history has received a change of `key` at `position`, or may have forgotten it.
+    pub(super) fn may_have_event(&self, key: u64, position: Position) -> bool {
+        self.versions.contains(&(key, position))
+            || self.deletes.contains(&(key, position))
+            || self.horizon.max(self.version_horizon) >= Some(position)
     }
 
     /// The position of the retraction of `key`.

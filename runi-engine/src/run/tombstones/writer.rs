@@ -1,9 +1,11 @@
 //! Checks the rows of a load against the tombstones, and commits the new ones with them.
 
-use super::SharedTombstones;
 use super::expired::ExpiredChanges;
 use super::markers::confirmations;
+use super::restatement::RestatementCheck;
 use super::set::{Capacity, Tombstones};
+use super::table::HistoryTable;
+use super::{SharedTombstones, reads_current_versions};
 use crate::error::EngineError;
 use crate::mask::EncryptionKey;
 use crate::run::context::RunContext;
@@ -18,7 +20,7 @@ use runi_io::rows::DELETED;
 use runi_io::sink::{
     BatchIdentity, BoxedStagedOutput, OutputSummary, PreparedCommit, SinkWriter, StagedOutput,
 };
-use runi_model::ir::{SinkNode, WriteMode};
+use runi_model::ir::{Pipeline, SinkNode, WriteMode};
 use runi_model::lock;
 use runi_model::record::RowChanges;
 use runi_model::types::DataType as ColumnType;
@@ -55,6 +57,7 @@ pub(super) struct TombstoneWriter {
     present: Position,
     /// Set for a history.
     expired: Option<ExpiredChanges>,
+    restatement: RestatementCheck,
     /// The sum of the hashes of a history's rows, without the markers that this writer adds.
     row_hash_sum: u64,
     capacity: Capacity,
@@ -74,11 +77,11 @@ impl fmt::Debug for TombstoneWriter {
 
 impl TombstoneWriter {
     pub(super) fn new(
+        pipeline: &Pipeline,
         sink: &SinkNode,
         schema: &SchemaRef,
         context: &RunContext,
         shared: SharedTombstones,
-        remembers_retractions: bool,
         output: Box<dyn SinkWriter>,
     ) -> Self {
         let mask_key = context.mask_keys.hashes.as_ref();
@@ -111,13 +114,21 @@ impl TombstoneWriter {
             is_reset,
             conflict: (is_reset && may_have_deletes).then_some(StateConflict::TombstonesUnusable),
             accepts_conflicts: sink.allow_late || context.resolution == Resolution::Adopt,
-            remembers_retractions,
+            // A retraction only guards against older versions that arrive later. If there can be
+            // none, its tombstone would merely hide a version whose ordering value was corrected.
+            remembers_retractions: !reads_current_versions(pipeline),
             present: if has_time_order(sink) {
                 now + MAX_ZONE_OFFSET
             } else {
                 Position::MAX
             },
-            expired: is_history.then(|| ExpiredChanges::new(sink, schema, context)),
+            expired: is_history
+                .then(|| ExpiredChanges::new(HistoryTable::new(sink, schema, &[], context))),
+            restatement: if is_history {
+                RestatementCheck::new(pipeline, sink, schema, context)
+            } else {
+                RestatementCheck::default()
+            },
             row_hash_sum: 0,
             capacity: capacity(sink, context),
             needs_encrypting: encryption.is_some()
@@ -225,10 +236,9 @@ impl TombstoneWriter {
             }
         }
         if let Some(expired) = self.expired.as_mut().filter(|_| !self.accepts_conflicts) {
-            expired
-                .add(batch, changes, &self.stored)
-                .map_err(StorageError::context(CONTEXT))?;
+            expired.add(batch, changes, &self.stored)?;
         }
+        self.restatement.add(batch, changes, &self.stored)?;
 
         self.output.write(batch)?;
         if late_rows.is_empty() {
@@ -262,6 +272,8 @@ impl SinkWriter for TombstoneWriter {
     }
 
     fn finish(mut self: Box<Self>) -> Result<BoxedStagedOutput, StorageError> {
+        let restatement = std::mem::take(&mut self.restatement).finish(&mut self.next)?;
+
         self.next.expire(self.capacity);
         let next = if self.is_reset || self.needs_encrypting || self.next != self.stored {
             Some(self.next.encode(self.encryption.as_ref())?)
@@ -291,7 +303,7 @@ impl SinkWriter for TombstoneWriter {
             change: TombstoneChange {
                 found,
                 next,
-                conflict: conflict.filter(|_| !accepts_conflicts),
+                conflict: restatement.or(conflict.filter(|_| !accepts_conflicts)),
                 original_rows,
             },
         }))

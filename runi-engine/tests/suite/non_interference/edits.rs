@@ -1,5 +1,5 @@
-//! Non-interference across edits: a name that was stored with labels never reaches a reader without
-//! them, whichever edits, repairs and failing runs come in between.
+//! Non-interference across edits: a stored name that has had labels never reaches a reader without
+//! them, whichever edits, repairs, failing runs and lost states come in between.
 
 use super::generator::Generator;
 use super::{MANIFEST, shown};
@@ -30,12 +30,18 @@ enum Version {
     Unlabeled,
 }
 
+const MASKED_OR_NOT: &[Version] = &[Version::Masked, Version::Unlabeled];
+
+/// Once no state has the labels, only the code shows that the names are sensitive.
+const ONLY_MASKED: &[Version] = &[Version::Masked];
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Action {
     Nothing,
     Load(Resolution),
     FailingLoad,
-    MaskRows,
+    MaskRows(Resolution),
+    DeleteState,
 }
 
 /// The scenario that stores people and, unless they have labels, the one that exports them.
@@ -76,28 +82,61 @@ fn compile(version: Version, (location, mode): (&str, &str)) -> Vec<Pipeline> {
         .check(|| DataFusionEngine::shared().clone())
         .unwrap();
     assert!(!report.has_errors(), "{:#?}", report.diagnostics);
-    workspace
-        .pipelines(&**DataFusionEngine::shared(), &[])
-        .unwrap()
+
+    // A command that selects only the reader must know as much as one that selects both.
+    let engine = &**DataFusionEngine::shared();
+    let mut pipelines = Vec::new();
+    for pipeline in workspace.pipelines(engine, &[]).unwrap() {
+        let alone = workspace.pipelines(engine, std::slice::from_ref(&pipeline.slug));
+        pipelines.extend(alone.unwrap());
+        assert_eq!(pipelines.last(), Some(&pipeline));
+    }
+    pipelines
 }
 
 fn steps(seed: u64) -> Vec<(Version, Action)> {
     let mut generator = Generator::new(seed);
-    let mut steps = vec![(Version::Labeled, Action::Load(Resolution::Strict))];
+    let load = Action::Load(Resolution::Strict);
+    let (mut steps, mut versions) = match seed % 3 {
+        0 => (vec![(Version::Labeled, load)], MASKED_OR_NOT),
+        // The names turn out to be sensitive after they were stored.
+        1 => (
+            vec![
+                (Version::Unlabeled, load),
+                (Version::Masked, Action::Nothing),
+            ],
+            ONLY_MASKED,
+        ),
+        _ => (
+            vec![
+                (Version::Labeled, load),
+                (Version::Masked, Action::DeleteState),
+            ],
+            ONLY_MASKED,
+        ),
+    };
 
     while steps.len() < 5 {
-        let version = generator.pick(&[Version::Masked, Version::Unlabeled]);
+        let version = generator.pick(versions);
         let action = generator.pick(&[
             Action::Nothing,
             Action::Load(Resolution::Strict),
             Action::Load(Resolution::Adopt),
             Action::Load(Resolution::FullRefresh),
             Action::FailingLoad,
-            Action::MaskRows,
+            Action::MaskRows(Resolution::Strict),
+            Action::MaskRows(Resolution::Adopt),
+            Action::DeleteState,
         ]);
 
         // This is how a user declares that the stored names are public.
-        if (version, action) != (Version::Unlabeled, Action::Load(Resolution::Adopt)) {
+        if (version, action) == (Version::Unlabeled, Action::Load(Resolution::Adopt)) {
+            continue;
+        }
+        if action == Action::DeleteState {
+            versions = ONLY_MASKED;
+            steps.push((Version::Masked, action));
+        } else {
             steps.push((version, action));
         }
     }
@@ -136,8 +175,8 @@ fn observe(steps: &[(Version, Action)], versions: &[Vec<Pipeline>], secret: &str
     for (id, &(version, action)) in steps.iter().enumerate() {
         let (load, readers) = versions[version as usize].split_first().unwrap();
         let name = match version {
-            Version::Labeled | Version::Masked => secret,
-            Version::Unlabeled => "public",
+            Version::Unlabeled if id > 0 => "public",
+            Version::Labeled | Version::Masked | Version::Unlabeled => secret,
         };
 
         match action {
@@ -151,11 +190,21 @@ fn observe(steps: &[(Version, Action)], versions: &[Vec<Pipeline>], secret: &str
                 fixture.write("people.csv", rows);
                 seen += &observe_run(load, Resolution::Strict, "invalid.jsonl");
             }
-            Action::MaskRows => {
-                let options = options(load, Resolution::Strict);
+            Action::DeleteState => {
+                for directory in ["_runi", "stored/_delta_log/_runi"] {
+                    std::fs::remove_dir_all(fixture.path(directory)).ok();
+                }
+            }
+            Action::MaskRows(resolution) => {
+                let options = options(load, resolution);
                 let masked = mask_stored_rows(load, &options, MaskingMode::Apply);
                 seen += &format!("{masked:?}\n");
             }
+        }
+
+        // Nobody knows yet that the first names are sensitive.
+        if id == 0 {
+            continue;
         }
         for export in readers {
             seen += &observe_run(export, Resolution::Strict, "public.csv");
@@ -172,7 +221,8 @@ fn no_sequence_of_edits_reveals_a_stored_name() {
         let versions = versions.map(|version| compile(version, target));
 
         for seed in 3 * index..3 * index + 3 {
-            let steps = steps(seed);
+            let mut steps = steps(seed);
+            steps.push((Version::Masked, Action::Load(Resolution::FullRefresh)));
             let [first, second] = ["ann", "bob"].map(|name| observe(&steps, &versions, name));
             assert_eq!(first, second, "{target:?} {steps:?}");
             all += &first;
@@ -181,7 +231,7 @@ fn no_sequence_of_edits_reveals_a_stored_name() {
 
     // Otherwise, the property could hold because nothing is stored, or nothing is exported.
     assert!(
-        all.contains("E0850") && all.contains("\"id,name\""),
+        all.contains("E0850") && all.contains("E0868") && all.contains("\"id,name\""),
         "{all}"
     );
 }

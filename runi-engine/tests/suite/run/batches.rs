@@ -344,6 +344,17 @@ fn a_reader_is_told_how_to_fill_a_column_that_older_rows_lack() {
         .run_all()
         .fails()
         .errors_contain(&["E0805", "`runi run up --full-refresh`"]);
+
+    // A reader that does not use the column is not affected.
+    fixture.replace("features/1.dsl", "* from up", "sum(id) as total from up");
+    fixture.run_all().succeeds();
+
+    fixture.replace(
+        "features/1.dsl",
+        "total from up",
+        "total from up where n > 0",
+    );
+    fixture.run_all().fails().errors_contain(&["E0805"]);
 }
 
 #[test]
@@ -412,6 +423,43 @@ fn two_projects_and_two_sinks_have_their_own_batches() {
         };
         assert!(run(pipeline, &options).error.is_none());
         assert_eq!(ids(&fixture.root().join("all")).len(), rows, "{project}");
+    }
+}
+
+#[test]
+fn a_quarantine_gets_the_rows_of_a_batch_as_often_as_the_append_does() {
+    let feature = r#"Feature: Copy
+
+Scenario: Copy
+  @source(type=csv, path="in.csv", contract=Row) as rows
+  @sink(type=delta, path="all", mode=append, name=all)
+  @sink(type=delta, path="bad", mode=append, on=invalid)
+  @quality(max_invalid=90%)
+"#;
+    let fixture = Fixture::new(&[
+        (
+            "contracts/r.contract",
+            "Contract: Row\n  id int64 @required\n",
+        ),
+        ("features/c.dsl", feature),
+    ]);
+
+    let batch = "id\n1\nx\n";
+    for (text, valid, invalid) in [
+        (batch, 1, 1),
+        ("id\n", 1, 1),
+        (batch, 1, 1),
+        // This run fails.
+        ("id\ny\n", 1, 2),
+        (batch, 1, 2),
+        ("id\n2\n", 2, 2),
+        (batch, 3, 3),
+    ] {
+        fixture.write("in.csv", text);
+        fixture.outcome(1);
+
+        let rows = ["all", "bad"].map(|table| fixture.table(table).len());
+        assert_eq!(rows, [valid, invalid], "{text}");
     }
 }
 

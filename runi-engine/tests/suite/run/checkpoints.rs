@@ -464,6 +464,47 @@ fn a_batch_whose_rows_have_changed_is_not_replaced() {
     }
 }
 
+/// Two merges, of which `two` has missed the batch with the IDs 2 and 3.
+fn merges_after_a_lost_commit(since: &str) -> Fixture {
+    let fixture = fixture();
+    fixture.write(
+        "contracts/order.contract",
+        "Contract: Order\n  @key(id)\n  id int64 @required\n  n int64 @required\n",
+    );
+    let feature = FEATURE
+        .replace("since=last", since)
+        .replace("Order, mode=append", "Order, mode=merge");
+    fixture.write("features/orders.dsl", feature);
+
+    for rows in ["1,1\n", "1,1\n2,2\n3,3\n"] {
+        fixture.write("in/a.csv", format!("id,n\n{rows}"));
+        run(&fixture);
+    }
+    lose_commit(&fixture, "two");
+    fixture
+}
+
+#[test]
+fn a_merge_does_not_skip_a_batch_whose_rows_are_gone() {
+    for since in ["since=last", "since=id", "since=n"] {
+        let fixture = merges_after_a_lost_commit(since);
+        fixture.write("in/a.csv", "id,n\n1,1\n3,3\n4,4\n");
+        fixture.run_all().fails().errors_contain(&["E1801"]);
+        assert_eq!(sizes(&fixture)[..2], [3, 1], "{since}");
+
+        fixture.request().accept_gaps().run().succeeds();
+        assert_eq!(sizes(&fixture)[..2], [4, 3], "{since}");
+    }
+}
+
+#[test]
+fn a_merge_catches_up_with_newer_versions_of_a_missed_batch() {
+    let fixture = merges_after_a_lost_commit("since=n");
+    fixture.write("in/a.csv", "id,n\n1,1\n2,4\n3,3\n");
+    run(&fixture);
+    assert_eq!(sizes(&fixture)[..2], [3, 3]);
+}
+
 #[test]
 fn a_late_row_does_not_hide_one_that_is_gone() {
     for (rows, failure, size) in [("7\n9", Some(ErrorCategory::Data), 3), ("5\n7\n9", None, 4)] {

@@ -84,6 +84,50 @@ fn rows_at_the_boundary_and_late_rows_arrive_once() {
     }
 }
 
+/// Moves the mark from just before [`NOON`] to the year 2200, as a wrong clock could have done.
+fn move_mark_to_the_future(fixture: &Fixture) {
+    let mark = |time: &str| {
+        let time = chrono::DateTime::parse_from_rfc3339(time).unwrap();
+        format!("\"mark\":{}", time.timestamp_nanos_opt().unwrap())
+    };
+    let (old, new) = (mark("2026-01-05T11:55:00Z"), mark("2200-01-01T00:00:00Z"));
+
+    for table in ["dst", "bad"] {
+        let directory = fixture.path(&format!("out/{table}/_delta_log/_runi"));
+        for entry in std::fs::read_dir(directory).unwrap() {
+            let path = entry.unwrap().path();
+            let mut state = DatasetState::decode(&std::fs::read(&path).unwrap()).unwrap();
+            let writer = state.writers.values_mut().next().unwrap();
+            let checkpoint = writer.checkpoint.as_mut().unwrap();
+
+            let text = String::from_utf8(zstd::decode_all(&checkpoint.bytes[..]).unwrap()).unwrap();
+            assert!(text.contains(&old), "{text}");
+            let edited = text.replace(&old, &new);
+            checkpoint.bytes = zstd::encode_all(edited.as_bytes(), 1).unwrap().into();
+            std::fs::write(path, state.encode()).unwrap();
+        }
+    }
+}
+
+#[test]
+fn a_mark_in_the_future_hides_no_rows() {
+    for mode in ["merge", "append"] {
+        let fixture = fixture(KEY, "since=at", mode);
+        let first = format!("1,{NOON},1\nx,{NOON},1\n");
+        load(&fixture, &first);
+        move_mark_to_the_future(&fixture);
+
+        let rows = format!("{first}2,2026-01-06T12:00:00Z,1\n");
+        if mode == "append" {
+            assert_fails(&fixture, &rows, "E0846");
+        } else {
+            let notices = load(&fixture, &rows).notices;
+            assert!(notices.iter().any(|it| it.contains("in the future")));
+            assert_eq!(stored(&fixture, "id"), [1, 2]);
+        }
+    }
+}
+
 #[test]
 fn identical_rows_are_counted() {
     let fixture = fixture("", "since=at", "append");
@@ -127,6 +171,39 @@ fn beside_an_append_only_a_superseded_row_is_delivered_again() {
     let record = load(&fixture, &original);
     assert_eq!(counts(&record, "src#since"), [3, 1, 0, 2]);
     assert_eq!(stored(&fixture, "v"), [1, 8, 9]);
+}
+
+#[test]
+fn without_a_key_an_undone_change_fails_beside_an_append() {
+    let fixture = fixture("", "since=at", "append");
+    fixture.write(
+        "contracts/latest.contract",
+        format!("Contract: Latest\n{KEY}{FIELDS}"),
+    );
+    fixture.replace(
+        "features/load.dsl",
+        " as src\n",
+        " as src\n  @sink(type=delta, path=\"out/latest\", contract=Latest, mode=merge)\n",
+    );
+
+    // A row that is briefly gone has not been replaced.
+    let (original, other) = (format!("1,{NOON},1\n"), format!("2,{NOON},9\n"));
+    for rows in [
+        &format!("{original}{other}"),
+        &other,
+        &format!("{original}{other}"),
+    ] {
+        load(&fixture, rows);
+    }
+    assert_eq!(stored(&fixture, "v"), [1, 9]);
+
+    load(&fixture, &format!("1,2026-01-05T12:01:00Z,2\n{other}"));
+    assert_fails(&fixture, &format!("{original}{other}"), "E0847");
+
+    fixture.write(CONTRACT, format!("Contract: Item\n{KEY}{FIELDS}"));
+    fixture.run(1);
+    let latest = fixture.table("out/latest");
+    assert!(latest.iter().all(|row| row["v"].as_deref() != Some("2")));
 }
 
 #[test]
@@ -219,6 +296,75 @@ fn a_source_that_has_gone_back_is_reread_or_rejected() {
     appended.request().accept_gaps().run().succeeds();
     load(&appended, "1,,2\n2,,2\n");
     assert_eq!(stored(&appended, "id"), [2, 100, 200]);
+}
+
+#[test]
+fn a_restore_is_noticed_although_a_recent_row_survives() {
+    let backup = format!("1,2026-01-01T00:00:00Z,1\n2,{NOON},9\n");
+    let updated = format!("1,2026-01-05T12:01:00Z,2\n2,{NOON},9\n");
+
+    let merged = fixture(KEY, "since=at", "merge");
+    load(&merged, &updated);
+    let notices = load(&merged, &backup).notices.concat();
+    assert!(notices.contains("read from the start"), "{notices}");
+    assert_eq!(stored(&merged, "v"), [1, 9]);
+
+    let appended = fixture(KEY, "since=at", "append");
+    load(&appended, &updated);
+    assert_fails(&appended, &backup, "E0846");
+}
+
+#[test]
+fn deleting_a_recent_row_is_not_a_restore() {
+    let remaining = format!("1,2026-01-01T00:00:00Z,1\n2,{NOON},1\n");
+    for mode in ["merge", "append"] {
+        let fixture = fixture(KEY, "since=at", mode);
+        load(&fixture, &format!("{remaining}3,{NOON},1\n"));
+
+        assert!(load(&fixture, &remaining).notices.is_empty(), "{mode}");
+    }
+}
+
+#[test]
+fn deleting_the_only_recent_row_is_not_a_restore() {
+    let oldest = "1,2026-01-01T00:00:00Z,1\n";
+    let remaining = format!("{oldest}2,2026-01-02T00:00:00Z,1\n");
+    let reverted = format!("{remaining}3,2026-01-01T06:00:00Z,0\n");
+
+    for mode in ["merge", "append"] {
+        let fixture = fixture(KEY, "since=at", mode);
+        load(&fixture, &format!("{remaining}3,{NOON},1\n"));
+        if mode == "append" {
+            assert_fails(&fixture, oldest, "E0846");
+            assert_fails(&fixture, &reverted, "E0846");
+        }
+
+        assert!(load(&fixture, &remaining).notices.is_empty(), "{mode}");
+        load(&fixture, &format!("{remaining}4,2026-01-06T00:00:00Z,1\n"));
+        assert_eq!(stored(&fixture, "id"), [1, 2, 3, 4], "{mode}");
+    }
+}
+
+#[test]
+fn a_restore_is_noticed_among_too_many_rows_to_list() {
+    let rows = |old: u32, all: u32| -> String {
+        let time = |id: u32| {
+            if id < old {
+                "2026-01-01T00:00:00Z"
+            } else {
+                NOON
+            }
+        };
+        (0..all)
+            .map(|id| format!("{id},{},1\n", time(id)))
+            .collect()
+    };
+    let fixture = fixture(KEY, "since=at", "merge");
+    load(&fixture, &rows(10_000, 110_001));
+
+    let notices = load(&fixture, &rows(10_001, 10_002)).notices.concat();
+
+    assert!(notices.contains("read from the start"), "{notices}");
 }
 
 #[test]

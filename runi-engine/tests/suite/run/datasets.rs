@@ -6,7 +6,7 @@ use runi_connectors::file_connectors;
 use runi_engine::replay::QuarantineReplay;
 use runi_engine::run::{RunOptions, RunOutcome, run, scenario_digest};
 use runi_io::connector::StateTarget;
-use runi_io::dataset::{DatasetState, Resolution};
+use runi_io::dataset::{DatasetState, Resolution, WriterState};
 use runi_io::secret::SecretOrigin;
 use runi_model::interval::Interval;
 use runi_model::ir::Pipeline;
@@ -259,7 +259,7 @@ fn repeating_one_day_after_a_foreign_restore_does_not_hide_the_others() {
     let state = load(&fixture).state();
     let writer = state.writers.values().next().unwrap();
     let lost: Interval = "2026-01-03".parse().unwrap();
-    assert!(!writer.intervals.0.contains_key(&lost));
+    assert!(!writer.intervals.contains_key(&lost));
     for day in 1..=3 {
         load(&fixture).day(day).succeeds();
     }
@@ -276,7 +276,7 @@ fn all_intervals_record_the_same_code() {
     }
 
     let state = load(&fixture).state();
-    let loads = &state.writers.values().next().unwrap().intervals.0;
+    let loads = &state.writers.values().next().unwrap().intervals;
     let codes: BTreeSet<_> = loads.values().map(|load| load.code).collect();
     assert_eq!((loads.len(), codes.len()), (2, 1));
 }
@@ -311,7 +311,7 @@ fn a_table_is_only_emptied_on_request() {
     load(&fixture).succeeds();
 
     arrive(&fixture, "a", &[]);
-    load(&fixture).fails("E0842", &["all of its 2 rows", "`allow_empty=true`"]);
+    load(&fixture).fails("E0842", &["empty by deleting 2 rows", "`allow_empty=true`"]);
     assert_eq!(rows(&fixture, "dst"), [1, 2]);
     assert_eq!(fixture.text("out/copy.csv"), "id\n1\n2\n");
 
@@ -384,6 +384,63 @@ fn a_full_refresh_does_not_drop_the_rows_of_archived_files() {
         load(&fixture).full_refresh().accept_gaps().succeeds();
         assert_eq!(rows(&fixture, "dst"), [2], "{source}");
     }
+}
+
+#[test]
+fn an_interval_without_input_is_loaded_as_empty_but_replaces_no_rows() {
+    let fixture = fixture(ITEM, &[DAYS, &table("dst", "mode=append")]);
+    let accepting = |day: i64| {
+        let mut run = load(&fixture).day(day);
+        run.options.accepts_missing_inputs = true;
+        run
+    };
+    arrive(&fixture, "2026-01-01", &[1]);
+    arrive(&fixture, "2026-01-03", &[3]);
+    load(&fixture).day(1).succeeds();
+    std::fs::remove_file(fixture.path("in/2026-01-01.csv")).unwrap();
+
+    accepting(1).fails("E0802", &[]);
+    load(&fixture).day(2).fails("E0802", &[]);
+    accepting(2).succeeds();
+    let writers = load(&fixture).state().writers;
+    let writer = writers.values().next().unwrap();
+    assert_eq!(writer.intervals.keys().count(), 2);
+    assert_eq!(rows(&fixture, "dst"), [1]);
+}
+
+#[test]
+fn an_outer_join_without_input_does_not_update_stored_rows() {
+    let lines = [
+        DAYS,
+        r#"@source(type=csv, path="in/all.csv", contract=Item) as every"#,
+        "@do select every.id from every left join src on src.id = every.id",
+        &table("dst", "mode=merge, retract=false"),
+    ];
+    let fixture = fixture(KEYED_ITEM, &lines);
+    arrive(&fixture, "all", &[1]);
+    arrive(&fixture, "2026-01-01", &[1]);
+    load(&fixture).day(1).succeeds();
+
+    let mut accepting = load(&fixture).day(2);
+    accepting.options.accepts_missing_inputs = true;
+    accepting.fails("E0802", &[]);
+}
+
+#[test]
+fn a_merge_adopts_its_intervals_after_the_workspace_is_renamed() {
+    let fixture = fixture(KEYED_ITEM, &[DAYS, &table("dst", "mode=merge")]);
+    for day in 1..=2 {
+        arrive(&fixture, &format!("2026-01-{day:02}"), &[day]);
+        load(&fixture).day(day).succeeds();
+    }
+
+    let mut renamed = load(&fixture).day(2).adopt();
+    renamed.options.project = "renamed".to_owned();
+    assert_notice(&renamed.succeeds(), &["continues the loads of"]);
+
+    let writers = load(&fixture).state().writers;
+    let counts = writers.values().map(|it| it.intervals.keys().count());
+    assert_eq!(Vec::from_iter(counts), [2]);
 }
 
 #[test]
@@ -536,6 +593,36 @@ fn the_digest_of_a_scenario_is_stable() {
 }
 
 #[test]
+fn the_metadata_of_a_contract_is_not_code() {
+    let fixture = fixture(ITEM, &[NEW_FILES, &table("dst", "mode=append")]);
+    arrive(&fixture, "a", &[1]);
+    load(&fixture).succeeds();
+    let digest = scenario_digest(&load(&fixture).pipeline);
+
+    fixture.write(
+        CONTRACTS,
+        "Contract: Item\n  \"\"\"Items.\"\"\"\n  @owner(crm)\n  @version(1.0.1)\n  \
+         id int64 @required \"The ID.\"\n",
+    );
+    assert_eq!(scenario_digest(&load(&fixture).pipeline), digest);
+    assert_eq!(load(&fixture).succeeds().notices, Vec::<String>::new());
+}
+
+#[test]
+fn a_merge_warns_if_a_reloaded_interval_has_fewer_rows() {
+    let fixture = fixture(KEYED_ITEM, &[DAYS, &table("dst", "mode=merge")]);
+    arrive(&fixture, "2026-01-01", &[1, 2]);
+    load(&fixture).day(1).succeeds();
+
+    arrive(&fixture, "2026-01-01", &[1]);
+    let record = load(&fixture).day(1).succeeds();
+    assert_notice(
+        &record,
+        &["1 row for this interval instead of 2", "`mode=append`"],
+    );
+}
+
+#[test]
 fn appended_rows_of_older_code_are_reported_until_they_are_adopted() {
     let fixture = fixture(ITEM, &[NEW_FILES, &table("dst", "mode=append")]);
     arrive(&fixture, "a", &[1]);
@@ -596,6 +683,156 @@ fn an_edited_merge_reports_its_older_rows_and_can_gain_a_column() {
     assert_notice(&load(&fixture).succeeds(), &["gains `b`"]);
     assert_notice(&load(&fixture).adopt().succeeds(), &["count as current"]);
     assert_eq!(rows(&fixture, "dst"), [1, 2]);
+}
+
+#[test]
+fn a_merge_that_replaces_every_row_reports_no_older_ones() {
+    let step = "@step(name=Pick)\n    @do select id from src";
+    let fixture = fixture(ITEM, &[ONE_FILE, step, "@sink(dst, mode=merge, key=id)"]);
+    arrive(&fixture, "a", &[1, 2]);
+    load(&fixture).succeeds();
+
+    fixture.replace(FEATURE, "select id", "select id, id * 2 as b");
+    for _ in 0..2 {
+        assert_eq!(load(&fixture).succeeds().notices, Vec::<String>::new());
+    }
+    assert!(load(&fixture).state().incomplete_columns.is_empty());
+
+    // As many rows are written as there are stored, but one of them is new.
+    fixture.replace(FEATURE, "as b", "as b, id * 3 as c");
+    arrive(&fixture, "a", &[2, 3]);
+    assert_notice(&load(&fixture).succeeds(), &["gains `c`"]);
+}
+
+/// A workspace in which `load` writes `first`, `copy` copies it, and `mart` merges that copy.
+fn chain(source_of_mart: &str) -> Fixture {
+    let step = "@step(name=Pick)\n    @do select id from src";
+    let fixture = fixture(ITEM, &[ONE_FILE, step, "@sink(first, key=id)"]);
+    let copy = ["@source(first)", "@sink(second, key=id)"];
+    fixture.write("features/copy.dsl", feature("Copy", &copy));
+    let mart = [source_of_mart, "@sink(dst, mode=merge, key=id)"];
+    fixture.write("features/mart.dsl", feature("Mart", &mart));
+    fixture
+}
+
+/// Runs the scenarios of a [`chain`], and returns the record of the last one.
+#[track_caller]
+fn run_chain(fixture: &Fixture) -> RunRecord {
+    load(fixture).succeeds();
+    scenario(fixture, "copy").succeeds();
+    scenario(fixture, "mart").succeeds()
+}
+
+#[test]
+fn rows_of_older_upstream_code_are_reported_until_they_are_adopted() {
+    let edits = [
+        ("select id", "select id + 100 as id"),
+        ("from src", "from src where id > 1"),
+    ];
+    for source in ["@source(second)", "@source(second, since=id)"] {
+        for (old, new) in edits {
+            let fixture = chain(source);
+            arrive(&fixture, "a", &[1, 2]);
+            run_chain(&fixture);
+
+            fixture.replace(FEATURE, old, new);
+            for _ in 0..2 {
+                let parts = [
+                    "earlier version",
+                    "upstream",
+                    "`runi run mart --full-refresh`",
+                ];
+                assert_notice(&run_chain(&fixture), &parts);
+            }
+            let has_older_rows = || {
+                let writers = scenario(&fixture, "mart").state().writers;
+                writers.values().any(WriterState::has_rows_of_older_code)
+            };
+            assert!(has_older_rows(), "{source}: {new}");
+
+            scenario(&fixture, "mart").adopt().succeeds();
+            assert!(!has_older_rows(), "{source}: {new}");
+        }
+    }
+}
+
+#[test]
+fn another_value_of_an_upstream_variable_is_not_an_edit() {
+    let fixture = chain("@source(second, since=id)");
+    fixture.replace(FEATURE, "in/a.csv", "in/${name}.csv");
+    fixture.replace(FEATURE, "from src", "from src where id >= $least");
+    let manifest = std::fs::read_to_string(fixture.path("Runi.toml")).unwrap();
+
+    for (name, id) in [("a", 1), ("b", 2), ("c", 3)] {
+        let variables = format!("[vars]\nname = \"{name}\"\nleast = {id}\n");
+        fixture.write("Runi.toml", format!("{manifest}\n{variables}"));
+        arrive(&fixture, name, &[id]);
+
+        let notices = run_chain(&fixture).notices.join("\n");
+        assert!(!notices.contains("earlier version"), "{notices}");
+    }
+    assert_eq!(rows(&fixture, "dst"), [1, 2, 3]);
+}
+
+#[test]
+fn new_upstream_rows_and_harmless_upstream_edits_are_not_reported() {
+    let fixture = chain("@source(second)");
+    arrive(&fixture, "a", &[1, 2]);
+    run_chain(&fixture);
+
+    fixture.replace(FEATURE, "from src", "from src where id > 0");
+    assert_eq!(run_chain(&fixture).notices, Vec::<String>::new());
+
+    arrive(&fixture, "a", &[3]);
+    assert_eq!(run_chain(&fixture).notices, Vec::<String>::new());
+    assert_eq!(rows(&fixture, "dst"), [1, 2, 3]);
+}
+
+#[test]
+fn a_reader_rejects_the_location_that_a_change_of_the_mode_has_left_behind() {
+    let (merge, overwrite) = ("@sink(dst, key=id, mode=merge)", "@sink(dst, key=id)");
+    for (first, second) in [(merge, overwrite), (overwrite, merge)] {
+        let fixture = fixture(ITEM, &[ONE_FILE, first]);
+        let reader = ["@source(dst)", r#"@sink(type=delta, path="out/copy")"#];
+        fixture.write("features/copy.dsl", feature("Copy", &reader));
+        arrive(&fixture, "a", &[1]);
+        load(&fixture).succeeds();
+
+        fixture.replace(FEATURE, first, second);
+        arrive(&fixture, "a", &[1, 2]);
+        load(&fixture).succeeds();
+        scenario(&fixture, "copy").succeeds();
+
+        fixture.replace(FEATURE, second, first);
+        scenario(&fixture, "copy").fails("E0841", &["outdated", "`runi run load`"]);
+        assert_eq!(rows(&fixture, "copy"), [1, 2], "{first}");
+
+        load(&fixture).succeeds();
+        scenario(&fixture, "copy").succeeds();
+        assert_eq!(rows(&fixture, "copy"), [1, 2], "{first}");
+    }
+}
+
+#[test]
+fn the_same_rows_in_another_arbitrary_order_keep_their_version() {
+    let step = "@step(name=Pick)\n    @do select id from src where id + random() > 0";
+    let fixture = fixture(ITEM, &[ONE_FILE, step, "@sink(dst)"]);
+    let version = |ids: &[i64]| {
+        arrive(&fixture, "a", ids);
+        let mut parallel = load(&fixture);
+        parallel.options.workers = Some(2);
+        parallel.succeeds();
+        load(&fixture).state().data_version
+    };
+
+    let original = version(&[1, 2]);
+    assert_eq!(version(&[2, 1]), original);
+    assert_ne!(version(&[2, 3]), original);
+
+    fixture.replace(FEATURE, "> 0", "> 0 order by id");
+    let ascending = version(&[1, 2]);
+    fixture.replace(FEATURE, "order by id", "order by id desc");
+    assert_ne!(version(&[1, 2]), ascending);
 }
 
 #[test]
@@ -675,4 +912,20 @@ fn rows_of_a_volatile_scenario_are_new_although_its_inputs_are_not() {
 fn only_a_sink_that_replaces_rows_can_allow_an_overlap() {
     let sink = table("dst", "mode=append, allow_overlap=true");
     fixture(ITEM, &[DAYS, &sink]).assert_rejected(&["`allow_overlap=` needs `mode=replace`"]);
+}
+
+#[test]
+fn an_overwrite_of_another_workspace_fails_before_it_reads_a_source() {
+    let fixture = fixture(ITEM, &[ONE_FILE, &table("dst", "mode=overwrite")]);
+    arrive(&fixture, "a", &[1]);
+    load(&fixture).succeeds();
+
+    arrive(&fixture, "b", &[2]);
+    fixture.replace(FEATURE, "in/a.csv", "in/b.csv");
+    let mut other = load(&fixture);
+    other.options.project = "other".to_owned();
+    std::fs::remove_file(fixture.path("in/b.csv")).unwrap();
+
+    other.fails("E0841", &[]);
+    assert_eq!(rows(&fixture, "dst"), [1]);
 }

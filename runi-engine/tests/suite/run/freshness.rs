@@ -1,12 +1,15 @@
 //! A run skips what is fresh, and repeats what a change affects.
 
 use super::support::Fixture;
-use runi_connectors::file_connectors;
+use runi_connectors::{ConnectorSettings, all_connectors, file_connectors};
 use runi_engine::replay::QuarantineReplay;
 use runi_engine::run::RunOptions;
-use runi_engine::runner::{BackfillNotice, IntervalRange, Runner, RunnerEvent, RunnerRequest};
+use runi_engine::runner::{
+    BackfillNotice, IntervalRange, Requester, Runner, RunnerEvent, RunnerRequest, stale_intervals,
+};
 use runi_io::dataset::Resolution;
 use runi_model::interval::Interval;
+use serde_json::json;
 
 const ITEM: &str = "Contract: Item\n  day  date   @required\n  v    int64  @required\n";
 const FEATURE: &str = "features/all.dsl";
@@ -70,6 +73,19 @@ impl<'a> Command<'a> {
         self
     }
 
+    fn with_databases(mut self) -> Self {
+        let settings = ConnectorSettings::new(self.fixture.root().to_owned());
+        self.options.connectors = all_connectors(&settings);
+        self
+    }
+
+    /// As a cluster runs an interval that an upstream scenario has published.
+    fn automatic(mut self, slug: &'a str) -> Self {
+        self.request.requester = Requester::Automatic;
+        self.request.never_skipped.insert(slug.to_owned());
+        self.only(slug)
+    }
+
     fn with_runner<T>(&self, work: impl FnOnce(Runner<'_>) -> T) -> T {
         let mut pipelines = self.fixture.pipelines();
         pipelines.retain(|pipeline| self.only.is_none_or(|slug| pipeline.slug == slug));
@@ -119,6 +135,9 @@ impl<'a> Command<'a> {
 fn describe(notice: &BackfillNotice) -> String {
     match notice {
         BackfillNotice::Gaps(gaps) => format!("missing {} to {}", gaps[0].0, gaps[0].1),
+        BackfillNotice::UpstreamGaps { scenario, gaps } => {
+            format!("{scenario} lacks {} to {}", gaps[0].0, gaps[0].1)
+        }
         BackfillNotice::OlderCode { count, .. } => format!("{count} of older code"),
         BackfillNotice::Adopted { count, .. } => format!("{count} adopted"),
         BackfillNotice::Discarded(days) => format!("discards {} to {}", days[0].0, days[0].1),
@@ -126,6 +145,7 @@ fn describe(notice: &BackfillNotice) -> String {
         BackfillNotice::Overwritten { first, last } => format!("overwritten {first} to {last}"),
         BackfillNotice::PossiblyStale { first, last, .. } => format!("stale {first} to {last}"),
         BackfillNotice::WaitsForUpstream { interval } => format!("{interval} waits"),
+        BackfillNotice::LoadedEarly { first, last } => format!("early {first} to {last}"),
         other => format!("{other:?}"),
     }
 }
@@ -137,6 +157,53 @@ fn values(fixture: &Fixture, table: &str, column: &str) -> Vec<String> {
     rows.iter()
         .map(|row| row[column].clone().unwrap())
         .collect()
+}
+
+#[test]
+fn a_day_is_stale_after_a_restore_has_undone_its_forced_reload() {
+    let fixture = workspace(
+        r#"
+Scenario: Load
+  @source(type=csv, path="in/2026-01-01.csv", contract=Item) as items
+  @interval(day)
+  @step(name=Date)
+    @do  select $start as day, v from items
+  @sink(type=delta, path="out/days", mode=append)
+"#,
+    );
+    let first_day = Command::new(&fixture).days(1, 1);
+    assert_eq!(first_day.run(), ["load 01"]);
+
+    deliver(&fixture, 1, 2);
+    assert_eq!(first_day.run(), NOTHING);
+    let mut forced = Command::new(&fixture).days(1, 1);
+    forced.options.force = true;
+    assert_eq!(forced.run(), ["load 01"]);
+
+    let entry = |version: u64| format!("out/days/_delta_log/{version:020}.json");
+    let added = |version: u64| {
+        let actions = fixture.json_lines(&entry(version));
+        actions
+            .iter()
+            .find_map(|it| it.get("add").cloned())
+            .unwrap()
+    };
+    let actions = [
+        json!({"commitInfo": {"operation": "RESTORE", "operationParameters": {"version": "0"}}}),
+        json!({"remove": {"path": added(1)["path"], "dataChange": true}}),
+        json!({"add": added(0)}),
+    ];
+    fixture.write(&entry(2), actions.map(|it| it.to_string()).join("\n"));
+
+    // A plain run keeps the restored rows, and its commit does not hide them.
+    let (runs, notices) = Command::new(&fixture).run_with_notices();
+    assert_eq!(runs, ["load 04"]);
+    assert!(notices.contains(&"stale 2026-01-01 to 2026-01-01".to_owned()));
+    assert_eq!(values(&fixture, "out/days", "v"), ["1", "2"]);
+
+    assert_eq!(first_day.run(), ["load 01"]);
+    assert_eq!(values(&fixture, "out/days", "v"), ["2", "2"]);
+    assert_eq!(first_day.run(), NOTHING);
 }
 
 const CHAIN: &str = r#"
@@ -332,6 +399,68 @@ fn a_confined_reader_repeats_only_the_corrected_day() {
     assert_eq!(backfill.run(), ["load 02", "totals 02"]);
 }
 
+#[test]
+fn an_interval_that_reads_the_next_day_follows_it() {
+    let window = "day >= $start and day < $end + interval '1 day'";
+    let fixture = workspace(&format!(
+        "{LOAD}{}",
+        TOTALS.replace("day <= $start", window)
+    ));
+    Command::new(&fixture).days(1, 3).run();
+
+    let daily = Command::new(&fixture);
+    assert_eq!(daily.run(), ["load 04", "totals 03", "totals 04"]);
+    assert_eq!(daily.run(), NOTHING);
+
+    deliver(&fixture, 2, 10);
+    Command::new(&fixture).days(1, 4).run();
+    assert_eq!(
+        values(&fixture, "out/totals", "total"),
+        ["11", "11", "2", "1"]
+    );
+}
+
+#[test]
+fn an_interval_without_an_upper_bound_follows_all_later_days() {
+    let totals = TOTALS.replace("day <= $start", "day >= $start");
+    let fixture = workspace(&format!("{LOAD}{totals}"));
+    Command::new(&fixture).days(1, 3).run();
+
+    let daily = Command::new(&fixture);
+    daily.run();
+    assert_eq!(
+        values(&fixture, "out/totals", "total"),
+        ["4", "3", "2", "1"]
+    );
+    assert_eq!(daily.run(), NOTHING);
+}
+
+#[test]
+fn a_month_names_the_upstream_days_that_it_lacks() {
+    let totals = TOTALS
+        .replace("day <= $start", "day >= $start and day < $end")
+        .replace("@interval(day)", "@interval(month)");
+    let fixture = workspace(&format!("{LOAD}{totals}"));
+    Command::new(&fixture).only("load").days(1, 4).run();
+
+    let mut monthly = Command::new(&fixture).only("totals");
+    monthly.request.now = january(31).next().start();
+    // The warning stays while the month is fresh.
+    for expected_runs in [1, 0] {
+        let summary = monthly.with_runner(|runner| {
+            let mut notices = Vec::new();
+            let summary = runner.run(&mut |event| {
+                if let RunnerEvent::Notice { notice, .. } = event {
+                    notices.push(describe(notice));
+                }
+            });
+            assert_eq!(notices, ["load lacks 2026-01-05 to 2026-01-31"]);
+            summary
+        });
+        assert_eq!(summary.runs.len(), expected_runs);
+    }
+}
+
 const PARTITION_READER: &str = r#"
 Scenario: Load
   @source(type=csv, path="in/${start}.csv", contract=Item) as items
@@ -365,6 +494,56 @@ fn a_corrected_day_repeats_the_reader_of_its_partition() {
         ["1", "100", "1", "1"]
     );
     assert_eq!(Command::new(&fixture).run(), NOTHING);
+}
+
+#[test]
+fn an_emptied_partition_is_read_again_but_an_archived_one_is_not() {
+    let scenarios = PARTITION_READER.replace("sum(v) as total", "count(*) as total");
+    let fixture = workspace(&scenarios);
+    fixture.write(
+        "contracts/amount.contract",
+        "Contract: Amount\n  v  int64  @required\n",
+    );
+    Command::new(&fixture).days(1, 4).run();
+
+    fixture.write("in/2026-01-02.csv", "day,v\n");
+    Command::new(&fixture).only("load").days(2, 2).run();
+    std::fs::remove_dir_all(fixture.path("out/mid/day=2026-01-01")).unwrap();
+
+    assert_eq!(Command::new(&fixture).run(), ["totals 02"]);
+    assert_eq!(
+        values(&fixture, "out/totals", "total"),
+        ["1", "0", "1", "1"]
+    );
+    assert_eq!(Command::new(&fixture).run(), NOTHING);
+
+    let refresh = Command::new(&fixture).only("totals").days(2, 4);
+    refresh.full_refresh().run();
+    assert_eq!(values(&fixture, "out/totals", "total"), ["0", "1", "1"]);
+}
+
+#[test]
+fn a_table_that_lacks_a_data_file_is_overwritten_again() {
+    let fixture = workspace(
+        r#"
+Scenario: Copy
+  @source(type=csv, path="in/2026-01-01.csv", contract=Item) as items
+  @sink(type=delta, path="out/copy", contract=Item)
+"#,
+    );
+    let command = Command::new(&fixture);
+    command.run();
+
+    for entry in std::fs::read_dir(fixture.path("out/copy")).unwrap() {
+        let path = entry.unwrap().path();
+        if path.extension().is_some_and(|ending| ending == "parquet") {
+            std::fs::remove_file(path).unwrap();
+        }
+    }
+
+    assert_eq!(command.run(), ["copy"]);
+    assert_eq!(values(&fixture, "out/copy", "v"), ["1"]);
+    assert_eq!(command.run(), NOTHING);
 }
 
 #[test]
@@ -449,18 +628,38 @@ fn a_load_without_an_interval_repeats_the_days_of_its_rows() {
 }
 
 #[test]
-fn the_days_from_which_an_upsert_may_have_moved_rows_are_named() {
+fn the_days_from_which_an_upsert_may_have_moved_rows_are_repeated() {
     let fixture = daily_totals(&LOAD.replace("mode=append", "mode=merge"));
     fixture.replace("contracts/item.contract", "Item\n", "Item\n  @key(v)\n");
     fixture.write("in/2026-01-03.csv", "day,v\n2026-01-03,1\n2026-01-03,2\n");
     Command::new(&fixture).days(3, 3).run();
 
     let (runs, notices) = Command::new(&fixture).run_with_notices();
-    assert_eq!(runs, ["load 04", "totals 04"]);
-    assert_eq!(notices, ["stale 2026-01-03 to 2026-01-03"]);
-
-    assert_eq!(Command::new(&fixture).days(3, 4).run(), ["totals 03"]);
+    assert_eq!(runs, ["load 04", "totals 03", "totals 04"]);
+    assert_eq!(notices, NOTHING);
     assert_eq!(values(&fixture, "out/totals", "total"), ["2", "1"]);
+    assert_eq!(Command::new(&fixture).run(), NOTHING);
+}
+
+#[test]
+fn late_rows_that_span_months_repeat_their_days() {
+    let fixture = daily_totals(LOAD);
+    Command::new(&fixture).days(1, 3).run();
+
+    let rows = "day,v\n2025-06-01,5\n2026-01-02,5\n2026-01-04,1\n";
+    fixture.write("in/2026-01-04.csv", rows);
+    Command::new(&fixture).only("load").run();
+
+    let (command, totals) = (Command::new(&fixture), fixture.pipelines().remove(1));
+    let stale = || stale_intervals(&totals, &command.options).unwrap();
+    assert!(stale().contains(&january(2)));
+
+    assert_eq!(command.run_with_notices().1, NOTHING);
+    assert_eq!(
+        values(&fixture, "out/totals", "total"),
+        ["1", "6", "1", "1"]
+    );
+    assert!(stale().is_empty());
 }
 
 #[test]
@@ -569,9 +768,195 @@ fn a_run_warns_about_a_corrected_file_of_an_earlier_day() {
     let (runs, notices) = Command::new(&fixture).run_with_notices();
     assert_eq!(runs, NOTHING);
     assert_eq!(notices, ["stale 2026-01-02 to 2026-01-02"]);
+    assert_eq!(Command::new(&fixture).days(1, 4).run(), ["load 02"]);
+}
 
-    assert_eq!(Command::new(&fixture).days(2, 2).run(), ["load 02"]);
-    assert_eq!(Command::new(&fixture).run_with_notices().1, NOTHING);
+#[test]
+fn an_upsert_into_a_database_repeats_all_days_unless_rows_were_purged() {
+    const TABLE: &str = r#"sqlite, path="mid.db", table=mid"#;
+
+    for (load, is_purged) in [
+        (load_of_new_files(), false),
+        (load_of_new_files(), true),
+        (LOAD.to_owned(), false),
+        (LOAD.to_owned(), true),
+    ] {
+        let fixture = daily_totals(&load.replace("mode=append", "mode=merge"));
+        let feature = std::fs::read_to_string(fixture.path(FEATURE)).unwrap();
+        fixture.write(FEATURE, feature.replace(r#"delta, path="out/mid""#, TABLE));
+        fixture.replace("contracts/item.contract", "Item\n", "Item\n  @key(v)\n");
+        for day in 1..=3 {
+            deliver(&fixture, day, day);
+        }
+        std::fs::remove_file(fixture.path("in/2026-01-04.csv")).unwrap();
+        Command::new(&fixture).with_databases().days(1, 3).run();
+
+        if is_purged {
+            let database = rusqlite::Connection::open(fixture.path("mid.db")).unwrap();
+            database
+                .execute_batch("delete from mid where v = 1")
+                .unwrap();
+        }
+        // The row of the third day moves to the fourth.
+        fixture.write("in/2026-01-04.csv", "day,v\n2026-01-04,3\n");
+        let (runs, notices) = Command::new(&fixture).with_databases().run_with_notices();
+
+        assert_eq!(runs.contains(&"totals 01".to_owned()), !is_purged, "{load}");
+        let warning = "stale 2026-01-01 to 2026-01-03".to_owned();
+        assert_eq!(notices.contains(&warning), is_purged, "{load}");
+        let totals = fixture.table("out/totals");
+        assert!(
+            totals
+                .iter()
+                .any(|row| row["total"].as_deref() == Some("1"))
+        );
+    }
+}
+
+#[test]
+fn an_upsert_is_not_reloaded_before_a_day_that_was_archived() {
+    let fixture = workspace(
+        r#"
+Scenario: Load
+  @source(type=csv, path="in/${start}.csv", contract=Item) as items
+  @interval(day)
+  @sink(type=csv, path="out/mid/${start}.csv", contract=Item)
+
+Scenario: Latest
+  @source(type=csv, path="out/mid/${start}.csv", contract=Item) as mid
+  @source(type=csv, path="in/${start}.csv", contract=Item) as items
+  @interval(day)
+  @step(name=Known)
+    @do  select * from mid where v in (select v from items)
+  @sink(type=delta, path="out/latest", mode=merge, key=v)
+"#,
+    );
+    deliver(&fixture, 3, 3);
+    deliver(&fixture, 4, 4);
+    Command::new(&fixture).days(1, 4).run();
+
+    std::fs::remove_file(fixture.path("in/2026-01-02.csv")).unwrap();
+    fixture.write("in/2026-01-01.csv", "day,v\n2026-01-01,1\n2026-01-01,9\n");
+    Command::new(&fixture).only("load").days(1, 1).run();
+
+    let local = Command::new(&fixture).only("latest");
+    let stale = stale_intervals(&fixture.pipelines().remove(1), &local.options);
+    assert!(stale.unwrap().is_empty());
+    for command in [local, Command::new(&fixture).automatic("latest").days(1, 1)] {
+        let (runs, notices) = command.run_with_notices();
+        assert_eq!(runs, NOTHING);
+        assert_eq!(notices, ["stale 2026-01-01 to 2026-01-01"]);
+    }
+    assert_eq!(values(&fixture, "out/latest", "day")[0], "2026-01-02");
+}
+
+#[test]
+fn a_failed_reload_does_not_stop_the_requested_day() {
+    let fixture = daily_totals(LOAD);
+    fixture.replace(FEATURE, "sum(v)", "sum(10 / v)");
+    Command::new(&fixture).days(1, 3).run();
+
+    fixture.write("in/2026-01-04.csv", "day,v\n2026-01-02,0\n2026-01-04,1\n");
+    let summary = Command::new(&fixture).with_runner(|runner| runner.run(&mut |_| {}));
+
+    assert!(summary.category().is_some());
+    assert!(summary.not_run.is_empty());
+    assert_eq!(fixture.table("out/totals").len(), 4);
+}
+
+#[test]
+fn a_failed_reload_of_an_unordered_merge_stops_its_readers() {
+    let fixture = workspace(
+        r#"
+Scenario: raw
+  @source(type=csv, path="in/${start}.csv", contract=Item) as items
+  @interval(day)
+  @sink(mode=append)
+
+Scenario: latest
+  @interval(day)
+  @do  select 1 as id, 100 / v as v from raw where day >= $start and day < $end
+  @sink(mode=merge, key=id)
+
+Scenario: Export
+  @do  select id, v from latest
+  @sink(type=csv, path="published.csv")
+"#,
+    );
+    Command::new(&fixture).days(1, 4).run();
+    let published = std::fs::read(fixture.path("published.csv")).unwrap();
+
+    // The first day now overwrites the row of the last one, and the second day fails.
+    deliver(&fixture, 1, 50);
+    deliver(&fixture, 2, 0);
+    Command::new(&fixture).only("raw").days(1, 2).run();
+    let summary = Command::new(&fixture).with_runner(|runner| runner.run(&mut |_| {}));
+
+    assert!(summary.runs.iter().all(|run| run.record.slug != "export"));
+    assert_eq!(
+        std::fs::read(fixture.path("published.csv")).unwrap(),
+        published
+    );
+}
+
+#[test]
+fn an_automatic_run_keeps_the_versions_that_other_code_has_loaded() {
+    let fixture = workspace(
+        r#"
+Scenario: Load
+  @source(type=csv, path="in/${start}.csv", contract=Item) as items
+  @interval(day)
+  @step(name=Version)
+    @do  select 1 as id, v + 1 as v, day as valid_from from items
+  @sink(type=delta, path="out/versions", mode=history, key=id)
+"#,
+    );
+    Command::new(&fixture).days(1, 1).run();
+    fixture.replace(FEATURE, "v + 1", "v + 2");
+
+    let command = Command::new(&fixture).automatic("load").days(1, 1);
+    let summary = command.with_runner(|runner| runner.run(&mut |_| {}));
+    assert_eq!(summary.runs[0].error.as_ref().unwrap().code(), "E0842");
+}
+
+#[test]
+fn the_partition_of_a_day_that_is_not_loaded_is_not_empty() {
+    let fixture = workspace(&PARTITION_READER.replace("day=${start}", "day=${end}"));
+    fixture.write(
+        "contracts/amount.contract",
+        "Contract: Amount\n  v  int64  @required\n",
+    );
+    Command::new(&fixture).only("load").days(1, 4).run();
+
+    let command = Command::new(&fixture).only("totals");
+    let summary = command.with_runner(|runner| runner.run(&mut |_| {}));
+    assert_eq!(summary.runs[0].error.as_ref().unwrap().code(), "E0802");
+}
+
+#[test]
+fn a_partly_purged_day_keeps_its_rows_and_its_readers_are_not_fresh() {
+    let fixture = daily_totals(&LOAD.replace("${start}.csv", "${start}.*csv"));
+    fixture.write("in/2026-01-02.more.csv", "day,v\n2026-01-02,5\n");
+    Command::new(&fixture).days(1, 4).run();
+    std::fs::remove_file(fixture.path("in/2026-01-02.more.csv")).unwrap();
+
+    let command = Command::new(&fixture);
+    assert_eq!(command.reasons(), ["totals: `load` may change its inputs"]);
+    let (runs, notices) = command.run_with_notices();
+    assert_eq!(runs, NOTHING);
+    assert_eq!(notices, ["stale 2026-01-02 to 2026-01-02"]);
+    assert_eq!(values(&fixture, "out/totals", "total")[1], "6");
+}
+
+#[test]
+fn a_missing_input_names_its_writer() {
+    let fixture = workspace(CHAIN);
+    let command = Command::new(&fixture).only("second");
+    let summary = command.with_runner(|runner| runner.run(&mut |_| {}));
+
+    let error = summary.runs[0].error.as_ref().unwrap();
+    assert_eq!(error.code(), "E0802");
+    assert!(error.to_string().contains("first run `first`"), "{error}");
 }
 
 #[test]
@@ -597,6 +982,35 @@ fn a_full_refresh_of_a_range_names_the_days_that_it_discards() {
     let refresh = Command::new(&fixture).days(3, 4).full_refresh();
     let (_, notices) = refresh.run_with_notices();
     assert_eq!(notices, ["discards 2026-01-01 to 2026-01-02"]);
+}
+
+#[test]
+fn days_that_were_loaded_before_their_end_are_reported() {
+    let fixture = workspace(LOAD);
+    Command::new(&fixture).days(1, 4).run();
+
+    let mut corrected = Command::new(&fixture);
+    corrected.request.now = january(3).start();
+    let (runs, notices) = corrected.run_with_notices();
+    assert_eq!(runs, NOTHING);
+    assert_eq!(notices, ["early 2026-01-03 to 2026-01-04"]);
+}
+
+#[cfg(unix)]
+#[test]
+fn a_day_whose_file_cannot_be_read_is_not_archived() {
+    let fixture = workspace(LOAD);
+    let backfill = Command::new(&fixture).days(1, 2);
+    backfill.run();
+
+    // Unlike missing permissions, a link to itself also stops the superuser.
+    let path = fixture.path("in/2026-01-01.csv");
+    std::fs::remove_file(&path).unwrap();
+    std::os::unix::fs::symlink(&path, &path).unwrap();
+
+    let reasons = backfill.reasons();
+    assert_eq!(reasons.len(), 1, "{reasons:?}");
+    assert!(reasons[0].ends_with("is not available"), "{reasons:?}");
 }
 
 #[test]
@@ -657,19 +1071,21 @@ fn later_days_of_an_upsert_win_again_after_a_correction() {
 }
 
 #[test]
-fn later_days_of_an_upsert_stay_stale_until_they_are_repeated() {
+fn later_days_of_an_upsert_are_repeated_by_the_next_run() {
     let fixture = workspace(&LOAD.replace("mode=append", "mode=merge"));
     fixture.replace("contracts/item.contract", "Item\n", "Item\n  @key(v)\n");
     Command::new(&fixture).days(1, 4).run();
 
     fixture.write("in/2026-01-02.csv", "day,v\n2026-01-02,1\n2026-01-02,2\n");
     assert_eq!(Command::new(&fixture).days(2, 2).run(), ["load 02"]);
-    let (_, notices) = Command::new(&fixture).run_with_notices();
-    assert_eq!(notices, ["overwritten 2026-01-03 to 2026-01-04"]);
 
-    let backfill = Command::new(&fixture).days(3, 4);
-    assert_eq!(backfill.run(), ["load 03", "load 04"]);
-    assert_eq!(backfill.run(), NOTHING);
+    let daily = Command::new(&fixture);
+    assert_eq!(daily.run(), ["load 03", "load 04"]);
+    assert_eq!(daily.run_with_notices(), (Vec::new(), Vec::new()));
+    assert_eq!(
+        values(&fixture, "out/mid", "day"),
+        ["2026-01-02", "2026-01-04"]
+    );
 }
 
 const RUNNING_TOTAL: &str = r#"
@@ -698,6 +1114,21 @@ fn later_days_of_a_running_total_stay_stale_after_a_correction() {
     Command::new(&fixture).full_refresh().run();
     assert_eq!(values(&fixture, "out/total", "v"), ["1", "11", "12", "13"]);
     assert_eq!(Command::new(&fixture).run_with_notices().1, NOTHING);
+}
+
+#[test]
+fn a_running_total_does_not_build_on_an_outdated_day() {
+    let fixture = workspace(RUNNING_TOTAL);
+    Command::new(&fixture).days(1, 3).run();
+
+    deliver(&fixture, 2, 10);
+    let mut correction = Command::new(&fixture).days(2, 2);
+    correction.options.force = true;
+    correction.run();
+
+    let summary = Command::new(&fixture).with_runner(|runner| runner.run(&mut |_| {}));
+    assert_eq!(summary.runs[0].error.as_ref().unwrap().code(), "E0841");
+    assert_eq!(values(&fixture, "out/total", "v"), ["1", "11", "3"]);
 }
 
 #[test]

@@ -609,6 +609,66 @@ fn a_source_is_confined_by_a_filter_before_any_set_level_step() {
 }
 
 #[test]
+fn the_lookahead_of_a_source_follows_from_its_upper_bounds() {
+    use runi_model::ir::Lookahead::{Intervals, None, Unbounded};
+
+    for (query, lookahead) in [
+        ("select * from src where day = $start", None),
+        ("select * from src where day < $end", None),
+        (
+            "select * from src where day <= $start - interval '1 day'",
+            None,
+        ),
+        (
+            "select * from src where day < $end + interval '2 days'",
+            Intervals(2),
+        ),
+        (
+            "select a.id from src a left join src b on a.id = b.id and b.day = $end \
+             where a.day = $start",
+            Intervals(1),
+        ),
+        (
+            "select * from (select day, count(*) as n from src group by day) t where day = $start",
+            None,
+        ),
+        ("select * from src where day >= $start", Unbounded),
+        (
+            "select * from src where day = $start or amount > 3",
+            Unbounded,
+        ),
+        (
+            "select * from (select day, lead(amount) over (order by day) as later from src) t \
+             where day = $start",
+            Unbounded,
+        ),
+    ] {
+        let step = format!("@do {query}");
+        let pipeline = workspace(&[DAYS], &[&step], APPEND).pipelines().remove(0);
+        let (_, source) = pipeline.sources().next().unwrap();
+        assert_eq!(source.lookahead, lookahead, "{query}");
+    }
+}
+
+#[test]
+fn a_condition_that_includes_the_end_causes_a_warning() {
+    for (condition, warns) in [
+        ("day between $start and $end", true),
+        ("day >= $start and $end >= day", true),
+        ("day between $start and $end - interval '1 day'", false),
+        ("day >= $start and day < $end", false),
+    ] {
+        let step = format!("@do keep where {condition}");
+        let codes = workspace(&[DAYS], &[&step], APPEND).codes();
+        assert_eq!(
+            codes.iter().any(|code| code.contains("W0414")),
+            warns,
+            "{condition}"
+        );
+    }
+}
+
+#[test]
 fn duplicates_from_a_join_fail_the_run_unless_the_key_has_a_policy() {
     let source = ORDERS.replace(", since=last", "");
     let join = "@do select a.id, a.amount from src a join src b on b.id <= a.id";

@@ -7,7 +7,7 @@ use runi_engine::run::{
     MaskedDataset, MaskingMode, RunOptions, StreamMode, StreamRunner, mask_stored_rows, run,
 };
 use runi_engine::{EngineError, SourceProbe};
-use runi_io::dataset::{DatasetState, Resolution};
+use runi_io::dataset::{DatasetState, Fingerprint, Resolution};
 use runi_io::secret::SecretOrigin;
 use runi_model::ir::Pipeline;
 use runi_model::probe::{DataProbe, ProbeQuery, ProbeTarget, RuleName};
@@ -26,6 +26,8 @@ const DELTA: &str = r#"type=delta, path="out/people""#;
 const LOG: &str = "out/people/_delta_log";
 const DELTA_STATES: &str = "out/people/_delta_log/_runi";
 const FILE: &str = r#"type=csv, path="out/people.csv""#;
+const DIRECTORY: &str = r#"type=csv, path="out/people""#;
+const BY_DAY: &str = ", mode=replace, partition=day";
 
 /// A workspace whose scenario `load` stores people with their labels.
 struct People {
@@ -81,8 +83,7 @@ impl People {
     }
 
     fn scenario(&self, slug: &str) -> (Pipeline, RunOptions) {
-        let mut pipelines = self.fixture.pipelines().into_iter();
-        let pipeline = pipelines.find(|pipeline| pipeline.slug == slug).unwrap();
+        let pipeline = self.fixture.selected_pipelines(&[slug]).remove(0);
 
         let root = self.fixture.root();
         let connectors = all_connectors(&ConnectorSettings::new(root.to_owned()));
@@ -112,6 +113,13 @@ impl People {
     fn mask(&self, mode: MaskingMode) -> Result<Vec<MaskedDataset>, EngineError> {
         let (pipeline, options) = self.scenario("load");
         mask_stored_rows(&pipeline, &options, mode)
+    }
+
+    /// `runi table mask load --adopt --yes`.
+    fn mask_the_rest(&self) -> Result<Vec<MaskedDataset>, EngineError> {
+        let (pipeline, mut options) = self.scenario("load");
+        options.resolution = Resolution::Adopt;
+        mask_stored_rows(&pipeline, &options, MaskingMode::Apply)
     }
 
     /// Runs `export`, and returns its addresses in the order of their IDs.
@@ -210,6 +218,64 @@ fn masked_rows_still_belong_to_their_intervals() {
         let addresses = people.export().unwrap();
         assert_hashes(&addresses, 2);
         assert_eq!(addresses[0], addresses[1], "{location}");
+    }
+}
+
+#[test]
+fn an_interrupted_mask_is_finished_without_its_journal() {
+    for masked_days in [0, 1] {
+        let people = People::new(DAYS, DIRECTORY, BY_DAY);
+        people.arrive(2, "ann");
+        people.load(1, Resolution::Strict);
+        people.load(2, Resolution::Strict);
+        people.edit(HASHED);
+
+        let partitions = [1, 2].map(|day| format!("out/people/day=2026-01-0{day}/part-runi.csv"));
+        let unmasked = partitions.each_ref().map(|path| people.fixture.text(path));
+        let state_path = "out/people/_runi/state";
+        let state = people.fixture.text(state_path);
+        let read_state = || {
+            let text = people.fixture.text(state_path);
+            let state = DatasetState::decode_unless_damaged(text.as_bytes());
+            state.unwrap().unwrap()
+        };
+        let writers = read_state().writers;
+
+        // Recreate the files that a kill leaves behind.
+        people.mask(MaskingMode::Apply).unwrap();
+        let mut column = read_state().layout.column("email").unwrap().clone();
+        let labels = people.scenario("load").0.sinks[0].masked_labels();
+        column.labels.clone_from(&labels["email"].labels);
+        let files = partitions
+            .each_ref()
+            .map(|path| Fingerprint::of([path.trim_start_matches("out/people/")]));
+        let claims = serde_json::json!([{
+            "commit": "00000000-0000-0000-0000-000000000001",
+            "writer": "",
+            "scope": {"masks": {"files": files, "columns": [column]}},
+        }]);
+        people
+            .fixture
+            .write(state_path, format!("claims {claims}\n{state}"));
+        for (path, text) in partitions.iter().zip(&unmasked).skip(masked_days) {
+            people.fixture.write(path, text.as_str());
+        }
+        assert_eq!(people.export().unwrap_err().code(), "E0850");
+
+        if masked_days == 0 {
+            people.mask(MaskingMode::Apply).unwrap();
+        } else {
+            let error = people.mask(MaskingMode::Apply).unwrap_err().to_string();
+            assert!(error.contains("`runi table mask load --adopt`"), "{error}");
+            people.mask_the_rest().unwrap();
+        }
+
+        let addresses = people.export().unwrap();
+        assert_hashes(&addresses, 2);
+        assert_eq!(addresses[0], addresses[1]);
+        for (id, writer) in read_state().writers {
+            assert_eq!(writer.intervals, writers[&id].intervals);
+        }
     }
 }
 
@@ -381,6 +447,197 @@ fn a_damaged_state_stops_readers_until_the_file_is_written_again() {
 }
 
 #[test]
+fn rows_whose_state_was_deleted_are_not_read() {
+    for (location, mode, state) in [
+        (FILE, "", "out/_runi"),
+        (DIRECTORY, BY_DAY, "out/people/_runi"),
+    ] {
+        let people = People::new(ONE_FILE, location, mode);
+        people.load(1, Resolution::Strict);
+        people.edit(HASHED);
+        std::fs::remove_dir_all(people.fixture.path(state)).unwrap();
+
+        let error = people.export().unwrap_err();
+        assert_eq!(error.code(), "E0868", "{error}");
+        assert!(error.to_string().contains("`runi run load --adopt`"));
+
+        people.load(1, Resolution::Adopt);
+        people.mask_the_rest().unwrap();
+        assert_hashes(&people.export().unwrap(), 1);
+    }
+}
+
+#[test]
+fn outputs_of_intervals_that_predate_their_state_are_not_trusted() {
+    let mut people = People::new(DAYS, r#"type=csv, path="out/${start}.csv""#, "");
+    people.arrive(2, "bob");
+    people.load(1, Resolution::Strict);
+    people.location = r#"type=csv, path="out/*.csv""#;
+    people.edit(HASHED);
+    std::fs::remove_dir_all(people.fixture.path("out/_runi")).unwrap();
+    assert_eq!(people.export().unwrap_err().code(), "E0868");
+
+    people.load(2, Resolution::FullRefresh);
+    people.assert_export_refused("`runi run load --start 2026-01-01 --end 2026-01-01`");
+    let error = people.mask(MaskingMode::Apply).unwrap_err();
+    assert_eq!(error.code(), "E0851", "{error}");
+
+    people.load(1, Resolution::Strict);
+    assert!(people.mask(MaskingMode::Apply).unwrap().is_empty());
+    assert_hashes(&people.export().unwrap(), 2);
+}
+
+#[test]
+fn masked_rows_are_kept_after_their_state_is_lost() {
+    for (mask, mode) in [
+        (HASHED, ", mode=append"),
+        (HASHED, ", mode=append, partition=email"),
+        ("@pii(email) @mask(tokenise)", ", mode=append"),
+        ("@pii(email) @mask(encrypt)", ", mode=append"),
+    ] {
+        let people = People::new(ONE_FILE, DELTA, mode);
+        people.edit(mask);
+        people.load(1, Resolution::Strict);
+        let before = people.export().unwrap();
+        std::fs::remove_file(people.fixture.path("public.csv")).unwrap();
+        std::fs::remove_dir_all(people.fixture.path(DELTA_STATES)).unwrap();
+
+        // The source no longer has the first row.
+        let rows = "id,day,email\n2,2026-01-02,bob@example.com\n";
+        people.fixture.write("in/2026-01-01.csv", rows);
+        people.load(1, Resolution::Adopt);
+        people.assert_export_refused("`runi table mask load --adopt`");
+        let error = people.mask(MaskingMode::Apply).unwrap_err();
+        assert!(error.to_string().contains("mask load --adopt`"), "{error}");
+
+        people.mask_the_rest().unwrap();
+        assert_eq!(people.export().unwrap()[0], before[0], "{mask}{mode}");
+    }
+}
+
+#[test]
+fn only_the_unmasked_values_of_a_partly_masked_column_change() {
+    let people = People::new(NEW_FILES, DELTA, ", mode=append");
+    people.load(1, Resolution::Strict);
+    people.edit(HASHED);
+    people.arrive(2, "ann");
+    people.load(2, Resolution::Adopt);
+
+    people.mask_the_rest().unwrap();
+    let addresses = people.export().unwrap();
+    assert_hashes(&addresses, 2);
+    assert_eq!(addresses[0], addresses[1]);
+}
+
+#[test]
+fn the_results_of_another_mask_are_not_masked_again() {
+    let people = People::new(ONE_FILE, DELTA, ", mode=append");
+    people.edit(HASHED);
+    people.load(1, Resolution::Strict);
+    std::fs::remove_dir_all(people.fixture.path(DELTA_STATES)).unwrap();
+    people.edit("@pii(email) @mask(tokenise)");
+    people.load(1, Resolution::Adopt);
+
+    let error = people.mask_the_rest().unwrap_err();
+    assert_eq!(error.code(), "E0851", "{error}");
+    assert!(error.to_string().contains("another mask (hash)"), "{error}");
+}
+
+#[test]
+fn partitions_without_their_state_are_not_read_after_a_label_was_removed() {
+    let people = People::new(ONE_FILE, DIRECTORY, BY_DAY);
+    people.load(1, Resolution::Strict);
+    people.edit("");
+    std::fs::remove_dir_all(people.fixture.path("out/people/_runi")).unwrap();
+
+    assert_eq!(people.export().unwrap_err().code(), "E0868");
+}
+
+#[test]
+fn the_checksum_of_a_table_does_not_depend_on_labeled_values() {
+    let checksum = |name: &str, is_late: bool| {
+        let people = People::new(NEW_FILES, DELTA, ", mode=append");
+        people.arrive(1, name);
+        if is_late {
+            people.declare("Person", "");
+            people.declare("Stored", "");
+        }
+        people.load(1, Resolution::Strict);
+        let earlier = people.files_in(DELTA_STATES);
+
+        people.declare("Person", LABELS);
+        people.declare("Stored", LABELS);
+        people.arrive(2, name);
+        people.load(2, Resolution::Strict);
+
+        let mut states = people.files_in(DELTA_STATES).into_iter();
+        let latest = states.find(|path| !earlier.contains(path)).unwrap();
+        let state = DatasetState::decode_unless_damaged(&std::fs::read(latest).unwrap());
+        let witness = state.unwrap().unwrap().witness.unwrap();
+        let witness: serde_json::Value = serde_json::from_str(&witness).unwrap();
+        witness["checksum"]["sum"].as_u64().unwrap()
+    };
+
+    assert_eq!(checksum("ann", false), checksum("bob", true));
+}
+
+#[test]
+fn the_state_of_a_dataset_is_not_a_source() {
+    let mut people = People::new(ONE_FILE, FILE, "");
+    people.load(1, Resolution::Strict);
+    people.location = r#"type=csv, path="out/_runi/people.csv.state""#;
+    people.edit(LABELS);
+
+    let error = people.export().unwrap_err().to_string();
+    assert!(error.contains("the state of a dataset"), "{error}");
+}
+
+#[test]
+fn a_partly_masked_key_is_not_masked() {
+    let people = People::new(NEW_FILES, DELTA, ", mode=merge");
+    people.declare("Person", &format!("@required {LABELS}"));
+    people.declare("Stored", &format!("@required {LABELS}\n  @key(email)"));
+    people.load(1, Resolution::Strict);
+    people.edit(&format!("@required {HASHED}\n  @key(email)"));
+    people.arrive(2, "ann");
+    people.load(2, Resolution::Adopt);
+
+    let error = people.mask_the_rest().unwrap_err();
+    assert!(error.to_string().contains("duplicates"), "{error}");
+}
+
+#[test]
+fn a_late_mask_is_not_trusted_in_any_storage() {
+    for (location, mode, mask) in [
+        (FILE, "", HASHED),
+        (FILE, "", "@mask(hash)"),
+        (DIRECTORY, BY_DAY, HASHED),
+        (
+            r#"type=sqlite, path="a.db", table=people"#,
+            ", mode=append",
+            HASHED,
+        ),
+    ] {
+        let people = People::new(ONE_FILE, location, mode);
+        people.label_late();
+        people.edit(mask);
+        people.assert_export_refused("`runi table mask load`");
+    }
+}
+
+#[cfg(unix)]
+#[test]
+fn a_late_mask_is_not_trusted_through_a_link() {
+    let mut people = People::new(ONE_FILE, FILE, "");
+    people.label_late();
+    std::os::unix::fs::symlink("out", people.fixture.path("alias")).unwrap();
+    people.location = r#"type=csv, path="alias/people.csv""#;
+    people.edit(HASHED);
+
+    people.assert_export_refused("`runi table mask load`");
+}
+
+#[test]
 fn adopting_a_lost_state_does_not_trust_the_masks() {
     let people = People::new(ONE_FILE, DELTA, ", mode=append");
     people.load(1, Resolution::Strict);
@@ -446,6 +703,76 @@ fn adopting_a_late_mask_labels_the_unmasked_rows() {
 }
 
 #[test]
+fn a_late_mask_follows_a_rename() {
+    let people = People::new(NEW_FILES, DELTA, ", mode=append");
+    people.label_late();
+
+    let rename = "@renamed_from(email, to=mail, until=2099-01-01)";
+    for (contract, annotations) in [("Person", LABELS), ("Stored", HASHED)] {
+        let fields = format!("id int64 @required\n  day date\n  mail string {annotations}");
+        people.fixture.write(
+            &format!("contracts/{}.contract", contract.to_lowercase()),
+            format!("Contract: {contract}\n  {rename}\n  {fields}\n"),
+        );
+    }
+    people.assert_export_refused("`runi table mask load`");
+}
+
+#[test]
+fn copies_from_before_an_upstream_mask_are_sensitive() {
+    for is_late in [true, false] {
+        let mut people = People::new(ONE_FILE, FILE, "");
+        people.location = r#"type=delta, path="out/copy""#;
+        let source = format!("@source({FILE}, contract=Open)");
+        let sink = format!("@sink({}, contract=Open, mode=append)", people.location);
+        let feature = format!("Feature: Copy\n\nScenario: Copy\n  {source}\n  {sink}\n");
+        people.fixture.write("features/copy.dsl", feature);
+
+        let load_and_copy = |name, resolution| {
+            people.arrive(1, name);
+            people.load(1, Resolution::Strict);
+            let (pipeline, mut options) = people.scenario("copy");
+            options.resolution = resolution;
+            let error = run(&pipeline, &options).error;
+            assert!(error.is_none(), "{error:?}");
+        };
+
+        people.edit(if is_late { "" } else { HASHED });
+        load_and_copy("ann", Resolution::Strict);
+        people.declare("Person", LABELS);
+        people.edit(HASHED);
+        if !is_late {
+            load_and_copy("bob", Resolution::Strict);
+            assert_hashes(&people.export().unwrap(), 2);
+            continue;
+        }
+
+        people.assert_export_refused("`runi run copy --full-refresh`");
+        for (name, resolution) in [("bob", Resolution::Strict), ("cy", Resolution::Adopt)] {
+            load_and_copy(name, resolution);
+            people.assert_export_refused("`runi run copy --full-refresh`");
+        }
+        load_and_copy("dee", Resolution::FullRefresh);
+        assert_hashes(&people.export().unwrap(), 1);
+    }
+}
+
+#[test]
+fn dropping_a_column_after_a_late_label_is_reported() {
+    let people = People::new(NEW_FILES, DELTA, ", mode=append");
+    people.label_late();
+    people.fixture.write(
+        "contracts/stored.contract",
+        "Contract: Stored\n  id int64 @required\n  day date\n",
+    );
+
+    people.arrive(2, "bob");
+    let notices = people.load(2, Resolution::Strict).notices;
+    let names_column = |notice: &String| notice.contains("no longer writes `email`");
+    assert!(notices.iter().any(names_column), "{notices:?}");
+}
+
+#[test]
 fn the_log_of_a_table_is_not_a_source() {
     let mut people = People::new(ONE_FILE, DELTA, ", mode=append");
     people.edit("");
@@ -476,8 +803,7 @@ fn a_reader_with_another_format_gets_the_labels_in_every_field() {
 #[cfg(unix)]
 #[test]
 fn labels_are_found_through_partitions_and_links() {
-    let directory = r#"type=csv, path="out/people""#;
-    let mut people = People::new(ONE_FILE, directory, ", mode=replace, partition=day");
+    let mut people = People::new(ONE_FILE, DIRECTORY, BY_DAY);
     people.load(1, Resolution::Strict);
     std::fs::remove_file(people.fixture.path("features/load.dsl")).unwrap();
     let file = people

@@ -169,7 +169,7 @@ fn a_directory_without_rows_can_be_read() {
     fixture.write("in.csv", HEADER);
     fixture
         .run_all()
-        .errors_contain(&["all of its 5 rows", "`allow_empty=true`"]);
+        .errors_contain(&["empty by deleting 5 rows", "`allow_empty=true`"]);
 
     edit(&fixture, BY_BOTH, &format!("{BY_BOTH}, allow_empty=true"));
     assert_eq!(load(&fixture, ""), "");

@@ -144,10 +144,16 @@ impl Fixture {
 
     /// All pipelines, in order. Panics if there are errors.
     pub(crate) fn pipelines(&self) -> Vec<Pipeline> {
+        self.selected_pipelines(&[])
+    }
+
+    /// The pipelines that a command with these selectors gets. Panics if there are errors.
+    pub(crate) fn selected_pipelines(&self, selectors: &[&str]) -> Vec<Pipeline> {
+        let selectors: Vec<String> = selectors.iter().map(ToString::to_string).collect();
         let (workspace, report) = self.checked_workspace();
         assert!(!report.has_errors(), "{:#?}", report.diagnostics);
         workspace
-            .pipelines(&**DataFusionEngine::shared(), &[])
+            .pipelines(&**DataFusionEngine::shared(), &selectors)
             .unwrap()
     }
 

@@ -21,6 +21,12 @@ pub(super) struct RelationFlow {
     pub(super) bounded: BTreeSet<ValueId>,
     /// Those of them that have confined their source.
     pub(super) confining: BTreeSet<ValueId>,
+    /// The sources of which any row after the current interval can affect the relation.
+    pub(super) open_ended: BTreeSet<usize>,
+    /// For each source whose rows a filter has cut off, how many later intervals remain.
+    pub(super) lookahead: BTreeMap<usize, u16>,
+    /// The source columns of all conditions that use a bound of the interval in any way.
+    pub(super) selecting: BTreeSet<ValueId>,
     /// The source, if this is a second stream that has not been joined yet.
     pub(super) partner: Option<usize>,
     /// Whether it depends on a source with `type=previous`.
@@ -49,6 +55,8 @@ pub(super) struct ColumnFlow {
     pub(super) position: IntervalPosition,
     /// The sources that are confined to the interval if a filter confines this column.
     pub(super) confines: BTreeSet<usize>,
+    /// The sources that are no longer open-ended if a filter gives this column an upper bound.
+    pub(super) cuts_off: BTreeSet<usize>,
     /// The columns of earlier views that are in the same interval as this one, by view.
     pub(super) same_interval: BTreeMap<usize, String>,
 }
@@ -135,6 +143,7 @@ impl ColumnFlow {
     pub(super) fn inherit_interval(&mut self, time: &Self) {
         self.position = time.position;
         self.confines.clone_from(&time.confines);
+        self.cuts_off.clone_from(&time.cuts_off);
         self.same_interval = time.interval_columns();
     }
 
@@ -163,6 +172,11 @@ impl RelationFlow {
         self.unconfined.extend(&other.unconfined);
         self.bounded.extend(&other.bounded);
         self.confining.extend(&other.confining);
+        self.open_ended.extend(&other.open_ended);
+        self.selecting.extend(&other.selecting);
+        for (source, intervals) in &other.lookahead {
+            self.look_ahead(*source, *intervals);
+        }
         self.reads_previous |= other.reads_previous;
         self.is_mixed |= other.is_mixed;
         self.is_unnested |= other.is_unnested;
@@ -180,10 +194,33 @@ impl RelationFlow {
         }
     }
 
+    /// Records that no filter of these columns can cut off the later rows of `sources` any more.
+    pub(super) fn stop_cutting_off(&mut self, sources: &BTreeSet<usize>) {
+        for column in &mut self.columns {
+            column.cuts_off.retain(|source| !sources.contains(source));
+        }
+    }
+
+    /// Records that `time` is in no later interval than the one this many `intervals` ahead.
+    pub(super) fn cut_off(&mut self, time: &ColumnFlow, intervals: u16) {
+        for source in &time.cuts_off {
+            if self.open_ended.remove(source) {
+                self.bounded.extend(&time.reads);
+                self.look_ahead(*source, intervals);
+            }
+        }
+    }
+
+    fn look_ahead(&mut self, source: usize, intervals: u16) {
+        let known = self.lookahead.entry(source).or_default();
+        *known = intervals.max(*known);
+    }
+
     /// Records an operator that combines rows, so that a later filter cannot be applied before it.
     pub(super) fn combine_rows(&mut self) {
         for column in &mut self.columns {
             column.confines.clear();
+            column.cuts_off.clear();
         }
     }
 

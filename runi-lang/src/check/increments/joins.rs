@@ -73,6 +73,8 @@ impl IncrementAnalysis<'_, '_, '_> {
 
         left.stop_confining(&right.unconfined);
         right.stop_confining(&left.unconfined);
+        left.stop_cutting_off(&right.open_ended);
+        right.stop_cutting_off(&left.open_ended);
         let mut flow = left;
         flow.partner = None;
         flow.depend_on(&right);

@@ -10,6 +10,7 @@
 
 mod flow;
 mod joins;
+mod lookahead;
 mod operators;
 mod order;
 mod retractions;
@@ -24,8 +25,9 @@ use super::stream::StreamFacts;
 use flow::{RelationFlow, ValueId};
 use runi_model::contract::Contract;
 use runi_model::diagnostic::TextRange;
+use runi_model::diagnostics::sinks::inclusive_end;
 use runi_model::interval::IntervalUnit;
-use runi_model::ir::{NodeKind, RowRoute, SinkNode};
+use runi_model::ir::{Lookahead, NodeKind, RowRoute, SinkNode};
 use runi_model::sql::{SqlBindings, StreamColumnRole};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -112,6 +114,8 @@ struct IncrementAnalysis<'c, 'w, 'a> {
     /// One for each view that was traced. `None` after an error.
     flows: Vec<Option<RelationFlow>>,
     step: CurrentStep,
+    /// The steps with a condition that includes `$end`.
+    inclusive_ends: Vec<TextRange>,
     last_id: usize,
 }
 
@@ -141,20 +145,30 @@ pub(super) fn check(
         complete_groups: Vec::new(),
         flows: Vec::new(),
         step: CurrentStep::default(),
+        inclusive_ends: Vec::new(),
         last_id: 0,
     };
     analysis.trace_views();
+    for range in &analysis.inclusive_ends {
+        let ctx = analysis.checker.ctx;
+        ctx.emit(inclusive_end(ctx.span(*range)));
+    }
     for (at, sink) in sinks.iter_mut().enumerate() {
         analysis.check_sink(at, sink, inputs);
     }
 
     let confined = analysis.confined_sources(sinks, inputs);
     let mut time_columns = analysis.time_columns(inputs, &confined);
+    let lookaheads = analysis.lookaheads(inputs);
     checker.streaming = analysis.stream;
     for node in &mut checker.nodes {
         if let NodeKind::Source(source) = &mut node.kind {
             source.is_confined_to_interval = confined.contains(&node.name);
             source.time_columns = time_columns.remove(&node.name).unwrap_or_default();
+            source.lookahead = match lookaheads.get(&node.name) {
+                Some(lookahead) if !source.is_confined_to_interval => *lookahead,
+                _ => Lookahead::None,
+            };
         }
     }
 }

@@ -105,6 +105,7 @@ impl IncrementAnalysis<'_, '_, '_> {
                 || subquery.varies()
                 || subquery.columns.iter().any(|column| column.varies);
             flow.stop_confining(&subquery.unconfined);
+            flow.stop_cutting_off(&subquery.open_ended);
             flow.depend_on(&subquery);
         }
 
@@ -189,11 +190,13 @@ impl IncrementAnalysis<'_, '_, '_> {
     /// Applies the comparisons with `$start` and `$end` to the columns of `flow`, which start at
     /// `offset`. Returns the positions of those that are now confined to the interval.
     pub(super) fn apply_bounds(
-        &self,
+        &mut self,
         flow: &mut RelationFlow,
         conditions: &[&Term],
         offset: usize,
     ) -> BTreeSet<usize> {
+        self.apply_upper_bounds(flow, conditions, offset);
+
         let mut confined = BTreeSet::new();
         for (at, bound) in conditions.iter().filter_map(|term| self.bound(term)) {
             let column = at.checked_sub(offset);
@@ -214,7 +217,7 @@ impl IncrementAnalysis<'_, '_, '_> {
 
     /// The column that a condition compares with a bound of the interval, and what it guarantees.
     fn bound(&self, condition: &Term) -> Option<(usize, IntervalPosition)> {
-        let (mut time, position) = match (condition, condition.operands().as_slice()) {
+        let (time, position) = match (condition, condition.operands().as_slice()) {
             (Term::Equal(..), &[time, Term::Start] | &[Term::Start, time]) => {
                 (time, IntervalPosition::Within)
             }
@@ -226,9 +229,14 @@ impl IncrementAnalysis<'_, '_, '_> {
             _ => return None,
         };
 
+        Some((self.time_column(time)?, position))
+    }
+
+    /// The column that is in the same interval as `time`.
+    pub(super) fn time_column(&self, mut time: &Term) -> Option<usize> {
         loop {
             time = match time {
-                Term::Column(at) => return Some((*at, position)),
+                Term::Column(at) => return Some(*at),
                 Term::Shifted(inner, 0) => &**inner,
                 Term::Truncated(inner, unit) if self.fits_interval(*unit) => &**inner,
                 _ => return None,
@@ -368,8 +376,12 @@ impl IncrementAnalysis<'_, '_, '_> {
             flow.cross_batch.insert(self.next_id(), operator);
         }
 
-        flow.columns = [keys, aggregates].concat();
+        flow.columns = [keys.as_slice(), aggregates.as_slice()].concat();
         flow.combine_rows();
+        // A filter on a key removes whole groups.
+        for (column, key) in flow.columns.iter_mut().zip(keys) {
+            column.cuts_off = key.cuts_off;
+        }
         flow.duplicates_from = Some(self.in_step("the `group by`"));
         Some(flow)
     }
@@ -495,11 +507,15 @@ impl IncrementAnalysis<'_, '_, '_> {
 
         for column in &columns {
             merged.confines.extend(&column.confines);
+            merged.cuts_off.extend(&column.cuts_off);
             merged.copies.extend(column.copies.clone());
         }
         for (part, column) in parts.iter().zip(&columns) {
             merged.confines.retain(|source| {
                 column.confines.contains(source) || !part.unconfined.contains(source)
+            });
+            merged.cuts_off.retain(|source| {
+                column.cuts_off.contains(source) || !part.open_ended.contains(source)
             });
             merged
                 .copies

@@ -151,6 +151,7 @@ impl IncrementAnalysis<'_, '_, '_> {
             flow.increments.insert(at);
         } else if self.has_interval() && !endpoint.previous {
             flow.unconfined.insert(at);
+            flow.open_ended.insert(at);
         }
 
         let key = self.source_contract(at).and_then(Contract::primary_key);
@@ -164,6 +165,7 @@ impl IncrementAnalysis<'_, '_, '_> {
                 is_mutable: !is_incremental
                     || key.is_some_and(|key| !key.columns.contains(&col.column.name)),
                 confines: flow.unconfined.clone(),
+                cuts_off: flow.open_ended.clone(),
                 ..ColumnFlow::default()
             });
         }

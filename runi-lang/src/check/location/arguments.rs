@@ -22,6 +22,8 @@ use std::collections::BTreeMap;
 pub(super) struct EndpointArguments<'r, 'a> {
     pub(super) ctx: &'r CheckContext<'a>,
     pub(super) kind: EndpointKind,
+    /// The slug of the scenario.
+    pub(super) slug: &'r str,
     /// The name of the source or sink.
     pub(super) name: &'r str,
     pub(super) tag: &'r DiagnosticSpan,
@@ -329,10 +331,14 @@ impl EndpointArguments<'_, '_> {
                 None
             }
             (None, None) => {
+                let table = match self.kind {
+                    EndpointKind::Source => self.name.to_owned(),
+                    EndpointKind::Sink => self.slug.replace('-', "_"),
+                };
                 self.report(
                     self.tag.clone(),
                     "`path=` or `table=` is missing".to_owned(),
-                    "name the table: `table=\"silver.trades\"`",
+                    &format!("name the table: `table=\"{table}\"`"),
                 );
                 None
             }

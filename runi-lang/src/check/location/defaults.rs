@@ -2,7 +2,7 @@
 
 use super::EffectiveArguments;
 use crate::workspace::Environment;
-use runi_model::ir::{DatabaseSystem, KAFKA, POSTGRES};
+use runi_model::ir::{DataLocation, DatabaseSystem, KAFKA, POSTGRES, StorageFormat};
 use std::borrow::Cow;
 
 /// The directory of the datasets, unless the environment has another one.
@@ -41,10 +41,10 @@ pub(super) fn add_default_location(
         added.push(("topic", name.to_owned()));
     } else if !arguments.contains_key("table") {
         let is_directory = ty == "delta" || keeps_rows || arguments.contains_key("partition");
-        let path = match ty.as_str() {
-            _ if is_directory => format!("{directory}/{name}"),
-            "json" => format!("{directory}/{name}.jsonl"),
-            extension => format!("{directory}/{name}.{extension}"),
+        let path = if is_directory {
+            format!("{directory}/{name}")
+        } else {
+            format!("{directory}/{name}.{}", extension(&ty))
         };
         added.push(("path", path));
     }
@@ -57,6 +57,33 @@ pub(super) fn add_default_location(
     for (key, value) in added {
         arguments.entry(key).or_insert((Cow::Owned(value), None));
     }
+}
+
+/// The default location that a sink at the default `location` would have with another `mode=`.
+/// `None` if it does not depend on the mode.
+pub(in crate::check) fn alternative_path(
+    location: &DataLocation,
+    environment: &Environment,
+) -> Option<String> {
+    let ty = environment.datasets.connector.as_deref();
+    let ty = Some(ty.unwrap_or("parquet")).filter(|ty| is_file(ty))?;
+    let suffix = format!(".{}", extension(ty));
+
+    if location.format == StorageFormat::Delta {
+        Some(format!("{}{suffix}", location.path))
+    } else if location.format.is_table() {
+        None
+    } else {
+        location.path.strip_suffix(&suffix).map(str::to_owned)
+    }
+}
+
+fn is_file(ty: &str) -> bool {
+    matches!(ty, "csv" | "json" | "parquet" | "arrow")
+}
+
+fn extension(ty: &str) -> &str {
+    if ty == "json" { "jsonl" } else { ty }
 }
 
 fn text<'a>(arguments: &'a EffectiveArguments<'_>, key: &str) -> Option<&'a str> {
@@ -81,7 +108,6 @@ fn default_type<'e>(
     }
 
     let defaults = &environment.datasets;
-    let is_file = |ty: &str| matches!(ty, "csv" | "json" | "parquet" | "arrow");
     match (&defaults.connection, defaults.connector.as_deref()) {
         (Some(connection), ty) if !arguments.contains_key("path") => {
             ty.unwrap_or_else(|| system_of(connection))

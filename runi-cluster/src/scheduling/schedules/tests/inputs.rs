@@ -212,7 +212,7 @@ fn a_day_follows_when_all_writers_have_completed_it() {
         ["days", "both", "days"].map(|name| replay.publish(name)),
         ["both 2026-01-01", "", "both 2026-01-02"]
     );
-    assert!(replay.active[0].force);
+    assert!(replay.active[0].repeat && !replay.active[0].force);
 }
 
 #[test]
@@ -234,10 +234,42 @@ fn a_restored_cluster_runs_its_readers_without_forcing_them() {
     assert_eq!(replay.tick(now), "load 2026-01-05");
     replay.end("load", run::State::Succeeded, "");
     assert_eq!(replay.tick(now + MINUTE), "days, days 2026-01-05");
-    assert!(replay.active.iter().all(|run| !run.force));
+    assert!(replay.active.iter().all(|run| !run.repeat));
 
     assert_eq!(
         ["days", "days"].map(|name| replay.publish(name)),
         ["", "sum"]
+    );
+}
+
+#[test]
+fn the_intervals_that_a_run_finds_stale_are_reloaded_once() {
+    let scenarios: [Scenario<'_>; 3] = [
+        ("load", cron("0 6 * * *", "UTC"), "day", &[]),
+        ("days", after_inputs(), "day", &["load"]),
+        ("sum", after_inputs(), "", &["days"]),
+    ];
+    let mut replay = Replay::new(at("2026-01-05"), &scenarios);
+    let report = |replay: &mut Replay, scenario: &str| {
+        let run = replay
+            .active
+            .iter_mut()
+            .find(|run| run.scenario == scenario);
+        run.unwrap().stale_intervals = vec!["2026-01-02".to_owned()];
+        replay.publish(scenario)
+    };
+
+    replay.tick(at("2026-01-05T06"));
+    assert_eq!(replay.publish("load"), "days 2026-01-04");
+    assert_eq!(report(&mut replay, "days"), "days 2026-01-02");
+    assert!(!replay.active[0].repeat);
+    assert_eq!(report(&mut replay, "days"), "sum");
+    assert_eq!(replay.publish("sum"), "");
+
+    // A cron schedule does not wait for its next time.
+    assert_eq!(replay.tick(at("2026-01-06T06")), "load 2026-01-05");
+    assert_eq!(
+        report(&mut replay, "load"),
+        "load 2026-01-02, days 2026-01-05"
     );
 }

@@ -207,6 +207,40 @@ fn adopting_a_renamed_workspace_does_not_hide_a_new_mask_key() {
 }
 
 #[test]
+fn adopting_a_table_without_its_state_does_not_duplicate_the_days_of_an_earlier_name() {
+    for (storage, rename) in [
+        (Storage::Sqlite, Edit::RenameScenario),
+        (Storage::Delta, Edit::RenameWorkspace),
+    ] {
+        let steps = [
+            insert(2),
+            backfill(3, 3),
+            Step::Foreign(0, Foreign::DeleteState),
+            Step::Edit(rename),
+            run_with(Resolution::Adopt),
+            // Under the earlier name, the rows can be kept.
+            Step::Edit(rename),
+            run_with(Resolution::Adopt),
+        ];
+        play(storage, Source::Days, Mode::Append, &steps);
+    }
+}
+
+#[test]
+fn restored_days_of_an_earlier_name_are_not_appended_again() {
+    let steps = [
+        insert(2),
+        backfill(3, 3),
+        BACK_UP,
+        Step::Edit(Edit::RenameWorkspace),
+        run_with(Resolution::FullRefresh),
+        Step::Foreign(0, Foreign::Restore),
+        Step::Converge(0),
+    ];
+    play(Storage::Sqlite, Source::Days, Mode::Append, &steps);
+}
+
+#[test]
 fn adopted_days_count_as_current() {
     let steps = [
         insert(0),

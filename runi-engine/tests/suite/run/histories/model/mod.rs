@@ -63,6 +63,8 @@ pub(super) struct Model {
     /// Whether there was a disturbance when the last command started.
     counts_may_be_unknown: bool,
     was_renamed: bool,
+    /// Whether the workspace or a scenario has ever had another name.
+    has_former_names: bool,
 }
 
 impl Model {
@@ -83,6 +85,7 @@ impl Model {
             is_journal_outdated: false,
             counts_may_be_unknown: false,
             was_renamed: false,
+            has_former_names: false,
         }
     }
 
@@ -146,6 +149,7 @@ impl Model {
     pub(super) fn edit(&mut self, edit: Edit) {
         self.settings.apply(edit);
         self.was_renamed |= matches!(edit, Edit::RenameWorkspace);
+        self.has_former_names |= matches!(edit, Edit::RenameWorkspace | Edit::RenameScenario);
     }
 
     /// Whether the workspace has ever had another name.
@@ -169,19 +173,12 @@ impl Model {
         self.used_settings.push(self.settings);
     }
 
-    /// Whether there are rows that conflict with the scenario, or whose intervals were tagged under
-    /// another name, although no state may record it.
+    /// Whether there are rows that conflict with the scenario, although no state may record it.
     pub(super) fn has_hidden_conflict(&self) -> bool {
         let mut deliveries = self.candidates().flat_map(|it| it.effective(self.workload));
-        let has_other_tags = self.workload.source == Source::Days
-            && self
-                .used_settings
-                .iter()
-                .any(|old| old.names != self.settings.names);
 
         self.disturbance == Disturbance::Present
-            && (has_other_tags
-                || deliveries.any(|old| old.is_written() && self.conflicts(old.settings)))
+            && deliveries.any(|old| old.is_written() && self.conflicts(old.settings))
     }
 
     /// Whether rows that were written with these settings must not be mixed with new ones.

@@ -30,13 +30,21 @@ impl Model {
             _ if message.contains("--accept-gaps") => {
                 is_disturbed && self.tables.len() > 1 && !command.accepts_gaps
             }
+            "E0841" if message.contains("an unknown writer") => {
+                was_disturbed && (self.has_former_names || self.workload.writers() > 1)
+            }
             "E0840" | "E0841" | "E0853" if is_adopted => false,
             "E0840" if message.contains("restored or replaced") => is_disturbed,
             "E0840" => has_rows && self.was_used(|old| self.conflicts(old)),
             "E0841" if message.contains("allow_new_writer") => is_renamed,
+            "E0841" if message.contains("belongs to the workspace") => self.was_renamed(),
             "E0841" if message.contains("has rewritten them") => was_disturbed,
             "E0841" => is_disturbed,
             "E0868" => was_disturbed,
+            "E0842" if message.contains("that other code has loaded") => {
+                !command.is_forced
+                    && self.was_used(|old| (old.code, old.mask_key) != (now.code, now.mask_key))
+            }
             "E0842" if message.contains("allow_empty") => {
                 let is_doubtful = !self.workload.may_retract_all()
                     || was_disturbed

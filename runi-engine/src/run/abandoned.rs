@@ -1,0 +1,91 @@
+//! Detects a source whose sink has written to another location since.
+//!
+//! The default location of a sink depends on its mode. After a change of the mode and back, the
+//! name of the sink refers to rows that are older than those which its readers have already seen.
+
+use super::RunOptions;
+use crate::error::EngineError;
+use runi_io::connector::{Connector, StateTarget, StoredState};
+use runi_io::dataset::DatasetState;
+use runi_io::{ErrorCategory, StorageError};
+use runi_model::diagnostics::run::STATE_DIVERGED;
+use runi_model::glob::trim_path;
+use runi_model::ir::{DataLocation, Pipeline, StorageFormat, UpstreamSink};
+
+/// Checks that no source reads such outdated rows.
+///
+/// # Errors
+/// If one does.
+pub(super) fn reject_abandoned_sources(
+    pipeline: &Pipeline,
+    options: &RunOptions,
+) -> Result<(), EngineError> {
+    for (node, source) in pipeline.sources().filter(|_| options.recorded) {
+        for sink in pipeline.sinks_read_by(node.id) {
+            let Some(newer) = newer_location(&source.location, sink, options) else {
+                continue;
+            };
+
+            let message = format!(
+                "source `{}`: the rows in `{}` are outdated, because `{writer}` has since written \
+                 to `{newer}` with another mode; nothing was read. Update them with \
+                 `runi run {writer}`, or delete `{newer}` if it is no longer needed",
+                node.name,
+                source.location.path,
+                writer = sink.scenario,
+            );
+            return Err(EngineError::from(StorageError::External {
+                code: STATE_DIVERGED.id,
+                category: ErrorCategory::Data,
+                message,
+            }));
+        }
+    }
+    Ok(())
+}
+
+/// The path to which `sink` has written newer rows than those at `location`, if there is one.
+fn newer_location(
+    location: &DataLocation,
+    sink: &UpstreamSink,
+    options: &RunOptions,
+) -> Option<String> {
+    let reads_sink = trim_path(&sink.path) == trim_path(&location.path);
+    let path = sink.alternative_path.as_ref().filter(|_| reads_sink)?;
+    // Files of all formats store their state in the same way.
+    let format = if location.format == StorageFormat::Delta {
+        StorageFormat::parquet()
+    } else {
+        StorageFormat::Delta
+    };
+
+    let alternative = options.connectors.written(&DataLocation::new(path, format));
+    let other = read_state(&alternative, options)?;
+    let own = read_state(&options.connectors.written(location), options)?;
+
+    (own.has_moved_to(&other) && has_rows(&alternative, options)).then_some(alternative.path)
+}
+
+/// `None` after an error, because the reader may have no access to the other location.
+fn read_state(location: &DataLocation, options: &RunOptions) -> Option<Box<DatasetState>> {
+    let store = options.connectors.get(location).ok()?.state()?;
+    match store.read_state(&target(location, options)) {
+        Ok(StoredState::Found(state)) => Some(state),
+        _ => None,
+    }
+}
+
+/// The state of a file remains when the file is deleted.
+fn has_rows(location: &DataLocation, options: &RunOptions) -> bool {
+    let connector = options.connectors.get(location).ok();
+    let store = connector.and_then(Connector::state);
+    let stored = store.and_then(|store| store.load(&target(location, options)).ok());
+    stored.is_some_and(|stored| stored.has_rows)
+}
+
+fn target<'a>(location: &'a DataLocation, options: &'a RunOptions) -> StateTarget<'a> {
+    StateTarget {
+        root: &options.root,
+        location,
+    }
+}

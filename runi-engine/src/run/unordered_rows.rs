@@ -1,0 +1,156 @@
+//! Hashes the rows of an output regardless of their order.
+//!
+//! A `select` on several cores delivers its rows in another order in each run, which changes the
+//! digest of the output. Without this hash, the readers of a scenario that is never fresh would
+//! also run every time.
+
+use super::build::CompiledPipeline;
+use super::context::RunContext;
+use super::executor::TreeInput;
+use arrow::array::RecordBatch;
+use arrow::row::{RowConverter, SortField};
+use runi_io::StorageError;
+use runi_io::dataset::Fingerprint;
+use runi_io::sink::{
+    BatchIdentity, BoxedStagedOutput, OutputSummary, PreparedCommit, SinkSpec, SinkWriter,
+    StagedOutput,
+};
+use runi_model::ir::SinkNode;
+use runi_model::record::RowChanges;
+use std::hash::{DefaultHasher, Hasher};
+
+/// Makes `output` commit [`BatchIdentity::unordered_rows`], if its readers can benefit from it.
+pub(super) fn wrap(
+    sink: &SinkNode,
+    spec: &SinkSpec<'_>,
+    context: &RunContext,
+    compiled: &CompiledPipeline,
+    output: Box<dyn SinkWriter>,
+) -> Box<dyn SinkWriter> {
+    let dataset = &spec.dataset;
+    let is_snapshot = !dataset.is_anonymous()
+        && !dataset.mode.is_incremental()
+        && dataset.interval.is_none()
+        && context.stream.is_none();
+    // Other scenarios only run after a change, so the hash is rarely worth its time.
+    let is_never_fresh = context.input_versions.is_none();
+    // The hash would confirm a guess of the rows to someone without the key.
+    let is_encrypted = sink.location.encryption_key().is_some();
+
+    if !is_snapshot || !is_never_fresh || is_encrypted || !has_arbitrary_order(sink, compiled) {
+        return output;
+    }
+    Box::new(HashingWriter {
+        output,
+        // The schema may also come from a source without a contract.
+        definition: Fingerprint::of([dataset.code.to_string(), spec.schema.to_string()]),
+        sum: Some(0),
+    })
+}
+
+/// Whether the rows of `sink` come from a query with several partitions. A sorted one has only one.
+fn has_arbitrary_order(sink: &SinkNode, compiled: &CompiledPipeline) -> bool {
+    let tree = compiled.layout.tree_of.get(sink.input.index());
+    let input = tree.and_then(|tree| compiled.inputs.get(*tree));
+    matches!(input, Some(TreeInput::Query(plan)) if plan.partitions() > 1)
+}
+
+/// The sum of the hashes of all rows. `None` if a column has a type that cannot be compared.
+///
+/// The hash function may change with the toolchain, which only makes readers run once more.
+fn sum_of_hashes(batch: &RecordBatch) -> Option<u64> {
+    let columns = batch.columns();
+    let fields = columns
+        .iter()
+        .map(|column| SortField::new(column.data_type().clone()));
+    let converter = RowConverter::new(fields.collect()).ok()?;
+    let rows = converter.convert_columns(columns).ok()?;
+
+    let hashes = rows.iter().map(|row| {
+        let mut hasher = DefaultHasher::new();
+        hasher.write(row.as_ref());
+        hasher.finish()
+    });
+    Some(hashes.fold(0, u64::wrapping_add))
+}
+
+#[derive(Debug)]
+struct HashingWriter {
+    output: Box<dyn SinkWriter>,
+    /// Identifies the code and the columns.
+    definition: Fingerprint,
+    sum: Option<u64>,
+}
+
+impl SinkWriter for HashingWriter {
+    fn write(&mut self, batch: &RecordBatch) -> Result<(), StorageError> {
+        self.sum = self
+            .sum
+            .and_then(|sum| Some(sum.wrapping_add(sum_of_hashes(batch)?)));
+        self.output.write(batch)
+    }
+
+    fn finish(self: Box<Self>) -> Result<BoxedStagedOutput, StorageError> {
+        let definition = self.definition.to_bits();
+        let identify = |sum: u64| Fingerprint::of([definition, sum].map(u64::to_be_bytes));
+
+        Ok(Box::new(HashedOutput {
+            unordered_rows: self.sum.map(identify),
+            output: self.output.finish()?,
+        }))
+    }
+}
+
+#[derive(Debug)]
+struct HashedOutput {
+    output: BoxedStagedOutput,
+    unordered_rows: Option<Fingerprint>,
+}
+
+impl StagedOutput for HashedOutput {
+    fn summary(&self) -> OutputSummary {
+        self.output.summary()
+    }
+
+    fn prepare(&mut self, batch: &BatchIdentity) -> Result<PreparedCommit, StorageError> {
+        self.output.prepare(&BatchIdentity {
+            unordered_rows: self.unordered_rows,
+            ..batch.clone()
+        })
+    }
+
+    fn changes(&self) -> RowChanges {
+        self.output.changes()
+    }
+
+    fn keep(&mut self, is_needed: bool) {
+        self.output.keep(is_needed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use arrow::array::{ArrayRef, Int64Array};
+    use std::sync::Arc;
+
+    fn hash(rows: &[[Option<i64>; 2]]) -> u64 {
+        let column = |index: usize| -> ArrayRef {
+            Arc::new(rows.iter().map(|row| row[index]).collect::<Int64Array>())
+        };
+        let batch = RecordBatch::try_from_iter([("a", column(0)), ("b", column(1))]);
+        sum_of_hashes(&batch.unwrap()).unwrap()
+    }
+
+    #[test]
+    fn only_the_order_of_rows_is_ignored() {
+        let (first, second) = ([Some(1), None], [Some(2), Some(3)]);
+        let original = hash(&[first, second]);
+
+        assert_eq!(original, hash(&[second, first]));
+        assert_eq!(original, hash(&[first]).wrapping_add(hash(&[second])));
+        assert_ne!(original, hash(&[[None, Some(1)], second]));
+        assert_ne!(original, hash(&[[Some(1), Some(3)], [Some(2), None]]));
+        assert_ne!(original, hash(&[first, first, first, second]));
+    }
+}

@@ -1,0 +1,191 @@
+//! Edits and corrections never lose rows that their sources may no longer have.
+
+use super::support::Fixture;
+
+const CONTRACT: &str = "contracts/item.contract";
+const FEATURE: &str = "features/load.dsl";
+
+const CITY: &str = "  city string\n";
+const DATED: &str = "Contract: Item\n  @key(id)\n  id int64 @required\n  city string\n  \
+    valid_from date @required\n";
+const UNDATED: &str = "Contract: Item\n  id int64 @required\n  city string\n";
+
+const SNAPSHOT: &str = r#"@source(type=csv, path="in/a.csv", contract=Item) as src"#;
+const DAYS: &str =
+    "@source(type=csv, path=\"in/${start}.csv\", contract=Item) as src\n  @interval(day)";
+const HISTORY: &str = r#"@sink(type=delta, path="out/dst", name=dst, mode=history, key=id)"#;
+const APPEND: &str = r#"@sink(type=delta, path="out/dst", name=dst, mode=append)"#;
+
+const VERSIONS: [&str; 4] = ["id", "city", "valid_from", "valid_to"];
+
+fn fixture(contract: &str, lines: &[&str]) -> Fixture {
+    let feature = format!(
+        "Feature: Load\n\nScenario: Load\n  {}\n",
+        lines.join("\n  ")
+    );
+    Fixture::new(&[(CONTRACT, contract), (FEATURE, &feature)])
+}
+
+/// The sorted rows of the sink, each with the values of these columns.
+fn rows(fixture: &Fixture, columns: &[&str]) -> Vec<String> {
+    let mut rows = Vec::new();
+    for row in fixture.table("out/dst") {
+        // A data file lacks the columns that its load did not write.
+        let values = columns.iter().map(|name| row.get(*name).cloned().flatten());
+        let values: Vec<String> = values.map(Option::unwrap_or_default).collect();
+        rows.push(values.join(","));
+    }
+    rows.sort();
+    rows
+}
+
+#[test]
+fn a_removed_column_keeps_its_values_in_all_versions() {
+    let fixture = fixture(DATED, &[SNAPSHOT, HISTORY]);
+    for row in ["1,Bern,2026-01-01", "1,Rome,2026-01-02"] {
+        fixture.write("in/a.csv", format!("id,city,valid_from\n{row}\n"));
+        fixture.run_all().succeeds();
+    }
+
+    fixture.replace(CONTRACT, CITY, "");
+    fixture.write("in/a.csv", "id,valid_from\n1,2026-01-02\n");
+    fixture.run_all().succeeds();
+
+    let expected = ["1,Bern,2026-01-01,2026-01-02", "1,Rome,2026-01-02,"];
+    assert_eq!(rows(&fixture, &VERSIONS), expected);
+}
+
+#[test]
+fn an_edit_does_not_reread_the_source_of_a_history() {
+    let source = SNAPSHOT.replace("Item", "Item, since=valid_from");
+    let step = "@step(name=Named)\n    @do city = lower(city)";
+    let fixture = fixture(DATED, &[&source, step, HISTORY]);
+    let text = "id,city,valid_from\n1,Bern,2026-01-01\n2,,2026-03-01\n";
+    fixture.write("in/a.csv", text);
+    fixture.run_all().succeeds();
+
+    fixture.replace(FEATURE, "lower", "upper");
+    let notices = fixture.run_all().succeeds().records[0].notices.join("\n");
+
+    assert_eq!(rows(&fixture, &["id", "city"]), ["1,bern", "2,"]);
+    assert!(notices.contains("permanently deletes"), "{notices}");
+}
+
+#[test]
+fn a_late_upstream_row_does_not_apply_an_earlier_edit_to_a_history() {
+    let lines = [
+        SNAPSHOT,
+        r#"@sink(type=delta, path="out/mid", contract=Item, mode=merge)"#,
+        "\nScenario: Track",
+        r#"@source(type=delta, path="out/mid", contract=Item, since=valid_from) as mid"#,
+        "@step(name=Named)\n    @do city = lower(city)",
+        HISTORY,
+    ];
+    let fixture = fixture(DATED, &lines);
+    let text = "id,city,valid_from\n1,Bern,2026-01-01\n2,,2026-03-01\n";
+    fixture.write("in/a.csv", text);
+    fixture.run_all().succeeds();
+    fixture.replace(FEATURE, "lower", "upper");
+    fixture.run_all().succeeds();
+
+    fixture.write("in/a.csv", format!("{text}3,Oslo,2025-12-01\n"));
+    fixture
+        .run_all()
+        .fails()
+        .errors_contain(&["E0842", "1 stored version"]);
+
+    assert_eq!(rows(&fixture, &["id", "city"]), ["1,bern", "2,"]);
+}
+
+#[test]
+fn an_edit_only_rewrites_versions_if_it_is_forced() {
+    let step = "@step(name=Named)\n    @do city = lower(city)";
+    let fixture = fixture(DATED, &[SNAPSHOT, step, HISTORY]);
+    fixture.write("in/a.csv", "id,city,valid_from\n1,Bern,2026-01-01\n");
+    fixture.run_all().succeeds();
+
+    fixture.replace(FEATURE, "lower", "upper");
+    let parts = ["E0842", "1 stored version", "`--force`"];
+    fixture.run_all().fails().errors_contain(&parts);
+    assert_eq!(rows(&fixture, &["city"]), ["bern"]);
+
+    fixture.request().force().run().succeeds();
+    assert_eq!(rows(&fixture, &["city"]), ["BERN"]);
+
+    // The source can still correct a version.
+    fixture.write("in/a.csv", "id,city,valid_from\n1,Rome,2026-01-01\n");
+    fixture.run_all().succeeds();
+    assert_eq!(rows(&fixture, &["city"]), ["ROME"]);
+}
+
+#[test]
+fn a_corrected_day_of_a_history_must_keep_its_keys() {
+    let step = "@step(name=Dated)\n    @do valid_from = $start";
+    let fixture = fixture(UNDATED, &[DAYS, step, HISTORY]);
+    let days = || fixture.request().backfill("2026-01-01", "2026-01-02");
+    fixture.write("in/2026-01-01.csv", "id,city\n1,Bern\n");
+    fixture.write("in/2026-01-02.csv", "id,city\n1,Atlantis\n");
+    days().run().succeeds();
+
+    fixture.write("in/2026-01-02.csv", "id,city\n1,Bern\n2,Rome\n");
+    days().run().succeeds();
+    let expected = ["1,Bern,2026-01-01,", "2,Rome,2026-01-02,"];
+    assert_eq!(rows(&fixture, &VERSIONS), expected);
+
+    fixture.write("in/2026-01-02.csv", "id,city\n1,Oslo\n");
+    for request in [days(), days().force()] {
+        let parts = ["E0841", "cannot take them back"];
+        request.run().fails().errors_contain(&parts);
+        assert_eq!(rows(&fixture, &VERSIONS), expected);
+    }
+
+    days().full_refresh().run().succeeds();
+    let expected = ["1,Bern,2026-01-01,2026-01-02", "1,Oslo,2026-01-02,"];
+    assert_eq!(rows(&fixture, &VERSIONS), expected);
+}
+
+#[test]
+fn an_edit_only_empties_a_purged_day_if_it_is_forced() {
+    let step = "@interval(day)\n  @step(name=OfDay)\n    @do keep where valid_from = $start";
+    let fixture = fixture(DATED, &[SNAPSHOT, step, APPEND]);
+    let days = || fixture.request().backfill("2026-01-01", "2026-01-02");
+    let recent = "id,city,valid_from\n2,Rome,2026-01-02\n";
+    fixture.write("in/a.csv", format!("{recent}1,Bern,2026-01-01\n"));
+    days().run().succeeds();
+
+    fixture.write("in/a.csv", recent);
+    fixture.replace(FEATURE, "= $start", "= $start and id > 0");
+    let parts = ["E0842", "may have purged", "`--force`"];
+    days().run().fails().errors_contain(&parts);
+    assert_eq!(rows(&fixture, &["id"]), ["1", "2"]);
+
+    days().force().run().succeeds();
+    assert_eq!(rows(&fixture, &["id"]), ["2"]);
+}
+
+#[test]
+fn a_corrected_input_empties_its_day_even_after_an_edit() {
+    let fixture = fixture(UNDATED, &[DAYS, APPEND]);
+    let days = || fixture.request().backfill("2026-01-01", "2026-01-02");
+    fixture.write("in/2026-01-01.csv", "id,city\n1,Bern\n");
+    fixture.write("in/2026-01-02.csv", "id,city\n2,Rome\n");
+    days().run().succeeds();
+
+    fixture.write("in/2026-01-01.csv", "id,city\n");
+    fixture.replace(CONTRACT, "@required", "@required @range(min=0)");
+    days().run().succeeds();
+    assert_eq!(rows(&fixture, &["id"]), ["2"]);
+}
+
+#[test]
+fn a_table_can_lose_a_required_column() {
+    let required = "  city string @required\n";
+    let fixture = fixture(&UNDATED.replace(CITY, required), &[SNAPSHOT, APPEND]);
+    fixture.write("in/a.csv", "id,city\n1,Bern\n");
+    fixture.run_all().succeeds();
+
+    fixture.replace(CONTRACT, required, "");
+    fixture.write("in/a.csv", "id\n2\n");
+    fixture.run_all().succeeds();
+    assert_eq!(rows(&fixture, &["id", "city"]), ["1,Bern", "2,"]);
+}

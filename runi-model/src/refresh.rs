@@ -1,0 +1,80 @@
+//! Decides which scenario of a full refresh deletes the rows of a dataset with several writers.
+
+use crate::glob::trim_path;
+use crate::ir::{Pipeline, RowRoute};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A scenario shares only some of its datasets with an earlier one, but a run refreshes all of its
+/// sinks or none.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "a full refresh of `{second}` would delete the rows that `{first}` has just loaded into \
+     `{path}`"
+)]
+pub struct SharedDatasetError {
+    pub first: String,
+    pub second: String,
+    pub path: String,
+}
+
+impl SharedDatasetError {
+    /// What the user can do instead.
+    #[must_use]
+    pub fn next_step(&self) -> String {
+        format!(
+            "refresh only `{}`, and then load the rows of the other writers again",
+            self.second
+        )
+    }
+}
+
+/// The datasets of one full refresh. Only the first writer of each deletes its rows.
+#[derive(Debug, Default)]
+pub struct RefreshedDatasets<'a> {
+    /// The slugs by path.
+    first_writers: BTreeMap<&'a str, &'a str>,
+}
+
+impl<'a> RefreshedDatasets<'a> {
+    /// Adds the next scenario, in dependency order, with its [`Pipeline::refreshed_paths`]. Returns
+    /// the earlier scenarios that delete its rows. If there are none, it deletes them itself.
+    ///
+    /// # Errors
+    /// If earlier scenarios write some of these datasets, but not all.
+    pub fn add(
+        &mut self,
+        slug: &'a str,
+        paths: impl IntoIterator<Item = &'a str>,
+    ) -> Result<BTreeSet<&'a str>, SharedDatasetError> {
+        let (mut shared, mut own) = (Vec::new(), Vec::new());
+        for path in paths {
+            match self.first_writers.get(path) {
+                Some(first) => shared.push((path, *first)),
+                None => own.push((path, slug)),
+            }
+        }
+
+        if let Some(&(path, first)) = shared.first()
+            && !own.is_empty()
+        {
+            return Err(SharedDatasetError {
+                first: first.to_owned(),
+                second: slug.to_owned(),
+                path: path.to_owned(),
+            });
+        }
+
+        self.first_writers.extend(own);
+        Ok(shared.into_iter().map(|(_, first)| first).collect())
+    }
+}
+
+impl Pipeline {
+    /// The paths of the datasets whose valid rows a full refresh deletes.
+    pub fn refreshed_paths(&self) -> impl Iterator<Item = &str> {
+        self.sinks
+            .iter()
+            .filter(|sink| sink.route != RowRoute::Invalid && !sink.location.only_appends())
+            .map(|sink| trim_path(&sink.location.path))
+    }
+}
