@@ -345,7 +345,10 @@ def test_daily_intervals(start_month):
         month.loads.append({today: rows})
         for day, rows in corrections:
             month.write(f"in/{date(day)}.csv", csv(rows))
-            month.run("run", "--start", date(day), "--end", date(day), "--force")
+            # The file has lost a row, which a history keeps only if the user accepts that.
+            rerun = ["run", "--start", date(day), "--end", date(day), "--force"]
+            assert "E0841" in month.run(*rerun, exit=1)
+            month.run(*rerun, "--adopt")
             month.loads.append({day: rows})
     month.compare(kept="from inputs qualify load = max(load) over (partition by file)")
 
