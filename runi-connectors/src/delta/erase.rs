@@ -11,7 +11,7 @@ use super::old_files::{ListedFile, OldFile, RowSubset, list};
 use super::parts::{parts_metadata, parts_without};
 use super::references::is_canonical;
 use super::replace::write_rows;
-use super::state::state_of;
+use super::state::{forget_value_ranges, state_of};
 use super::vacuum;
 use crate::common::staging::StagingArea;
 use crate::object::ObjectStores;
@@ -259,6 +259,10 @@ impl ExistingTable {
             return Err(DeltaTableError::generic(
                 "another writer has changed the table in the meantime; try again",
             ));
+        }
+
+        if !files.is_empty() {
+            forget_value_ranges(&table.log_store()).await?;
         }
 
         let stored: BTreeSet<String> = objects(&table)

@@ -39,8 +39,13 @@ impl DatasetState {
             revision: self.revision,
             intervals: periods.reduce(Period::hull),
         });
-        self.write_order.forget_values();
+        self.forget_value_ranges();
         self.data_version = Fingerprint::of([self.data_version.to_string(), "erased".to_owned()]);
+    }
+
+    /// Removes the lowest and highest values of the columns, which may be those of erased rows.
+    pub fn forget_value_ranges(&mut self) {
+        self.write_order.forget_values();
     }
 
     /// Whether a load only runs because the record of one that may have lost rows to an erasure is

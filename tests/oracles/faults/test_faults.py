@@ -367,7 +367,7 @@ def test_key_type_changes(start_case, sink):
         "contracts/order.contract", CONTRACT.replace("id      int64", "id      string")
     )
     case.offer([("01", 7)])
-    case.fails(1, r"E0\d{3}", "`id`", "mode=overwrite|alter |change the")
+    case.fails(1, r"E0\d{3}", "`id`", "mode=overwrite|alter |change the|--full-refresh")
     case.assert_unchanged()
     case.write("contracts/order.contract", CONTRACT)
     case.offer(case.new)

@@ -148,13 +148,30 @@ pub(crate) fn record_erasure(
     target: &StateTarget<'_>,
 ) -> Result<(), StorageError> {
     let path = &target.location.path;
-    if !is_interval_template(path) || read_template(stores, target)?.state.is_none() {
+    if !is_interval_template(path) {
+        return forget_ranges_of_file(stores, &locate(target.root, path));
+    }
+    if read_template(stores, target)?.state.is_none() {
         return Ok(());
     }
 
     StateFile::of_template(target.root, path)?.update(stores, |document| {
         if let Some(state) = &mut document.state {
             state.record_erasure();
+        }
+    })
+}
+
+/// An erasure rewrites a single file without committing a state, because its next run replaces it.
+fn forget_ranges_of_file(stores: &ObjectStores, output: &Path) -> Result<(), StorageError> {
+    let file = StateFile::of_file(output);
+    if file.read(stores)?.state.is_none() {
+        return Ok(());
+    }
+
+    file.update(stores, |document| {
+        if let Some(state) = &mut document.state {
+            state.forget_value_ranges();
         }
     })
 }

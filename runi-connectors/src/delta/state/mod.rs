@@ -1,8 +1,8 @@
 //! Stores the [`DatasetState`] of a table in its log directory, which no vacuum touches.
 //!
 //! The only custom value that survives checkpoints and log cleanup is the number of a [transaction
-//! identifier]. So each state is an immutable file, which is written before its commit, and the
-//! number names the current one.
+//! identifier]. So each state is a file, which is written before its commit, and the number
+//! names the current one. Only an erasure rewrites such a file.
 //!
 //! [transaction identifier]: https://github.com/delta-io/delta/blob/master/PROTOCOL.md#transaction-identifiers
 
@@ -124,6 +124,29 @@ async fn read_state(
 
     let witness = Witness::of(&state).filter(|witness| witness.number == number);
     Ok(witness.map(|witness| (state, witness)))
+}
+
+/// Rewrites each state that has value ranges without them, because they may be from erased rows.
+pub(super) async fn forget_value_ranges(log: &LogStoreRef) -> DeltaResult<()> {
+    let store = log.object_store(None);
+    let listing = store.list(Some(&Path::from(STATE_FILES)));
+    let files: Vec<ObjectMeta> = listing.try_collect().await?;
+
+    for file in files {
+        let Some(number) = StateNumber::of_file(&file.location) else {
+            continue;
+        };
+        let Some((stored, _)) = read_state(log, number).await? else {
+            continue;
+        };
+
+        let mut state = stored.clone();
+        state.forget_value_ranges();
+        if state != stored {
+            store.put(&file.location, state.encode().into()).await?;
+        }
+    }
+    Ok(())
 }
 
 /// The state files that no version from `first_kept` on needs.
