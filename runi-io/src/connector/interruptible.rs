@@ -15,8 +15,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The same as for the threads of a run, because nested schemas are decoded recursively. In bytes.
 const STACK_SIZE: usize = 16 << 20;
 
-/// Runs each read on its own thread, and abandons it once `interrupt` is set. This is safe because
-/// a read changes nothing.
+/// Runs each read of a database or an object store on its own thread, and abandons it once
+/// `interrupt` is set. This is safe because a read changes nothing.
 #[derive(Debug)]
 pub(super) struct InterruptibleStore {
     pub(super) inner: Arc<dyn StateStore>,
@@ -29,6 +29,11 @@ impl InterruptibleStore {
         T: Send + 'static,
         F: FnOnce(&dyn StateStore, &StateTarget<'_>) -> Result<T, StorageError> + Send + 'static,
     {
+        // Local files wait for no peer, and a thread costs more than reading their state.
+        if target.location.scheme().is_none() && !target.location.format.is_database() {
+            return read(self.inner.as_ref(), target);
+        }
+
         let store = Arc::clone(&self.inner);
         let (root, location) = (target.root.to_owned(), target.location.clone());
         let span = tracing::Span::current();
