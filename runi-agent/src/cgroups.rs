@@ -188,22 +188,6 @@ fn limit_disks(group: &Path, is_unified: bool, limit: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Raises the open file limit to the hard limit. Each connection needs a descriptor.
-pub fn raise_open_file_limit() {
-    #[cfg(unix)]
-    {
-        use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-        let limit = getrlimit(Resource::Nofile);
-        let _ = setrlimit(
-            Resource::Nofile,
-            Rlimit {
-                current: limit.maximum,
-                ..limit
-            },
-        );
-    }
-}
-
 /// Creates the parent cgroup for slices below this process's cgroup, and returns whether it uses
 /// v2.
 fn parent(limit: &CgroupController, own: &str) -> io::Result<(PathBuf, bool)> {

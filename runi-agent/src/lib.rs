@@ -42,7 +42,6 @@ mod stream;
 mod usage;
 
 pub use agent::{Agent, AgentOptions, ServerConnector};
-pub use cgroups::raise_open_file_limit;
 pub use error::{CommitBuildError, LaunchError, MountError};
 pub use job::JOB_REQUEST;
 pub use memory::protect_memory;

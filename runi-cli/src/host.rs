@@ -1,6 +1,8 @@
 //! Handles host problems that libraries report by panicking: thread and file descriptor limits, and
 //! a wrong clock.
 
+mod thread_limits;
+
 use crate::error::{CommandError, Exit};
 use crate::shell::write_stderr;
 use runi_sql::TRIAL;
@@ -51,6 +53,11 @@ const THREADS: usize = 32;
 /// Fails early if the thread limit is too low. Some libraries wait forever for a thread that could
 /// not start.
 pub(crate) fn check_threads() -> Result<(), CommandError> {
+    // Starting the threads takes milliseconds, which matters for a short run.
+    if thread_limits::allow(std::path::Path::new("/"), THREADS) {
+        return Ok(());
+    }
+
     let all = AtomicUsize::new(0);
     let lock = RwLock::new(());
     let outcome = std::thread::scope(|scope| {

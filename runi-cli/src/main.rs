@@ -22,6 +22,7 @@ mod progress;
 mod provider;
 mod recovery;
 mod render;
+mod resource_limits;
 mod shell;
 mod slice;
 mod telemetry;

@@ -6,6 +6,7 @@ use crate::comparison;
 use crate::error::{CommandError, Exit};
 use crate::render::diagnostic;
 use crate::render::text::plural;
+use crate::resource_limits::default_memory_limit;
 use crate::shell::{Shell, StatusTone};
 use runi_connectors::{ConnectorSettings, DatabaseLogin, all_connectors};
 use runi_engine::run::RunOptions;
@@ -189,6 +190,7 @@ pub(crate) fn run_options(
             workspace,
             pipelines.iter().flat_map(Pipeline::secrets),
         ),
+        memory_limit: default_memory_limit(),
         ..RunOptions::new(root, &workspace.manifest().name, connectors)
     }
 }

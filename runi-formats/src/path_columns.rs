@@ -61,7 +61,7 @@ pub(crate) fn with_values(file: &Schema, values: &PathValues, wanted: &Schema) -
 }
 
 /// A column that has the same value in all rows of a file.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct ConstantColumn {
     value: ArrayRef,
     /// Whether the text could not be converted.
@@ -91,6 +91,11 @@ impl ConstantColumn {
             value: built.array,
             has_failed: built.failures.is_some(),
         })
+    }
+
+    /// An array with the value, which may be null. `None` if the text could not be converted.
+    pub(crate) fn value(&self) -> Option<&ArrayRef> {
+        (!self.has_failed).then_some(&self.value)
     }
 
     /// The column for a batch, and the rows whose value could not be converted.

@@ -3,10 +3,11 @@
 //! Only the quarantine needs provenance, so it costs one `Arc` per batch until a row is
 //! quarantined.
 
-use crate::batches::buffers;
-use arrow::array::{BooleanArray, RecordBatch, UInt32Array};
+use crate::batches::{batch_of, buffers};
+use crate::error::StorageError;
+use arrow::array::{Array, ArrayRef, BooleanArray, RecordBatch, UInt32Array};
 use arrow::buffer::{BooleanBuffer, Buffer};
-use arrow::compute::{filter_record_batch, take_record_batch};
+use arrow::compute::{FilterBuilder, take_record_batch};
 use arrow::error::ArrowError;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -32,6 +33,14 @@ pub type UnpackRecord = Arc<dyn Fn(&[u8]) -> Vec<RawCell> + Send + Sync>;
 
 /// The original records of a chunk. Only quarantined rows need their cells, so this may be slow.
 pub trait RawRecords: Send + Sync + fmt::Debug {
+    /// Reads the cells that the scenario itself does not need. Without it, they are missing from
+    /// [`Self::cells`].
+    ///
+    /// # Errors
+    /// When the file cannot be read.
+    fn fetch(&self) -> Result<(), StorageError> {
+        Ok(())
+    }
     /// The cells of record `row` (from 0) of the chunk, in the order of the source.
     fn cells(&self, row: usize) -> Vec<RawCell>;
     /// Serializes a record for a spill file. Text formats return the record as it is, to avoid
@@ -170,8 +179,21 @@ impl RowBatch {
         if keep.count_set_bits() == self.len() {
             return Ok(self.clone());
         }
+
         let mask = BooleanArray::new(keep.clone(), None);
-        let batch = filter_record_batch(&self.batch, &mask)?;
+        let filter = FilterBuilder::new(&mask).optimize().build();
+        // Columns that were not decoded are null, and need no copy.
+        let filter_column = |column: &ArrayRef| {
+            if column.null_count() == keep.len() {
+                Ok(column.slice(0, filter.count()))
+            } else {
+                filter.filter(column)
+            }
+        };
+        let columns = self.batch.columns().iter().map(filter_column);
+        let columns = columns.collect::<Result<_, _>>()?;
+        let batch = batch_of(self.batch.schema(), columns, filter.count())?;
+
         let origin = self.origin.as_ref().map(|origin| RowOrigins {
             chunk: Arc::clone(&origin.chunk),
             index: Some(

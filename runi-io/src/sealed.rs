@@ -4,27 +4,24 @@
 //! memory. After a crash, or on a stolen disk, the file is unreadable. It is also unlinked, so the
 //! operating system frees its space when the process exits.
 
+use crate::source::ReadAt;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use ring::rand::{SecureRandom, SystemRandom};
 use runi_model::lock;
 use std::fmt;
 use std::fs::File;
-use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::io;
 use std::path::Path;
 use std::sync::Mutex;
 use zeroize::Zeroizing;
 
-/// An append-only file of blocks encrypted with AES-256-GCM. Blocks can be read in any order,
-/// concurrently with appends.
+/// An append-only file of blocks encrypted with AES-256-GCM. Several threads can append and read
+/// at the same time.
 pub struct SealedFile {
     key: LessSafeKey,
-    stored: Mutex<SealedBlocks>,
-}
-
-struct SealedBlocks {
     file: File,
     /// Where each block ends, in bytes.
-    ends: Vec<u64>,
+    ends: Mutex<Vec<u64>>,
 }
 
 impl SealedFile {
@@ -35,49 +32,47 @@ impl SealedFile {
         let key = LessSafeKey::new(UnboundKey::new(&AES_256_GCM, &*key).map_err(no_key)?);
         Ok(Self {
             key,
-            stored: Mutex::new(SealedBlocks {
-                file: tempfile::tempfile_in(directory)?,
-                ends: Vec::new(),
-            }),
+            file: tempfile::tempfile_in(directory)?,
+            ends: Mutex::default(),
         })
     }
 
     /// The size in bytes.
     pub fn size(&self) -> u64 {
-        lock(&self.stored).ends.last().copied().unwrap_or(0)
+        lock(&self.ends).last().copied().unwrap_or(0)
     }
 
     /// Adds a block, and returns its index.
     pub fn append(&self, mut block: Vec<u8>) -> io::Result<usize> {
-        let mut stored = lock(&self.stored);
-        let index = stored.ends.len();
-        let start = stored.ends.last().copied().unwrap_or(0);
+        // The block counts even if it cannot be written, because its nonce must not be used again.
+        let (index, start) = {
+            let mut ends = lock(&self.ends);
+            let start = ends.last().copied().unwrap_or(0);
+            ends.push(start + (block.len() + AES_256_GCM.tag_len()) as u64);
+            (ends.len() - 1, start)
+        };
+
         self.key
             .seal_in_place_append_tag(nonce(index), Aad::empty(), &mut block)
             .map_err(io::Error::other)?;
-        // Count the block even if it cannot be written, because its nonce must not be used again.
-        stored.ends.push(start + block.len() as u64);
-        stored.file.seek(SeekFrom::Start(start))?;
-        stored.file.write_all(&block)?;
+        write_all_at(&self.file, &block, start)?;
         Ok(index)
     }
 
-    /// Reads and decrypts a block. Returns `None` if `index` is out of range.
+    /// Reads and decrypts a block whose [`Self::append`] has returned. Returns `None` if `index` is
+    /// out of range.
     pub fn read(&self, index: usize) -> io::Result<Option<Vec<u8>>> {
-        let mut block = {
-            let mut stored = lock(&self.stored);
-            let Some(end) = stored.ends.get(index).copied() else {
+        let (start, end) = {
+            let ends = lock(&self.ends);
+            let Some(end) = ends.get(index).copied() else {
                 return Ok(None);
             };
-            let start = index
-                .checked_sub(1)
-                .and_then(|before| stored.ends.get(before).copied())
-                .unwrap_or(0);
-            let mut block = vec![0; usize::try_from(end - start).map_err(io::Error::other)?];
-            stored.file.seek(SeekFrom::Start(start))?;
-            stored.file.read_exact(&mut block)?;
-            block
+            let previous = index.checked_sub(1).and_then(|before| ends.get(before));
+            (previous.copied().unwrap_or(0), end)
         };
+
+        let mut block = vec![0; usize::try_from(end - start).map_err(io::Error::other)?];
+        read_exact_at(&self.file, &mut block, start)?;
 
         let changed =
             |_| io::Error::new(io::ErrorKind::InvalidData, "a temporary file was changed");
@@ -89,6 +84,39 @@ impl SealedFile {
         block.truncate(length);
         Ok(Some(block))
     }
+}
+
+fn read_exact_at(file: &File, mut buffer: &mut [u8], mut offset: u64) -> io::Result<()> {
+    while !buffer.is_empty() {
+        match ReadAt::read_at(file, buffer, offset) {
+            Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+            Ok(read) => {
+                buffer = buffer.get_mut(read..).unwrap_or_default();
+                offset += read as u64;
+            }
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+#[cfg(unix)]
+fn write_all_at(file: &File, bytes: &[u8], offset: u64) -> io::Result<()> {
+    std::os::unix::fs::FileExt::write_all_at(file, bytes, offset)
+}
+
+#[cfg(windows)]
+fn write_all_at(file: &File, mut bytes: &[u8], mut offset: u64) -> io::Result<()> {
+    while !bytes.is_empty() {
+        let written = std::os::windows::fs::FileExt::seek_write(file, bytes, offset)?;
+        if written == 0 {
+            return Err(io::ErrorKind::WriteZero.into());
+        }
+        bytes = bytes.get(written..).unwrap_or_default();
+        offset += written as u64;
+    }
+    Ok(())
 }
 
 /// Nonces are unique within a file, and each file has its own key.
@@ -121,18 +149,14 @@ mod tests {
             assert_eq!(file.read(index).unwrap().unwrap(), blocks[index]);
         }
         assert!(file.read(3).unwrap().is_none());
-        let mut bytes = Vec::new();
-        let mut stored = file.stored.lock().unwrap();
-        stored.file.rewind().unwrap();
-        stored.file.read_to_end(&mut bytes).unwrap();
+        let mut bytes = vec![0; file.size() as usize];
+        read_exact_at(&file.file, &mut bytes, 0).unwrap();
         assert!(
             !bytes
                 .windows(4)
                 .any(|part| part == b"ada@" || part == [7; 4])
         );
-        stored.file.rewind().unwrap();
-        stored.file.write_all(&[bytes[0] ^ 1]).unwrap();
-        drop(stored);
+        write_all_at(&file.file, &[bytes[0] ^ 1], 0).unwrap();
         assert_eq!(file.read(0).unwrap_err().kind(), io::ErrorKind::InvalidData);
     }
 }

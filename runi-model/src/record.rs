@@ -306,6 +306,10 @@ pub struct StageRecord {
     /// Rows consumed by a set-level step.
     #[serde(skip_serializing_if = "is_zero", default)]
     pub consumed: u64,
+    /// Rows that were skipped because of metadata, such as Parquet statistics, and never decoded.
+    /// The pruned rows of a source are proven to be valid.
+    #[serde(skip_serializing_if = "is_zero", default)]
+    pub pruned: u64,
     /// Rows that a stream buffers for a later batch.
     #[serde(skip_serializing_if = "is_zero", default)]
     pub held: u64,
@@ -380,7 +384,8 @@ pub struct FileRecord {
     pub name: String,
     pub path: String,
     pub bytes: u64,
-    /// `blake3:` and 64 hex digits.
+    /// `blake3:` and 64 hex digits. An input that was not hashed has `version:` instead: its digest
+    /// then changes with the content, but also when the file is touched or copied.
     pub digest: String,
     /// The number of rows or records.
     pub rows: u64,
@@ -441,12 +446,23 @@ impl StageRecord {
         self.filtered.iter().map(|clause| clause.rows).sum()
     }
 
+    /// The passed rows, and for a source also the pruned ones. Unlike [`Self::passed`], the count of
+    /// a source does not depend on how its files are laid out.
+    #[must_use]
+    pub fn valid_rows(&self) -> u64 {
+        match self.kind {
+            StageKind::Source => self.passed + self.pruned,
+            _ => self.passed,
+        }
+    }
+
     /// Whether each input row was counted exactly once.
     #[must_use]
     pub fn adds_up(&self) -> bool {
-        match self.kind {
-            StageKind::Query => self.consumed == self.rows_in,
-            _ => self.passed + self.quarantined + self.filtered_rows() + self.held == self.rows_in,
-        }
+        let decoded = match self.kind {
+            StageKind::Query => self.consumed,
+            _ => self.passed + self.quarantined + self.filtered_rows() + self.held,
+        };
+        decoded + self.pruned == self.rows_in
     }
 }

@@ -245,7 +245,7 @@ impl ReplSession {
             .find(|stage| stage.name == view(&entry.node))
         {
             let read = plural(stage.rows_in, "row");
-            let passed = number(stage.passed);
+            let passed = number(stage.valid_rows());
             let (filtered, invalid) = (number(stage.filtered_rows()), number(stage.quarantined));
             let _ = write!(
                 note,

@@ -8,7 +8,7 @@ use crate::analysis::outline::{outline_expr, outline_query};
 use crate::analysis::properties::calls_volatile_function;
 use crate::check::assertion::type_assertion;
 use crate::check::expr::{RowInput, type_expr};
-use crate::check::query::{plan_query, type_query};
+use crate::check::query::{plan_query, type_query, type_verified_query};
 use crate::error::QueryError;
 use crate::execution::evaluate::{self, CompiledExpr, EvaluationContext};
 use crate::functions::registry::FunctionCatalog;
@@ -46,14 +46,19 @@ type ExprKey = (u64, String, SqlBindings);
 /// The names and schema ids of the views, the SQL, and its parameters.
 type QueryKey = (Vec<(String, u64)>, String, SqlBindings);
 
+type QueryResult = Result<TypedQuery, Vec<SqlError>>;
+
 /// Checks, compiles and evaluates SQL for the compiler and the runner.
 #[derive(Debug, Default)]
 pub struct DataFusionEngine {
     pub functions: FunctionCatalog,
     pub(crate) options: Arc<ConfigOptions>,
     inputs: SharedCache<Schema, Result<Arc<RowInput>, Vec<SqlError>>>,
-    exprs: SharedCache<ExprKey, Result<TypedExpr, Vec<SqlError>>>,
-    queries: SharedCache<QueryKey, Result<TypedQuery, Vec<SqlError>>>,
+    /// The types are large, so the table holds pointers to them.
+    exprs: SharedCache<ExprKey, Result<Arc<TypedExpr>, Vec<SqlError>>>,
+    queries: SharedCache<QueryKey, QueryResult>,
+    /// The results of [`SqlEngine::verified_query`], which may lack errors.
+    verified_queries: SharedCache<QueryKey, QueryResult>,
     /// Derived engines, keyed by the plugin functions that they add.
     extended: SharedCache<Vec<PluginFunction>, Result<Arc<DataFusionEngine>, Vec<SqlError>>>,
 }
@@ -131,13 +136,14 @@ impl DataFusionEngine {
             }]);
         }
 
-        let (inputs, exprs, queries, extended) = Default::default();
+        let (inputs, exprs, queries, verified_queries, extended) = Default::default();
         Ok(Arc::new(Self {
             functions,
             options: Arc::clone(&self.options),
             inputs,
             exprs,
             queries,
+            verified_queries,
             extended,
         }))
     }
@@ -184,6 +190,24 @@ impl DataFusionEngine {
 
     fn input(&self, schema: &Schema) -> Result<Arc<RowInput>, Vec<SqlError>> {
         cached(&self.inputs, schema, || RowInput::new(schema).map(Arc::new))
+    }
+
+    /// The cache key of a `select`, and its views for the planner.
+    fn prepare_query(
+        &self,
+        sql: &str,
+        views: &[(String, Schema)],
+        bindings: &SqlBindings,
+    ) -> Result<(QueryKey, Vec<PlannerView>), Vec<SqlError>> {
+        let mut ids = Vec::with_capacity(views.len());
+        let mut tables = Vec::with_capacity(views.len());
+        for (name, schema) in views {
+            let input = self.input(schema)?;
+            ids.push((name.clone(), input.id));
+            tables.push(view(name, &input));
+        }
+
+        Ok(((ids, sql.to_owned(), bindings.clone()), tables))
     }
 
     /// The input for normal forms, in which every column is nullable.
@@ -262,9 +286,10 @@ impl SqlEngine for DataFusionEngine {
         let key = (input.id, sql.to_owned(), bindings.clone());
         cached(&self.exprs, &key, || {
             self.with_text(sql, bindings, |engine, text| {
-                type_expr(engine, text, &input)
+                type_expr(engine, text, &input).map(Arc::new)
             })
         })
+        .map(Arc::unwrap_or_clone)
     }
 
     fn query(
@@ -273,28 +298,30 @@ impl SqlEngine for DataFusionEngine {
         views: &[(String, Schema)],
         bindings: &SqlBindings,
     ) -> Result<TypedQuery, Vec<SqlError>> {
-        let mut ids = Vec::with_capacity(views.len());
-        let mut inputs = Vec::with_capacity(views.len());
-        for (name, schema) in views {
-            let input = self.input(schema)?;
-            ids.push((name.clone(), input.id));
-            inputs.push(input);
+        let (key, views) = self.prepare_query(sql, views, bindings)?;
+        cached(&self.queries, &key, || {
+            self.with_text(sql, bindings, |engine, text| {
+                type_query(engine, text, &views)
+            })
+        })
+    }
+
+    fn verified_query(
+        &self,
+        sql: &str,
+        views: &[(String, Schema)],
+        bindings: &SqlBindings,
+    ) -> Result<TypedQuery, Vec<SqlError>> {
+        let (key, views) = self.prepare_query(sql, views, bindings)?;
+        if let Some(checked) = lookup(&self.queries, &key) {
+            return checked;
         }
 
-        cached(
-            &self.queries,
-            &(ids, sql.to_owned(), bindings.clone()),
-            || {
-                let views: Vec<PlannerView> = views
-                    .iter()
-                    .zip(&inputs)
-                    .map(|((name, _), input)| view(name, input))
-                    .collect();
-                self.with_text(sql, bindings, |engine, text| {
-                    type_query(engine, text, &views)
-                })
-            },
-        )
+        cached(&self.verified_queries, &key, || {
+            self.with_text(sql, bindings, |engine, text| {
+                type_verified_query(engine, text, &views)
+            })
+        })
     }
 
     fn check_min_group(
@@ -408,17 +435,18 @@ impl SqlEngine for DataFusionEngine {
     }
 }
 
+fn lookup<K: Eq + Hash, V: Clone>(cache: &SharedCache<K, V>, key: &K) -> Option<V> {
+    let cache = cache.read().unwrap_or_else(PoisonError::into_inner);
+    cache.get(key).cloned()
+}
+
 fn cached<K: Eq + Hash + Clone, V: Clone>(
     cache: &SharedCache<K, V>,
     key: &K,
     compute: impl FnOnce() -> V,
 ) -> V {
-    if let Some(value) = cache
-        .read()
-        .unwrap_or_else(PoisonError::into_inner)
-        .get(key)
-    {
-        return value.clone();
+    if let Some(value) = lookup(cache, key) {
+        return value;
     }
     let value = compute();
     let mut cache = cache.write().unwrap_or_else(PoisonError::into_inner);
@@ -427,4 +455,41 @@ fn cached<K: Eq + Hash + Clone, V: Clone>(
     }
     // Another thread may have inserted the same key in the meantime. Keep its value.
     cache.entry(key.clone()).or_insert(value).clone()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn orders() -> Vec<(String, Schema)> {
+        let column = |name: &str, ty| Column {
+            name: name.to_owned(),
+            ty,
+            nullable: true,
+        };
+        let columns = vec![
+            column("id", DataType::Int64),
+            column("status", DataType::String),
+        ];
+        vec![("orders".to_owned(), Schema { columns })]
+    }
+
+    #[test]
+    fn a_verified_query_has_the_same_types_as_a_checked_one() {
+        let engine = DataFusionEngine::default();
+        let sql = "select status, count(*) as n from orders \
+             where id > (select avg(id) from orders) group by status";
+
+        let verified = engine.verified_query(sql, &orders(), &Vec::new()).unwrap();
+        assert_eq!(verified, engine.query(sql, &orders(), &Vec::new()).unwrap());
+    }
+
+    #[test]
+    fn skipping_the_verification_does_not_hide_errors_from_a_later_check() {
+        let engine = DataFusionEngine::default();
+        let sql = "select o.id from orders o where o.id in (select o.id from orders p)";
+
+        assert!(engine.verified_query(sql, &orders(), &Vec::new()).is_ok());
+        assert!(engine.query(sql, &orders(), &Vec::new()).is_err());
+    }
 }

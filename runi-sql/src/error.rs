@@ -12,7 +12,7 @@ pub enum QueryError {
 
     #[error(
         "step `{stage}` needs more memory than this run may use: {details}; increase `--memory`, \
-         or reduce `--jobs` or `--workers`"
+         or reduce `--jobs`"
     )]
     OutOfMemory {
         stage: String,

@@ -9,13 +9,14 @@ use datafusion::arrow::datatypes::DataType as ArrowType;
 use datafusion::common::alias::AliasGenerator;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
-use datafusion::common::{DFSchema, DataFusionError, Result, TableReference};
+use datafusion::common::{Column, DFSchema, DataFusionError, Result, TableReference};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::planner::{ContextProvider, ExprPlanner, TypePlanner};
 use datafusion::logical_expr::registry::{FunctionRegistry, MemoryFunctionRegistry};
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{
-    AggregateUDF, Expr, HigherOrderUDF, LogicalPlan, ScalarUDF, TableSource, Union, WindowUDF,
+    Aggregate, AggregateUDF, Expr, HigherOrderUDF, LogicalPlan, ScalarUDF, TableSource, Union,
+    WindowUDF,
 };
 use datafusion::optimizer::{Optimizer, OptimizerConfig, OptimizerContext};
 use datafusion::sql::planner::{ParserOptions, SqlToRel};
@@ -152,6 +153,31 @@ pub(crate) fn recompute_schemas(plan: LogicalPlan) -> Result<LogicalPlan> {
         }))
     })?;
     Ok(plan.data)
+}
+
+/// The columns of a plan that a projection above it may keep. This leaves out the internal column
+/// of grouping sets, which DataFusion's analyzer removes when it resolves `grouping()`.
+pub(crate) fn visible_columns(plan: &LogicalPlan) -> Vec<Expr> {
+    let hidden =
+        reads_grouping_sets(plan).then(|| Column::from_name(Aggregate::INTERNAL_GROUPING_ID));
+    plan.schema()
+        .columns()
+        .into_iter()
+        .filter(|column| Some(column) != hidden.as_ref())
+        .map(Expr::Column)
+        .collect()
+}
+
+/// Whether a plan passes on all columns of an aggregate with grouping sets.
+fn reads_grouping_sets(plan: &LogicalPlan) -> bool {
+    match plan {
+        LogicalPlan::Aggregate(aggregate) => {
+            matches!(aggregate.group_expr.as_slice(), [Expr::GroupingSet(_)])
+        }
+        LogicalPlan::Filter(filter) => reads_grouping_sets(&filter.input),
+        LogicalPlan::Window(window) => reads_grouping_sets(&window.input),
+        _ => false,
+    }
 }
 
 /// Optimizes a plan, so that a check finds the errors that a run would find. The plan must already

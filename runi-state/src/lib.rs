@@ -144,12 +144,6 @@ pub fn check_file(path: &Path) -> Result<(), StateError> {
 /// When there is no such file, it has more than `max_bytes` bytes, or it cannot be read.
 pub fn read_file(root: &Path, relative: &str, max_bytes: usize) -> io::Result<Vec<u8>> {
     let path = path_without_links(root, relative)?;
-    let too_large = || {
-        io::Error::new(
-            io::ErrorKind::FileTooLarge,
-            format!("it has more than {max_bytes} bytes"),
-        )
-    };
 
     let found = path.symlink_metadata()?;
     if found.is_dir() {
@@ -162,7 +156,23 @@ pub fn read_file(root: &Path, relative: &str, max_bytes: usize) -> io::Result<Ve
         ));
     }
 
-    let size = usize::try_from(found.len())
+    read_regular_file(&path, found.len(), max_bytes)
+}
+
+/// Reads a file that the caller has just checked as [`read_file`] does. `size` is its expected size
+/// in bytes.
+///
+/// # Errors
+/// When it has more than `max_bytes` bytes, or it cannot be read.
+pub fn read_regular_file(path: &Path, size: u64, max_bytes: usize) -> io::Result<Vec<u8>> {
+    let too_large = || {
+        io::Error::new(
+            io::ErrorKind::FileTooLarge,
+            format!("it has more than {max_bytes} bytes"),
+        )
+    };
+
+    let size = usize::try_from(size)
         .ok()
         .filter(|size| *size <= max_bytes)
         .ok_or_else(too_large)?;

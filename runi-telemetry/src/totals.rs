@@ -111,6 +111,7 @@ struct StageTotals {
     passed: f64,
     quarantined: f64,
     filtered: f64,
+    pruned: f64,
     busy: f64,
     /// A ratio between 0 and 1.
     last_quarantined: f64,
@@ -179,6 +180,7 @@ impl ScenarioTotals {
                 totals.passed += stage.passed as f64;
                 totals.quarantined += stage.quarantined as f64;
                 totals.filtered += stage.filtered as f64;
+                totals.pruned += stage.pruned as f64;
                 totals.busy += seconds(stage.busy_ms);
                 totals.last_quarantined = stage.quarantined as f64 / stage.rows_in.max(1) as f64;
             }
@@ -299,6 +301,9 @@ impl ScenarioTotals {
                 ("filtered", stage.filtered),
             ] {
                 add(ROWS, &[name, contract, ("outcome", outcome)], rows);
+            }
+            if stage.pruned > 0.0 {
+                add(ROWS, &[name, contract, ("outcome", "pruned")], stage.pruned);
             }
         }
 

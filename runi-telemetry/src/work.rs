@@ -113,6 +113,8 @@ pub(crate) struct StageTelemetry {
     pub passed: u64,
     pub quarantined: u64,
     pub filtered: u64,
+    #[serde(default)]
+    pub pruned: u64,
     pub busy_ms: u64,
 }
 
@@ -149,6 +151,7 @@ impl StageTelemetry {
             passed: stage.passed,
             quarantined: stage.quarantined,
             filtered: stage.filtered_rows(),
+            pruned: stage.pruned,
             busy_ms: stage.busy_ms,
         }
     }
@@ -162,6 +165,9 @@ impl StageTelemetry {
             ("runi.rows.filtered", self.filtered.into()),
             ("runi.busy_ms", self.busy_ms.into()),
         ];
+        if self.pruned > 0 {
+            attributes.push(("runi.rows.pruned", self.pruned.into()));
+        }
         if !self.contract.is_empty() {
             attributes.extend([
                 ("runi.contract", self.contract.as_str().into()),

@@ -1,5 +1,6 @@
 //! Runs the scripts in `benches`, and records their output in `benches/results`.
 
+use crate::prerequisites;
 use crate::project::{Project, RunCommand};
 use anyhow::{Context, Result};
 use clap::Args;
@@ -18,6 +19,7 @@ const BENCHMARKS: &[(&str, &str)] = &[
         "run",
         "--runi {runi} --work {work} --json benches/results/run.json",
     ),
+    ("tpc", "--runi {runi} --work {work}"),
     ("postgres", "--runi {runi} --work {work}"),
     ("merge", "--runi {runi} --work {work} --rounds 5"),
     ("daily", "--runi {runi} --work {work} --days 500"),
@@ -45,7 +47,7 @@ const BENCHMARKS: &[(&str, &str)] = &[
 
 #[derive(Args)]
 pub(crate) struct BenchArgs {
-    /// The benchmarks to run; all of them take half an hour [default: all]
+    /// The benchmarks to run; all of them take an hour [default: all]
     names: Vec<String>,
     /// Measure the binaries in this Cargo output directory instead of building them
     #[arg(long, value_name = "DIR")]
@@ -170,7 +172,14 @@ fn measure(
         python("generate").arg("--out").arg(&paths.work).run()?;
     }
 
-    let mut command = python(name);
+    // A script with a lock file needs other versions than those of `PYTHON_PACKAGES`.
+    let script = format!("benches/{name}.py");
+    let mut command = if project.root.join(format!("{script}.lock")).exists() {
+        prerequisites::uv(project)?;
+        project.command(&format!("uv run --locked --script {script}"))
+    } else {
+        python(name)
+    };
     for argument in arguments.split_whitespace() {
         command.arg(paths.expand(argument)?);
     }

@@ -211,7 +211,11 @@ fn recorded(
 
 fn stage(stage: &StageRecord) -> [Markup; 6] {
     let clauses = stage.filtered.iter().filter(|clause| clause.rows > 0);
-    let name = html! { (stage.name) @for clause in clauses { small { (number(clause.rows)) " filtered by " code { (clause.clause) } } } };
+    let name = html! {
+        (stage.name)
+        @for clause in clauses { small { (number(clause.rows)) " filtered by " code { (clause.clause) } } }
+        @if stage.pruned > 0 { small { (number(stage.pruned)) " pruned" } }
+    };
     let unless_zero = |rows: u64| {
         if rows == 0 {
             Markup::default()

@@ -7,9 +7,10 @@ use crate::commands::up::autoscale::AutoscaleArgs;
 use crate::error::{CommandError, Exit};
 use crate::host::runtime;
 use crate::login::SavedCredentials;
+use crate::resource_limits::raise_open_file_limit;
 use crate::shell::{Shell, StatusTone};
 use crate::{telemetry, workspace};
-use runi_agent::{Agent, DataDirectory, raise_open_file_limit};
+use runi_agent::{Agent, DataDirectory};
 use runi_cluster::{
     AutoscalerConfig, ClusterServer, CommitBuilder, NodeError, lock_state_directory,
 };

@@ -14,6 +14,7 @@ pub(crate) mod lineage;
 pub(crate) mod mermaid;
 pub(crate) mod plan;
 pub(crate) mod privacy;
+pub(crate) mod profile;
 pub(crate) mod run;
 pub(crate) mod status;
 pub(crate) mod text;

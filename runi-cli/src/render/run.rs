@@ -260,6 +260,7 @@ fn stages(record: &RunRecord) -> String {
         return String::new();
     }
 
+    let has_pruned = record.stages.iter().any(|stage| stage.pruned > 0);
     let row = |stage: &StageRecord| {
         let balanced = match (stage.adds_up(), stage.kind) {
             (true, StageKind::Query) => "consumed",
@@ -268,29 +269,25 @@ fn stages(record: &RunRecord) -> String {
             (false, _) if record.error.is_some() => "stopped",
             (false, _) => "NO",
         };
-        vec![
+        let mut cells = vec![
             stage.name.clone(),
             number(stage.rows_in),
             number(stage.passed),
             number(stage.quarantined),
             number(stage.filtered_rows()),
-            balanced.to_owned(),
-        ]
+        ];
+        cells.extend(has_pruned.then(|| number(stage.pruned)));
+        cells.push(balanced.to_owned());
+        cells
     };
 
     let rows: Vec<Vec<String>> = record.stages.iter().map(row).collect();
-    let header = [
-        "stage",
-        "in",
-        "passed",
-        "quarantined",
-        "filtered",
-        "balanced",
-    ];
-    indent(
-        &table(&header, &[false, true, true, true, true, false], &rows),
-        2,
-    )
+    let mut header = vec!["stage", "in", "passed", "quarantined", "filtered"];
+    header.extend(has_pruned.then_some("pruned"));
+    header.push("balanced");
+
+    let right = [false, true, true, true, true, has_pruned];
+    indent(&table(&header, &right, &rows), 2)
 }
 
 /// The rules that rows violated, the most frequent first.

@@ -201,3 +201,28 @@ fn accepting_gaps_without_a_checkpoint_is_a_usage_error() {
     ]);
     assert!(!space.exists("out/rows.csv"));
 }
+
+#[test]
+fn a_profile_is_printed_for_runs_but_not_for_fresh_scenarios() {
+    let space = Space::rows("id,name\n1,a\nx,b\n");
+    space.runi(&["run", "--profile"]).exits(0).stdout_has(&[
+        "PLAN",
+        "source rows",
+        "quarantined: 1 row",
+        "sink rows",
+    ]);
+    space
+        .runi(&["run", "--profile"])
+        .exits(0)
+        .stderr_has(&["no profile", "`--force`"]);
+
+    let report = space
+        .runi(&["run", "--profile", "--force", "--format", "json"])
+        .exits(0)
+        .json();
+    let profile = &report["profiles"][0];
+    assert_eq!(profile["run_id"], report["runs"][0]["run_id"]);
+    assert_eq!(profile["stages"][0]["rows"], 1);
+    assert_eq!(profile["stages"][0]["bytes_read"], 16);
+    assert!(!json!(space.records()).to_string().contains("bytes_read"));
+}

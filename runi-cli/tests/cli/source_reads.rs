@@ -1,4 +1,4 @@
-//! A run reads each source once, and its result does not depend on the number of workers.
+//! A run reads each text source once, and its result does not depend on the number of workers.
 
 use crate::support::{COPY, Row, Space, digests, skip, stage};
 

@@ -3,6 +3,7 @@
 pub(crate) mod connections;
 pub(crate) mod data_files;
 pub(crate) mod horizon;
+pub(crate) mod narrow_read;
 pub(crate) mod new_keys;
 pub(crate) mod partition;
 pub(crate) mod partitioned;

@@ -11,7 +11,7 @@ use deltalake_core::kernel::{Action, DeletionVectorDescriptor, LogicalFileView};
 use deltalake_core::{DeltaTable, DeltaTableError};
 use object_store::ObjectStoreExt;
 use runi_formats::parquet::{
-    DeletedRows, ParquetFile, ParquetReader, VersionedTableName, read_footer,
+    DeletedRows, ParquetFile, ParquetReader, VersionedTableName, read_footers,
 };
 use runi_formats::typed::{BatchLayout, SourceFields};
 use runi_io::StorageError;
@@ -82,23 +82,21 @@ pub(crate) fn open(
     let (fields, drift) = SourceFields::new(spec, &display_name, &log.schema)?;
     let drift = drift::check(spec, drift)?;
 
-    let mut parts = Vec::new();
-    for active in log
+    let needed: Vec<ActiveFile> = log
         .files
         .into_iter()
         .filter(|active| active.is_needed(spec, &fields, &log.schema))
-    {
-        let file = data_file(
-            stores,
-            spec,
-            &root,
-            &display_name,
-            &active.path,
-            active.bytes,
-        )?;
-        let metadata = read_footer(spec, &file)?;
+        .collect();
+    let open = |path: &str, bytes| data_file(stores, spec, &root, &display_name, path, bytes);
+    let files = needed
+        .iter()
+        .map(|active| open(&active.path, active.bytes))
+        .collect::<Result<Vec<_>, _>>()?;
+    let footers = read_footers(spec, &files)?;
+
+    let mut parts = Vec::new();
+    for ((active, file), metadata) in needed.into_iter().zip(files).zip(footers) {
         let layout = BatchLayout::new(&fields, metadata.schema(), &active.partition)?;
-        let open = |path: &str, bytes| data_file(stores, spec, &root, &display_name, path, bytes);
         let deleted = match active.vector.map(|vector| {
             read_vector(
                 &vector,

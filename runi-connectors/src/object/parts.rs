@@ -43,8 +43,8 @@ struct RangeCache {
     current: Option<CachedRange>,
     /// Readers sometimes go back a few bytes.
     previous: Option<CachedRange>,
-    /// The start of the next part, and its request.
-    next: Option<(u64, Receiver<object_store::Result<CachedRange>>)>,
+    /// The range of the next part, and its request.
+    next: Option<(Range<u64>, Receiver<object_store::Result<CachedRange>>)>,
 }
 
 impl ObjectContent {
@@ -152,7 +152,10 @@ impl ReadAt for CachedObject {
             ..offset
                 .saturating_add(parts.size.max(buffer.len() as u64))
                 .min(end);
-        let next = parts.next.take().filter(|(start, _)| *start == offset);
+        let next = parts
+            .next
+            .take()
+            .filter(|(range, _)| range.contains(&offset));
         let continues = next.is_some()
             || parts
                 .current
@@ -166,7 +169,7 @@ impl ReadAt for CachedObject {
         parts.previous = parts.current.replace(read);
         if continues && end < parts.end {
             let following = end..end.saturating_add(parts.size).min(parts.end);
-            parts.next = Some((end, self.content.request(following)?));
+            parts.next = Some((following.clone(), self.content.request(following)?));
         }
         Ok(parts.copy(buffer, offset).unwrap_or(0))
     }
@@ -181,9 +184,42 @@ impl ReadAt for CachedObject {
             None
         } else {
             self.content
-                .request(first)
+                .request(first.clone())
                 .ok()
-                .map(|request| (range.start, request))
+                .map(|request| (first, request))
         };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use object_store::memory::InMemory;
+    use runi_io::runtime::wait;
+
+    #[test]
+    fn an_expected_range_is_fetched_exactly_and_once_wherever_reading_starts() {
+        let store: Arc<dyn ObjectStore> = Arc::new(InMemory::new());
+        let path = Path::from("a.parquet");
+        let (writer, target) = (Arc::clone(&store), path.clone());
+        let bytes: Vec<u8> = (0..200).collect();
+        wait(async move { writer.put(&target, bytes.into()).await })
+            .unwrap()
+            .unwrap();
+        let object = ObjectContent::new(Arc::clone(&store), path.clone(), 200)
+            .open()
+            .unwrap();
+        let mut buffer = [0; 200];
+
+        object.expect(100..150, 1000);
+        assert_eq!(object.read_at(&mut buffer, 142).unwrap(), 8);
+
+        // Another request would now fail.
+        wait(async move { store.delete(&path).await })
+            .unwrap()
+            .unwrap();
+        assert_eq!(object.read_at(&mut buffer, 100).unwrap(), 50);
+        assert_eq!(buffer[0], 100);
+        assert!(object.read_at(&mut buffer, 150).is_err());
     }
 }

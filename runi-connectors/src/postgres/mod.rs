@@ -11,6 +11,7 @@ mod definition;
 mod erase;
 mod load;
 mod messages;
+mod narrow_read;
 mod output_lock;
 mod read;
 mod replication;

@@ -3,6 +3,7 @@
 
 use super::PgTableName;
 use super::catalog::{self, PgRelation};
+use super::narrow_read;
 use super::session::{PgSession, io_error};
 use super::snapshot::{self, PgSnapshot};
 use bytes::{Buf, Bytes, BytesMut};
@@ -73,6 +74,17 @@ pub(super) fn open(
             .map(|column| column.name.clone())
             .collect(),
     )?;
+    columns.has_unique_keys = has_unique_keys(&relation, spec, &columns);
+
+    let mut conditions = conditions(&relation, spec);
+    if let Some(narrow) = narrow_read::plan(spec, &relation, &columns)
+        && narrow_read::is_plain_table(&snapshot.session, table)?
+        && !narrow_read::has_violation(&narrow, &from, &conditions, snapshot, connect)?
+    {
+        narrow.apply(&mut columns);
+        conditions.extend(narrow.predicates);
+    }
+
     let columns_with_types = relation.columns.iter().zip(columns.types());
     let selected = columns_with_types.map(|(column, ty)| {
         ty.map_or_else(
@@ -81,10 +93,9 @@ pub(super) fn open(
         )
     });
     let (expressions, encodings): (Vec<String>, Vec<CopyEncoding>) = selected.unzip();
-    columns.has_unique_keys = has_unique_keys(&relation, spec, &columns);
 
     let (bytes, blocks) = catalog::size(&snapshot.session, table)?;
-    let queries = queries(&from, &relation, blocks, spec, &expressions.join(", "));
+    let queries = queries(&from, &conditions, blocks, &expressions.join(", "));
     let readers = readers(snapshot, &queries, connect)?;
     let connections = readers.len();
     let mut parts = Vec::new();
@@ -169,15 +180,8 @@ fn has_unique_keys(relation: &PgRelation, spec: &SourceSpec<'_>, columns: &CopyC
 }
 
 /// The queries whose results are the rows.
-fn queries(
-    table: &str,
-    relation: &PgRelation,
-    blocks: u64,
-    spec: &SourceSpec<'_>,
-    columns: &str,
-) -> Vec<String> {
+fn queries(table: &str, conditions: &[String], blocks: u64, columns: &str) -> Vec<String> {
     let select = |part: &str| format!("select {columns} from {table}{part}");
-    let conditions = conditions(relation, spec);
     if !conditions.is_empty() {
         // The database may have an index for them.
         return vec![select(&format!(" where {}", conditions.join(" and ")))];

@@ -17,6 +17,7 @@ mod erase;
 mod load;
 #[cfg(feature = "mysql")]
 mod mysql;
+mod narrow_read;
 mod output_lock;
 mod read;
 mod session;

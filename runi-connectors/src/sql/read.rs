@@ -3,8 +3,9 @@
 
 use super::endpoint::{DatabaseEndpoint, TableAddress};
 use super::session::{ColumnDomain, RelationColumn, SessionAccess, SqlRelation, SqlSession};
-use super::{SqlConnectorState, spelling, values};
+use super::{SqlConnectorState, narrow_read, spelling, values};
 use crate::common::connections::in_use;
+use crate::common::narrow_read::NarrowRead;
 use arrow::array::{AsArray, Date32Array};
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, Date32Type, TimeUnit};
@@ -15,9 +16,10 @@ use runi_io::source::{
     ColumnComparison, Comparator, DataFile, OpenSource, ReadAt, ReadOptions, SourceSpec,
 };
 use runi_io::temp::TempDirectory;
+use runi_model::ir::DatabaseSystem;
 use runi_model::sql::{literal, quote_name};
 use std::fs::File;
-use std::io::{self, BufWriter, Write};
+use std::io::{self, BufWriter, Seek, Write};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, Weak};
@@ -32,18 +34,67 @@ pub(super) type SqlSnapshot = Mutex<Option<Box<dyn SqlSession>>>;
 pub(super) struct CopiedRows {
     file: File,
     bytes: u64,
-    /// The names of the columns, and the types that they were read for.
-    columns: Vec<(String, Option<DataType>)>,
+    query: CopyQuery,
     _directory: TempDirectory,
 }
 
-impl CopiedRows {
-    fn has(&self, columns: &[(String, Option<DataType>)]) -> bool {
-        let mut both = self.columns.iter().zip(columns);
-        self.columns.len() == columns.len()
+/// The name of a column, and the type that it is read for. Without one, it is not read.
+type CopiedColumn = (String, Option<DataType>);
+
+/// The rows and columns to copy.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct CopyQuery {
+    /// The name in SQL.
+    table: String,
+    columns: Vec<CopiedColumn>,
+    conditions: Vec<String>,
+    /// See [`NarrowRead::violation`].
+    violation: Option<String>,
+}
+
+impl CopyQuery {
+    /// The part of the statement after `from`.
+    fn table_and_filter(&self) -> String {
+        if self.conditions.is_empty() {
+            self.table.clone()
+        } else {
+            format!("{} where {}", self.table, self.conditions.join(" and "))
+        }
+    }
+
+    /// Whether the result has the same rows as that of `other`, and all of its columns.
+    fn covers(&self, other: &Self) -> bool {
+        let mut both = self.columns.iter().zip(&other.columns);
+        self.conditions == other.conditions
+            && self.columns.len() == other.columns.len()
             && both
                 .all(|(own, wanted)| own.0 == wanted.0 && (wanted.1.is_none() || own.1 == wanted.1))
     }
+
+    /// The query for the used rows and `columns`. It also returns the rows that may violate the
+    /// contract: a separate query for them would need a snapshot, which not every table has.
+    fn narrowed(&self, narrow: &NarrowRead, columns: Vec<CopiedColumn>) -> Self {
+        let mut conditions = self.conditions.clone();
+        if !narrow.predicates.is_empty() {
+            let used = narrow.predicates.join(" and ");
+            conditions.push(match &narrow.violation {
+                Some(violation) => format!("({used} or {violation})"),
+                None => used,
+            });
+        }
+
+        Self {
+            table: self.table.clone(),
+            columns,
+            conditions,
+            violation: narrow.violation.clone(),
+        }
+    }
+}
+
+fn typed_columns(names: &[String], matched: &CopyColumns) -> Vec<CopiedColumn> {
+    let types = matched.types().map(Option::<&DataType>::cloned);
+    names.iter().cloned().zip(types).collect()
 }
 
 pub(super) fn open(
@@ -93,67 +144,78 @@ pub(super) fn open(
     }
 
     let names = field_names(spec, &address, &relation);
-    let matched = CopyColumns::new(spec, names.clone())?;
+    let mut matched = CopyColumns::new(spec, names.clone())?;
+    let full = CopyQuery {
+        table: session.name(&address.table),
+        columns: typed_columns(&names, &matched),
+        conditions: conditions(&relation, &names, spec),
+        violation: None,
+    };
+    let narrow = narrow_read::plan(spec, address.system, &relation, &matched);
+    let narrowed = narrow.as_ref().map(|narrow| {
+        let mut remaining = matched.clone();
+        narrow.apply(&mut remaining);
+        full.narrowed(narrow, typed_columns(&names, &remaining))
+    });
 
-    let from = format!(
-        "{}{}",
-        session.name(&address.table),
-        conditions(&relation, &names, spec)
-    );
-    let columns: Vec<_> = names
-        .into_iter()
-        .zip(matched.types().map(Option::<&DataType>::cloned))
-        .collect();
     let key = (
         endpoint.key.clone(),
         address.target(),
         format!(
-            "{}\0{}\0{from}",
+            "{}\0{}\0{}",
             spec.name,
-            spec.contract.map_or("", |contract| &contract.name)
+            spec.contract.map_or("", |contract| &contract.name),
+            full.table_and_filter()
         ),
     );
-
     let earlier = runi_model::lock(&shared.copies)
         .get(&key)
         .and_then(Weak::upgrade)
-        .filter(|copied| copied.has(&columns));
+        .filter(|copied| copied.query.covers(&full) || narrowed.as_ref() == Some(&copied.query));
     let copied = match earlier {
         Some(copied) => copied,
         None => {
             let directory = TempDirectory::create(&shared.root)?;
-            let copied = Arc::new(
-                copy(
-                    &mut *session,
-                    &relation,
-                    columns,
-                    &from,
-                    directory,
-                    spec.interrupt,
-                )
-                .map_err(address.failed("read"))?,
-            );
+            let mut copier = TableCopier {
+                session: &mut *session,
+                system: address.system,
+                relation: &relation,
+                interrupt: spec.interrupt,
+            };
+            let copied = copier.copy(&full, narrowed, directory);
+            let copied = Arc::new(copied.map_err(address.failed("read"))?);
+
             let mut copies = runi_model::lock(&shared.copies);
             copies.retain(|_, copied| copied.strong_count() > 0);
             copies.insert(key, Arc::downgrade(&copied));
             copied
         }
     };
+    if let Some(narrow) = narrow.filter(|_| !copied.query.covers(&full)) {
+        narrow.apply(&mut matched);
+    }
 
     *kept = Some(session);
     drop(kept);
+    Ok(read_copy(spec, matched, copied, snapshot, options))
+}
+
+fn read_copy(
+    spec: &SourceSpec<'_>,
+    columns: CopyColumns,
+    copied: Arc<CopiedRows>,
+    snapshot: Arc<SqlSnapshot>,
+    options: &ReadOptions,
+) -> OpenSource {
     let bytes = copied.bytes;
-    let encodings = vec![CopyEncoding::Text; copied.columns.len()];
+    let encodings = vec![CopyEncoding::Text; copied.query.columns.len()];
     let rows = CopiedRowsReader {
         copied,
         snapshot: Mutex::new(Some(snapshot)),
     };
-    Ok(matched.open(
-        spec,
-        encodings,
-        DataFile::fixed(&spec.location.path, bytes, rows),
-        options,
-    ))
+
+    let file = DataFile::fixed(&spec.location.path, bytes, rows);
+    columns.open(spec, encodings, file, options)
 }
 
 /// The name that each column has in the contract, where it may differ in case or be an old name.
@@ -169,63 +231,120 @@ pub(super) fn field_names(
     spelling::fields(address.system, relation, &known.collect::<Vec<_>>())
 }
 
-fn copy(
-    session: &mut dyn SqlSession,
-    relation: &SqlRelation,
-    columns: Vec<(String, Option<DataType>)>,
-    from: &str,
-    directory: TempDirectory,
-    interrupt: &AtomicBool,
-) -> io::Result<CopiedRows> {
-    let selected = |(column, (_, ty)): (&RelationColumn, &(_, Option<_>))| {
-        ty.as_ref()
-            .map_or(Ok("null".to_owned()), |_| session.selected(column))
-    };
-    let selected = relation
-        .columns
-        .iter()
-        .zip(&columns)
-        .map(selected)
-        .collect::<io::Result<Vec<_>>>()?;
-    let count = i16::try_from(columns.len()).map_err(io::Error::other)?;
+/// Copies a table to a local file.
+struct TableCopier<'a> {
+    session: &'a mut dyn SqlSession,
+    system: DatabaseSystem,
+    relation: &'a SqlRelation,
+    interrupt: &'a AtomicBool,
+}
 
-    // The file has no name, so nobody else can read it.
-    let mut to = BufWriter::with_capacity(256 << 10, tempfile::tempfile_in(directory.path())?);
-    session.query_until(
-        &format!("select {} from {from}", selected.join(", ")),
-        interrupt,
-        &mut |cells| {
+impl TableCopier<'_> {
+    /// Copies the result of `narrowed`, or that of `full` if a row may violate the contract.
+    fn copy(
+        &mut self,
+        full: &CopyQuery,
+        narrowed: Option<CopyQuery>,
+        directory: TempDirectory,
+    ) -> io::Result<CopiedRows> {
+        // The file has no name, so nobody else can read it.
+        let mut file = tempfile::tempfile_in(directory.path())?;
+
+        let query = match narrowed {
+            Some(narrowed) if !self.has_invalid_text(full)? && self.write(&narrowed, &file)? => {
+                narrowed
+            }
+            _ => {
+                file.set_len(0)?;
+                file.rewind()?;
+                self.write(full, &file)?;
+                full.clone()
+            }
+        };
+        Ok(CopiedRows {
+            bytes: file.metadata()?.len(),
+            file,
+            query,
+            _directory: directory,
+        })
+    }
+
+    fn has_invalid_text(&mut self, query: &CopyQuery) -> io::Result<bool> {
+        if self.system != DatabaseSystem::Sqlite {
+            return Ok(false);
+        }
+
+        let columns = self.relation.columns.iter().zip(&query.columns);
+        let texts: Vec<String> = columns
+            .filter(|(_, (_, ty))| *ty == Some(DataType::Utf8View))
+            .map(|(column, _)| quote_name(&column.name))
+            .collect();
+        let from = query.table_and_filter();
+        narrow_read::has_invalid_text(&mut *self.session, &texts, &from, self.interrupt)
+    }
+
+    /// Writes the result of `query`. Returns `false` if the file is incomplete, because a row has
+    /// matched [`CopyQuery::violation`].
+    fn write(&mut self, query: &CopyQuery, file: &File) -> io::Result<bool> {
+        let mut selected = Vec::new();
+        for (column, (_, ty)) in self.relation.columns.iter().zip(&query.columns) {
+            selected.push(match ty {
+                Some(_) => self.session.selected(column)?,
+                None => "null".to_owned(),
+            });
+        }
+        if let Some(violation) = &query.violation {
+            selected.push(format!("case when {violation} then 'invalid' end"));
+        }
+        let from = query.table_and_filter();
+        let sql = format!("select {} from {from}", selected.join(", "));
+
+        let interrupt = self.interrupt;
+        let mut to = BufWriter::with_capacity(256 << 10, file);
+        let mut is_complete = true;
+        self.session.query_until(&sql, interrupt, &mut |cells| {
             if interrupt.load(Relaxed) {
                 return Err(io::ErrorKind::Interrupted.into());
             }
-            to.write_all(&count.to_be_bytes())?;
-            for (cell, (_, ty)) in cells.iter().zip(&columns) {
-                let digits = cell
-                    .filter(|_| *ty == Some(DataType::BinaryView))
-                    .map(hex::encode);
-                let text = digits.as_deref().map(str::as_bytes).or(*cell);
-                let length = text
-                    .map_or(Ok(-1), |text| i32::try_from(text.len()))
-                    .map_err(io::Error::other)?;
-                to.write_all(&length.to_be_bytes())?;
-                to.write_all(text.unwrap_or_default())?;
+
+            // The rest of the result is still received, so that the session stays usable.
+            is_complete &= cells.get(query.columns.len()).is_none_or(Option::is_none);
+            if is_complete {
+                write_row(&mut to, cells, &query.columns)?;
             }
             Ok(())
-        },
-    )?;
+        })?;
 
-    let file = to.into_inner()?;
-    Ok(CopiedRows {
-        bytes: file.metadata()?.len(),
-        file,
-        columns,
-        _directory: directory,
-    })
+        to.flush()?;
+        Ok(is_complete)
+    }
 }
 
-/// The `where` clause for pushed-down predicates, unless the skipped rows could be duplicates of
-/// others. `names` are the columns' names in the scenario.
-fn conditions(relation: &SqlRelation, names: &[String], spec: &SourceSpec<'_>) -> String {
+fn write_row(
+    to: &mut impl Write,
+    cells: &[Option<&[u8]>],
+    columns: &[CopiedColumn],
+) -> io::Result<()> {
+    let count = i16::try_from(columns.len()).map_err(io::Error::other)?;
+    to.write_all(&count.to_be_bytes())?;
+
+    for (cell, (_, ty)) in cells.iter().zip(columns) {
+        let digits = cell
+            .filter(|_| *ty == Some(DataType::BinaryView))
+            .map(hex::encode);
+        let text = digits.as_deref().map(str::as_bytes).or(*cell);
+        let length = text
+            .map_or(Ok(-1), |text| i32::try_from(text.len()))
+            .map_err(io::Error::other)?;
+        to.write_all(&length.to_be_bytes())?;
+        to.write_all(text.unwrap_or_default())?;
+    }
+    Ok(())
+}
+
+/// The predicates to push down, unless the skipped rows could be duplicates of others.
+/// `names` are the columns' names in the scenario.
+fn conditions(relation: &SqlRelation, names: &[String], spec: &SourceSpec<'_>) -> Vec<String> {
     let is_unique = |key: &[String]| !relation.keys_are_hints && relation.is_unique(key);
     let has_no_duplicates = spec
         .contract
@@ -251,12 +370,7 @@ fn conditions(relation: &SqlRelation, names: &[String], spec: &SourceSpec<'_>) -
             _ => format!("({condition} or {name} is null)"),
         })
     };
-    let conditions: Vec<String> = needed.into_iter().filter_map(of_column).collect();
-    if conditions.is_empty() {
-        String::new()
-    } else {
-        format!(" where {}", conditions.join(" and "))
-    }
+    needed.into_iter().filter_map(of_column).collect()
 }
 
 /// `None` if the database may compare the values differently from Runi.

@@ -518,6 +518,7 @@ fn without_parts(pipeline: &Pipeline, other: &Pipeline) -> Pipeline {
         lookback: None,
         upstream_paths: Vec::new(),
         upstream_sinks: Vec::new(),
+        has_incremental_readers: false,
         retry: None,
         timeout: None,
         resources: None,

@@ -208,7 +208,7 @@ impl TranslationScope<'_> {
                 self.value(text)?,
                 number(count).ok_or_else(rejected)?.max(0)
             ),
-            ("without_exponent", [text]) => self.value(text)?,
+            ("without_exponent" | "rounded", [value]) => self.value(value)?,
             ("lower" | "upper", [_]) if all_strings => plain(&format!("runi_sql.{name}"))?,
             ("btrim" | "ltrim" | "rtrim", [text, set @ ..]) if all_strings => {
                 // DuckDB would also remove other kinds of spaces.

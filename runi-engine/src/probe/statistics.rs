@@ -9,7 +9,7 @@ use arrow::array::{Array, RecordBatch};
 use arrow::compute::cast;
 use arrow::datatypes::{Field as ArrowField, Schema, SchemaRef};
 use parquet::arrow::arrow_reader::ArrowReaderMetadata;
-use runi_formats::parquet::{column_statistics, read_footer};
+use runi_formats::parquet::{column_statistics, read_footers};
 use runi_io::connector::Connectors;
 use runi_io::hive;
 use runi_io::source::SourceSpec;
@@ -238,9 +238,5 @@ fn footers(
     {
         return Ok(None);
     }
-    Ok(files
-        .iter()
-        .map(|file| read_footer(spec, file))
-        .collect::<Result<_, _>>()
-        .map(Some)?)
+    Ok(Some(read_footers(spec, &files)?))
 }

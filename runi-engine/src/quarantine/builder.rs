@@ -148,7 +148,7 @@ impl QuarantineBuilder {
     /// that must not be shown.
     ///
     /// # Errors
-    /// When a value cannot be written as text.
+    /// When the rest of a record cannot be read, or a value cannot be written as text.
     pub fn push_rows(
         &mut self,
         stage: &str,
@@ -158,6 +158,10 @@ impl QuarantineBuilder {
         reasons: &dyn Fn(usize) -> Vec<QuarantineReason>,
         sensitive: &FxHashSet<String>,
     ) -> Result<(), EngineError> {
+        if let Some(origin) = &rows.origin {
+            origin.chunk.raw.fetch()?;
+        }
+
         let contract = contract.map(ContractBinding::id);
         for row in selected.set_indices() {
             let describe = |is_raw: bool| match &rows.origin {

@@ -5,7 +5,7 @@ use super::compile::{ColumnCheck, ContractRules, RuleCheck};
 use super::text::failing;
 use super::verdicts::RuleVerdicts;
 use crate::error::EngineError;
-use arrow::array::{Array, RecordBatch};
+use arrow::array::{Array, ArrayRef, RecordBatch};
 use arrow::buffer::BooleanBuffer;
 use runi_io::batches::without_nulls;
 use runi_io::rows::CellFailures;
@@ -74,8 +74,20 @@ fn violations(
                 None => null,
             }
         }
-        ColumnCheck::Range(bounds) => bounds.outside(values()?)?,
-        ColumnCheck::Length(min, max) => failing(values()?, |text| {
+        other => violating_values(other, values()?)?,
+    };
+    Ok(Some(rows))
+}
+
+/// The values that violate a rule. Nulls and values that could not be parsed do not count.
+pub(super) fn violating_values(
+    check: &ColumnCheck,
+    values: &ArrayRef,
+) -> Result<BooleanBuffer, EngineError> {
+    Ok(match check {
+        ColumnCheck::Type | ColumnCheck::Required => BooleanBuffer::new_unset(values.len()),
+        ColumnCheck::Range(bounds) => bounds.outside(values)?,
+        ColumnCheck::Length(min, max) => failing(values, |text| {
             // A string never has more characters than bytes, so short values need no counting.
             text.len() >= *min && {
                 let count = if text.is_ascii() {
@@ -86,11 +98,10 @@ fn violations(
                 *min <= count && count <= *max
             }
         })?,
-        ColumnCheck::Matches(pattern) => failing(values()?, |text| pattern.matches(text))?,
-        ColumnCheck::Format(format) => failing(values()?, format)?,
-        ColumnCheck::Enum(allowed) => allowed.violations(values()?)?,
-    };
-    Ok(Some(rows))
+        ColumnCheck::Matches(pattern) => failing(values, |text| pattern.matches(text))?,
+        ColumnCheck::Format(format) => failing(values, format)?,
+        ColumnCheck::Enum(allowed) => allowed.violations(values)?,
+    })
 }
 
 /// The rows for which a condition is false or cannot be evaluated. A failing batch is bisected to

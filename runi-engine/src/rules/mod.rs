@@ -17,6 +17,7 @@ pub mod freshness;
 mod iso_codes;
 pub mod keys;
 mod pattern;
+mod proofs;
 pub mod references;
 mod text;
 mod verdicts;

@@ -1,32 +1,22 @@
-//! Compiles a pipeline to trees of stages, and connects the trees with feeds.
+//! Compiles a pipeline to trees of stages.
 
-use super::RunOptions;
-use super::checkpoint::ResumePoint;
+use super::connect::missing;
 use super::context::RunContext;
 use super::contract_stage::{ContractStage, ReferenceAvailability, SharedSet};
-use super::executor::TreeInput;
-use super::feed_writer::FeedWriter;
 use super::key_versions::{AcrossFiles, SeenFiles, is_plain_upsert, is_upserted_by};
-use super::layout::{PipelineLayout, children, is_queried, source_with_contract};
+use super::layout::{PipelineLayout, children, source_with_contract};
 use super::meter::StageMeter;
-use super::query::QueryPlan;
+use super::query::LogicalQuery;
 use super::retraction::{KeyDelivery, SinkRetractions};
 use super::sink_stage::{CompiledDeletes, CompiledRoute, SinkStage};
-use super::slices::RemoteQuery;
+use super::slices::RemoteStep;
 use super::step_stage::StepStage;
 use super::tree::{BufferedContract, NodeStage, ReferenceCollector, StageTree};
 use super::unstorable::StorabilityCheck;
-use super::unused_columns::unused_required_columns;
-use super::validation::ProvenRules;
 use crate::error::EngineError;
 use crate::mask::{MaskKeys, MaskPlan};
-use crate::status::loaded_partitions;
 use arrow::datatypes::SchemaRef;
-use datafusion::catalog::TableProvider;
 use datafusion::common::ScalarValue;
-use runi_io::StorageError;
-use runi_io::dataset::Resolution;
-use runi_io::source::{OpenSource, ReadOptions, SourceSpec};
 use runi_io::types::to_arrow_schema;
 use runi_model::contract::OnFail;
 use runi_model::ir::{
@@ -39,156 +29,53 @@ use runi_model::sql::SqlBindings;
 use runi_model::types::{DataType, TimeUnit};
 use runi_sql::QuerySession;
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 use tracing::Span;
 
 /// The values of referenced columns, by tree and column name, with the source of each column.
 pub(crate) type ReferenceSets = BTreeMap<(usize, String), (SharedSet, NodeId)>;
 
-pub(crate) struct CompiledPipeline {
-    pub(crate) layout: PipelineLayout,
-    pub(crate) trees: Vec<StageTree>,
-    /// The input of each tree.
-    pub(crate) inputs: Vec<TreeInput>,
-    pub(crate) feeds: BTreeMap<NodeId, FeedWriter>,
-    pub(crate) reference_sets: ReferenceSets,
+/// The stages of a pipeline, before its sources are opened.
+pub(super) struct CompiledStages {
+    pub(super) layout: PipelineLayout,
+    pub(super) trees: Vec<StageTree>,
+    /// The output schema of each node.
+    pub(super) schemas: BTreeMap<NodeId, SchemaRef>,
+    pub(super) queries: BTreeMap<NodeId, CompiledQuery>,
+    pub(super) reference_sets: ReferenceSets,
     /// For each data sink: its index in the pipeline, the schema of its output and its span.
-    pub(crate) data_sinks: Vec<(usize, SchemaRef, Span)>,
+    pub(super) data_sinks: Vec<(usize, SchemaRef, Span)>,
     /// By the index of the sink in the pipeline.
-    pub(crate) retractions: BTreeMap<usize, Arc<SinkRetractions>>,
+    pub(super) retractions: BTreeMap<usize, Arc<SinkRetractions>>,
 }
 
-/// The number of retries when concurrent DDL invalidates a snapshot.
-const SNAPSHOT_RETRIES: usize = 5;
+pub(super) struct CompiledQuery {
+    pub(super) query: LogicalQuery,
+    /// `None` if the `select` runs in this process.
+    pub(super) remote: Option<RemoteStep>,
+}
 
-/// Opens all sources of a pipeline.
+/// Compiles a pipeline into stage trees and logical plans. `sources` has the schema of each source.
 ///
 /// # Errors
 ///
-/// If a source cannot be opened, or its contract does not allow the drift.
-pub(crate) fn open_sources(
-    pipeline: &Pipeline,
-    options: &RunOptions,
-    context: &RunContext,
-    read: &ReadOptions,
-) -> Result<BTreeMap<NodeId, OpenSource>, EngineError> {
-    let streamed: BTreeMap<NodeId, OpenSource> = pipeline
-        .sources()
-        .filter_map(|(node, _)| Some((node.id, context.stream.as_ref()?.take_source(node.id)?)))
-        .collect();
-
-    // All sources are reopened, so that they still share one snapshot.
-    let mut retries = 0;
-    loop {
-        match open_batch_sources(pipeline, options, context, read, &streamed) {
-            Err(EngineError::Storage(error))
-                if error.is_stale_snapshot() && retries < SNAPSHOT_RETRIES =>
-            {
-                retries += 1
-            }
-            opened => return Ok(opened?.into_iter().chain(streamed).collect()),
-        }
-    }
-}
-
-/// Opens the sources that are not in `streamed`.
-fn open_batch_sources(
-    pipeline: &Pipeline,
-    options: &RunOptions,
-    context: &RunContext,
-    read: &ReadOptions,
-    streamed: &BTreeMap<NodeId, OpenSource>,
-) -> Result<BTreeMap<NodeId, OpenSource>, EngineError> {
-    let mut opened = BTreeMap::new();
-    for (node, source) in pipeline.sources() {
-        if streamed.contains_key(&node.id) {
-            continue;
-        }
-
-        let contract = source.contract.as_ref().map(|binding| &binding.contract);
-        let spec = SourceSpec {
-            name: &node.name,
-            location: &source.location,
-            contract,
-            root: &context.root,
-            read_before: context.read_before(source),
-            needed: context.needed_rows(node.id),
-            key: None,
-            interrupt: &context.interrupt,
-        };
-        // A full refresh deletes the previous output, so nothing may build on it.
-        let is_refreshed = source.previous && context.resolution == Resolution::FullRefresh;
-        if let Some(contract) = contract.filter(|_| is_refreshed) {
-            opened.insert(node.id, OpenSource::empty(contract));
-            continue;
-        }
-
-        let found = match (context.connectors.read(&spec, read), contract) {
-            (Err(StorageError::NoInput { .. }), Some(contract)) if source.previous => {
-                OpenSource::empty(contract)
-            }
-            // The files may have been moved away after they were read.
-            (Err(StorageError::NoInput { .. }), Some(contract))
-                if source.only_new
-                    && !source.location.format.is_table()
-                    && context
-                        .start
-                        .as_ref()
-                        .is_some_and(ResumePoint::has_checkpoint) =>
-            {
-                OpenSource::empty(contract)
-            }
-            (Err(StorageError::NoInput { .. }), Some(contract))
-                if reads_empty_partition(pipeline, source, options)
-                    || context.datasets.can_load_empty()
-                        && pipeline.external_interval_sources().any(|id| id == node.id) =>
-            {
-                OpenSource::empty(contract)
-            }
-            (found, _) => {
-                let sinks = pipeline.sinks_read_by(node.id);
-                let writers = sinks.map(|sink| sink.scenario.as_str());
-                found.map_err(|error| error.with_writers(writers))?
-            }
-        };
-        opened.insert(node.id, found);
-    }
-    Ok(opened)
-}
-
-/// Whether a source without files reads a partition for which its upstream interval had no rows.
-fn reads_empty_partition(pipeline: &Pipeline, source: &SourceNode, options: &RunOptions) -> bool {
-    let interval = pipeline.bound_interval();
-    loaded_partitions(pipeline, interval.as_slice(), options).contains(&source.location.path)
-}
-
-/// Compiles a pipeline into stage trees and feeds.
-///
-/// # Errors
-///
-/// If an expression cannot be compiled.
-pub(crate) fn build(
+/// If an expression or a `select` cannot be compiled.
+pub(super) fn build(
     pipeline: &Pipeline,
     context: &RunContext,
     session: &QuerySession,
-    sources: BTreeMap<NodeId, OpenSource>,
-    workers: usize,
-) -> Result<CompiledPipeline, EngineError> {
-    let mut builder = ExecutorBuilder {
+    sources: BTreeMap<NodeId, SchemaRef>,
+) -> Result<CompiledStages, EngineError> {
+    let mut builder = StageBuilder {
         pipeline,
         context,
         session,
-        workers,
-        sources,
-        schemas: BTreeMap::new(),
-        row_estimates: BTreeMap::new(),
         seen_files: Arc::default(),
-        compiled: CompiledPipeline {
+        compiled: CompiledStages {
             layout: PipelineLayout::new(pipeline),
             trees: Vec::new(),
-            inputs: Vec::new(),
-            feeds: BTreeMap::new(),
+            schemas: sources,
+            queries: BTreeMap::new(),
             reference_sets: BTreeMap::new(),
             data_sinks: Vec::new(),
             retractions: BTreeMap::new(),
@@ -204,40 +91,28 @@ pub(crate) fn build(
         builder.tree(tree)?;
     }
 
-    let ExecutorBuilder {
-        mut compiled,
-        schemas,
-        ..
-    } = builder;
+    let mut compiled = builder.compiled;
     for ((tree, column), (_, source)) in &compiled.reference_sets {
         let stage = compiled
             .trees
             .get_mut(*tree)
             .and_then(|tree| tree.stages.get_mut(source));
-        if let (Some(stage), Some(schema)) = (stage, schemas.get(source)) {
+        if let (Some(stage), Some(schema)) = (stage, compiled.schemas.get(source)) {
             stage
                 .collectors
                 .push(ReferenceCollector::new(column, schema)?);
         }
     }
 
-    choose_feeds(&compiled, context, workers)?;
     Ok(compiled)
 }
 
-struct ExecutorBuilder<'a> {
+struct StageBuilder<'a> {
     pipeline: &'a Pipeline,
     context: &'a RunContext,
     session: &'a QuerySession,
-    workers: usize,
-    /// The sources that are not part of a tree yet.
-    sources: BTreeMap<NodeId, OpenSource>,
-    /// The output schema of each node.
-    schemas: BTreeMap<NodeId, SchemaRef>,
-    /// The estimated number of rows of each node.
-    row_estimates: BTreeMap<NodeId, usize>,
     seen_files: Arc<SeenFiles>,
-    compiled: CompiledPipeline,
+    compiled: CompiledStages,
 }
 
 /// The parts of a [`NodeStage`] that depend on the kind of the node.
@@ -248,11 +123,12 @@ struct CompiledNode {
     contract: Option<BufferedContract>,
 }
 
-fn missing(what: &str) -> EngineError {
-    EngineError::bug("cannot prepare the run", format!("{what} is missing"))
-}
+impl StageBuilder<'_> {
+    fn schema(&self, node: NodeId) -> Result<SchemaRef, EngineError> {
+        let schema = self.compiled.schemas.get(&node).cloned();
+        schema.ok_or_else(|| missing("a schema"))
+    }
 
-impl ExecutorBuilder<'_> {
     fn tree(&mut self, index: usize) -> Result<(), EngineError> {
         let layout = self
             .compiled
@@ -321,7 +197,7 @@ impl ExecutorBuilder<'_> {
             }
         }
 
-        self.schemas.insert(id, schema);
+        self.compiled.schemas.insert(id, schema);
         Ok(NodeStage {
             id,
             meter,
@@ -332,11 +208,10 @@ impl ExecutorBuilder<'_> {
             checks,
             sinks,
             children: children(pipeline, id),
-            is_fed: is_queried(pipeline, id),
+            is_fed: false,
             sensitive: node.sensitive.clone(),
             collectors: Vec::new(),
             deliveries,
-            rows_out: AtomicU64::new(0),
         })
     }
 
@@ -345,25 +220,7 @@ impl ExecutorBuilder<'_> {
         node: &PipelineNode,
         source: &SourceNode,
     ) -> Result<CompiledNode, EngineError> {
-        let opened = self
-            .sources
-            .remove(&node.id)
-            .ok_or_else(|| missing("a source"))?;
-        let proven = ProvenRules::find(&node.name, source, &opened, self.context);
-        let OpenSource {
-            schema,
-            rows,
-            reader,
-            ..
-        } = opened;
-
-        // Assume 10 bytes per cell. Joins only need a rough estimate.
-        let (_, bytes) = reader.progress();
-        let rows = rows.unwrap_or(bytes / (10 * schema.fields().len().max(1) as u64));
-        self.row_estimates
-            .insert(node.id, usize::try_from(rows).unwrap_or(usize::MAX));
-
-        self.compiled.inputs.push(TreeInput::Source(reader));
+        let schema = self.schema(node.id)?;
         let contract = match &source.contract {
             Some(binding) => {
                 let mut contract = self.contract(
@@ -379,11 +236,6 @@ impl ExecutorBuilder<'_> {
                     .stream
                     .as_ref()
                     .and_then(|stream| stream.repeated(node.id));
-                if let Some(proven) = proven {
-                    contract.stage.rely_on(proven);
-                }
-                let unused = unused_required_columns(self.pipeline, node.id, source);
-                contract.stage.allow_nulls(unused);
                 Some(contract)
             }
             None => None,
@@ -407,10 +259,7 @@ impl ExecutorBuilder<'_> {
     }
 
     fn rows(&mut self, node: &PipelineNode, rows: &RowsNode) -> Result<CompiledNode, EngineError> {
-        let input = self
-            .schemas
-            .get(&rows.input)
-            .ok_or_else(|| missing("an input"))?;
+        let input = &self.schema(rows.input)?;
         // If an action fails, the input row is quarantined. It may contain sensitive columns that
         // the step drops or renames.
         let mut sensitive = node.sensitive.clone();
@@ -431,8 +280,6 @@ impl ExecutorBuilder<'_> {
             self.context,
         )?;
 
-        let estimate = self.row_estimates.get(&rows.input).copied().unwrap_or(0);
-        self.row_estimates.insert(node.id, estimate);
         Ok(CompiledNode {
             schema: step.output_schema(),
             meter: Arc::clone(&step.meter),
@@ -458,46 +305,11 @@ impl ExecutorBuilder<'_> {
             Vec::new(),
         ));
 
-        let mut tables: Vec<(String, Arc<dyn TableProvider>)> = Vec::new();
+        let mut views = Vec::new();
         for (name, view) in &query.views {
-            let schema = self.schemas.get(view).ok_or_else(|| missing("a view"))?;
-            let feed = self
-                .compiled
-                .feeds
-                .entry(*view)
-                .or_insert_with(|| FeedWriter::new(Arc::clone(schema)));
-            tables.push((
-                name.clone(),
-                Arc::new(feed.table(name, self.workers, self.row_estimates.get(view).copied())),
-            ));
+            views.push((name.clone(), self.schema(*view)?));
         }
-
-        let plan = QueryPlan::new(self.session, &node.name, query, &tables)?;
-        let remote = self.context.remote(&node.name);
-        for (at, (name, view)) in query.views.iter().enumerate() {
-            let Some(feed) = self.compiled.feeds.get_mut(view) else {
-                continue;
-            };
-            // A slice gets each view once, however often it reads it.
-            let is_first = || query.views.iter().position(|(_, other)| other == view) == Some(at);
-            feed.reads += if remote.is_some() {
-                usize::from(is_first())
-            } else {
-                plan.reads(name)
-            };
-            if plan.reads(name) > 0 {
-                feed.read_by(&meter);
-            }
-        }
-
-        let largest = query
-            .views
-            .iter()
-            .filter_map(|(_, view)| self.row_estimates.get(view))
-            .max()
-            .copied()
-            .unwrap_or(0);
-        self.row_estimates.insert(node.id, largest);
+        let plan = LogicalQuery::new(self.session, &node.name, query, &views)?;
 
         let schema = plan.schema();
         let step = if query.then.is_empty() {
@@ -520,15 +332,12 @@ impl ExecutorBuilder<'_> {
             )?)
         };
 
-        self.compiled.inputs.push(match remote {
-            Some(remote) => TreeInput::RemoteQuery(Box::new(RemoteQuery::new(
-                remote,
-                query,
-                &plan,
-                &self.row_estimates,
-            ))),
-            None => TreeInput::Query(Box::new(plan)),
-        });
+        let compiled = CompiledQuery {
+            query: plan,
+            remote: self.context.remote(&node.name),
+        };
+        self.compiled.queries.insert(node.id, compiled);
+
         Ok(CompiledNode {
             schema,
             meter,
@@ -802,43 +611,4 @@ fn conditions_step(
         then,
         on_fail,
     }
-}
-
-/// Decides for each feed whether it streams rows or spools them to a file.
-///
-/// A feed can only stream if it is the only one of its tree, has a single reader, and no other tree
-/// waits for its tree. Otherwise, the trees could wait for each other in a cycle.
-fn choose_feeds(
-    compiled: &CompiledPipeline,
-    context: &RunContext,
-    workers: usize,
-) -> Result<(), EngineError> {
-    for (node, feed) in &compiled.feeds {
-        let tree = compiled
-            .layout
-            .tree_of
-            .get(node.index())
-            .copied()
-            .unwrap_or(0);
-        let same_tree = compiled
-            .feeds
-            .iter()
-            .filter(|(other, _)| compiled.layout.tree_of.get(other.index()) == Some(&tree));
-        let scans: usize = same_tree.map(|(_, feed)| feed.reads).sum();
-        let awaited = compiled
-            .layout
-            .trees
-            .iter()
-            .any(|other| other.waits_for.contains(&tree));
-
-        if feed.reads == 0 {
-            continue;
-        }
-        if scans == 1 && !awaited {
-            feed.stream(workers)
-        } else {
-            feed.spool(&context.spool_dir)?
-        }
-    }
-    Ok(())
 }

@@ -40,6 +40,10 @@ pub(crate) struct RunContext {
     pub(crate) output_locks: OutputLocks,
     /// See [`SourceSpec::needed`](runi_io::source::SourceSpec::needed), by source.
     pub(crate) needed_rows: BTreeMap<NodeId, Vec<ColumnComparison>>,
+    /// See [`SourceSpec::hashes_content`](runi_io::source::SourceSpec::hashes_content).
+    pub(crate) hashes_inputs: bool,
+    /// See [`RunOptions::pushdown`](super::RunOptions::pushdown). Never set for a stream.
+    pub(crate) pushes_down: bool,
     pub(crate) root: PathBuf,
     pub(crate) spool_dir: PathBuf,
     pub(crate) evaluation: EvaluationContext,

@@ -2,8 +2,9 @@
 
 use super::context::RunContext;
 use super::key_versions::AcrossFiles;
-use super::meter::StageMeter;
+use super::meter::{Counter, StageMeter};
 use super::output::PieceOutput;
+use super::scan::RejectedRows;
 use super::since::NewRowFilter;
 use super::stream::RepeatedRows;
 use super::validation::ProvenRules;
@@ -16,6 +17,7 @@ use crate::rules::references::{ReferenceSet, SelfReference, mark_self_references
 use crate::rules::{ContractRules, RuleMask, RuleVerdicts};
 use arrow::array::{AsArray, RecordBatch};
 use arrow::datatypes::SchemaRef;
+use runi_formats::parquet::ParquetCatalog;
 use runi_io::batches::without_nulls;
 use runi_io::dataset::Fingerprint;
 use runi_io::rows::{CellFailures, DELETED, RowBatch};
@@ -25,6 +27,7 @@ use runi_model::lock;
 use runi_model::record::StageKind;
 use runi_model::sql::SqlBindings;
 use rustc_hash::FxHashSet;
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::{Arc, Mutex, OnceLock};
 
@@ -70,6 +73,8 @@ pub(crate) struct ContractStage {
     pub(crate) duplicates_from: Option<String>,
     /// Set if the primary key only has to be unique within each file.
     across_files: Option<AcrossFiles>,
+    /// Collects the rows that do not pass. Only for sources that a `select` scans directly.
+    pub(crate) rejected: Option<Arc<RejectedRows>>,
 }
 
 struct KeyStage {
@@ -183,6 +188,7 @@ impl ContractStage {
             exempt_for_deletes: None,
             duplicates_from: None,
             across_files: None,
+            rejected: None,
             old: context
                 .stream
                 .as_ref()
@@ -237,6 +243,12 @@ impl ContractStage {
     /// Stops evaluating the rules that the writer of the source has checked.
     pub(crate) fn rely_on(&mut self, proven: ProvenRules) {
         self.rules.skip(&proven.names);
+
+        // Without its stage, a key needs no pass over the source.
+        let is_proven = self
+            .rules
+            .select(|rule| proven.names.contains(&rule.name()));
+        self.keys.retain(|key| !is_proven.contains(key.bit));
         self.proven = Some(proven);
     }
 
@@ -245,6 +257,68 @@ impl ContractStage {
         let rule_name = |column: &str| format!("required:{column}");
         let names: Vec<String> = columns.into_iter().map(rule_name).collect();
         self.rules.skip(&names);
+    }
+
+    /// Stops evaluating the rules that the types and statistics of the files prove.
+    pub(crate) fn skip_proven(&mut self, files: &Arc<ParquetCatalog>) {
+        self.rules.skip_proven(files);
+    }
+
+    /// Stops evaluating the rules of the fields that the source has checked and left out.
+    pub(crate) fn skip_fields(&mut self, fields: &BTreeSet<usize>) {
+        self.rules.skip_fields(fields);
+    }
+
+    /// Whether anything other than the keys has to see each row.
+    pub(crate) fn has_row_checks(&self) -> bool {
+        self.rules.has_open_checks()
+            || !self.references.is_empty()
+            || self.newest.is_some()
+            || self.repeated.is_some()
+    }
+
+    /// Whether the stage has to see the rows, because some may violate a rule.
+    pub(crate) fn needs_rows(&self) -> bool {
+        let is_unique = |key: &KeyStage| key.duplicates.get().is_some_and(DuplicateKeys::is_empty);
+        self.has_row_checks() || !self.keys.iter().all(is_unique)
+    }
+
+    /// The fields that the remaining rules on single values read, by index.
+    pub(crate) fn checked_fields(&self) -> impl Iterator<Item = usize> {
+        self.rules.checked_fields()
+    }
+
+    /// The fields that the remaining `@rule`s, keys, references and `@freshness` read, by index.
+    pub(crate) fn columns_of_row_rules(&self, schema: &SchemaRef) -> BTreeSet<usize> {
+        let keys = self.rules.keys();
+        let keys = keys.filter(|(bit, _)| self.keys.iter().any(|key| key.bit == *bit));
+        let freshness = self.binding.contract.freshness.iter();
+        let names = keys
+            .flat_map(|(_, key)| key.columns.iter().chain(&key.order))
+            .chain(freshness.map(|freshness| &freshness.column));
+
+        names
+            .flat_map(|name| schema.index_of(name))
+            .chain(self.references.iter().map(|reference| reference.column))
+            .chain(self.self_references.iter().map(|it| it.target))
+            .chain(self.rules.condition_fields())
+            .collect()
+    }
+
+    /// The columns of the primary key, by index, if no row that passes can violate it.
+    pub(crate) fn enforced_key(&self, schema: &SchemaRef) -> Option<Vec<usize>> {
+        let (bit, key) = self.rules.keys().find(|(_, key)| key.primary)?;
+        let allows_nulls = self.rules.rules().iter().any(|rule| {
+            rule.id == "required"
+                && rule.on_fail == OnFail::Warn
+                && rule.columns.iter().any(|name| key.columns.contains(name))
+        });
+        if allows_nulls || self.across_files.is_some() || !self.invalidating.contains(bit) {
+            return None;
+        }
+
+        let columns = key.columns.iter();
+        columns.map(|name| schema.index_of(name).ok()).collect()
     }
 
     pub(crate) fn proven(&self) -> Option<&ProvenRules> {
@@ -440,6 +514,21 @@ impl ContractStage {
         verdicts: &RuleVerdicts,
         output: &mut PieceOutput,
     ) -> Result<RowBatch, EngineError> {
+        let passed = self.split_current(rows, position, verdicts, output)?;
+        if let Some(rejected) = &self.rejected {
+            rejected.add(rows, &passed)?;
+        }
+        Ok(passed)
+    }
+
+    /// Like [`Self::split_all`], after it has dropped the outdated versions of rows.
+    fn split_current(
+        &self,
+        rows: &RowBatch,
+        position: BatchPosition,
+        verdicts: &RuleVerdicts,
+        output: &mut PieceOutput,
+    ) -> Result<RowBatch, EngineError> {
         let before_images = self
             .old
             .and_then(|name| rows.batch.column_by_name(name)?.as_boolean_opt());
@@ -457,7 +546,11 @@ impl ContractStage {
             (None, None) => return self.split_all(rows, verdicts, output),
         };
         let keep = !&outdated;
-        self.meter.add_outdated(rows.len() - keep.count_set_bits());
+        output.count(
+            &self.meter,
+            Counter::Outdated,
+            rows.len() - keep.count_set_bits(),
+        );
         let rows = rows
             .filter(&keep)
             .map_err(EngineError::context("cannot filter rows"))?;
@@ -471,13 +564,15 @@ impl ContractStage {
         output: &mut PieceOutput,
     ) -> Result<RowBatch, EngineError> {
         if verdicts.is_clean() {
-            self.pass(rows)?;
+            self.pass(rows, output)?;
             return Ok(rows.clone());
         }
 
         for (rule, count) in verdicts.counts().into_iter().enumerate() {
             if count > 0 {
-                self.meter.add_violations(rule, count);
+                output
+                    .tally
+                    .add(&self.meter, Counter::Violation(rule), count);
             }
         }
 
@@ -493,9 +588,13 @@ impl ContractStage {
             (None, None) => invalid.clone(),
         };
         let count = new.count_set_bits();
-        self.meter.add_repeated(invalid.count_set_bits() - count);
+        output.count(
+            &self.meter,
+            Counter::Repeated,
+            invalid.count_set_bits() - count,
+        );
         if count > 0 {
-            self.meter.add_quarantined(count);
+            output.count(&self.meter, Counter::Quarantined, count);
             let reasons = |row: usize| {
                 let broken = verdicts
                     .broken(row)
@@ -524,13 +623,13 @@ impl ContractStage {
         let passed = rows
             .filter(&!&invalid)
             .map_err(EngineError::context("cannot filter rows"))?;
-        self.pass(&passed)?;
+        self.pass(&passed, output)?;
         Ok(passed)
     }
 
     /// Counts the valid rows and updates the newest value.
-    fn pass(&self, rows: &RowBatch) -> Result<(), EngineError> {
-        self.meter.add_passed(rows.len());
+    fn pass(&self, rows: &RowBatch, output: &PieceOutput) -> Result<(), EngineError> {
+        output.count(&self.meter, Counter::Passed, rows.len());
         match &self.newest {
             Some(newest) => lock(newest).add(&rows.batch),
             None => Ok(()),

@@ -3,6 +3,7 @@
 use super::executor::{Executor, aborted, stopped};
 use super::output::PieceOutput;
 use super::quarantine_writer::QuarantinedRows;
+use super::receipt::Tally;
 use super::sink_writer::ToSink;
 use super::tree::StageTree;
 use crate::error::EngineError;
@@ -12,11 +13,12 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 
 impl Executor {
-    pub(super) fn output(&self) -> PieceOutput {
+    pub(super) fn output(&self, tally: &Arc<Tally>) -> PieceOutput {
         PieceOutput {
             sinks: self.sinks.iter().map(|_| Vec::new()).collect(),
             feeds: self.pipeline.nodes.iter().map(|_| Vec::new()).collect(),
             quarantine: self.context.quarantine(),
+            tally: Arc::clone(tally),
         }
     }
 
@@ -75,6 +77,7 @@ impl Executor {
             if !batches.is_empty()
                 && let Some(feed) = self.feeds.get(&NodeId(node as u32))
             {
+                feed.count(&batches, &out.tally);
                 feed.send(partition, batches).await?;
             }
         }
@@ -90,7 +93,8 @@ impl Executor {
         }
 
         let (sender, mut receiver) = mpsc::channel::<PieceOutput>(2);
-        let executor = Arc::clone(self);
+        let tally = Arc::<Tally>::default();
+        let (executor, counts) = (Arc::clone(self), Arc::clone(&tally));
         let span = self.span(tree);
         let work = tokio::task::spawn_blocking(move || {
             let _inside = span.enter();
@@ -99,7 +103,7 @@ impl Executor {
             };
             compiled.flush(
                 &executor.context,
-                &|| executor.output(),
+                &|| executor.output(&counts),
                 &|| executor.publish_references(tree),
                 &mut |out| {
                     executor.context.should_stop()?;
@@ -122,6 +126,7 @@ impl Executor {
             order += 1;
         }
 
-        work.await.unwrap_or_else(|error| Err(aborted(error)))
+        let result = work.await.unwrap_or_else(|error| Err(aborted(error)));
+        self.ledger.job().accept(tally.receipt(0)).and(result)
     }
 }

@@ -1,25 +1,28 @@
-//! Runs the trees: workers read and decode rows, push them through a tree, and send the outputs to
-//! sinks and feeds.
+//! Drives the trees of a run: starts the [`Job`]s of each tree once its inputs are ready, and closes
+//! its outputs afterwards.
 
 use super::backlog::SourceBacklog;
-use super::build::{CompiledPipeline, ReferenceSets};
+use super::build::ReferenceSets;
+use super::connect::{CompiledPipeline, DirectScan, ParquetSource, QueryInputs};
 use super::context::RunContext;
 use super::feed_writer::FeedWriter;
 use super::layout::PipelineLayout;
+use super::meter::{Counter, StageMeter};
 use super::progress::InputProgress;
 use super::quarantine_writer::QuarantinedRows;
 use super::query::{QueryBatches, QueryPlan};
+use super::receipt::Ledger;
 use super::sink_writer::ToSink;
 use super::slices::RemoteQuery;
-use super::tree::StageTree;
+use super::tree::{NodeStage, StageTree};
+use super::tree_exec::{Job, JobInput, SourcePass};
 use crate::error::EngineError;
-use crate::rules::keys::BatchPosition;
 use arrow::datatypes::SchemaRef;
-use futures::{FutureExt, StreamExt};
-use runi_io::batches::divide;
-use runi_io::rows::RowBatch;
-use runi_io::source::{DecodedBatch, InputFile, ReadOptions, SchemaDrift, SourceReader};
-use runi_model::ir::{NodeId, NodeKind, Pipeline};
+use datafusion::execution::TaskContext;
+use datafusion::physical_plan::ExecutionPlan;
+use futures::FutureExt;
+use runi_io::source::{InputFile, ReadOptions, SchemaDrift, SourceReader};
+use runi_model::ir::{NodeId, Pipeline};
 use runi_model::lock;
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
@@ -29,6 +32,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tracing::{Instrument, Span};
 
+type StartedQuery = (JobInput, Arc<TaskContext>);
+
 /// Data that all tasks share.
 pub(crate) struct Executor {
     pub(crate) pipeline: Arc<Pipeline>,
@@ -36,7 +41,16 @@ pub(crate) struct Executor {
     pub(crate) trees: Vec<StageTree>,
     pub(crate) layout: PipelineLayout,
     pub(crate) feeds: BTreeMap<NodeId, FeedWriter>,
+    parquet: BTreeMap<NodeId, ParquetSource>,
+    query_inputs: BTreeMap<NodeId, QueryInputs>,
+    /// The readers of the sources that `select`s may still be scanning, with their trees.
+    scanned_readers: Mutex<Vec<(usize, Arc<dyn SourceReader>)>>,
+    /// The plans that have started. `None` unless the run is profiled.
+    plans: Option<Mutex<BTreeMap<NodeId, Arc<dyn ExecutionPlan>>>>,
     reference_sets: ReferenceSets,
+    pub(super) ledger: Ledger,
+    /// For the jobs that have no query plan.
+    task_context: Arc<TaskContext>,
     pub(crate) read: ReadOptions,
     pub(crate) workers: usize,
     pub(super) buffer_bytes: u64,
@@ -61,6 +75,7 @@ pub(crate) struct ExecutorSettings {
     /// See [`super::RunOptions::buffer_bytes`].
     pub(crate) buffer_bytes: u64,
     pub(crate) progress: Arc<InputProgress>,
+    pub(crate) is_profiled: bool,
 }
 
 /// The senders to the threads that write the outputs.
@@ -83,12 +98,15 @@ impl Executor {
             workers,
             buffer_bytes,
             progress,
+            is_profiled,
         } = settings;
         let CompiledPipeline {
             layout,
             trees,
             inputs,
             feeds,
+            parquet,
+            query_inputs,
             reference_sets,
             data_sinks,
             ..
@@ -106,7 +124,12 @@ impl Executor {
             })
             .collect();
 
+        let stages = trees.iter().flat_map(|tree| tree.stages.values());
+        let meters = stages.flat_map(NodeStage::meters).cloned().collect();
+
         let executor = Self {
+            ledger: Ledger::new(meters),
+            task_context: Arc::default(),
             done: trees.iter().map(|_| watch::channel(false).0).collect(),
             backlogs: trees.iter().map(|_| Arc::default()).collect(),
             late_drift: Mutex::default(),
@@ -115,6 +138,10 @@ impl Executor {
             trees,
             layout,
             feeds,
+            parquet,
+            query_inputs,
+            scanned_readers: Mutex::default(),
+            plans: is_profiled.then(Mutex::default),
             reference_sets,
             read,
             workers,
@@ -154,7 +181,43 @@ impl Executor {
         }
         let result = join(tasks).await;
         lock(&self.quarantine).take();
-        result
+        self.finish_scans(result).await
+    }
+
+    /// Finishes the sources that were scanned directly, once all trees have ended with `result`.
+    async fn finish_scans(
+        self: &Arc<Self>,
+        result: Result<(), EngineError>,
+    ) -> Result<(), EngineError> {
+        let mut sources = self.parquet.values();
+        let failure = sources.find_map(|source| source.scanned.as_ref()?.take_failure());
+        let result = failure.map_or(result, Err);
+        if matches!(result, Err(EngineError::Interrupted)) {
+            return result;
+        }
+
+        let mut tasks = JoinSet::new();
+        for (tree, reader) in std::mem::take(&mut *lock(&self.scanned_readers)) {
+            let (executor, has_failed) = (Arc::clone(self), result.is_err());
+            tasks.spawn(async move {
+                // An error may mean that a file is being replaced, which is the better explanation.
+                if has_failed {
+                    return Ok(reader.check_unchanged()?);
+                }
+                executor.finish_source(tree, &*reader)
+            });
+        }
+        join(tasks).await.and(result)
+    }
+
+    /// The plan of a `select` with its metrics. `None` if it has not started in this process.
+    pub(crate) fn executed_plan(&self, node: NodeId) -> Option<Arc<dyn ExecutionPlan>> {
+        lock(self.plans.as_ref()?).get(&node).cloned()
+    }
+
+    /// The bytes that the tree of a Parquet source has read, not counting direct scans.
+    pub(crate) fn bytes_read(&self, node: NodeId) -> Option<u64> {
+        Some(self.parquet.get(&node)?.bytes_read.load(Relaxed))
     }
 
     /// Disconnects all outputs, even if workers are still running.
@@ -200,9 +263,9 @@ impl Executor {
             }
         }
 
-        for (_, view) in self
+        for view in self
             .root(tree)
-            .map(|root| self.views(root))
+            .map(|root| self.fed_views(root))
             .unwrap_or_default()
         {
             if let Some(feed) = self.feeds.get(&view) {
@@ -230,27 +293,27 @@ impl Executor {
         match input {
             TreeInput::Source(reader) => self.run_source(tree, reader).await,
             TreeInput::Query(plan) => {
-                let root = self.root(tree)?;
                 let left_out = Arc::clone(&plan.left_out);
-                self.run_query(tree, &left_out, |row_bytes| {
-                    plan.execute(
-                        self.pipeline.node_name(root),
-                        row_bytes,
-                        self.read.batch_rows,
-                    )
+                self.run_query(tree, &left_out, |root, _, row_bytes| {
+                    let stage = self.pipeline.node_name(root);
+                    let (plan, context) = plan.sized(stage, row_bytes, self.read.batch_rows)?;
+                    if let Some(plans) = &self.plans {
+                        lock(plans).insert(root, Arc::clone(&plan));
+                    }
+                    Ok((JobInput::Query(plan), context))
                 })
                 .await
             }
             TreeInput::RemoteQuery(query) => {
-                let root = self.root(tree)?;
                 let left_out = query.left_out();
-                self.run_query(tree, &left_out, |row_bytes| {
-                    query.execute(
-                        self.open_views(root)?,
-                        self.workers,
-                        row_bytes,
-                        self.read.batch_rows,
-                    )
+                self.run_query(tree, &left_out, |root, job, row_bytes| {
+                    let (schema, views) = (query.schema(), self.open_views(root)?);
+                    let result =
+                        query.execute(views, self.workers, row_bytes, self.read.batch_rows)?;
+                    Ok((
+                        job.remote_input(schema, result)?,
+                        Arc::clone(&self.task_context),
+                    ))
                 })
                 .await
             }
@@ -283,21 +346,36 @@ impl Executor {
         }
 
         let reader = result?;
+        let is_scanned = self
+            .parquet
+            .get(&root)
+            .is_some_and(|it| it.scanned.is_some());
+        if is_scanned {
+            lock(&self.scanned_readers).push((tree, Arc::clone(&reader)));
+        }
         if self.context.should_stop()? {
             return Ok(());
         }
-
-        let files = reader.finish()?;
-        lock(&self.late_drift).extend(reader.late_drift().into_iter().map(|drift| (root, drift)));
-        super::spans::record_bytes(&self.span(tree), files.iter().map(|file| file.bytes).sum());
-        lock(&self.inputs).push((root, files));
+        if !is_scanned {
+            self.finish_source(tree, &*reader)?;
+        }
 
         self.flush(tree).await?;
         self.publish_references(tree);
         Ok(())
     }
 
-    /// Reads all rows with several workers. Returns the reader that they have used.
+    /// Records the files of a source, and checks that they have not changed.
+    fn finish_source(&self, tree: usize, reader: &dyn SourceReader) -> Result<(), EngineError> {
+        let root = self.root(tree)?;
+        let files = reader.finish()?;
+        lock(&self.late_drift).extend(reader.late_drift().into_iter().map(|drift| (root, drift)));
+        super::spans::record_bytes(&self.span(tree), files.iter().map(|file| file.bytes).sum());
+        lock(&self.inputs).push((root, files));
+        Ok(())
+    }
+
+    /// Checks and processes all rows of a source. Returns the reader that it has used.
     async fn read_all(
         self: &Arc<Self>,
         tree: usize,
@@ -305,20 +383,31 @@ impl Executor {
         reader: Arc<dyn SourceReader>,
     ) -> Result<Arc<dyn SourceReader>, EngineError> {
         let reader = self.find_duplicate_keys(tree, root, reader).await?;
-        let mut workers = JoinSet::new();
-        for worker in 0..self.workers {
-            let (executor, reader) = (Arc::clone(self), Arc::clone(&reader));
-            let work = async move {
-                let result = executor.read(tree, worker, &*reader).await;
-                if result.is_err() {
-                    executor.context.failed.store(true, Relaxed);
-                }
-                result
-            };
-            workers.spawn(work.instrument(self.span(tree)));
+
+        let stage = self.trees.get(tree).and_then(|tree| tree.stages.get(&root));
+        if let Some((stage, source)) = stage.zip(self.parquet.get(&root))
+            && !stage.needs_rows()
+        {
+            // All rows are valid, and the footers have their number.
+            let rows = source.rows - stage.meter.get(Counter::Pruned);
+            stage.meter.add_through(Counter::Passed, rows);
+            stage.meter.add(Counter::Output, rows);
+        } else {
+            self.run_pass(tree, &reader, SourcePass::Rows).await?;
         }
-        join(workers).await?;
         Ok(reader)
+    }
+
+    /// Processes the remaining splits of the source of `tree`.
+    pub(super) async fn run_pass(
+        self: &Arc<Self>,
+        tree: usize,
+        reader: &Arc<dyn SourceReader>,
+        pass: SourcePass,
+    ) -> Result<(), EngineError> {
+        let input = JobInput::Source(Arc::clone(reader), pass);
+        let context = Arc::clone(&self.task_context);
+        Job::new(self, tree).run(input, context).await
     }
 
     /// Makes the referenced values of `tree` available to other contracts. Call it when all rows
@@ -353,72 +442,16 @@ impl Executor {
             .ok_or_else(|| aborted("a tree is missing"))
     }
 
-    async fn read(
-        &self,
-        tree: usize,
-        worker: usize,
-        reader: &dyn SourceReader,
-    ) -> Result<(), EngineError> {
-        let Some(compiled) = self.trees.get(tree) else {
-            return Ok(());
-        };
-        let Some(backlog) = self.backlogs.get(tree) else {
-            return Ok(());
-        };
-
-        while !self.context.should_stop()? {
-            let Some(mut piece) = reader.next()? else {
-                break;
-            };
-            let seq = piece.seq();
-            let started = backlog.start(seq);
-            let mut first = 0;
-            while let Some(DecodedBatch {
-                rows,
-                failures,
-                malformed,
-                records,
-            }) = piece.next_batch()?
-            {
-                let mut out = self.output();
-                compiled.push_source(
-                    &rows,
-                    &failures,
-                    &malformed,
-                    BatchPosition::new(seq, first),
-                    &self.context,
-                    &mut out,
-                )?;
-
-                first += rows.len();
-                self.progress.advance(records, reader.progress());
-                self.deliver(tree, worker, Some(seq), seq, out).await?;
-                started.wait().await;
-                tokio::task::yield_now().await;
-                if self.context.should_stop()? {
-                    return Ok(());
-                }
-            }
-
-            for sender in self.sinks_of(tree) {
-                sender
-                    .send(ToSink::EndOfPiece(seq))
-                    .await
-                    .map_err(|_| stopped())?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Runs a tree whose root is a `select`. `start` receives the average input row size in bytes.
+    /// Runs a tree whose root is a `select`. `start` receives the root, the job and the average
+    /// input row size in bytes.
     async fn run_query(
         self: &Arc<Self>,
         tree: usize,
         left_out: &AtomicU64,
-        start: impl FnOnce(usize) -> Result<Vec<QueryBatches>, EngineError>,
+        start: impl FnOnce(NodeId, &Arc<Job>, usize) -> Result<StartedQuery, EngineError>,
     ) -> Result<(), EngineError> {
         let root = self.root(tree)?;
-        for (_, view) in self.views(root) {
+        for view in self.fed_views(root) {
             if self.feeds.get(&view).is_some_and(FeedWriter::is_spooled)
                 && let Some(producer) = self.layout.tree_of.get(view.index())
             {
@@ -427,9 +460,11 @@ impl Executor {
         }
 
         // Operators use smaller batches for wide rows.
-        let mut row_bytes = 0;
-        for (_, view) in self.views(root) {
-            if let Some(feed) = self.feeds.get(&view).filter(|feed| feed.reads > 0) {
+        let inputs = self.query_inputs.get(&root);
+        let scans = inputs.map_or(&[][..], |inputs| &inputs.scans);
+        let mut row_bytes = scans.iter().map(|scan| scan.row_bytes).max().unwrap_or(0);
+        for view in self.fed_views(root) {
+            if let Some(feed) = self.feeds.get(&view) {
                 row_bytes = feed.row_bytes().await.max(row_bytes);
             }
         }
@@ -437,53 +472,36 @@ impl Executor {
             return Ok(());
         }
 
-        let streams = start(row_bytes)?;
-        let arrival = Arc::new(AtomicU64::new(0));
-        let mut workers = JoinSet::new();
-        for (partition, mut stream) in streams.into_iter().enumerate() {
-            let (executor, arrival) = (Arc::clone(self), Arc::clone(&arrival));
-            let work = async move {
-                let Some(compiled) = executor.trees.get(tree) else {
-                    return Ok(());
-                };
-                while let Some(batch) = stream.next().await {
-                    if executor.context.should_stop()? {
-                        break;
-                    }
-                    let batch = batch?;
-                    if let Some(stage) = compiled.stages.get(&root) {
-                        stage.meter.add_passed(batch.num_rows());
-                    }
-                    for batch in divide(&batch, executor.read.batch_rows) {
-                        let seq = arrival.fetch_add(1, Relaxed);
-                        let mut out = executor.output();
-                        compiled.push(
-                            root,
-                            &RowBatch {
-                                batch,
-                                origin: None,
-                            },
-                            BatchPosition::new(seq, 0),
-                            &executor.context,
-                            &mut out,
-                        )?;
-                        executor.deliver(tree, partition, None, seq, out).await?;
-                    }
-                }
-                Ok(())
-            };
-            workers.spawn(work.instrument(self.span(tree)));
-        }
+        let job = Job::new(self, tree);
+        let (input, context) = start(root, &job, row_bytes)?;
+        job.run(input, context).await?;
 
-        join(workers).await?;
         if let Some(stage) = self
             .trees
             .get(tree)
             .and_then(|compiled| compiled.stages.get(&root))
         {
-            stage.meter.add_filtered(0, left_out.load(Relaxed));
+            stage
+                .meter
+                .add(Counter::Filtered(0), left_out.load(Relaxed));
+            scans
+                .iter()
+                .for_each(|it| self.count_scan(it, &stage.meter));
         }
         self.flush(tree).await
+    }
+
+    /// Accounts for the rows of a view that a `select` has scanned.
+    fn count_scan(&self, scan: &DirectScan, meter: &StageMeter) {
+        let (read, pruned) = scan.table.read_and_pruned();
+
+        // Filters and joins decide what is pruned, so the number would tell about sensitive values.
+        if self.context.privacy.has_any_sensitive() {
+            meter.add_through(Counter::Consumed, read + pruned);
+        } else {
+            meter.add_through(Counter::Consumed, read);
+            meter.add_through(Counter::Pruned, pruned);
+        }
     }
 
     /// The schema and the rows of each view of a `select`.
@@ -491,26 +509,17 @@ impl Executor {
         &self,
         node: NodeId,
     ) -> Result<BTreeMap<NodeId, (SchemaRef, QueryBatches)>, EngineError> {
-        let views = self.views(node);
-        let feeds = self
-            .feeds
-            .iter()
-            .filter(|(id, _)| views.iter().any(|(_, view)| view == *id));
+        let views = self.fed_views(node);
+        let feeds = self.feeds.iter().filter(|(id, _)| views.contains(id));
         feeds
-            .map(|(id, feed)| {
-                Ok((
-                    *id,
-                    (Arc::clone(&feed.schema), feed.read_all(self.workers)?),
-                ))
-            })
+            .map(|(id, feed)| Ok((*id, (Arc::clone(&feed.schema), feed.read_all()?))))
             .collect()
     }
 
-    fn views(&self, node: NodeId) -> Vec<(String, NodeId)> {
-        match self.pipeline.nodes.get(node.index()).map(|node| &node.kind) {
-            Some(NodeKind::Query(query)) => query.views.clone(),
-            _ => Vec::new(),
-        }
+    /// The views that a `select` reads from feeds.
+    fn fed_views(&self, node: NodeId) -> Vec<NodeId> {
+        let inputs = self.query_inputs.get(&node).into_iter();
+        inputs.flat_map(|inputs| &inputs.feeds).copied().collect()
     }
 }
 
@@ -523,7 +532,7 @@ pub(crate) enum TreeInput {
 }
 
 /// Waits for all tasks. Returns the first error.
-pub(crate) async fn join(mut workers: JoinSet<Result<(), EngineError>>) -> Result<(), EngineError> {
+async fn join(mut workers: JoinSet<Result<(), EngineError>>) -> Result<(), EngineError> {
     let mut first = Ok(());
     while let Some(ended) = workers.join_next().await {
         let result = ended.unwrap_or_else(|error| Err(aborted(error)));

@@ -5,18 +5,19 @@
 //! several times. With channels, a join of two views from the same producer could deadlock. See
 //! `docs/adr/0002-own-row-pipeline.md`.
 
+use super::scan::scan_statistics;
 use super::spool::FinishedSpool;
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use datafusion::catalog::{Session, TableProvider};
-use datafusion::common::stats::Precision;
 use datafusion::common::tree_node::TreeNodeRecursion;
-use datafusion::common::{DataFusionError, Result as DfResult, Statistics};
+use datafusion::common::{DataFusionError, Result as DfResult, Statistics, internal_err};
 use datafusion::datasource::TableType;
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::logical_expr::Expr;
 use datafusion::physical_expr::{EquivalenceProperties, PhysicalExpr};
 use datafusion::physical_plan::execution_plan::{Boundedness, EmissionType};
+use datafusion::physical_plan::metrics::{ExecutionPlanMetricsSet, MetricBuilder, MetricsSet};
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{
     ChildrenPropertiesMode, DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning,
@@ -30,9 +31,6 @@ use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock};
 use tokio::sync::mpsc;
 
-/// The estimated size of a string in bytes. Joins only need the order of magnitude.
-const TEXT: usize = 40;
-
 /// A view of a scenario as a DataFusion table.
 #[derive(Debug)]
 pub(crate) struct FeedTable {
@@ -40,8 +38,9 @@ pub(crate) struct FeedTable {
     schema: SchemaRef,
     input: Arc<OnceLock<FeedInput>>,
     partitions: usize,
-    /// An estimate, so that joins build their hash table from the smaller side.
-    rows: Option<usize>,
+    /// The columns that the batches have, by index in `schema`, ascending.
+    carried: Arc<[usize]>,
+    statistics: Arc<Statistics>,
 }
 
 pub(crate) enum FeedInput {
@@ -101,22 +100,29 @@ impl FeedTable {
         schema: SchemaRef,
         input: Arc<OnceLock<FeedInput>>,
         partitions: usize,
-        rows: Option<usize>,
+        carried: Arc<[usize]>,
+        statistics: Arc<Statistics>,
     ) -> Self {
         Self {
             view: Arc::from(view),
             schema,
             input,
             partitions: partitions.max(1),
-            rows,
+            carried,
+            statistics,
         }
     }
 
     fn operator(&self, projection: Option<&Vec<usize>>) -> DfResult<Arc<dyn ExecutionPlan>> {
-        let schema = match projection {
-            Some(columns) => Arc::new(self.schema.project(columns)?),
-            None => Arc::clone(&self.schema),
+        let all = || (0..self.schema.fields().len()).collect();
+        let columns: Vec<usize> = projection.cloned().unwrap_or_else(all);
+        let schema = Arc::new(self.schema.project(&columns)?);
+
+        let position = |column: &usize| self.carried.binary_search(column).ok();
+        let Some(projection) = columns.iter().map(position).collect() else {
+            return internal_err!("a feed lacks a column");
         };
+
         let properties = PlanProperties::new(
             EquivalenceProperties::new(Arc::clone(&schema)),
             Partitioning::UnknownPartitioning(self.partitions),
@@ -126,10 +132,12 @@ impl FeedTable {
         Ok(Arc::new(FeedExec {
             view: Arc::clone(&self.view),
             input: Arc::clone(&self.input),
-            projection: projection.cloned(),
+            columns,
+            projection,
             schema,
             partitions: self.partitions,
-            rows: self.rows,
+            statistics: Arc::clone(&self.statistics),
+            metrics: ExecutionPlanMetricsSet::new(),
             properties: Arc::new(properties),
         }))
     }
@@ -143,6 +151,10 @@ impl TableProvider for FeedTable {
 
     fn table_type(&self) -> TableType {
         TableType::View
+    }
+
+    fn statistics(&self) -> Option<Statistics> {
+        Some(Statistics::clone(&self.statistics))
     }
 
     async fn scan(
@@ -161,16 +173,23 @@ impl TableProvider for FeedTable {
 pub(crate) struct FeedExec {
     pub(crate) view: Arc<str>,
     input: Arc<OnceLock<FeedInput>>,
-    projection: Option<Vec<usize>>,
+    /// By index in the schema of the view.
+    columns: Vec<usize>,
+    /// The same columns, by index in the batches of the feed.
+    projection: Vec<usize>,
     schema: SchemaRef,
     partitions: usize,
-    rows: Option<usize>,
+    statistics: Arc<Statistics>,
+    metrics: ExecutionPlanMetricsSet,
     properties: Arc<PlanProperties>,
 }
 
 impl DisplayAs for FeedExec {
-    fn fmt_as(&self, _t: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "FeedExec: {}, partitions={}", self.view, self.partitions)
+    fn fmt_as(&self, format: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match format {
+            DisplayFormatType::TreeRender => write!(f, "view={}", self.view),
+            _ => write!(f, "FeedExec: {}, partitions={}", self.view, self.partitions),
+        }
     }
 }
 
@@ -225,13 +244,13 @@ impl ExecutionPlan for FeedExec {
     ) -> DfResult<SendableRecordBatchStream> {
         let projection = self.projection.clone();
         let rows = context.session_config().batch_size();
+        let output_rows = MetricBuilder::new(&self.metrics).output_rows(partition);
 
         // Buffering operators reserve memory for whole batches, so wide rows come in small ones.
         let project = move |batch: DfResult<RecordBatch>| {
-            let batch = batch.and_then(|batch| match &projection {
-                Some(columns) => Ok(batch.project(columns)?),
-                None => Ok(batch),
-            });
+            let batch = batch.and_then(|batch| Ok(batch.project(&projection)?));
+            output_rows.add(batch.as_ref().map_or(0, RecordBatch::num_rows));
+
             let parts = match batch {
                 Ok(batch) if batch.num_rows() > rows => (0..batch.num_rows())
                     .step_by(rows)
@@ -257,33 +276,12 @@ impl ExecutionPlan for FeedExec {
         _inputs: &[Arc<Statistics>],
         args: &datafusion::physical_plan::statistics::StatisticsArgs,
     ) -> DfResult<Arc<Statistics>> {
-        let rows = self.rows.map(|rows| {
-            if args.partition().is_some() {
-                rows / self.partitions
-            } else {
-                rows
-            }
-        });
-        Ok(estimate(&self.schema, rows))
+        let parts = args.partition().map_or(1, |_| self.partitions);
+        let statistics = scan_statistics(&self.statistics, &self.columns, parts);
+        Ok(Arc::new(statistics))
     }
-}
 
-fn estimate(schema: &SchemaRef, rows: Option<usize>) -> Arc<Statistics> {
-    let mut statistics = Statistics::new_unknown(schema);
-    if let Some(rows) = rows {
-        statistics.num_rows = Precision::Inexact(rows);
-        let row: usize = schema
-            .fields()
-            .iter()
-            .map(|field| {
-                if field.data_type().primitive_width().is_some() {
-                    8
-                } else {
-                    TEXT
-                }
-            })
-            .sum();
-        statistics.total_byte_size = Precision::Inexact(rows.saturating_mul(row.max(8)));
+    fn metrics(&self) -> Option<MetricsSet> {
+        Some(self.metrics.clone_inner())
     }
-    Arc::new(statistics)
 }

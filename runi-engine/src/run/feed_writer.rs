@@ -1,12 +1,14 @@
 //! The producer of a feed: sends the rows of a view to the `select`s that read it.
 
 use super::feed::{FeedInput, FeedTable};
-use super::meter::StageMeter;
+use super::meter::{Counter, StageMeter};
 use super::query::QueryBatches;
+use super::receipt::Tally;
 use super::spool::SpoolWriter;
 use crate::error::EngineError;
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
+use datafusion::common::Statistics;
 use futures::StreamExt;
 use runi_io::batches::row_bytes;
 use runi_model::lock;
@@ -20,6 +22,8 @@ const DEPTH: usize = 4;
 /// A view that at least one `select` reads.
 pub(crate) struct FeedWriter {
     pub(crate) schema: SchemaRef,
+    /// The columns that any reader needs, by index, ascending.
+    columns: Arc<[usize]>,
     input: Arc<OnceLock<FeedInput>>,
     /// How often all plans together read this view.
     pub(crate) reads: usize,
@@ -28,43 +32,65 @@ pub(crate) struct FeedWriter {
     target: Mutex<FeedTarget>,
     /// The size of the rows so far. `None` before the first row.
     row_bytes: watch::Sender<Option<usize>>,
+    /// Whether the `select` that reads the channels has ended.
+    is_unread: watch::Sender<bool>,
 }
 
+#[derive(Clone)]
 enum FeedTarget {
     Undecided,
-    Channels(Vec<mpsc::Sender<RecordBatch>>),
-    Spool(Box<SpoolWriter>),
+    Channels(Arc<[mpsc::Sender<RecordBatch>]>),
+    Spool(Arc<SpoolWriter>),
     Closed,
 }
 
 impl FeedWriter {
     pub(crate) fn new(schema: SchemaRef) -> Self {
+        let columns = (0..schema.fields().len()).collect();
+        Self::with_columns(schema, columns)
+    }
+
+    /// A feed that carries only these `columns` of `schema`, which must be ascending.
+    pub(crate) fn with_columns(schema: SchemaRef, columns: Arc<[usize]>) -> Self {
         Self {
             schema,
+            columns,
             input: Arc::new(OnceLock::new()),
             reads: 0,
             readers: Mutex::new(Vec::new()),
             target: Mutex::new(FeedTarget::Undecided),
             row_bytes: watch::channel(None).0,
+            is_unread: watch::channel(false).0,
         }
     }
 
-    pub(crate) fn table(&self, view: &str, partitions: usize, rows: Option<usize>) -> FeedTable {
+    pub(crate) fn table(
+        &self,
+        view: &str,
+        partitions: usize,
+        statistics: Arc<Statistics>,
+    ) -> FeedTable {
         FeedTable::new(
             view,
             Arc::clone(&self.schema),
             Arc::clone(&self.input),
             partitions,
-            rows,
+            Arc::clone(&self.columns),
+            statistics,
         )
     }
 
     /// The rows of all partitions, for a `select` in a slice. It counts as one read.
-    pub(crate) fn read_all(&self, partitions: usize) -> Result<QueryBatches, EngineError> {
+    pub(crate) fn read_all(&self) -> Result<QueryBatches, EngineError> {
         let failed = |error| EngineError::context("cannot read a view")(error);
         let Some(input) = self.input.get() else {
             return Ok(futures::stream::empty().boxed());
         };
+        let partitions = match input {
+            FeedInput::Channels(channels) => channels.len(),
+            FeedInput::Spool(_) => 1,
+        };
+
         let parts = (0..partitions)
             .map(|partition| input.open(partition, partitions))
             .collect::<Result<Vec<_>, _>>()
@@ -79,6 +105,15 @@ impl FeedWriter {
         lock(&self.readers).push(Arc::clone(meter));
     }
 
+    /// Counts `batches` as the input of each `select` that reads this view.
+    pub(crate) fn count(&self, batches: &[RecordBatch], tally: &Tally) {
+        let rows = batches.iter().map(|batch| batch.num_rows() as u64).sum();
+        for reader in lock(&self.readers).iter() {
+            tally.add(reader, Counter::Input, rows);
+            tally.add(reader, Counter::Consumed, rows);
+        }
+    }
+
     /// Streams the rows to a single scan.
     pub(crate) fn stream(&self, partitions: usize) {
         let (senders, receivers): (Vec<_>, Vec<_>) =
@@ -88,19 +123,21 @@ impl FeedWriter {
             .map(|receiver| Mutex::new(Some(receiver)))
             .collect();
         if self.input.set(FeedInput::Channels(receivers)).is_ok() {
-            *lock(&self.target) = FeedTarget::Channels(senders);
+            *lock(&self.target) = FeedTarget::Channels(senders.into());
         }
     }
 
     /// Spools the rows to a file in `dir`.
     pub(crate) fn spool(&self, dir: &Path) -> Result<(), EngineError> {
-        let writer = SpoolWriter::create(dir, &self.schema)?;
+        let schema = self.schema.project(&self.columns);
+        let schema = schema.map_err(EngineError::context("cannot create a spool"))?;
+        let writer = SpoolWriter::create(dir, &Arc::new(schema))?;
         if self
             .input
             .set(FeedInput::Spool(Arc::new(Mutex::new(None))))
             .is_ok()
         {
-            *lock(&self.target) = FeedTarget::Spool(Box::new(writer));
+            *lock(&self.target) = FeedTarget::Spool(Arc::new(writer));
         }
         Ok(())
     }
@@ -118,33 +155,31 @@ impl FeedWriter {
         batches: Vec<RecordBatch>,
     ) -> Result<(), EngineError> {
         for batch in batches {
+            let batch = batch.project(&self.columns);
+            let batch = batch.map_err(EngineError::context("cannot send a view"))?;
+
             let row_bytes = Some(row_bytes(&batch));
             self.row_bytes.send_if_modified(|known| {
                 let is_larger = *known < row_bytes;
                 *known = (*known).max(row_bytes);
                 is_larger
             });
-            for reader in lock(&self.readers).iter() {
-                reader.add_consumed(batch.num_rows());
-            }
 
-            let sender = {
-                let mut target = lock(&self.target);
-                match &mut *target {
-                    FeedTarget::Channels(senders) => {
-                        senders.get(partition % senders.len().max(1)).cloned()
+            let target = lock(&self.target).clone();
+            match target {
+                FeedTarget::Channels(senders) => {
+                    if let Some(sender) = senders.get(partition % senders.len().max(1)) {
+                        // A closed channel means that the reader needs no more rows.
+                        let mut is_unread = self.is_unread.subscribe();
+                        tokio::select! {
+                            biased;
+                            _ = sender.send(batch) => {}
+                            _ = is_unread.wait_for(|is_unread| *is_unread) => {}
+                        }
                     }
-                    FeedTarget::Spool(writer) => {
-                        writer.write(&batch)?;
-                        None
-                    }
-                    FeedTarget::Undecided | FeedTarget::Closed => None,
                 }
-            };
-
-            if let Some(sender) = sender {
-                // A closed channel means that the reader needs no more rows.
-                let _ = sender.send(batch).await;
+                FeedTarget::Spool(writer) => writer.write(&batch)?,
+                FeedTarget::Undecided | FeedTarget::Closed => {}
             }
         }
         Ok(())
@@ -160,14 +195,10 @@ impl FeedWriter {
             .map_or(0, |bytes| bytes.unwrap_or(0))
     }
 
-    /// Call it when the `select` that reads a stream has ended. With a `limit`, it may end before
-    /// it has opened all partitions, and the producer would wait forever for the others.
+    /// Call it when the `select` that reads a stream has ended. Its plan may still hold channels, for
+    /// example those that a `limit` has never opened, and the producer would wait forever for them.
     pub(crate) fn stop_reading(&self) {
-        if let Some(FeedInput::Channels(receivers)) = self.input.get() {
-            for receiver in receivers {
-                lock(receiver).take();
-            }
-        }
+        self.is_unread.send_replace(true);
     }
 
     /// Call it after the last row.

@@ -1,10 +1,11 @@
 //! The end of a run: checks the row counts, thresholds and assertions, and commits the outputs.
 
-use super::build::CompiledPipeline;
 use super::checkpoint::ResumePoint;
+use super::connect::CompiledPipeline;
 use super::context::RunContext;
 use super::executor::Executor;
 use super::identity::{ad_hoc_batch, batch, input_path, unknown_batch};
+use super::meter::Counter;
 use super::quarantine_writer::QuarantineWriter;
 use super::redact;
 use super::row_times;
@@ -32,7 +33,6 @@ use runi_sql::DataFusionSinkQueries;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 /// The drift that the contracts of the sources allow.
 pub(crate) fn drift_records(
@@ -482,11 +482,12 @@ fn node_counts(pipeline: &Pipeline, executor: &Executor) -> Vec<NodeCounts> {
             .trees
             .get(*executor.layout.tree_of.get(node.id.index())?)?;
         let stage = tree.stages.get(&node.id)?;
+        let pruned = stage.meter.pruned_output();
         Some(NodeCounts {
-            read: stage.meter.rows_in(),
-            valid: stage.meter.passed(),
+            read: stage.meter.get(Counter::Input),
+            valid: stage.meter.get(Counter::Passed) + pruned,
             invalid: stage.meter.invalid(),
-            rows: stage.rows_out.load(Relaxed),
+            rows: stage.meter.get(Counter::Output) + pruned,
             quarantined: tree
                 .stages
                 .values()
@@ -598,13 +599,14 @@ fn fail(
 fn check_row_counts(record: &RunRecord) -> Result<(), EngineError> {
     if let Some(stage) = record.stages.iter().find(|stage| !stage.adds_up()) {
         let message = format!(
-            "{} rows came in, but {} passed, {} were quarantined, {} were filtered and {} were \
-             consumed",
+            "{} rows came in, but {} passed, {} were quarantined, {} were filtered, {} were \
+             consumed and {} were pruned",
             stage.rows_in,
             stage.passed,
             stage.quarantined,
             stage.filtered_rows(),
-            stage.consumed
+            stage.consumed,
+            stage.pruned
         );
         return Err(EngineError::RowsLost {
             stage: stage.name.clone(),

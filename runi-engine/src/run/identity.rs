@@ -1,16 +1,18 @@
 //! The identity of the batch that a run processes.
 
+use super::RunOptions;
 use super::checkpoint::ResumePoint;
 use super::context::RunContext;
+use super::datasets::Datasets;
 use crate::error::EngineError;
 use crate::status::has_volatile_rows;
-use runi_io::dataset::{Fingerprint, LoadRecord};
-use runi_io::digests::{digest, directory_digest};
+use runi_io::dataset::{DatasetState, Fingerprint, LoadRecord};
+use runi_io::digests::{digest, directory_digest, is_version_digest};
 use runi_io::rewrites::InputRewrites;
 use runi_io::sink::BatchIdentity;
 use runi_model::glob::partitioned_directory;
 use runi_model::ir::{
-    ContractBinding, Lookahead, NodeKind, Pipeline, PluginLimits, QueryNode, RowsNode,
+    ContractBinding, Lookahead, NodeKind, Pipeline, PluginLimits, QueryNode, RowsNode, SinkNode,
     SourceOrigin, plugins_in,
 };
 use runi_model::record::{BatchRecord, FileRecord};
@@ -19,6 +21,34 @@ use serde_json::Value;
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 use std::sync::Arc;
+
+/// Whether a run needs the hash of the content of each input. Otherwise, its version is enough.
+pub(super) fn hashes_inputs(
+    pipeline: &Pipeline,
+    options: &RunOptions,
+    datasets: &Datasets,
+) -> bool {
+    let connectors = &options.connectors;
+    let needs_hashes = |sink: &SinkNode| {
+        let written = connectors.written(&sink.location);
+        // A promotion compares the inputs with the outputs of the upstream loads.
+        let is_promotable = written != sink.location && !datasets.upstream_loads().is_empty();
+        // The receiver recognizes a retry by the digests of its inputs.
+        let is_stateless = connectors
+            .get(&written)
+            .is_ok_and(|connector| connector.state().is_none());
+        is_promotable || is_stateless
+    };
+
+    options.hashes_inputs
+        || pipeline.compares_input_contents()
+        || (options.recorded && pipeline.sinks.iter().any(needs_hashes))
+}
+
+/// See [`BatchIdentity::has_unhashed_inputs`].
+pub(super) fn has_unhashed_inputs(inputs: &[FileRecord]) -> bool {
+    inputs.iter().any(|input| is_version_digest(&input.digest))
+}
 
 /// Identifies the batch of a successful run from its `inputs`.
 pub(crate) fn batch(
@@ -41,11 +71,39 @@ pub(crate) fn batch(
     let mut digests: Vec<&String> = inputs.iter().map(|input| &input.digest).collect();
     digests.sort_unstable();
 
+    let versions = context.input_versions.filter(|_| context.start.is_none());
+    let versioned_inputs = versions.map(|versions| hash(&(versions, variables(pipeline))));
+
     Ok(BatchIdentity {
         identity,
+        has_unhashed_inputs: has_unhashed_inputs(inputs),
+        versioned_inputs: versioned_inputs.map(|digest| Fingerprint::of([digest])),
+        has_rebuilt_inputs: has_rebuilt_inputs(pipeline, &context.datasets),
         input_bytes: (!digests.is_empty()).then(|| Fingerprint::of(digests)),
         ..unknown_batch(pipeline, context)
     })
+}
+
+/// See [`BatchIdentity::has_rebuilt_inputs`]. A rebuilt dataset has had a single commit.
+fn has_rebuilt_inputs(pipeline: &Pipeline, datasets: &Datasets) -> bool {
+    let states: Vec<&DatasetState> = pipeline
+        .sources()
+        .filter(|(_, source)| !source.previous)
+        .flat_map(|(node, _)| datasets.source_states(&node.name))
+        .collect();
+    let mut writers = states.iter().flat_map(|state| state.writers.values());
+
+    states.iter().any(|state| state.revision == 1)
+        && writers.all(|writer| writer.checkpoint.is_none())
+}
+
+/// The variables that are part of a batch. A plugin is part of the scenario instead: if it changes,
+/// the same inputs must not add their rows again.
+fn variables(pipeline: &Pipeline) -> impl Serialize {
+    let variables = pipeline.variables.iter();
+    variables
+        .filter(|(_, binding)| binding.function().is_none())
+        .collect::<Vec<_>>()
 }
 
 /// Digests the scenario and its inputs. Returns `None` if a connector does not report what it read.
@@ -84,13 +142,7 @@ pub(crate) fn identity(
         upstream_scenarios.extend(writer.and_then(|load| load.scenario));
     }
 
-    // A plugin is part of the scenario. If it changes, the same inputs must not add their rows
-    // again.
-    let variables: Vec<_> = pipeline
-        .variables
-        .iter()
-        .filter(|(_, binding)| binding.function().is_none())
-        .collect();
+    let variables = variables(pipeline);
     let batch = BatchRecord {
         inputs: hash(&(origins, &variables)),
         contents: hash(&(contents, &variables)),

@@ -6,7 +6,9 @@
 //! once.
 
 use super::contract_stage::ContractStage;
-use super::executor::{Executor, join};
+use super::executor::Executor;
+use super::tree::StageTree;
+use super::tree_exec::SourcePass;
 use crate::error::EngineError;
 use crate::rules::keys::BatchPosition;
 use runi_io::StorageError;
@@ -21,8 +23,6 @@ use runi_model::lock;
 use runi_model::types::DataType;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
-use tokio::task::JoinSet;
-use tracing::Instrument;
 
 impl Executor {
     /// Finds the duplicate keys, if the source has keys. Returns the reader for its rows.
@@ -87,39 +87,7 @@ impl Executor {
             keys_only(&contract.binding.contract)
         };
         let keys = self.reopen(root, source, &columns)?;
-
-        let mut workers = JoinSet::new();
-        for _ in 0..self.workers {
-            let (executor, keys) = (Arc::clone(self), Arc::clone(&keys));
-            let work = async move {
-                let contract = executor
-                    .trees
-                    .get(tree)
-                    .and_then(|tree| tree.stages.get(&root))
-                    .and_then(|stage| stage.contract.as_ref());
-                let Some(contract) = contract else {
-                    return Ok(());
-                };
-                while !executor.context.should_stop()? {
-                    let Some(mut piece) = keys.next()? else { break };
-                    let mut first = 0;
-                    while let Some(DecodedBatch { rows, failures, .. }) = piece.next_batch()? {
-                        collect(
-                            &contract.stage,
-                            &rows,
-                            &failures,
-                            BatchPosition::new(piece.seq(), first),
-                        )?;
-                        first += rows.len();
-                    }
-                    tokio::task::yield_now().await;
-                }
-                Ok(())
-            };
-            workers.spawn(work.instrument(self.span(tree)));
-        }
-
-        join(workers).await?;
+        self.run_pass(tree, &keys, SourcePass::Keys).await?;
         contract.finish_keys()?;
         if !is_small {
             return Ok(reader);
@@ -150,6 +118,8 @@ impl Executor {
             root,
             read_before,
             needed,
+            demand: None,
+            hashes_content: self.context.hashes_inputs,
             key: None,
             interrupt: &self.context.interrupt,
         };
@@ -169,44 +139,35 @@ impl Executor {
         reader: &Arc<dyn SourceReader>,
     ) -> Result<Option<VecDeque<HeldPiece>>, EngineError> {
         let max_bytes = usize::try_from(self.buffer_bytes.saturating_mul(2)).unwrap_or(usize::MAX);
-        let held: Arc<Mutex<HeldRows>> = Arc::default();
+        let held = Arc::new(Mutex::new(HeldRows {
+            max_bytes,
+            ..HeldRows::default()
+        }));
+        let pass = SourcePass::Hold(Arc::clone(&held));
+        self.run_pass(tree, reader, pass).await?;
 
-        let mut workers = JoinSet::new();
-        for _ in 0..self.workers {
-            let executor = Arc::clone(self);
-            let reader = Arc::clone(reader);
-            let held = Arc::clone(&held);
-            let work = async move {
-                let is_full = || lock(&held).bytes() > max_bytes;
-                while !is_full() && !executor.context.should_stop()? {
-                    let Some(mut piece) = reader.next()? else {
-                        break;
-                    };
-                    let mut batches = VecDeque::new();
-                    while !is_full()
-                        && let Some(decoded) = piece.next_batch()?
-                    {
-                        lock(&held).count(&decoded);
-                        batches.push_back(decoded);
-                    }
-                    lock(&held).pieces.insert(
-                        piece.seq(),
-                        HeldPiece {
-                            seq: piece.seq(),
-                            batches,
-                        },
-                    );
-                    tokio::task::yield_now().await;
-                }
-                Ok(())
-            };
-            workers.spawn(work.instrument(self.span(tree)));
-        }
-
-        join(workers).await?;
         let held = std::mem::take(&mut *lock(&held));
-        Ok((held.bytes() <= max_bytes).then(|| held.pieces.into_values().collect()))
+        Ok((!held.is_full()).then(|| held.pieces.into_values().collect()))
     }
+}
+
+/// Collects the keys of a piece of the source of `tree`.
+pub(super) fn collect_keys(
+    tree: &StageTree,
+    mut piece: Box<dyn SourcePiece>,
+) -> Result<(), EngineError> {
+    let root = tree.stages.get(&tree.root);
+    let Some(contract) = root.and_then(|stage| stage.contract.as_ref()) else {
+        return Ok(());
+    };
+
+    let mut first = 0;
+    while let Some(DecodedBatch { rows, failures, .. }) = piece.next_batch()? {
+        let position = BatchPosition::new(piece.seq(), first);
+        collect(&contract.stage, &rows, &failures, position)?;
+        first += rows.len();
+    }
+    Ok(())
 }
 
 /// Collects the keys of a batch. Checks the other rules first, if they matter.
@@ -226,7 +187,8 @@ fn collect(
 
 /// The rows of a source that were read so far.
 #[derive(Default)]
-struct HeldRows {
+pub(super) struct HeldRows {
+    max_bytes: usize,
     pieces: BTreeMap<u64, HeldPiece>,
     memory: MemoryFootprint,
     /// The size of the malformed records.
@@ -234,6 +196,25 @@ struct HeldRows {
 }
 
 impl HeldRows {
+    /// Decodes a piece and adds it to `held`. It stops early if that is full.
+    pub(super) fn hold(
+        held: &Mutex<Self>,
+        mut piece: Box<dyn SourcePiece>,
+    ) -> Result<(), EngineError> {
+        let is_full = || lock(held).is_full();
+        let mut batches = VecDeque::new();
+        while !is_full()
+            && let Some(decoded) = piece.next_batch()?
+        {
+            lock(held).count(&decoded);
+            batches.push_back(decoded);
+        }
+
+        let seq = piece.seq();
+        lock(held).pieces.insert(seq, HeldPiece { seq, batches });
+        Ok(())
+    }
+
     fn count(&mut self, decoded: &DecodedBatch) {
         self.memory.add(&decoded.rows.buffers());
         self.malformed += decoded
@@ -243,8 +224,8 @@ impl HeldRows {
             .sum::<usize>();
     }
 
-    fn bytes(&self) -> usize {
-        self.memory.bytes() + self.malformed
+    pub(super) fn is_full(&self) -> bool {
+        self.memory.bytes() + self.malformed > self.max_bytes
     }
 }
 
@@ -295,6 +276,10 @@ impl SourceReader for HeldSource {
 
     fn progress(&self) -> (u64, u64) {
         self.source.progress()
+    }
+
+    fn omitted_fields(&self) -> &[String] {
+        self.source.omitted_fields()
     }
 }
 

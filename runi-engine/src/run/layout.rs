@@ -2,8 +2,7 @@
 //!
 //! A *tree* is a source or a `select` with all row-level steps that follow it, up to the next
 //! `select`. Batches are pushed through all stages of a tree. Feeds send them from one tree to
-//! another. So each source is read only once, even if many steps use it. Only large sources with
-//! keys need another pass for their keys.
+//! another, unless a `select` scans the files of a source itself.
 
 use runi_model::ir::{NodeId, NodeKind, Pipeline, RowRoute, SourceNode};
 
@@ -21,7 +20,8 @@ pub(crate) struct TreeLayout {
     pub(crate) root: NodeId,
     /// All nodes, with parents before their children.
     pub(crate) nodes: Vec<NodeId>,
-    /// The trees of the sources that contracts of this tree refer to. They must end first.
+    /// The trees that must end first: those of the sources that contracts of this tree refer to,
+    /// and of the sources that its `select` scans once they are checked.
     pub(crate) waits_for: Vec<usize>,
 }
 
@@ -59,6 +59,11 @@ impl PipelineLayout {
             }
         }
         layout
+    }
+
+    /// The index of the tree that has `node`.
+    pub(crate) fn tree(&self, node: NodeId) -> usize {
+        self.tree_of.get(node.index()).copied().unwrap_or(0)
     }
 
     /// The trees of the sources that contracts of `tree` refer to.
@@ -119,14 +124,4 @@ pub(crate) fn children(pipeline: &Pipeline, node: NodeId) -> Vec<NodeId> {
         .filter(|other| matches!(&other.kind, NodeKind::Rows(rows) if rows.input == node))
         .map(|other| other.id)
         .collect()
-}
-
-/// Whether a `select` reads `node`.
-pub(crate) fn is_queried(pipeline: &Pipeline, node: NodeId) -> bool {
-    pipeline.nodes.iter().any(|other| {
-        matches!(
-            &other.kind,
-            NodeKind::Query(query) if query.views.iter().any(|(_, view)| *view == node)
-        )
-    })
 }

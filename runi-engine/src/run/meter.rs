@@ -2,36 +2,53 @@
 
 use super::unstorable::UnstorableReason;
 use runi_model::contract::OnFail;
+use runi_model::lock;
 use runi_model::record::{ClauseCount, RuleCount, StageKind, StageRecord};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::Instant;
+use std::sync::{Mutex, OnceLock};
+use std::time::{Duration, Instant};
 use tracing::Span;
 
-/// The counters of a stage. All workers share them.
+/// What a stage has done with some rows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Counter {
+    Input,
+    Passed,
+    Quarantined,
+    /// Read by a `select`.
+    Consumed,
+    /// Skipped because of metadata, and never decoded.
+    Pruned,
+    /// Filtered by the clause with this index.
+    Filtered(usize),
+    /// Invalid rows that an earlier batch has quarantined already.
+    Repeated,
+    /// CDC before-images that have nothing to delete, and rows that a later file replaces.
+    Outdated,
+    /// Violates the rule with this index.
+    Violation(usize),
+    /// Records that could not be parsed.
+    Malformed,
+    /// Rows that the sink cannot store.
+    Unstorable(UnstorableReason),
+    /// The rows of the node's view, after all of its stages.
+    Output,
+}
+
+/// The totals of a stage. Tasks count in a [`Tally`](super::receipt::Tally) instead.
 #[derive(Debug)]
 pub(crate) struct StageMeter {
     name: String,
     kind: StageKind,
     span: Span,
-    rows_in: AtomicU64,
-    passed: AtomicU64,
-    quarantined: AtomicU64,
-    consumed: AtomicU64,
+    /// The position in the ledger of the run.
+    index: OnceLock<usize>,
+    clauses: Vec<String>,
+    rules: Vec<RuleLabel>,
+    counts: Mutex<BTreeMap<Counter, u64>>,
     busy_ns: AtomicU64,
-    clauses: Vec<(String, AtomicU64)>,
-    rules: Vec<RuleMeter>,
-    malformed: AtomicU64,
-    repeated: AtomicU64,
-    outdated: AtomicU64,
-    unstorable: [(UnstorableReason, AtomicU64); UnstorableReason::ALL.len()],
-}
-
-#[derive(Debug)]
-struct RuleMeter {
-    rule: String,
-    title: String,
-    on_fail: OnFail,
-    rows: AtomicU64,
 }
 
 /// The ID, title and policy of a rule.
@@ -49,28 +66,11 @@ impl StageMeter {
             span: super::spans::stage(&name, kind),
             name,
             kind,
-            rows_in: AtomicU64::new(0),
-            passed: AtomicU64::new(0),
-            quarantined: AtomicU64::new(0),
-            consumed: AtomicU64::new(0),
+            index: OnceLock::new(),
+            clauses,
+            rules,
+            counts: Mutex::default(),
             busy_ns: AtomicU64::new(0),
-            clauses: clauses
-                .into_iter()
-                .map(|clause| (clause, AtomicU64::new(0)))
-                .collect(),
-            malformed: AtomicU64::new(0),
-            repeated: AtomicU64::new(0),
-            outdated: AtomicU64::new(0),
-            unstorable: UnstorableReason::ALL.map(|problem| (problem, AtomicU64::new(0))),
-            rules: rules
-                .into_iter()
-                .map(|(rule, title, on_fail)| RuleMeter {
-                    rule,
-                    title,
-                    on_fail,
-                    rows: AtomicU64::new(0),
-                })
-                .collect(),
         }
     }
 
@@ -83,73 +83,46 @@ impl StageMeter {
         &self.span
     }
 
-    pub(crate) fn add_input(&self, rows: usize) {
-        self.rows_in.fetch_add(rows as u64, Relaxed);
+    /// The ledger rejects the counts of a meter that it has not numbered.
+    pub(super) fn index(&self) -> usize {
+        self.index.get().copied().unwrap_or(usize::MAX)
     }
 
-    pub(crate) fn add_passed(&self, rows: usize) {
-        self.passed.fetch_add(rows as u64, Relaxed);
+    pub(super) fn set_index(&self, index: usize) {
+        self.index.get_or_init(|| index);
     }
 
-    pub(crate) fn add_quarantined(&self, rows: usize) {
-        self.quarantined.fetch_add(rows as u64, Relaxed);
+    pub(super) fn add(&self, counter: Counter, rows: u64) {
+        *lock(&self.counts).entry(counter).or_default() += rows;
     }
 
-    /// Counts input rows of a `select`.
-    pub(crate) fn add_consumed(&self, rows: usize) {
-        self.add_input(rows);
-        self.consumed.fetch_add(rows as u64, Relaxed);
+    /// Counts rows that enter the stage and leave it as `outcome`.
+    pub(super) fn add_through(&self, outcome: Counter, rows: u64) {
+        self.add(Counter::Input, rows);
+        self.add(outcome, rows);
     }
 
-    /// Counts rows that a clause has filtered.
-    pub(crate) fn add_filtered(&self, clause: usize, rows: u64) {
-        if let Some((_, counter)) = self.clauses.get(clause) {
-            counter.fetch_add(rows, Relaxed);
+    pub(crate) fn get(&self, counter: Counter) -> u64 {
+        lock(&self.counts).get(&counter).copied().unwrap_or(0)
+    }
+
+    /// The pruned rows that are part of the stage's view. A source prunes its own rows, which are
+    /// proven to be valid, whereas a `select` prunes those of its inputs.
+    pub(crate) fn pruned_output(&self) -> u64 {
+        match self.kind {
+            StageKind::Source => self.get(Counter::Pruned),
+            _ => 0,
         }
     }
 
-    /// Counts rows that violate a rule.
-    pub(crate) fn add_violations(&self, rule: usize, rows: u64) {
-        if let Some(meter) = self.rules.get(rule) {
-            meter.rows.fetch_add(rows, Relaxed);
-        }
-    }
-
-    /// Counts records that could not be parsed.
-    pub(crate) fn add_malformed(&self, rows: usize) {
-        self.malformed.fetch_add(rows as u64, Relaxed);
-    }
-
-    /// Counts invalid rows that an earlier batch has quarantined already.
-    pub(crate) fn add_repeated(&self, rows: usize) {
-        self.repeated.fetch_add(rows as u64, Relaxed);
-    }
-
-    /// Counts CDC before-images that have nothing to delete, and rows that a later file replaces.
-    pub(crate) fn add_outdated(&self, rows: usize) {
-        self.outdated.fetch_add(rows as u64, Relaxed);
-    }
-
-    /// Counts input rows that are quarantined because the sink cannot store them.
-    pub(crate) fn add_unstorable(&self, problem: UnstorableReason, rows: usize) {
-        self.add_input(rows);
-        self.add_quarantined(rows);
-        if let Some((_, count)) = self.unstorable.iter().find(|(known, _)| *known == problem) {
-            count.fetch_add(rows as u64, Relaxed);
-        }
-    }
-
-    pub(crate) fn rows_in(&self) -> u64 {
-        self.rows_in.load(Relaxed)
-    }
-
-    pub(crate) fn passed(&self) -> u64 {
-        self.passed.load(Relaxed)
+    /// The time that all workers have spent in [`Self::timed`].
+    pub(crate) fn busy(&self) -> Duration {
+        Duration::from_nanos(self.busy_ns.load(Relaxed))
     }
 
     /// The rows that this or an earlier batch has quarantined.
     pub(crate) fn invalid(&self) -> u64 {
-        self.quarantined.load(Relaxed) + self.repeated.load(Relaxed)
+        self.get(Counter::Quarantined) + self.get(Counter::Repeated)
     }
 
     /// Runs `work` and adds its time to the stage.
@@ -165,68 +138,54 @@ impl StageMeter {
 
     /// The current row counts.
     pub(crate) fn record(&self) -> StageRecord {
-        let load = |counter: &AtomicU64| counter.load(Relaxed);
-        let mut rules: Vec<RuleCount> = self
-            .rules
-            .iter()
-            .map(|rule| RuleCount {
-                rule: rule.rule.clone(),
-                title: rule.title.clone(),
-                on_fail: rule.on_fail,
-                rows: load(&rule.rows),
-            })
-            .collect();
+        let rule_count = |(index, (rule, title, on_fail)): (usize, &RuleLabel)| RuleCount {
+            rule: rule.clone(),
+            title: title.clone(),
+            on_fail: *on_fail,
+            rows: self.get(Counter::Violation(index)),
+        };
+        let mut rules: Vec<RuleCount> = self.rules.iter().enumerate().map(rule_count).collect();
 
-        let malformed = load(&self.malformed);
-        if malformed > 0 {
-            let title = "the record can be parsed".to_owned();
-            rules.push(RuleCount {
-                rule: "malformed".to_owned(),
-                title,
-                on_fail: OnFail::Quarantine,
-                rows: malformed,
-            });
-        }
-        for (problem, rows) in self.unstorable.iter().filter(|(_, rows)| load(rows) > 0) {
-            let (rule, title) = problem.rule();
-            rules.push(RuleCount {
+        // The built-in rules and clauses are only listed if they apply to any row.
+        let malformed = (
+            Counter::Malformed,
+            ("malformed", "the record can be parsed"),
+        );
+        let unstorable = UnstorableReason::ALL.map(|it| (Counter::Unstorable(it), it.rule()));
+        for (counter, (rule, title)) in [malformed].into_iter().chain(unstorable) {
+            let rows = self.get(counter);
+            rules.extend((rows > 0).then(|| RuleCount {
                 rule: rule.to_owned(),
                 title: title.to_owned(),
                 on_fail: OnFail::Quarantine,
-                rows: load(rows),
-            });
+                rows,
+            }));
         }
 
-        let repeated = ClauseCount {
-            clause: "quarantined by an earlier batch".to_owned(),
-            rows: load(&self.repeated),
+        let clause_count = |clause: &str, counter| ClauseCount {
+            clause: clause.to_owned(),
+            rows: self.get(counter),
         };
-        let outdated = ClauseCount {
-            clause: "old versions of rows".to_owned(),
-            rows: load(&self.outdated),
-        };
-        let clauses = self.clauses.iter().map(|(clause, rows)| ClauseCount {
-            clause: clause.clone(),
-            rows: load(rows),
-        });
+        let clauses = self.clauses.iter().enumerate();
+        let clauses = clauses.map(|(index, it)| clause_count(it, Counter::Filtered(index)));
+        let built_in = [
+            clause_count("quarantined by an earlier batch", Counter::Repeated),
+            clause_count("old versions of rows", Counter::Outdated),
+        ];
+        let built_in = built_in.into_iter().filter(|count| count.rows > 0);
 
         StageRecord {
             name: self.name.clone(),
             kind: self.kind,
-            rows_in: load(&self.rows_in),
-            passed: load(&self.passed),
-            quarantined: load(&self.quarantined),
-            filtered: clauses
-                .chain(
-                    [repeated, outdated]
-                        .into_iter()
-                        .filter(|count| count.rows > 0),
-                )
-                .collect(),
-            consumed: load(&self.consumed),
+            rows_in: self.get(Counter::Input),
+            passed: self.get(Counter::Passed),
+            quarantined: self.get(Counter::Quarantined),
+            filtered: clauses.chain(built_in).collect(),
+            consumed: self.get(Counter::Consumed),
+            pruned: self.get(Counter::Pruned),
             held: 0,
             rules,
-            busy_ms: load(&self.busy_ns) / 1_000_000,
+            busy_ms: self.busy_ns.load(Relaxed) / 1_000_000,
         }
     }
 }

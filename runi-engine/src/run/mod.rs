@@ -1,6 +1,7 @@
 //! Executes one pipeline.
 //!
 //! [`run`] compares the sinks with their stored state (`datasets`), compiles the pipeline (`build`),
+//! finds what it needs of its sources (`demand`), opens and connects them (`open`, `connect`),
 //! runs its trees (`executor`), checks the row counts of all stages, evaluates thresholds and
 //! assertions (`verdict`), commits the outputs with a two-phase commit (`finish`), and appends a
 //! record to the run log.
@@ -13,10 +14,12 @@ mod backlog;
 mod buffer;
 mod build;
 mod checkpoint;
+mod connect;
 mod context;
 mod contract_stage;
 pub(crate) mod datasets;
 mod delivery;
+mod demand;
 mod dropped_columns;
 mod executor;
 mod feed;
@@ -29,16 +32,20 @@ mod keys_first;
 mod layout;
 mod meter;
 mod needed_rows;
+mod open;
 mod output;
+mod profile;
 mod progress;
 mod promote;
 mod quarantine_writer;
 mod query;
+mod receipt;
 mod redact;
 mod remask;
 mod retraction;
 pub(crate) mod rewrites;
 mod row_times;
+mod scan;
 mod since;
 mod sink_stage;
 mod sink_writer;
@@ -50,10 +57,10 @@ mod stream;
 mod timeout;
 mod tombstones;
 mod tree;
+mod tree_exec;
 mod turn;
 mod unordered_rows;
 mod unstorable;
-mod unused_columns;
 mod validation;
 mod value_ranges;
 mod verdict;
@@ -61,9 +68,11 @@ mod verdict;
 pub(crate) use build::written_schema;
 pub use datasets::full_refresh_warning;
 pub use identity::scenario_digest;
+pub use profile::{OperatorMetrics, OperatorProfile, RunProfile, StageProfile};
 pub use progress::InputProgress;
 pub use promote::Promotion;
 pub use remask::{MaskedDataset, MaskingMode, mask_stored_rows};
+pub(crate) use scan::ZonePruner;
 pub use since::Redelivery;
 pub use slices::{SliceConnection, StepSlice, serve_step};
 pub(crate) use stream::drive::{BatchEvent, catch_up};
@@ -78,6 +87,7 @@ use crate::mask::MaskKeys;
 use crate::quarantine::{QuarantineExample, QuarantineExamples};
 use crate::status::InputVersions;
 use checkpoint::{PartialBatch, RereadReason, ResumePoint};
+use connect::CompiledPipeline;
 use context::RunContext;
 use datasets::Datasets;
 use executor::{Executor, ExecutorSettings, OutputSenders};
@@ -89,7 +99,7 @@ use runi_io::dataset::{InputFingerprint, Resolution};
 use runi_io::redaction::SourcePrivacy;
 use runi_io::run_log::RunLog;
 use runi_io::secret::SecretOrigins;
-use runi_io::source::{OpenSource, ReadOptions};
+use runi_io::source::{OpenSource, ReadOptions, contract_schema};
 use runi_io::{StorageError, UnfinishedCommit, alerts};
 use runi_model::document::DocumentVersion;
 use runi_model::graph::ScenarioGraph;
@@ -135,6 +145,9 @@ pub struct RunOptions {
     /// The versions of the inputs before the run, which its datasets record. With `None`, a
     /// recorded run finds them itself; see [`input_versions`](crate::status::input_versions).
     pub input_versions: Option<InputFingerprint>,
+    /// Whether the run log gets the hash of every input, even if no decision depends on it. This
+    /// can take another read of each file.
+    pub hashes_inputs: bool,
     /// The records that a [replay](crate::replay) reads in place of a source. They are written
     /// regardless of what earlier runs have read.
     pub replayed: Vec<ReplayedRecord>,
@@ -152,6 +165,9 @@ pub struct RunOptions {
     /// A keyed source is buffered in memory for duplicate detection. If it exceeds this many bytes,
     /// or twice as many once decoded, its keys are read in a separate pass instead.
     pub buffer_bytes: u64,
+    /// Whether to skip the columns, rows and rules that cannot affect the result. The outputs, the
+    /// quarantine and the verdicts are the same without it.
+    pub pushdown: bool,
     /// The steps that run in other processes, by node name.
     pub slices: BTreeMap<String, StepSlice>,
     /// Where to resolve each secret reference.
@@ -162,6 +178,8 @@ pub struct RunOptions {
     pub progress: Arc<InputProgress>,
     /// Whether to write the run log, send alerts and recover from killed runs. Tests use `false`.
     pub recorded: bool,
+    /// Whether to collect [`RunOutcome::profile`].
+    pub profile: bool,
     /// Whether a [`Runner`](crate::runner::Runner) waits while another run writes the same outputs.
     pub waits: bool,
     /// The maximum number of runs that a [`Runner`](crate::runner::Runner) executes concurrently.
@@ -188,17 +206,20 @@ impl RunOptions {
             rewrites: false,
             resolution: Resolution::Strict,
             input_versions: None,
+            hashes_inputs: false,
             replayed: Vec::new(),
             stream: StreamOptions::default(),
             connectors,
             workers: None,
             memory_limit: 1 << 30,
             buffer_bytes: 64 << 20,
+            pushdown: true,
             slices: BTreeMap::new(),
             secrets: SecretOrigins::new(),
             interrupt: Arc::new(AtomicBool::new(false)),
             progress: Arc::new(InputProgress::default()),
             recorded: true,
+            profile: false,
             waits: false,
             jobs: 1,
             turn: None,
@@ -218,6 +239,15 @@ pub struct RunOutcome {
     pub log_error: Option<EngineError>,
     /// Some of the quarantined rows, with different reasons.
     pub quarantined: Vec<QuarantineExample>,
+    /// `None` without [`RunOptions::profile`], or if the run ended before it executed its plan.
+    pub profile: Option<RunProfile>,
+}
+
+/// The parts of a [`RunOutcome`] that the run log does not keep.
+#[derive(Default)]
+struct RunDetails {
+    examples: Arc<QuarantineExamples>,
+    profile: Option<RunProfile>,
 }
 
 /// A single worker is used if the inputs are not larger than this in total.
@@ -258,7 +288,7 @@ fn run_batch(
     let span = spans::run(&record);
     let _inside = span.enter();
 
-    let (mut journal, examples) = (None, Arc::<QuarantineExamples>::default());
+    let (mut journal, mut details) = (None, RunDetails::default());
     let mut privacy = SourcePrivacy::new(pipeline);
     let result = with_timeout(pipeline.timeout, options, |options| {
         let stream = stream?;
@@ -274,8 +304,8 @@ fn run_batch(
             let result = RunStart::find(pipeline, options, stream.clone(), &retry, clock).and_then(
                 |start| {
                     privacy = start.datasets.source_privacy(pipeline);
-                    let (record, journal) = (&mut record, &mut journal);
-                    attempt(pipeline, options, start, clock, &examples, record, journal)
+                    let (details, record, journal) = (&mut details, &mut record, &mut journal);
+                    attempt(pipeline, options, start, clock, details, record, journal)
                 },
             );
             match &result {
@@ -341,7 +371,8 @@ fn run_batch(
         record,
         error,
         log_error,
-        quarantined: examples.take(),
+        quarantined: details.examples.take(),
+        profile: details.profile,
     }
 }
 
@@ -501,7 +532,7 @@ fn attempt(
     options: &RunOptions,
     start: RunStart,
     clock: RunClock,
-    examples: &Arc<QuarantineExamples>,
+    details: &mut RunDetails,
     record: &mut RunRecord,
     journal: &mut Option<CommitJournal>,
 ) -> Result<(), EngineError> {
@@ -515,6 +546,7 @@ fn attempt(
     let evaluation = EvaluationContext::new(clock, options.memory_limit).with_plugins(plugins);
 
     let context = Arc::new(RunContext {
+        hashes_inputs: identity::hashes_inputs(pipeline, options, &start.datasets),
         needed_rows: needed_rows(pipeline, &evaluation, start.checkpoint.as_ref()),
         connectors: if options.recorded {
             connectors
@@ -531,27 +563,22 @@ fn attempt(
         start: start.checkpoint,
         stream: start.stream,
         output_locks: options.output_locks.clone(),
+        pushes_down: options.pushdown && pipeline.stream.is_none(),
         root: options.root.clone(),
         spool_dir: spools.path().to_path_buf(),
         evaluation,
         slices: options.slices.clone(),
         mask_keys: start.mask_keys,
         raw_quarantine: pipeline.raw_quarantine,
-        examples: Arc::clone(examples),
+        examples: Arc::clone(&details.examples),
         recorded: options.recorded,
         privacy,
         interrupt: Arc::clone(&options.interrupt),
         failed: AtomicBool::new(false),
     });
 
-    let read = ReadOptions::default();
-    let sources = build::open_sources(pipeline, options, &context, &read)?;
-    let workers = options.workers.unwrap_or_else(|| workers_for(&sources));
-    let session = query_session(&context, options, &read, workers)?;
-    record.drift = finish::drift_records(pipeline, &sources);
-    record.drift.extend(gap_record(pipeline, &context));
-
-    let compiled = build::build(pipeline, &context, &session, sources, workers)?;
+    let (compiled, settings) = prepare(pipeline, options, &context, record)?;
+    let workers = settings.workers;
     let writers = finish::open_sinks(pipeline, &context, &compiled)?;
     let quarantine = QuarantineWriter::start(pipeline, &context)?;
     if let Some(stream) = &context.stream {
@@ -561,14 +588,6 @@ fn attempt(
     let senders = OutputSenders {
         sinks: writers.iter().map(SinkThread::sender).collect(),
         quarantine: quarantine.sender(),
-    };
-    let settings = ExecutorSettings {
-        pipeline: Arc::new(pipeline.clone()),
-        context: Arc::clone(&context),
-        read,
-        workers,
-        buffer_bytes: options.buffer_bytes,
-        progress: Arc::clone(&options.progress),
     };
     let (executor, inputs) = Executor::new(compiled, senders, settings);
     let executor = Arc::new(executor);
@@ -597,6 +616,7 @@ fn attempt(
         _ => drop(runtime),
     }
 
+    details.profile = options.profile.then(|| profile::collect(&executor));
     let written = finish::FinishedOutputs::new(writers, quarantine);
     if let Some(turn) = &options.turn {
         turn.wait()?;
@@ -606,6 +626,55 @@ fn attempt(
     finish::finish(
         pipeline, &context, &executor, result, written, record, journal,
     )
+}
+
+/// Compiles the pipeline and opens its sources.
+fn prepare(
+    pipeline: &Pipeline,
+    options: &RunOptions,
+    context: &Arc<RunContext>,
+    record: &mut RunRecord,
+) -> Result<(CompiledPipeline, ExecutorSettings), EngineError> {
+    let read = ReadOptions::default();
+    let open = |demands| open::open_sources(pipeline, options, context, &read, &demands);
+
+    // A database can leave out columns and rows if it knows the demand when it is opened. But the
+    // digest of such a read does not identify its input, and some schemas come from the sources.
+    let declared: Option<BTreeMap<NodeId, _>> = pipeline
+        .sources()
+        .map(|(node, it)| Some((node.id, contract_schema(&it.contract.as_ref()?.contract))))
+        .collect();
+    let (schemas, opened) = match declared {
+        Some(schemas) if context.pushes_down && !context.hashes_inputs => (schemas, None),
+        _ => {
+            let sources = open(BTreeMap::new())?;
+            let schemas = sources.iter().map(|(id, it)| (*id, Arc::clone(&it.schema)));
+            (schemas.collect(), Some(sources))
+        }
+    };
+
+    let planner = query_session(context, options, &read, 1)?;
+    let mut stages = build::build(pipeline, context, &planner, schemas)?;
+    let demands = demand::analyze(pipeline, &mut stages, &planner, context.pushes_down)?;
+    let sources = match opened {
+        Some(sources) => sources,
+        None => open(demand::for_connectors(pipeline, &stages, &demands))?,
+    };
+    record.drift = finish::drift_records(pipeline, &sources);
+    record.drift.extend(gap_record(pipeline, context));
+
+    let settings = ExecutorSettings {
+        pipeline: Arc::new(pipeline.clone()),
+        context: Arc::clone(context),
+        read,
+        workers: options.workers.unwrap_or_else(|| workers_for(&sources)),
+        buffer_bytes: options.buffer_bytes,
+        progress: Arc::clone(&options.progress),
+        is_profiled: options.profile,
+    };
+    let session = query_session(context, options, &read, settings.workers)?;
+    let compiled = connect::connect(stages, sources, &demands, &session, &settings)?;
+    Ok((compiled, settings))
 }
 
 fn start_workers(threads: usize) -> Result<tokio::runtime::Runtime, EngineError> {
@@ -815,6 +884,7 @@ fn query_session(
         batch_size: read.batch_rows,
         memory_limit: Some(options.memory_limit),
         spill_directory: Some(context.spool_dir.clone()),
+        reorder_joins: true,
     };
     Ok(QuerySession::for_run(&context.evaluation, &limits)?)
 }

@@ -28,7 +28,7 @@ pub(super) fn needed_rows(
         else {
             return None;
         };
-        if checks_all_rows(pipeline, &contract.contract) {
+        if checks_all_rows(pipeline, Some(&contract.contract)) {
             return None;
         }
         // A cursor must see the rows that a filter drops, because they may have passed it before.
@@ -58,7 +58,7 @@ pub(super) fn needed_rows(
 }
 
 /// Whether a threshold, an assertion or a reference needs all rows of the source with `contract`.
-fn checks_all_rows<'p>(pipeline: &'p Pipeline, contract: &Contract) -> bool {
+pub(super) fn checks_all_rows<'p>(pipeline: &'p Pipeline, contract: Option<&Contract>) -> bool {
     let contracts = |node: &'p PipelineNode| {
         let of_source = if let NodeKind::Source(source) = &node.kind {
             source.contract.as_ref()
@@ -68,7 +68,7 @@ fn checks_all_rows<'p>(pipeline: &'p Pipeline, contract: &Contract) -> bool {
         node.contract.iter().chain(of_source)
     };
 
-    let is_measured = contract.freshness.is_some()
+    let is_measured = contract.is_some_and(|contract| contract.freshness.is_some())
         || !pipeline.quality.is_empty()
         || !pipeline.asserts.is_empty();
     let bindings = pipeline.nodes.iter().flat_map(contracts).chain(
@@ -79,7 +79,7 @@ fn checks_all_rows<'p>(pipeline: &'p Pipeline, contract: &Contract) -> bool {
     );
     let is_referenced = bindings
         .flat_map(|binding| &binding.contract.references)
-        .any(|reference| reference.contract == contract.name);
+        .any(|reference| contract.is_some_and(|contract| reference.contract == contract.name));
 
     is_measured || is_referenced
 }

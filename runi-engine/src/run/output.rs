@@ -1,7 +1,10 @@
 //! The results of one piece of work.
 
+use super::meter::{Counter, StageMeter};
+use super::receipt::Tally;
 use crate::quarantine::QuarantineBuilder;
 use arrow::array::RecordBatch;
+use std::sync::Arc;
 
 /// Collected while a piece passes through its tree, and sent afterwards.
 pub(crate) struct PieceOutput {
@@ -10,4 +13,12 @@ pub(crate) struct PieceOutput {
     /// One list for each node. Empty for nodes that no `select` reads.
     pub(crate) feeds: Vec<Vec<RecordBatch>>,
     pub(crate) quarantine: QuarantineBuilder,
+    /// The counts of the whole task.
+    pub(crate) tally: Arc<Tally>,
+}
+
+impl PieceOutput {
+    pub(crate) fn count(&self, stage: &StageMeter, counter: Counter, rows: usize) {
+        self.tally.add(stage, counter, rows as u64);
+    }
 }

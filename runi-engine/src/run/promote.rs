@@ -5,7 +5,7 @@
 
 use super::build::written_schema;
 use super::datasets::dataset_spec;
-use super::identity::identity;
+use super::identity::{has_unhashed_inputs, identity};
 use super::{RunOptions, recover, row_times};
 use crate::error::EngineError;
 use crate::labels::check_sources;
@@ -163,6 +163,7 @@ impl Promotion<'_> {
 
         let batch = BatchIdentity {
             identity: record.batch.clone(),
+            has_unhashed_inputs: has_unhashed_inputs(&record.inputs),
             // Without versions, a later correction would not make a promoted interval stale. Other
             // outputs are recomputed once, because their inputs may have changed since the run.
             input_versions: self
@@ -214,14 +215,9 @@ impl Promotion<'_> {
         let location = self.redirect.of(&sink.location);
         let key = options.connectors.key(&location)?;
         let written = SourceSpec {
-            name: &sink.name,
-            location: &location,
-            contract: Some(&contract),
-            root: &options.root,
-            read_before: None,
-            needed: &[],
             key: key.as_ref(),
             interrupt: &options.interrupt,
+            ..SourceSpec::of(&sink.name, &location, Some(&contract), &options.root)
         };
 
         let changed = || {

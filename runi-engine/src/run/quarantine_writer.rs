@@ -2,7 +2,7 @@
 //! the scenario has none.
 
 use super::context::RunContext;
-use super::meter::StageMeter;
+use super::meter::{Counter, StageMeter};
 use crate::error::EngineError;
 use arrow::array::RecordBatch;
 use runi_io::batches::{MemoryFootprint, buffers, divide};
@@ -205,13 +205,13 @@ impl WriterThread {
                 ..
             } in &mut self.open
             {
-                meter.add_input(batch.num_rows());
+                meter.add(Counter::Input, batch.num_rows() as u64);
                 if *is_flat {
                     sink.write(&runi_io::canonical::flatten(&batch)?)?
                 } else {
                     sink.write(&batch)?
                 }
-                meter.add_passed(batch.num_rows());
+                meter.add(Counter::Passed, batch.num_rows() as u64);
             }
         }
         Ok(())

@@ -6,81 +6,164 @@ use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use datafusion::catalog::TableProvider;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
-use datafusion::common::{DataFusionError, internal_datafusion_err};
+use datafusion::common::{Column, DataFusionError, ScalarValue, internal_datafusion_err};
+use datafusion::execution::TaskContext;
 use datafusion::execution::memory_pool::MemoryLimit;
-use datafusion::execution::{SendableRecordBatchStream, TaskContext};
-use datafusion::logical_expr::LogicalPlan;
+use datafusion::logical_expr::{Expr, LogicalPlan, Projection, lit};
 use datafusion::physical_plan::filter::FilterExec;
-use datafusion::physical_plan::{
-    ExecutionPlan, ExecutionPlanProperties, execute_stream_partitioned,
-};
+use datafusion::physical_plan::statistics::{StatisticsArgs, StatisticsContext};
+use datafusion::physical_plan::{ExecutionPlan, ExecutionPlanProperties};
 use futures::stream::BoxStream;
-use futures::{StreamExt, TryStreamExt};
 use runi_model::ir::QueryNode;
-use runi_sql::{LoadedInput, QuerySession, WrapperExec, suppress_small_groups};
-use std::collections::BTreeMap;
+use runi_sql::{QuerySession, UnboundView, ViewScan, fallible_columns, suppress_small_groups};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-/// The number of batches that fit into the memory of a run. To merge sorted rows, an operator needs
-/// several batches of each part.
-const BATCHES: usize = 256;
+/// The number of batches that fit into the memory of one partition. To merge sorted rows, an
+/// operator needs several batches of each spill file.
+const BATCHES: usize = 128;
 
 pub(crate) type QueryBatches = BoxStream<'static, Result<RecordBatch, EngineError>>;
 
-pub(crate) struct QueryPlan {
-    plan: Arc<dyn ExecutionPlan>,
-    context: Arc<TaskContext>,
+/// A `select` before its sources are opened.
+pub(crate) struct LogicalQuery {
+    /// The name of the step, for errors.
+    stage: String,
+    plan: LogicalPlan,
     schema: SchemaRef,
-    reads: BTreeMap<String, usize>,
-    /// The number of groups that `@min_group` has suppressed so far.
-    pub(crate) left_out: Arc<AtomicU64>,
+    /// The views that the SQL names. Even if the optimizer removes one, its rows are accounted for.
+    views: BTreeSet<String>,
+    left_out: Arc<AtomicU64>,
 }
 
-impl QueryPlan {
-    /// `stage` is the name of the step, for errors.
+impl LogicalQuery {
     pub(crate) fn new(
         session: &QuerySession,
         stage: &str,
         query: &QueryNode,
-        views: &[(String, Arc<dyn TableProvider>)],
+        views: &[(String, SchemaRef)],
     ) -> Result<Self, EngineError> {
         let failed = |error: DataFusionError| QuerySession::failure(stage, &error);
-        let frame = session.plan(&query.sql, &query.bindings, views)?;
-        let schema = Arc::clone(frame.schema().inner());
-        let left_out = Arc::<AtomicU64>::default();
-        let logical = match &query.min_group {
-            Some(floor) => suppress_small_groups(frame.logical_plan().clone(), floor, &left_out)
-                .map_err(failed)?,
-            None => frame.logical_plan().clone(),
+        let unbound = |(name, schema): &(String, SchemaRef)| {
+            (name.clone(), Arc::new(UnboundView(Arc::clone(schema))) as _)
         };
+        let tables: Vec<(String, Arc<dyn TableProvider>)> = views.iter().map(unbound).collect();
 
-        // Even if the optimizer removes a view that cannot affect the result, its rows count as
-        // read.
-        let mut reads = BTreeMap::new();
-        let walked = logical.apply_with_subqueries(|plan| {
+        let (_, mut plan) = session
+            .plan(&query.sql, &query.bindings, &tables)?
+            .into_parts();
+        let schema = Arc::clone(plan.schema().inner());
+        let left_out = Arc::<AtomicU64>::default();
+        if let Some(floor) = &query.min_group {
+            plan = suppress_small_groups(plan, floor, &left_out).map_err(failed)?;
+        }
+
+        let mut views = BTreeSet::new();
+        let walked = plan.apply_with_subqueries(|plan| {
             if let LogicalPlan::TableScan(scan) = plan {
-                reads.insert(scan.table_name.table().to_owned(), 1);
+                views.insert(scan.table_name.table().to_owned());
             }
             Ok(TreeNodeRecursion::Continue)
         });
         walked.map_err(failed)?;
 
-        let plan = session.create_operators(&logical).map_err(failed)?;
-        let mut scans = BTreeMap::new();
-        count_scans(&plan, 1, &mut scans);
-        reads.extend(scans);
         Ok(Self {
+            stage: stage.to_owned(),
             plan,
-            context: session.context(),
             schema,
-            reads,
+            views,
             left_out,
         })
     }
 
     pub(crate) fn schema(&self) -> SchemaRef {
         Arc::clone(&self.schema)
+    }
+
+    pub(crate) fn mentions(&self, view: &str) -> bool {
+        self.views.contains(view)
+    }
+
+    /// Optimizes the plan, and returns its scans. If only some output columns are `needed`, by index,
+    /// the others may become null.
+    pub(crate) fn optimize(
+        &mut self,
+        session: &QuerySession,
+        needed: Option<&BTreeSet<usize>>,
+    ) -> Result<Vec<ViewScan>, EngineError> {
+        let failed = |error: DataFusionError| QuerySession::failure(&self.stage, &error);
+
+        let mut plan = std::mem::take(&mut self.plan);
+        if let Some(needed) = needed {
+            plan = with_only(plan, needed).map_err(failed)?;
+        }
+
+        let (optimized, scans) = session.optimize(&plan).map_err(failed)?;
+        self.plan = optimized;
+        Ok(scans)
+    }
+}
+
+/// Replaces the output columns that are not `needed` by nulls, so that the optimizer drops them.
+/// Those that can fail stay, because they decide whether the run succeeds.
+fn with_only(plan: LogicalPlan, needed: &BTreeSet<usize>) -> Result<LogicalPlan, DataFusionError> {
+    let fallible = fallible_columns(&plan)?;
+    let mut columns = Vec::new();
+    let mut is_narrower = false;
+    for (index, (qualifier, field)) in plan.schema().iter().enumerate() {
+        let is_dropped =
+            field.is_nullable() && !needed.contains(&index) && !fallible.contains(&index);
+        is_narrower |= is_dropped;
+        columns.push(if is_dropped {
+            let null = lit(ScalarValue::try_from(field.data_type())?);
+            null.alias_qualified(qualifier.cloned(), field.name())
+        } else {
+            Expr::Column(Column::new(qualifier.cloned(), field.name()))
+        });
+    }
+
+    if !is_narrower {
+        return Ok(plan);
+    }
+    Projection::try_new(columns, Arc::new(plan)).map(LogicalPlan::Projection)
+}
+
+pub(crate) struct QueryPlan {
+    plan: Arc<dyn ExecutionPlan>,
+    context: Arc<TaskContext>,
+    reads: BTreeMap<String, usize>,
+    /// The number of groups that `@min_group` has suppressed so far.
+    pub(crate) left_out: Arc<AtomicU64>,
+}
+
+impl QueryPlan {
+    /// Binds an optimized `query` to the tables of its views.
+    pub(crate) fn new(
+        session: &QuerySession,
+        query: LogicalQuery,
+        tables: &[(String, Arc<dyn TableProvider>)],
+    ) -> Result<Self, EngineError> {
+        let plan = session
+            .bind(query.plan, tables)
+            .map_err(|error| QuerySession::failure(&query.stage, &error))?;
+
+        let mut reads: BTreeMap<_, _> = query.views.into_iter().map(|view| (view, 1)).collect();
+        let mut scans = BTreeMap::new();
+        count_scans(&plan, &mut scans);
+        reads.extend(scans);
+
+        Ok(Self {
+            plan,
+            context: session.context(),
+            reads,
+            left_out: query.left_out,
+        })
+    }
+
+    pub(crate) fn estimated_rows(&self) -> Option<usize> {
+        let statistics = StatisticsContext::new().compute(&*self.plan, &StatisticsArgs::new());
+        statistics.ok()?.num_rows.get_value().copied()
     }
 
     /// The schema that the batches really have. The analyzer can change a type, such as that of
@@ -99,46 +182,35 @@ impl QueryPlan {
         self.reads.get(view).copied().unwrap_or(0)
     }
 
-    /// Starts the query. Returns one stream per partition. The operators collect up to `max_rows`
-    /// rows, and fewer if these are large. `row_bytes` is their average size.
-    pub(crate) fn execute(
+    /// The plan and the context to execute it with. The operators collect up to `max_rows` rows, and
+    /// fewer if these are large. `row_bytes` is their average size.
+    pub(crate) fn sized(
         self,
         stage: &str,
         row_bytes: usize,
         max_rows: usize,
-    ) -> Result<Vec<QueryBatches>, EngineError> {
+    ) -> Result<(Arc<dyn ExecutionPlan>, Arc<TaskContext>), EngineError> {
         let Self { plan, context, .. } = self;
-        let batch_rows = match context.memory_pool().memory_limit() {
-            MemoryLimit::Finite(memory) => {
-                (memory / BATCHES / row_bytes.max(1)).clamp(1, max_rows.max(1))
-            }
-            MemoryLimit::Infinite | MemoryLimit::Unknown => max_rows,
-        };
+        let batch_rows = (batch_bytes(&context) / row_bytes.max(1)).clamp(1, max_rows.max(1));
+        if context.session_config().batch_size() == batch_rows {
+            return Ok((plan, context));
+        }
 
-        let start = || {
-            if context.session_config().batch_size() == batch_rows {
-                return execute_stream_partitioned(plan, context);
-            }
-            let config = context.session_config().clone().with_batch_size(batch_rows);
-            let context = Arc::into_inner(context)
-                .ok_or_else(|| internal_datafusion_err!("the plan was already started"))?;
-            execute_stream_partitioned(
-                with_batch_rows(plan, batch_rows)?,
-                Arc::new(context.with_session_config(config)),
-            )
-        };
+        let failed = |error: DataFusionError| QuerySession::failure(stage, &error);
+        let config = context.session_config().clone().with_batch_size(batch_rows);
+        let context = Arc::into_inner(context)
+            .ok_or_else(|| failed(internal_datafusion_err!("the plan was already started")))?;
+        let plan = with_batch_rows(plan, batch_rows).map_err(failed)?;
+        Ok((plan, Arc::new(context.with_session_config(config))))
+    }
+}
 
-        let explained = |batches: SendableRecordBatchStream| {
-            let stage = stage.to_owned();
-            batches
-                .map_err(move |error| QuerySession::failure(&stage, &error).into())
-                .boxed()
-        };
-        Ok(start()
-            .map_err(|error| QuerySession::failure(stage, &error))?
-            .into_iter()
-            .map(explained)
-            .collect())
+/// The memory that one batch of a query may hold.
+pub(super) fn batch_bytes(context: &TaskContext) -> usize {
+    let partitions = context.session_config().target_partitions().max(2);
+    match context.memory_pool().memory_limit() {
+        MemoryLimit::Finite(memory) => memory / partitions / BATCHES,
+        MemoryLimit::Infinite | MemoryLimit::Unknown => usize::MAX,
     }
 }
 
@@ -154,15 +226,12 @@ fn with_batch_rows(
     plan.map(|plan| plan.data)
 }
 
-/// Counts the scans of each view. `times` is the number of times that `plan` can be executed.
-fn count_scans(plan: &Arc<dyn ExecutionPlan>, times: usize, scans: &mut BTreeMap<String, usize>) {
+/// Counts the scans of each view.
+fn count_scans(plan: &Arc<dyn ExecutionPlan>, scans: &mut BTreeMap<String, usize>) {
     if let Some(scan) = plan.downcast_ref::<FeedExec>() {
-        *scans.entry(scan.view.to_string()).or_default() += times;
+        *scans.entry(scan.view.to_string()).or_default() += 1;
     }
-    let repeats = plan
-        .downcast_ref::<WrapperExec<LoadedInput>>()
-        .is_some_and(|input| input.change.can_repeat);
     for child in plan.children() {
-        count_scans(child, if repeats { times * 2 } else { times }, scans);
+        count_scans(child, scans);
     }
 }

@@ -99,6 +99,13 @@ impl KeyDelivery {
         })
     }
 
+    /// The columns that [`Self::add`] reads, by index in the `schema` of the node.
+    pub(super) fn columns(&self, schema: &Schema) -> impl Iterator<Item = usize> {
+        let keys = self.columns.iter().flat_map(|name| schema.index_of(name));
+        let condition = self.condition.iter().flat_map(CompiledExpr::columns);
+        keys.chain(condition.copied())
+    }
+
     pub(crate) fn add(&self, rows: &RecordBatch) -> Result<(), EngineError> {
         let mut selected = BooleanBuffer::new_set(rows.num_rows());
         if let Some(condition) = &self.condition {

@@ -1,7 +1,7 @@
 //! Sends rows to the sinks, and applies their routes, contracts and masks.
 
 use super::context::RunContext;
-use super::meter::StageMeter;
+use super::meter::{Counter, StageMeter};
 use super::output::PieceOutput;
 use super::tree::BufferedContract;
 use super::unstorable::StorabilityCheck;
@@ -192,8 +192,8 @@ impl SinkStage {
 
         match &self.contract {
             None => {
-                self.meter.add_input(rows.len());
-                self.meter.add_passed(rows.len());
+                out.count(&self.meter, Counter::Input, rows.len());
+                out.count(&self.meter, Counter::Passed, rows.len());
                 self.write(&rows, out)
             }
             Some(contract) => match contract.check(&rows, &[], at, context, out)? {
@@ -213,8 +213,11 @@ impl SinkStage {
         let Some(broken) = unstorable.broken(&rows.batch) else {
             return Ok(rows);
         };
-        self.meter
-            .add_unstorable(unstorable.problem, broken.count_set_bits());
+        let reason = Counter::Unstorable(unstorable.problem);
+        for counter in [Counter::Input, Counter::Quarantined, reason] {
+            out.count(&self.meter, counter, broken.count_set_bits());
+        }
+
         out.quarantine.push_rows(
             self.meter.name(),
             self.contract

@@ -49,6 +49,7 @@ pub(crate) fn stage(name: &str, kind: StageKind) -> Span {
                 passed = Empty,
                 quarantined = Empty,
                 filtered = Empty,
+                pruned = Empty,
                 bytes = Empty,
                 busy_ms = Empty
             )
@@ -69,6 +70,9 @@ pub(crate) fn record_counts(span: &Span, stage: &StageRecord) {
     span.record("passed", stage.passed);
     span.record("quarantined", stage.quarantined);
     span.record("filtered", stage.filtered_rows());
+    if stage.pruned > 0 {
+        span.record("pruned", stage.pruned);
+    }
     span.record("busy_ms", stage.busy_ms);
 }
 

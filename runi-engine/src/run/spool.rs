@@ -10,6 +10,7 @@ use runi_io::sealed::SealedFile;
 use runi_sql::compact;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 /// A complete spool file. Its space is free when all clones are dropped.
 #[derive(Debug, Clone)]
@@ -18,12 +19,12 @@ pub(crate) struct FinishedSpool {
     batches: usize,
 }
 
-/// A spool file that is being written.
+/// A spool file that is being written, by any number of threads.
 pub(crate) struct SpoolWriter {
-    file: SealedFile,
+    file: Arc<SealedFile>,
     schema: SchemaRef,
     directory: PathBuf,
-    batches: usize,
+    batches: AtomicUsize,
 }
 
 impl SpoolWriter {
@@ -32,15 +33,15 @@ impl SpoolWriter {
         let file =
             SealedFile::create_in(directory).map_err(EngineError::io("create", directory))?;
         Ok(Self {
-            file,
+            file: Arc::new(file),
             schema: Arc::clone(schema),
             directory: directory.to_owned(),
-            batches: 0,
+            batches: AtomicUsize::new(0),
         })
     }
 
     /// Writes a batch as one block, with its schema, so that the batches can be read in any order.
-    pub(crate) fn write(&mut self, batch: &RecordBatch) -> Result<(), EngineError> {
+    pub(crate) fn write(&self, batch: &RecordBatch) -> Result<(), EngineError> {
         if batch.num_rows() == 0 {
             return Ok(());
         }
@@ -49,14 +50,15 @@ impl SpoolWriter {
         self.file
             .append(block)
             .map_err(EngineError::io("write", &self.directory))?;
-        self.batches += 1;
+        self.batches.fetch_add(1, Relaxed);
         Ok(())
     }
 
-    pub(crate) fn finish(self) -> FinishedSpool {
+    /// Call it when all writes have returned.
+    pub(crate) fn finish(&self) -> FinishedSpool {
         FinishedSpool {
-            file: Arc::new(self.file),
-            batches: self.batches,
+            file: Arc::clone(&self.file),
+            batches: self.batches.load(Relaxed),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Applies a row-level step. `Then` conditions are steps without actions.
 
 use super::context::RunContext;
-use super::meter::StageMeter;
+use super::meter::{Counter, StageMeter};
 use super::output::PieceOutput;
 use super::slices::RemoteRows;
 use crate::error::EngineError;
@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 pub(crate) struct StepStage {
     pub(crate) meter: Arc<StageMeter>,
-    step: RowStep,
+    pub(super) step: RowStep,
     /// The slice that applies the step instead of this process.
     remote: Option<RemoteRows>,
     sensitive: FxHashSet<String>,
@@ -80,23 +80,23 @@ impl StepStage {
         }
 
         self.meter.timed(|| {
-            self.meter.add_input(rows.len());
+            out.count(&self.meter, Counter::Input, rows.len());
             let output = match &self.remote {
                 Some(remote) => remote.apply(&rows, &self.output_schema())?,
                 None => self.step.apply(rows)?,
             };
 
             for (clause, count) in output.filtered {
-                self.meter.add_filtered(clause, count);
+                out.tally.add(&self.meter, Counter::Filtered(clause), count);
             }
             for (rule, count) in output.violations.iter().enumerate() {
-                self.meter.add_violations(rule, *count);
+                out.tally.add(&self.meter, Counter::Violation(rule), *count);
             }
             for failed in &output.failed {
                 self.quarantine(failed, out)?;
             }
 
-            self.meter.add_passed(output.rows.len());
+            out.count(&self.meter, Counter::Passed, output.rows.len());
             Ok(output.rows)
         })
     }
@@ -132,7 +132,7 @@ impl StepStage {
             });
         }
 
-        self.meter.add_quarantined(failed.rows.len());
+        out.count(&self.meter, Counter::Quarantined, failed.rows.len());
         let every = BooleanBuffer::new_set(failed.rows.len());
         let reasons = |row: usize| failed.reasons.get(row).cloned().unwrap_or_default();
         out.quarantine.push_rows(

@@ -8,7 +8,7 @@ use super::buffer::{BufferedBatch, RowBuffer};
 use super::context::RunContext;
 use super::contract_stage::ContractStage;
 use super::key_versions::SeenFiles;
-use super::meter::StageMeter;
+use super::meter::{Counter, StageMeter};
 use super::output::PieceOutput;
 use super::retraction::KeyDelivery;
 use super::since::NewRowFilter;
@@ -23,7 +23,6 @@ use runi_io::rows::{CellFailures, MalformedRecord, RowBatch};
 use runi_model::ir::NodeId;
 use runi_model::lock;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
 pub(crate) struct StageTree {
@@ -48,7 +47,7 @@ pub(crate) struct NodeStage {
     pub(crate) checks: Option<StepStage>,
     pub(crate) sinks: Vec<SinkStage>,
     pub(crate) children: Vec<NodeId>,
-    /// Whether a `select` reads this view.
+    /// Whether a feed sends this view to a `select`.
     pub(crate) is_fed: bool,
     /// The columns that the quarantine masks.
     pub(crate) sensitive: Vec<String>,
@@ -56,8 +55,6 @@ pub(crate) struct NodeStage {
     pub(crate) collectors: Vec<ReferenceCollector>,
     /// One for each sink that retracts the keys which this node delivers in vain.
     pub(crate) deliveries: Vec<KeyDelivery>,
-    /// The number of output rows.
-    pub(crate) rows_out: AtomicU64,
 }
 
 /// Collects the values of one column from the output of a node.
@@ -77,6 +74,11 @@ impl ReferenceCollector {
             at,
             values: Mutex::new(ReferenceSet::new(schema.field(at).data_type())?),
         })
+    }
+
+    /// The index of the column.
+    pub(super) fn index(&self) -> usize {
+        self.at
     }
 
     fn add(&self, rows: &RowBatch) -> Result<(), EngineError> {
@@ -109,7 +111,7 @@ impl BufferedContract {
     ) -> Result<Option<RowBatch>, EngineError> {
         let meter = Arc::clone(&self.stage.meter);
         meter.timed(|| {
-            meter.add_input(rows.len());
+            out.count(&meter, Counter::Input, rows.len());
             let mut verdicts = self.stage.mark(rows, failures)?;
 
             if self.stage.is_barrier() {
@@ -178,6 +180,24 @@ impl BufferedContract {
 }
 
 impl NodeStage {
+    pub(super) fn contract_mut(&mut self) -> Option<&mut ContractStage> {
+        self.contract.as_mut().map(|contract| &mut contract.stage)
+    }
+
+    /// Whether a source has to be read, rather than only counted. Call it when its duplicate keys
+    /// are known.
+    pub(super) fn needs_rows(&self) -> bool {
+        let has_consumers = self.is_fed
+            || !self.children.is_empty()
+            || !self.sinks.is_empty()
+            || !self.collectors.is_empty()
+            || !self.deliveries.is_empty();
+        let is_incremental = self.new_rows.is_some() || self.seen_files.is_some();
+        let contract = self.contract.as_ref();
+
+        has_consumers || is_incremental || contract.is_some_and(|it| it.stage.needs_rows())
+    }
+
     /// The meter of each part, in the order of the rows. Some parts share a meter.
     pub(crate) fn meters(&self) -> Vec<&Arc<StageMeter>> {
         let mut all = vec![&self.meter];
@@ -221,8 +241,8 @@ impl StageTree {
         match &root.contract {
             _ if rows.is_empty() => {}
             None => {
-                root.meter.add_input(rows.len());
-                root.meter.add_passed(rows.len());
+                out.count(&root.meter, Counter::Input, rows.len());
+                out.count(&root.meter, Counter::Passed, rows.len());
                 self.forward(root, rows, at, context, out)?;
             }
             Some(contract) => {
@@ -232,19 +252,19 @@ impl StageTree {
             }
         }
 
-        root.meter.add_input(malformed.len());
+        out.count(&root.meter, Counter::Input, malformed.len());
         let contract = root.contract.as_ref().map(|contract| &contract.stage);
         let is_unchanged_table =
             contract.is_some_and(|contract| matches!(contract.repeated, Some(RepeatedRows::All)));
         for record in malformed {
             let mut new_rows = root.new_rows.iter();
             if is_unchanged_table || new_rows.any(|filter| !filter.select_malformed(record)) {
-                root.meter.add_repeated(1);
+                out.count(&root.meter, Counter::Repeated, 1);
                 continue;
             }
 
-            root.meter.add_quarantined(1);
-            root.meter.add_malformed(1);
+            out.count(&root.meter, Counter::Quarantined, 1);
+            out.count(&root.meter, Counter::Malformed, 1);
             out.quarantine.push_malformed(
                 root.meter.name(),
                 contract.map(|contract| &*contract.binding),
@@ -287,7 +307,7 @@ impl StageTree {
         context: &RunContext,
         out: &mut PieceOutput,
     ) -> Result<(), EngineError> {
-        stage.rows_out.fetch_add(rows.len() as u64, Relaxed);
+        out.count(&stage.meter, Counter::Output, rows.len());
         if rows.is_empty() {
             return Ok(());
         }
@@ -297,7 +317,10 @@ impl StageTree {
             .iter()
             .try_for_each(|collector| collector.add(rows))?;
 
-        let new_rows = stage.new_rows.as_ref().map(|filter| filter.apply(rows));
+        let new_rows = stage
+            .new_rows
+            .as_ref()
+            .map(|filter| filter.apply(rows, out));
         let new_rows = new_rows.transpose()?;
         let rows = new_rows.as_ref().unwrap_or(rows);
         if rows.is_empty() {
@@ -337,6 +360,18 @@ impl StageTree {
         let mut values = lock(&collector.values);
         let empty = ReferenceSet::new(&arrow::datatypes::DataType::Utf8View).ok()?;
         Some(std::mem::replace(&mut *values, empty))
+    }
+
+    /// Whether any stage other than the contract of the root can quarantine a row.
+    pub(super) fn can_reject_after_root(&self) -> bool {
+        self.stages.values().any(|stage| {
+            let mut steps = stage.step.iter().chain(&stage.checks);
+            let mut sinks = stage.sinks.iter();
+
+            steps.any(|step| step.step.can_reject())
+                || stage.id != self.root && stage.contract.is_some()
+                || sinks.any(|sink| sink.contract.is_some() || !sink.unstorable.is_empty())
+        })
     }
 
     /// Whether rows must wait at any stage of this tree.

@@ -4,7 +4,7 @@
 //! digest of the output. Without this hash, the readers of a scenario that is never fresh would
 //! also run every time.
 
-use super::build::CompiledPipeline;
+use super::connect::CompiledPipeline;
 use super::context::RunContext;
 use super::executor::TreeInput;
 use arrow::array::RecordBatch;

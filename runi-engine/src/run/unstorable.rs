@@ -11,9 +11,10 @@ use runi_io::batches::rows_containing;
 use runi_io::display::out_of_range;
 use runi_model::contract::Mask;
 use runi_model::ir::{DataLocation, NonFiniteFloats, SinkColumn, StorageFormat};
+use serde::{Deserialize, Serialize};
 
 /// Why a value cannot be stored.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum UnstorableReason {
     /// JSON has no NaN and no infinity. Lists, structs and maps are also JSON in CSV files and in
     /// databases.

@@ -1,22 +1,28 @@
 //! Skips the rules that the writer of a dataset has already checked.
 //!
-//! A sink signs a [`ValidationRecord`] for the file that it has written. A source relies on it while
-//! it reads, and confirms it before the commit, when it knows the digests of the files. If they are
-//! not the recorded ones, the run starts again and checks every rule.
+//! A sink signs a [`ValidationRecord`] for the file that it has written. A source relies on it if
+//! the witness of the dataset shows that no other tool has changed its files. A run that hashes its
+//! inputs also confirms the record before the commit. If the digests are not the recorded ones, it
+//! starts again and checks every rule.
 
 use super::context::RunContext;
 use super::executor::Executor;
 use crate::error::EngineError;
-use runi_io::dataset::{Fingerprint, ValidationRecord};
+use crate::status::find_dataset_in;
+use runi_io::dataset::{DatasetState, Fingerprint, RowIntegrity, ValidationRecord};
+use runi_io::digests::is_version_digest;
 use runi_io::sink::BoxedStagedOutput;
 use runi_io::source::{InputFile, OpenSource};
-use runi_model::contract::{Contract, Field, OnFail, ValueRange};
+use runi_model::contract::{Contract, Field, OnFail, UniqueKey, ValueRange};
 use runi_model::ir::{DataLocation, Pipeline, RowEncoding, SinkNode, SourceNode, WriteMode};
 use runi_model::sql::{SqlBindings, SqlEngine};
 use runi_model::types::{DataType, TimeUnit};
 use runi_sql::DataFusionEngine;
 use runi_state::UserKey;
 use std::collections::{BTreeMap, BTreeSet};
+
+/// The kind of the rule that a field has a value.
+const REQUIRED: &str = "required";
 
 /// The rules that a source skips, and the record that proves them.
 pub(crate) struct ProvenRules {
@@ -27,7 +33,8 @@ pub(crate) struct ProvenRules {
 }
 
 impl ProvenRules {
-    /// `None` if the source with this `name` has to check all of its rules.
+    /// `None` if the source with this `name` has to check all of its rules. Call it after the source
+    /// was opened, and before its rows are read.
     pub(super) fn find(
         name: &str,
         source: &SourceNode,
@@ -44,14 +51,23 @@ impl ProvenRules {
             return None;
         }
 
-        let key = UserKey::for_workspace(&context.root).filter(|key| record.is_signed_by(key))?;
-        let names: Vec<String> = provable_rules(&source.contract.as_ref()?.contract, &|_| true)
+        let contract = &source.contract.as_ref()?.contract;
+        let rules = provable_rules(contract, &|_| true)
             .into_iter()
-            .filter(|rule| record.rules.contains(&rule.fingerprint))
-            .map(|rule| rule.name)
-            .collect();
+            .filter(|rule| record.rules.contains(&rule.fingerprint));
+        let keys = provable_keys(contract, &|_| true)
+            .into_iter()
+            .filter(|key| record.keys.contains(&key.fingerprint));
+        let names: Vec<String> = rules.chain(keys).map(|rule| rule.name).collect();
+        if names.is_empty() {
+            return None;
+        }
 
-        (!names.is_empty()).then(|| Self {
+        let key = UserKey::for_workspace(&context.root)?;
+        let state = intact_state(name, &source.location, context)?;
+        let is_current =
+            state.validation.as_ref() == Some(record) && record.belongs_to(&key, &state);
+        is_current.then(|| Self {
             names,
             record: record.clone(),
             key,
@@ -60,8 +76,31 @@ impl ProvenRules {
 
     fn hold_for(&self, inputs: &[InputFile]) -> bool {
         let digests = inputs.iter().flat_map(InputFile::file_digests);
-        self.record.covers(&self.key, digests)
+        inputs.iter().any(|input| is_version_digest(&input.digest))
+            || self.record.covers(&self.key, digests)
     }
+}
+
+/// The state of the dataset of an open source, if it describes the files that the source reads.
+///
+/// The same revision before and after opening rules out a commit in between. Any later change of a
+/// file fails the run when the source finishes.
+fn intact_state(
+    source: &str,
+    location: &DataLocation,
+    context: &RunContext,
+) -> Option<DatasetState> {
+    // Without a readable state, the rules are checked.
+    let stored = find_dataset_in(location, &context.connectors, &context.root).ok()??;
+    if stored.integrity != RowIntegrity::Intact {
+        return None;
+    }
+
+    let state = stored.state?;
+    let mut earlier = context.datasets.source_states(source).iter();
+    earlier
+        .any(|earlier| (earlier.id, earlier.revision) == (state.id, state.revision))
+        .then_some(state)
 }
 
 /// Returns the names of the skipped rules by source. Call it after all sources were read.
@@ -92,12 +131,16 @@ pub(super) fn sign(
     context: &RunContext,
 ) -> BTreeMap<String, ValidationRecord> {
     let record = |(name, output): &(String, BoxedStagedOutput)| {
-        let sink = pipeline.sinks.iter().find(|sink| sink.name == *name)?;
-        let rules = enforced_rules(sink).filter(|rules| !rules.is_empty())?;
-        let key = UserKey::for_workspace(&context.root)?;
+        let mut sinks = pipeline.sinks.iter();
+        let sink = sinks.find(|sink| sink.name == *name && writes_one_file(sink))?;
+        let (rules, keys) = (enforced_rules(sink), enforced_keys(pipeline, sink));
+        if rules.is_empty() && keys.is_empty() {
+            return None;
+        }
 
+        let key = UserKey::for_workspace(&context.root)?;
         let file = output.summary();
-        let record = ValidationRecord::new(&key, rules, &file.digest, file.bytes, file.rows);
+        let record = ValidationRecord::new(&key, rules, keys, &file.digest, file.bytes, file.rows);
         Some((name.clone(), record))
     };
 
@@ -107,24 +150,53 @@ pub(super) fn sign(
     staged.iter().filter_map(record).collect()
 }
 
-/// The rules that every written row satisfies. `None` unless the rows are stored as they are, in a
-/// single file.
-fn enforced_rules(sink: &SinkNode) -> Option<BTreeSet<Fingerprint>> {
-    let writes_one_file = sink.partition.is_empty()
+/// Whether the rows of a load are stored as they are, in a single file.
+fn writes_one_file(sink: &SinkNode) -> bool {
+    sink.partition.is_empty()
         && (sink.mode == WriteMode::Append || !sink.mode.is_incremental())
-        && sink.mode.delete().is_none();
-    if !writes_one_file || !keeps_values(&sink.location) {
-        return None;
+        && sink.mode.delete().is_none()
+        && keeps_values(&sink.location)
+}
+
+/// The row-level rules that every written row satisfies.
+fn enforced_rules(sink: &SinkNode) -> BTreeSet<Fingerprint> {
+    let mut rules = BTreeSet::new();
+    if let Some(binding) = &sink.contract {
+        let declared = provable_rules(&binding.contract, &|field| is_unmasked(sink, field));
+        rules = without_warnings(&declared);
     }
 
-    // The rules see the values before their masks.
-    let is_unmasked = |field: &Field| {
-        let mut columns = sink.columns.iter();
-        columns.any(|it| it.name == field.name && it.ty == field.ty && it.mask.is_none())
+    // Even without a contract, a sink cannot write a null to such a column.
+    for column in &sink.columns {
+        if !column.nullable && column.mask.is_none() {
+            let field = Field::new(column.name.clone(), column.ty.clone());
+            rules.insert(field_fingerprint(&field, REQUIRED, ""));
+        }
+    }
+    rules
+}
+
+/// The keys that are unique in the whole dataset after a load of `sink`.
+fn enforced_keys(pipeline: &Pipeline, sink: &SinkNode) -> BTreeSet<Fingerprint> {
+    // With `since=last`, a key may only be checked within each input file.
+    let checks_all_rows = !sink.mode.is_incremental() && !pipeline.has_checkpoints();
+    let Some(binding) = sink.contract.as_ref().filter(|_| checks_all_rows) else {
+        return BTreeSet::new();
     };
-    let rules = provable_rules(&sink.contract.as_ref()?.contract, &is_unmasked);
+
+    let keys = provable_keys(&binding.contract, &|field| is_unmasked(sink, field));
+    without_warnings(&keys)
+}
+
+/// The rules of a sink see the values before their masks.
+fn is_unmasked(sink: &SinkNode, field: &Field) -> bool {
+    let mut columns = sink.columns.iter();
+    columns.any(|it| it.name == field.name && it.ty == field.ty && it.mask.is_none())
+}
+
+fn without_warnings(rules: &[ProvableRule]) -> BTreeSet<Fingerprint> {
     let enforced = rules.iter().filter(|rule| rule.on_fail != OnFail::Warn);
-    Some(enforced.map(|rule| rule.fingerprint).collect())
+    enforced.map(|rule| rule.fingerprint).collect()
 }
 
 /// Whether a reader gets the values that were written. Text formats have to parse them again.
@@ -132,7 +204,7 @@ fn keeps_values(location: &DataLocation) -> bool {
     location.format.capabilities().encoding == RowEncoding::Parquet && location.shape.is_plain()
 }
 
-/// A rule whose result depends only on the stored values of one row.
+/// A rule whose result depends only on stored values.
 struct ProvableRule {
     name: String,
     /// Identifies the condition, and the names and types of the fields that it reads.
@@ -140,18 +212,17 @@ struct ProvableRule {
     on_fail: OnFail,
 }
 
-/// The rules of `contract` that read only fields for which `is_stored` holds. Types and required
-/// values are cheap to check, and keys and references depend on other rows.
+/// The row-level rules of `contract` that read only fields for which `is_stored` holds. Types depend
+/// on the reader's conversion, and references on other datasets.
 fn provable_rules(contract: &Contract, is_stored: &dyn Fn(&Field) -> bool) -> Vec<ProvableRule> {
     let is_usable = |field: &&Field| is_stored(field) && is_read_exactly(contract, field);
-    let declaration = |field: &Field| format!("{} {:?}", field.name, field.ty);
 
     let mut rules = Vec::new();
     for field in contract.fields.iter().filter(is_usable) {
-        for (kind, condition, on_fail) in field_conditions(field) {
+        for (kind, condition, on_fail) in field_conditions(contract, field) {
             rules.push(ProvableRule {
                 name: format!("{kind}:{}", field.name),
-                fingerprint: Fingerprint::of([kind.to_owned(), condition, declaration(field)]),
+                fingerprint: field_fingerprint(field, kind, &condition),
                 on_fail: on_fail.unwrap_or(contract.on_fail),
             });
         }
@@ -192,12 +263,53 @@ fn provable_rules(contract: &Contract, is_stored: &dyn Fn(&Field) -> bool) -> Ve
     rules
 }
 
+/// The `@key` and `@unique` rules of `contract` on fields for which `is_stored` holds. Both kinds
+/// have the same fingerprint, because the values that a key requires are separate rules.
+fn provable_keys(contract: &Contract, is_stored: &dyn Fn(&Field) -> bool) -> Vec<ProvableRule> {
+    let is_usable = |field: &&Field| is_stored(field) && is_read_exactly(contract, field);
+    let provable = |key: &UniqueKey| {
+        let fields: BTreeSet<String> = key
+            .columns
+            .iter()
+            .map(|name| contract.field(name).filter(is_usable).map(declaration))
+            .collect::<Option<_>>()?;
+
+        let kind = if key.primary { "key" } else { "unique" };
+        Some(ProvableRule {
+            name: format!("{kind}:{}", key.columns.join(",")),
+            fingerprint: Fingerprint::of(fields),
+            on_fail: key.on_fail.unwrap_or(contract.on_fail),
+        })
+    };
+
+    let fields = contract.fields.iter();
+    let of_fields = fields.filter_map(|field| field.rules.unique.as_ref());
+    let keys = contract.keys.iter().chain(of_fields);
+    keys.filter_map(provable).collect()
+}
+
+fn declaration(field: &Field) -> String {
+    format!("{} {:?}", field.name, field.ty)
+}
+
+fn field_fingerprint(field: &Field, kind: &str, condition: &str) -> Fingerprint {
+    Fingerprint::of([kind, condition, declaration(field).as_str()])
+}
+
 /// The kind, the arguments and the policy of each rule on the values of a field.
-fn field_conditions(field: &Field) -> Vec<(&'static str, String, Option<OnFail>)> {
+fn field_conditions(
+    contract: &Contract,
+    field: &Field,
+) -> Vec<(&'static str, String, Option<OnFail>)> {
     let rules = &field.rules;
     let bounds = |range: &ValueRange| format!("{:?}", (&range.min, &range.max, range.exclusive));
 
     let mut conditions = Vec::new();
+    let mut keys = contract.keys.iter();
+    let key = keys.find(|key| key.primary && key.columns.contains(&field.name));
+    if let Some(on_fail) = rules.required.or(key.map(|key| key.on_fail)) {
+        conditions.push((REQUIRED, String::new(), on_fail));
+    }
     if matches!(field.ty, DataType::Enum(_)) {
         conditions.push(("enum", String::new(), rules.enumeration));
     }

@@ -5,7 +5,7 @@ use runi_model::ir::{NodeKind, Pipeline};
 use runi_model::record::VerdictRecord;
 use runi_sql::eval_assertion;
 
-/// The row counts of a node.
+/// The row counts of a node. Those of a source include its pruned rows.
 pub(crate) struct NodeCounts {
     pub(crate) read: u64,
     pub(crate) valid: u64,

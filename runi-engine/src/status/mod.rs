@@ -20,7 +20,7 @@ pub use datasets::{DatasetSummary, IntervalSpan};
 pub use history::RunHistory;
 pub use inputs::input_versions;
 pub(crate) use inputs::{InputChange, InputVersions, loaded_partitions};
-pub(crate) use versions::{is_missing, is_unreadable};
+pub(crate) use versions::{find_dataset_in, is_missing, is_unreadable};
 pub(crate) use volatility::has_volatile_rows;
 
 use crate::error::EngineError;
@@ -75,6 +75,8 @@ pub enum StaleReason {
     EarlierInterval,
     /// The interval has not ended, so the clock of its load was ahead.
     LoadedEarly,
+    /// Its last run did not hash its inputs, and a downstream scenario now compares their content.
+    UnhashedInputs,
 }
 
 impl Status {
@@ -125,6 +127,7 @@ impl fmt::Display for StaleReason {
             Self::Upstream(slug) => write!(f, "`{slug}` may change its inputs"),
             Self::EarlierInterval => f.write_str("an earlier interval may replace its rows"),
             Self::LoadedEarly => f.write_str("it was loaded before it ended"),
+            Self::UnhashedInputs => f.write_str("it has a new incremental downstream scenario"),
         }
     }
 }
@@ -291,11 +294,19 @@ impl<'a> ScenarioState<'a> {
                 .unreliable_reason()
                 .or_else(|| versions.uncertainty())
                 .or_else(|| records.iter().any(is_other).then(changed))
+                .or_else(|| self.missing_hashes(&records))
                 .or_else(|| self.unrecorded_change().filter(|_| interval.is_none()))
         };
         reason
             .or_else(|| self.damaged_output(interval))
             .map_or(Status::Fresh, Status::Stale)
+    }
+
+    /// Without the hashes of the inputs, a copy of them would be a new batch downstream.
+    fn missing_hashes(&self, records: &[LoadRecord]) -> Option<StaleReason> {
+        let is_unhashed = records.iter().any(|record| record.has_unhashed_inputs);
+        (is_unhashed && self.pipeline.has_incremental_readers)
+            .then_some(StaleReason::UnhashedInputs)
     }
 
     /// An output that lacks files or has other rows. Finding out can be slow, so this is checked last.

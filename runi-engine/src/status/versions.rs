@@ -10,11 +10,12 @@
 use crate::labels::{is_denial, needs_state_access};
 use crate::run::RunOptions;
 use runi_io::StorageError;
-use runi_io::connector::StateTarget;
+use runi_io::connector::{Connectors, StateTarget};
 use runi_io::dataset::{Fingerprint, RowIntegrity, StoredDataset};
 use runi_io::source::{DataFile, SourceSpec};
 use runi_model::glob::is_glob;
 use runi_model::ir::{DataLocation, is_bucket, is_partition_file};
+use std::path::Path;
 use std::time::Duration;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -145,6 +146,15 @@ pub(super) fn find_dataset(
     location: &DataLocation,
     options: &RunOptions,
 ) -> Result<Option<StoredDataset>, StorageError> {
+    find_dataset_in(location, &options.connectors, &options.root)
+}
+
+/// As [`find_dataset`], for a run that has its own connectors. `root` is the workspace.
+pub(crate) fn find_dataset_in(
+    location: &DataLocation,
+    connectors: &Connectors,
+    root: &Path,
+) -> Result<Option<StoredDataset>, StorageError> {
     let fixed = location.path.replace("${start}", "").replace("${end}", "");
     let is_on_web = location.scheme().is_some() && !is_bucket(&location.path);
     if is_glob(&fixed) || is_on_web && !location.format.is_database() {
@@ -152,11 +162,8 @@ pub(super) fn find_dataset(
     }
 
     let load = |location: &DataLocation| -> DatasetLookup {
-        let target = StateTarget {
-            root: &options.root,
-            location,
-        };
-        let store = options.connectors.get(location)?.state();
+        let target = StateTarget { root, location };
+        let store = connectors.get(location)?.state();
         match store.map(|store| store.load(&target)) {
             Some(Err(StorageError::NoInput { .. })) => Ok(None),
             stored => stored.transpose(),
@@ -164,7 +171,7 @@ pub(super) fn find_dataset(
     };
 
     // A source prefers the environment's own output, if it exists.
-    let redirected = options.connectors.written(location);
+    let redirected = connectors.written(location);
     if redirected != *location
         && let Some(stored) = load(&redirected)?
     {

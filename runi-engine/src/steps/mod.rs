@@ -13,7 +13,10 @@
 
 mod apply;
 mod compile;
+mod demand;
 mod isolate;
+
+pub(crate) use demand::{Demand, Predicate, map_columns};
 
 use crate::quarantine::QuarantineReason;
 use arrow::datatypes::SchemaRef;

@@ -21,6 +21,7 @@ mod sql_logic;
 mod sql_query;
 mod sql_results;
 mod sql_session;
+mod sql_spills;
 mod sql_windows;
 mod steps_model;
 mod streams;

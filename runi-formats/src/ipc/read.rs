@@ -3,7 +3,7 @@
 
 use super::messages::{check_size, message, next_message};
 use crate::detect::explain_file;
-use crate::typed::{TypedColumns, TypedFile, TypedPiece, guarded, input_file};
+use crate::typed::{InputDigest, TypedColumns, TypedFile, TypedPiece, guarded, input_file};
 use arrow::array::RecordBatch;
 use arrow::buffer::Buffer;
 use arrow::datatypes::Schema;
@@ -60,7 +60,12 @@ pub(crate) fn open(
             display_name: Arc::clone(&file.name),
             layout,
         });
-        opened.push(IpcFile { file, typed, body });
+        opened.push(IpcFile {
+            digest: InputDigest::new(spec, &file),
+            file,
+            typed,
+            body,
+        });
     }
 
     let (schema, drift) = columns.finish()?;
@@ -91,6 +96,7 @@ pub(crate) fn open(
 
 struct IpcFile {
     file: DataFile,
+    digest: InputDigest,
     typed: Arc<TypedFile>,
     body: IpcBody,
 }
@@ -357,7 +363,7 @@ impl SourceReader for IpcReader {
         self.files
             .iter()
             .zip(&state.read)
-            .map(|(file, records)| input_file(&file.file, *records))
+            .map(|(file, records)| input_file(&file.file, &file.digest, *records))
             .collect()
     }
 

@@ -2,13 +2,19 @@
 
 mod column_settings;
 mod deleted_rows;
+mod footer;
 pub mod int96;
 pub(crate) mod read;
 mod row_group;
+mod split;
 mod statistics;
 mod write;
+mod zone_maps;
 
 pub use deleted_rows::DeletedRows;
-pub use read::{ParquetFile, ParquetReader, VersionedTableName, read_footer};
+pub use footer::read_footers;
+pub use read::{ParquetFile, ParquetReader, VersionedTableName};
+pub use split::{ParquetSplit, SplitBatches};
 pub use statistics::column_statistics;
 pub use write::ParquetEncoder;
+pub use zone_maps::{ParquetCatalog, ZoneMap};

@@ -1,26 +1,25 @@
 //! Reads Parquet files. A piece is one batch of a row group.
 
 use super::deleted_rows::DeletedRows;
-use super::int96;
+use super::footer::read_footers;
 use super::row_group::RowGroup;
-use crate::detect::explain_file;
-use crate::typed::{BatchLayout, TypedColumns, TypedFile, guarded, input_file};
-use arrow::datatypes::{DataType, Field, Schema};
-use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions};
-use parquet::errors::ParquetError;
-use parquet::file::column_crypto_metadata::ColumnCryptoMetaData;
-use parquet::file::metadata::{ColumnChunkMetaData, RowGroupMetaData};
-use parquet::file::reader::{ChunkReader, Length};
+use super::split::ParquetSplit;
+use super::zone_maps::ParquetCatalog;
+use crate::typed::{BatchLayout, InputDigest, TypedColumns, TypedFile, input_file};
+use arrow::array::{ArrayRef, new_null_array};
+use arrow::datatypes::{DataType, SchemaRef};
+use parquet::arrow::arrow_reader::ArrowReaderMetadata;
 use runi_io::StorageError;
-use runi_io::digests::digest;
+use runi_io::digests::derived_digest;
 use runi_io::source::{
-    DataFile, InputFile, OpenFile, OpenSource, ReadOptions, SourcePiece, SourceReader, SourceSpec,
+    DataFile, InputFile, OpenSource, ReadOptions, SourcePiece, SourceReader, SourceSpec,
 };
+use runi_model::lock;
+use std::collections::{BTreeSet, HashMap};
+use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
-
-/// The maximum size of a batch after decoding.
-const BATCH_BYTES: u64 = 16 << 20;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Mutex, OnceLock};
 
 /// Reads the footers and compares the columns with the contract.
 ///
@@ -33,8 +32,8 @@ pub(crate) fn open(
 ) -> Result<OpenSource, StorageError> {
     let mut columns = TypedColumns::new(spec, &files);
     let mut opened = Vec::with_capacity(files.len());
-    for file in files {
-        let metadata = read_footer(spec, &file)?;
+    let footers = read_footers(spec, &files)?;
+    for (file, metadata) in files.into_iter().zip(footers) {
         if let Some(layout) = columns.add(&file, metadata.schema())? {
             opened.push(ParquetFile::new(spec, file, metadata, layout));
         }
@@ -49,146 +48,17 @@ pub(crate) fn open(
     })
 }
 
-/// Reads the footer of a file. Text and binary columns become Arrow views, because the engine uses
-/// them everywhere.
-pub fn read_footer(
-    spec: &SourceSpec<'_>,
-    file: &DataFile,
-) -> Result<ArrowReaderMetadata, StorageError> {
-    let open = file.open()?;
-    let bad = |error: ParquetError| {
-        if let Some(failure) = open.read_failure() {
-            return StorageError::io("read", file.path())(failure);
-        }
-
-        let problem = match spec.key {
-            Some(key) if is_encrypted(&open) => {
-                let reference = key.reference();
-                format!(
-                    "cannot be decrypted with `{reference}`: it was written with another key, or \
-                     changed; name its key with `encryption_key=`"
-                )
-            }
-            _ => explain_file(spec, file)
-                .unwrap_or_else(|| format!("cannot be read as Parquet: {error}")),
-        };
-        spec.bad_input(&file.name, problem)
-    };
-
-    guarded(spec.name, &file.name, || {
-        let options = match spec.key {
-            Some(key) => ArrowReaderOptions::new()
-                .with_file_decryption_properties(key.decryption().map_err(bad)?),
-            None => ArrowReaderOptions::new(),
-        };
-        let metadata = ArrowReaderMetadata::load(&open, options.clone())
-            .and_then(int96::in_microseconds)
-            .map_err(bad)?;
-        check_columns(spec, file, &metadata)?;
-
-        let fields: Vec<Field> = metadata
-            .schema()
-            .fields()
-            .iter()
-            .map(|field| as_view(field))
-            .collect();
-        let wanted = Arc::new(Schema::new_with_metadata(
-            fields,
-            metadata.schema().metadata().clone(),
-        ));
-        // Some encodings cannot be read as views. These columns are cast later.
-        Ok(ArrowReaderMetadata::try_new(
-            Arc::clone(metadata.metadata()),
-            options.with_schema(wanted),
-        )
-        .unwrap_or(metadata))
-    })
-}
-
-/// Whether the footer of a file is encrypted.
-fn is_encrypted(file: &OpenFile) -> bool {
-    let start = file.len().saturating_sub(4);
-    file.get_bytes(start, 4)
-        .is_ok_and(|magic| magic.as_ref() == b"PARE")
-}
-
-/// Rejects encryption modes that other writers use: per-column keys, and a plaintext footer when no
-/// key is given.
-fn check_columns(
-    spec: &SourceSpec<'_>,
-    file: &DataFile,
-    metadata: &ArrowReaderMetadata,
-) -> Result<(), StorageError> {
-    let columns = metadata
-        .metadata()
-        .row_groups()
-        .iter()
-        .flat_map(RowGroupMetaData::columns);
-    for (column, crypto) in columns
-        .filter_map(|column| Some((column.column_path().string(), column.crypto_metadata()?)))
-    {
-        if matches!(crypto, ColumnCryptoMetaData::ENCRYPTION_WITH_COLUMN_KEY(_)) {
-            let problem = format!(
-                "has a key of its own for `{column}`, which is not supported; write it with one \
-                 key for all columns"
-            );
-            return Err(spec.bad_input(&file.name, problem));
-        }
-        if spec.key.is_none() {
-            let problem = format!(
-                "has the encrypted column `{column}`; read it with `encryption_key=\"secret://…\"`"
-            );
-            return Err(spec.bad_input(&file.name, problem));
-        }
-    }
-
-    Ok(())
-}
-
-fn as_view(field: &Field) -> Field {
-    let inner = |field: &Arc<Field>| Arc::new(as_view(field));
-    let ty = match field.data_type() {
-        DataType::Dictionary(_, value) => value.as_ref(),
-        other => other,
-    };
-    let view = match ty {
-        DataType::Utf8 | DataType::LargeUtf8 => DataType::Utf8View,
-        DataType::Binary | DataType::LargeBinary => DataType::BinaryView,
-        DataType::List(item) => DataType::List(inner(item)),
-        DataType::LargeList(item) => DataType::LargeList(inner(item)),
-        DataType::FixedSizeList(item, size) => DataType::FixedSizeList(inner(item), *size),
-        DataType::Map(entries, sorted) => DataType::Map(inner(entries), *sorted),
-        DataType::Struct(parts) => DataType::Struct(parts.iter().map(inner).collect()),
-        _ => return field.clone(),
-    };
-    field.clone().with_data_type(view)
-}
-
-/// The approximate size of a row group after decoding. A file contains repeated values only once.
-fn decoded_bytes(group: &RowGroupMetaData) -> u64 {
-    let column = |column: &ColumnChunkMetaData| {
-        let texts = column.unencoded_byte_array_data_bytes().unwrap_or(0);
-        column
-            .uncompressed_size()
-            .max(texts)
-            .max(column.num_values().saturating_mul(8))
-            .max(0) as u64
-    };
-    group
-        .columns()
-        .iter()
-        .map(column)
-        .fold(1, u64::saturating_add)
-}
-
 /// A Parquet file with its parsed footer.
 #[derive(Debug)]
 pub struct ParquetFile {
     pub file: DataFile,
+    pub digest: InputDigest,
     pub metadata: ArrowReaderMetadata,
     pub typed: Arc<TypedFile>,
     /// The rows that a Delta table has deleted. They are neither read nor counted.
     pub deleted: DeletedRows,
+    /// The metadata with the page index, once a predicate has needed it.
+    pub page_index: OnceLock<Option<ArrowReaderMetadata>>,
 }
 
 impl ParquetFile {
@@ -204,10 +74,12 @@ impl ParquetFile {
             layout,
         });
         Self {
+            digest: InputDigest::new(spec, &file),
             file,
             metadata,
             typed,
             deleted: DeletedRows::default(),
+            page_index: OnceLock::new(),
         }
     }
 
@@ -222,13 +94,14 @@ impl ParquetFile {
             .sum();
         let mut input = input_file(
             &self.file,
+            &self.digest,
             stored.saturating_sub(self.deleted.count() as u64),
         )?;
         if self.deleted.count() > 0 {
             let mut hasher = blake3::Hasher::new();
             self.deleted
                 .update_digest(hasher.update(input.digest.as_bytes()));
-            input.digest = digest(hasher.finalize());
+            input.digest = derived_digest(hasher.finalize(), &[input.digest.as_str()]);
         }
         Ok(input)
     }
@@ -236,10 +109,9 @@ impl ParquetFile {
 
 /// A piece that no worker has taken yet.
 struct PendingPiece {
-    group: Arc<RowGroup>,
+    /// Taken with the piece, so that a row group frees its readers after its last batch.
+    group: Mutex<Option<Arc<RowGroup>>>,
     batch: usize,
-    /// The number of its first row in the file, from 1.
-    number: u64,
     /// The number of rows of the source before it.
     before: u64,
 }
@@ -249,6 +121,8 @@ pub struct ParquetReader {
     pieces: Vec<PendingPiece>,
     files: Vec<Arc<ParquetFile>>,
     next: AtomicUsize,
+    batch_rows: usize,
+    bytes_read: Arc<AtomicU64>,
     /// Set for a Delta table, which is logged as one input.
     table: Option<VersionedTableName>,
     bytes: u64,
@@ -270,62 +144,102 @@ impl ParquetReader {
         table: Option<VersionedTableName>,
     ) -> Self {
         let files: Vec<Arc<ParquetFile>> = files.into_iter().map(Arc::new).collect();
-        let (mut pieces, mut before) = (Vec::new(), 0);
-        for file in &files {
-            let (mut number, mut start) = (1, 0_usize);
-            for (index, metadata) in file.metadata.metadata().row_groups().iter().enumerate() {
-                let rows = metadata.num_rows().max(0) as usize;
-                // Rows with many columns or long strings are read in smaller batches.
-                let most = batch_rows
-                    .min(
-                        ((rows as u64).saturating_mul(BATCH_BYTES) / decoded_bytes(metadata))
-                            as usize,
-                    )
-                    .max(1);
+        let splits = ParquetSplit::of_files(&files);
 
-                let stored = start..start.saturating_add(rows);
-                start = stored.end;
-                let group = Arc::new(RowGroup::new(file, index, stored, most));
-                for batch in 0..group.batches() {
-                    pieces.push(PendingPiece {
-                        group: Arc::clone(&group),
-                        batch,
-                        number,
-                        before,
-                    });
-                    number += group.rows(batch).len() as u64;
-                    before += group.rows(batch).len() as u64;
-                }
-            }
-        }
-
-        let bytes = files.iter().map(|file| file.file.bytes).sum();
-        Self {
-            pieces,
-            files,
+        let mut reader = Self {
+            pieces: Vec::new(),
             next: AtomicUsize::new(0),
+            batch_rows,
+            bytes_read: Arc::default(),
             table,
-            bytes,
-            rows: before,
+            bytes: files.iter().map(|file| file.file.bytes).sum(),
+            rows: splits.iter().map(|split| split.rows() as u64).sum(),
+            files,
+        };
+        let mut before = 0;
+        for split in &splits {
+            let typed = Arc::clone(&split.file.typed);
+            reader.add_pieces(split, typed, 0..split.stored_rows(), before);
+            before += split.rows() as u64;
         }
+        reader
+    }
+
+    /// The row groups and statistics of the source, which has this `schema`.
+    pub fn catalog(&self, schema: SchemaRef) -> ParquetCatalog {
+        ParquetCatalog::new(schema, &self.files)
+    }
+
+    /// Decodes only `fields`, by index; the others are null unless a row is quarantined. `windows`
+    /// has the stored rows to read for each split of the `catalog`. Call it before the first piece.
+    ///
+    /// Returns the number of rows that will not be read.
+    pub fn restrict(
+        &mut self,
+        catalog: &ParquetCatalog,
+        fields: &BTreeSet<usize>,
+        windows: &[Range<usize>],
+    ) -> u64 {
+        let mut nulls: HashMap<&DataType, ArrayRef> = HashMap::new();
+        let mut placeholders = Vec::new();
+        for (index, field) in catalog.schema().fields().iter().enumerate() {
+            let ty = field.data_type();
+            placeholders.push((!fields.contains(&index)).then(|| {
+                let create = || new_null_array(ty, self.batch_rows);
+                Arc::clone(nulls.entry(ty).or_insert_with(create))
+            }));
+        }
+
+        self.pieces.clear();
+        let (mut before, mut read) = (0, 0);
+        for (split, window) in catalog.splits().iter().zip(windows) {
+            if !window.is_empty() {
+                let typed = Arc::new(split.file.typed.skipping(&placeholders));
+                read += self.add_pieces(split, typed, window.clone(), before);
+            }
+            before += split.rows() as u64;
+        }
+        self.rows - read
+    }
+
+    /// Counts the bytes of the pages that the pieces have read.
+    pub fn bytes_read(&self) -> Arc<AtomicU64> {
+        Arc::clone(&self.bytes_read)
+    }
+
+    /// Returns the number of rows in the new pieces. `before` rows of the source precede them.
+    fn add_pieces(
+        &mut self,
+        split: &ParquetSplit,
+        typed: Arc<TypedFile>,
+        window: Range<usize>,
+        before: u64,
+    ) -> u64 {
+        let group = RowGroup::new(split, typed, window, self.batch_rows, &self.bytes_read);
+        let group = Arc::new(group);
+
+        let mut rows = 0;
+        for batch in 0..group.batches() {
+            self.pieces.push(PendingPiece {
+                group: Mutex::new(Some(Arc::clone(&group))),
+                batch,
+                before: before + rows,
+            });
+            rows += group.rows(batch) as u64;
+        }
+        rows
     }
 }
 
 impl SourceReader for ParquetReader {
     fn next(&self) -> Result<Option<Box<dyn SourcePiece>>, StorageError> {
         let seq = self.next.fetch_add(1, Ordering::Relaxed);
-        let Some(PendingPiece {
-            group,
-            batch,
-            number,
-            ..
-        }) = self.pieces.get(seq)
-        else {
-            return Ok(None);
-        };
-        Ok(Some(Box::new(
-            Arc::clone(group).piece(*batch, seq as u64, *number),
-        )))
+        Ok(self.pieces.get(seq).and_then(|pending| {
+            let piece = lock(&pending.group)
+                .take()?
+                .piece(pending.batch, seq as u64);
+            Some(Box::new(piece) as Box<dyn SourcePiece>)
+        }))
     }
 
     fn finish(&self) -> Result<Vec<InputFile>, StorageError> {
@@ -343,14 +257,14 @@ impl SourceReader for ParquetReader {
             return Ok(files);
         };
 
-        // The digest depends only on the content. The names of the files change when a run writes
-        // the same rows again.
+        // The names of the files are left out, because they change when a run writes the same rows
+        // again.
         let mut digests: Vec<&str> = files.iter().map(|file| file.digest.as_str()).collect();
         digests.sort_unstable();
         let digest = if let [one] = digests.as_slice() {
             (*one).to_owned()
         } else {
-            digest(blake3::hash(digests.concat().as_bytes()))
+            derived_digest(blake3::hash(digests.concat().as_bytes()), &digests)
         };
 
         Ok(vec![InputFile {

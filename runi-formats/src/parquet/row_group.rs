@@ -4,73 +4,84 @@
 //! once. Every column has its own reader. While one worker reads a column, others can read the next
 //! ones.
 
-use super::read::ParquetFile;
-use crate::typed::TypedPiece;
-use crate::typed::guard::damaged;
-use arrow::array::{ArrayRef, BooleanArray, RecordBatch};
+use super::split::{ColumnReader, ParquetSplit};
+use crate::typed::{SkippedColumns, TypedFile, TypedPiece};
+use arrow::array::{ArrayRef, BooleanBufferBuilder, RecordBatch};
+use arrow::buffer::BooleanBuffer;
 use arrow::datatypes::{FieldRef, Schema};
-use parquet::arrow::ProjectionMask;
-use parquet::arrow::arrow_reader::{
-    ParquetRecordBatchReader, ParquetRecordBatchReaderBuilder, RowSelection,
-};
 use runi_io::StorageError;
 use runi_io::batches::batch_of;
-use runi_io::source::{OpenFile, even_batch_rows};
+use runi_io::source::even_batch_rows;
 use runi_model::lock;
 use rustc_hash::FxHashMap;
+use std::collections::VecDeque;
 use std::ops::Range;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 
-/// The number of bytes to prefetch from a remote store, across all columns.
-const READ_AHEAD: u64 = 16 << 20;
+/// The number of batches of the skipped columns to keep for workers that lag behind.
+const KEPT_BATCHES: usize = 4;
 
 pub(crate) struct RowGroup {
-    file: Arc<ParquetFile>,
-    /// The position of the row group in the file.
-    index: usize,
-    /// The positions of its rows in the file.
-    stored: Range<usize>,
-    /// The number of rows that are not deleted.
+    split: ParquetSplit,
+    /// Has the columns to decode, which may be fewer than the source has.
+    typed: Arc<TypedFile>,
+    /// The stored rows to read, by their position in the row group.
+    window: Range<usize>,
+    /// The number of these rows that are not deleted.
     rows: usize,
     batch_rows: usize,
     columns: Vec<Mutex<RowGroupColumn>>,
+    skipped: Mutex<SkippedReader>,
+    bytes_read: Arc<AtomicU64>,
 }
 
 /// The reader of a column. It is open from the first batch to the last one.
 #[derive(Default)]
 struct RowGroupColumn {
-    reader: Option<(ParquetRecordBatchReader, OpenFile)>,
-    /// The file and the message of the error that has ended the reader, for the other workers.
-    failure: Option<(OpenFile, String)>,
+    reader: Option<ColumnReader>,
     /// The number of the next batch.
     next: usize,
     /// Batches that a worker decoded on its way to a later one, kept for other workers.
-    ahead: FxHashMap<usize, (FieldRef, ArrayRef)>,
+    ahead: FxHashMap<usize, RecordBatch>,
+}
+
+/// The reader of the columns that only the quarantine needs.
+#[derive(Default)]
+struct SkippedReader {
+    /// With the number of its next batch.
+    reader: Option<(ColumnReader, usize)>,
+    passed: VecDeque<(usize, RecordBatch)>,
 }
 
 impl RowGroup {
     /// `max_rows` is the limit for one batch.
     pub(crate) fn new(
-        file: &Arc<ParquetFile>,
-        index: usize,
-        stored: Range<usize>,
+        split: &ParquetSplit,
+        typed: Arc<TypedFile>,
+        window: Range<usize>,
         max_rows: usize,
+        bytes_read: &Arc<AtomicU64>,
     ) -> Self {
-        let rows = stored.len() - file.deleted.count_in(stored.clone());
-        let columns = file
-            .typed
-            .layout
-            .roots
-            .iter()
-            .map(|_| Mutex::default())
-            .collect();
+        let in_file = split.stored.start + window.start..split.stored.start + window.end;
+        let rows = window.len() - split.file.deleted.count_in(in_file);
+
+        // Keys are matched by batch, so its size must not depend on the columns that are decoded.
+        let all_roots: Vec<usize> = (0..split.file.metadata.schema().fields().len()).collect();
         Self {
-            file: Arc::clone(file),
-            index,
-            stored,
+            split: split.clone(),
+            columns: typed
+                .layout
+                .roots
+                .iter()
+                .map(|_| Mutex::default())
+                .collect(),
+            typed,
+            window,
             rows,
-            batch_rows: even_batch_rows(rows, max_rows),
-            columns,
+            batch_rows: even_batch_rows(rows, split.batch_rows(&all_roots, max_rows)),
+            skipped: Mutex::default(),
+            bytes_read: Arc::clone(bytes_read),
         }
     }
 
@@ -79,37 +90,36 @@ impl RowGroup {
         self.rows.div_ceil(self.batch_rows)
     }
 
-    /// The rows of a batch in the row group.
-    pub(crate) fn rows(&self, batch: usize) -> Range<usize> {
-        batch * self.batch_rows..((batch + 1) * self.batch_rows).min(self.rows)
+    /// The number of rows in a batch.
+    pub(crate) fn rows(&self, batch: usize) -> usize {
+        self.batch_rows.min(self.rows - batch * self.batch_rows)
     }
 
-    /// One batch as a piece of its source. `number` is the number of its first row in the file,
-    /// from 1. Each batch can be read once.
-    pub(crate) fn piece(self: Arc<Self>, batch: usize, seq: u64, number: u64) -> TypedPiece {
-        let typed = Arc::clone(&self.file.typed);
-        let max_rows = self.batch_rows;
+    /// One batch as a piece of its source. Each batch can be read once.
+    pub(crate) fn piece(self: Arc<Self>, batch: usize, seq: u64) -> TypedPiece {
+        let start = self.split.stored.start + self.window.start;
+        let before = start - self.split.file.deleted.count_in(0..start) + batch * self.batch_rows;
+
+        let skips_columns = self.columns.len() < self.split.file.typed.layout.roots.len();
+        let skipped = skips_columns.then(|| -> SkippedColumns {
+            let group = Arc::clone(&self);
+            Arc::new(move |rows, decoded| group.complete(batch, rows, decoded))
+        });
+
+        let (typed, max_rows) = (Arc::clone(&self.typed), self.batch_rows);
         let mut unread = Some(self);
-        TypedPiece::new(
-            typed,
-            seq,
-            number,
-            max_rows,
-            Box::new(move || unread.take().map(|group| group.read(batch)).transpose()),
-        )
+        let read = move || unread.take().map(|group| group.read(batch)).transpose();
+        TypedPiece::new(typed, seq, before as u64 + 1, max_rows, Box::new(read))
+            .with_skipped_columns(skipped)
     }
 
     fn read(&self, batch: usize) -> Result<RecordBatch, StorageError> {
-        let rows = self.rows(batch).len();
-        let roots = self.file.typed.layout.roots.iter();
-        let columns = self
-            .columns
-            .iter()
-            .zip(roots)
-            .map(|(column, root)| self.read_column(&mut lock(column), *root, batch));
-        let (fields, arrays): (Vec<FieldRef>, Vec<ArrayRef>) =
-            columns.collect::<Result<Vec<_>, _>>()?.into_iter().unzip();
-        batch_of(Arc::new(Schema::new(fields)), arrays, rows).map_err(|_| self.damaged())
+        let mut columns = Vec::with_capacity(self.columns.len());
+        for (column, root) in self.columns.iter().zip(&self.typed.layout.roots) {
+            let read = self.read_column(&mut lock(column), *root, batch)?;
+            columns.extend(named_columns(&read));
+        }
+        self.assemble(columns, self.rows(batch))
     }
 
     fn read_column(
@@ -117,90 +127,114 @@ impl RowGroup {
         column: &mut RowGroupColumn,
         root: usize,
         batch: usize,
-    ) -> Result<(FieldRef, ArrayRef), StorageError> {
+    ) -> Result<RecordBatch, StorageError> {
         if let Some(ready) = column.ahead.remove(&batch) {
             return Ok(ready);
         }
-        if let Some((open, message)) = &column.failure {
-            return Err(self.read_error(open, message));
-        }
-        let (mut reader, open) = match column.reader.take() {
+
+        // After an error, the next worker opens the column again, and reports the same cause.
+        let mut reader = match column.reader.take() {
             Some(reader) => reader,
-            None if column.next == 0 => self.open(root)?,
-            None => return Err(self.damaged()),
+            None => self.open(&[root], column.next)?,
         };
-
         loop {
-            let read = reader.next().transpose().map_err(|error| {
-                let (open, message) = column.failure.insert((open.clone(), error.to_string()));
-                self.read_error(open, message)
-            })?;
-            let Some((field, array)) = read.and_then(|read| {
-                Some((
-                    Arc::clone(read.schema_ref().fields().first()?),
-                    read.columns().first()?.clone(),
-                ))
-            }) else {
-                return Err(self.damaged());
-            };
-
+            let read = reader.next_batch()?.ok_or_else(|| self.split.damaged())?;
             let number = column.next;
             column.next += 1;
+
             if number == batch {
-                column.reader = Some((reader, open)).filter(|_| column.next < self.batches());
-                return Ok((field, array));
+                column.reader = Some(reader);
+                return Ok(read);
             }
-            column.ahead.insert(number, (field, array));
+            column.ahead.insert(number, read);
         }
     }
 
-    fn open(&self, root: usize) -> Result<(ParquetRecordBatchReader, OpenFile), StorageError> {
-        let metadata = &self.file.metadata;
-        let chunks = metadata
-            .metadata()
-            .row_group(self.index)
-            .columns()
-            .iter()
-            .zip(0..);
-        let leaves =
-            chunks.filter(|(_, leaf)| metadata.parquet_schema().get_column_root_idx(*leaf) == root);
-        let bytes = leaves
-            .map(|(chunk, _)| chunk.byte_range())
-            .map(|(start, length)| start..start.saturating_add(length))
-            .reduce(|all, chunk| all.start.min(chunk.start)..all.end.max(chunk.end))
-            .unwrap_or_default();
+    /// Adds the skipped columns to `decoded`, which has the `rows` of a batch.
+    fn complete(
+        &self,
+        batch: usize,
+        rows: Range<usize>,
+        decoded: &RecordBatch,
+    ) -> Result<RecordBatch, StorageError> {
+        let all = &self.split.file.typed.layout.roots;
+        let is_skipped = |root: &usize| self.typed.layout.roots.binary_search(root).is_err();
+        let roots: Vec<usize> = all.iter().copied().filter(is_skipped).collect();
+        let skipped = self.read_skipped(&roots, batch)?;
+        let skipped = skipped.slice(rows.start, rows.len());
 
-        let part = READ_AHEAD / self.columns.len().max(1) as u64;
-        let open = self.file.file.open_range(bytes, part)?;
-        let mut builder =
-            ParquetRecordBatchReaderBuilder::new_with_metadata(open.clone(), metadata.clone());
-        if self.rows < self.stored.len() {
-            let kept = BooleanArray::new(self.file.deleted.kept(self.stored.clone()), None);
-            builder = builder.with_row_selection(RowSelection::from_filters(&[kept]));
+        let (mut skipped, mut decoded) = (named_columns(&skipped), named_columns(decoded));
+        let columns = all.iter().filter_map(|root| {
+            if is_skipped(root) {
+                skipped.next()
+            } else {
+                decoded.next()
+            }
+        });
+        self.assemble(columns.collect(), rows.len())
+    }
+
+    /// Reads forward where it can, because a new reader decodes the dictionaries again.
+    fn read_skipped(&self, roots: &[usize], batch: usize) -> Result<RecordBatch, StorageError> {
+        let mut state = lock(&self.skipped);
+        if let Some((_, read)) = state.passed.iter().find(|(number, _)| *number == batch) {
+            return Ok(read.clone());
         }
 
-        let reader = builder
-            .with_row_groups(vec![self.index])
-            .with_projection(ProjectionMask::roots(metadata.parquet_schema(), [root]))
-            .with_batch_size(self.batch_rows)
-            .build()
-            .map_err(|error| self.read_error(&open, &error.to_string()))?;
-        Ok((reader, open))
-    }
+        let (mut reader, mut next) = match state.reader.take() {
+            Some((reader, next)) if next <= batch => (reader, next),
+            _ => (self.open(roots, batch)?, batch),
+        };
+        loop {
+            let read = reader.next_batch()?.ok_or_else(|| self.split.damaged())?;
+            if state.passed.len() == KEPT_BATCHES {
+                state.passed.pop_front();
+            }
+            state.passed.push_back((next, read.clone()));
+            next += 1;
 
-    /// Unless the system or the store has failed, the file is corrupt.
-    fn read_error(&self, open: &OpenFile, message: &str) -> StorageError {
-        match open.read_failure() {
-            Some(failure) => StorageError::io("read", self.file.file.path())(failure),
-            None => StorageError::BadInput {
-                source_name: self.file.typed.source.to_string(),
-                file: self.file.typed.display_name.to_string(),
-                message: format!("cannot be read as Parquet: {message}"),
-            },
+            if next > batch {
+                state.reader = Some((reader, next));
+                return Ok(read);
+            }
         }
     }
 
-    fn damaged(&self) -> StorageError {
-        damaged(&self.file.typed.source, &self.file.typed.display_name)
+    /// Opens columns at the start of a batch.
+    fn open(&self, roots: &[usize], batch: usize) -> Result<ColumnReader, StorageError> {
+        let mask = self.mask(batch * self.batch_rows);
+        ColumnReader::open(&self.split, roots, mask, self.batch_rows, &self.bytes_read)
     }
+
+    /// The rows of the window that are not deleted, except for the first `skip` of them.
+    fn mask(&self, skip: usize) -> Option<BooleanBuffer> {
+        let stored = self.split.stored.len();
+        if skip == 0 && self.rows == stored {
+            return None;
+        }
+
+        let live = self.split.file.deleted.kept(self.split.stored.clone());
+        let live = live.slice(self.window.start, self.window.len());
+        let first = live.set_indices().nth(skip).unwrap_or(live.len());
+
+        let mut mask = BooleanBufferBuilder::new(stored);
+        mask.append_n(self.window.start + first, false);
+        mask.append_buffer(&live.slice(first, live.len() - first));
+        mask.append_n(stored - self.window.end, false);
+        Some(mask.finish())
+    }
+
+    fn assemble(
+        &self,
+        columns: Vec<(FieldRef, ArrayRef)>,
+        rows: usize,
+    ) -> Result<RecordBatch, StorageError> {
+        let (fields, arrays): (Vec<FieldRef>, Vec<ArrayRef>) = columns.into_iter().unzip();
+        batch_of(Arc::new(Schema::new(fields)), arrays, rows).map_err(|_| self.split.damaged())
+    }
+}
+
+fn named_columns(batch: &RecordBatch) -> impl Iterator<Item = (FieldRef, ArrayRef)> {
+    let fields = batch.schema_ref().fields().iter().cloned();
+    fields.zip(batch.columns().iter().cloned())
 }

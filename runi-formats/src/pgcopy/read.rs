@@ -18,9 +18,11 @@ use runi_io::source::drift::{self, ColumnMatch};
 use runi_io::source::{
     DataFile, OpenSource, ReadOptions, SchemaDrift, SourceSpec, contract_schema,
 };
+use runi_model::contract::{Contract, Field};
 use std::ops::Range;
 
 /// The columns of a table, compared with the contract.
+#[derive(Clone)]
 pub struct CopyColumns {
     names: Vec<String>,
     schema: SchemaRef,
@@ -28,6 +30,7 @@ pub struct CopyColumns {
     targets: Vec<Option<usize>>,
     drift: Vec<SchemaDrift>,
     names_are_data: bool,
+    omitted_fields: Vec<String>,
     /// Whether the database enforces all unique keys of the contract.
     pub has_unique_keys: bool,
 }
@@ -47,6 +50,7 @@ impl CopyColumns {
                 targets,
                 drift: Vec::new(),
                 names_are_data: false,
+                omitted_fields: Vec::new(),
                 has_unique_keys: false,
             });
         };
@@ -57,6 +61,7 @@ impl CopyColumns {
             targets: matched.read_fields(contract),
             drift: drift::check(spec, matched.drift)?,
             names_are_data: matched.names_are_data,
+            omitted_fields: Vec::new(),
             has_unique_keys: false,
         })
     }
@@ -69,6 +74,23 @@ impl CopyColumns {
                 .get((*target)?)
                 .map(|field| field.data_type())
         })
+    }
+
+    /// The field of each column in the source's `contract`. `None` if the column is not read.
+    pub fn fields<'c>(&self, contract: &'c Contract) -> Vec<Option<&'c Field>> {
+        self.targets
+            .iter()
+            .map(|target| contract.fields.get((*target)?))
+            .collect()
+    }
+
+    /// Stops reading these fields, which become the reader's
+    /// [omitted fields](runi_io::source::SourceReader::omitted_fields).
+    pub fn omit(&mut self, fields: &[String]) {
+        for target in &mut self.targets {
+            target.take_if(|field| fields.contains(self.schema.field(*field).name()));
+        }
+        self.omitted_fields = fields.to_vec();
     }
 
     /// Reads rows whose values have these encodings.
@@ -109,6 +131,7 @@ impl CopyColumns {
             options,
         );
         reader.has_unique_keys = self.has_unique_keys;
+        reader.omitted_fields = self.omitted_fields;
         reader.into_source(self.drift)
     }
 }

@@ -132,6 +132,7 @@ pub(crate) struct TextReader<F> {
     total: u64,
     state: Mutex<TextReadState<F>>,
     pub(crate) has_unique_keys: bool,
+    pub(crate) omitted_fields: Vec<String>,
 }
 
 struct TextReadState<F> {
@@ -203,6 +204,7 @@ impl<F: TextFormat> TextReader<F> {
                 finished: Vec::new(),
             }),
             has_unique_keys: false,
+            omitted_fields: Vec::new(),
         }
     }
 
@@ -375,6 +377,10 @@ impl<F: TextFormat> SourceReader for TextReader<F> {
 
     fn has_unique_keys(&self) -> bool {
         self.has_unique_keys
+    }
+
+    fn omitted_fields(&self) -> &[String] {
+        &self.omitted_fields
     }
 }
 

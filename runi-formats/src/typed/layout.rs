@@ -16,14 +16,16 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 /// Where the values of a field come from.
-#[derive(Debug)]
-enum ColumnSource {
+#[derive(Debug, Clone)]
+pub(crate) enum ColumnSource {
     /// A column, by its index in the batches of the file.
     Column(usize),
     /// A string column whose values are parsed like CSV cells.
     Text(usize),
     /// A partition column.
     Constant(ConstantColumn),
+    /// A column that is not decoded. It has enough nulls for a batch.
+    Skipped(ArrayRef),
     Nothing,
 }
 
@@ -109,11 +111,73 @@ impl BatchLayout {
         }
     }
 
+    pub(crate) fn origin(&self, field: usize) -> Option<&ColumnSource> {
+        self.origins.get(field)
+    }
+
+    /// The index in the file of the column that a field is read from.
+    pub(crate) fn root_of(&self, field: usize) -> Option<usize> {
+        match self.origins.get(field)? {
+            ColumnSource::Column(index) | ColumnSource::Text(index) => {
+                self.roots.get(*index).copied()
+            }
+            _ => None,
+        }
+    }
+
+    /// A layout with only these fields, by index.
+    ///
+    /// # Errors
+    /// When an index is out of bounds.
+    pub(crate) fn project(&self, fields: &[usize]) -> Result<Self, StorageError> {
+        let schema = self.schema.project(fields);
+        let schema =
+            schema.map_err(StorageError::context("cannot select the columns of a file"))?;
+        let origins = fields.iter().filter_map(|field| self.origins.get(*field));
+        Ok(self.with_origins(Arc::new(schema), origins.cloned().collect()))
+    }
+
+    /// A layout that does not decode the fields that have a placeholder, but returns a slice of it.
+    pub(super) fn skipping(&self, placeholders: &[Option<ArrayRef>]) -> Self {
+        let origins = self.origins.iter().zip(placeholders);
+        let origins = origins.map(|(origin, placeholder)| match placeholder {
+            Some(nulls) => ColumnSource::Skipped(Arc::clone(nulls)),
+            None => origin.clone(),
+        });
+        self.with_origins(Arc::clone(&self.schema), origins.collect())
+    }
+
+    /// A layout that reads only the columns that `origins` refer to.
+    fn with_origins(&self, schema: SchemaRef, mut origins: Vec<ColumnSource>) -> Self {
+        let mut indices: Vec<&mut usize> = origins
+            .iter_mut()
+            .filter_map(|origin| match origin {
+                ColumnSource::Column(index) | ColumnSource::Text(index) => Some(index),
+                _ => None,
+            })
+            .collect();
+        indices.sort_unstable();
+
+        let mut roots = Vec::with_capacity(indices.len());
+        for index in indices {
+            let root = self.roots.get(*index).copied();
+            roots.extend(root.filter(|root| roots.last() != Some(root)));
+            *index = roots.len().saturating_sub(1);
+        }
+
+        Self {
+            schema,
+            origins,
+            roots,
+            file_level_cells: self.file_level_cells.clone(),
+        }
+    }
+
     /// Converts a batch that has exactly the columns of [`Self::roots`].
     ///
     /// # Errors
     /// When Arrow cannot cast a column.
-    pub(super) fn apply(
+    pub(crate) fn apply(
         &self,
         read: &RecordBatch,
     ) -> Result<(RecordBatch, Vec<CellFailures>), StorageError> {
@@ -128,7 +192,11 @@ impl BatchLayout {
                 }
                 ColumnSource::Text(index) => parse(read.column(*index), field.data_type())?,
                 ColumnSource::Constant(constant) => constant.repeat(rows)?,
-                ColumnSource::Nothing => ParsedColumn {
+                ColumnSource::Skipped(nulls) if rows <= nulls.len() => ParsedColumn {
+                    array: nulls.slice(0, rows),
+                    failures: None,
+                },
+                ColumnSource::Skipped(_) | ColumnSource::Nothing => ParsedColumn {
                     array: new_null_array(field.data_type(), rows),
                     failures: None,
                 },
@@ -139,6 +207,45 @@ impl BatchLayout {
 
         let batch = batch_of(Arc::clone(&self.schema), arrays, rows).map_err(cast_error())?;
         Ok((batch, failures))
+    }
+}
+
+/// What [`cast_exactly`] does to the values of a column, as far as their types tell.
+pub(crate) enum Conversion {
+    /// Every value fits, and their order stays the same.
+    Lossless,
+    /// The order stays the same, and all values fit if the smallest and the largest one do.
+    WithinRange,
+    Other,
+}
+
+impl Conversion {
+    pub(crate) fn between(from: &DataType, to: &DataType) -> Self {
+        use DataType::{Decimal128, Float32, Float64, Timestamp};
+
+        if from == to || from.is_string() && to.is_string() {
+            return Self::Lossless;
+        }
+        if from.is_integer() && to.is_integer() {
+            let keeps_sign = from.is_unsigned_integer() || to.is_signed_integer();
+            let is_wider = from.primitive_width() < to.primitive_width();
+            return if keeps_sign && is_wider {
+                Self::Lossless
+            } else {
+                Self::WithinRange
+            };
+        }
+
+        match (from, to) {
+            (Float32, Float64) => Self::Lossless,
+            (Decimal128(_, from), Decimal128(_, to)) if from <= to => Self::WithinRange,
+            (Timestamp(from, from_zone), Timestamp(to, to_zone))
+                if from <= to && from_zone.is_some() == to_zone.is_some() =>
+            {
+                Self::WithinRange
+            }
+            _ => Self::Other,
+        }
     }
 }
 
@@ -181,7 +288,7 @@ fn parse(texts: &ArrayRef, ty: &DataType) -> Result<ParsedColumn, StorageError> 
 
 /// Casts a column. Values that the type cannot represent exactly become null. Their rows are also
 /// returned.
-fn cast_exactly(column: &ArrayRef, ty: &DataType) -> Result<ParsedColumn, StorageError> {
+pub(crate) fn cast_exactly(column: &ArrayRef, ty: &DataType) -> Result<ParsedColumn, StorageError> {
     if column.data_type() == ty {
         return Ok(ParsedColumn {
             array: Arc::clone(column),

@@ -2,7 +2,7 @@
 //! the contract if it allows this.
 
 pub(crate) mod guard;
-mod layout;
+pub(crate) mod layout;
 mod parts;
 
 pub use guard::guarded;
@@ -13,13 +13,14 @@ use crate::encode::columns::substitute;
 use crate::path_columns;
 use crate::shapes::file_cells;
 use crate::struct_drift::StructDrift;
-use arrow::array::{Array, RecordBatch};
+use arrow::array::{Array, ArrayRef, RecordBatch};
 use arrow::buffer::Buffer;
 use arrow::compute::can_cast_types;
 use arrow::datatypes::{Field, Schema, SchemaRef};
 use runi_io::StorageError;
 use runi_io::batches::{buffers, divide};
 use runi_io::canonical;
+use runi_io::digests::version_digest;
 use runi_io::display::value_to_string;
 use runi_io::rows::{RawCell, RawRecords, RowBatch, SourceChunk};
 use runi_io::source::drift::{self, ColumnMatch};
@@ -33,7 +34,10 @@ use runi_model::ir::StorageFormat;
 use runi_model::types::DataType;
 use rustc_hash::FxHashSet;
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::fmt;
+use std::ops::Range;
+use std::sync::{Arc, OnceLock};
+use std::time::SystemTime;
 
 /// Matches the columns of all files of a source with the contract.
 pub(crate) struct TypedColumns<'a> {
@@ -308,13 +312,48 @@ fn as_text(ty: &DataType) -> DataType {
     }
 }
 
-/// Describes a file for the run log. Reads the whole file again for its digest, because the readers
-/// of typed formats skip parts of it.
-pub(crate) fn input_file(file: &DataFile, records: u64) -> Result<InputFile, StorageError> {
+/// How the run log identifies a file. The readers of typed formats skip parts of it, so they cannot
+/// hash it as they go.
+#[derive(Debug)]
+pub enum InputDigest {
+    /// The whole file is read for its hash.
+    Content,
+    /// A [`version_digest`], which needs no read.
+    Version(String),
+}
+
+impl InputDigest {
+    /// Call this before reading the rows of `file`.
+    pub(crate) fn new(spec: &SourceSpec<'_>, file: &DataFile) -> Self {
+        // A table never reuses the name of a data file.
+        let is_immutable = spec.location.format.is_versioned();
+        let version = file.version();
+        if spec.hashes_content || (version.is_none() && !is_immutable) {
+            return Self::Content;
+        }
+
+        // Another write could still leave the version as it is, so no later read may match it.
+        let read_at = (!file.racy_for().is_zero()).then(SystemTime::now);
+        let metadata = format!("{:?}", (&file.name, file.bytes, version, read_at));
+        Self::Version(version_digest(blake3::hash(metadata.as_bytes())))
+    }
+}
+
+/// Describes a file for the run log.
+pub(crate) fn input_file(
+    file: &DataFile,
+    digest: &InputDigest,
+    records: u64,
+) -> Result<InputFile, StorageError> {
+    let digest = match digest {
+        InputDigest::Content => content_digest(file)?,
+        InputDigest::Version(digest) => digest.clone(),
+    };
+
     Ok(InputFile {
         path: file.name.to_string(),
         bytes: file.bytes,
-        digest: content_digest(file)?,
+        digest,
         parts: Vec::new(),
         records,
     })
@@ -329,13 +368,28 @@ pub struct TypedFile {
 }
 
 impl TypedFile {
+    /// See [`BatchLayout::skipping`].
+    pub(crate) fn skipping(&self, placeholders: &[Option<ArrayRef>]) -> Self {
+        Self {
+            source: Arc::clone(&self.source),
+            display_name: Arc::clone(&self.display_name),
+            layout: self.layout.skipping(placeholders),
+        }
+    }
+
     /// Converts a batch of the file to the schema of the contract. `first` is the number of its
     /// first row, from 1.
-    fn decode(&self, read: RecordBatch, first: u64) -> Result<DecodedBatch, StorageError> {
+    fn decode(
+        &self,
+        read: RecordBatch,
+        first: u64,
+        skipped: Option<DeferredColumns>,
+    ) -> Result<DecodedBatch, StorageError> {
         let records = read.num_rows() as u64;
         let (batch, failures) = self.layout.apply(&read)?;
         let raw = TypedRecords {
             batch: read,
+            skipped,
             first,
             file_level_cells: self.layout.file_level_cells.clone(),
         };
@@ -356,16 +410,24 @@ impl TypedFile {
 /// Reads the next batch of a piece. `None` at the end.
 type ReadBatch = Box<dyn FnMut() -> Result<Option<RecordBatch>, StorageError> + Send>;
 
+/// Adds the columns that a piece has not decoded to some of its rows, which it gets with their
+/// positions in the piece.
+pub(crate) type SkippedColumns =
+    Arc<dyn Fn(Range<usize>, &RecordBatch) -> Result<RecordBatch, StorageError> + Send + Sync>;
+
 /// A part of a typed file.
 pub(crate) struct TypedPiece {
     file: Arc<TypedFile>,
     seq: u64,
-    /// The number of the next row in the file, from 1.
+    /// The number of its first row in the file, from 1.
     number: u64,
     max_rows: usize,
     read: ReadBatch,
     /// The rest of a batch that was divided.
     waiting: VecDeque<RecordBatch>,
+    skipped: Option<SkippedColumns>,
+    /// The number of rows that were returned.
+    position: usize,
 }
 
 impl TypedPiece {
@@ -383,7 +445,13 @@ impl TypedPiece {
             max_rows,
             read,
             waiting: VecDeque::new(),
+            skipped: None,
+            position: 0,
         }
+    }
+
+    pub(crate) fn with_skipped_columns(self, skipped: Option<SkippedColumns>) -> Self {
+        Self { skipped, ..self }
     }
 }
 
@@ -405,9 +473,16 @@ impl SourcePiece for TypedPiece {
             let Some(batch) = self.waiting.pop_front() else {
                 return Ok(None);
             };
-            let first = self.number;
-            self.number += batch.num_rows() as u64;
-            file.decode(batch, first).map(Some)
+
+            let rows = self.position..self.position + batch.num_rows();
+            self.position = rows.end;
+            let first = self.number + rows.start as u64;
+            let skipped = self.skipped.clone().map(|read| DeferredColumns {
+                read,
+                rows,
+                complete: OnceLock::new(),
+            });
+            file.decode(batch, first, skipped).map(Some)
         })
     }
 }
@@ -416,13 +491,40 @@ impl SourcePiece for TypedPiece {
 #[derive(Debug)]
 struct TypedRecords {
     batch: RecordBatch,
+    skipped: Option<DeferredColumns>,
     first: u64,
     file_level_cells: Vec<RawCell>,
 }
 
+/// The columns of a batch that are only read if one of its rows is quarantined.
+struct DeferredColumns {
+    read: SkippedColumns,
+    rows: Range<usize>,
+    /// The batch with all of its columns.
+    complete: OnceLock<RecordBatch>,
+}
+
+impl fmt::Debug for DeferredColumns {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DeferredColumns").finish_non_exhaustive()
+    }
+}
+
 impl RawRecords for TypedRecords {
+    fn fetch(&self) -> Result<(), StorageError> {
+        if let Some(skipped) = &self.skipped
+            && skipped.complete.get().is_none()
+        {
+            let complete = (skipped.read)(skipped.rows.clone(), &self.batch)?;
+            skipped.complete.get_or_init(|| complete);
+        }
+        Ok(())
+    }
+
     fn cells(&self, row: usize) -> Vec<RawCell> {
-        let schema = self.batch.schema();
+        let complete = self.skipped.as_ref().and_then(|it| it.complete.get());
+        let batch = complete.unwrap_or(&self.batch);
+        let schema = batch.schema();
         let cell = |(field, column): (&Arc<Field>, &Arc<dyn Array>)| {
             let text = column.is_valid(row).then(|| {
                 value_to_string(column, row)
@@ -438,7 +540,7 @@ impl RawRecords for TypedRecords {
         schema
             .fields()
             .iter()
-            .zip(self.batch.columns())
+            .zip(batch.columns())
             .map(cell)
             .chain(self.file_level_cells.iter().cloned())
             .collect()

@@ -300,8 +300,11 @@ impl LoadComparison<'_> {
     }
 
     fn has_same_inputs(&self) -> bool {
-        self.previous
-            .is_some_and(|previous| previous.has_same_inputs(self.record))
+        let contents = self.record.contents;
+        self.previous.is_some_and(|previous| {
+            let has_same_bytes = contents.is_some() && previous.contents == contents;
+            previous.has_same_inputs(self.record) || self.batch.has_rebuilt_inputs && has_same_bytes
+        })
     }
 
     pub(super) fn batch_kind(&self) -> BatchKind {

@@ -314,28 +314,34 @@ fn load_record(
 
     let unordered_rows = batch.unordered_rows.filter(|_| spec.interval.is_none());
     let is_deterministic = identity.is_some_and(|batch| !batch.is_volatile());
-    let determining_inputs = inputs.filter(|_| is_deterministic);
-    let same_batch = previous.filter(|previous| {
-        let has_same_rows = previous.output == output
-            || unordered_rows.is_some() && previous.unordered_rows == unordered_rows;
-        // Two increments can have the same rows, and still both count.
-        let is_same_snapshot = has_same_rows && batch.checkpoint.is_none();
-        is_same_snapshot || is_deterministic && previous.inputs == inputs
-    });
-    let origin = same_batch.map(|previous| previous.origin);
-
-    LoadRecord {
+    let record = LoadRecord {
         code: spec.code,
         inputs,
         contents: identity
             .filter(|_| spec.interval.is_none())
             .map(|batch| Fingerprint::of([&batch.contents])),
         input_bytes: batch.input_bytes.filter(|_| spec.interval.is_none()),
+        has_unhashed_inputs: batch.has_unhashed_inputs && spec.interval.is_none(),
+        versioned_inputs: batch.versioned_inputs.filter(|_| spec.interval.is_none()),
         scenario,
         input_versions: batch.input_versions,
         output,
         unordered_rows,
-        origin: origin.or(determining_inputs).unwrap_or(output),
+        origin: inputs.filter(|_| is_deterministic).unwrap_or(output),
         rows: summary.rows,
+    };
+
+    let same_batch = previous.filter(|previous| {
+        let has_same_rows = previous.output == output
+            || unordered_rows.is_some() && previous.unordered_rows == unordered_rows;
+        // Two increments can have the same rows, and still both count.
+        let is_same_snapshot = has_same_rows && batch.checkpoint.is_none();
+        let has_same_inputs = previous.inputs == inputs || previous.matches_unhashed(&record);
+        is_same_snapshot || is_deterministic && has_same_inputs
+    });
+
+    LoadRecord {
+        origin: same_batch.map_or(record.origin, |previous| previous.origin),
+        ..record
     }
 }

@@ -119,6 +119,12 @@ pub struct LoadRecord {
     /// See [`BatchIdentity::input_bytes`]. `None` for an interval.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub input_bytes: Option<Fingerprint>,
+    /// See [`BatchIdentity::has_unhashed_inputs`]. Never set for an interval.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_unhashed_inputs: bool,
+    /// See [`BatchIdentity::versioned_inputs`]. `None` for an interval.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub versioned_inputs: Option<Fingerprint>,
     /// Of [`BatchRecord::scenario`](runi_model::record::BatchRecord::scenario) and the mask keys.
     pub scenario: Option<Fingerprint>,
     /// See [`BatchIdentity::input_versions`].
@@ -176,6 +182,21 @@ impl LoadRecord {
         is_equal(self.inputs, other.inputs)
             || is_equal(self.inputs, other.contents)
             || is_equal(self.contents, other.inputs)
+            || self.matches_unhashed(other)
+    }
+
+    /// Whether both loads have the same input versions or the same rows, and one of them lacks the
+    /// hashes that would show whether they are the same batch.
+    pub(super) fn matches_unhashed(&self, other: &Self) -> bool {
+        // Two loads without hashes compare the versions of the very files that they have read.
+        let has_same_versions = self.has_unhashed_inputs != other.has_unhashed_inputs
+            && self.versioned_inputs.is_some()
+            && self.versioned_inputs == other.versioned_inputs;
+
+        (self.has_unhashed_inputs || other.has_unhashed_inputs)
+            && self.inputs.is_some()
+            && other.inputs.is_some()
+            && (has_same_versions || self.output == other.output)
     }
 }
 
@@ -452,6 +473,8 @@ impl PackedValue for LoadRecord {
             inputs: Fingerprint::unpack(inputs),
             contents: None,
             input_bytes: None,
+            has_unhashed_inputs: false,
+            versioned_inputs: None,
             scenario: Fingerprint::unpack(scenario),
             input_versions,
             output: Fingerprint(output),

@@ -415,6 +415,8 @@ mod encoding {
             inputs: Some(Fingerprint::of([rows.to_string()])),
             contents: None,
             input_bytes: None,
+            has_unhashed_inputs: false,
+            versioned_inputs: None,
             scenario: None,
             input_versions: (rows > 1).then(|| InputFingerprint {
                 loads: Fingerprint::of(["versions"]),

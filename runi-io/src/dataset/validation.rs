@@ -1,9 +1,9 @@
-//! The validation record: proof that all stored rows satisfy some row-level rules.
+//! The validation record: proof that all stored rows satisfy some rules.
 //!
-//! The proof is about the bytes of the data files, and not about a version number. So no write can
-//! keep it valid by accident, and nobody can forge it without the user's key.
+//! Nobody can create a record, or add a rule to one, without the user's key. It names the data files
+//! by their digests. A reader that does not hash them relies on the witness of the state instead.
 
-use super::Fingerprint;
+use super::{DatasetState, Fingerprint, WriterState};
 use runi_state::UserKey;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -13,6 +13,9 @@ use std::collections::BTreeSet;
 pub struct ValidationRecord {
     /// Only the engine interprets them. They mean nothing unless [`Self::covers`] the files.
     pub rules: BTreeSet<Fingerprint>,
+    /// The keys that are unique among all of these rows. An append cannot keep them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub keys: BTreeSet<Fingerprint>,
     /// The total size of the files. With `rows`, it reveals most changes before anything is read.
     pub bytes: u64,
     pub rows: u64,
@@ -20,6 +23,12 @@ pub struct ValidationRecord {
     signature: Fingerprint,
     /// The sum of one MAC for each file, so that an append extends it without reading the others.
     seal: [u64; 2],
+    /// The MAC of the keys and the seal, if there are keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    key_signature: Option<Fingerprint>,
+    /// The MAC of the [`LoadRecord::output`](super::LoadRecord::output) of the newest file.
+    #[serde(default)]
+    last_load: Fingerprint,
 }
 
 impl ValidationRecord {
@@ -28,24 +37,37 @@ impl ValidationRecord {
     pub fn new(
         key: &UserKey,
         rules: BTreeSet<Fingerprint>,
+        keys: BTreeSet<Fingerprint>,
         digest: &str,
         bytes: u64,
         rows: u64,
     ) -> Self {
         let signature = signature(key, &rules);
+        let seal = seal(key, signature, (bytes > 0).then_some(digest));
         Self {
-            seal: seal(key, signature, (bytes > 0).then_some(digest)),
+            key_signature: key_signature(key, &keys, seal),
+            last_load: load_signature(key, signature, Fingerprint::of([digest])),
+            seal,
             rules,
+            keys,
             bytes,
             rows,
             signature,
         }
     }
 
-    /// Whether this version of Runi has recorded the rules with `key`.
-    #[must_use]
-    pub fn is_signed_by(&self, key: &UserKey) -> bool {
+    /// Whether this version of Runi has recorded the rules and the keys with `key`.
+    fn is_signed_by(&self, key: &UserKey) -> bool {
         self.signature == signature(key, &self.rules)
+            && self.key_signature == key_signature(key, &self.keys, self.seal)
+    }
+
+    /// Whether the record is authentic, and was written with one of the latest loads of `state`.
+    #[must_use]
+    pub fn belongs_to(&self, key: &UserKey, state: &DatasetState) -> bool {
+        let mut loads = state.writers.values().flat_map(WriterState::loads);
+        self.is_signed_by(key)
+            && loads.any(|load| self.last_load == load_signature(key, self.signature, load.output))
     }
 
     /// Whether the record is authentic, and is about exactly the files with these digests.
@@ -54,12 +76,15 @@ impl ValidationRecord {
         self.is_signed_by(key) && self.seal == seal(key, self.signature, digests)
     }
 
-    /// The record of the files of both. `None` if their rules or their keys differ.
+    /// The record of the files of both, without unique keys. `None` if their rules or their signers
+    /// differ.
     pub(super) fn extended(&self, appended: &Self) -> Option<Self> {
         (self.signature == appended.signature).then(|| Self {
             bytes: self.bytes.saturating_add(appended.bytes),
             rows: self.rows.saturating_add(appended.rows),
             seal: add(self.seal, appended.seal),
+            keys: BTreeSet::new(),
+            key_signature: None,
             ..appended.clone()
         })
     }
@@ -71,6 +96,26 @@ fn signature(key: &UserKey, rules: &BTreeSet<Fingerprint>) -> Fingerprint {
     subject.extend(rules.iter().map(ToString::to_string));
 
     Fingerprint::of([key.seal("validated rules", subject.as_bytes()).as_bytes()])
+}
+
+fn key_signature(
+    key: &UserKey,
+    keys: &BTreeSet<Fingerprint>,
+    [first, second]: [u64; 2],
+) -> Option<Fingerprint> {
+    if keys.is_empty() {
+        return None;
+    }
+
+    let mut subject = format!("{first:016x}{second:016x}");
+    subject.extend(keys.iter().map(ToString::to_string));
+    let mac = key.seal("validated keys", subject.as_bytes());
+    Some(Fingerprint::of([mac.as_bytes()]))
+}
+
+fn load_signature(key: &UserKey, signature: Fingerprint, output: Fingerprint) -> Fingerprint {
+    let mac = key.seal("validated load", format!("{signature}{output}").as_bytes());
+    Fingerprint::of([mac.as_bytes()])
 }
 
 fn seal<'a>(

@@ -32,6 +32,14 @@ pub struct BatchIdentity {
     pub identity: Option<BatchRecord>,
     /// Identifies the bytes of the inputs, without their paths or any variable. `None` if unknown.
     pub input_bytes: Option<Fingerprint>,
+    /// Whether the digest of an input describes its version instead of its content.
+    pub has_unhashed_inputs: bool,
+    /// Identifies `input_versions` and the variables, so that a batch can be compared with one whose
+    /// inputs were not hashed. `None` if that is not enough to identify it.
+    pub versioned_inputs: Option<Fingerprint>,
+    /// Whether an upstream dataset may have been rebuilt, and so have another origin for the same
+    /// snapshot. Never set if an input is an increment, whose rows can repeat.
+    pub has_rebuilt_inputs: bool,
     /// The versions that the inputs had before the run read them. `None` if an input has no version
     /// or the scenario is volatile, so that its outputs are never fresh.
     pub input_versions: Option<InputFingerprint>,

@@ -338,15 +338,15 @@ impl ChunkReader for OpenFile {
     }
 
     fn get_bytes(&self, start: u64, length: usize) -> Result<Bytes, ParquetError> {
-        let mut buffer = Vec::with_capacity(length);
-        let read = self
-            .get_read(start)?
-            .take(length as u64)
-            .read_to_end(&mut buffer)?;
-        if read != length {
-            return Err(ParquetError::EOF(format!(
-                "expected to read {length} bytes, read only {read}"
-            )));
+        let too_long = || ParquetError::EOF(format!("the file ends within {length} bytes of data"));
+        if start.saturating_add(length as u64) > self.size {
+            return Err(too_long());
+        }
+
+        let mut buffer = vec![0; length];
+        match self.get_read(start)?.read_exact(&mut buffer) {
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Err(too_long()),
+            read => read?,
         }
         Ok(buffer.into())
     }

@@ -11,11 +11,12 @@ use rayon::prelude::*;
 use runi_model::diagnostics;
 use runi_model::glob::{is_glob, matcher};
 use runi_model::ir::Compression;
+use runi_model::lock;
 use std::collections::BTreeSet;
 use std::fs::{File, Metadata};
 use std::io;
 use std::path::{Component, Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, SystemTime};
 
 /// A local file, with the metadata needed to detect later changes.
@@ -24,6 +25,8 @@ struct LocalFile {
     path: PathBuf,
     version: FileVersion,
     changed_at: Option<SystemTime>,
+    /// Shared by all readers, because a wide Parquet file has one for each column.
+    handle: Mutex<Weak<File>>,
 }
 
 /// Differs after every change of a file.
@@ -77,7 +80,13 @@ const COARSE_GRANULARITY: Duration = Duration::from_secs(2);
 
 impl Blob for LocalFile {
     fn open(&self) -> io::Result<Arc<dyn ReadAt>> {
-        Ok(Arc::new(File::open(&self.path)?))
+        let mut handle = lock(&self.handle);
+        let file = match handle.upgrade() {
+            Some(file) => file,
+            None => Arc::new(File::open(&self.path)?),
+        };
+        *handle = Arc::downgrade(&file);
+        Ok(file)
     }
 
     fn is_unchanged(&self) -> bool {
@@ -203,6 +212,7 @@ impl DataFile {
             file.len(),
             compression,
             Arc::new(LocalFile {
+                handle: Mutex::default(),
                 path,
                 version: FileVersion::new(file),
                 changed_at: changed_at(file, link),

@@ -15,6 +15,7 @@
 mod change_feed;
 mod comparison;
 mod delta_guard;
+mod demand;
 pub mod drift;
 mod file;
 pub mod local;
@@ -29,6 +30,7 @@ pub use change_feed::{
 };
 pub use comparison::{ColumnComparison, Comparator};
 pub use delta_guard::{DELTA_LOG, reject_delta_files, reject_metadata_files};
+pub use demand::SourceDemand;
 pub use drift::{SchemaDrift, WARN_ABOUT_DRIFT};
 pub use file::{
     Blob, BlobReader, DataFile, FileReadOptions, LineConverter, LineReader, OpenFile, ReadAt,
@@ -50,6 +52,7 @@ use arrow::datatypes::{Schema, SchemaRef};
 use runi_model::contract::Contract;
 use runi_model::ir::{Compression, CsvDialect, DataLocation, StorageFormat};
 use runi_model::schema::Column;
+use std::any::Any;
 use std::borrow::Cow;
 use std::collections::HashMap;
 use std::fmt::{self, Debug};
@@ -127,6 +130,11 @@ pub struct SourceSpec<'a> {
     /// Predicates that every needed row satisfies. A connector may push them down, as long as this
     /// does not change which rows are duplicates.
     pub needed: &'a [ColumnComparison],
+    /// What the scenario uses. `None` means everything.
+    pub demand: Option<&'a SourceDemand>,
+    /// Whether [`InputFile::digest`] must be the hash of the content, even if that takes another
+    /// read of the whole file.
+    pub hashes_content: bool,
     /// The key of encrypted files. [`Connectors::read`](crate::connector::Connectors::read) sets
     /// it.
     pub key: Option<&'a FileKey>,
@@ -151,6 +159,8 @@ impl<'a> SourceSpec<'a> {
             root,
             read_before: None,
             needed: &[],
+            demand: None,
+            hashes_content: true,
             key: None,
             interrupt: &NEVER,
         }
@@ -292,7 +302,9 @@ pub struct InputFile {
     pub path: String,
     /// The stored size, before any decompression.
     pub bytes: u64,
-    /// `blake3:` and 64 hexadecimal digits: the hash of the stored bytes.
+    /// `blake3:` and 64 hexadecimal digits: the hash of the stored bytes. Without
+    /// [`SourceSpec::hashes_content`], it may be a
+    /// [`version_digest`](crate::digests::version_digest).
     pub digest: String,
     /// For a table, the digests of its data files. Empty otherwise.
     pub parts: Vec<String>,
@@ -362,7 +374,7 @@ impl fmt::Debug for OpenSource {
 }
 
 /// Splits a source into pieces, and distributes them to any number of workers.
-pub trait SourceReader: Send + Sync {
+pub trait SourceReader: Any + Send + Sync {
     /// The next piece, in ascending order of [`SourcePiece::seq`]. `None` at the end.
     ///
     /// # Errors
@@ -395,6 +407,13 @@ pub trait SourceReader: Send + Sync {
     /// the duplicate check.
     fn has_unique_keys(&self) -> bool {
         false
+    }
+
+    /// The [unused fields](SourceDemand::unused_fields) that were not read. They are null in all
+    /// batches. The source guarantees that their real values satisfy the contract, so the engine
+    /// must not evaluate their rules.
+    fn omitted_fields(&self) -> &[String] {
+        &[]
     }
 }
 

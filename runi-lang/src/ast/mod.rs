@@ -19,7 +19,9 @@ pub use tag::{ArgValue, TagArg, TagArgs};
 
 use rowan::TextRange;
 use runi_model::contract::Contract;
+use rustc_hash::FxHashMap;
 use std::collections::BTreeMap;
+use std::fmt;
 
 /// A value and its range in the file.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
@@ -49,8 +51,15 @@ pub struct ContractFile {
 /// `#2`, `#3` … for repeated tags), `<Contract>/rule/<n>` (the title, or the expression),
 /// `<Contract>/rule/<n>/sql`. Keys of a feature file: `Step/<name>` or `Step/<name>@<version>`,
 /// `Scenario/<name>`, and `<name>` for a sink without a contract.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct ItemSpans(pub BTreeMap<String, TextRange>);
+#[derive(Clone, PartialEq, Eq, Default)]
+pub struct ItemSpans(pub FxHashMap<String, TextRange>);
+
+impl fmt::Debug for ItemSpans {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let sorted: BTreeMap<&String, &TextRange> = self.0.iter().collect();
+        f.debug_tuple("ItemSpans").field(&sorted).finish()
+    }
+}
 
 impl ItemSpans {
     #[must_use]

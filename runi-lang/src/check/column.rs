@@ -1,6 +1,7 @@
 //! Columns at one point of a scenario, each with its labels and origins.
 
 use super::labels::{PrivacyLabels, SensitiveField};
+use super::origins::ColumnOrigins;
 use super::sink_columns::has_floats;
 use runi_model::contract::Mask;
 use runi_model::diagnostic::DiagnosticSpan;
@@ -8,7 +9,6 @@ use runi_model::lookup::position;
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::{ColumnRef, Dependence, Influence, LineageCertainty, MaskSet, TypedExpr};
 use runi_model::types::DataType;
-use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ pub(crate) struct ColumnTrace {
     /// The sensitive fields that decide which cells are null, if there may be any.
     presence: PrivacyLabels,
     /// The source columns that it is derived from.
-    pub(crate) origins: BTreeMap<ColumnRef, Dependence>,
+    pub(crate) origins: ColumnOrigins,
     /// How exact `origins` is.
     pub(crate) certainty: LineageCertainty,
 }
@@ -57,7 +57,7 @@ impl TracedColumn {
             column,
             value,
             presence,
-            origins: BTreeMap::new(),
+            origins: ColumnOrigins::default(),
             certainty: LineageCertainty::Exact,
         }))
     }
@@ -187,12 +187,11 @@ impl TracedColumn {
         let own = &mut **self;
         let how = how.into();
         let influence = other.influence(how);
-        for (column, inner) in &other.origins {
+        for (column, inner) in other.origins.iter() {
             let combined = inner.then(how);
-            own.origins
-                .entry(column.clone())
-                .and_modify(|old| *old = old.or(combined))
-                .or_insert(combined);
+            let known = own.origins.get(column);
+            let merged = known.map_or(combined, |old| old.or(combined));
+            own.origins.insert(column.clone(), merged);
         }
         own.certainty = less_certain(&own.certainty, &other.certainty);
         other.add_revealed(how, &mut own.value);

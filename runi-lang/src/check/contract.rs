@@ -54,7 +54,7 @@ struct ContractChecker<'c, 'a> {
 impl ContractChecker<'_, '_> {
     /// The span of an item, by its key below the contract's name.
     fn span(&self, key: &str) -> DiagnosticSpan {
-        let key = format!("{}/{key}", self.contract.name);
+        let key = [self.contract.name.as_str(), "/", key].concat();
         match self.file.spans.get(&key) {
             Some(range) => self.ctx.span(range),
             None => DiagnosticSpan::item(self.ctx.path, key),
@@ -248,15 +248,13 @@ impl ContractChecker<'_, '_> {
         if let Some(mask) = &field.sensitivity.mask {
             self.mask(mask, field, tag("mask"));
         }
-        self.access(field, &tag("access"));
+        if !field.sensitivity.access.is_empty() {
+            self.access(field, &tag("access"));
+        }
     }
 
     /// Warns about misspelled roles: with one, nobody could read the field.
     fn access(&self, field: &Field, span: &DiagnosticSpan) {
-        if field.sensitivity.access.is_empty() {
-            return;
-        }
-
         let herds = self
             .ctx
             .lookup

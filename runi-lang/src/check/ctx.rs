@@ -30,6 +30,8 @@ pub(crate) struct CheckContext<'a> {
     pub(super) has_interval: Cell<bool>,
     /// Whether the current scenario is a stream, whose sinks can add files to a directory.
     pub(super) is_stream: Cell<bool>,
+    /// Whether an earlier check has verified that the scenario's own `select`s can run.
+    pub(super) has_verified_queries: bool,
 }
 
 impl<'a> CheckContext<'a> {
@@ -46,6 +48,7 @@ impl<'a> CheckContext<'a> {
             scenario: Cell::default(),
             has_interval: Cell::default(),
             is_stream: Cell::default(),
+            has_verified_queries: false,
         }
     }
 
@@ -117,6 +120,7 @@ impl<'a> CheckContext<'a> {
             (start(a), &a.code, &a.message).cmp(&(start(b), &b.code, &b.message))
         });
         diagnostics.dedup();
+        diagnostics.shrink_to_fit();
         diagnostics
     }
 
@@ -237,9 +241,12 @@ impl<'a> CheckContext<'a> {
         bindings: &SqlBindings,
         is_later_step: &dyn Fn(&str) -> bool,
     ) -> Option<TypedQuery> {
-        let typed = self
-            .engine
-            .query(&sql.text, views, bindings)
+        let typed = if self.has_verified_queries {
+            self.engine.verified_query(&sql.text, views, bindings)
+        } else {
+            self.engine.query(&sql.text, views, bindings)
+        };
+        let typed = typed
             .inspect_err(|errors| self.sql_errors(sql, errors, is_later_step))
             .ok()?;
         self.impossible_comparisons(sql, &typed.impossible_comparisons);

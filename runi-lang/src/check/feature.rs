@@ -11,7 +11,6 @@ use super::reusable::check_steps;
 use super::scenario::ScenarioChecker;
 use super::shared_keys::HerdKey;
 use super::sinks::{CheckedSink, check_sinks};
-use super::upstream_masks::value_origins;
 use crate::ast::{FeatureFile, SinkRoute, SourceTag, TagArgs};
 use runi_model::document::DocumentVersion;
 use runi_model::ir::{CsvDialect, Pipeline};
@@ -28,6 +27,8 @@ pub fn check_feature(
 ) -> CheckedFeature {
     let ctx = CheckContext::new(path, lookup, engine);
     let mut checked = CheckedFeature::default();
+    // The facts are large and stay in memory, so their vectors get no spare capacity.
+    checked.scenarios.reserve_exact(file.scenarios.len());
     check_steps(&ctx, file);
 
     for scenario in &file.scenarios {
@@ -41,14 +42,15 @@ pub fn check_feature(
         let mask_key = sinks.mask_key.as_deref();
         let herd_key = mask_key.and_then(|reference| HerdKey::of(&checker, reference));
         let is_cdc_stream = super::cdc::is_cdc_stream(&checker);
-        let sources = scenario.sources.iter().zip(&checker.endpoints);
-        let sources = sources
-            .filter_map(|(source, endpoint)| source_facts(&checker, source, endpoint))
-            .collect();
+        let mut sources = Vec::with_capacity(scenario.sources.len());
+        for (source, endpoint) in scenario.sources.iter().zip(&checker.endpoints) {
+            sources.extend(source_facts(&checker, source, endpoint));
+        }
         let mut facts = ScenarioFacts {
             denies_inference,
             herd_key,
             sources,
+            sinks: Vec::with_capacity(scenario.sinks.len()),
             ..checker.facts
         };
 
@@ -78,6 +80,7 @@ pub fn check_feature(
                 rows,
                 masked,
                 endpoint,
+                origins,
                 ..
             } = checked_sink;
             let alternative_path = endpoint
@@ -89,14 +92,13 @@ pub fn check_feature(
                 .location
                 .and_then(|location| location.partition_files(&endpoint.partition));
             let partition_files = partition_files.as_deref().map(any_interval_glob);
-            let lineage = sinks.lineage.iter().find(|lineage| lineage.sink == name);
             facts.sinks.extend(facts_of_sink.map(|sink| EndpointFacts {
                 // The initial snapshot of a CDC stream replaces all rows.
                 is_incremental: sink.is_incremental && (rows.is_quarantine || !is_cdc_stream),
                 view: name,
                 retracts,
                 has_raw_records: raw_columns.is_some(),
-                origins: lineage.map(value_origins).unwrap_or_default(),
+                origins,
                 columns,
                 presences,
                 rows,
@@ -224,9 +226,23 @@ pub fn build_pipelines(
     engine: &dyn SqlEngine,
     line_of: &dyn Fn(u32) -> u32,
 ) -> Vec<Pipeline> {
+    build_checked_pipelines(path, file, &[], lookup, engine, line_of)
+}
+
+/// Like [`build_pipelines`], but does not verify again that the `select`s of valid scenarios can
+/// run. `checked` has the facts that [`check_feature`] returned for this file.
+pub(crate) fn build_checked_pipelines(
+    path: &str,
+    file: &FeatureFile,
+    checked: &[ScenarioFacts],
+    lookup: &dyn WorkspaceLookup,
+    engine: &dyn SqlEngine,
+    line_of: &dyn Fn(u32) -> u32,
+) -> Vec<Pipeline> {
     let mut pipelines = Vec::new();
-    for scenario in &file.scenarios {
-        let ctx = CheckContext::new(path, lookup, engine);
+    for (index, scenario) in file.scenarios.iter().enumerate() {
+        let mut ctx = CheckContext::new(path, lookup, engine);
+        ctx.has_verified_queries = checked.get(index).is_some_and(|facts| facts.is_valid);
         let mut checker = ScenarioChecker::run(&ctx, file, scenario, true, line_of);
         let mut sinks = check_sinks(&mut checker);
         let extras = check_extras(&mut checker, &mut sinks);
@@ -258,6 +274,7 @@ pub fn build_pipelines(
             lookback: std::num::NonZeroU16::new(scenario.lookback),
             upstream_paths: Vec::new(),
             upstream_sinks: Vec::new(),
+            has_incremental_readers: false,
             during: None,
             unbound_locations: Vec::new(),
             stream: checker.streaming.map(|streaming| streaming.stream),

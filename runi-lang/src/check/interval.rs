@@ -25,6 +25,9 @@ pub(crate) fn test_interval(scenario: &ScenarioDef) -> Option<Interval> {
 
 /// The glob for the files of all intervals.
 pub(crate) fn any_interval_glob(path: &str) -> String {
+    if !path.contains('$') {
+        return path.to_owned();
+    }
     BOUNDS.iter().fold(path.to_owned(), |path, name| {
         path.replace(&format!("${{{name}}}"), "*")
     })

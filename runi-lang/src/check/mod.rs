@@ -53,6 +53,7 @@
 //!
 //! ctx               the current file, the workspace, the engine, and the diagnostics
 //! column, labels    columns with their origins, and why they are sensitive
+//! origins           the source columns of a column
 //! literal           typed literals
 //! generalise        whether `@mask(generalise)` changes the values of a type
 //! glob, file_set    path patterns, and whether two of them can match the same file
@@ -87,6 +88,7 @@ mod leaks;
 mod literal;
 mod location;
 mod masked_again;
+mod origins;
 mod paths;
 mod policy;
 mod previous;
@@ -125,6 +127,7 @@ pub use api::{
 pub use contract::check_contract;
 pub(crate) use datasets::infer_datasets;
 pub use datasets::{DatasetEntry, DatasetKey, DatasetLinks, SinkKeys};
+pub(crate) use feature::build_checked_pipelines;
 pub use feature::{build_pipelines, check_feature, step_flows};
 pub use flow::StepFlows;
 pub(crate) use inferred::generate_contract;

@@ -44,10 +44,7 @@ pub(super) fn mark(step: &StepUse, views: &mut [ScenarioView]) {
 
 /// Removes the marks.
 pub(super) fn unmark<'c>(cols: impl Iterator<Item = &'c mut TracedColumn>) {
-    cols.for_each(|col| {
-        col.origins
-            .retain(|origin, _| !origin.view.starts_with(MARK))
-    });
+    cols.for_each(|col| col.origins.retain(|origin| !origin.view.starts_with(MARK)));
 }
 
 /// Removes the released fields' labels from a step's results and its own row choices. `inherited`

@@ -25,6 +25,7 @@ use super::sink_columns::{
     warn_about_dropped_columns, written_columns,
 };
 use super::sources::{add_referenced_rows, check_references};
+use super::upstream_masks::value_origins;
 use super::write_mode::{self, add_valid_to, write_mode};
 use crate::ast::{SinkRoute, SinkTag};
 use runi_model::contract::Classification;
@@ -37,7 +38,7 @@ use runi_model::ir::{
     CheckNode, NodeId, NonFiniteFloats, RowCondition, RowRoute, SinkLineage, SinkNode, WriteMode,
 };
 use runi_model::schema::Column;
-use runi_model::sql::{MaskSet, TypedExpr};
+use runi_model::sql::{ColumnRef, MaskSet, TypedExpr};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) struct CheckedSink {
@@ -57,6 +58,8 @@ pub(crate) struct CheckedSink {
     /// The masks that hide the sensitive values in each column.
     pub(crate) forms: BTreeMap<String, MaskSet>,
     pub(crate) columns: Vec<String>,
+    /// Its columns in order, each with the source fields whose values it depends on.
+    pub(crate) origins: Vec<(String, Vec<ColumnRef>)>,
 }
 
 impl CheckedSink {
@@ -86,6 +89,7 @@ impl CheckedSink {
             masked: Vec::new(),
             forms: BTreeMap::new(),
             columns: Vec::new(),
+            origins: Vec::new(),
         }
     }
 }
@@ -95,6 +99,7 @@ impl CheckedSink {
 pub(crate) struct CheckedSinks {
     pub(crate) sinks: Vec<CheckedSink>,
     pub(crate) checks: Vec<CheckNode>,
+    /// Empty unless a pipeline is built.
     pub(crate) lineage: Vec<SinkLineage>,
     /// The secret for hashes and tokens, if a mask needs it.
     pub(crate) mask_key: Option<String>,
@@ -456,7 +461,10 @@ fn check_sink(
         columns = written_columns(&cols, entry.as_ref());
         check_format(checker, &columns, &endpoint, &span);
         super::topics::check_sink(ctx, &endpoint, &cols, &columns, &span);
-        checked.lineage.push(lineage(&name, &cols, &columns));
+        checked_sink.origins = value_origins(&cols, &columns);
+        if checker.builds_pipeline {
+            checked.lineage.push(lineage(&name, &cols, &columns));
+        }
     }
 
     if is_quarantine {

@@ -3,9 +3,10 @@
 //! Such a copy needs no label, but its dataset may still have rows from before the mask.
 
 use super::api::{ContractEntry, EndpointFacts, ScenarioFacts};
+use super::column::{TracedColumn, find};
 use super::labeled::{LabeledSinks, LinkResolver, WorkspaceScenarios};
 use runi_model::contract::{MaskedLabels, UpstreamMasks};
-use runi_model::ir::{SinkLineage, SourceColumnMatch};
+use runi_model::ir::{SinkColumn, SourceColumnMatch};
 use runi_model::sql::{ColumnRef, Influence};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,12 +19,19 @@ type ContractLookup<'a> = &'a dyn Fn(&str) -> Option<ContractEntry>;
 type ColumnId<'f> = (&'f str, &'f str);
 
 /// The columns of a sink in order, each with the source fields whose values it depends on.
-pub(super) fn value_origins(lineage: &SinkLineage) -> Vec<(String, Vec<ColumnRef>)> {
-    let mut origins = Vec::new();
-    for column in &lineage.columns {
-        let fields = column.from.iter().filter(|it| it.1 != Influence::Count);
-        let fields = fields.map(|(field, _)| field.clone()).collect();
-        origins.push((column.column.clone(), fields));
+pub(super) fn value_origins(
+    cols: &[TracedColumn],
+    written: &[SinkColumn],
+) -> Vec<(String, Vec<ColumnRef>)> {
+    let mut origins = Vec::with_capacity(written.len());
+    for col in written.iter().filter_map(|column| find(cols, &column.name)) {
+        let mut fields = Vec::with_capacity(col.origins.len());
+        for (field, how) in col.origins.iter() {
+            if how.influence != Influence::Count {
+                fields.push(field.clone());
+            }
+        }
+        origins.push((col.column.name.clone(), fields));
     }
     origins
 }

@@ -1,14 +1,16 @@
 //! Reads tags and converts their arguments.
 
-use super::context::{LowerContext, SeenNames, child, children, name, tokens, unquoted};
+use super::context::{LowerContext, SeenNames, child, tokens, unquoted};
+use super::cursor::NodeCursor;
 use crate::ast::{ArgValue, Spanned, TagArg, TagArgs};
 use crate::syntax::tags::{TagPosition, nearest_tag, tags_at};
 use crate::syntax::text::unquote;
 use crate::syntax::{SyntaxKind, SyntaxNode};
-use rowan::{NodeOrToken, TextRange};
+use rowan::TextRange;
 use runi_model::contract::OnFail;
 use runi_model::diagnostics::nearest_word;
 use runi_model::diagnostics::syntax as codes;
+use rustc_hash::FxHashMap;
 use std::fmt::Display;
 use std::str::FromStr;
 
@@ -59,12 +61,16 @@ impl TagNode {
 
 /// Reads a tag; `None` when it has no name.
 pub(super) fn tag(node: &SyntaxNode) -> Option<TagNode> {
-    let token = tokens(node).find(|token| token.kind() == SyntaxKind::TagName)?;
-    let name = token.text().strip_prefix('@')?.to_owned();
+    let green = node.green();
+    let cursor = NodeCursor::new(&green, node.text_range().start());
+    let token = cursor
+        .tokens()
+        .find(|token| token.kind == SyntaxKind::TagName)?;
+
     Some(TagNode {
         node: node.clone(),
-        name,
-        name_range: token.text_range(),
+        name: token.text.strip_prefix('@')?.to_owned(),
+        name_range: token.range,
         args: arguments_below(node),
     })
 }
@@ -76,36 +82,42 @@ pub(super) fn arguments_below(node: &SyntaxNode) -> TagArgs {
 
 /// Reads a list of arguments. Those without a value are left out; the parser has reported them.
 pub(super) fn arguments(list: &SyntaxNode) -> TagArgs {
-    let argument = |arg: SyntaxNode| {
-        Some(TagArg {
-            name: name(&arg),
-            value: value(&child(&arg, SyntaxKind::Value)?),
-        })
-    };
+    let green = list.green();
+    let list = NodeCursor::new(&green, list.text_range().start());
     TagArgs {
-        items: children(list, SyntaxKind::Arg)
+        items: list
+            .children(SyntaxKind::Arg)
             .filter_map(argument)
             .collect(),
     }
 }
 
-fn value(node: &SyntaxNode) -> Spanned<ArgValue> {
-    let parts: Vec<_> = node
-        .children_with_tokens()
-        .filter_map(NodeOrToken::into_token)
+fn argument(node: NodeCursor<'_>) -> Option<TagArg> {
+    let name = node
+        .child(SyntaxKind::Name)
+        .and_then(|name| name.tokens().next());
+    Some(TagArg {
+        name: name.map(|token| Spanned::new(unquote(token.text), token.range)),
+        value: value(node.child(SyntaxKind::Value)?),
+    })
+}
+
+fn value(node: NodeCursor<'_>) -> Spanned<ArgValue> {
+    let is_only = |kind: SyntaxKind| node.tokens().all(|token| token.kind == kind);
+    let raw: String = node
+        .tokens()
+        .filter(|token| token.kind != SyntaxKind::Comment)
+        .map(|token| token.text)
         .collect();
-    let is_only = |kind| parts.iter().all(|token| token.kind() == kind);
-    let raw: String = parts
-        .iter()
-        .filter(|token| token.kind() != SyntaxKind::Comment)
-        .map(|token| token.text())
-        .collect();
+
     let value = if is_only(SyntaxKind::DoubleQuoted) || is_only(SyntaxKind::SingleQuoted) {
         ArgValue::Text(unquote(&raw))
-    } else {
+    } else if raw.contains(char::is_whitespace) {
         ArgValue::Word(raw.split_whitespace().collect::<Vec<_>>().join(" "))
+    } else {
+        ArgValue::Word(raw)
     };
-    Spanned::new(value, node.text_range())
+    Spanned::new(value, node.range())
 }
 
 /// The text of a value, quoted or not.
@@ -158,9 +170,16 @@ impl LowerContext<'_> {
 
     /// Reports arguments that are named twice.
     pub(super) fn check_repeated_args(&mut self, args: &TagArgs) {
-        let mut seen = SeenNames::default();
+        if args.items.len() < 2 {
+            return;
+        }
+
+        let mut seen: FxHashMap<&str, TextRange> = FxHashMap::default();
         for name in args.items.iter().filter_map(|arg| arg.name.as_ref()) {
-            self.declare_in(&mut seen, &name.value, name.range, "the argument");
+            let first = *seen.entry(name.value.as_str()).or_insert(name.range);
+            if first != name.range {
+                self.duplicate(name.range, &format!("the argument `{}`", name.value), first);
+            }
         }
     }
 

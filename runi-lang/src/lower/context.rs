@@ -179,18 +179,18 @@ pub(crate) fn children(
     node: &SyntaxNode,
     kind: SyntaxKind,
 ) -> impl Iterator<Item = SyntaxNode> + use<> {
-    node.children().filter(move |child| child.kind() == kind)
+    node.children().by_kind(move |found| found == kind)
 }
 
 pub(super) fn child(node: &SyntaxNode, kind: SyntaxKind) -> Option<SyntaxNode> {
-    children(node, kind).next()
+    node.first_child_by_kind(&|found| found == kind)
 }
 
 /// The direct tokens of a node, without trivia.
 pub(super) fn tokens(node: &SyntaxNode) -> impl Iterator<Item = SyntaxToken> + use<> {
     node.children_with_tokens()
+        .by_kind(|kind| !kind.is_trivia())
         .filter_map(rowan::NodeOrToken::into_token)
-        .filter(|token| !token.kind().is_trivia())
 }
 
 /// The text of a token without its quotes.
@@ -208,8 +208,8 @@ pub(super) fn title(node: &SyntaxNode) -> Option<Spanned<String>> {
 }
 
 pub(super) fn doc(node: &SyntaxNode) -> String {
-    tokens(node)
-        .find(|token| token.kind() == SyntaxKind::Docstring)
+    node.first_child_or_token_by_kind(&|kind| kind == SyntaxKind::Docstring)
+        .and_then(rowan::NodeOrToken::into_token)
         .map_or(String::new(), |token| dedent(token.text()))
 }
 

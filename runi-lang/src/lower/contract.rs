@@ -62,10 +62,12 @@ pub(super) fn contract(
         }
     }
 
-    for node in children(item, SyntaxKind::Field) {
+    let fields: Vec<SyntaxNode> = children(item, SyntaxKind::Field).collect();
+    contract.fields.reserve_exact(fields.len());
+    for node in &fields {
         contract
             .fields
-            .extend(field::field(cx, &node, &contract.name, spans));
+            .extend(field::field(cx, node, &contract.name, spans));
     }
 
     contract
@@ -92,7 +94,7 @@ fn contract_tag(
         }
     }
 
-    let key = format!("{}/@{}", contract.name, tag.name);
+    let key = [contract.name.as_str(), "/@", tag.name.as_str()].concat();
     if REPEATABLE.contains(&tag.name.as_str()) {
         let count = seen.counts.entry(tag.name.clone()).or_default();
         *count += 1;

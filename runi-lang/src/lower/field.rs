@@ -18,13 +18,13 @@ pub(super) fn field(
     spans: &mut ItemSpans,
 ) -> Option<Field> {
     let name = name(node)?;
-    let key = format!("{contract}/field/{}", name.value);
+    let key = [contract, "/field/", name.value.as_str()].concat();
     if !cx.declare(spans, key.clone(), name.range, "the field") {
         return None;
     }
 
     let ty = cx.type_below(node, TypePosition::Contract);
-    spans.0.insert(format!("{key}/type"), ty.range);
+    spans.0.insert([key.as_str(), "/type"].concat(), ty.range);
     let mut field = Field::new(name.value, ty.value);
 
     let mut descriptions = children(node, SyntaxKind::Description);
@@ -38,7 +38,8 @@ pub(super) fn field(
     for tag in tags(node) {
         match positions_of(&tag.name) {
             Some(positions) if positions.contains(&TagPosition::Field) => {
-                if cx.declare_tag(spans, format!("{key}/@{}", tag.name), &tag) {
+                let tag_key = [key.as_str(), "/@", tag.name.as_str()].concat();
+                if cx.declare_tag(spans, tag_key, &tag) {
                     field_tag(cx, &tag, &mut field);
                 }
             }

@@ -8,6 +8,7 @@ mod action;
 mod args;
 mod context;
 mod contract;
+mod cursor;
 mod examples;
 mod field;
 mod implicit;
@@ -182,6 +183,8 @@ pub fn feature(path: &str, parse: &ParsedTree) -> (FeatureFile, Vec<Diagnostic>)
         }
     }
 
+    // Models stay in memory, and most files have only one of these large items.
+    file.scenarios.shrink_to_fit();
     (file, cx.finish())
 }
 
@@ -214,5 +217,7 @@ pub fn contracts(path: &str, parse: &ParsedTree) -> (ContractFile, Vec<Diagnosti
                 .push(contract::contract(&mut cx, &item, name, &mut file.spans));
         }
     }
+
+    file.contracts.shrink_to_fit();
     (file, cx.finish())
 }

@@ -94,6 +94,8 @@ pub(super) fn scenario(cx: &mut LowerContext<'_>, item: &SyntaxNode) -> Option<S
     scenario.damaged |= cx.is_damaged(item.text_range());
     for step in &mut scenario.steps {
         action::check_body(cx, &mut step.body);
+        step.body.when.shrink_to_fit();
+        step.body.actions.shrink_to_fit();
     }
     if scenario.sources.is_empty() && !scenario.damaged {
         scenario.sources = implicit::sources(&scenario.steps);
@@ -103,6 +105,11 @@ pub(super) fn scenario(cx: &mut LowerContext<'_>, item: &SyntaxNode) -> Option<S
             implicit::append_to_quarantine(sink);
         }
     }
+
+    // Models stay in memory, and a vector with one item has room for four.
+    scenario.sources.shrink_to_fit();
+    scenario.steps.shrink_to_fit();
+    scenario.sinks.shrink_to_fit();
     Some(scenario)
 }
 

@@ -1,12 +1,13 @@
 //! Extracts SQL from the tree.
 
 use super::args::TagNode;
+use super::context::tokens;
+use super::cursor::NodeCursor;
 use crate::ast::{SpannedSql, TitledSql};
 use crate::syntax::{SyntaxKind, SyntaxNode, SyntaxToken};
 use rowan::{TextRange, TextSize};
 
-/// The tokens of a body without trivia and SQL comments, and its text. Spaces replace each `#`
-/// comment, so that offsets stay valid.
+/// The tokens of a body without trivia and SQL comments, and its text as [`sql`] returns it.
 pub(super) struct BodyText {
     pub(super) tokens: Vec<SyntaxToken>,
     text: String,
@@ -15,25 +16,12 @@ pub(super) struct BodyText {
 
 impl BodyText {
     pub(super) fn new(body: &SyntaxNode) -> Self {
-        let mut text = String::with_capacity(usize::from(body.text_range().len()));
-        let mut tokens = Vec::new();
-        for token in body
-            .children_with_tokens()
-            .filter_map(rowan::NodeOrToken::into_token)
-        {
-            if token.kind() == SyntaxKind::Comment {
-                text.extend(std::iter::repeat_n(' ', token.text().len()));
-            } else {
-                text.push_str(token.text());
-            }
-            if !token.kind().is_trivia() && token.kind() != SyntaxKind::SqlComment {
-                tokens.push(token);
-            }
-        }
+        let SpannedSql { text, range } = sql(body);
+        let tokens = tokens(body).filter(|token| token.kind() != SyntaxKind::SqlComment);
         Self {
-            tokens,
+            tokens: tokens.collect(),
             text,
-            range: body.text_range(),
+            range,
         }
     }
 
@@ -69,30 +57,37 @@ pub(super) fn token_range(tokens: &[SyntaxToken]) -> Option<TextRange> {
     )
 }
 
+/// The text of a body. Spaces replace each `#` comment, so that offsets stay valid.
 pub(super) fn sql(body: &SyntaxNode) -> SpannedSql {
-    let BodyText { text, range, .. } = BodyText::new(body);
+    let (green, range) = (body.green(), body.text_range());
+    let mut text = String::with_capacity(usize::from(range.len()));
+    for token in NodeCursor::new(&green, range.start()).tokens() {
+        if token.kind == SyntaxKind::Comment {
+            text.extend(std::iter::repeat_n(' ', token.text.len()));
+        } else {
+            text.push_str(token.text);
+        }
+    }
     SpannedSql { text, range }
 }
 
 /// The SQL of a body on one line, without comments. Contracts use it, because their meaning does
 /// not depend on layout.
 pub(super) fn one_line(body: &SyntaxNode) -> String {
-    let mut text = String::new();
+    let green = body.green();
+    let mut text = String::with_capacity(usize::from(green.text_len()));
     let mut gap = false;
-    for token in body
-        .children_with_tokens()
-        .filter_map(rowan::NodeOrToken::into_token)
-    {
-        match token.kind() {
-            kind if kind.is_trivia() || kind == SyntaxKind::SqlComment => gap = true,
-            _ => {
-                if gap && !text.is_empty() {
-                    text.push(' ');
-                }
-                gap = false;
-                text.push_str(token.text());
-            }
+    for token in NodeCursor::new(&green, body.text_range().start()).tokens() {
+        if token.kind.is_trivia() || token.kind == SyntaxKind::SqlComment {
+            gap = true;
+            continue;
         }
+
+        if gap && !text.is_empty() {
+            text.push(' ');
+        }
+        gap = false;
+        text.push_str(token.text);
     }
     text
 }

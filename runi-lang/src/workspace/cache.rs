@@ -23,7 +23,7 @@ use super::index::ItemDigest;
 use rayon::prelude::*;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::io::{self, Write as _};
+use std::io::{self, BufWriter, Write as _};
 use std::path::Path;
 use std::sync::OnceLock;
 use std::time::UNIX_EPOCH;
@@ -31,8 +31,9 @@ use std::time::UNIX_EPOCH;
 /// The maximum cache size. A cache for 10,000 contracts needs a tenth of it.
 const MAX_BYTES: usize = 256 << 20;
 
-/// The number of items that one thread decodes at a time.
-const CHUNK: usize = 256;
+/// The number of items that one thread encodes or decodes at a time. The allocator reuses small
+/// buffers, whereas large ones take new pages from the system.
+const CHUNK: usize = 16;
 
 /// The name of the cache of an environment.
 pub(super) fn name(environment: &str) -> String {
@@ -71,7 +72,7 @@ pub fn build_key() -> ItemDigest {
 
 /// Hashes the content, this build and the directory of the cache. `None` if the file system has no
 /// creation times.
-fn seal(path: &Path, content: &[u8]) -> Option<blake3::Hash> {
+fn seal(path: &Path, content: &[&[u8]]) -> Option<blake3::Hash> {
     let metadata = std::fs::symlink_metadata(path.parent()?)
         .ok()
         .filter(std::fs::Metadata::is_dir)?;
@@ -90,7 +91,9 @@ fn seal(path: &Path, content: &[u8]) -> Option<blake3::Hash> {
         hasher.update(&metadata.dev().to_le_bytes());
         hasher.update(&metadata.ino().to_le_bytes());
     }
-    hasher.update(content);
+    for part in content {
+        hasher.update(part);
+    }
     Some(hasher.finalize())
 }
 
@@ -109,16 +112,10 @@ pub(super) fn load<H: DeserializeOwned, T: DeserializeOwned + Send>(
     let bytes =
         runi_state::read_file(path.parent()?, path.file_name()?.to_str()?, MAX_BYTES).ok()?;
     let (sealed, content) = bytes.split_first_chunk::<{ blake3::OUT_LEN }>()?;
-    if seal(path, content)? != *sealed {
+    if seal(path, &[content])? != *sealed {
         return None;
     }
-    let decoded = postcard::from_bytes(content).and_then(|(header, chunks): (H, Vec<&[u8]>)| {
-        let chunks: Vec<Vec<T>> = chunks
-            .into_par_iter()
-            .map(postcard::from_bytes)
-            .collect::<Result<_, _>>()?;
-        Ok((header, chunks.into_iter().flatten().collect()))
-    });
+    let decoded = decode(content);
     // This build wrote these bytes. Without the assertion, tests would not notice that the cache is
     // never used.
     debug_assert!(
@@ -126,6 +123,28 @@ pub(super) fn load<H: DeserializeOwned, T: DeserializeOwned + Send>(
         "a type in the cache omits a field or is untagged, which postcard cannot read"
     );
     decoded.ok()
+}
+
+/// Decodes the header, the size of each chunk in bytes, and the chunks.
+fn decode<H: DeserializeOwned, T: DeserializeOwned + Send>(
+    content: &[u8],
+) -> postcard::Result<(H, Vec<T>)> {
+    let ((header, sizes), mut rest) = postcard::take_from_bytes::<(H, Vec<usize>)>(content)?;
+
+    let mut chunks = Vec::with_capacity(sizes.len());
+    for size in sizes {
+        let (chunk, after) = rest
+            .split_at_checked(size)
+            .ok_or(postcard::Error::DeserializeUnexpectedEnd)?;
+        chunks.push(chunk);
+        rest = after;
+    }
+
+    let items: Vec<Vec<T>> = chunks
+        .into_par_iter()
+        .map(postcard::from_bytes)
+        .collect::<Result<_, _>>()?;
+    Ok((header, items.into_iter().flatten().collect()))
 }
 
 /// Writes a temporary file and renames it, so that a reader sees either the old or the new cache.
@@ -142,18 +161,24 @@ pub(super) fn store(
         .map(postcard::to_stdvec)
         .collect::<Result<_, _>>()
         .map_err(io::Error::other)?;
-    let content = postcard::to_stdvec(&(header, chunks)).map_err(io::Error::other)?;
-    let seal = seal(path, &content).ok_or(io::ErrorKind::Unsupported)?;
-    write_atomically(path, &[seal.as_bytes(), &content])
+    let sizes: Vec<usize> = chunks.iter().map(Vec::len).collect();
+    let prefix = postcard::to_stdvec(&(header, sizes)).map_err(io::Error::other)?;
+
+    let mut parts = vec![prefix.as_slice()];
+    parts.extend(chunks.iter().map(Vec::as_slice));
+    let seal = seal(path, &parts).ok_or(io::ErrorKind::Unsupported)?;
+    parts.insert(0, seal.as_bytes());
+    write_atomically(path, &parts)
 }
 
 fn write_atomically(path: &Path, parts: &[&[u8]]) -> io::Result<()> {
     let temporary = path.with_extension(format!("{}.tmp", std::process::id()));
     let write = || {
-        let mut file = std::fs::File::create(&temporary)?;
+        let mut file = BufWriter::with_capacity(1 << 16, std::fs::File::create(&temporary)?);
         for part in parts {
             file.write_all(part)?;
         }
+        file.flush()?;
         drop(file);
         std::fs::rename(&temporary, path)
     };

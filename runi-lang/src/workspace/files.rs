@@ -197,6 +197,15 @@ pub trait FileTree: Send + Sync + std::fmt::Debug {
     /// When the file does not exist or cannot be read.
     fn read(&self, path: &str) -> io::Result<Vec<u8>>;
 
+    /// Reads a file that [`Self::list`] has just returned. A tree need not repeat the checks of
+    /// the listing.
+    ///
+    /// # Errors
+    /// As [`Self::read`].
+    fn read_listed(&self, entry: &FileEntry) -> io::Result<Vec<u8>> {
+        self.read(&entry.path)
+    }
+
     /// Whether a file has exactly this content. A commit knows this without reading the file.
     fn has_content(&self, path: &str, bytes: &[u8]) -> bool {
         self.read(path).is_ok_and(|content| content == bytes)

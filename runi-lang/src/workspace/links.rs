@@ -17,7 +17,7 @@ const MAX_LINKS: usize = 40;
 pub(super) struct DiskLinks {
     root: Option<PathBuf>,
     /// Cached targets of links.
-    targets: RefCell<FxHashMap<PathBuf, Option<PathBuf>>>,
+    targets: RefCell<FxHashMap<OsString, Option<PathBuf>>>,
     /// Cached links below each directory.
     below: RefCell<FxHashMap<String, Vec<(String, String)>>>,
     locations: Vec<String>,
@@ -46,10 +46,13 @@ impl DiskLinks {
 
     fn target(&self, path: &Path) -> Option<PathBuf> {
         let mut targets = self.targets.borrow_mut();
-        targets
-            .entry(path.to_path_buf())
-            .or_insert_with(|| std::fs::read_link(path).ok())
-            .clone()
+        if let Some(known) = targets.get(path.as_os_str()) {
+            return known.clone();
+        }
+
+        let target = std::fs::read_link(path).ok();
+        targets.insert(path.as_os_str().to_owned(), target.clone());
+        target
     }
 
     /// Resolves the links of a path part by part, because the target need not exist yet.

@@ -7,7 +7,7 @@ use super::{DatasetIndex, FileTree, ScannedFile, Workspace};
 use crate::ast::{FeatureFile, StepDef};
 use crate::check::{
     ContractEntry, DatasetEntry, DatasetKey, DerivedFromMasks, ScenarioFacts, SensitiveColumns,
-    StepEntry, StepKey, WorkspaceLookup, build_pipelines,
+    StepEntry, StepKey, WorkspaceLookup, build_checked_pipelines,
 };
 use crate::db;
 use crate::db::{CompilerDatabase, HerdsByName};
@@ -17,6 +17,7 @@ use crate::workspace::{Environment, Herd};
 use rayon::prelude::*;
 use runi_model::diagnostic::render::LineIndex;
 use runi_model::glob::trim_path;
+use runi_model::graph::{Direction, ScenarioGraph};
 use runi_model::ir::Pipeline;
 use runi_model::sql::SqlEngine;
 use std::collections::{BTreeMap, BTreeSet};
@@ -63,6 +64,7 @@ impl Workspace {
         let sensitive = SensitiveColumns::new(&all, &links);
 
         let paths: BTreeSet<&str> = scenarios.iter().map(|(path, _)| *path).collect();
+        let files = &self.files;
         let build_file = |path: &str| {
             let Some(feature) = lookup.feature(path) else {
                 return Vec::new();
@@ -71,7 +73,10 @@ impl Workspace {
             let lines = LineIndex::new(&text);
             let line_of =
                 |offset: u32| u32::try_from(lines.position(offset.into()).line).unwrap_or(u32::MAX);
-            build_pipelines(path, &feature, &lookup, engine, &line_of)
+            let file = files.get(path);
+            let checked = file.map(|file| file.check.checked.scenarios.as_slice());
+            let checked = checked.unwrap_or_default();
+            build_checked_pipelines(path, &feature, checked, &lookup, engine, &line_of)
         };
 
         let mut built: BTreeMap<&str, Vec<Pipeline>> = paths
@@ -112,6 +117,7 @@ impl Workspace {
         }
 
         add_writers(&mut pipelines, &all, &sensitive, &derived);
+        mark_incremental_readers(&mut pipelines, &all);
         pipelines
     }
 
@@ -146,6 +152,37 @@ impl Workspace {
             db: Mutex::new(self.db.clone()),
             features: Mutex::default(),
         }
+    }
+}
+
+/// Sets [`Pipeline::has_incremental_readers`], which follows from all `scenarios` of the workspace.
+fn mark_incremental_readers(pipelines: &mut [Pipeline], scenarios: &[(&str, &ScenarioFacts)]) {
+    let mut incremental = Vec::new();
+    for (index, (_, scenario)) in scenarios.iter().enumerate() {
+        if scenario.sinks.iter().any(|sink| sink.is_incremental)
+            || scenario.sources.iter().any(|source| source.previous)
+        {
+            incremental.push(index);
+        }
+    }
+    if incremental.is_empty() {
+        return;
+    }
+
+    let graph = ScenarioGraph::new(
+        scenarios
+            .iter()
+            .map(|(_, scenario)| (scenario.inputs(), scenario.outputs())),
+    );
+    let upstream: BTreeSet<&str> = graph
+        .reachable(&incremental, Direction::Upstream)
+        .into_iter()
+        .filter_map(|index| scenarios.get(index))
+        .map(|(_, scenario)| scenario.slug.as_str())
+        .collect();
+
+    for pipeline in pipelines {
+        pipeline.has_incremental_readers = upstream.contains(pipeline.slug.as_str());
     }
 }
 

@@ -125,7 +125,7 @@ fn content(tree: &dyn FileTree, entry: &FileEntry, known: Option<[u8; 32]>) -> S
         )));
     }
 
-    let bytes = match tree.read(&entry.path) {
+    let bytes = match tree.read_listed(entry) {
         Ok(bytes) => bytes,
         Err(error) => {
             return ScannedContent::Unreadable(Box::new(problems::unreadable_file(

@@ -9,7 +9,7 @@ use rayon::prelude::*;
 use runi_model::diagnostic::Diagnostic;
 use runi_model::diagnostics::git::rejected_entry;
 use runi_model::lock;
-use runi_state::{path_without_links, read_file};
+use runi_state::{path_without_links, read_file, read_regular_file};
 use std::fs::Metadata;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -92,6 +92,11 @@ impl FileTree for WorkingCopy {
 
     fn read(&self, path: &str) -> io::Result<Vec<u8>> {
         read_file(&self.root, path, MAX_BYTES)
+    }
+
+    /// The listing has only regular files, and follows no links.
+    fn read_listed(&self, entry: &FileEntry) -> io::Result<Vec<u8>> {
+        read_regular_file(&self.root.join(&*entry.path), entry.stat.size, MAX_BYTES)
     }
 
     fn stat(&self, path: &str) -> Option<FileStat> {

@@ -124,6 +124,10 @@ pub struct Pipeline {
     /// The sinks whose outputs each source reads, among all scenarios of the workspace.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub upstream_sinks: Vec<(NodeId, UpstreamSink)>,
+    /// Whether a downstream scenario of the workspace adds to its earlier rows, and so has to
+    /// recognize a batch that this one delivers again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_incremental_readers: bool,
     /// When a cluster triggers the scenario.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<Schedule>,
@@ -224,6 +228,17 @@ impl Pipeline {
     #[must_use]
     pub fn has_checkpoints(&self) -> bool {
         self.stream.is_some() || self.sources().any(|(_, source)| source.reads_only_new())
+    }
+
+    /// Whether this scenario or a downstream one must recognize an input that was touched or copied.
+    /// Only the hash of its content allows that.
+    #[must_use]
+    pub fn compares_input_contents(&self) -> bool {
+        self.has_incremental_readers
+            || self.interval.is_some()
+            || self.has_checkpoints()
+            || self.reads_previous()
+            || self.sinks.iter().any(|sink| sink.mode.is_incremental())
     }
 
     pub fn sources(&self) -> impl Iterator<Item = (&PipelineNode, &SourceNode)> {

@@ -72,6 +72,7 @@ fn add_stage(total: &mut StageRecord, stage: StageRecord) {
     total.passed += stage.passed;
     total.quarantined += stage.quarantined;
     total.consumed += stage.consumed;
+    total.pruned += stage.pruned;
     total.busy_ms += stage.busy_ms;
 
     merge(

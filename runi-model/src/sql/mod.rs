@@ -254,6 +254,20 @@ pub trait SqlEngine: Send + Sync + std::fmt::Debug {
         bindings: &SqlBindings,
     ) -> Result<TypedQuery, Vec<SqlError>>;
 
+    /// Types a `select` that [`Self::query`] has already accepted, possibly in another process. An
+    /// engine can skip verifying that it runs, which takes most of the time.
+    ///
+    /// # Errors
+    /// As [`Self::query`], but an error may be missed.
+    fn verified_query(
+        &self,
+        sql: &str,
+        views: &[(String, Schema)],
+        bindings: &SqlBindings,
+    ) -> Result<TypedQuery, Vec<SqlError>> {
+        self.query(sql, views, bindings)
+    }
+
     /// Checks that small groups can be suppressed in a valid `select`. Returns the columns that
     /// distinguish the members of a group.
     ///

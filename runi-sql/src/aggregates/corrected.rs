@@ -59,6 +59,14 @@ const SMALL_STATE: [&str; 8] = [
     "avg", "bit_and", "bit_or", "bool_and", "bool_or", "sum", "var", "var_pop",
 ];
 
+/// Whether the state of an aggregate without `distinct` does not grow with its rows. All of these
+/// aggregates skip the rows in which an argument is null.
+pub(crate) fn has_constant_state(function: &str) -> bool {
+    matches!(function, "bit_xor" | "count" | "max" | "min")
+        || SUM_BASED.contains(&function)
+        || SMALL_STATE.contains(&function)
+}
+
 /// Wraps a DataFusion aggregate with the corrections that it needs.
 pub(crate) fn corrected(function: Arc<AggregateUDF>) -> Arc<AggregateUDF> {
     if ALREADY_CORRECT.contains(&function.name()) {

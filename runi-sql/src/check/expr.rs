@@ -24,7 +24,6 @@ use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, Operator};
 use datafusion::optimizer::analyzer::type_coercion::TypeCoercionRewriter;
 use datafusion::sql::planner::PlannerContext;
 use datafusion::sql::sqlparser::ast::{self, Spanned, Visit, Visitor};
-use datafusion::sql::sqlparser::tokenizer::Span;
 use runi_io::types::{from_arrow, to_typed_schema, type_name};
 use runi_model::schema::Schema;
 use runi_model::sql::{Dependence, Influence, SqlError, SqlErrorKind, TypedExpr};
@@ -100,7 +99,9 @@ pub(crate) fn type_expr(
     let ast = text.parse_expr()?;
     check_row_ast(&ast, text, &engine.functions)?;
 
-    match plan_expr(engine, ast.clone(), &input.schema)
+    // The planner consumes the tree. Parsing again in the rare cases below is cheaper than a copy.
+    let is_cast = is_cast(&ast);
+    match plan_expr(engine, ast, &input.schema)
         .and_then(|expr| Ok((expr.get_type(&input.schema)?, expr)))
     {
         Ok((ty, expr)) => {
@@ -109,7 +110,7 @@ pub(crate) fn type_expr(
                 let compiled = compile(
                     engine,
                     "",
-                    ast.clone(),
+                    text.parse_expr()?,
                     input.schema.inner(),
                     &RunClock::now().into(),
                     None,
@@ -117,13 +118,10 @@ pub(crate) fn type_expr(
                 compiled.map_err(|error| vec![never_evaluates(error)])?;
             }
 
-            Ok(TypedExpr {
-                is_cast: is_cast(&ast),
-                ..typed
-            })
+            Ok(TypedExpr { is_cast, ..typed })
         }
         Err(error) => {
-            let errors = diagnose(engine, &ast, &error, text, input);
+            let errors = diagnose(engine, &text.parse_expr()?, &error, text, input);
             let only_types = errors.iter().all(|error| error.kind == SqlErrorKind::Type);
             if only_types && input.reads_untyped(text) {
                 Ok(unknown_expr())
@@ -369,9 +367,9 @@ fn check_row_ast(
 }
 
 impl RowRules<'_> {
-    fn check_function(&mut self, function: &ast::Function, span: Span) {
+    fn check_function(&mut self, function: &ast::Function) {
         let text = self.text;
-        let range = || text.known_range(span);
+        let range = || text.known_range(function.span());
         let name = function.name.to_string().to_lowercase();
 
         if name == UNNEST {
@@ -418,7 +416,7 @@ impl Visitor for RowRules<'_> {
                 return ControlFlow::Break(());
             }
             ast::Expr::Interval(_) => self.errors.extend(invalid_interval(expr, self.text)),
-            ast::Expr::Function(function) => self.check_function(function, expr.span()),
+            ast::Expr::Function(function) => self.check_function(function),
             _ => {}
         }
         ControlFlow::Continue(())

@@ -53,6 +53,26 @@ pub(crate) fn type_query(
     type_plan(engine, text, views).map_err(|errors| locate_type_errors(engine, errors, text, views))
 }
 
+/// Types a `select` that [`type_query`] has accepted before, without optimizing or running it.
+pub(crate) fn type_verified_query(
+    engine: &DataFusionEngine,
+    text: &SqlText<'_>,
+    views: &[PlannerView],
+) -> Result<TypedQuery, Vec<SqlError>> {
+    let known = KnownNames {
+        columns: &[],
+        views: &[],
+    };
+    let plan = coerce_types(engine, plan_query(engine, text, views)?)
+        .map_err(|error| convert(&error, text, known))?;
+
+    let impossible_comparisons = check_literals(&plan, text, &engine.options)?;
+    Ok(TypedQuery {
+        impossible_comparisons,
+        ..describe(&plan, text)?
+    })
+}
+
 fn type_plan(
     engine: &DataFusionEngine,
     text: &SqlText<'_>,

@@ -16,10 +16,10 @@ use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{DFSchema, DataFusionError, Result, ScalarValue, not_impl_err};
 use datafusion::datasource::{MemTable, provider_as_source};
 use datafusion::logical_expr::expr::{AggregateFunctionParams, WindowFunctionParams};
-use datafusion::logical_expr::utils::merge_schema;
+use datafusion::logical_expr::utils::{merge_schema, split_conjunction};
 use datafusion::logical_expr::{
-    Aggregate, Distinct, Expr, ExprSchemable, Join, LogicalPlan, LogicalPlanBuilder, TableScan,
-    WindowFrameBound, WindowFunctionDefinition,
+    Aggregate, BinaryExpr, Distinct, Expr, ExprSchemable, Join, LogicalPlan, LogicalPlanBuilder,
+    Operator, TableScan, WindowFrameBound, WindowFunctionDefinition,
 };
 use datafusion::physical_plan::collect;
 use std::sync::{Arc, LazyLock};
@@ -46,7 +46,7 @@ enum TrialRow {
 
 /// Returns an error if a `select` can never run. The plan must already be analyzed.
 pub(crate) fn trial_run(plan: &LogicalPlan) -> Result<()> {
-    if always_runs(plan)? {
+    if always_runs(plan)? || only_joins_columns(plan)? {
         return Ok(());
     }
     trial_run_with(plan, TrialRow::Nulls)?;
@@ -246,6 +246,50 @@ fn always_runs(plan: &LogicalPlan) -> Result<bool> {
     })?;
 
     Ok(always)
+}
+
+/// Whether a plan computes nothing, and only joins views on equal columns. Before the optimizer has
+/// run, the keys of a join are still part of its filter.
+fn only_joins_columns(plan: &LogicalPlan) -> Result<bool> {
+    let is_column = |expr: &Expr| match expr {
+        Expr::Alias(alias) => alias.expr.try_as_col().is_some(),
+        expr => expr.try_as_col().is_some(),
+    };
+    let only_copies = |node: &LogicalPlan| match node {
+        LogicalPlan::TableScan(_) | LogicalPlan::SubqueryAlias(_) => true,
+        LogicalPlan::Projection(projection) => projection.expr.iter().all(is_column),
+        LogicalPlan::Join(Join {
+            on,
+            filter: Some(filter),
+            ..
+        }) if on.is_empty() => {
+            let schema = merge_schema(&node.inputs());
+            let mut conditions = split_conjunction(filter).into_iter();
+            conditions.all(|condition| is_key_equality(condition, &schema))
+        }
+        _ => false,
+    };
+
+    Ok(!plan.exists(|node| Ok(!only_copies(node)))?)
+}
+
+/// Whether a condition is an equality of two columns that every join can compare.
+fn is_key_equality(condition: &Expr, schema: &DFSchema) -> bool {
+    let Expr::BinaryExpr(BinaryExpr {
+        left,
+        op: Operator::Eq,
+        right,
+    }) = condition
+    else {
+        return false;
+    };
+
+    let is_key_type = |ty: DataType| {
+        ty.is_integer() || matches!(ty, DataType::Utf8 | DataType::Utf8View | DataType::Date32)
+    };
+    [left, right]
+        .into_iter()
+        .all(|side| side.try_as_col().is_some() && side.get_type(schema).is_ok_and(is_key_type))
 }
 
 fn is_simple_expr(expr: &Expr, schema: &DFSchema) -> bool {

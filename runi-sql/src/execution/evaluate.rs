@@ -96,6 +96,7 @@ impl From<RunClock> for EvaluationContext {
 pub struct CompiledExpr {
     sql: Arc<str>,
     physical: Arc<dyn PhysicalExpr>,
+    columns: Vec<usize>,
     data_type: ArrowType,
     fallible: bool,
     calls_plugin: bool,
@@ -133,6 +134,10 @@ pub(crate) fn compile(
 
     let df_schema = Arc::new(DFSchema::try_from(Arc::clone(schema)).map_err(failed)?);
     let expr = plan_expr(engine, ast, &df_schema).map_err(failed)?;
+    let columns = expr.column_refs().into_iter();
+    let mut columns: Vec<usize> = columns.flat_map(|it| schema.index_of(&it.name)).collect();
+    columns.sort_unstable();
+
     let data_type = match wanted {
         Some(wanted) => wanted.clone(),
         None => canonical_layout(&expr.get_type(&df_schema).map_err(failed)?),
@@ -173,6 +178,7 @@ pub(crate) fn compile(
     Ok(CompiledExpr {
         sql: Arc::from(sql),
         physical,
+        columns,
         data_type,
         fallible,
         calls_plugin,
@@ -189,6 +195,16 @@ impl CompiledExpr {
     #[must_use]
     pub fn sql(&self) -> &str {
         &self.sql
+    }
+
+    /// The indices of the columns that the expression reads, ascending.
+    pub fn columns(&self) -> &[usize] {
+        &self.columns
+    }
+
+    /// The expression for analyses such as pruning. Its errors may contain values.
+    pub fn physical(&self) -> &Arc<dyn PhysicalExpr> {
+        &self.physical
     }
 
     /// Whether the evaluation can fail for some values.

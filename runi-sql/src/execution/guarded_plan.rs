@@ -2,15 +2,19 @@
 //! fails.
 //!
 //! The optimizer moves, merges and reorders conditions. So [`GuardingPlanner`] guards them after
-//! the last optimization.
+//! the last optimization, which is the choice of the join order.
 
+use super::join_order::{OrderedPlan, reorder_joins};
+use crate::parser::nesting::with_stack;
 use crate::planner::{recompute_schemas, rewrite_expressions};
 use crate::rewrite::guarded::{can_fail, guard};
+use crate::rewrite::null_safe_joins::extract_null_safe_keys;
 use async_trait::async_trait;
 use datafusion::catalog::Session;
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DFSchema, Result};
 use datafusion::execution::context::QueryPlanner;
+use datafusion::execution::session_state::SessionState;
 use datafusion::logical_expr::utils::{conjunction, split_conjunction_owned};
 use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan, Operator};
 use datafusion::physical_plan::ExecutionPlan;
@@ -18,7 +22,9 @@ use datafusion::physical_planner::{DefaultPhysicalPlanner, PhysicalPlanner};
 use std::sync::Arc;
 
 #[derive(Debug)]
-pub(crate) struct GuardingPlanner;
+pub(crate) struct GuardingPlanner {
+    pub(crate) reorder_joins: bool,
+}
 
 #[async_trait]
 impl QueryPlanner for GuardingPlanner {
@@ -27,10 +33,37 @@ impl QueryPlanner for GuardingPlanner {
         plan: &LogicalPlan,
         session: &dyn Session,
     ) -> Result<Arc<dyn ExecutionPlan>> {
+        let plan = with_stack(|| extract_null_safe_keys(plan.clone()))?;
+        let ordered = if self.reorder_joins {
+            with_stack(|| reorder_joins(&plan))?
+        } else {
+            None
+        };
+        let state = ordered
+            .as_ref()
+            .and_then(|ordered| state_for(ordered, session));
+        let session: &dyn Session = match &state {
+            Some(state) => state,
+            None => session,
+        };
+
+        let plan = guarded(ordered.map_or(plan, |ordered| ordered.plan))?;
         DefaultPhysicalPlanner::default()
-            .create_physical_plan(&guarded(plan.clone())?, session)
+            .create_physical_plan(&plan, session)
             .await
     }
+}
+
+/// A copy of the session in which DataFusion's weaker estimates do not override those of the plan.
+fn state_for(ordered: &OrderedPlan, session: &dyn Session) -> Option<SessionState> {
+    let mut state = session.as_any().downcast_ref::<SessionState>()?.clone();
+    let options = &mut state.config_mut().options_mut().optimizer;
+
+    options.join_reordering = false;
+    if ordered.largest_build_bytes < options.hash_join_single_partition_threshold as f64 {
+        options.repartition_joins = false;
+    }
+    Some(state)
 }
 
 fn guarded(plan: LogicalPlan) -> Result<LogicalPlan> {

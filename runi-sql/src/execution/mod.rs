@@ -1,16 +1,21 @@
 //! Runs expressions and `select`s: sessions, physical operators, and their memory.
 
 mod compact_inputs;
+mod distinct;
+mod dynamic_filters;
 pub(crate) mod evaluate;
 mod guarded_plan;
+mod join_order;
 mod joins;
 mod lazy_columns;
-pub(crate) mod loaded_input;
 mod node_rule;
 mod offsets;
 mod pool;
 pub(crate) mod session;
 pub(crate) mod sink_queries;
+mod spilling_join;
 mod spills;
 mod unsorted_input;
-pub(crate) mod wrapped;
+pub(crate) mod views;
+mod windows;
+mod wrapped;

@@ -1,12 +1,14 @@
-//! The memory pool of one run, shared by operators that can spill to disk and operators that
-//! cannot.
+//! The memory pool of one run, and the parallelism that its limit allows.
 //!
-//! Operators that can spill share one half equally. The other half is for operators that cannot
-//! spill, such as the one that merges spilled data. Without this reserve, a merge would fail when
-//! the other operators use all memory.
+//! The pool cannot take memory back, so it keeps some free for the operators that start later. The
+//! more urgent a request is, the further it may fill the pool:
 //!
-//! In a large query, the share of an operator can be smaller than one batch. So an operator that
-//! has no memory gets what it needs, if any is left.
+//! | Request | Fills the pool up to |
+//! |---|---|
+//! | an operator that can spill, beyond its fair share | 3/5 |
+//! | an operator that can spill, within its fair share | 3/4 |
+//! | a join; all joins together get at most half of the pool | 3/4 |
+//! | an operator that cannot spill, or has too little to spill | the limit |
 
 use datafusion::common::{Result, resources_datafusion_err};
 use datafusion::execution::memory_pool::{
@@ -14,7 +16,48 @@ use datafusion::execution::memory_pool::{
 };
 use runi_model::lock;
 use std::fmt;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
+
+const MIB: usize = 1 << 20;
+
+/// The memory that one partition of a query needs for its batches and merges.
+const PARTITION_MEMORY: usize = 64 * MIB;
+
+const JOIN_CONSUMER: &str = "JoinBuildSide";
+
+/// How a memory limit is divided among the partitions of a query.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct PartitionBudget {
+    pub(crate) partitions: usize,
+    /// The bytes that each sort sets aside to merge its rows before it spills them.
+    pub(crate) sort_reservation: usize,
+    /// The maximum number of spill files in one merge. Without a bound, the first merge would take
+    /// all memory.
+    pub(crate) merge_fan_in: usize,
+}
+
+impl PartitionBudget {
+    /// Uses at most `workers` partitions. `limit` is in bytes.
+    pub(crate) fn new(limit: usize, workers: usize) -> Self {
+        let partitions = workers.clamp(1, (limit / PARTITION_MEMORY).max(1));
+        let share = limit / partitions;
+        Self {
+            partitions,
+            sort_reservation: (share / 32).min(10 * MIB),
+            merge_fan_in: (share / (32 * MIB)).max(8),
+        }
+    }
+}
+
+/// A reservation for the build side of a join. A join cannot spill once it has built its hash table,
+/// so the pool limits all joins together.
+pub(super) fn join_reservation(pool: &Arc<dyn MemoryPool>) -> MemoryReservation {
+    MemoryConsumer::new(JOIN_CONSUMER).register(pool)
+}
+
+fn is_join(reservation: &MemoryReservation) -> bool {
+    reservation.consumer().name() == JOIN_CONSUMER
+}
 
 #[derive(Debug)]
 pub(crate) struct RunPool {
@@ -25,10 +68,21 @@ pub(crate) struct RunPool {
 
 #[derive(Debug, Default)]
 struct MemoryPoolState {
-    /// The number of operators that can spill.
+    /// The number of operators that can spill, other than joins.
     spilling: usize,
     /// The bytes that all operators use.
     used: usize,
+    /// The part of `used` that belongs to joins.
+    used_by_joins: usize,
+}
+
+impl MemoryPoolState {
+    fn add(&mut self, reservation: &MemoryReservation, bytes: usize) {
+        self.used += bytes;
+        if is_join(reservation) {
+            self.used_by_joins += bytes;
+        }
+    }
 }
 
 impl RunPool {
@@ -38,6 +92,26 @@ impl RunPool {
             limit,
             state: Mutex::default(),
         }
+    }
+
+    /// The bytes by which `reservation` may grow.
+    fn available(&self, state: &MemoryPoolState, reservation: &MemoryReservation) -> usize {
+        let free_below = |level: usize| level.saturating_sub(state.used);
+        let room_within = |size: usize| size.saturating_sub(reservation.size());
+
+        // Spilling less than this would only create many tiny files.
+        let minimum = room_within((self.limit / 64).min(4 * MIB)).min(free_below(self.limit));
+        let shared = free_below(self.limit / 4 * 3);
+        if is_join(reservation) {
+            let for_joins = (self.limit / 2).saturating_sub(state.used_by_joins);
+            return for_joins.min(shared).max(minimum);
+        }
+
+        if !reservation.consumer().can_spill() || reservation.size() == 0 {
+            return free_below(self.limit);
+        }
+        let fair_share = room_within(self.limit / 2 / state.spilling.max(1)).min(shared);
+        free_below(self.limit / 5 * 3).max(fair_share).max(minimum)
     }
 }
 
@@ -60,22 +134,21 @@ impl MemoryPool for RunPool {
         lock(&self.state).spilling -= usize::from(consumer.can_spill());
     }
 
-    fn grow(&self, _: &MemoryReservation, additional: usize) {
-        lock(&self.state).used += additional;
+    fn grow(&self, reservation: &MemoryReservation, additional: usize) {
+        lock(&self.state).add(reservation, additional);
     }
 
-    fn shrink(&self, _: &MemoryReservation, shrink: usize) {
+    fn shrink(&self, reservation: &MemoryReservation, shrink: usize) {
         let mut state = lock(&self.state);
         state.used = state.used.saturating_sub(shrink);
+        if is_join(reservation) {
+            state.used_by_joins = state.used_by_joins.saturating_sub(shrink);
+        }
     }
 
     fn try_grow(&self, reservation: &MemoryReservation, additional: usize) -> Result<()> {
         let mut state = lock(&self.state);
-        let mut left = self.limit.saturating_sub(state.used);
-        if reservation.consumer().can_spill() && reservation.size() > 0 {
-            let share = self.limit / 2 / state.spilling.max(1);
-            left = left.min(share.saturating_sub(reservation.size()));
-        }
+        let left = self.available(&state, reservation);
         if additional > left {
             let name = reservation.consumer().name();
             let limit = self.limit;
@@ -83,7 +156,8 @@ impl MemoryPool for RunPool {
                 "{name} needs {additional} more bytes, but only {left} of {limit} are left"
             ));
         }
-        state.used += additional;
+
+        state.add(reservation, additional);
         Ok(())
     }
 
@@ -97,65 +171,74 @@ impl MemoryPool for RunPool {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use std::sync::Arc;
+
+    fn pool() -> Arc<dyn MemoryPool> {
+        Arc::new(RunPool::new(1000))
+    }
+
+    fn sort(pool: &Arc<dyn MemoryPool>) -> MemoryReservation {
+        MemoryConsumer::new("sort")
+            .with_can_spill(true)
+            .register(pool)
+    }
+
+    /// Grows a reservation until the pool refuses, and returns its size.
+    fn fill(reservation: &MemoryReservation) -> usize {
+        while reservation.try_grow(1).is_ok() {}
+        reservation.size()
+    }
 
     #[test]
-    fn operators_that_spill_leave_memory_for_the_others() {
-        let pool: Arc<dyn MemoryPool> = Arc::new(RunPool::new(1000));
-        let sort = |name: &str| {
-            MemoryConsumer::new(name.to_owned())
-                .with_can_spill(true)
-                .register(&pool)
-        };
-
-        let first = sort("first");
-        first.try_grow(400).unwrap();
-        first.try_grow(100).unwrap();
-        assert!(first.try_grow(1).is_err());
-
-        // Two operators share the half equally.
-        let second = sort("second");
-        first.free();
-        second.try_grow(200).unwrap();
-        assert!(second.try_grow(51).is_err());
-        second.try_grow(50).unwrap();
-        first.try_grow(250).unwrap();
-
-        // An operator that cannot spill gets the other half, but no more.
+    fn free_memory_is_usable_but_later_operators_do_not_starve() {
+        let pool = pool();
+        let sorts = [sort(&pool), sort(&pool), sort(&pool), sort(&pool)];
         let merge = MemoryConsumer::new("merge").register(&pool);
-        merge.try_grow(500).unwrap();
-        assert!(merge.try_grow(1).is_err());
-        assert_eq!(pool.reserved(), 1000);
 
-        // It can also use free memory of the first half.
-        drop(first);
-        merge.try_grow(250).unwrap();
-        assert!(second.try_grow(1).is_err());
+        // All free memory, a fair share, the rest of the shared memory, and the minimum.
+        assert_eq!(sorts.each_ref().map(fill), [600, 125, 25, 15]);
+        assert_eq!(fill(&merge), 235);
 
-        drop((merge, second));
+        drop((sorts, merge));
         assert_eq!(pool.reserved(), 0);
     }
 
     #[test]
+    fn joins_leave_half_of_the_memory_to_other_operators() {
+        let pool = pool();
+        let (first, second) = (join_reservation(&pool), join_reservation(&pool));
+
+        first.try_grow(400).unwrap();
+        assert_eq!(fill(&second), 100);
+        assert_eq!(fill(&sort(&pool)), 250);
+
+        drop(first);
+        assert_eq!(fill(&second), 500);
+    }
+
+    #[test]
     fn an_operator_without_memory_gets_more_than_its_share() {
-        let pool: Arc<dyn MemoryPool> = Arc::new(RunPool::new(1000));
-        let sorts: Vec<_> = (0..10)
-            .map(|_| {
-                MemoryConsumer::new("sort")
-                    .with_can_spill(true)
-                    .register(&pool)
-            })
-            .collect();
+        let pool = pool();
+        let sorts: Vec<_> = (0..10).map(|_| sort(&pool)).collect();
         sorts.iter().for_each(|sort| sort.try_grow(90).unwrap());
         assert!(sorts.iter().all(|sort| sort.try_grow(1).is_err()));
+
         // It never gets more than what is left.
-        let last = MemoryConsumer::new("sort")
-            .with_can_spill(true)
-            .register(&pool);
+        let last = sort(&pool);
         assert!(last.try_grow(101).is_err());
         last.try_grow(100).unwrap();
+    }
+
+    #[test]
+    fn the_memory_limit_bounds_the_partitions() {
+        for (limit, workers, partitions) in [
+            (16 * MIB, 1, 1),
+            (16 * MIB, 32, 1),
+            (256 * MIB, 32, 4),
+            (2048 * MIB, 32, 32),
+        ] {
+            assert_eq!(PartitionBudget::new(limit, workers).partitions, partitions);
+        }
     }
 }

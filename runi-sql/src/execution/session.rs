@@ -3,8 +3,9 @@
 use super::evaluate::{EvaluationContext, RunClock, evaluation_message, plugin_error};
 use super::guarded_plan::GuardingPlanner;
 use super::joins::physical_rules;
-use super::pool::RunPool;
+use super::pool::{PartitionBudget, RunPool};
 use super::spills::SealedSpills;
+use super::views::{ViewScan, bind_views, view_scans};
 use crate::check::query::plan_query;
 use crate::engine::DataFusionEngine;
 use crate::error::QueryError;
@@ -21,6 +22,7 @@ use crate::rewrite::literals::fold_plan_literals;
 use crate::rewrite::memberships::rewrite_memberships;
 use crate::rewrite::plan_rule::PlanRule;
 use crate::rewrite::truth_tests::rewrite_truth_tests;
+use crate::rewrite::window_filters::inline_window_filters;
 use datafusion::catalog::TableProvider;
 use datafusion::common::{Column, DataFusionError, internal_err};
 use datafusion::dataframe::DataFrame;
@@ -43,7 +45,8 @@ use std::sync::Arc;
 /// The limits of a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SessionOptions {
-    /// The number of partitions that run in parallel; 0 means one per core.
+    /// The number of partitions that run in parallel; 0 means one per core. A low memory limit
+    /// reduces it; see [`QuerySession::partitions`].
     pub target_partitions: usize,
     /// The target number of rows per batch.
     pub batch_size: usize,
@@ -52,6 +55,9 @@ pub struct SessionOptions {
     pub memory_limit: Option<usize>,
     /// The directory for spilled data; `None` means the temporary directory of the system.
     pub spill_directory: Option<PathBuf>,
+    /// Whether the statistics of the tables decide the order of joins. The result has the same rows
+    /// either way.
+    pub reorder_joins: bool,
 }
 
 impl Default for SessionOptions {
@@ -61,6 +67,7 @@ impl Default for SessionOptions {
             batch_size: 8192,
             memory_limit: None,
             spill_directory: None,
+            reorder_joins: true,
         }
     }
 }
@@ -104,14 +111,18 @@ impl QuerySession {
             config = config.with_target_partitions(options.target_partitions);
         }
 
-        // Nearly all rows satisfy their contract. With its default estimate of 20 %, DataFusion
-        // would build hash tables from the large side of a join.
-        config.options_mut().optimizer.default_filter_selectivity = 99;
         // The guards of columns that can fail change whether these can be null.
         config
             .options_mut()
             .execution
             .skip_physical_aggregate_schema_check = true;
+
+        // This filter ignores the aggregates of expressions and those without a value so far, so
+        // `min(a), max(a + 1)` would prune the rows with the maximum.
+        config
+            .options_mut()
+            .optimizer
+            .enable_aggregate_dynamic_filter_pushdown = false;
 
         // If one side of a join is small, DataFusion reads it first and streams the other side. To
         // partition both sides instead, it would copy every row of the large side once more, and
@@ -126,13 +137,24 @@ impl QuerySession {
             .optimizer
             .hash_join_single_partition_threshold_rows = small / 64;
 
-        let spills = SealedSpills(
+        // A repartition deadlocks if two of its spill files are open (apache/datafusion#24883). With
+        // this size, each is closed after its first batch.
+        config = config.set_usize("datafusion.execution.max_spill_file_size_bytes", 1);
+
+        let spills = SealedSpills::new(
             options
                 .spill_directory
                 .clone()
                 .unwrap_or_else(std::env::temp_dir),
         );
-        let disk = DiskManagerBuilder::default().with_temp_file_factory(Arc::new(spills));
+        let mut disk = DiskManagerBuilder::default().with_temp_file_factory(Arc::new(spills));
+        if let Some(limit) = options.memory_limit {
+            let budget = PartitionBudget::new(limit, config.target_partitions());
+            config = config
+                .with_target_partitions(budget.partitions)
+                .with_sort_spill_reservation_bytes(budget.sort_reservation);
+            disk = disk.with_max_spill_merge_fan_in(budget.merge_fan_in);
+        }
         let mut runtime = RuntimeEnvBuilder::new().with_disk_manager_builder(disk);
 
         config
@@ -187,10 +209,23 @@ impl QuerySession {
                 name: "check_arithmetic",
                 rewrite: check_plan_arithmetic,
             }))
-            .with_query_planner(Arc::new(GuardingPlanner))
+            .with_analyzer_rule(Arc::new(PlanRule {
+                name: "window_filters",
+                rewrite: inline_window_filters,
+            }))
+            .with_query_planner(Arc::new(GuardingPlanner {
+                reorder_joins: options.reorder_joins,
+            }))
             .with_execution_props(props)
             .build();
         Ok(Self { state })
+    }
+
+    /// The number of partitions that the memory limit allows. Scans must not have more, because
+    /// the operators above them would keep that number.
+    #[must_use]
+    pub fn partitions(&self) -> usize {
+        self.state.config().target_partitions()
     }
 
     /// The task context for executing the plans of this session.
@@ -208,6 +243,40 @@ impl QuerySession {
         plan: &LogicalPlan,
     ) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
         planning(|| block_on(self.state.create_physical_plan(plan)))
+    }
+
+    /// Optimizes a logical plan over [`UnboundView`](crate::UnboundView)s, and returns what it reads
+    /// of them.
+    ///
+    /// # Errors
+    ///
+    /// If DataFusion fails or panics while planning.
+    pub fn optimize(
+        &self,
+        plan: &LogicalPlan,
+    ) -> Result<(LogicalPlan, Vec<ViewScan>), DataFusionError> {
+        planning(|| {
+            let plan = self.state.optimize(plan)?;
+            let scans = view_scans(&plan, &self.state)?;
+            Ok((plan, scans))
+        })
+    }
+
+    /// Creates the physical plan for a result of [`Self::optimize`], with a table for each view.
+    ///
+    /// # Errors
+    ///
+    /// If DataFusion fails or panics while planning.
+    pub fn bind(
+        &self,
+        plan: LogicalPlan,
+        tables: &[(String, Arc<dyn TableProvider>)],
+    ) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
+        planning(|| {
+            let plan = bind_views(plan, tables)?;
+            let planner = self.state.query_planner();
+            block_on(planner.create_physical_plan(&plan, &self.state))
+        })
     }
 
     /// Plans a `select` that reads the given tables. The query runs when the returned frame is

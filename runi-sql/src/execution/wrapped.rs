@@ -2,24 +2,34 @@
 
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::common::{Result, Statistics, internal_err};
+use datafusion::config::ConfigOptions;
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_expr::PhysicalExpr;
+use datafusion::physical_plan::filter_pushdown::{
+    ChildFilterDescription, FilterDescription, FilterPushdownPhase,
+};
 use datafusion::physical_plan::statistics::StatisticsArgs;
 use datafusion::physical_plan::{
     ChildrenPropertiesMode, DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties,
     ReplaceChildrenOptions,
 };
+use std::collections::HashSet;
 use std::fmt;
 use std::sync::Arc;
 
 /// What a wrapper changes.
-pub trait ExecOverride: fmt::Debug + Clone + Send + Sync + 'static {
+pub(super) trait ExecOverride: fmt::Debug + Clone + Send + Sync + 'static {
     const NAME: &'static str;
     /// Whether the optimizer may sort the input instead of the result.
     const KEEPS_ORDER: bool = true;
 
     fn properties(&self, input: &Arc<dyn ExecutionPlan>) -> Arc<PlanProperties> {
         Arc::clone(input.properties())
+    }
+
+    /// The columns, by index, on which filters may be pushed to the input. `None` stops all filters.
+    fn filterable_columns(&self) -> Option<HashSet<usize>> {
+        None
     }
 
     /// Executes one partition of `input`.
@@ -39,14 +49,14 @@ pub trait ExecOverride: fmt::Debug + Clone + Send + Sync + 'static {
 
 /// An operator that applies an override to its only input.
 #[derive(Debug)]
-pub struct WrapperExec<C> {
+pub(super) struct WrapperExec<C> {
     input: Arc<dyn ExecutionPlan>,
     properties: Arc<PlanProperties>,
-    pub change: C,
+    change: C,
 }
 
 impl<C: ExecOverride> WrapperExec<C> {
-    pub(crate) fn wrap(input: Arc<dyn ExecutionPlan>, change: C) -> Arc<dyn ExecutionPlan> {
+    pub(super) fn wrap(input: Arc<dyn ExecutionPlan>, change: C) -> Arc<dyn ExecutionPlan> {
         Arc::new(Self {
             properties: change.properties(&input),
             input,
@@ -104,6 +114,23 @@ impl<C: ExecOverride> ExecutionPlan for WrapperExec<C> {
             children,
             ReplaceChildrenOptions::new(ChildrenPropertiesMode::Recompute),
         )
+    }
+
+    fn gather_filters_for_pushdown(
+        &self,
+        _: FilterPushdownPhase,
+        filters: Vec<Arc<dyn PhysicalExpr>>,
+        _: &ConfigOptions,
+    ) -> Result<FilterDescription> {
+        let input = match self.change.filterable_columns() {
+            Some(columns) => ChildFilterDescription::from_child_with_allowed_indices(
+                &filters,
+                columns,
+                &self.input,
+            )?,
+            None => ChildFilterDescription::all_unsupported(&filters),
+        };
+        Ok(FilterDescription::new().with_child(input))
     }
 
     fn execute(

@@ -8,10 +8,12 @@ use super::bounded::concatenation;
 use super::decimal_exponents::accept_exponents;
 use super::local_time::cast_to_local;
 use super::nested_text::check_nested_text;
+use super::rounding_casts::keep_rounding_cast;
 use super::shared::strict_field;
 use super::temporal_text::make_temporal_text_total;
 use crate::planner::rewrite_expressions;
-use arrow::array::{ArrayRef, AsArray, Datum};
+use arrow::array::{ArrayRef, AsArray, Datum, Decimal128Array};
+use arrow::compute::binary;
 use arrow::compute::kernels::numeric;
 use arrow::datatypes::{DataType as ArrowType, Decimal128Type, FieldRef, Float32Type, Float64Type};
 use arrow::error::ArrowError;
@@ -70,7 +72,8 @@ pub(crate) fn check_arithmetic(expr: Expr, schema: &DFSchema) -> Result<Transfor
             .transform_data(|expr| make_temporal_text_total(expr, schema))?
             .transform_data(|expr| check_nested_text(expr, schema)),
         other => Ok(Transformed::no(other)),
-    })
+    })?
+    .transform_data(|expr| expr.transform_up(|expr| keep_rounding_cast(expr, schema)))
 }
 
 fn call(function: Arc<ScalarUDF>, args: Vec<Expr>) -> Expr {
@@ -278,10 +281,35 @@ fn compute(op: Operator, left: &dyn Datum, right: &dyn Datum) -> Result<ArrayRef
     match op {
         Operator::Plus => within_precision(numeric::add(left, right)?),
         Operator::Minus => within_precision(numeric::sub(left, right)?),
-        Operator::Multiply => within_precision(numeric::mul(left, right)?),
+        Operator::Multiply => match multiply_small_decimals(left, right)? {
+            Some(product) => Ok(product),
+            None => within_precision(numeric::mul(left, right)?),
+        },
         Operator::Divide => reject_zero(left, right).and_then(|()| numeric::div(left, right)),
         _ => reject_zero(left, right).and_then(|()| numeric::rem(left, right)),
     }
+}
+
+/// The product of two decimal columns whose values all fit into 64 bits. It has at most 38 digits, so
+/// no row needs a check. `None` for other operands.
+fn multiply_small_decimals(
+    left: &dyn Datum,
+    right: &dyn Datum,
+) -> Result<Option<ArrayRef>, ArrowError> {
+    fn small(operand: &dyn Datum) -> Option<&Decimal128Array> {
+        let (values, is_scalar) = operand.get();
+        let decimals = values.as_primitive_opt::<Decimal128Type>()?;
+        let fits = |value: &i128| i64::try_from(*value).is_ok();
+        (!is_scalar && decimals.values().iter().all(fits)).then_some(decimals)
+    }
+
+    let Some((left, right)) = small(left).zip(small(right)) else {
+        return Ok(None);
+    };
+    let empty = numeric::mul(&left.slice(0, 0), &right.slice(0, 0))?;
+    let product: Decimal128Array = binary(left, right, i128::wrapping_mul)?;
+    let product = product.with_data_type(empty.data_type().clone());
+    Ok(Some(Arc::new(product)))
 }
 
 /// Returns an overflow if a decimal has more digits than its type allows. Arrow only checks for an

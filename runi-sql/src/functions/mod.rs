@@ -14,6 +14,7 @@ pub(crate) mod nested_text;
 mod patterns;
 pub(crate) mod registry;
 mod result_sizes;
+mod rounding_casts;
 mod shared;
 pub(crate) mod size_limits;
 mod temporal_text;

@@ -13,6 +13,7 @@ use super::list_items::all_items_functions;
 use super::local_day::{START_OF_DAY, start_of_day};
 use super::local_time::{AT_TIME_ZONE, at_time_zone};
 use super::patterns::with_standard_patterns;
+use super::rounding_casts::ROUNDED;
 use super::temporal_text::TEMPORAL_TO_STRING;
 use super::time_limits::SATURATING;
 use crate::aggregates::collected::collecting_aggregates;
@@ -169,6 +170,7 @@ pub(crate) fn never_fails(name: &str) -> bool {
         || [
             CONCAT,
             INTERVAL_LENGTH,
+            ROUNDED,
             TEMPORAL_TO_STRING,
             TO_INTERVAL,
             WITHOUT_EXPONENT,

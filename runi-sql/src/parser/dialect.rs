@@ -93,7 +93,7 @@ impl Dialect for RuniDialect {
     /// operators for JSON have it in PostgreSQL.
     fn get_next_precedence(&self, parser: &Parser<'_>) -> Option<Result<u8, ParserError>> {
         use Token::{Ampersand, Arrow, LongArrow, Pipe, ShiftLeft, ShiftRight, StringConcat};
-        let next = parser.peek_token();
+        let next = parser.peek_token_ref();
         matches!(
             next.token,
             Ampersand | Arrow | LongArrow | Pipe | ShiftLeft | ShiftRight | StringConcat

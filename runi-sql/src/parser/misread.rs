@@ -45,17 +45,14 @@ const FORMATS: [(&str, &str); 11] = [
 
 /// Corrects an expression, or returns an error if it has no correct form.
 pub(crate) fn correct(expr: &mut Expr, text: &SqlText<'_>) -> Result<(), Box<SqlError>> {
-    let span = expr.span();
-    // Computed lazily: it scans the SQL from the start, which would be quadratic for a long list.
-    let range = || text.known_range(span);
-
+    // Ranges are computed only for errors, because each one walks the expression and scans the SQL.
     match expr {
         Expr::BinaryOp {
             op: BinaryOperator::BitwiseXor,
             ..
         } => reject(
             "`^` is not supported",
-            range(),
+            text.known_range(expr.span()),
             "write `power(a, b)` for a power, and `(a | b) - (a & b)` for an exclusive or",
         ),
         Expr::Like {
@@ -76,7 +73,7 @@ pub(crate) fn correct(expr: &mut Expr, text: &SqlText<'_>) -> Result<(), Box<Sql
             let Some(escaped) = escaped else {
                 return reject(
                     "`escape` needs a pattern in quotes",
-                    range(),
+                    text.known_range(expr.span()),
                     "use `replace` to put a backslash before `%` and `_`",
                 );
             };
@@ -110,7 +107,10 @@ pub(crate) fn correct(expr: &mut Expr, text: &SqlText<'_>) -> Result<(), Box<Sql
             }));
             Ok(())
         }
-        Expr::Extract { field, .. } => check_part(&field.to_string(), "extract", &range),
+        Expr::Extract { field, .. } => {
+            let part = field.to_string();
+            check_part(&part, "extract", &|| text.known_range(expr.span()))
+        }
         Expr::Function(function) => {
             if function
                 .name
@@ -122,6 +122,9 @@ pub(crate) fn correct(expr: &mut Expr, text: &SqlText<'_>) -> Result<(), Box<Sql
             {
                 keep_backslashes(pattern);
             }
+
+            let function = &*function;
+            let range = || text.known_range(function.span());
             check_frame(function, &range).and_then(|()| check_call(function, &range))
         }
         _ => Ok(()),

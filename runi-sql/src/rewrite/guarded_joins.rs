@@ -7,6 +7,7 @@
 //! join without them would compare all pairs.
 
 use super::guarded::can_fail;
+use super::null_safe_joins::ExtractEqualKeys;
 use super::repeated_windows::RepeatedWindows;
 use datafusion::common::Result;
 use datafusion::common::tree_node::{Transformed, TreeNode};
@@ -17,13 +18,20 @@ use datafusion::optimizer::push_down_filter::PushDownFilter;
 use datafusion::optimizer::{Optimizer, OptimizerConfig, OptimizerRule};
 use std::sync::Arc;
 
-/// DataFusion's rules for logical plans, with [`PushDownSafeFilter`] and [`RepeatedWindows`].
+/// DataFusion's rules for logical plans, with [`PushDownSafeFilter`], [`ExtractEqualKeys`] and
+/// [`RepeatedWindows`].
 pub(crate) fn logical_rules() -> Vec<Arc<dyn OptimizerRule + Send + Sync>> {
     let mut rules = Optimizer::new().rules;
-    let safe = PushDownSafeFilter::default();
-    if let Some(rule) = rules.iter_mut().find(|rule| rule.name() == safe.name()) {
-        *rule = Arc::new(safe);
+    let replacements: [Arc<dyn OptimizerRule + Send + Sync>; 2] = [
+        Arc::new(PushDownSafeFilter::default()),
+        Arc::new(ExtractEqualKeys::default()),
+    ];
+    for safe in replacements {
+        if let Some(rule) = rules.iter_mut().find(|rule| rule.name() == safe.name()) {
+            *rule = safe;
+        }
     }
+
     let simplified = rules
         .iter()
         .position(|rule| rule.name() == "common_sub_expression_eliminate")
@@ -128,7 +136,7 @@ fn with_filter(conditions: Vec<Expr>, input: LogicalPlan) -> LogicalPlan {
 }
 
 /// Whether a condition has a subquery. Such a condition cannot belong to a join.
-fn has_subquery(condition: &Expr) -> bool {
+pub(crate) fn has_subquery(condition: &Expr) -> bool {
     let is_subquery = |expr: &Expr| {
         matches!(
             expr,

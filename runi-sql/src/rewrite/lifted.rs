@@ -5,6 +5,7 @@
 //! that rows are sorted by a condition, so a window with such a key fails. Both are therefore
 //! computed in a projection below the node that uses them.
 
+use crate::planner::visible_columns;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{Column, Result, plan_err};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
@@ -21,7 +22,9 @@ pub(crate) const NOT_SELECTED: &str =
 /// When a subquery in `order by` reads a column that is not selected.
 pub(crate) fn lift_subqueries(plan: LogicalPlan) -> Result<LogicalPlan> {
     let plan = plan.transform_up_with_subqueries(|plan| match plan {
-        LogicalPlan::Aggregate(_) | LogicalPlan::Sort(_) | LogicalPlan::Window(_) => lift(plan),
+        LogicalPlan::Aggregate(_) | LogicalPlan::Sort(_) => lift(plan),
+        // Lifting in a window below this one can remove a column of its input.
+        LogicalPlan::Window(_) => lift(plan.recompute_schema()?),
         other => Ok(Transformed::no(other)),
     })?;
     Ok(plan.data)
@@ -31,7 +34,7 @@ fn lift(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     let mut subqueries: Vec<Expr> = Vec::new();
     let names = NamePreserver::new(&plan);
     let keys = conditions_as_keys(&plan)?;
-    let columns = plan.schema().columns();
+    let columns = visible_columns(&plan);
 
     let plan = plan.map_expressions(|expr| {
         let name = names.save(&expr);
@@ -71,7 +74,7 @@ fn lift(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
         return plan_err!("{NOT_SELECTED}");
     }
 
-    let kept = input.schema().columns().into_iter().map(Expr::Column);
+    let kept = visible_columns(&input).into_iter();
     let added = subqueries
         .into_iter()
         .enumerate()
@@ -88,7 +91,7 @@ fn lift(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     }
     // The other plans also return the columns of their input.
     LogicalPlanBuilder::from(plan)
-        .project(columns.into_iter().map(Expr::Column))?
+        .project(columns)?
         .build()
         .map(Transformed::yes)
 }

@@ -65,7 +65,9 @@ fn correct(offset: &mut String, ty: &ArrowType) -> Result<Option<ArrowType>> {
         }
         ty if ty.is_numeric() && is_number => {
             *offset = truncated(offset, ty);
-            if ScalarValue::try_from_string(offset.clone(), ty).is_err() {
+
+            // DataFusion also misplaces an edge that is outside of the range of an integer type.
+            if ty.is_integer() || ScalarValue::try_from_string(offset.clone(), ty).is_err() {
                 return Ok(wider_type(ty));
             }
         }

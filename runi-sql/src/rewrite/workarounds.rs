@@ -4,6 +4,7 @@ use super::guarded::can_fail;
 use super::nested_order::with_nested_order;
 use super::range_offsets::correct_range_offsets;
 use crate::functions::decimal_exponents::accept_literal_exponent;
+use crate::planner::visible_columns;
 use arrow::datatypes::{DECIMAL128_MAX_PRECISION, DataType as ArrowType};
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DFSchema, Result, ScalarValue};
@@ -244,18 +245,16 @@ pub(super) fn split_windows(plan: LogicalPlan) -> Result<LogicalPlan> {
             }
         }
         if groups.len() < 2 {
-            return Ok(Transformed::no(plan));
+            // Splitting a window below this one can remove a column of its input.
+            return plan.recompute_schema().map(Transformed::no);
         }
 
         let mut split = LogicalPlanBuilder::from(Arc::clone(&window.input));
         for (_, functions) in groups {
             split = split.window(functions)?;
         }
-        Ok(Transformed::yes(
-            split
-                .project(plan.schema().columns().into_iter().map(Expr::Column))?
-                .build()?,
-        ))
+        let columns = visible_columns(&plan.recompute_schema()?);
+        Ok(Transformed::yes(split.project(columns)?.build()?))
     })?;
 
     Ok(plan.data)

@@ -8,7 +8,7 @@ use arrow::compute::{SortColumn, concat_batches, lexsort_to_indices, take_record
 use arrow::error::ArrowError;
 use runi_model::diagnostics::quoted_list;
 use runi_model::ir::{GoldenNode, METRICS};
-use runi_model::record::StageRecord;
+use runi_model::record::{StageKind, StageRecord};
 use std::sync::Arc;
 
 /// The compared columns, and the columns that identify a row if there are any.
@@ -99,12 +99,13 @@ pub(super) fn output(
 }
 
 /// One row for each count of each stage. Times, ids and digests are left out, because they vary.
+/// So does pruning, and pruned rows count as passed by a source, or as consumed by a `select`.
 fn metrics(stages: &[StageRecord]) -> Result<RecordBatch, ArrowError> {
     let mut rows: Vec<(&str, String, u64)> = Vec::new();
     for stage in stages {
         let always = [
             ("in", stage.rows_in),
-            ("passed", stage.passed),
+            ("passed", stage.valid_rows()),
             ("quarantined", stage.quarantined),
         ];
         let filtered = stage
@@ -115,9 +116,13 @@ fn metrics(stages: &[StageRecord]) -> Result<RecordBatch, ArrowError> {
             .rules
             .iter()
             .map(|count| (format!("broken:{}", count.rule), count.rows));
+        let consumed = match stage.kind {
+            StageKind::Query => stage.consumed + stage.pruned,
+            _ => 0,
+        };
         // Omit zero counts, so that adding a rule that no row violates does not change the golden.
         let others = filtered
-            .chain([("consumed".to_owned(), stage.consumed)])
+            .chain([("consumed".to_owned(), consumed)])
             .chain(broken)
             .filter(|(_, rows)| *rows > 0);
         let counts = always

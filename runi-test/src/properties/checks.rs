@@ -444,7 +444,7 @@ impl<'a> PropertyChecker<'a> {
             Some(match function {
                 "read" => stage.rows_in,
                 "invalid" => stage.quarantined,
-                _ => stage.passed,
+                _ => stage.valid_rows(),
             })
         };
 
@@ -464,7 +464,13 @@ impl<'a> PropertyChecker<'a> {
                     .iter()
                     .filter(|stage| sql.contains(&format!("({})", stage.name)));
                 let counts: String = named
-                    .map(|stage| format!("; `{}` has {}", stage.name, plural(stage.passed, "row")))
+                    .map(|stage| {
+                        format!(
+                            "; `{}` has {}",
+                            stage.name,
+                            plural(stage.valid_rows(), "row")
+                        )
+                    })
                     .collect();
                 let message = format!("the assertion \"{title}\" is false{counts}");
                 violations.push(PropertyViolation::new(

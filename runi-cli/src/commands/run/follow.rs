@@ -3,11 +3,14 @@
 use crate::cli::GlobalArgs;
 use crate::commands::run::{RunArgs, print_errors, print_retry};
 use crate::error::{CommandError, Exit};
+use crate::render::profile::profile_table;
 use crate::render::run::batch_line;
 use crate::shell::{Shell, StatusTone};
 use crate::telemetry::TelemetryExporter;
-use runi_engine::run::{RunOptions, follow};
+use runi_engine::run::{RunOptions, RunOutcome, RunProfile, follow};
 use runi_model::ir::Pipeline;
+use runi_model::record::RunRecord;
+use serde::Serialize;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// Rejects flags that do not apply to the selected scenarios.
@@ -59,6 +62,28 @@ pub(crate) fn check_flags(
     }
 }
 
+/// The line of a batch in the JSON output.
+#[derive(Serialize)]
+struct BatchReport<'a> {
+    #[serde(flatten)]
+    record: &'a RunRecord,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    profile: Option<&'a RunProfile>,
+}
+
+fn print_batch(outcome: &RunOutcome, is_json: bool, shell: &Shell) {
+    let (record, profile) = (&outcome.record, outcome.profile.as_ref());
+    match serde_json::to_string(&BatchReport { record, profile }) {
+        Ok(json) if is_json => shell.print(&format!("{json}\n")),
+        _ => {
+            shell.print(&batch_line(record));
+            if let Some(profile) = profile {
+                shell.print(&profile_table(profile));
+            }
+        }
+    }
+}
+
 /// Runs each stream on its own thread. If one fails permanently, all of them stop, so that the
 /// failure is noticed.
 pub(crate) fn exec(
@@ -94,10 +119,7 @@ pub(crate) fn exec(
 
         for (outcome, wait) in batches {
             exports.batch(&outcome.record);
-            match serde_json::to_string(&outcome.record) {
-                Ok(json) if is_json => shell.print(&format!("{json}\n")),
-                _ => shell.print(&batch_line(&outcome.record)),
-            }
+            print_batch(&outcome, is_json, shell);
             print_errors(&outcome, shell);
             if let Some(wait) = wait {
                 print_retry(&outcome.record.slug, wait, shell);

@@ -12,6 +12,7 @@ use crate::intervals::{IntervalArgs, suggest_downstream};
 use crate::recovery::{self, RecoveryPolicy};
 use crate::render::run::to_text;
 use crate::render::status::run_name;
+use crate::resource_limits::{default_memory_limit, raise_open_file_limit};
 use crate::shell::{Shell, StatusTone, write_stderr};
 use crate::telemetry::TelemetryExporter;
 use crate::{artifact, comparison, keys, workspace};
@@ -127,9 +128,13 @@ pub(crate) struct RunArgs {
     #[arg(long, value_name = "N")]
     pub workers: Option<NonZeroUsize>,
     /// Memory for joins, sorts and aggregates before they spill to disk, such as 512MB; also limits
-    /// the size of computed values
-    #[arg(long, value_name = "SIZE", default_value = "1GiB", value_parser = parse_memory)]
-    pub memory: usize,
+    /// the size of computed values (default: half of the machine's or the container's memory)
+    #[arg(long, value_name = "SIZE", value_parser = parse_memory)]
+    pub memory: Option<usize>,
+    /// Show the plan of each run, with the rows, time, bytes read, pruning and spills of each
+    /// operator
+    #[arg(long, conflicts_with = "dry_run")]
+    pub profile: bool,
     /// Continue after a failure, skipping only downstream scenarios
     #[arg(long)]
     pub keep_going: bool,
@@ -149,6 +154,11 @@ pub(crate) struct RunArgs {
 }
 
 impl RunArgs {
+    /// In bytes.
+    fn memory_limit(&self) -> usize {
+        self.memory.unwrap_or_else(default_memory_limit)
+    }
+
     /// Whether the command only shows what it would do.
     fn is_preview(&self) -> bool {
         self.dry_run || self.full_refresh && !self.yes
@@ -187,7 +197,7 @@ pub(super) fn exec(
         if is_json && args.is_preview() {
             shell.print_json(&preview::to_json(&[], &[]))?;
         } else if is_json {
-            shell.print_json(&to_json(&RunnerSummary::default()))?;
+            shell.print_json(&to_json(&RunnerSummary::default(), args))?;
         }
         return Ok(Exit::Ok);
     }
@@ -239,7 +249,7 @@ pub(super) fn exec(
     }
 
     let runner = Runner::new(pipelines, &options, &request)?;
-    let mut reporter = RunReporter::new(exports, is_json, global, shell);
+    let mut reporter = RunReporter::new(exports, args, global, shell);
     let summary = runner.run(&mut |event| reporter.report(event));
     reporter.finish(&summary);
 
@@ -250,7 +260,7 @@ pub(super) fn exec(
         sign_runs(&summary, &root, name, key, shell)?;
     }
     if is_json {
-        let mut report = to_json(&summary);
+        let mut report = to_json(&summary, args);
         if global.slice.is_some() && summary.category().is_none() {
             report["stale_intervals"] = json!(find_stale_intervals(pipelines, &options, shell));
         }
@@ -458,7 +468,7 @@ fn jobs(args: &RunArgs, global: &GlobalArgs) -> Result<usize, CommandError> {
     let variable = std::env::var("RUNI_JOBS").unwrap_or_default();
     if variable.is_empty() {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        return Ok(cores.min(args.memory / MEMORY_PER_JOB).max(1));
+        return Ok(cores.min(args.memory_limit() / MEMORY_PER_JOB).max(1));
     }
 
     let jobs = variable.parse::<NonZeroUsize>().map_err(|_| {
@@ -471,9 +481,12 @@ fn jobs(args: &RunArgs, global: &GlobalArgs) -> Result<usize, CommandError> {
 /// Applies the flags, and the request of the slice that this process runs in.
 fn configure(options: &mut RunOptions, args: &RunArgs, global: &GlobalArgs) {
     options.workers = args.workers.map(usize::from);
-    options.memory_limit = args.memory;
+    options.memory_limit = args.memory_limit();
     options.waits = args.wait;
+    options.profile = args.profile;
     options.force = args.force;
+    // A signature attests the content of the inputs.
+    options.hashes_inputs = args.sign.is_some();
     options.resolution = match (args.full_refresh, args.adopt) {
         (true, _) => Resolution::FullRefresh,
         (false, true) => Resolution::Adopt,
@@ -487,6 +500,7 @@ fn configure(options: &mut RunOptions, args: &RunArgs, global: &GlobalArgs) {
         options.slices = slice.steps.clone();
     }
 
+    raise_open_file_limit();
     options.interrupt = interrupt_flag();
     enforce_shutdown_timeout(Arc::clone(&options.interrupt));
 }
@@ -536,17 +550,24 @@ fn find_stale_intervals(
     })
 }
 
-fn to_json(summary: &RunnerSummary) -> Value {
+fn to_json(summary: &RunnerSummary, args: &RunArgs) -> Value {
     let runs: Vec<&RunRecord> = summary.runs.iter().map(|outcome| &outcome.record).collect();
     let quarantined: Vec<_> = summary
         .runs
         .iter()
         .flat_map(|outcome| &outcome.quarantined)
         .collect();
-    json!({
+
+    let mut report = json!({
         "runs": runs,
         "fresh": summary.fresh,
         "not_run": summary.not_run,
         "quarantined": quarantined,
-    })
+    });
+    if args.profile {
+        let outcomes = summary.runs.iter();
+        let profiles: Vec<_> = outcomes.filter_map(|run| run.profile.as_ref()).collect();
+        report["profiles"] = json!(profiles);
+    }
+    report
 }

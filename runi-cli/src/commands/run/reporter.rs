@@ -1,11 +1,12 @@
 //! Prints the events of `runi run`: one line for each scenario or interval, its problems, and a
 //! total.
 
-use super::{not_run_reason, print_errors};
-use crate::cli::GlobalArgs;
+use super::{RunArgs, not_run_reason, print_errors};
+use crate::cli::{DataFormat, GlobalArgs};
 use crate::error::{CommandError, Exit};
 use crate::intervals::print_notice;
 use crate::progress::ProgressThread;
+use crate::render::profile::profile_table;
 use crate::render::run::{problems, run_line, to_text};
 use crate::render::status::{fresh_line, run_name};
 use crate::render::text::{elapsed, number};
@@ -24,6 +25,7 @@ use std::time::{Duration, Instant};
 const NOT_RUN_SHOWN: usize = 5;
 
 pub(super) struct RunReporter<'a> {
+    args: &'a RunArgs,
     global: &'a GlobalArgs,
     shell: &'a Shell,
     exports: TelemetryExporter<'a>,
@@ -39,15 +41,16 @@ pub(super) struct RunReporter<'a> {
 impl<'a> RunReporter<'a> {
     pub(super) fn new(
         exports: TelemetryExporter<'a>,
-        is_json: bool,
+        args: &'a RunArgs,
         global: &'a GlobalArgs,
         shell: &'a Shell,
     ) -> Self {
         Self {
+            args,
             global,
             shell,
             exports,
-            is_shown: !is_json && !global.quiet,
+            is_shown: args.format != DataFormat::Json && !global.quiet,
             started: Instant::now(),
             running: Vec::new(),
             progress_bar: None,
@@ -108,12 +111,30 @@ impl<'a> RunReporter<'a> {
             self.print(&problems(record));
         }
 
+        if self.args.profile {
+            self.print_profile(outcome);
+        }
         if self.global.quiet {
             print_failed_checks(record, self.shell);
         }
         print_errors(outcome, self.shell);
         if let Some(wait) = retry_in {
             super::print_retry(&pipeline.slug, wait, self.shell);
+        }
+    }
+
+    /// Prints the profile even with `--quiet`, because it was asked for.
+    fn print_profile(&self, outcome: &RunOutcome) {
+        let Some(profile) = &outcome.profile else {
+            let name = run_name(&outcome.record.slug, outcome.record.interval.as_ref());
+            self.shell.note(&format!(
+                "`{name}` has no profile, because it ended before it executed its plan"
+            ));
+            return;
+        };
+
+        if self.args.format != DataFormat::Json {
+            self.shell.print(&profile_table(profile));
         }
     }
 
@@ -130,6 +151,12 @@ impl<'a> RunReporter<'a> {
         };
         let text = format!("{} in {}", totals(summary), elapsed(self.started));
         self.print(&status_line(tone, "Finished", &text));
+
+        if self.args.profile && !summary.fresh.is_empty() {
+            self.shell
+                .note("fresh scenarios and intervals did not run, so they have no profile");
+            self.shell.help("`--force` runs them anyway");
+        }
 
         let mut not_run = summary.not_run.iter();
         if not_run.any(|scenario| matches!(scenario.reason, NotRunReason::Stopped { .. })) {

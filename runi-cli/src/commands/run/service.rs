@@ -74,6 +74,7 @@ impl StreamReporter {
             error,
             log_error,
             quarantined,
+            ..
         } = outcome;
         log_error
             .iter()

@@ -3,6 +3,7 @@
 use arrow::array::{Array, RecordBatch};
 use arrow::util::display::{ArrayFormatter, FormatOptions};
 use runi_connectors::file_connectors;
+use runi_io::connector::Connectors;
 use runi_io::rows::MalformedRecord;
 use runi_io::source::{DecodedBatch, InputFile, ReadOptions, SourceSpec};
 use runi_model::contract::{Contract, Field};
@@ -14,6 +15,8 @@ mod csv;
 mod deletion_vectors;
 mod delta_as_parquet;
 mod json;
+#[cfg(feature = "sqlite")]
+mod narrow_read;
 mod typed;
 
 pub(crate) fn contract(fields: Vec<Field>) -> Contract {
@@ -58,6 +61,8 @@ pub(crate) struct Everything {
     pub(crate) files: Vec<InputFile>,
     pub(crate) drift: Vec<String>,
     pub(crate) counted: Option<u64>,
+    #[cfg_attr(not(feature = "sqlite"), allow(dead_code))]
+    pub(crate) omitted: Vec<String>,
 }
 
 pub(crate) fn read(
@@ -76,13 +81,20 @@ pub(crate) fn try_read(
     options: ReadOptions,
 ) -> Result<Everything, String> {
     let spec = SourceSpec::of("rows", location, contract, root);
-    let source = file_connectors()
-        .read(&spec, &options)
-        .map_err(|e| e.to_string())?;
+    read_spec(&file_connectors(), &spec, options)
+}
+
+pub(crate) fn read_spec(
+    connectors: &Connectors,
+    spec: &SourceSpec<'_>,
+    options: ReadOptions,
+) -> Result<Everything, String> {
+    let source = connectors.read(spec, &options).map_err(|e| e.to_string())?;
     let schema = source.schema;
     let mut all = Everything {
         drift: source.drift.iter().map(ToString::to_string).collect(),
         counted: source.rows,
+        omitted: source.reader.omitted_fields().to_vec(),
         ..Default::default()
     };
     let reader = source.reader;

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::run::layout::{PipelineLayout, TreeLayout};
+use crate::run::query::LogicalQuery;
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use datafusion::catalog::TableProvider;
 use datafusion::catalog::streaming::StreamingTable;
@@ -47,8 +48,11 @@ fn executor() -> (Executor, Vec<TreeInput>) {
         min_group: None,
     };
     let query = || {
+        let views = [("t".to_owned(), tables[0].1.schema())];
+        let mut logical = LogicalQuery::new(&session, "", &query, &views).unwrap();
+        logical.optimize(&session, None).unwrap();
         TreeInput::Query(Box::new(
-            QueryPlan::new(&session, "", &query, &tables).unwrap(),
+            QueryPlan::new(&session, logical, &tables).unwrap(),
         ))
     };
 
@@ -70,6 +74,8 @@ fn executor() -> (Executor, Vec<TreeInput>) {
             .collect(),
         inputs: vec![query(), query()],
         feeds: BTreeMap::new(),
+        parquet: BTreeMap::new(),
+        query_inputs: BTreeMap::new(),
         reference_sets: BTreeMap::new(),
         data_sinks: Vec::new(),
         retractions: BTreeMap::new(),
@@ -89,6 +95,8 @@ fn executor() -> (Executor, Vec<TreeInput>) {
         rewrites: false,
         resolution: runi_io::dataset::Resolution::Strict,
         input_versions: None,
+        hashes_inputs: true,
+        pushes_down: true,
         root: std::path::PathBuf::new(),
         spool_dir: std::env::temp_dir(),
         evaluation: RunClock::now().into(),
@@ -115,6 +123,7 @@ fn executor() -> (Executor, Vec<TreeInput>) {
         workers: 1,
         buffer_bytes: 0,
         progress: Arc::default(),
+        is_profiled: false,
     };
     Executor::new(
         compiled,

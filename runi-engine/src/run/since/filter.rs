@@ -6,7 +6,8 @@
 use super::cursor::CursorTracker;
 use super::scatter;
 use crate::error::EngineError;
-use crate::run::meter::StageMeter;
+use crate::run::meter::{Counter, StageMeter};
+use crate::run::output::PieceOutput;
 use arrow::buffer::BooleanBuffer;
 use runi_io::rows::{MalformedRecord, RowBatch};
 use runi_model::record::StageKind;
@@ -43,15 +44,19 @@ impl NewRowFilter {
     }
 
     /// Returns the new ones among valid rows, and counts them.
-    pub(crate) fn apply(&self, rows: &RowBatch) -> Result<RowBatch, EngineError> {
+    pub(crate) fn apply(
+        &self,
+        rows: &RowBatch,
+        out: &PieceOutput,
+    ) -> Result<RowBatch, EngineError> {
         self.meter.timed(|| {
             let new = rows
                 .filter(&self.select(rows, true)?)
                 .map_err(EngineError::context(CONTEXT))?;
 
-            self.meter.add_input(rows.len());
-            self.meter.add_passed(new.len());
-            self.meter.add_filtered(0, (rows.len() - new.len()) as u64);
+            out.count(&self.meter, Counter::Input, rows.len());
+            out.count(&self.meter, Counter::Passed, new.len());
+            out.count(&self.meter, Counter::Filtered(0), rows.len() - new.len());
             Ok(new)
         })
     }

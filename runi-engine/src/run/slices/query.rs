@@ -7,13 +7,17 @@
 use super::wire::{self, QueryWork, RemoteStepError, SliceTask, SliceWork};
 use super::{RemoteStep, SliceConnection, connection_lost};
 use crate::error::EngineError;
-use crate::run::executor::join;
+use crate::run::executor::aborted;
 use crate::run::feed_writer::FeedWriter;
+use crate::run::query::LogicalQuery;
 use crate::run::query::{QueryBatches, QueryPlan};
+use crate::run::scan::estimated_statistics;
 use crate::run::start_workers;
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use datafusion::catalog::TableProvider;
+use datafusion::execution::TaskContext;
+use datafusion::physical_plan::{ExecutionPlan, execute_stream};
 use futures::StreamExt;
 use futures::executor::{block_on, block_on_stream};
 use runi_model::ir::{NodeId, QueryNode};
@@ -26,7 +30,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use tokio::sync::{Mutex, Notify, mpsc};
-use tokio::task::JoinSet;
 
 /// The number of batches of the result that can wait on each side.
 const DEPTH: usize = 2;
@@ -89,7 +92,11 @@ impl RemoteQuery {
         Arc::clone(&self.left_out)
     }
 
-    /// Like [`QueryPlan::execute`]. `views` has the schema and the rows of each input.
+    pub(crate) fn schema(&self) -> SchemaRef {
+        Arc::clone(&self.schema)
+    }
+
+    /// Starts the query, and returns one stream per partition. `views` has the schema and the rows of each input.
     pub(crate) fn execute(
         self,
         mut views: BTreeMap<NodeId, (SchemaRef, QueryBatches)>,
@@ -237,22 +244,24 @@ pub(super) fn serve(
         .iter()
         .map(|input| FeedWriter::new(input.schema()))
         .collect();
+    let session = session(task, work.workers, work.batch_rows, evaluation, directory)?;
     let mut tables: Vec<(String, Arc<dyn TableProvider>)> = Vec::new();
     for (feed, (input, rows)) in feeds.iter().zip(&work.inputs) {
+        let statistics = Arc::new(estimated_statistics(&feed.schema, *rows));
         for (name, _) in work.query.views.iter().filter(|(_, view)| view == input) {
             tables.push((
                 name.clone(),
-                Arc::new(feed.table(name, work.workers, *rows)),
+                Arc::new(feed.table(name, session.partitions(), Arc::clone(&statistics))),
             ));
         }
     }
 
-    let plan = QueryPlan::new(
-        &session(task, work.workers, work.batch_rows, evaluation, directory)?,
-        &task.step,
-        &work.query,
-        &tables,
-    )?;
+    let schemas = tables.iter().map(|(name, it)| (name.clone(), it.schema()));
+    let schemas: Vec<(String, SchemaRef)> = schemas.collect();
+    let mut query = LogicalQuery::new(&session, &task.step, &work.query, &schemas)?;
+    query.optimize(&session, None)?;
+    let plan = QueryPlan::new(&session, query, &tables)?;
+
     for (feed, (input, _)) in feeds.iter_mut().zip(&work.inputs) {
         feed.reads = work
             .query
@@ -263,7 +272,10 @@ pub(super) fn serve(
             .sum();
     }
 
-    compute(connection, &task.step, plan, feeds, work, directory)
+    let partitions = session.partitions();
+    compute(
+        connection, &task.step, plan, feeds, partitions, work, directory,
+    )
 }
 
 fn session(
@@ -278,16 +290,19 @@ fn session(
         batch_size: batch_rows,
         memory_limit: Some(task.memory_limit),
         spill_directory: Some(directory.to_owned()),
+        reorder_joins: true,
     };
     Ok(QuerySession::for_run(evaluation, &limits)?)
 }
 
-/// Receives the rows of `feeds` in their order, and sends the result.
+/// Receives the rows of `feeds` in their order, and sends the result. Each scan of a feed has
+/// `partitions` partitions.
 fn compute(
     connection: &SliceConnection,
     step: &str,
     plan: QueryPlan,
     mut feeds: Vec<FeedWriter>,
+    partitions: usize,
     work: &QueryWork,
     directory: &Path,
 ) -> Result<(), EngineError> {
@@ -302,7 +317,7 @@ fn compute(
         feed.spool(directory)?;
         receive_view(connection, feed)?;
     }
-    streamed.iter().for_each(|feed| feed.stream(workers));
+    streamed.iter().for_each(|feed| feed.stream(partitions));
 
     let left_out = Arc::clone(&plan.left_out);
     let is_closed = Notify::new();
@@ -325,8 +340,10 @@ fn compute(
             .spawn_scoped(scope, listen)
             .map_err(EngineError::context("cannot start a thread"))?;
 
-        let response =
-            async { send_result(connection, plan.execute(step, row_bytes, batch_rows)?).await };
+        let response = async {
+            let (plan, context) = plan.sized(step, row_bytes, batch_rows)?;
+            send_result(connection, step, plan, context).await
+        };
         let result = runtime.block_on(async {
             tokio::select! {
                 result = response => result,
@@ -359,28 +376,27 @@ fn receive_view(connection: &SliceConnection, feed: &FeedWriter) -> Result<(), E
 
 async fn send_result(
     connection: &SliceConnection,
-    partitions: Vec<QueryBatches>,
+    step: &str,
+    plan: Arc<dyn ExecutionPlan>,
+    context: Arc<TaskContext>,
 ) -> Result<(), EngineError> {
+    let failed = |error| QuerySession::failure(step, &error);
+    let mut batches = execute_stream(plan, context).map_err(failed)?;
+
+    // The query runs on a worker, so that this thread can abandon it.
     let (sender, mut receiver) = mpsc::channel(DEPTH);
-    let mut tasks = JoinSet::new();
-    for mut batches in partitions {
-        let sender = sender.clone();
-        tasks.spawn(async move {
-            while let Some(batch) = batches.next().await
-                && sender.send(batch).await.is_ok()
-            {}
-            Ok(())
-        });
-    }
-    drop(sender);
+    let query = tokio::spawn(async move {
+        while let Some(batch) = batches.next().await
+            && sender.send(batch).await.is_ok()
+        {}
+    });
+
     while let Some(batch) = receiver.recv().await {
-        wire::send(
-            connection,
-            &Ok::<_, RemoteStepError>(QueryResponse::Rows),
-            &[batch?],
-        )
-        .map_err(connection_lost)?;
+        let response = Ok::<_, RemoteStepError>(QueryResponse::Rows);
+        let batch = batch.map_err(failed)?;
+        wire::send(connection, &response, &[batch]).map_err(connection_lost)?;
     }
+
     // After a panic, the result is not complete.
-    join(tasks).await
+    query.await.map_err(aborted)
 }

@@ -222,6 +222,7 @@ impl ChangeStream {
             quarantined: 0,
             filtered: Vec::new(),
             consumed: 0,
+            pruned: 0,
             held: 0,
             rules: Vec::new(),
             busy_ms: 0,

@@ -726,6 +726,7 @@ impl StreamSourceState {
                 .into_iter()
                 .collect(),
             consumed: 0,
+            pruned: 0,
             held,
             rules: [TimeRejection::Late, TimeRejection::Future]
                 .map(rule)

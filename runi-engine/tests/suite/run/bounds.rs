@@ -126,6 +126,10 @@ fn a_batch_with_too_large_values_in_total_fails() {
 
 /// Runs a `select` over long texts with two workers and a low memory limit. Returns its output.
 fn spilled(sql: &str, memory: usize) -> (RunOutcome, String) {
+    spilled_with(sql, memory, 2)
+}
+
+fn spilled_with(sql: &str, memory: usize, workers: usize) -> (RunOutcome, String) {
     let contract = "Contract: Row\n  id  int64   @required\n  a   string  @required\n  b   string  @required\n";
     let feature = format!(
         "Feature: Rows\n\nScenario: Sort\n  @source(type=csv, path=\"rows.csv\", contract=Row) as rows\n  \
@@ -147,7 +151,7 @@ fn spilled(sql: &str, memory: usize) -> (RunOutcome, String) {
     ]);
     let options = RunOptions {
         memory_limit: memory,
-        workers: Some(2),
+        workers: Some(workers),
         ..RunOptions::new(fixture.root(), "test", file_connectors())
     };
     let outcome = run(&fixture.pipelines()[0], &options);
@@ -178,6 +182,30 @@ fn large_sorts_and_joins_spill_to_disk() {
 }
 
 #[test]
+fn many_workers_need_no_more_memory() {
+    let sql = "select r.id, o.b from rows r join others o on r.a = o.a order by o.b";
+    let (outcome, out) = spilled_with(sql, 32 << 20, 32);
+    assert!(outcome.error.is_none(), "{:?}", outcome.error);
+    assert_eq!(out.lines().count(), 150_001);
+}
+
+#[test]
+fn not_in_spills_to_disk() {
+    let sql = "select id, b from rows where nullif(a, '') not in \
+               (select nullif(a, '') from others where id >= 10)";
+    let (outcome, out) = spilled(sql, 16 << 20);
+    assert!(outcome.error.is_none(), "{:?}", outcome.error);
+
+    let mut ids: Vec<&str> = out
+        .lines()
+        .skip(1)
+        .filter_map(|line| line.split(',').next())
+        .collect();
+    ids.sort_unstable();
+    assert_eq!(ids.concat(), "0123456789");
+}
+
+#[test]
 fn sorts_count_shared_strings_once() {
     for sql in [
         "select r.id, r.a, o.b from rows r join others o on r.id = o.id order by o.b",
@@ -195,8 +223,8 @@ fn sorts_count_shared_strings_once() {
 #[test]
 fn a_select_without_enough_memory_is_an_error() {
     let error = spilled(
-        "select r.id from rows r join others o on r.a = o.a order by o.b",
-        1 << 20,
+        "select cardinality(array_agg(o.b)) as n from rows r join others o on r.a = o.a",
+        4 << 20,
     )
     .0
     .error
@@ -288,13 +316,47 @@ fn joins_without_an_equal_key_are_exact_beyond_the_memory() {
 }
 
 #[test]
-fn a_full_join_without_an_equal_key_needs_its_memory() {
+fn a_full_join_without_an_equal_key_is_exact_beyond_the_memory() {
+    let pairs =
+        (0..600).flat_map(|id| (id + 591..600).map(move |later| format!("{id},{later},32000")));
+    let mut expected: Vec<String> = pairs
+        .chain((9..600).map(|id| format!("{id},,")))
+        .chain((0..591).map(|later| format!(",{later},")))
+        .collect();
+    expected.sort_unstable();
+
+    let sql = "select x.id, y.id as later, length(x.pad) + length(y.pad) as n \
+               from a x full join b y on x.id < y.id - 590";
     for workers in [1, 2] {
-        let error =
-            joined("select x.id, length(x.pad) + length(y.pad) as n from a x full join b y on x.id < y.id - 590", workers).unwrap_err();
-        assert!(
-            error.code() == "E0820" && error.to_string().contains("--memory"),
-            "{error}"
-        );
+        assert_eq!(joined(sql, workers).unwrap(), expected, "{workers} workers");
     }
+}
+
+#[test]
+fn a_view_in_an_unused_cte_keeps_its_rows_for_another_select() {
+    let ids: String = (0..200_000).map(|id| format!("{id}\n")).collect();
+    let source = |path: &str, name: &str| {
+        format!("  @source(type=csv, path=\"{path}\", contract=Row) as {name}\n")
+    };
+    let feature = format!(
+        "Feature: Rows\n\nScenario: Count\n{}{}{}  @step(name=Count)\n    \
+         @do select count(*) as n from big a join twice b on a.id = b.id\n  \
+         @sink(type=csv, path=\"out.csv\")\n  @step(name=Other)\n    \
+         @do with unused as (select * from big) select id from tiny\n  \
+         @sink(type=csv, path=\"other.csv\")\n",
+        source("big.csv", "big"),
+        source("big.csv", "twice"),
+        source("tiny.csv", "tiny"),
+    );
+    let fixture = Fixture::new(&[
+        ("contracts/row.contract", "Contract: Row\n  id  int64\n"),
+        ("features/rows.dsl", &feature),
+        ("big.csv", &format!("id\n{ids}")),
+        ("tiny.csv", "id\n1\n"),
+    ]);
+
+    let options = RunOptions::new(fixture.root(), "test", file_connectors());
+    let outcome = run(&fixture.pipelines()[0], &options);
+    assert!(outcome.error.is_none(), "{:?}", outcome.error);
+    assert_eq!(read(&fixture, "out.csv"), "n\n200000\n");
 }

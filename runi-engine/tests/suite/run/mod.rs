@@ -9,6 +9,7 @@ mod checkpoints;
 mod cursors;
 mod datasets;
 mod deletion_vectors;
+mod digests;
 mod faults;
 mod freshness;
 #[cfg(unix)]
@@ -22,6 +23,8 @@ mod labels;
 mod needed_rows;
 mod outputs;
 mod partitions;
+mod profiles;
+mod pushdown;
 mod references;
 mod restatements;
 mod row_counts;

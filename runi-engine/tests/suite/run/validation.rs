@@ -1,12 +1,15 @@
 //! A reader skips the rules that a validation record proves, and has the same result as without it.
 
 use super::support::Fixture;
+use crate::sink::tables::active_files;
 use runi_connectors::delta::MaintenanceTask;
 use runi_connectors::file_connectors;
 use runi_engine::run::{RunOptions, run};
 use runi_io::dataset::{DatasetState, Fingerprint, Resolution};
+use runi_io::digests::is_version_digest;
 use runi_io::secret::SecretOrigin;
 use runi_model::record::{RunRecord, RunStatus};
+use std::collections::BTreeSet;
 
 const DELTA: &str = r#"type=delta, path="stored""#;
 const PARQUET: &str = r#"type=parquet, path="stored.parquet""#;
@@ -16,11 +19,12 @@ const FIELDS: &str = "id int64 @required
   n int64 @range(min=0)
   code string @length(max=2)
   @rule \"ordered\": n <= id";
-const ALL_RULES: [&str; 3] = ["range:n", "length:code", "rule:ordered"];
+const ALL_RULES: [&str; 4] = ["required:id", "range:n", "length:code", "rule:ordered"];
 
 /// The scenario `load` writes a dataset as `Stored`, and `export` reads it as `Read`.
 struct Chain {
     fixture: Fixture,
+    hashes_inputs: bool,
 }
 
 impl Chain {
@@ -36,6 +40,7 @@ impl Chain {
         );
         let chain = Self {
             fixture: Fixture::new(&[("features/f.dsl", &feature)]),
+            hashes_inputs: false,
         };
 
         chain.declare("Raw", "id int64 @required\n  n int64\n  code string");
@@ -57,6 +62,7 @@ impl Chain {
         let pipeline = pipelines.find(|pipeline| pipeline.slug == slug).unwrap();
         let options = RunOptions {
             resolution,
+            hashes_inputs: self.hashes_inputs,
             secrets: pipeline
                 .secrets()
                 .map(|reference| (reference.clone(), SecretOrigin::Test))
@@ -91,6 +97,15 @@ impl Chain {
         let mut state = DatasetState::decode(&self.fixture.bytes(STATE)).unwrap();
         edit(&mut state);
         self.fixture.write(STATE, state.encode());
+    }
+
+    /// Makes the code `éé` in a data file too long, without changing the size of the file.
+    fn lengthen_code(&self, path: &str) {
+        let mut file = self.fixture.bytes(path);
+        while let Some(at) = file.windows(4).position(|it| it == "éé".as_bytes()) {
+            file[at..at + 4].copy_from_slice(b"long");
+        }
+        self.fixture.write(path, file);
     }
 }
 
@@ -163,7 +178,7 @@ fn warnings_masks_and_the_clock_prove_nothing() {
     );
     chain.load("1,-1,\n2,1,b\n3,1,", Resolution::Strict);
 
-    chain.assert_export(&["rule:ordered"], 2);
+    chain.assert_export(&["required:id", "rule:ordered"], 2);
 }
 
 #[test]
@@ -188,4 +203,104 @@ fn a_forged_record_is_ignored() {
 
     chain.assert_export(&[], 1);
     assert_eq!(chain.fixture.lines("invalid.jsonl").len(), 1);
+}
+
+#[test]
+fn a_record_needs_no_hash_and_is_ignored_after_a_foreign_write() {
+    let chain = Chain::new(PARQUET, "");
+    chain.load("1,1,éé", Resolution::Strict);
+    let record = chain.assert_export(&ALL_RULES, 0);
+    assert!(is_version_digest(&record.inputs[0].digest));
+
+    chain.lengthen_code("stored.parquet");
+    chain.assert_export(&[], 1);
+}
+
+#[test]
+fn hashes_reveal_an_overwritten_data_file() {
+    let mut chain = Chain::new(DELTA, "");
+    chain.hashes_inputs = true;
+    chain.load("1,1,éé", Resolution::Strict);
+    chain.assert_export(&ALL_RULES, 0);
+
+    let files = active_files(&chain.fixture.path("stored"));
+    chain.lengthen_code(&format!("stored/{}", files[0]));
+    chain.assert_export(&[], 1);
+}
+
+const KEYED: &str = "@key(id)\n  id int64 @required\n  n int64 @unique\n  code string";
+
+fn keyed_chain(location: &str, mode: &str) -> Chain {
+    let chain = Chain::new(location, mode);
+    chain.declare("Stored", KEYED);
+    chain.declare("Read", KEYED);
+    chain
+}
+
+#[test]
+fn an_overwrite_proves_keys_until_the_next_append() {
+    let chain = keyed_chain(DELTA, "");
+    chain.load("1,1,a\n2,2,b\n2,3,c", Resolution::Strict);
+    chain.assert_export(&["required:id", "key:id", "unique:n"], 0);
+
+    let append = "contract=Stored, mode=append";
+    chain
+        .fixture
+        .replace("features/f.dsl", "contract=Stored", append);
+    chain.load("1,4,d", Resolution::Strict);
+    chain.assert_export(&["required:id"], 2);
+}
+
+#[test]
+fn keys_with_warnings_or_masks_prove_nothing() {
+    let chain = keyed_chain(PARQUET, "");
+    chain.declare("Stored", &KEYED.replace("(id)", "(id, on_fail=warn)"));
+    chain.load("1,1,a\n1,2,b", Resolution::Strict);
+    chain.assert_export(&["required:id", "unique:n"], 2);
+
+    let chain = keyed_chain(PARQUET, "");
+    let fields = format!("{KEYED} @unique");
+    chain.declare("Read", &fields);
+    chain.declare("Stored", &format!("{fields} @pii(code) @mask(hash)"));
+    chain.load("1,1,a\n2,2,b", Resolution::Strict);
+    chain.assert_export(&["required:id", "key:id", "unique:n"], 0);
+}
+
+#[test]
+fn the_keys_of_another_record_are_ignored() {
+    let chain = keyed_chain(PARQUET, "");
+    chain.load("1,1,a", Resolution::Strict);
+    let mut keys = BTreeSet::new();
+    chain.forge(|state| keys.clone_from(&state.validation.as_ref().unwrap().keys));
+
+    chain.declare("Stored", &KEYED.replace("(id)", "(id, on_fail=warn)"));
+    chain.load("1,1,a\n1,2,b", Resolution::Strict);
+    chain.forge(|state| state.validation.as_mut().unwrap().keys = keys);
+    chain.assert_export(&[], 2);
+}
+
+#[test]
+fn a_reader_by_name_skips_the_rules_of_an_inferred_contract() {
+    let feature = "Feature: F\n\nScenario: keyed\n  \
+                   @source(type=csv, path=\"in.csv\", contract=Row) as rows\n  \
+                   @do select id from rows\n  @sink(key=id)\n\n\
+                   Scenario: plain\n  \
+                   @source(type=csv, path=\"in.csv\", contract=Row) as rows\n  \
+                   @do select id, 5 as n from rows\n  @sink\n\n\
+                   Scenario: joined\n  \
+                   @do select keyed.id, plain.n from keyed join plain on keyed.id = plain.id\n  \
+                   @sink\n";
+    let fixture = Fixture::new(&[
+        (
+            "contracts/r.contract",
+            "Contract: Row\n  id int64 @required\n",
+        ),
+        ("features/f.dsl", feature),
+        ("in.csv", "id\n1\n2\n"),
+    ]);
+
+    let records = fixture.run_all().succeeds().records;
+    let skipped = &records.last().unwrap().skipped_rules;
+    assert_eq!(skipped["keyed"], ["required:id", "key:id"]);
+    assert_eq!(skipped["plain"], ["required:id", "required:n"]);
 }

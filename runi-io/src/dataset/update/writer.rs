@@ -189,6 +189,13 @@ impl StateUpdate {
             if load.kind != BatchKind::Empty {
                 previous.scenario = record.scenario.or(previous.scenario);
             }
+
+            // A rebuilt upstream dataset has a new origin, which it keeps through later edits.
+            let has_same_bytes = record.contents.is_some() && previous.contents == record.contents;
+            let has_origins = record.inputs != record.contents;
+            if load.kind == BatchKind::Complete && has_same_bytes && has_origins {
+                previous.inputs = record.inputs;
+            }
         }
     }
 }

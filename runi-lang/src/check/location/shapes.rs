@@ -178,6 +178,13 @@ impl EndpointArguments<'_, '_> {
     /// Adds the file options. Unsupported arguments are reported later.
     pub(super) fn with_shape(&mut self, location: DataLocation) -> DataLocation {
         let own = names(self.kind, location.format.name());
+        if !self.values.keys().any(|key| own.contains(&key.as_str())) {
+            return DataLocation {
+                shape: Box::default(),
+                ..location
+            };
+        }
+
         let all = std::mem::take(&mut self.values);
         self.values = all
             .iter()

@@ -11,9 +11,10 @@ use super::kind::SyntaxKind;
 use super::lexer::{LexedToken, lex};
 use super::problem::SyntaxProblem;
 use super::{FileKind, ParsedTree};
-use rowan::{GreenNodeBuilder, TextRange, TextSize};
+use rowan::{GreenNodeBuilder, NodeCache, TextRange, TextSize};
 use runi_model::diagnostic::{Diagnostic, DiagnosticSpan};
 use runi_model::diagnostics::syntax as codes;
+use std::cell::Cell;
 
 /// At most this many problems are reported per file; the rest are counted.
 pub const MAX_PROBLEMS: usize = 50;
@@ -21,12 +22,32 @@ pub const MAX_PROBLEMS: usize = 50;
 /// The maximum nesting depth of types.
 const MAX_DEPTH: usize = 128;
 
+/// A thread drops its interned tokens and nodes after parsing this many bytes.
+const INTERNED_BYTES: usize = 256 << 10;
+
+thread_local! {
+    /// The tokens and small nodes of recent files, and the size of these files in bytes. Most of
+    /// them appear again in the next file, and then need no allocation.
+    static INTERNED: Cell<(NodeCache, usize)> = Cell::default();
+}
+
 /// Parses a text. Never fails: unexpected text goes into `Error` nodes and is reported as a
 /// problem.
 ///
 /// Only the first 4 GiB are parsed, because offsets have 32 bits.
 #[must_use]
 pub fn parse(text: &str, kind: FileKind) -> ParsedTree {
+    let (mut cache, bytes) = INTERNED.take();
+    let tree = parse_with(&mut cache, text, kind);
+
+    let bytes = bytes.saturating_add(text.len());
+    if bytes < INTERNED_BYTES {
+        INTERNED.set((cache, bytes));
+    }
+    tree
+}
+
+fn parse_with(cache: &mut NodeCache, text: &str, kind: FileKind) -> ParsedTree {
     let text = text
         .get(..text.floor_char_boundary(u32::MAX as usize - 1))
         .unwrap_or_default();
@@ -39,7 +60,7 @@ pub fn parse(text: &str, kind: FileKind) -> ParsedTree {
         kind,
         tokens,
         pos: 0,
-        builder: GreenNodeBuilder::new(),
+        builder: GreenNodeBuilder::with_cache(cache),
         problems,
         unreported,
         depth: 0,
@@ -73,7 +94,7 @@ struct Parser<'a> {
     kind: FileKind,
     tokens: Vec<LexedToken>,
     pos: usize,
-    builder: GreenNodeBuilder<'static>,
+    builder: GreenNodeBuilder<'a>,
     problems: Vec<SyntaxProblem>,
     /// Problems beyond [`MAX_PROBLEMS`].
     unreported: usize,
@@ -335,5 +356,25 @@ impl<'a> Parser<'a> {
             && self.previous().is_some_and(|before| {
                 matches!(before.kind, Comma | Eq | Less | Greater | LParen | Punct)
             })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_share_equal_tokens_until_the_limit_is_reached() {
+        let first_token = |text: &str| {
+            let tree = parse(text, FileKind::Contract);
+            tree.syntax().first_token().unwrap()
+        };
+
+        let (first, second) = (first_token("Contract: A\n"), first_token("Contract: B\n"));
+        assert!(std::ptr::eq(first.green(), second.green()));
+
+        first_token(&" ".repeat(INTERNED_BYTES));
+        let later = first_token("Contract: A\n");
+        assert!(!std::ptr::eq(first.green(), later.green()));
     }
 }

@@ -1,0 +1,102 @@
+//! The limits of this process: its memory and its open files.
+
+use std::path::Path;
+
+/// The default of `--memory` if the system does not report its memory.
+const FALLBACK_MEMORY: usize = 1 << 30;
+
+/// The default of `--memory` in bytes: half of the memory of the machine, or of the
+/// [cgroup](https://docs.kernel.org/admin-guide/cgroup-v2.html#memory) if that has less. The other
+/// half is for readers, writers and the page cache.
+pub(crate) fn default_memory_limit() -> usize {
+    total_memory(Path::new("/")).map_or(FALLBACK_MEMORY, |bytes| {
+        usize::try_from(bytes / 2).unwrap_or(usize::MAX)
+    })
+}
+
+/// The lowest memory limit in bytes, according to `/proc` and `/sys` below `root`.
+fn total_memory(root: &Path) -> Option<u64> {
+    let read = |path: &Path| std::fs::read_to_string(root.join(path)).unwrap_or_default();
+    let mut limits = Vec::from_iter(physical_memory(&read(Path::new("proc/meminfo"))));
+
+    for line in read(Path::new("proc/self/cgroup")).lines() {
+        let fields: Vec<&str> = line.splitn(3, ':').collect();
+        let (mount, file, group) = match fields[..] {
+            [_, "", group] => ("sys/fs/cgroup", "memory.max", group),
+            [_, "memory", group] => ("sys/fs/cgroup/memory", "memory.limit_in_bytes", group),
+            _ => continue,
+        };
+
+        // The limits of all ancestors apply. A container may see only its own cgroup, as the root.
+        for group in Path::new(group.trim_start_matches('/')).ancestors() {
+            let limit = read(&Path::new(mount).join(group).join(file));
+            limits.extend(limit.trim().parse::<u64>().ok());
+        }
+    }
+    limits.into_iter().min()
+}
+
+fn physical_memory(meminfo: &str) -> Option<u64> {
+    let total = meminfo
+        .lines()
+        .find_map(|line| line.strip_prefix("MemTotal:"))?;
+    let kibibytes: u64 = total.split_whitespace().next()?.parse().ok()?;
+    kibibytes.checked_mul(1024)
+}
+
+/// Raises the open file limit to the hard limit. Each connection and each spill file needs a
+/// descriptor.
+pub(crate) fn raise_open_file_limit() {
+    #[cfg(unix)]
+    {
+        use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+        let limit = getrlimit(Resource::Nofile);
+        let _ = setrlimit(
+            Resource::Nofile,
+            Rlimit {
+                current: limit.maximum,
+                ..limit
+            },
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MEMINFO: (&str, &str) = ("proc/meminfo", "MemTotal:    8 kB\nMemFree:     1 kB\n");
+
+    fn memory_with(files: &[(&str, &str)]) -> Option<u64> {
+        let root = tempfile::tempdir().unwrap();
+        for (path, text) in files {
+            let path = root.path().join(path);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, text).unwrap();
+        }
+        total_memory(root.path())
+    }
+
+    #[test]
+    fn the_lowest_memory_limit_applies() {
+        assert_eq!(memory_with(&[]), None);
+        assert_eq!(memory_with(&[MEMINFO]), Some(8192));
+
+        let parent_in_v2 = [
+            MEMINFO,
+            ("proc/self/cgroup", "0::/jobs/run\n"),
+            ("sys/fs/cgroup/jobs/run/memory.max", "max\n"),
+            ("sys/fs/cgroup/jobs/memory.max", "4096\n"),
+        ];
+        assert_eq!(memory_with(&parent_in_v2), Some(4096));
+
+        for (limit, expected) in [("2048\n", 2048), ("9223372036854771712\n", 8192)] {
+            let container_in_v1 = [
+                MEMINFO,
+                ("proc/self/cgroup", "5:cpu:/a\n4:memory:/docker/abc\n"),
+                ("sys/fs/cgroup/memory/memory.limit_in_bytes", limit),
+            ];
+            assert_eq!(memory_with(&container_in_v1), Some(expected));
+        }
+    }
+}

@@ -1,0 +1,573 @@
+//! Connects the compiled stages with their opened sources, and creates the physical plans.
+//!
+//! This is where a run decides which rules it has to evaluate, which columns and rows it decodes,
+//! and how each view reaches the `select`s: by a direct scan, a channel or a spool.
+
+use super::build::{CompiledQuery, CompiledStages, ReferenceSets};
+use super::context::RunContext;
+use super::contract_stage::ContractStage;
+use super::demand::{Demands, ViewDemand};
+use super::executor::{ExecutorSettings, TreeInput};
+use super::feed_writer::FeedWriter;
+use super::layout::PipelineLayout;
+use super::meter::{Counter, StageMeter};
+use super::query::QueryPlan;
+use super::retraction::SinkRetractions;
+use super::scan::{
+    RejectedRows, ScanTable, ScannedSource, ZonePruner, estimated_statistics, source_statistics,
+};
+use super::slices::RemoteQuery;
+use super::tree::{NodeStage, StageTree};
+use super::validation::ProvenRules;
+use crate::error::EngineError;
+use crate::steps::Demand;
+use arrow::datatypes::SchemaRef;
+use datafusion::catalog::TableProvider;
+use datafusion::common::stats::Precision;
+use datafusion::common::{Constraint, Constraints, Statistics};
+use runi_formats::parquet::{ParquetCatalog, ParquetReader, ParquetSplit};
+use runi_io::source::{OpenSource, SourceReader};
+use runi_model::ir::{NodeId, NodeKind, Pipeline, PipelineNode, QueryNode, SourceNode};
+use runi_sql::QuerySession;
+use std::any::Any;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use tracing::Span;
+
+/// A pipeline that is ready to run.
+pub(crate) struct CompiledPipeline {
+    pub(crate) layout: PipelineLayout,
+    pub(crate) trees: Vec<StageTree>,
+    /// The input of each tree.
+    pub(crate) inputs: Vec<TreeInput>,
+    pub(crate) feeds: BTreeMap<NodeId, FeedWriter>,
+    pub(crate) parquet: BTreeMap<NodeId, ParquetSource>,
+    /// How each `select` reads its views.
+    pub(crate) query_inputs: BTreeMap<NodeId, QueryInputs>,
+    pub(crate) reference_sets: ReferenceSets,
+    /// For each data sink: its index in the pipeline, the schema of its output and its span.
+    pub(crate) data_sinks: Vec<(usize, SchemaRef, Span)>,
+    /// By the index of the sink in the pipeline.
+    pub(crate) retractions: BTreeMap<usize, Arc<SinkRetractions>>,
+}
+
+/// A source whose rows are in Parquet files.
+pub(crate) struct ParquetSource {
+    pub(crate) rows: u64,
+    /// What its tree has read, not counting the scans.
+    pub(crate) bytes_read: Arc<AtomicU64>,
+    /// `None` if no `select` scans it directly.
+    pub(crate) scanned: Option<Arc<ScannedSource>>,
+}
+
+/// The views that a `select` reads. One that only an unused CTE names is not among them.
+#[derive(Default)]
+pub(crate) struct QueryInputs {
+    pub(crate) scans: Vec<DirectScan>,
+    pub(crate) feeds: BTreeSet<NodeId>,
+}
+
+/// A view of a `select` that is not read from a feed.
+pub(crate) struct DirectScan {
+    pub(crate) view: NodeId,
+    pub(crate) table: Arc<ScanTable>,
+    /// The average size of the columns that the `select`s read, in bytes.
+    pub(crate) row_bytes: usize,
+}
+
+/// Connects `stages` with the opened `sources`.
+///
+/// # Errors
+///
+/// If a `select` cannot be planned, or a spool cannot be created.
+pub(super) fn connect(
+    stages: CompiledStages,
+    mut sources: BTreeMap<NodeId, OpenSource>,
+    demands: &Demands,
+    session: &QuerySession,
+    settings: &ExecutorSettings,
+) -> Result<CompiledPipeline, EngineError> {
+    let CompiledStages {
+        layout,
+        trees,
+        schemas,
+        mut queries,
+        reference_sets,
+        data_sinks,
+        retractions,
+    } = stages;
+
+    let mut connector = Connector {
+        settings,
+        session,
+        demands,
+        schemas,
+        source_rows: sources.iter().map(|(id, it)| (*id, it.rows)).collect(),
+        statistics: BTreeMap::new(),
+        compiled: CompiledPipeline {
+            layout,
+            trees,
+            inputs: Vec::new(),
+            feeds: BTreeMap::new(),
+            parquet: BTreeMap::new(),
+            query_inputs: BTreeMap::new(),
+            reference_sets,
+            data_sinks,
+            retractions,
+        },
+    };
+
+    // The trees are in the order of their roots.
+    for node in &settings.pipeline.nodes {
+        let input = match &node.kind {
+            NodeKind::Source(source) => {
+                let opened = sources
+                    .remove(&node.id)
+                    .ok_or_else(|| missing("a source"))?;
+                connector.source(node, source, opened)?
+            }
+            NodeKind::Query(query) => {
+                let compiled = queries.remove(&node.id).ok_or_else(|| missing("a plan"))?;
+                connector.query(node, query, compiled)?
+            }
+            NodeKind::Rows(rows) => {
+                connector.estimate(node.id, connector.rows(rows.input))?;
+                continue;
+            }
+        };
+        connector.compiled.inputs.push(input);
+    }
+
+    let mut compiled = connector.compiled;
+    choose_feeds(&mut compiled, &settings.context, session.partitions())?;
+    Ok(compiled)
+}
+
+pub(super) fn missing(what: &str) -> EngineError {
+    EngineError::bug("cannot prepare the run", format!("{what} is missing"))
+}
+
+struct Connector<'a> {
+    settings: &'a ExecutorSettings,
+    session: &'a QuerySession,
+    demands: &'a Demands,
+    schemas: BTreeMap<NodeId, SchemaRef>,
+    source_rows: BTreeMap<NodeId, Option<u64>>,
+    /// For the output of each node so far.
+    statistics: BTreeMap<NodeId, Arc<Statistics>>,
+    compiled: CompiledPipeline,
+}
+
+impl<'a> Connector<'a> {
+    fn schema(&self, node: NodeId) -> Result<SchemaRef, EngineError> {
+        let schema = self.schemas.get(&node).cloned();
+        schema.ok_or_else(|| missing("a schema"))
+    }
+
+    fn demand(&self, node: NodeId) -> Result<&'a ViewDemand, EngineError> {
+        self.demands.get(&node).ok_or_else(|| missing("a demand"))
+    }
+
+    /// The estimated number of rows of a node.
+    fn rows(&self, node: NodeId) -> Option<usize> {
+        self.statistics.get(&node)?.num_rows.get_value().copied()
+    }
+
+    fn estimate(&mut self, node: NodeId, rows: Option<usize>) -> Result<(), EngineError> {
+        let statistics = estimated_statistics(self.schema(node)?.as_ref(), rows);
+        self.statistics.insert(node, Arc::new(statistics));
+        Ok(())
+    }
+
+    fn source(
+        &mut self,
+        node: &PipelineNode,
+        source: &SourceNode,
+        opened: OpenSource,
+    ) -> Result<TreeInput, EngineError> {
+        let (pipeline, context) = (&self.settings.pipeline, &self.settings.context);
+        let (schema, demand) = (self.schema(node.id)?, self.demand(node.id)?);
+
+        // Assume 10 bytes per cell. Joins only need a rough estimate.
+        let (_, bytes) = opened.reader.progress();
+        let cells = schema.fields().len().max(1) as u64;
+        let mut size = bytes;
+        if context.privacy.has_sensitive(&node.name) {
+            // The plan decides the order of rows, which must not tell the length of a value.
+            size = size
+                .max(1 << 20)
+                .checked_next_power_of_two()
+                .unwrap_or(size);
+        }
+        let rows = opened.rows.unwrap_or(size / (10 * cells));
+        self.estimate(node.id, usize::try_from(rows).ok())?;
+
+        if let Some(contract) = self.compiled.stage(node.id)?.contract_mut() {
+            if let Some(proven) = ProvenRules::find(&node.name, source, &opened, context) {
+                contract.rely_on(proven);
+            }
+            contract.allow_nulls(unused_required_fields(pipeline, source, &schema, demand));
+
+            let omitted = opened.reader.omitted_fields().iter();
+            contract.skip_fields(&omitted.flat_map(|name| schema.index_of(name)).collect());
+        }
+
+        let mut reader: Box<dyn SourceReader> = opened.reader;
+        let any: &mut dyn Any = reader.as_mut();
+        if let Some(parquet) = any.downcast_mut::<ParquetReader>()
+            && context.pushes_down
+        {
+            self.parquet(node, parquet, bytes)?;
+        }
+        Ok(TreeInput::Source(reader))
+    }
+
+    /// Proves rules, restricts what the tree of a Parquet source decodes, and prepares its scans.
+    fn parquet(
+        &mut self,
+        node: &PipelineNode,
+        reader: &mut ParquetReader,
+        bytes: u64,
+    ) -> Result<(), EngineError> {
+        let (schema, demand) = (self.schema(node.id)?, self.demand(node.id)?);
+        let catalog = Arc::new(reader.catalog(Arc::clone(&schema)));
+        let scanned_columns = Demand::union(&demand.scans).columns;
+
+        let statistics = Arc::new(self.source_statistics(node, &catalog, &scanned_columns)?);
+        self.statistics.insert(node.id, Arc::clone(&statistics));
+
+        let stage = self.compiled.stage(node.id)?;
+        let mut checked = BTreeSet::new();
+        if let Some(contract) = stage.contract_mut() {
+            contract.skip_proven(&catalog);
+            checked.extend(contract.checked_fields());
+            checked.extend(contract.columns_of_row_rules(&schema));
+        }
+        let is_checked = stage.contract_mut().is_some_and(|it| it.needs_rows());
+
+        let mut decoded = Demand::union(&demand.stages).columns;
+        decoded.extend(&checked);
+        let is_scanned = stage.new_rows.is_none()
+            && !demand.scans.is_empty()
+            && catalog.has_unique_file_names()
+            && !is_cheaper_to_stream(&catalog, demand, &decoded, stage);
+
+        let in_tree = if is_scanned {
+            Demand::union(&demand.stages)
+        } else {
+            demand.total()
+        };
+        // The stored labels of a dataset can be stricter than the contract of its reader.
+        let is_sensitive = self.settings.context.privacy.has_sensitive(&node.name);
+        let predicates = if is_checked || is_sensitive {
+            &[][..]
+        } else {
+            &in_tree.predicates
+        };
+        let windows = windows(&catalog, &ZonePruner::new(&catalog, predicates));
+        decoded.extend(in_tree.columns);
+        let pruned = reader.restrict(&catalog, &decoded, &windows);
+        stage.meter.add_through(Counter::Pruned, pruned);
+
+        let has_pass = is_checked || !demand.stages.is_empty();
+        let scanned = is_scanned.then(|| {
+            let rejected = is_checked.then(Arc::<RejectedRows>::default);
+            let key = stage.contract_mut().and_then(|contract| {
+                contract.rejected.clone_from(&rejected);
+                contract.enforced_key(&schema)
+            });
+
+            Arc::new(ScannedSource {
+                name: node.name.clone(),
+                catalog: Arc::clone(&catalog),
+                rejected,
+                statistics,
+                constraints: Constraints::new_unverified(Vec::from_iter(
+                    key.map(Constraint::PrimaryKey),
+                )),
+                bytes,
+                context: Arc::clone(&self.settings.context),
+                progress: (!has_pass).then(|| Arc::clone(&self.settings.progress)),
+                failure: Default::default(),
+            })
+        });
+
+        let source = ParquetSource {
+            rows: catalog.rows(),
+            bytes_read: reader.bytes_read(),
+            scanned,
+        };
+        self.compiled.parquet.insert(node.id, source);
+        Ok(())
+    }
+
+    /// The statistics of the footers, with the distinct counts that the contract implies.
+    fn source_statistics(
+        &mut self,
+        node: &PipelineNode,
+        catalog: &ParquetCatalog,
+        columns: &BTreeSet<usize>,
+    ) -> Result<Statistics, EngineError> {
+        // The plan decides the order of rows, which must not depend on sensitive values.
+        let schema = catalog.schema();
+        let is_public = |index: &usize| !node.sensitive.contains(schema.field(*index).name());
+        let described = columns.iter().copied().filter(is_public).collect();
+        let mut statistics = source_statistics(catalog, &described);
+
+        let Some(contract) = self.compiled.stage(node.id)?.contract_mut() else {
+            return Ok(statistics);
+        };
+        let contract = &contract.binding.contract;
+        let mut set_distinct = |column: &str, count: u64| {
+            let index = schema.index_of(column).ok();
+            if let Some(column) = index.and_then(|it| statistics.column_statistics.get_mut(it)) {
+                column.distinct_count = Precision::Inexact(count.min(catalog.rows()) as usize);
+            }
+        };
+
+        for reference in &contract.references {
+            let pipeline = &self.settings.pipeline;
+            let target = super::layout::source_with_contract(pipeline, &reference.contract);
+            if let Some(rows) = target.and_then(|target| *self.source_rows.get(&target)?) {
+                set_distinct(&reference.column, rows);
+            }
+        }
+        for key in contract.unique_columns() {
+            if let [column] = key {
+                set_distinct(column, catalog.rows());
+            }
+        }
+        Ok(statistics)
+    }
+
+    fn query(
+        &mut self,
+        node: &PipelineNode,
+        query: &QueryNode,
+        compiled: CompiledQuery,
+    ) -> Result<TreeInput, EngineError> {
+        let is_remote = compiled.remote.is_some();
+        let mut tables: Vec<(String, Arc<dyn TableProvider>)> = Vec::new();
+        let mut scans = Vec::new();
+        for (name, view) in &query.views {
+            let columns = Demand::union(&self.demand(*view)?.scans).columns;
+            let scanned = self.compiled.parquet.get(view).filter(|_| !is_remote);
+            let Some(source) = scanned.and_then(|source| source.scanned.clone()) else {
+                tables.push((name.clone(), self.feed_table(name, *view, columns)?));
+                continue;
+            };
+
+            let table = Arc::new(ScanTable::new(source));
+            tables.push((name.clone(), Arc::clone(&table) as _));
+            if compiled.query.mentions(name) {
+                scans.push(DirectScan {
+                    view: *view,
+                    row_bytes: table.row_bytes(columns),
+                    table,
+                });
+            }
+        }
+
+        let plan = QueryPlan::new(self.session, compiled.query, &tables)?;
+        let meter = Arc::clone(&self.compiled.stage(node.id)?.meter);
+        let fed = query.views.iter();
+        let fed = fed.filter(|(_, view)| scans.iter().all(|scan| scan.view != *view));
+        let feeds = self.count_reads(fed, &plan, &meter, is_remote);
+        let inputs = QueryInputs { scans, feeds };
+        self.compiled.query_inputs.insert(node.id, inputs);
+
+        let inputs = query.views.iter();
+        let rows: BTreeMap<NodeId, usize> = inputs
+            .filter_map(|(_, view)| Some((*view, self.rows(*view)?)))
+            .collect();
+        let largest = rows.values().max().copied();
+        self.estimate(node.id, plan.estimated_rows().or(largest))?;
+
+        Ok(match compiled.remote {
+            Some(remote) => {
+                TreeInput::RemoteQuery(Box::new(RemoteQuery::new(remote, query, &plan, &rows)))
+            }
+            None => TreeInput::Query(Box::new(plan)),
+        })
+    }
+
+    /// The feed of `view` as a table. It carries the `columns` that the scans of all `select`s read.
+    fn feed_table(
+        &mut self,
+        name: &str,
+        view: NodeId,
+        columns: BTreeSet<usize>,
+    ) -> Result<Arc<dyn TableProvider>, EngineError> {
+        let schema = self.schema(view)?;
+        let statistics = self.statistics.get(&view).cloned();
+        let statistics = statistics.ok_or_else(|| missing("an estimate"))?;
+        let is_whole = self.demand(view)?.is_read_remotely;
+
+        let feed = self.compiled.feeds.entry(view).or_insert_with(|| {
+            if is_whole {
+                FeedWriter::new(schema)
+            } else {
+                FeedWriter::with_columns(schema, columns.into_iter().collect())
+            }
+        });
+        let table = feed.table(name, self.session.partitions(), statistics);
+        Ok(Arc::new(table))
+    }
+
+    /// Tells the feeds of these `views` how often `plan` reads them. Returns those that it reads.
+    fn count_reads<'v>(
+        &mut self,
+        views: impl Iterator<Item = &'v (String, NodeId)>,
+        plan: &QueryPlan,
+        meter: &Arc<StageMeter>,
+        is_remote: bool,
+    ) -> BTreeSet<NodeId> {
+        let mut read = BTreeSet::new();
+        for (name, view) in views {
+            let Some(feed) = self.compiled.feeds.get_mut(view) else {
+                continue;
+            };
+
+            // A slice gets each view once, however often it reads it.
+            let reads = if is_remote {
+                usize::from(!read.contains(view))
+            } else {
+                plan.reads(name)
+            };
+            feed.reads += reads;
+            read.extend((reads > 0).then_some(*view));
+
+            if plan.reads(name) > 0 {
+                feed.read_by(meter);
+            }
+        }
+        read
+    }
+}
+
+impl CompiledPipeline {
+    fn stage(&mut self, node: NodeId) -> Result<&mut NodeStage, EngineError> {
+        let tree = self.layout.tree_of.get(node.index());
+        let tree = tree.and_then(|tree| self.trees.get_mut(*tree));
+        tree.and_then(|tree| tree.stages.get_mut(&node))
+            .ok_or_else(|| missing("a stage"))
+    }
+}
+
+/// Whether a single scan reads mostly the columns that the tree has `decoded` anyway.
+fn is_cheaper_to_stream(
+    catalog: &ParquetCatalog,
+    demand: &ViewDemand,
+    decoded: &BTreeSet<usize>,
+    stage: &NodeStage,
+) -> bool {
+    let [scan] = demand.scans.as_slice() else {
+        return false;
+    };
+
+    // Keys have a pass of their own, which a scan does not repeat.
+    let contract = stage.contract.as_ref().map(|contract| &contract.stage);
+    if demand.stages.is_empty() && !contract.is_some_and(ContractStage::has_row_checks) {
+        return false;
+    }
+
+    let bytes = |field: &usize| catalog.decoded_bytes(*field);
+    let shared: u64 = scan.columns.intersection(decoded).map(bytes).sum();
+    shared > scan.columns.iter().map(bytes).sum::<u64>() / 2
+}
+
+/// For each split, the stored rows from its first to its last page that may match.
+fn windows(catalog: &ParquetCatalog, pruner: &ZonePruner) -> Vec<Range<usize>> {
+    let window = |(split, may_match): (&ParquetSplit, bool)| {
+        if !may_match {
+            return 0..0;
+        }
+        let Some(pages) = pruner.pages(split) else {
+            return 0..split.stored_rows();
+        };
+
+        let runs = pages.set_slices();
+        let hull = runs.reduce(|(start, _), (_, end)| (start, end));
+        hull.map_or(0..0, |(start, end)| start..end)
+    };
+
+    let splits = catalog.splits();
+    let may_match = pruner.row_groups(0..splits.len());
+    splits.iter().zip(may_match).map(window).collect()
+}
+
+/// The required fields of an inferred contract that the scenario does not use.
+///
+/// Such a contract describes the current code of its writer, so a column that was added later is
+/// null in older rows although it is required. Only readers that use the column must fail.
+fn unused_required_fields<'s>(
+    pipeline: &Pipeline,
+    source: &'s SourceNode,
+    schema: &SchemaRef,
+    demand: &ViewDemand,
+) -> Vec<&'s str> {
+    // The windows of a stream also read columns that no step names.
+    let is_inferred = source.has_inferred_contract && pipeline.stream.is_none();
+    let Some(binding) = source.contract.as_ref().filter(|_| is_inferred) else {
+        return Vec::new();
+    };
+
+    let used = demand.used_columns();
+    let is_used = |name: &str| {
+        schema.index_of(name).is_ok_and(|at| used.contains(&at))
+            || binding.contract.is_key_field(name)
+            || source.since.iter().any(|cursor| cursor.column == name)
+    };
+    let required = binding.contract.fields.iter().filter(|it| it.is_required());
+    required
+        .map(|field| field.name.as_str())
+        .filter(|name| !is_used(name))
+        .collect()
+}
+
+/// Decides for each feed whether it streams rows or spools them to a file.
+///
+/// A feed can only stream if it is the only one of its tree, has a single reader, and nothing waits
+/// for its tree. Otherwise, the trees could wait for each other in a cycle.
+fn choose_feeds(
+    compiled: &mut CompiledPipeline,
+    context: &RunContext,
+    partitions: usize,
+) -> Result<(), EngineError> {
+    compiled.feeds.retain(|_, feed| feed.reads > 0);
+
+    let layout = &mut compiled.layout;
+    for (query, QueryInputs { scans, .. }) in &compiled.query_inputs {
+        let checked = scans.iter().filter(|it| it.table.source.rejected.is_some());
+        let sources: Vec<usize> = checked.map(|scan| layout.tree(scan.view)).collect();
+        let tree = layout.tree(*query);
+        if let Some(tree) = layout.trees.get_mut(tree) {
+            tree.waits_for.extend(sources);
+        }
+    }
+
+    for (node, feed) in &compiled.feeds {
+        let tree = layout.tree(*node);
+        let feeds = compiled.feeds.iter();
+        let same_tree = feeds.filter(|(other, _)| layout.tree(**other) == tree);
+        let scans: usize = same_tree.map(|(_, feed)| feed.reads).sum();
+        let is_awaited = layout.trees.iter().any(|it| it.waits_for.contains(&tree));
+
+        if scans == 1 && !is_awaited {
+            feed.stream(partitions);
+        } else {
+            feed.spool(&context.spool_dir)?;
+        }
+    }
+
+    for stage in compiled
+        .trees
+        .iter_mut()
+        .flat_map(|it| it.stages.values_mut())
+    {
+        stage.is_fed = compiled.feeds.contains_key(&stage.id);
+    }
+    Ok(())
+}

@@ -1,0 +1,244 @@
+//! Projection and predicate pushdown: finds the columns and rows of each view that can affect the
+//! outputs, from the sinks back to the sources.
+
+use super::build::CompiledStages;
+use super::needed_rows::checks_all_rows;
+use super::tree::{NodeStage, StageTree};
+use crate::error::EngineError;
+use crate::steps::{Demand, Predicate};
+use arrow::datatypes::Schema;
+use datafusion::logical_expr::Operator;
+use datafusion::physical_expr::expressions::{BinaryExpr, Column, Literal};
+use runi_io::source::{ColumnComparison, Comparator, SourceDemand};
+use runi_model::ir::{NodeId, NodeKind, Pipeline, PipelineNode};
+use runi_sql::QuerySession;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What the consumers of a view need, one entry for each of them.
+#[derive(Debug, Default)]
+pub(super) struct ViewDemand {
+    /// The stages of its own tree, and `select`s in other processes.
+    pub(super) stages: Vec<Demand>,
+    /// The scans of `select`s in this process.
+    pub(super) scans: Vec<Demand>,
+    /// What it takes to recognize the rows that `since=` has delivered before.
+    pub(super) cursor: Option<Demand>,
+    pub(super) is_read_remotely: bool,
+}
+
+impl ViewDemand {
+    pub(super) fn total(&self) -> Demand {
+        Demand::union(self.stages.iter().chain(&self.scans).chain(&self.cursor))
+    }
+
+    /// The columns whose values reach a step or an output.
+    pub(super) fn used_columns(&self) -> BTreeSet<usize> {
+        Demand::union(self.stages.iter().chain(&self.scans)).columns
+    }
+
+    fn need_all_rows(&mut self) {
+        let demands = self.stages.iter_mut().chain(&mut self.scans);
+        demands.for_each(|demand| demand.predicates.clear());
+    }
+}
+
+/// The demand of every node.
+pub(super) type Demands = BTreeMap<NodeId, ViewDemand>;
+
+/// Optimizes the `select`s, and returns the demands. With `narrows_queries`, a `select` does not
+/// compute the columns that nothing reads.
+///
+/// # Errors
+///
+/// If a `select` cannot be optimized.
+pub(super) fn analyze(
+    pipeline: &Pipeline,
+    compiled: &mut CompiledStages,
+    session: &QuerySession,
+    narrows_queries: bool,
+) -> Result<Demands, EngineError> {
+    let mut demands = Demands::new();
+    let width = |node: &NodeId| {
+        let schema = compiled.schemas.get(node);
+        schema.map_or(0, |schema| schema.fields().len())
+    };
+
+    // Consumers come after their inputs.
+    for node in pipeline.nodes.iter().rev() {
+        let tree = compiled.layout.tree_of.get(node.id.index());
+        let tree = tree.and_then(|tree| compiled.trees.get(*tree));
+        let Some((tree, stage)) = tree.and_then(|tree| Some((tree, tree.stages.get(&node.id)?)))
+        else {
+            continue;
+        };
+
+        let demand = demands.entry(node.id).or_default();
+        if let Some(schema) = compiled.schemas.get(&node.id) {
+            add_own_demand(pipeline, node, stage, schema, demand);
+        }
+        let mut input = demand.total();
+
+        let input_width = match &node.kind {
+            NodeKind::Rows(rows) => width(&rows.input),
+            NodeKind::Source(_) | NodeKind::Query(_) => width(&node.id),
+        };
+        if let Some(step) = &stage.step {
+            // Without a source record, the quarantine shows the current values.
+            input = if step.step.can_reject() && !keeps_records(pipeline, tree, node) {
+                Demand::all(input_width)
+            } else {
+                step.step.input_demand(input)
+            };
+        }
+
+        match &node.kind {
+            NodeKind::Source(_) => {}
+            NodeKind::Rows(rows) => demands.entry(rows.input).or_default().stages.push(input),
+            NodeKind::Query(query) => {
+                let Some(planned) = compiled.queries.get_mut(&node.id) else {
+                    continue;
+                };
+
+                let is_remote = planned.remote.is_some();
+                let needed = (narrows_queries && !is_remote).then_some(&input.columns);
+                let scans = planned.query.optimize(session, needed)?;
+
+                for (name, view) in &query.views {
+                    let demand = demands.entry(*view).or_default();
+                    if is_remote {
+                        demand.stages.push(Demand::all(width(view)));
+                        demand.is_read_remotely = true;
+                        continue;
+                    }
+
+                    let scans = scans.iter().filter(|scan| scan.view == *name);
+                    demand.scans.extend(scans.map(|scan| Demand {
+                        columns: scan.columns.iter().copied().collect(),
+                        predicates: scan.predicates.clone(),
+                    }));
+                }
+            }
+        }
+    }
+    Ok(demands)
+}
+
+/// Adds what a node needs of its own output, apart from the contract of a source.
+fn add_own_demand(
+    pipeline: &Pipeline,
+    node: &PipelineNode,
+    stage: &NodeStage,
+    schema: &Schema,
+    demand: &mut ViewDemand,
+) {
+    let width = schema.fields().len();
+    if !stage.sinks.is_empty() || node.contract.is_some() {
+        demand.stages.push(Demand::all(width));
+    }
+    if stage.new_rows.is_some() {
+        demand.cursor = Some(Demand::all(width));
+    }
+
+    for delivery in &stage.deliveries {
+        demand.stages.push(Demand {
+            columns: delivery.columns(schema).collect(),
+            predicates: Vec::new(),
+        });
+    }
+    for collector in &stage.collectors {
+        demand.stages.push(Demand {
+            columns: [collector.index()].into(),
+            predicates: Vec::new(),
+        });
+    }
+
+    if let NodeKind::Source(source) = &node.kind {
+        let contract = source.contract.as_ref().map(|binding| &binding.contract);
+        // The number of pruned rows would tell something about sensitive values.
+        let is_sensitive = !node.sensitive.is_empty();
+        if is_sensitive || source.reads_only_new() || checks_all_rows(pipeline, contract) {
+            demand.need_all_rows();
+        }
+    }
+}
+
+/// Whether the rows that reach a `node` of this `tree` still know their source records.
+fn keeps_records(pipeline: &Pipeline, tree: &StageTree, node: &PipelineNode) -> bool {
+    let mut current = node;
+    while let NodeKind::Rows(rows) = &current.kind
+        && let Some(input) = pipeline.nodes.get(rows.input.index())
+    {
+        // Rows that wait for the contract of a step may be spooled.
+        if input.contract.is_some() {
+            return false;
+        }
+        current = input;
+    }
+    current.id == tree.root && matches!(current.kind, NodeKind::Source(_))
+}
+
+/// The demands in the form that connectors take.
+pub(super) fn for_connectors(
+    pipeline: &Pipeline,
+    compiled: &CompiledStages,
+    demands: &Demands,
+) -> BTreeMap<NodeId, SourceDemand> {
+    let of_tree = |tree: &StageTree| {
+        let NodeKind::Source(source) = &pipeline.nodes.get(tree.root.index())?.kind else {
+            return None;
+        };
+        let root = tree.stages.get(&tree.root)?;
+        if source.reads_only_new() || !root.collectors.is_empty() {
+            return None;
+        }
+
+        let schema = compiled.schemas.get(&tree.root)?;
+        let mut demand = demands.get(&tree.root)?.total();
+        let contract = &root.contract.as_ref()?.stage;
+        demand.columns.extend(contract.columns_of_row_rules(schema));
+
+        let fields = schema.fields().iter().enumerate();
+        let unused = fields.filter(|(index, _)| !demand.columns.contains(index));
+        let predicates = demand.predicates.iter();
+        Some((
+            tree.root,
+            SourceDemand {
+                unused_fields: unused.map(|(_, field)| field.name().clone()).collect(),
+                needs_whole_records: tree.can_reject_after_root(),
+                predicates: predicates.filter_map(|it| comparison(it, schema)).collect(),
+            },
+        ))
+    };
+    compiled.trees.iter().filter_map(of_tree).collect()
+}
+
+fn comparison(predicate: &Predicate, schema: &Schema) -> Option<ColumnComparison> {
+    let binary = predicate.downcast_ref::<BinaryExpr>()?;
+    let operator = match binary.op() {
+        Operator::Eq => Comparator::Equal,
+        Operator::Lt => Comparator::Less,
+        Operator::LtEq => Comparator::LessOrEqual,
+        Operator::Gt => Comparator::Greater,
+        Operator::GtEq => Comparator::GreaterOrEqual,
+        _ => return None,
+    };
+
+    let (column, value, operator) = match binary.left().downcast_ref::<Column>() {
+        Some(column) => (column, binary.right(), operator),
+        None => (
+            binary.right().downcast_ref::<Column>()?,
+            binary.left(),
+            operator.swapped(),
+        ),
+    };
+    let value = value.downcast_ref::<Literal>()?.value();
+    let field = schema.fields().get(column.index())?;
+
+    let is_comparable = !value.is_null() && value.data_type() == *field.data_type();
+    Some(ColumnComparison {
+        column: field.name().clone(),
+        operator,
+        value: value.to_array().ok().filter(|_| is_comparable)?,
+        or_null: false,
+    })
+}

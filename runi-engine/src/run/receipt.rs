@@ -1,0 +1,182 @@
+//! Receipts: how the tasks of a run report their rows.
+//!
+//! A task counts in a [`Tally`] of its own, and returns it as a row of its result. The
+//! [`Ledger`] of the run adds it to the meters, once for each split. So the counts do not depend on
+//! where, or how often, a task has run. Rows that no task reads are counted from metadata.
+
+use super::meter::{Counter, StageMeter};
+use crate::error::EngineError;
+use arrow::array::{AsArray, BinaryArray, RecordBatch};
+use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
+use runi_model::lock;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::{Arc, LazyLock, Mutex};
+
+const CONTEXT: &str = "cannot account for the rows";
+
+static SCHEMA: LazyLock<SchemaRef> = LazyLock::new(|| {
+    let receipt = Field::new("receipt", DataType::Binary, false);
+    Arc::new(Schema::new(vec![receipt]))
+});
+
+/// The row counts of one task, by the index of the stage in the [`Ledger`].
+#[derive(Debug, Default)]
+pub(crate) struct Tally(Mutex<BTreeMap<(usize, Counter), u64>>);
+
+impl Tally {
+    pub(crate) fn add(&self, stage: &StageMeter, counter: Counter, rows: u64) {
+        if rows > 0 {
+            *lock(&self.0).entry((stage.index(), counter)).or_default() += rows;
+        }
+    }
+
+    /// Takes the counts so far.
+    pub(super) fn receipt(&self, split: u64) -> Receipt {
+        let counts = std::mem::take(&mut *lock(&self.0));
+        Receipt {
+            split,
+            counts: counts.into_iter().collect(),
+        }
+    }
+}
+
+/// The result of a task.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Receipt {
+    /// The piece of a source, or the partition of a `select`, from 0.
+    split: u64,
+    counts: Vec<((usize, Counter), u64)>,
+}
+
+impl Receipt {
+    /// The schema of batches with one receipt in each row.
+    pub(super) fn schema() -> SchemaRef {
+        Arc::clone(&SCHEMA)
+    }
+
+    pub(super) fn encode(&self) -> Result<RecordBatch, EngineError> {
+        let bytes = serde_json::to_vec(self).map_err(EngineError::context(CONTEXT))?;
+        let column = Arc::new(BinaryArray::from_iter_values([bytes]));
+        RecordBatch::try_new(Self::schema(), vec![column]).map_err(EngineError::context(CONTEXT))
+    }
+
+    pub(super) fn decode(batch: &RecordBatch) -> Result<Vec<Self>, EngineError> {
+        let column = batch.columns().first();
+        let rows = column.and_then(|column| column.as_binary_opt::<i32>());
+        let rows = rows.ok_or_else(|| EngineError::bug(CONTEXT, "a result is not a receipt"))?;
+
+        let decode = |row| serde_json::from_slice(row).map_err(EngineError::context(CONTEXT));
+        rows.iter().flatten().map(decode).collect()
+    }
+}
+
+/// The meters of all stages.
+#[derive(Debug)]
+pub(super) struct Ledger(Vec<Arc<StageMeter>>);
+
+impl Ledger {
+    /// Numbers the `meters` in this order.
+    pub(super) fn new(meters: Vec<Arc<StageMeter>>) -> Self {
+        for (index, meter) in meters.iter().enumerate() {
+            meter.set_index(index);
+        }
+        Self(meters)
+    }
+
+    /// Starts to collect the receipts of one pass over a source or a `select`.
+    pub(super) fn job(&self) -> JobReceipts<'_> {
+        JobReceipts {
+            ledger: self,
+            received: Vec::new(),
+        }
+    }
+}
+
+pub(super) struct JobReceipts<'a> {
+    ledger: &'a Ledger,
+    /// By split.
+    received: Vec<bool>,
+}
+
+impl JobReceipts<'_> {
+    /// Adds the counts of a split to the meters.
+    ///
+    /// # Errors
+    ///
+    /// If the split already has a receipt, or a stage is unknown.
+    pub(super) fn accept(&mut self, receipt: Receipt) -> Result<(), EngineError> {
+        let split = receipt.split as usize;
+        if self.received.len() <= split {
+            self.received.resize(split + 1, false);
+        }
+        if std::mem::replace(&mut self.received[split], true) {
+            let reason = format!("split {split} has two receipts");
+            return Err(EngineError::bug(CONTEXT, reason));
+        }
+
+        for ((stage, counter), rows) in receipt.counts {
+            let meter = self.ledger.0.get(stage);
+            let meter = meter.ok_or_else(|| EngineError::bug(CONTEXT, "a stage is unknown"))?;
+            meter.add(counter, rows);
+        }
+        Ok(())
+    }
+
+    /// Checks that there was a receipt for each of these many splits, and for no other.
+    pub(super) fn finish(self, splits: u64) -> Result<(), EngineError> {
+        let received = self.received.iter().filter(|it| **it).count();
+        if received == self.received.len() && received as u64 == splits {
+            return Ok(());
+        }
+
+        let reason = format!("{splits} splits have {received} receipts");
+        Err(EngineError::bug(CONTEXT, reason))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use runi_model::record::StageKind;
+
+    fn ledger() -> (Ledger, Arc<StageMeter>) {
+        let meter = Arc::new(StageMeter::new("a", StageKind::Rows, vec![], vec![]));
+        (Ledger::new(vec![Arc::clone(&meter)]), meter)
+    }
+
+    /// The receipt of a task that has passed three rows, after a trip through Arrow.
+    fn receipt(meter: &StageMeter, split: u64) -> Receipt {
+        let tally = Tally::default();
+        tally.add(meter, Counter::Passed, 3);
+        let batch = tally.receipt(split).encode().unwrap();
+        Receipt::decode(&batch).unwrap().remove(0)
+    }
+
+    #[test]
+    fn only_the_first_receipt_of_a_split_counts() {
+        let (ledger, meter) = ledger();
+        let mut job = ledger.job();
+
+        // An attempt whose receipt is lost leaves no trace.
+        drop(receipt(&meter, 0));
+        job.accept(receipt(&meter, 1)).unwrap();
+        job.accept(receipt(&meter, 0)).unwrap();
+        assert!(job.accept(receipt(&meter, 1)).is_err());
+
+        assert_eq!(meter.get(Counter::Passed), 6);
+        job.finish(2).unwrap();
+    }
+
+    #[test]
+    fn a_missing_receipt_is_an_error() {
+        let (ledger, meter) = ledger();
+        for (received, splits) in [([0, 2], 3), ([0, 1], 3), ([0, 2], 2)] {
+            let mut job = ledger.job();
+            for split in received {
+                job.accept(receipt(&meter, split)).unwrap();
+            }
+            assert!(job.finish(splits).is_err(), "{received:?} of {splits}");
+        }
+    }
+}
