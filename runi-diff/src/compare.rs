@@ -4,12 +4,13 @@
 mod draft;
 mod judge_draft;
 
-use super::change::{ItemChange, ItemKind};
+use super::change::{ChangedItem, ItemChange, ItemKind};
 use super::context;
 use super::contract::MakeEngine;
 use super::drift::is_reported as is_mismatch_reported;
 use super::duplicates::exclude_duplicates;
 use super::environments::{EnvironmentEffects, effects_of_files, effects_of_settings};
+use super::feature::earlier_plan;
 use super::finding::DiffFinding;
 use super::goldens;
 use super::impact::{ImpactIndex, has_impact};
@@ -34,7 +35,7 @@ use runi_model::diagnostic::{Diagnostic, SpanTarget};
 use runi_model::diagnostics::history::old_version_broken;
 use runi_model::ir::Pipeline;
 use runi_model::scalar::Date;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Options for [`compare()`].
 pub struct CompareOptions<'a> {
@@ -336,6 +337,8 @@ fn add_impact(
         .filter(|item| item.item.kind == ItemKind::Contract && !item.findings.is_empty());
     let contracts: BTreeSet<String> = contracts.map(|item| item.item.name.clone()).collect();
 
+    let old_names = old_scenario_names(plans);
+
     let repository = pair.repository.as_ref();
     let [base_files, head_files] = &pair.repository_files;
     let old = WorkspaceSearch {
@@ -388,7 +391,11 @@ fn add_impact(
             index.add_package(package);
         }
         for finding in findings {
-            finding.impact = index.change_hits(&finding.change);
+            let mut change = finding.change.clone();
+            if let Some(name) = old_names.get(&change.item).filter(|_| !is_new) {
+                change.item.name.clone_from(name);
+            }
+            finding.impact = index.change_hits(&change);
         }
 
         // Skip problems that were already reported for the old version or for this workspace's
@@ -402,6 +409,15 @@ fn add_impact(
                 .filter(|problem| !reported.contains(&key(problem))),
         );
     }
+}
+
+/// The name that each scenario has in the old plans.
+fn old_scenario_names(plans: &ComparedPlans) -> BTreeMap<ChangedItem, String> {
+    let old_name = |plan: &Pipeline| {
+        let old = earlier_plan([&plans.before, &plans.after], plan)?;
+        Some((ChangedItem::scenario(&plan.scenario), old.scenario.clone()))
+    };
+    plans.after.iter().filter_map(old_name).collect()
 }
 
 /// Whether the affected locations of a change are in the new plans.

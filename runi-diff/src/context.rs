@@ -5,12 +5,11 @@
 //! compared.
 
 use super::change::{ChangedItem, ItemChange};
-use super::feature::{PipelineDifference, differences};
+use super::feature::{PipelineDifference, changes_other_rows, differences, earlier_plan};
 use super::impact::data_path::DataPath;
-use super::plans::earlier_plan;
 use super::scenario_change::{ScenarioChange, find_part};
 use runi_lang::workspace::Workspace;
-use runi_model::compatibility::rules::P004;
+use runi_model::compatibility::rules::{P004, R011, W010};
 use runi_model::contract::{Contract, Field, FieldRules, OnFail};
 use runi_model::ir::PipelineNode;
 use runi_model::ir::{Pipeline, SinkColumn, SinkNode, SourceNode};
@@ -24,10 +23,10 @@ pub(super) fn changes(
     plans: [&[Pipeline]; 2],
     engine: &dyn SqlEngine,
 ) -> Vec<ScenarioChange> {
-    let [old_plans, new_plans] = plans;
+    let [_, new_plans] = plans;
     let mut found = Vec::new();
     for new in new_plans {
-        let Some(old) = earlier_plan(old_plans, new) else {
+        let Some(old) = earlier_plan(plans, new) else {
             continue;
         };
 
@@ -56,8 +55,15 @@ pub(super) fn runs_differently(
     plan: &Pipeline,
     difference: PipelineDifference,
 ) -> (ItemChange, Option<String>) {
-    let PipelineDifference { part, uses, what } = difference;
+    let PipelineDifference {
+        rule,
+        part,
+        uses,
+        what,
+    } = difference;
     let message = match (&uses, part.is_empty()) {
+        _ if rule.id == W010.id => format!("the source `{part}` changed: {what}"),
+        _ if rule.id == R011.id => changes_other_rows(&part, &what),
         (Some(uses), _) => {
             format!("`{part}` now runs another definition of the step `{uses}`: {what}")
         }
@@ -69,7 +75,7 @@ pub(super) fn runs_differently(
         }
     };
     (
-        ItemChange::new(&P004, &ChangedItem::scenario(&plan.scenario), part, message),
+        ItemChange::new(rule, &ChangedItem::scenario(&plan.scenario), part, message),
         uses,
     )
 }

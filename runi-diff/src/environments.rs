@@ -6,20 +6,20 @@
 //! features also in all others. Differences are reported for the affected scenario, if possible
 //! under the same rules as if the feature had changed.
 
-use super::batches::{self, VersionPlans};
 use super::change::{ChangedItem, ItemChange};
 use super::context::{new_inputs, runs_differently};
 use super::contract::MakeEngine;
 use super::feature::{
-    PipelineDifference, describe_mask, differences, earlier_nodes, earlier_sinks, has_other_key,
-    is_weaker, with_new_plugins,
+    PipelineDifference, describe_mask, describe_mode, differences, earlier_plan, earlier_sinks,
+    has_other_key, is_weaker, source_pairs, with_new_plugins,
 };
-use super::plans::{
-    CompiledSide, IN_NEW_VERSION, IN_OLD_VERSION, PlanOptions, compile_both, earlier_plan,
-};
+use super::inferred;
+use super::outputs::outputs_of;
+use super::plans::{CompiledSide, IN_NEW_VERSION, IN_OLD_VERSION, PlanOptions, compile_both};
 use super::request::{RequestError, SidePair};
 use super::scenario_change::{ScenarioChange, find_part};
 use super::selection::SelectionSeeds;
+use super::stored_state::{self, VersionPlans};
 use super::text::{base_name, is_part_of, listed};
 use runi_lang::workspace::files::FileRole;
 use runi_lang::workspace::manifest::DEFAULT_ENVIRONMENT;
@@ -30,7 +30,7 @@ use runi_model::compatibility::rules::{
     M001, M005, M006, P004, R003, R004, R007, R008, V024, V025, W010,
 };
 use runi_model::diagnostic::Diagnostic;
-use runi_model::ir::{AlertEvent, DataLocation, NodeKind, Pipeline, RowRoute, SinkNode, WriteMode};
+use runi_model::ir::{AlertEvent, Pipeline, RowRoute, SinkNode};
 use runi_model::sql::SqlEngine;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -230,25 +230,32 @@ impl<'a> EffectCollector<'a> {
                 plans: &new_plans,
             },
         ];
+        let plans = [&old_plans[..], &new_plans[..]];
 
         for plan in &new_plans {
+            let earlier = earlier_plan(plans, plan);
+            let has_other_secret = earlier.is_some_and(|old| old.mask_key == plan.mask_key)
+                && plan.mask_key.as_ref().is_some_and(|key| {
+                    old_environment.secrets.get(key) != new_environment.secrets.get(key)
+                });
+
             let mut changes: Vec<(ItemChange, Option<String>)> = Vec::new();
             changes.extend(
-                batches::identity_changes(versions, plan)
+                stored_state::changes(versions, plan, has_other_secret)
                     .into_iter()
                     .map(|change| (change, None)),
             );
-            if let Some(old_plan) = earlier_plan(&old_plans, plan) {
-                let has_other_secret = old_plan.mask_key == plan.mask_key
-                    && plan.mask_key.as_ref().is_some_and(|key| {
-                        old_environment.secrets.get(key) != new_environment.secrets.get(key)
-                    });
+            for output in outputs_of(plans, plan) {
+                let found = inferred::changes(&output, plans, self.make_engine);
+                changes.extend(found.into_iter().map(|change| (change, None)));
+            }
+            if let Some(old_plan) = earlier {
                 changes.extend(plan_changes(old_plan, plan, has_other_secret, &*engine));
                 changes.extend(
                     moved_outputs([old_environment, new_environment], plan)
                         .map(|change| (change, None)),
                 );
-                changes.extend(new_inputs(old_plan, plan, [&old_plans, &new_plans]));
+                changes.extend(new_inputs(old_plan, plan, plans));
             }
 
             for (mut change, uses) in changes {
@@ -332,23 +339,14 @@ fn plan_changes(
 ) -> Vec<(ItemChange, Option<String>)> {
     let item = ChangedItem::scenario(&new.scenario);
     let change = |rule, part: &str, message: String| ItemChange::new(rule, &item, part, message);
-    let (old, plugin_changes) = with_new_plugins(old, new);
-    let (old, mut changes) = (&old, Vec::new());
+    let (mut old, plugin_changes) = with_new_plugins(old, new);
+    let mut changes = Vec::new();
 
-    for (node, earlier) in new.nodes.iter().zip(earlier_nodes(old, new)) {
-        let NodeKind::Source(source) = &node.kind else {
+    for (name, old_source, source) in source_pairs(&old, new) {
+        if old_source.location == source.location {
             continue;
-        };
-        let old_location = earlier
-            .and_then(|id| old.nodes.get(id.index()))
-            .and_then(|old| match &old.kind {
-                NodeKind::Source(source) => Some(&source.location),
-                NodeKind::Rows(_) | NodeKind::Query(_) => None,
-            });
-        let Some(old_location) = old_location.filter(|old| **old != source.location) else {
-            continue;
-        };
-        let (before, after) = (&old_location.path, &source.location.path);
+        }
+        let (before, after) = (&old_source.location.path, &source.location.path);
         let how = if before == after {
             "with different options".to_owned()
         } else {
@@ -356,15 +354,15 @@ fn plan_changes(
         };
         changes.push(change(
             &W010,
-            &node.name,
-            format!("the source `{}` is now read {how}", node.name),
+            name,
+            format!("the source `{name}` is now read {how}"),
         ));
     }
 
-    for (sink, earlier) in new.sinks.iter().zip(earlier_sinks(old, new)) {
+    for (sink, earlier) in new.sinks.iter().zip(earlier_sinks(&old, new)) {
         let Some(old_sink) = earlier else { continue };
         let name = base_name(&sink.name);
-        if let Some((rule, what)) = location_change(&old_sink.location, &sink.location) {
+        if let Some((rule, what)) = delivery_change(old_sink, sink) {
             changes.push(change(rule, name, format!("the sink `{name}` now {what}")));
         }
         let [before, now] = [&old_sink.mode, &sink.mode].map(describe_mode);
@@ -390,25 +388,24 @@ fn plan_changes(
         }
     }
 
-    if has_other_key(old, new) || has_other_secret {
+    if has_other_key(&old, new) || has_other_secret {
         let change = change(&M006, "", "the key of keyed masks changed".to_owned());
         changes.push(ItemChange {
             consumer: Breaking,
             ..change
         });
     }
-    changes.extend(alert_changes(&item, old, new));
+    changes.extend(alert_changes(&item, &old, new));
 
     // Collect the differences that no specific rule covers.
+    old.raw_quarantine |= changes.iter().any(|change| change.rule.id == M005.id);
     let is_known = |difference: &PipelineDifference| {
-        let explains = |change: &ItemChange| {
-            change.rule.id == M005.id && difference.what == "`raw_quarantine`"
-        };
-        changes
-            .iter()
-            .any(|change| is_part_of(&change.part, &difference.part) || explains(change))
+        difference.rule.id == P004.id
+            && changes
+                .iter()
+                .any(|change| is_part_of(&change.part, &difference.part))
     };
-    let others: Vec<PipelineDifference> = differences(old, new, engine)
+    let others: Vec<PipelineDifference> = differences(&old, new, engine)
         .into_iter()
         .filter(|difference| !is_known(difference))
         .collect();
@@ -423,15 +420,6 @@ fn plan_changes(
         .map(|change| (change, None))
         .chain(others.into_iter().map(|other| runs_differently(new, other)))
         .collect()
-}
-
-fn describe_mode(mode: &WriteMode) -> &'static str {
-    match mode {
-        WriteMode::Append => "appends rows",
-        WriteMode::History { .. } => "keeps all versions of rows",
-        WriteMode::Replace { by, .. } if by.is_empty() => "replaces all rows",
-        WriteMode::Replace { .. } => "replaces some rows",
-    }
 }
 
 /// Reports a change of the `outputs` setting, which moves all sinks without changing their paths in
@@ -483,10 +471,11 @@ fn alert_changes(item: &ChangedItem, old: &Pipeline, new: &Pipeline) -> Vec<Item
 }
 
 /// Describes a change of where or how a sink writes.
-fn location_change(
-    old: &DataLocation,
-    new: &DataLocation,
+fn delivery_change(
+    old_sink: &SinkNode,
+    new_sink: &SinkNode,
 ) -> Option<(&'static CompatibilityRule, String)> {
+    let (old, new) = (&old_sink.location, &new_sink.location);
     if old.path != new.path {
         return Some((
             &R003,
@@ -496,7 +485,16 @@ fn location_change(
     if old.format.name() != new.format.name() {
         return Some((&R004, "has a different format".to_owned()));
     }
-    (old != new).then(|| (&R008, "has different options".to_owned()))
+
+    let [old_options, new_options] = [old_sink, new_sink].map(|sink| {
+        (
+            &sink.partition,
+            sink.metadata,
+            sink.deletion_vectors,
+            sink.time_travel,
+        )
+    });
+    (old != new || old_options != new_options).then(|| (&R008, "has different options".to_owned()))
 }
 
 /// The columns whose mask became weaker or was removed.

@@ -40,7 +40,8 @@
 //! context          scenarios that run differently because of a change elsewhere
 //! drift            sinks that no longer match an unchanged contract
 //! outputs          sinks whose columns no longer suit their consumers
-//! batches          append sinks whose next run is no longer idempotent
+//! inferred         the contracts of sinks that declare none
+//! stored_state     sinks whose next run fails, or no longer recognizes its earlier loads
 //! goldens          changed golden files
 //! environments     effects of `Runi.toml` and herds on features that did not change
 //! policy           which `Runi.toml` applies, and which of its rules the new version loosens
@@ -53,7 +54,6 @@
 //! report           the result as one value; render/ has one renderer per format
 //! ```
 
-mod batches;
 mod change;
 mod compare;
 mod context;
@@ -69,6 +69,7 @@ pub mod git;
 mod goldens;
 pub mod history;
 pub mod impact;
+mod inferred;
 pub mod judge;
 mod other_workspaces;
 mod outputs;
@@ -81,6 +82,7 @@ mod scenario_change;
 mod selection;
 mod settings;
 mod side;
+mod stored_state;
 mod text;
 
 pub use change::{ChangedItem, FileSpan, ItemChange, ItemKind};

@@ -7,14 +7,16 @@
 //! is not affected.
 
 use super::change::{ChangedItem, ItemChange};
+use super::contract::MakeEngine;
+use super::feature::earlier_plan;
 use super::impact::WorkspacePlans;
 use super::impact::data_path::DataPath;
-use super::plans::earlier_plan;
+use super::inferred;
 use super::scenario_change::{ScenarioChange, find_sink};
 use super::text::{base_name, listed};
 use runi_lang::workspace::Workspace;
 use runi_model::compatibility::CompatibilityVerdict::{self, Breaking, Review};
-use runi_model::compatibility::rules::{P002, P003, P006, P007};
+use runi_model::compatibility::rules::{N002, P002, P003, P006, P007};
 use runi_model::contract::{Contract, Field, OnFail};
 use runi_model::ir::{
     CsvDialect, DataLocation, Pipeline, RowEncoding, RowRoute, SinkColumn, SinkNode, StorageFormat,
@@ -40,33 +42,55 @@ pub(super) struct ConsumerIndexes<'p> {
     pub(super) packages: &'p [WorkspacePlans],
 }
 
-/// An output in the old and in the new version, and the new plan that writes it.
-struct OutputPair<'p> {
+/// An output in the old and in the new version, and the plans that write it.
+pub(super) struct OutputPair<'p> {
+    pub(super) old_plan: &'p Pipeline,
+    pub(super) plan: &'p Pipeline,
+    pub(super) old: &'p SinkNode,
+    pub(super) new: &'p SinkNode,
+}
+
+/// The outputs of a new plan that both versions have, without the quarantine.
+pub(super) fn outputs_of<'p>(
+    plans: [&'p [Pipeline]; 2],
     plan: &'p Pipeline,
-    old: &'p SinkNode,
-    new: &'p SinkNode,
+) -> impl Iterator<Item = OutputPair<'p>> {
+    let earlier = earlier_plan(plans, plan);
+    plan.sinks
+        .iter()
+        .filter(|sink| sink.route != RowRoute::Invalid)
+        .filter_map(move |new| {
+            let old_plan = earlier?;
+            // Several sinks may append to the same table.
+            let old = old_plan
+                .sinks
+                .iter()
+                .filter(|old| {
+                    old.location.path == new.location.path && old.route != RowRoute::Invalid
+                })
+                .min_by_key(|old| old.name != new.name)?;
+
+            Some(OutputPair {
+                old_plan,
+                plan,
+                old,
+                new,
+            })
+        })
 }
 
 /// The outputs that both versions have.
-fn outputs<'p>(
-    [old_plans, new_plans]: [&'p [Pipeline]; 2],
-) -> impl Iterator<Item = OutputPair<'p>> {
-    new_plans.iter().flat_map(move |plan| {
-        let earlier = earlier_plan(old_plans, plan);
-        plan.sinks
-            .iter()
-            .filter(|sink| sink.route != RowRoute::Invalid)
-            .filter_map(move |new| {
-                let is_same = |old: &&SinkNode| {
-                    old.location.path == new.location.path && old.route != RowRoute::Invalid
-                };
-                Some(OutputPair {
-                    plan,
-                    old: earlier?.sinks.iter().find(is_same)?,
-                    new,
-                })
-            })
-    })
+fn outputs<'p>(plans: [&'p [Pipeline]; 2]) -> impl Iterator<Item = OutputPair<'p>> {
+    let [_, new_plans] = plans;
+    new_plans
+        .iter()
+        .flat_map(move |plan| outputs_of(plans, plan))
+}
+
+/// The contract that a sink names in `contract=`.
+pub(super) fn declared_contract(sink: &SinkNode) -> Option<&Contract> {
+    let binding = sink.contract.as_deref()?;
+    (!sink.has_inferred_contract).then_some(&binding.contract)
 }
 
 /// Whether the schema of any output changed.
@@ -74,7 +98,7 @@ pub(super) fn have_other_columns(plans: [&[Pipeline]; 2]) -> bool {
     let columns = |sink: &SinkNode| {
         sink.columns
             .iter()
-            .map(|column| (column.name.clone(), column.ty.clone()))
+            .map(|column| (column.name.clone(), column.ty.clone(), column.nullable))
             .collect::<Vec<_>>()
     };
     outputs(plans).any(|OutputPair { old, new, .. }| columns(old) != columns(new))
@@ -85,29 +109,35 @@ pub(super) fn changed_columns(
     workspaces: [&Workspace; 2],
     plans: [&[Pipeline]; 2],
     readers: ConsumerIndexes<'_>,
-    engine: &dyn SqlEngine,
+    make_engine: MakeEngine<'_>,
 ) -> Vec<ScenarioChange> {
+    let engine = make_engine();
     let mut found = Vec::new();
     for output in outputs(plans) {
-        let OutputPair { plan, old, new } = output;
+        let OutputPair { plan, old, new, .. } = output;
         let consumers = consumers(plans[1], readers, new);
-        let contract = |sink: &SinkNode| {
-            sink.contract
-                .as_ref()
-                .map(|binding| binding.contract.name.clone())
-        };
+        let [old_contract, new_contract] =
+            [old, new].map(|sink| declared_contract(sink).map(|contract| &contract.name));
 
         let mut changes: Vec<ItemChange> = moved_columns(&output)
             .into_iter()
             .chain(rejected_columns(&output, &consumers))
+            .chain(inferred::changes(&output, plans, make_engine))
             .collect();
         // If the sink's own contract changed, the comparison of contracts reports its columns.
-        if new.contract.is_none() || contract(old) != contract(new) {
+        if new_contract.is_none() || old_contract != new_contract {
             changes.extend(
                 old.columns
                     .iter()
-                    .filter_map(|column| lost_column(plan, new, column, &consumers, engine)),
+                    .filter_map(|column| lost_column(plan, new, column, &consumers, &*engine)),
             );
+
+            for change in nullable_columns(&output, &consumers) {
+                let is_same =
+                    |known: &ItemChange| known.rule.id == N002.id && known.part == change.part;
+                changes.retain(|known| !is_same(known));
+                changes.push(change);
+            }
         }
 
         for mut change in changes {
@@ -170,12 +200,12 @@ fn consumers<'p>(
 
 /// Reports reordered columns in a headerless CSV file, whose readers rely on positions. Sinks with
 /// a contract are exempt, because it fixes the order.
-fn moved_columns(OutputPair { plan, old, new }: &OutputPair<'_>) -> Option<ItemChange> {
+fn moved_columns(OutputPair { plan, old, new, .. }: &OutputPair<'_>) -> Option<ItemChange> {
     let is_positional = |sink: &SinkNode| {
         matches!(
             &sink.location.format,
             StorageFormat::Csv(CsvDialect { header: false, .. })
-        ) && sink.contract.is_none()
+        ) && declared_contract(sink).is_none()
     };
     if !is_positional(old) || !is_positional(new) {
         return None;
@@ -209,7 +239,7 @@ fn moved_columns(OutputPair { plan, old, new }: &OutputPair<'_>) -> Option<ItemC
 
 /// Reports added or reordered columns that a consumer's contract rejects.
 fn rejected_columns(
-    OutputPair { plan, old, new }: &OutputPair<'_>,
+    OutputPair { plan, old, new, .. }: &OutputPair<'_>,
     consumers: &[OutputConsumer<'_>],
 ) -> Option<ItemChange> {
     let sink = base_name(&new.name);
@@ -264,6 +294,35 @@ fn rejected_columns(
             message,
         ))
     })
+}
+
+/// Reports columns that can now be null, although the contract of a consumer requires a value.
+fn nullable_columns(output: &OutputPair<'_>, consumers: &[OutputConsumer<'_>]) -> Vec<ItemChange> {
+    let OutputPair { plan, old, new, .. } = output;
+    let sink = base_name(&new.name);
+
+    let change = |column: &SinkColumn| {
+        let name = &column.name;
+        let earlier = old.columns.iter().find(|other| other.name == *name)?;
+        if earlier.nullable || !column.nullable {
+            return None;
+        }
+        let consumer = consumers
+            .iter()
+            .find(|consumer| consumer_field(consumer, name, new).is_some_and(Field::is_required))?;
+
+        let message = format!(
+            "the sink `{sink}` can now write null in `{name}`, but the source `{}` of {} ({}) \
+             requires a value",
+            consumer.source, consumer.scenario, consumer.contract.name
+        );
+        let item = ChangedItem::scenario(&plan.scenario);
+        Some(ItemChange {
+            columns: vec![name.clone()],
+            ..ItemChange::new(&N002, &item, format!("{sink}.{name}"), message)
+        })
+    };
+    new.columns.iter().filter_map(change).collect()
 }
 
 /// The change for one output column of the old version, if a consumer still needs it.

@@ -1,6 +1,5 @@
 //! Compiles the features of both versions that a change can affect.
 
-use super::batches::{self, VersionPlans};
 use super::change::ItemChange;
 use super::context;
 use super::contract::MakeEngine;
@@ -12,6 +11,7 @@ use super::request::{RequestError, SidePair};
 use super::scenario_change::{ScenarioChange, find_sink};
 use super::selection::{SelectedFiles, SelectionSeeds, select_files};
 use super::side::{DiffSide, ParsedFiles};
+use super::stored_state::{self, VersionPlans};
 use crate::git::GitRepository;
 use runi_lang::workspace::{CheckReport, FileTree, OpenError, Workspace, manifest};
 use runi_model::compatibility::rules::{P002, P003};
@@ -112,8 +112,8 @@ pub(super) fn plan_both(
             packages: &packages,
         };
 
-        let mut changes = changed_columns(workspaces, pipelines, readers, &*engine);
-        changes.extend(batch_identity_changes(pair, workspaces, pipelines));
+        let mut changes = changed_columns(workspaces, pipelines, readers, make_engine);
+        changes.extend(stored_state_changes(pair, workspaces, pipelines));
         plans.context_changes = context::changes(workspaces, pipelines, &*engine);
         // These findings describe the same problem, from the side of the writer.
         let breaks_reader =
@@ -179,9 +179,9 @@ fn readers(
     search.run(plans).packages
 }
 
-/// Reports append sinks whose batch identity changed. A renamed workspace also affects unchanged
-/// scenarios, so the environment comparison handles that case.
-fn batch_identity_changes(
+/// Reports sinks whose stored state no longer fits. A renamed workspace and other secrets also
+/// affect unchanged scenarios, so the environment comparison handles those cases.
+fn stored_state_changes(
     pair: &SidePair,
     workspaces: [&Workspace; 2],
     [old, new]: [&[Pipeline]; 2],
@@ -199,7 +199,7 @@ fn batch_identity_changes(
     ];
 
     let changes = new.iter().flat_map(|plan| {
-        batches::identity_changes(versions, plan)
+        stored_state::changes(versions, plan, false)
             .into_iter()
             .map(move |change| (plan, change))
     });
@@ -209,15 +209,6 @@ fn batch_identity_changes(
         ScenarioChange::new(change, &plan.slug, workspaces.map(Some))
     };
     changes.map(located).collect()
-}
-
-/// The old plan of a scenario. If several files declare the scenario, prefers the plan from the
-/// same file.
-pub(super) fn earlier_plan<'p>(old_plans: &'p [Pipeline], new: &Pipeline) -> Option<&'p Pipeline> {
-    let with_name = || old_plans.iter().filter(|old| old.slug == new.slug);
-    with_name()
-        .find(|old| old.origin.path == new.origin.path)
-        .or_else(|| with_name().next())
 }
 
 /// Options for planning one side.

@@ -1,5 +1,6 @@
 //! Time zones, and the local days that they define. All times are seconds since 1970.
 
+use crate::types::canonical_zone;
 use chrono::{DateTime, FixedOffset, Offset, TimeZone};
 use chrono_tz::Tz;
 use serde::{Deserialize, Serialize};
@@ -7,6 +8,9 @@ use std::fmt;
 use std::str::FromStr;
 
 const DAY: i64 = 86_400;
+
+/// The first day of 2100, in days since 1970. The time zone database has no later transitions.
+const END_OF_RULES: i64 = 47_482;
 
 /// An IANA time zone such as `Europe/Paris`, or a fixed offset such as `+02:00`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -44,6 +48,14 @@ impl Zone {
         midnight.saturating_sub(offset.unwrap_or(offset_before))
     }
 
+    /// Whether each day since 1970 starts at the same instant in both zones, as it does for aliases
+    /// such as `US/Eastern` and `America/New_York`.
+    #[must_use]
+    pub fn has_same_days(self, other: Self) -> bool {
+        self == other
+            || (0..END_OF_RULES).all(|day| self.start_of_day(day) == other.start_of_day(day))
+    }
+
     /// The UTC offset in seconds. It is 0 outside of the years that a calendar can represent.
     fn offset_at(self, instant: i64) -> i64 {
         // The common case needs no calendar.
@@ -78,7 +90,10 @@ impl FromStr for Zone {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         if let Ok(zone) = text.parse::<Tz>() {
-            return Ok(Self(ZoneRules::Named(zone)));
+            return Ok(match canonical_zone(zone.name()) {
+                "UTC" => Self::UTC,
+                _ => Self(ZoneRules::Named(zone)),
+            });
         }
 
         match text.parse::<FixedOffset>() {
@@ -117,6 +132,15 @@ impl TryFrom<String> for Zone {
 mod tests {
     use super::*;
     use crate::interval::Interval;
+
+    #[test]
+    fn aliases_have_the_same_days() {
+        let zone = |name: &str| name.parse::<Zone>().unwrap();
+
+        assert_eq!(zone("Etc/UTC"), Zone::UTC);
+        assert!(zone("US/Eastern").has_same_days(zone("America/New_York")));
+        assert!(!zone("Europe/London").has_same_days(Zone::UTC));
+    }
 
     #[test]
     fn local_days_follow_dst() {

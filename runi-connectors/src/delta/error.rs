@@ -24,8 +24,8 @@ pub(super) enum IncompatibleTable {
     NotPartitioned,
     #[error("the table is partitioned by {}; write `partition=\"{}\"`", quoted_list(columns), columns.join(", "))]
     OtherPartitions { columns: Vec<String> },
-    #[error("the columns do not match the table: {}; as the sink keeps rows of the table, change \
-         the contract, or write to a new table", differences.join("; "))]
+    #[error("the columns do not match the table: {}; as the sink keeps rows of the table, undo \
+         the change, reload the table with `--full-refresh`, or write to a new table", differences.join("; "))]
     Columns { differences: Vec<String> },
     #[error("{}; write the table again with the wider types: \
          `runi table widen '{path}' {contract} --yes`", differences.join("; "))]

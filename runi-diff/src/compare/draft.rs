@@ -138,7 +138,12 @@ pub(super) fn features(
     let mut drafts: BTreeMap<ChangedItem, DraftItemDiff> = BTreeMap::new();
     for change in feature::compare(&old, &new, engine) {
         let item = change.item.clone();
-        let paths = [old_paths.get(&item).cloned(), new_paths.get(&item).cloned()];
+        // A renamed scenario has its old path only in its changes.
+        let old_path = old_paths.get(&item).cloned().or_else(|| {
+            let span = change.before.as_ref()?;
+            (item.kind == ItemKind::Scenario).then(|| span.path.as_str().into())
+        });
+        let paths = [old_path, new_paths.get(&item).cloned()];
         let (status, may_exist) = match &paths {
             [None, path] => (
                 ItemStatus::Added,

@@ -4,6 +4,7 @@ use super::shorten;
 use runi_lang::ast::TagArgs;
 use runi_lang::check::normalize_path;
 use runi_model::ir::{Compression, is_default_argument};
+use runi_model::scalar::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The named arguments of a tag.
@@ -27,12 +28,17 @@ pub(super) fn options(args: &TagArgs, ignored: &[&str]) -> BTreeMap<String, Stri
         match name.as_str() {
             "path" => *text = normalize_path(text),
             "delimiter" if text == "\\t" => "tab".clone_into(text),
-            "by" | "partition" => {
-                *text = text
-                    .split(',')
-                    .map(str::trim)
-                    .collect::<Vec<_>>()
-                    .join(", ")
+            "by" | "key" | "partition" => {
+                let mut columns: Vec<&str> = text.split(',').map(str::trim).collect();
+                if name == "by" {
+                    columns.sort_unstable();
+                }
+                *text = columns.join(", ");
+            }
+            "lookback" | "time_travel" => {
+                if let Ok(duration) = text.parse::<Duration>() {
+                    *text = duration.to_string();
+                }
             }
             "compression"
                 if Compression::parse(text)

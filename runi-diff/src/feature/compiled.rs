@@ -5,20 +5,24 @@
 //! here because they are derived or have no effect on rows. Fields added to the pipeline type are
 //! therefore compared by default.
 
+use super::arguments::changed_arguments;
 use super::body::{self, BodyContext};
-use super::matching::{earlier_nodes, earlier_sinks, has_same_items};
+use super::matching::{earlier_nodes, earlier_sinks, has_same_items, source_of, source_pairs};
 use super::new_columns::schema;
 use super::sql::{SqlSchemas, ViewSchemas, relate};
-use super::{FeatureComparison, column_order, new_columns, shorten};
+use super::{FeatureComparison, INTERVAL_BOUNDS, column_order, is_same_zone, new_columns, shorten};
 use crate::change::ChangedItem;
 use crate::impact::has_impact;
-use crate::text::{base_name, listed};
+use crate::text::base_name;
 use runi_lang::ast::{DoBlock, Spanned, SpannedSql, StepAction, StepBody, TitledSql};
-use runi_model::contract::Contract;
+use runi_model::compatibility::CompatibilityRule;
+use runi_model::compatibility::rules::{P004, R011, W010};
+use runi_model::contract::{Contract, UniqueKey};
 use runi_model::diagnostic::TextRange;
 use runi_model::ir::{
-    AssertNode, CheckNode, ContractBinding, Lookahead, NodeId, NodeKind, Pipeline, PipelineNode,
-    QualityNode, RowAction, RowCondition, RowRoute, SinkColumn, SinkNode, SourceOrigin, WriteMode,
+    AssertNode, CheckNode, ContractBinding, CursorLookback, Lookahead, NodeId, NodeKind, Pipeline,
+    PipelineNode, QualityNode, RowAction, RowCondition, RowRoute, SinkColumn, SinkNode, SourceNode,
+    SourceOrigin, StreamSpec, WriteMode,
 };
 use runi_model::schema::Schema;
 use runi_model::sql::{SqlBindings, SqlEngine, SqlEquivalence, token_form};
@@ -29,8 +33,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// A part of a scenario that runs differently.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub(crate) struct PipelineDifference {
+    /// `W010` for the cursor of a source, `R011` for the rows that a sink changes, or else `P004`.
+    pub(crate) rule: &'static CompatibilityRule,
     /// The source, step or sink. Empty for the scenario as a whole.
     pub(crate) part: String,
     /// The reusable step that the part uses.
@@ -48,6 +54,7 @@ pub(crate) fn differences(
     let (old, _) = with_new_plugins(old, new);
     let pipelines = PipelinePair::new(&old, new, engine);
     let mut found = pipelines.nodes();
+    found.extend(pipelines.cursors());
     found.extend(pipelines.sinks());
     found.extend(pipelines.whole());
     found
@@ -153,6 +160,7 @@ impl<'a> PipelinePair<'a> {
                     NodeKind::Source(_) => None,
                 };
                 found.push(PipelineDifference {
+                    rule: &P004,
                     part,
                     uses,
                     what: changes.join("; "),
@@ -162,6 +170,7 @@ impl<'a> PipelinePair<'a> {
                     .or_else(|| self.effect_of_order(new))
             {
                 found.push(PipelineDifference {
+                    rule: &P004,
                     part,
                     uses: None,
                     what,
@@ -171,6 +180,7 @@ impl<'a> PipelinePair<'a> {
 
         if is_rewired && self.have_same_nodes() {
             found.push(PipelineDifference {
+                rule: &P004,
                 part: String::new(),
                 uses: None,
                 what: "steps read the rows of other steps or sources".to_owned(),
@@ -178,6 +188,19 @@ impl<'a> PipelinePair<'a> {
         }
 
         found
+    }
+
+    /// The sources that continue from another point.
+    fn cursors(&self) -> impl Iterator<Item = PipelineDifference> {
+        source_pairs(self.old, self.new).filter_map(|(name, old, new)| {
+            let (before, after) = (cursor_arguments(old), cursor_arguments(new));
+            (before != after).then(|| PipelineDifference {
+                rule: &W010,
+                part: name.to_owned(),
+                uses: None,
+                what: changed_arguments(&before, &after),
+            })
+        })
     }
 
     /// The effect of reordered input columns on a `select`.
@@ -191,7 +214,15 @@ impl<'a> PipelinePair<'a> {
     }
 
     fn node_changes(&self, old: &PipelineNode, new: &PipelineNode) -> Vec<String> {
-        let ((old_rest, old_body), (new_rest, new_body)) = (without_body(old), without_body(new));
+        // An inferred contract is compared at the sink from which it is inferred.
+        let has_same_contract = source_of(old)
+            .zip(source_of(new))
+            .is_some_and(|(old, new)| {
+                old.contract == new.contract
+                    || old.has_inferred_contract && new.has_inferred_contract
+            });
+        let [(old_rest, old_body), (new_rest, new_body)] =
+            [old, new].map(|node| without_body(node, has_same_contract));
         let mut changes = changed_fields(&old_rest, &new_rest);
         if old_body != new_body {
             let item = ChangedItem::scenario("");
@@ -230,41 +261,47 @@ impl<'a> PipelinePair<'a> {
         let mut found = Vec::new();
         for (new, old) in self.new.sinks.iter().zip(earlier_sinks(self.old, self.new)) {
             let Some(old) = old else { continue };
-            let mut changes = changed_fields(&own_sink(old, new), &own_sink(new, old));
-            let context = self.context(old.input, new.input);
-            let route = |sink: &'a SinkNode| {
-                if let RowRoute::When(sql) = &sink.route {
-                    Some(sql.as_str())
-                } else {
-                    None
-                }
-            };
-
-            for (what, old_sql, new_sql) in [
-                ("the condition", route(old), route(new)),
-                (
-                    "`delete`",
-                    old.mode.requested_delete(),
-                    new.mode.requested_delete(),
-                ),
-            ] {
-                if let (Some(old_sql), Some(new_sql)) = (old_sql, new_sql)
-                    && relate(self.engine, old_sql, new_sql, &context) != SqlEquivalence::Same
-                {
-                    changes.push(format!(
-                        "{what} is now `{}`, was `{}`",
-                        shorten(new_sql),
-                        shorten(old_sql)
-                    ));
-                }
-            }
-
-            if !changes.is_empty() {
+            let mut report = |rule, what| {
                 found.push(PipelineDifference {
+                    rule,
                     part: base_name(&new.name).to_owned(),
                     uses: None,
-                    what: changes.join("; "),
+                    what,
                 });
+            };
+
+            let context = self.context(old.input, new.input);
+            let is_same = |old_sql: &str, new_sql: &str| {
+                relate(self.engine, old_sql, new_sql, &context) == SqlEquivalence::Same
+            };
+
+            let mut changes = changed_fields(&own_sink(old, new), &own_sink(new, old));
+            if let (RowRoute::When(old_sql), RowRoute::When(new_sql)) = (&old.route, &new.route)
+                && !is_same(old_sql, new_sql)
+            {
+                changes.push(format!(
+                    "the condition is now `{}`, was `{}`",
+                    shorten(new_sql),
+                    shorten(old_sql)
+                ));
+            }
+
+            let (mut before, mut after) = (row_arguments(old, new), row_arguments(new, old));
+            if let (Some(old_sql), Some(new_sql)) = (before.get("delete"), after.get("delete"))
+                && is_same(old_sql, new_sql)
+            {
+                before.remove("delete");
+                after.remove("delete");
+            }
+
+            let mode = describe_mode(&new.mode);
+            if describe_mode(&old.mode) != mode {
+                changes.push(format!("it now {mode}"));
+            } else if before != after {
+                report(&R011, changed_arguments(&before, &after));
+            }
+            if !changes.is_empty() {
+                report(&P004, changes.join("; "));
             }
         }
 
@@ -273,17 +310,20 @@ impl<'a> PipelinePair<'a> {
 
     /// Compares the pipeline-level settings.
     fn whole(&self) -> Option<PipelineDifference> {
-        let mut changes = changed_fields(
-            &without_parts(self.old, self.new),
-            &without_parts(self.new, self.old),
-        );
-
         let new_name = |token: &str| {
             self.renamed
                 .get(token)
                 .cloned()
                 .unwrap_or_else(|| token.to_owned())
         };
+
+        let mut old_settings = without_parts(self.old, self.new);
+        old_settings.step_resources = std::mem::take(&mut old_settings.step_resources)
+            .into_iter()
+            .map(|(step, request)| (new_name(&step), request))
+            .collect();
+        let mut changes = changed_fields(&old_settings, &without_parts(self.new, self.old));
+
         let assertion = |assert: &AssertNode| -> String {
             token_form(&assert.condition.sql)
                 .split('\u{1f}')
@@ -327,6 +367,7 @@ impl<'a> PipelinePair<'a> {
         }
 
         (!changes.is_empty()).then(|| PipelineDifference {
+            rule: &P004,
             part: String::new(),
             uses: None,
             what: changes.join("; "),
@@ -395,8 +436,8 @@ fn visible_columns(
 
 /// Splits a node into its body, which is compared semantically, and the remaining fields. Spans and
 /// derived fields are cleared. Contracts are reduced to their names, because they are compared
-/// separately.
-fn without_body(node: &PipelineNode) -> (PipelineNode, StepBody) {
+/// separately. So are cursors.
+fn without_body(node: &PipelineNode, has_same_contract: bool) -> (PipelineNode, StepBody) {
     let mut rest = PipelineNode {
         id: NodeId(0),
         name: String::new(),
@@ -410,13 +451,18 @@ fn without_body(node: &PipelineNode) -> (PipelineNode, StepBody) {
     let mut body = StepBody::default();
     match &mut rest.kind {
         NodeKind::Source(source) => {
-            source.contract = only_name(source.contract.as_ref());
+            source.contract = only_name(source.contract.as_ref()).filter(|_| !has_same_contract);
+            source.has_inferred_contract = false;
+            (source.only_new, source.since) = (false, None);
             source.is_confined_to_interval = false;
             source.time_columns.clear();
             source.lookahead = Lookahead::None;
         }
         NodeKind::Rows(rows) => {
-            (rows.input, rows.uses) = (NodeId(0), None);
+            rows.input = NodeId(0);
+            if rows.uses.take().is_none() {
+                remove_bounds(&mut rows.bindings);
+            }
             body.when = std::mem::take(&mut rows.when)
                 .into_iter()
                 .map(titled)
@@ -431,7 +477,9 @@ fn without_body(node: &PipelineNode) -> (PipelineNode, StepBody) {
                 .collect();
         }
         NodeKind::Query(query) => {
-            query.uses = None;
+            if query.uses.take().is_none() {
+                remove_bounds(&mut query.bindings);
+            }
             query.views.clear();
             body.actions = vec![block(StepAction::Query(sql(std::mem::take(
                 &mut query.sql,
@@ -446,6 +494,72 @@ fn without_body(node: &PipelineNode) -> (PipelineNode, StepBody) {
     (rest, body)
 }
 
+/// Removes `$start` and `$end`, which follow from the settings of the pipeline.
+fn remove_bounds(bindings: &mut SqlBindings) {
+    bindings.retain(|(name, _)| !INTERVAL_BOUNDS.contains(&name.as_str()));
+}
+
+/// The arguments that have a value.
+fn set_arguments<const N: usize>(all: [(&str, Option<String>); N]) -> BTreeMap<String, String> {
+    all.into_iter()
+        .filter_map(|(name, value)| Some((name.to_owned(), value?)))
+        .collect()
+}
+
+/// The effective `since=` and `lookback=` of a source.
+fn cursor_arguments(source: &SourceNode) -> BTreeMap<String, String> {
+    let cursor = source.since.as_ref();
+    let since = cursor
+        .map(|cursor| cursor.column.clone())
+        .or_else(|| source.only_new.then(|| "last".to_owned()));
+    let lookback = cursor
+        .and_then(|cursor| cursor.lookback)
+        .map(|lookback| match lookback {
+            CursorLookback::Time(duration) => duration.to_string(),
+            CursorLookback::Values(count) => count.to_string(),
+        });
+
+    set_arguments([("since", since), ("lookback", lookback)])
+}
+
+/// The effective arguments that decide which stored rows a sink changes.
+fn row_arguments(sink: &SinkNode, other: &SinkNode) -> BTreeMap<String, String> {
+    let flag = |is_set: bool| is_set.then(|| "true".to_owned());
+
+    // A changed `key=` is reported with the inferred contract.
+    let has_other_key = sink.has_inferred_contract
+        && other.has_inferred_contract
+        && sink.location.path == other.location.path
+        && contract_keys(sink) != contract_keys(other);
+    let mut by = sink.mode.key().to_vec();
+    by.sort_unstable();
+
+    set_arguments([
+        ("by", (!has_other_key).then(|| by.join(", "))),
+        ("order", sink.mode.order().cloned()),
+        ("delete", sink.mode.requested_delete().map(str::to_owned)),
+        ("retract", flag(!sink.retractions.is_empty())),
+        ("allow_empty", flag(sink.allow_empty)),
+        ("allow_overlap", flag(sink.allow_overlap)),
+        ("allow_late", flag(sink.allow_late)),
+        ("allow_new_writer", flag(sink.allow_new_writer)),
+    ])
+}
+
+fn contract_keys(sink: &SinkNode) -> Option<&[UniqueKey]> {
+    Some(&sink.contract.as_ref()?.contract.keys)
+}
+
+/// What a write mode does, as a phrase that follows the sink.
+pub(crate) fn describe_mode(mode: &WriteMode) -> &'static str {
+    match mode {
+        WriteMode::Append => "appends rows",
+        WriteMode::History { .. } => "keeps all versions of rows",
+        WriteMode::Replace { by, .. } if by.is_empty() => "replaces all rows",
+        WriteMode::Replace { .. } => "replaces some rows",
+    }
+}
+
 fn only_name(binding: Option<&Arc<ContractBinding>>) -> Option<Arc<ContractBinding>> {
     let name = &binding?.contract.name;
     Some(Arc::new(ContractBinding {
@@ -454,8 +568,8 @@ fn only_name(binding: Option<&Arc<ContractBinding>>) -> Option<Arc<ContractBindi
     }))
 }
 
-/// A sink without the fields derived from its input and contract. Masks also depend on the herd, so
-/// they are kept if both versions have the same contract.
+/// A sink without its mode, its [`row_arguments`], and the fields derived from its input and
+/// contract. Masks also depend on the herd, so they are kept if both versions have the same contract.
 fn own_sink(sink: &SinkNode, other: &SinkNode) -> SinkNode {
     let hash = |sink: &SinkNode| sink.contract.as_ref().map(|binding| binding.hash.clone());
     let has_same_contract = hash(sink) == hash(other);
@@ -469,7 +583,8 @@ fn own_sink(sink: &SinkNode, other: &SinkNode) -> SinkNode {
         name: String::new(),
         input: NodeId(0),
         origin: SourceOrigin::default(),
-        contract: only_name(sink.contract.as_ref()),
+        contract: only_name(sink.contract.as_ref()).filter(|_| !sink.has_inferred_contract),
+        has_inferred_contract: false,
         upstream_masks: BTreeMap::new(),
         columns: sink
             .columns
@@ -481,48 +596,37 @@ fn own_sink(sink: &SinkNode, other: &SinkNode) -> SinkNode {
             RowRoute::When(_) => RowRoute::When(String::new()),
             route => route.clone(),
         },
-        mode: match sink.mode.clone() {
-            WriteMode::Replace { by, order, .. } => WriteMode::Replace {
-                by,
-                delete: sink.mode.requested_delete().map(|_| String::new()),
-                order,
-            },
-            WriteMode::History { by, .. } => WriteMode::History {
-                by,
-                delete: sink.mode.requested_delete().map(|_| String::new()),
-            },
-            WriteMode::Append => WriteMode::Append,
-        },
+        mode: WriteMode::Append,
+        allow_empty: false,
+        allow_overlap: false,
+        allow_late: false,
+        allow_new_writer: false,
         retractions: Vec::new(),
         duplicates_from: None,
         ..sink.clone()
     }
 }
 
-/// A pipeline without the parts that are compared separately (nodes, sinks, checks and thresholds)
-/// or have no effect on rows.
+/// A pipeline without the fields that are listed here, each with the reason why it can be ignored.
 fn without_parts(pipeline: &Pipeline, other: &Pipeline) -> Pipeline {
+    let mut variables = pipeline.variables.clone();
+    if pipeline.interval.is_some() {
+        remove_bounds(&mut variables);
+    }
+
     Pipeline {
+        // Names and positions. `stored_state` reports the effects of a rename.
         feature: String::new(),
         scenario: String::new(),
         slug: String::new(),
         origin: SourceOrigin::default(),
+        environment: String::new(),
+
+        // Compared by their own rules.
         layer: None,
         domain: None,
         herd: None,
         labels: Vec::new(),
-        environment: String::new(),
-        // Derived from the source arguments, the window and the steps.
-        stream: None,
-        schedule: None,
-        lookback: None,
-        upstream_paths: Vec::new(),
-        upstream_sinks: Vec::new(),
-        has_incremental_readers: false,
-        retry: None,
-        timeout: None,
-        resources: None,
-        step_resources: std::collections::BTreeMap::new(),
         nodes: Vec::new(),
         sinks: Vec::new(),
         checks: Vec::new(),
@@ -531,36 +635,69 @@ fn without_parts(pipeline: &Pipeline, other: &Pipeline) -> Pipeline {
         alerts: Vec::new(),
         goldens: Vec::new(),
         synthetic: None,
+
+        // Derived from the nodes and sinks of this and other scenarios.
+        upstream_paths: Vec::new(),
+        upstream_sinks: Vec::new(),
+        has_incremental_readers: false,
         lineage: Vec::new(),
+
+        // Encryption keys are rotated regularly, and each value records its key.
+        encryption_key: None,
         // A version without keyed masks has no key.
         mask_key: pipeline
             .mask_key
             .clone()
             .filter(|_| other.mask_key.is_some()),
-        // Encryption keys are rotated regularly, and each value records its key.
-        encryption_key: None,
+
+        // Compared without their spelling.
+        variables,
+        interval_zone: pipeline
+            .interval_zone
+            .filter(|_| !is_same_zone(pipeline.interval_zone, other.interval_zone)),
+        stream: pipeline.stream.clone().map(without_names),
         ..pipeline.clone()
     }
 }
 
-/// The names of the fields that differ, in quotes.
+/// A stream without the names of its nodes and sinks.
+fn without_names(mut stream: StreamSpec) -> StreamSpec {
+    for source in &mut stream.sources {
+        source.name.clear();
+    }
+    if let Some(window) = &mut stream.window {
+        window.node.clear();
+        if let Some(updates) = &mut window.updates {
+            updates.by_end.iter_mut().for_each(String::clear);
+        }
+    }
+    stream
+}
+
+/// Describes the fields that differ. The result is empty only if the values are equal.
 fn changed_fields<T: Serialize + PartialEq>(old: &T, new: &T) -> Vec<String> {
     if old == new {
         return Vec::new();
     }
-    let mut names = BTreeSet::new();
+
+    let mut changes = BTreeSet::new();
     if let (Ok(old), Ok(new)) = (serde_json::to_value(old), serde_json::to_value(new)) {
-        add_changed_fields("", &old, &new, &mut names);
+        add_changed_fields("", &old, &new, &mut changes);
     }
-    names.remove("");
-    vec![if names.is_empty() {
-        "its definition".to_owned()
-    } else {
-        listed(names)
-    }]
+    if changes.is_empty() {
+        changes.insert("its definition".to_owned());
+    }
+    changes.into_iter().collect()
 }
 
-fn add_changed_fields(name: &str, old: &Value, new: &Value, names: &mut BTreeSet<String>) {
+fn add_changed_fields(name: &str, old: &Value, new: &Value, changes: &mut BTreeSet<String>) {
+    let describe = |value: &Value| match value {
+        Value::Null => Some("unset".to_owned()),
+        Value::String(text) => Some(format!("`{}`", shorten(text))),
+        Value::Bool(_) | Value::Number(_) => Some(format!("`{value}`")),
+        Value::Array(_) | Value::Object(_) => None,
+    };
+
     match (old, new) {
         _ if old == new => {}
         (Value::Object(old), Value::Object(new)) => {
@@ -568,11 +705,14 @@ fn add_changed_fields(name: &str, old: &Value, new: &Value, names: &mut BTreeSet
                 let value = |object: &serde_json::Map<String, Value>| {
                     object.get(key).cloned().unwrap_or_default()
                 };
-                add_changed_fields(key, &value(old), &value(new), names);
+                add_changed_fields(key, &value(old), &value(new), changes);
             }
         }
         _ => {
-            names.insert(name.to_owned());
+            changes.insert(match describe(old).zip(describe(new)) {
+                Some((was, is)) => format!("`{name}` is now {is}, was {was}"),
+                None => format!("`{name}` changed"),
+            });
         }
     }
 }

@@ -1,10 +1,65 @@
-//! Matches nodes, sinks and list items between two versions of a pipeline, allowing for renames.
+//! Matches scenarios, nodes, sinks and list items between two versions, allowing for renames.
 
-use runi_model::ir::{NodeId, Pipeline, PipelineNode, SinkNode};
+use runi_model::ir::{NodeId, NodeKind, Pipeline, PipelineNode, SinkNode, SourceNode};
+use std::collections::BTreeSet;
 use std::mem::discriminant;
 
+/// The old plan of a scenario. If several files declare the scenario, prefers the plan from the
+/// same file. A new name continues a removed scenario that has the same sinks.
+pub(crate) fn earlier_plan<'p>(
+    [old_plans, new_plans]: [&'p [Pipeline]; 2],
+    new: &Pipeline,
+) -> Option<&'p Pipeline> {
+    let with_name = || old_plans.iter().filter(|old| old.slug == new.slug);
+    let renamed = |identity: fn(&Pipeline) -> BTreeSet<&String>| {
+        let wanted = identity(new);
+        old_plans.iter().find(|old| {
+            !new.sinks.is_empty()
+                && identity(old) == wanted
+                && new_plans.iter().all(|other| other.slug != old.slug)
+        })
+    };
+
+    with_name()
+        .find(|old| old.origin.path == new.origin.path)
+        .or_else(|| with_name().next())
+        .or_else(|| renamed(sink_paths))
+        // An environment may have set the paths under the old name.
+        .or_else(|| renamed(part_names))
+}
+
+fn sink_paths(plan: &Pipeline) -> BTreeSet<&String> {
+    plan.sinks.iter().map(|sink| &sink.location.path).collect()
+}
+
+fn part_names(plan: &Pipeline) -> BTreeSet<&String> {
+    let sinks = plan.sinks.iter().map(|sink| &sink.name);
+    sinks
+        .chain(plan.nodes.iter().map(|node| &node.name))
+        .collect()
+}
+
+pub(super) fn source_of(node: &PipelineNode) -> Option<&SourceNode> {
+    match &node.kind {
+        NodeKind::Source(source) => Some(source),
+        NodeKind::Rows(_) | NodeKind::Query(_) => None,
+    }
+}
+
+/// The sources that both versions have: the new name, the old source and the new source.
+pub(crate) fn source_pairs<'p>(
+    old: &'p Pipeline,
+    new: &'p Pipeline,
+) -> impl Iterator<Item = (&'p str, &'p SourceNode, &'p SourceNode)> {
+    let nodes = new.nodes.iter().zip(earlier_nodes(old, new));
+    nodes.filter_map(move |(node, earlier)| {
+        let earlier = old.nodes.get(earlier?.index())?;
+        Some((node.name.as_str(), source_of(earlier)?, source_of(node)?))
+    })
+}
+
 /// Maps each new node to its old node. Nodes without a name match are matched in order.
-pub(crate) fn earlier_nodes(old: &Pipeline, new: &Pipeline) -> Vec<Option<NodeId>> {
+pub(super) fn earlier_nodes(old: &Pipeline, new: &Pipeline) -> Vec<Option<NodeId>> {
     let mut unmatched: Vec<&PipelineNode> = old
         .nodes
         .iter()

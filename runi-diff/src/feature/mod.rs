@@ -30,22 +30,27 @@ mod sql;
 mod verification;
 
 pub(super) use arguments::named_arguments;
-pub(super) use compiled::{PipelineDifference, differences, with_new_plugins};
-pub(super) use matching::{earlier_nodes, earlier_sinks};
+pub(super) use compiled::{PipelineDifference, describe_mode, differences, with_new_plugins};
+pub(super) use matching::{earlier_plan, earlier_sinks, source_pairs};
 pub(super) use privacy::{describe_mask, has_other_key, is_weaker};
+pub(super) use sinks::changes_other_rows;
 
 use super::change::{ChangedItem, FileSpan, ItemChange};
 use super::contract::describe_accept;
-use super::text::shortened;
+use super::text::{listed, shortened};
 use runi_lang::ast::{FeatureFile, ScenarioDef, Spanned, StepDef};
 use runi_model::compatibility::CompatibilityRule;
-use runi_model::compatibility::rules::{W001, W002, X007};
+use runi_model::compatibility::rules::{W001, W002, W018, X007};
 use runi_model::contract::AcceptedChange;
 use runi_model::diagnostic::TextRange;
 use runi_model::ir::Pipeline;
 use runi_model::name::slug;
 use runi_model::sql::SqlEngine;
+use runi_model::zone::Zone;
 use std::collections::BTreeMap;
+
+/// The variables that `@interval` binds.
+const INTERVAL_BOUNDS: [&str; 2] = ["start", "end"];
 
 /// The features of one version that may differ from the other version.
 ///
@@ -155,14 +160,27 @@ pub fn compare(
         FeatureComparison::new(engine, ChangedItem::scenario(&scenario.name.value), paths)
     };
 
+    // The new slugs of renamed scenarios, by their old slugs.
+    let renamed: BTreeMap<&String, &String> = new_scenarios
+        .keys()
+        .filter(|slug| !old_scenarios.contains_key(*slug))
+        .filter_map(|slug| {
+            let old = earlier_plan([before.pipelines, after.pipelines], plan(after, slug)?)?;
+            let is_removed =
+                old_scenarios.contains_key(&old.slug) && !new_scenarios.contains_key(&old.slug);
+            is_removed.then_some((&old.slug, slug))
+        })
+        .collect();
+
     for (slug, old) in &old_scenarios {
-        let Some(new) = new_scenarios.get(slug) else {
+        let new_slug = renamed.get(slug).copied().unwrap_or(slug);
+        let Some(new) = new_scenarios.get(new_slug) else {
             let mut cx = comparison(old.value, [old.path, ""]);
             let name = &old.value.name;
             cx.report(
                 &W002,
                 "",
-                format!("the scenario \"{}\" was removed", name.value),
+                describe_removal(&name.value, plan(before, slug)),
                 Some(name.range),
                 None,
             );
@@ -171,7 +189,15 @@ pub fn compare(
         };
 
         let mut cx = comparison(new.value, [old.path, new.path]);
-        cx.plans = [plan(before, slug), plan(after, slug)];
+        cx.plans = [plan(before, slug), plan(after, new_slug)];
+        if new_slug != slug {
+            let (from, to) = (&old.value.name, &new.value.name);
+            let message = format!(
+                "the scenario \"{}\" was renamed to \"{}\"",
+                from.value, to.value
+            );
+            cx.report(&W018, "", message, Some(from.range), Some(to.range));
+        }
         scenario::compare(&mut cx, old.value, new.value);
         changes.append(&mut cx.changes);
     }
@@ -179,6 +205,7 @@ pub fn compare(
     for (slug, new) in new_scenarios
         .iter()
         .filter(|(slug, _)| !old_scenarios.contains_key(*slug))
+        .filter(|(slug, _)| !renamed.values().any(|renamed| renamed == slug))
     {
         let mut cx = comparison(new.value, ["", new.path]);
         cx.plans = [None, plan(after, slug)];
@@ -197,6 +224,28 @@ pub fn compare(
 
     changes.extend(interface::compare(before, after, engine));
     changes
+}
+
+/// Names the tables of a removed scenario, whose rows another scenario may be unable to load again.
+fn describe_removal(scenario: &str, plan: Option<&Pipeline>) -> String {
+    let tables: Vec<&String> = plan
+        .into_iter()
+        .flat_map(|plan| &plan.sinks)
+        .filter(|sink| sink.mode.is_incremental() && !sink.location.format.is_log())
+        .map(|sink| &sink.location.path)
+        .collect();
+
+    let message = format!("the scenario \"{scenario}\" was removed");
+    if tables.is_empty() {
+        return message;
+    }
+    format!("{message}; its rows stay behind in {}", listed(tables))
+}
+
+/// Whether two values of `zone=` define the same intervals.
+pub(super) fn is_same_zone(old: Option<Zone>, new: Option<Zone>) -> bool {
+    old.unwrap_or_default()
+        .has_same_days(new.unwrap_or_default())
 }
 
 /// Compares the `@accept` tags of a scenario or step.

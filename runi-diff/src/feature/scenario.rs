@@ -3,17 +3,17 @@
 
 use super::arguments::{changed_arguments, named_arguments, options};
 use super::body::{self, BodyContext, CHECKS, TitledCondition};
-use super::matching::take_first;
+use super::matching::{source_of, take_first};
 use super::sql::{SqlSchemas, ViewSchemas};
-use super::{FeatureComparison, privacy, sinks, verification};
+use super::{FeatureComparison, is_same_zone, privacy, sinks, verification};
 use crate::text::code_or_unset;
 use runi_lang::ast::{ScenarioDef, SourceTag, Spanned, StepAction, StepBody, StepUse, WindowTag};
 use runi_model::compatibility::CompatibilityRule;
 use runi_model::compatibility::rules::{
     V026, V027, V028, W003, W004, W005, W009, W010, W011, W012, W013, W014, W015, W016, W018, W019,
-    W020,
+    W020, W021,
 };
-use runi_model::ir::{NodeKind, Pipeline, PipelineNode};
+use runi_model::ir::{NodeKind, Pipeline, PipelineNode, ResourceRequest, RunPriority};
 use runi_model::scalar::Duration;
 use runi_model::schema::Schema;
 use runi_model::sql::token_form;
@@ -26,20 +26,7 @@ pub(super) fn compare(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &S
 
     sources(cx, old, new);
     window(cx, old.window.as_ref(), new.window.as_ref());
-    setting(
-        cx,
-        &W014,
-        "interval",
-        [&old.interval, &new.interval],
-        |unit| unit.as_str().to_owned(),
-    );
-    setting(
-        cx,
-        &W014,
-        "time zone of the interval",
-        [&old.interval_zone, &new.interval_zone],
-        ToString::to_string,
-    );
+    interval(cx, old, new);
     setting(
         cx,
         &W020,
@@ -47,6 +34,7 @@ pub(super) fn compare(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &S
         [&old.schedule, &new.schedule],
         ToString::to_string,
     );
+    run_limits(cx, old, new);
 
     steps(cx, old, new);
     warn_about_lost_state(cx, first_change);
@@ -55,6 +43,78 @@ pub(super) fn compare(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &S
     let matched = sinks::compare(cx, old, new);
     verification::compare(cx, old, new);
     privacy::compare(cx, Some((old, &matched)), new);
+}
+
+fn interval(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef) {
+    setting(
+        cx,
+        &W014,
+        "interval",
+        [&old.interval, &new.interval],
+        |unit| unit.as_str().to_owned(),
+    );
+
+    let zones = [&old.interval_zone, &new.interval_zone];
+    let [old_zone, new_zone] = zones.map(|zone| zone.as_ref().map(|zone| zone.value));
+    if !is_same_zone(old_zone, new_zone) {
+        let what = "time zone of the interval";
+        setting(cx, &W014, what, zones, ToString::to_string);
+    }
+
+    if let (Some(before), Some(after)) = (&old.interval, &new.interval)
+        && old.lookback != new.lookback
+    {
+        let message = format!(
+            "the lookback of the interval is now `{}`, was `{}`",
+            new.lookback, old.lookback
+        );
+        cx.report(&W014, "", message, Some(before.range), Some(after.range));
+    }
+}
+
+fn run_limits(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef) {
+    setting(
+        cx,
+        &W021,
+        "retry policy",
+        [&old.retry, &new.retry],
+        |retry| format!("times={}, backoff={}", retry.times, retry.backoff),
+    );
+    setting(
+        cx,
+        &W021,
+        "timeout",
+        [&old.timeout, &new.timeout],
+        ToString::to_string,
+    );
+    setting(
+        cx,
+        &W021,
+        "resource request",
+        [&old.resources, &new.resources],
+        describe_resources,
+    );
+}
+
+fn describe_resources(request: &ResourceRequest) -> String {
+    let ResourceRequest {
+        cpu_milli,
+        memory,
+        priority,
+        executors,
+    } = request;
+    let priority = RunPriority::ALL
+        .into_iter()
+        .find(|(_, known)| known == priority && *known != RunPriority::Normal);
+
+    let arguments = [
+        cpu_milli.map(|milli| format!("cpu={}", milli as f64 / 1_000.0)),
+        memory.map(|bytes| format!("memory={}MiB", bytes as f64 / 1_048_576.0)),
+        priority.map(|(name, _)| format!("priority={name}")),
+        executors.map(|count| format!("executors={count}")),
+    ];
+    let arguments: Vec<String> = arguments.into_iter().flatten().collect();
+    arguments.join(", ")
 }
 
 fn grouping(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef) {
@@ -157,34 +217,49 @@ fn sources(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef)
     }
 
     for (old, new) in pairs {
-        let name = new.view();
-        let before = Some(old.range);
-        let after = Some(new.range);
-        let [old_options, new_options] = [old, new].map(|source| {
-            let mut options = options(&source.args, &["contract"]);
-            options.extend(dataset(source).map(|name| ("dataset".to_owned(), name)));
-            options
-        });
-        if old_options != new_options {
-            let message = format!(
-                "the source `{name}` changed: {}",
-                changed_arguments(&old_options, &new_options)
-            );
-            cx.report(&W010, &name, message, before, after);
-        }
+        source(cx, old, new);
+    }
+}
 
-        let old_contract = old.args.text("contract");
-        let new_contract = new.args.text("contract");
-        if old_contract != new_contract {
-            let (is, was) = (code_or_unset(new_contract), code_or_unset(old_contract));
-            cx.report(
-                &W013,
-                &name,
-                format!("the contract of the source `{name}` is now {is}, was {was}"),
-                before,
-                after,
-            );
+fn source(cx: &mut FeatureComparison<'_>, old: &SourceTag, new: &SourceTag) {
+    let name = new.view();
+    let (before, after) = (Some(old.range), Some(new.range));
+
+    // A name and a path can refer to the same dataset, which only the plans show.
+    let old_node = node(cx.plans[0], &old.view()).and_then(source_of);
+    let nodes = old_node
+        .zip(node(cx.plans[1], &name).and_then(source_of))
+        .filter(|_| dataset(old) != dataset(new));
+    let has_same_location = nodes.is_some_and(|(old, new)| old.location == new.location);
+    let has_same_contract = nodes.is_some_and(|(old, new)| old.contract == new.contract);
+
+    let [old_options, new_options] = [old, new].map(|source| {
+        let mut options = options(&source.args, &["contract"]);
+        options.extend(dataset(source).map(|name| ("dataset".to_owned(), name)));
+        if has_same_location {
+            options.retain(|name, _| ["since", "lookback", "stream"].contains(&name.as_str()));
         }
+        options
+    });
+    if old_options != new_options {
+        let message = format!(
+            "the source `{name}` changed: {}",
+            changed_arguments(&old_options, &new_options)
+        );
+        cx.report(&W010, &name, message, before, after);
+    }
+
+    let old_contract = old.args.text("contract");
+    let new_contract = new.args.text("contract");
+    if old_contract != new_contract && !has_same_contract {
+        let (is, was) = (code_or_unset(new_contract), code_or_unset(old_contract));
+        cx.report(
+            &W013,
+            &name,
+            format!("the contract of the source `{name}` is now {is}, was {was}"),
+            before,
+            after,
+        );
     }
 }
 
@@ -665,6 +740,13 @@ fn step(cx: &mut FeatureComparison<'_>, old: &StepUse, new: &StepUse) {
         (new.on_fail.as_ref(), new.range),
     );
     contract(cx, name, old.contract.as_ref(), new.contract.as_ref());
+    setting(
+        cx,
+        &W021,
+        &format!("resource request of the step `{name}`"),
+        [&old.resources, &new.resources],
+        describe_resources,
+    );
 }
 
 /// Compares the contract that the rows after a step are checked against.

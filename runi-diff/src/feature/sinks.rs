@@ -9,10 +9,11 @@ use runi_lang::ast::{ScenarioDef, SinkRoute, SinkTag, SourceTag};
 use runi_lang::check::normalize_path;
 use runi_model::compatibility::CompatibilityVerdict;
 use runi_model::compatibility::rules::{
-    R001, R002, R003, R004, R005, R006, R007, R008, R009, R010, W017,
+    R001, R002, R003, R004, R005, R006, R007, R008, R009, R010, R011, W017,
 };
 use runi_model::ir::{DataLocation, Pipeline};
 use runi_model::sql::SqlEquivalence;
+use std::collections::BTreeMap;
 
 /// Sinks of the old and the new version that match, by index.
 pub(super) type MatchedSinks = Vec<(usize, usize)>;
@@ -20,6 +21,19 @@ pub(super) type MatchedSinks = Vec<(usize, usize)>;
 /// Arguments with their own compatibility rules.
 const SEPARATE_ARGUMENTS: &[&str] = &[
     "type", "path", "table", "topic", "contract", "name", "mode", "on",
+];
+
+/// Arguments that decide which rows the target has after a run.
+const ROW_ARGUMENTS: &[&str] = &[
+    "allow_empty",
+    "allow_late",
+    "allow_new_writer",
+    "allow_overlap",
+    "by",
+    "delete",
+    "key",
+    "per_batch",
+    "retract",
 ];
 
 /// Compares sinks. Returns those that are in both versions.
@@ -69,7 +83,8 @@ pub(super) fn compare(
         else {
             continue;
         };
-        delivery(cx, (old, old_sink), (new, new_sink));
+        delivery(cx, old_sink, new_sink);
+        arguments(cx, (old, old_sink), (new, new_sink));
         contract(cx, old_sink, new_sink);
         route(cx, (old, old_sink), (new, new_sink));
     }
@@ -298,25 +313,8 @@ fn match_sinks(old: &ScenarioDef, new: &ScenarioDef) -> MatchedSinks {
 }
 
 /// Compares where and how two sinks write.
-fn delivery(
-    cx: &mut FeatureComparison<'_>,
-    (old_scenario, old): (&ScenarioDef, &SinkTag),
-    (new_scenario, new): (&ScenarioDef, &SinkTag),
-) {
+fn delivery(cx: &mut FeatureComparison<'_>, old: &SinkTag, new: &SinkTag) {
     let (name, old_name) = (new.base_name(), old.base_name());
-    let old_options = options(&old.args, SEPARATE_ARGUMENTS);
-    let mut new_options = options(&new.args, SEPARATE_ARGUMENTS);
-    if let (Some(before), Some(after)) = (old_options.get("delete"), new_options.get_mut("delete"))
-        && relate(
-            cx.engine,
-            before,
-            after,
-            &input_columns(cx, (old_scenario, old), (new_scenario, new)),
-        ) == SqlEquivalence::Same
-    {
-        after.clone_from(before);
-    }
-
     let [old_target, new_target] = targets(cx, [old, new]);
     let [old_format, new_format] = formats(cx, [old, new]);
     let mut report = |rule, message| {
@@ -371,16 +369,57 @@ fn delivery(
             format!("the mode of the sink `{name}` is now `{now}`, was `{before}`"),
         ),
     }
+}
 
-    if old_options != new_options {
-        report(
-            &R008,
-            format!(
-                "the options of the sink `{name}` changed: {}",
-                changed_arguments(&old_options, &new_options)
-            ),
-        );
+/// Compares the arguments that have no rule of their own.
+fn arguments(
+    cx: &mut FeatureComparison<'_>,
+    (old_scenario, old): (&ScenarioDef, &SinkTag),
+    (new_scenario, new): (&ScenarioDef, &SinkTag),
+) {
+    let mut old_options = options(&old.args, SEPARATE_ARGUMENTS);
+    let mut new_options = options(&new.args, SEPARATE_ARGUMENTS);
+    if let (Some(before), Some(after)) = (old_options.get("delete"), new_options.get_mut("delete"))
+        && relate(
+            cx.engine,
+            before,
+            after,
+            &input_columns(cx, (old_scenario, old), (new_scenario, new)),
+        ) == SqlEquivalence::Same
+    {
+        after.clone_from(before);
     }
+
+    // The key of a dataset is compared with its contract. A topic has another kind of `key=`.
+    let is_same_dataset = locations(cx, [old, new])
+        .is_some_and(|[before, after]| before.path == after.path && !after.format.is_log());
+    if is_same_dataset {
+        old_options.remove("key");
+        new_options.remove("key");
+    }
+
+    let split = |options: BTreeMap<String, String>| -> (BTreeMap<_, _>, BTreeMap<_, _>) {
+        options
+            .into_iter()
+            .partition(|(name, _)| ROW_ARGUMENTS.contains(&name.as_str()))
+    };
+    let ((old_rows, old_others), (new_rows, new_others)) = (split(old_options), split(new_options));
+
+    let name = new.base_name();
+    if old_rows != new_rows {
+        let message = changes_other_rows(&name, &changed_arguments(&old_rows, &new_rows));
+        cx.report(&R011, &name, message, Some(old.range), Some(new.range));
+    }
+    if old_others != new_others {
+        let what = changed_arguments(&old_others, &new_others);
+        let message = format!("the options of the sink `{name}` changed: {what}");
+        cx.report(&R008, &name, message, Some(old.range), Some(new.range));
+    }
+}
+
+/// The message of `R011`.
+pub(crate) fn changes_other_rows(sink: &str, what: &str) -> String {
+    format!("the sink `{sink}` now changes other rows: {what}")
 }
 
 fn contract(cx: &mut FeatureComparison<'_>, old: &SinkTag, new: &SinkTag) {

@@ -4,8 +4,10 @@
 //! schema of each version. If no schema is known, only differences in layout, comments and keyword
 //! case are ignored.
 
+use super::INTERVAL_BOUNDS;
 use super::matching::has_same_items;
 use runi_lang::ast::StepAction;
+use runi_model::interval::{Interval, IntervalUnit};
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::{
     SqlBinding, SqlBindings, SqlEngine, SqlEquivalence, common_relation, same_tokens, token_form,
@@ -34,13 +36,48 @@ pub(super) fn relate(
         return SqlEquivalence::Same;
     }
     let relate_with = |schema: &Schema| {
-        let old = engine.canonical_expr(old, schema, &context.bindings)?;
-        Some(old.relate(&engine.canonical_expr(new, schema, &context.bindings)?))
+        let bound = || {
+            let old = engine.canonical_expr(old, schema, &context.bindings)?;
+            Some(old.relate(&engine.canonical_expr(new, schema, &context.bindings)?))
+        };
+        bound().or_else(|| relate_in_any_interval(engine, [old, new], schema))
     };
     common_relation([
         context.before.as_ref().and_then(relate_with),
         context.after.as_ref().and_then(relate_with),
     ])
+}
+
+/// Relates expressions that use `$start` or `$end`. The bounds become columns, because the values of
+/// one interval could make different expressions look the same.
+fn relate_in_any_interval(
+    engine: &dyn SqlEngine,
+    texts: [&str; 2],
+    schema: &Schema,
+) -> Option<SqlEquivalence> {
+    let column_name = |bound: &str| format!("_runi_{bound}");
+    let [old, new] = texts.map(|text| {
+        INTERVAL_BOUNDS.iter().fold(text.to_owned(), |text, bound| {
+            text.replace(&format!("${bound}"), &column_name(bound))
+        })
+    });
+    if texts == [old.as_str(), new.as_str()] {
+        return None;
+    }
+
+    let [in_hours, in_days] = [IntervalUnit::Hour, IntervalUnit::Day].map(|unit| {
+        let mut schema = schema.clone();
+        schema.columns.extend(INTERVAL_BOUNDS.map(|bound| Column {
+            name: column_name(bound),
+            ty: Interval::bound_type(unit),
+            nullable: true,
+        }));
+
+        let bindings = SqlBindings::new();
+        let old = engine.canonical_expr(&old, &schema, &bindings)?;
+        Some(old.relate(&engine.canonical_expr(&new, &schema, &bindings)?))
+    });
+    in_hours.filter(|_| in_hours == in_days)
 }
 
 /// How a new `select` relates to an old one. Renamed views count as the same views.

@@ -3,6 +3,7 @@
 use super::{ColumnsToTrace, ImpactIndex, TraceMode, sorted, whole_columns};
 use crate::change::{ItemChange, ItemKind};
 use crate::finding::ImpactHit;
+use crate::inferred::is_about_inferred_contract;
 use crate::text::base_name;
 use runi_model::compatibility::rules::{P001, P002, P003, P004, R005, X005, X006};
 use runi_model::compatibility::{CompatibilityVerdict, RuleGroup};
@@ -72,6 +73,9 @@ impl ImpactIndex<'_> {
             }
             // A lost output column affects the sources that read the file.
             ItemKind::Scenario if [P002.id, P003.id].contains(&change.rule.id) => {
+                self.sink_hits(name, sink())
+            }
+            ItemKind::Scenario if is_about_inferred_contract(change) => {
                 self.sink_hits(name, sink())
             }
             ItemKind::Scenario if change.rule.id == R005.id => self.switch_hits(name, sink()),

@@ -1,6 +1,7 @@
 //! Help texts for denied changes and warnings.
 
 use crate::change::{ItemChange, ItemKind};
+use crate::inferred::is_about_inferred_contract;
 use runi_model::contract::{Contract, Field, OnFail};
 
 // Endings of help texts that recommend `--with-data`.
@@ -44,6 +45,9 @@ pub(super) fn new_field(change: &ItemChange, after: Option<&Contract>) -> String
 /// Help for a change that is denied or needs a review.
 pub(super) fn help(change: &ItemChange) -> String {
     let part = &change.part;
+    if is_about_inferred_contract(change) {
+        return inferred_contract_help(change);
+    }
     if let Some(specific) = rule_help(change) {
         return specific;
     }
@@ -67,6 +71,19 @@ pub(super) fn help(change: &ItemChange) -> String {
             accept_tag(change)
         ),
     }
+}
+
+/// Help for a sink without a contract, which has no tags to deprecate or rename a field.
+fn inferred_contract_help(change: &ItemChange) -> String {
+    let action = if change.producer.breaks() {
+        "plan a reload of the stored rows with `runi run --full-refresh`"
+    } else {
+        "check the scenarios that read the sink"
+    };
+    format!(
+        "{action}, then add {} above the `Scenario:`",
+        accept_tag(change)
+    )
 }
 
 /// The help text specific to the change's rule, if any.
@@ -134,7 +151,9 @@ fn rule_help(change: &ItemChange) -> Option<String> {
         "P002" | "P003" => {
             format!("write `{column}` as before, or change the contract of the consumer")
         }
-        "P005" => "undo it, or make sure that the next run reads only new data".to_owned(),
+        "P005" | "P008" => "undo it, or take this step in each environment that has loaded the \
+             sink; `@accept` does not affect the run"
+            .to_owned(),
         "P006" => format!(
             "give the sink `{part}` a contract, which sets the order of its \
              columns, or write a header"

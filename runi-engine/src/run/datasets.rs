@@ -298,6 +298,8 @@ struct SinkDataset {
     last_append: Option<LoadRecord>,
     /// The row count of the interval's previous load, if the sink merges by key.
     merged_rows: Option<u64>,
+    /// The same, if the scenario has a lookback and the sink replaces these rows.
+    replaced_rows: Option<u64>,
     /// `None` if the sink ignores tombstones.
     tombstones: Option<SharedTombstones>,
     /// Whether a load without input would delete or replace no stored row.
@@ -411,6 +413,7 @@ impl Datasets {
             dataset.discarded.clear();
             dataset.dropped_columns = None;
             dataset.merged_rows = None;
+            dataset.replaced_rows = None;
             dataset.findings = Findings::default();
         }
         resolved
@@ -554,9 +557,17 @@ impl Datasets {
             .collect()
     }
 
-    /// Warns if `sink` merges fewer `rows` for its interval than the previous load did.
+    /// Warns if `sink` gets fewer `rows` for its interval than the previous load did.
     pub(super) fn fewer_rows_notice(&self, sink: &str, rows: u64) -> Option<String> {
         let dataset = self.by_sink.get(sink)?;
+        if let Some(previous) = dataset.replaced_rows.filter(|previous| *previous > rows) {
+            return Some(format!(
+                "`{sink}` now has {} for this interval instead of {previous}; if the source \
+                 purges old rows, shorten `lookback=`",
+                plural(rows, "row")
+            ));
+        }
+
         let previous = dataset.merged_rows.filter(|previous| *previous > rows)?;
 
         Some(format!(
@@ -759,8 +770,10 @@ impl SinkDataset {
             && !spec.layout.key.is_empty()
             && spec.interval.is_some()
             && !spec.is_per_interval;
+        let may_lose_rows = pipeline.lookback.is_some() && replaces_interval_rows(&spec);
         Ok(Self {
             merged_rows: last_load.filter(|_| merges).map(|load| load.rows),
+            replaced_rows: last_load.filter(|_| may_lose_rows).map(|load| load.rows),
             last_append: last_load.filter(|_| appends_batches).copied(),
             counted_inputs: last_load.filter(|_| is_read).and_then(|load| load.inputs),
             can_load_empty: can_load_empty(pipeline, sink, &spec, &stored, options),
@@ -929,6 +942,12 @@ fn overwritten_state(
         Ok(StoredState::Found(state)) => Some(*state),
         _ => None,
     }
+}
+
+/// Whether reloading an interval deletes the valid rows that it has loaded before.
+fn replaces_interval_rows(spec: &DatasetSpec) -> bool {
+    let overwrites_own_output = spec.is_per_interval && !spec.mode.is_incremental();
+    !spec.is_quarantine && (spec.tags_interval_rows() || overwrites_own_output)
 }
 
 /// The checkpoints that a full refresh discards.

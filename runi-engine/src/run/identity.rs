@@ -13,7 +13,7 @@ use runi_io::sink::BatchIdentity;
 use runi_model::glob::partitioned_directory;
 use runi_model::ir::{
     ContractBinding, Lookahead, NodeKind, Pipeline, PluginLimits, QueryNode, RowsNode, SinkNode,
-    SourceOrigin, plugins_in,
+    SourceOrigin, WriteMode, plugins_in,
 };
 use runi_model::record::{BatchRecord, FileRecord};
 use serde::Serialize;
@@ -218,15 +218,20 @@ pub(crate) fn input_path<'a>(pipeline: &Pipeline, input: &'a FileRecord) -> &'a 
 }
 
 /// A digest of everything that determines a scenario's output rows. Source spans are excluded, so
-/// moving a scenario within its file does not change it. So are the metadata of contracts, and the
-/// results of analyses that do not affect the rows.
+/// moving a scenario within its file does not change it. So are the metadata of contracts, the
+/// order of key columns, and the results of analyses that do not affect the rows.
 ///
 /// Datasets store this digest, and treat any change as an edit of the scenario. A test pins it.
 pub fn scenario_digest(pipeline: &Pipeline) -> String {
     let mut contracts: Vec<Option<String>> = Vec::new();
     let mut take = |binding: &mut Option<Arc<ContractBinding>>| {
-        let binding = binding.take();
-        contracts.push(binding.map(|binding| binding.contract.without_metadata().hash()));
+        contracts.push(binding.take().map(|binding| {
+            let mut contract = binding.contract.without_metadata();
+            for key in &mut contract.keys {
+                key.columns.sort();
+            }
+            contract.hash()
+        }));
     };
 
     let mut pipeline = pipeline.clone();
@@ -272,6 +277,7 @@ pub fn scenario_digest(pipeline: &Pipeline) -> String {
         sink.allow_new_writer = false;
         sink.duplicates_from = None;
         sink.upstream_masks.clear();
+        sort_key(sink);
         take(&mut sink.contract);
     }
 
@@ -285,6 +291,22 @@ pub fn scenario_digest(pipeline: &Pipeline) -> String {
     // The zone decides which rows `$start` and `$end` select.
     contracts.extend(pipeline.interval_zone.map(|zone| Some(zone.to_string())));
     hash(&(nodes, sinks, checks, contracts))
+}
+
+/// Sorts the key columns of a sink by name, along with their counterparts in its retractions.
+pub(super) fn sort_key(sink: &mut SinkNode) {
+    let (WriteMode::Replace { by, .. } | WriteMode::History { by, .. }) = &mut sink.mode else {
+        return;
+    };
+
+    for input in &mut sink.retractions {
+        let mut pairs: Vec<(&String, String)> = by.iter().zip(input.columns.clone()).collect();
+        pairs.sort();
+        for (column, (_, name)) in input.columns.iter_mut().zip(pairs) {
+            *column = name;
+        }
+    }
+    by.sort();
 }
 
 /// Digests the [`canonical`] JSON of a value.

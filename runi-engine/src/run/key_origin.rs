@@ -1,15 +1,19 @@
 //! Traces the key of a sink back to its sources, to tell whether an edit has changed it.
 
+use super::identity::sort_key;
 use runi_io::dataset::Fingerprint;
 use runi_model::ir::{NodeKind, Pipeline, PipelineNode, RowAction, RowRoute, SinkNode, SourceNode};
 
 /// See [`DatasetSpec::key_origin`](runi_io::dataset::DatasetSpec::key_origin). A key that is
 /// computed, or that cannot be traced, has no origin.
 pub(super) fn key_origin(pipeline: &Pipeline, sink: &SinkNode) -> Option<Fingerprint> {
-    let key = sink.mode.key();
-    if key.is_empty() {
+    if sink.mode.key().is_empty() {
         return None;
     }
+
+    let mut sink = sink.clone();
+    sort_key(&mut sink);
+    let key = sink.mode.key();
 
     let mut parts: Vec<&String> = Vec::new();
     for input in &sink.retractions {
@@ -24,7 +28,10 @@ pub(super) fn key_origin(pipeline: &Pipeline, sink: &SinkNode) -> Option<Fingerp
 
         // If the source has the key too, the compiler adds retractions wherever rows can be lost.
         let keys = &source.contract.as_ref()?.contract.keys;
-        if sink.route != RowRoute::All || !keys.iter().any(|own| own.columns == key) {
+        let has_key = keys.iter().any(|own| {
+            own.columns.len() == key.len() && key.iter().all(|name| own.columns.contains(name))
+        });
+        if sink.route != RowRoute::All || !has_key {
             return None;
         }
         parts.push(&source.location.path);

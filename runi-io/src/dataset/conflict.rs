@@ -156,6 +156,15 @@ pub enum StateConflict {
     WouldEmptyInterval { rows: u64 },
 
     #[error(
+        "this run would empty an interval with {}, which the sources may have purged",
+        plural(*rows, "row")
+    )]
+    IntervalPurged { rows: u64 },
+
+    #[error("it was loaded with `mode=history`, and another mode would not preserve its versions")]
+    HistoryReplaced,
+
+    #[error(
         "this run would change or delete {} that other code has loaded",
         plural(*versions, "stored version")
     )]
@@ -256,6 +265,8 @@ impl StateConflict {
             | Self::IntervalsOverlap
             | Self::WouldShrink { .. }
             | Self::WouldEmptyInterval { .. }
+            | Self::IntervalPurged { .. }
+            | Self::HistoryReplaced
             | Self::VersionsRewritten { .. }
             | Self::Cascade { .. } => DELETE_REJECTED.id,
         }
@@ -370,6 +381,13 @@ impl StateConflict {
                 .to_owned(),
             Self::WouldEmptyInterval { .. } => format!(
                 "keep the loaded intervals with {adopt}, or add `--force` to delete these rows"
+            ),
+            Self::IntervalPurged { .. } => "if they have, shorten `lookback=`; if the interval \
+                 should be empty, add `--force`, or add `allow_empty=true` to the sink"
+                .to_owned(),
+            Self::HistoryReplaced => format!(
+                "undo the change, or give the sink another location; to give up the versions, \
+                 {refresh}"
             ),
             Self::VersionsRewritten { .. } if spec.interval.is_some() => {
                 "undo the edit, keep the loaded intervals with `--adopt`, or add `--force` to \

@@ -5,6 +5,7 @@
 //! | Situation | Action |
 //! |---|---|
 //! | `--full-refresh` | replace all rows |
+//! | Another mode would write to a history table, without `--force`. | `HistoryReplaced` |
 //! | A scenario that reads its own output skips an interval. | `IntervalSkipped` |
 //! | It would build on an interval that was computed without an earlier one. | `PreviousOutdated` |
 //! | An append has lost `since=`, or has gained or lost `@interval`. | `BatchingChanged` |
@@ -57,6 +58,9 @@ impl LoadComparison<'_> {
             return Ok(LoadAction::Write(ReplacedRows::All));
         }
 
+        if self.replaces_history() {
+            return Err(StateConflict::HistoryReplaced);
+        }
         if let Some(first) = self.skipped_interval() {
             return Err(StateConflict::IntervalSkipped { first });
         }
@@ -91,6 +95,17 @@ impl LoadComparison<'_> {
             (None, Some(_)) => self.decide_increment(),
             (None, None) => self.decide_snapshot(),
         })
+    }
+
+    /// Whether the load would treat the versions of a history as ordinary rows. The sources usually
+    /// cannot deliver them again.
+    fn replaces_history(&self) -> bool {
+        let Self { spec, stored, .. } = self;
+
+        stored.has_rows
+            && stored.state.as_ref().is_some_and(|state| state.is_history)
+            && !matches!(spec.mode, WriteMode::History { .. })
+            && !self.batch.is_forced
     }
 
     /// The start of the gap before a new interval that builds on the previous output.

@@ -97,6 +97,9 @@ pub struct DatasetState {
     /// It is too high if rows were deleted without notice.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub row_count: Option<u64>,
+    /// Whether the rows are the versions of `mode=history`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_history: bool,
     /// The intervals whose own file or table dates from before the last full refresh.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     refresh_pending: BTreeSet<Interval>,

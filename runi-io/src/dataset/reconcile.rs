@@ -375,11 +375,15 @@ pub(super) fn changes_batching(
 /// Whether new intervals would not adjoin the stored ones.
 fn changes_zone(writer: &WriterState, spec: &DatasetSpec) -> bool {
     let has_intervals = spec.interval.is_some() && !writer.intervals.is_empty();
+    let (stored, planned) = (
+        writer.zone.unwrap_or_default(),
+        spec.zone.unwrap_or_default(),
+    );
 
     has_intervals
         && spec.keeps_rows()
         && !spec.tolerates_duplicates()
-        && writer.zone.unwrap_or_default() != spec.zone.unwrap_or_default()
+        && !stored.has_same_days(planned)
 }
 
 /// Whether an appended interval has earlier rows that cannot be found by their [`LoadId`].

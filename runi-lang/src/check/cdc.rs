@@ -8,7 +8,6 @@ use super::column::find;
 use super::location::{ResolvedEndpoint, SinkMode};
 use super::scenario::{ScenarioChecker, ScenarioView};
 use super::sinks::CheckedSink;
-use crate::ast::SinkTag;
 use runi_model::contract::{Contract, DuplicatePolicy};
 use runi_model::diagnostic::TextRange;
 use runi_model::diagnostics::changes::unsupported_in_cdc;
@@ -118,7 +117,7 @@ fn problems(
             continue;
         };
         let problem = history_problem(contract, checked, node, view)
-            .or_else(|| sink_problem(sink, checked, node, view));
+            .or_else(|| sink_problem(checked, node, view));
         if let Some((message, help)) = problem {
             problems.push((sink.range, message, help));
         }
@@ -267,7 +266,6 @@ fn history_problem(
 
 /// The message and help if a sink would not mirror the source table.
 fn sink_problem(
-    sink: &SinkTag,
     checked: &CheckedSink,
     node: &SinkNode,
     view: &ScenarioView,
@@ -283,6 +281,7 @@ fn sink_problem(
         .iter()
         .flat_map(|binding| binding.contract.unique_columns());
 
+    let delete = checked.endpoint.delete.as_ref();
     let (message, help) = if !deleted.is_some_and(|col| {
         col.origins
             .keys()
@@ -293,7 +292,7 @@ fn sink_problem(
             "leave it as it is; `keep where` removes other rows".to_owned(),
         )
     } else if !matches!(checked.endpoint.mode, SinkMode::Merge | SinkMode::History)
-        || sink.args.text("delete").map(str::trim) != Some(DELETED_FIELD)
+        || delete.map(|sql| sql.text.trim()) != Some(DELETED_FIELD)
     {
         (
             "this sink would not mirror the table".to_owned(),

@@ -13,7 +13,7 @@ pub(super) use defaults::alternative_path;
 use super::ctx::CheckContext;
 use super::interval::{BOUNDS, any_interval_glob};
 use super::since::SinceArgument;
-use crate::ast::{TagArg, TagArgs};
+use crate::ast::{SpannedSql, TagArg, TagArgs};
 use crate::workspace::files::leaves_workspace;
 use crate::workspace::manifest::WorkspaceVariable;
 use crate::workspace::{EndpointOverride, Environment};
@@ -274,6 +274,8 @@ pub(crate) struct ResolvedEndpoint {
     pub(crate) by: Vec<String>,
     /// For a sink, the names in `key=`. Empty for a topic, whose keys need not be unique.
     pub(crate) key: Vec<String>,
+    /// For a sink, the condition in `delete=`.
+    pub(crate) delete: Option<SpannedSql>,
     /// For a sink, whether each row records the run that wrote it.
     pub(crate) metadata: bool,
     /// For a sink, whether its table uses deletion vectors.
@@ -337,8 +339,9 @@ pub(crate) fn resolve_endpoint(
     args: &TagArgs,
     tag: TextRange,
 ) -> ResolvedEndpoint {
-    let tag = ctx.span(tag);
     let written = effective_arguments(ctx.lookup.environment(), kind, slug, name, args);
+    let delete = delete_condition(&written, args, tag);
+    let tag = ctx.span(tag);
     let all_days_glob =
         glob_for_all_days(&written, ctx.lookup.environment(), ctx.has_interval.get());
 
@@ -405,6 +408,7 @@ pub(crate) fn resolve_endpoint(
     let time_travel = arguments.time_travel(location.as_ref());
     if location.is_some() {
         arguments.report_unknown();
+        arguments.report_fixed_overrides();
     }
 
     let EndpointArguments {
@@ -425,6 +429,7 @@ pub(crate) fn resolve_endpoint(
         partition: column_list(values.get("partition")),
         by: column_list(values.get("by")),
         key: column_list(values.get("key").filter(|_| !is_log)),
+        delete,
         metadata,
         deletion_vectors,
         time_travel,
@@ -442,6 +447,27 @@ pub(crate) fn resolve_endpoint(
         table,
         span,
     }
+}
+
+/// The `delete=` of the environment, or else that of the tag. The latter also marks the rows that
+/// have only a key if the environment writes a file instead.
+fn delete_condition(
+    effective: &EffectiveArguments<'_>,
+    args: &TagArgs,
+    tag: TextRange,
+) -> Option<SpannedSql> {
+    // The text of an override is in another file, so its errors point at the start of the tag.
+    if let Some((text, None)) = effective.get("delete") {
+        return Some(SpannedSql {
+            text: text.to_string(),
+            range: TextRange::empty(tag.start()),
+        });
+    }
+
+    args.named("delete").map(|value| SpannedSql {
+        text: value.value.as_str().to_owned(),
+        range: value.range,
+    })
 }
 
 /// Whether the tag itself names an unbounded connector, whatever the environment overrides.

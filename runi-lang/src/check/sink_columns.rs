@@ -11,7 +11,6 @@ use super::location::ResolvedEndpoint;
 use super::scenario::ScenarioChecker;
 use super::sinks::CheckedSinks;
 use super::sources::is_never_null;
-use crate::ast::SinkTag;
 use runi_model::contract::{Field, Mask};
 use runi_model::diagnostic::DiagnosticSpan;
 use runi_model::diagnostics::contracts::bad_mask;
@@ -254,17 +253,17 @@ pub(super) fn key_of(checker: &ScenarioChecker<'_, '_>, mask: &Mask) -> String {
 
 pub(super) fn warn_about_dropped_columns(
     checker: &ScenarioChecker<'_, '_>,
-    sink: &SinkTag,
+    endpoint: &ResolvedEndpoint,
     cols: &[TracedColumn],
     entry: &ContractEntry,
     span: &DiagnosticSpan,
 ) {
     let contract = &entry.binding.contract;
-    let delete = sink.args.text("delete").and_then(|sql| {
+    let delete = endpoint.delete.as_ref().and_then(|sql| {
         checker
             .ctx
             .engine
-            .expr(sql, &schema(cols), &checker.variables)
+            .expr(&sql.text, &schema(cols), &checker.variables)
             .ok()
     });
 

@@ -430,9 +430,9 @@ fn check_sink(
             node = Some(versions);
         }
         if let Some(entry) = &entry {
-            check_sink_columns(ctx, &cols, entry, has_deletes(checker, sink), &span);
+            check_sink_columns(ctx, &cols, entry, has_deletes(checker, &endpoint), &span);
             check_masks(checker, &cols, entry, &span, checked);
-            warn_about_dropped_columns(checker, sink, &cols, entry, &span);
+            warn_about_dropped_columns(checker, &endpoint, &cols, entry, &span);
             check_policy(checker, &cols, entry, &span);
         }
 
@@ -502,8 +502,8 @@ fn check_sink(
 
 /// Whether some rows of a sink may have nothing but their key. The deletes of a CDC stream are
 /// whole rows.
-fn has_deletes(checker: &ScenarioChecker<'_, '_>, sink: &SinkTag) -> bool {
-    sink.args.named("delete").is_some() && !super::cdc::is_cdc_stream(checker)
+fn has_deletes(checker: &ScenarioChecker<'_, '_>, endpoint: &ResolvedEndpoint) -> bool {
+    endpoint.delete.is_some() && !super::cdc::is_cdc_stream(checker)
 }
 
 /// Looks up the contract of a sink, and records that the scenario uses it.

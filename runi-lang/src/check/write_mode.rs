@@ -7,7 +7,7 @@ use super::location::{ResolvedEndpoint, SinkMode};
 use super::scenario::ScenarioChecker;
 use super::sources::is_never_null;
 use super::steps::actions_node;
-use crate::ast::{SinkRoute, SinkTag, SpannedSql};
+use crate::ast::{SinkRoute, SinkTag};
 use runi_model::contract::{Contract, DuplicatePolicy, Field, Mask, OnFail};
 use runi_model::diagnostic::DiagnosticSpan;
 use runi_model::diagnostics::names::{connector_argument, unknown_column};
@@ -33,16 +33,12 @@ pub(crate) fn write_mode(
             .map_or_else(|| ctx.span(sink.range), |value| ctx.span(value.range))
     };
 
-    let delete = sink.args.named("delete").and_then(|value| {
-        let sql = SpannedSql {
-            text: value.value.as_str().to_owned(),
-            range: value.range,
-        };
-        let typed = ctx.condition(&sql, &schema(cols), &checker.variables, "`delete=`")?;
+    let delete = endpoint.delete.as_ref().and_then(|sql| {
+        let typed = ctx.condition(sql, &schema(cols), &checker.variables, "`delete=`")?;
         let mut labels = labels_of_value(&typed, cols);
         labels.merge(&labels_of_failure(&typed, cols));
         rows.add(ctx.span(sql.range), "`delete=`", labels);
-        Some(sql.text)
+        Some(sql.text.clone())
     });
 
     let is_written = |name: &&&str| {

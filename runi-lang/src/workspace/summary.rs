@@ -26,7 +26,8 @@ pub struct FileSummary {
 pub struct ScenarioHead {
     pub name: String,
     pub slug: String,
-    /// The names of the sources that an environment can override: all except references.
+    /// The names of the sources that an environment can override: all except references and
+    /// `type=previous`, which follow their sinks.
     pub sources: Vec<String>,
     /// The names of its sinks, in order.
     pub sinks: Vec<String>,
@@ -75,6 +76,7 @@ fn head(scenario: &ScenarioDef) -> ScenarioHead {
             .sources
             .iter()
             .filter(|source| source.dataset.is_none())
+            .filter(|source| source.args.text("type") != Some("previous"))
             .map(SourceTag::view)
             .collect(),
         sinks: scenario.sink_names(),

@@ -556,10 +556,6 @@ fn other_spellings_of_an_option_are_not_a_change() {
             "type=delta, contract=Stock, mode=merge, delete=\"quantity = 4\"",
         ),
         (merge, "type=delta, contract=Stock, mode=merge"),
-        (
-            replace,
-            "type=delta, contract=Stock, mode=replace, by=\"day,id\", partition=\"id,day\"",
-        ),
         (json, "type=json, name=a, compression=gzip"),
     ] {
         assert_eq!(
@@ -569,6 +565,10 @@ fn other_spellings_of_an_option_are_not_a_change() {
             found((old, new), "")
         );
     }
+    let repartitioned = replace.replace("partition=\"day,id\"", "partition=\"id,day\"");
+    let changes = found((replace, repartitioned.as_str()), "");
+    let rules: Vec<&str> = changes.iter().map(|change| &change[..4]).collect();
+    assert_eq!(rules, ["P008", "R008"]);
     assert_eq!(found((json, json), " offset 1").len(), 1);
     for (path, compression, changes) in [
         ("out/a.jsonl", "none", 0),

@@ -204,3 +204,49 @@ pub(crate) fn fixture(rule: &str, side: &str) -> String {
     )))
     .unwrap()
 }
+
+/// The contract of the source in [`load`].
+const ROWS: &str = "Contract: Row
+  @key(id)
+
+  id    int64   @required
+  grp   string  @required
+  amt   int32   @required
+  at    timestamp(UTC)  @required
+  made  timestamp(UTC)  @required
+";
+
+/// A feature whose scenario `load` reads the source `rows`, with these further arguments and tags.
+pub(crate) fn load(source: &str, tags: &str, sink: &str) -> String {
+    format!(
+        "Feature: F\n\nScenario: load\n  @source(type=csv, path=\"data/trades.csv\", contract=Row{source}) as rows\n  {tags}\n  @sink({sink})\n"
+    )
+}
+
+/// Compares two versions of a feature from [`load`] and of `Runi.toml`, which must both compile.
+pub(crate) fn diff_of_loads(features: [&str; 2], manifests: [&str; 2]) -> WorkspaceDiff {
+    let [old, new] = [0, 1].map(|side| {
+        [
+            ("contracts/row.contract", ROWS),
+            ("features/f.dsl", features[side]),
+            ("Runi.toml", manifests[side]),
+        ]
+    });
+    let found = diff(&old, &new);
+    assert_eq!(found.errors, [], "{new:?}");
+    assert_eq!(found.problems, [], "{old:?}");
+    found
+}
+
+/// Compares a feature from [`load`] with a version in which `from` is replaced by `to`.
+pub(crate) fn diff_of_edit(feature: &str, from: &str, to: &str) -> WorkspaceDiff {
+    assert!(feature.contains(from), "`{from}` is not in {feature}");
+    diff_of_loads([feature, &feature.replace(from, to)], ["", ""])
+}
+
+/// The rules of all findings, sorted.
+pub(crate) fn rule_ids(diff: &WorkspaceDiff) -> Vec<&'static str> {
+    let mut ids: Vec<_> = diff.findings().map(|found| found.change.rule.id).collect();
+    ids.sort_unstable();
+    ids
+}

@@ -19,10 +19,11 @@ use crate::mask::MaskKey;
 use crate::run::RunOptions;
 use crate::run::context::RunContext;
 use crate::run::datasets::Datasets;
+use crate::run::identity::hash;
 use arrow::array::RecordBatch;
 use chrono::{DateTime, Utc};
 use runi_io::StorageError;
-use runi_io::dataset::WritePosition;
+use runi_io::dataset::{Fingerprint, WritePosition};
 use runi_io::source::{
     ColumnComparison, Comparator, CursorColumn, ReadBefore, ReadOptions, SourceIdentity,
     SourceSpec, SourceStatus, TableVersion, contract_schema,
@@ -46,6 +47,9 @@ pub(crate) struct SourceCheckpoint {
     /// Increases with each change.
     revision: u64,
     identity: Option<SourceIdentity>,
+    /// Identifies the files of a cursor, which have no `identity`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    location: Option<Fingerprint>,
     /// See [`SourceStatus::generation`].
     generation: Option<String>,
     /// Only for a Delta table with `since=last`.
@@ -54,6 +58,18 @@ pub(crate) struct SourceCheckpoint {
     /// How far a cursor has followed each dataset that Runi writes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     upstream: Vec<WritePosition>,
+}
+
+impl SourceCheckpoint {
+    /// Whether it was made with the `since=` of `source`.
+    fn has_cursor_of(&self, source: &SourceNode) -> bool {
+        match (&self.cursor, &source.since) {
+            (Some(cursor), Some(since)) => {
+                cursor_type(source).is_some_and(|ty| cursor.is_for(&since.column, &ty))
+            }
+            (cursor, since) => cursor.is_none() && since.is_none(),
+        }
+    }
 }
 
 /// What all incremental sources of a run have in common.
@@ -76,12 +92,22 @@ impl SourceSettings<'_> {
         Position::from(self.started.timestamp_millis()) * MILLISECOND
     }
 
-    /// The checkpoint of a source. That of a table survives a rename of the source.
-    fn find(&self, name: &str, identity: Option<&SourceIdentity>) -> Option<&SourceCheckpoint> {
+    /// The checkpoint of a source. It survives a rename if the source has the same table, or the
+    /// same files and cursor.
+    fn find(
+        &self,
+        name: &str,
+        source: &SourceNode,
+        identity: Option<&SourceIdentity>,
+    ) -> Option<&SourceCheckpoint> {
         self.stored?.get(name).or_else(|| {
             self.orphans().find(|orphan| {
                 let both = orphan.identity.as_ref().zip(identity);
+                let has_same_files =
+                    orphan.location.is_some() && orphan.location == cursor_location(source);
+
                 both.is_some_and(|(stored, current)| stored.matches(current))
+                    || has_same_files && orphan.has_cursor_of(source)
             })
         })
     }
@@ -137,13 +163,7 @@ impl SourceSettings<'_> {
             return may_be_renamed.then_some(OTHER_CURSOR);
         };
 
-        let has_same_cursor = match (&stored.cursor, &source.since) {
-            (Some(cursor), Some(since)) => {
-                cursor_type(source).is_some_and(|ty| cursor.is_for(&since.column, &ty))
-            }
-            (cursor, since) => cursor.is_none() && since.is_none(),
-        };
-        if !has_same_cursor {
+        if !stored.has_cursor_of(source) {
             return Some(OTHER_CURSOR);
         }
 
@@ -196,12 +216,12 @@ impl IncrementalSource {
         settings: &SourceSettings<'_>,
     ) -> Result<Self, EngineError> {
         let range = settings
-            .find(&node.name, None)
+            .find(&node.name, source, None)
             .filter(|_| !settings.options.stream.accepts_gaps)
             .and_then(|stored| stored.cursor.as_ref()?.rows_from_mark());
         let mut status = settings.status(&node.name, source, range.as_ref())?;
 
-        let stored = settings.find(&node.name, status.identity.as_ref());
+        let stored = settings.find(&node.name, source, status.identity.as_ref());
         let is_rewound = settings.redeliveries.get(&node.name) == Some(&Redelivery::All);
         let mismatch = settings
             .mismatch(source, stored, &status)
@@ -411,6 +431,7 @@ impl IncrementalSource {
         Ok(is_changed.then(|| SourceCheckpoint {
             revision: stored.map_or(1, |stored| stored.revision.saturating_add(1)),
             identity: self.status.identity.clone(),
+            location: cursor_location(&self.source),
             generation: self.status.generation.clone(),
             version,
             cursor,
@@ -709,6 +730,12 @@ impl IncrementalSource {
             ),
         }
     }
+}
+
+/// The value for [`SourceCheckpoint::location`].
+fn cursor_location(source: &SourceNode) -> Option<Fingerprint> {
+    let reads_files = source.since.is_some() && !source.location.format.is_table();
+    reads_files.then(|| Fingerprint::of([hash(&source.location)]))
 }
 
 fn cursor_type(source: &SourceNode) -> Option<CursorType> {

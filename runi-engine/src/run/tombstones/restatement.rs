@@ -10,7 +10,6 @@ use super::writer::RowChange;
 use crate::run::context::RunContext;
 use crate::status::has_volatile_rows;
 use arrow::array::RecordBatch;
-use arrow::datatypes::SchemaRef;
 use runi_io::StorageError;
 use runi_io::dataset::{Fingerprint, LoadId, Resolution, StateConflict};
 use runi_model::ir::{Pipeline, SinkNode};
@@ -36,11 +35,11 @@ struct IntervalChanges {
 }
 
 impl RestatementCheck {
-    /// `schema` is that of the rows of `sink`.
+    /// `table` returns the table of `sink`, given the columns that are not compared.
     pub(super) fn new(
         pipeline: &Pipeline,
         sink: &SinkNode,
-        schema: &SchemaRef,
+        table: impl FnOnce(&[String]) -> HistoryTable,
         context: &RunContext,
     ) -> Self {
         let rereads = match (&context.stream, &context.start) {
@@ -54,7 +53,7 @@ impl RestatementCheck {
             .datasets
             .added_since_edit(sink, rereads)
             .filter(|_| is_guarded)
-            .map(|added| CollectedChanges::new(HistoryTable::new(sink, schema, added, context)));
+            .map(|added| CollectedChanges::new(table(added)));
 
         let interval = context
             .datasets

@@ -73,10 +73,12 @@ impl CollectedChanges {
 }
 
 impl HistoryTable {
-    /// `schema` is that of the rows of `sink`. The `ignored` columns are not compared.
+    /// `schema` is that of the rows of `sink`. `key` has the order in which the tombstones hash its
+    /// columns. The `ignored` columns are not compared.
     pub(super) fn new(
         sink: &SinkNode,
         schema: &SchemaRef,
+        key: Vec<String>,
         ignored: &[String],
         context: &RunContext,
     ) -> Self {
@@ -98,7 +100,7 @@ impl HistoryTable {
             location: context.connectors.written(&sink.location),
             root: context.root.clone(),
             contract,
-            key: sink.mode.key().to_vec(),
+            key,
             values,
         }
     }

@@ -94,16 +94,26 @@ impl TombstoneWriter {
 
         let may_have_deletes = decoded.as_ref().is_none_or(Tombstones::has_deletes);
         let (mut stored, is_reset) = match decoded {
-            Some(stored) if stored.is_empty() || describes(&stored, sink) => (stored, false),
+            Some(stored) if stored.is_empty() || current_columns(&stored, sink).is_some() => {
+                (stored, false)
+            }
             Some(stored) => (stored.without_keys(), true),
             None => (Tombstones::default(), true),
         };
-        stored.columns = sink.mode.tombstone_columns().map(str::to_owned).collect();
+        // The hash of a key depends on the order of its columns, so the stored order is kept.
+        stored.columns = current_columns(&stored, sink)
+            .unwrap_or_else(|| sink.mode.tombstone_columns().map(str::to_owned).collect());
         stored.has_float_order = has_float_order(sink);
 
         let now = Position::from(context.evaluation.clock.0.timestamp_micros()) * 1000;
         let is_history = matches!(sink.mode, WriteMode::History { .. });
         let encryption = key.filter(|_| sink.has_sensitive_tombstones());
+
+        let key_length = stored.columns.len().saturating_sub(1);
+        let key_columns: Vec<String> = stored.columns.iter().take(key_length).cloned().collect();
+        let table = |ignored: &[String]| {
+            HistoryTable::new(sink, schema, key_columns.clone(), ignored, context)
+        };
 
         Self {
             output,
@@ -122,10 +132,9 @@ impl TombstoneWriter {
             } else {
                 Position::MAX
             },
-            expired: is_history
-                .then(|| ExpiredChanges::new(HistoryTable::new(sink, schema, &[], context))),
+            expired: is_history.then(|| ExpiredChanges::new(table(&[]))),
             restatement: if is_history {
-                RestatementCheck::new(pipeline, sink, schema, context)
+                RestatementCheck::new(pipeline, sink, table, context)
             } else {
                 RestatementCheck::default()
             },
@@ -352,18 +361,25 @@ impl StagedOutput for TombstoneOutput {
     }
 }
 
-/// Whether the `stored` tombstones were made for the columns of `sink`, under any of their names.
-fn describes(stored: &Tombstones, sink: &SinkNode) -> bool {
+/// The current names of the columns of the `stored` tombstones. `None` unless they are the key of
+/// `sink`, in any order, followed by its ordering column.
+fn current_columns(stored: &Tombstones, sink: &SinkNode) -> Option<Vec<String>> {
     let renamed = sink
         .contract
         .iter()
         .flat_map(|binding| &binding.contract.renamed);
-    let names = stored.columns.iter().map(|name| {
+    let current_name = |name: &String| {
         let renamed = renamed.clone().find(|renamed| renamed.from == *name);
-        renamed.map_or(name.as_str(), |renamed| renamed.to.as_str())
-    });
+        renamed.map_or_else(|| name.clone(), |renamed| renamed.to.clone())
+    };
+    let names: Vec<String> = stored.columns.iter().map(current_name).collect();
 
-    names.eq(sink.mode.tombstone_columns()) && stored.has_float_order == has_float_order(sink)
+    let planned: Vec<&str> = sink.mode.tombstone_columns().collect();
+    let is_same = names.len() == planned.len()
+        && names.last().map(String::as_str) == planned.last().copied()
+        && planned.iter().all(|it| names.iter().any(|name| name == it))
+        && stored.has_float_order == has_float_order(sink);
+    is_same.then_some(names)
 }
 
 fn capacity(sink: &SinkNode, context: &RunContext) -> Capacity {

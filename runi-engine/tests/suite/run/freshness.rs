@@ -1048,6 +1048,35 @@ Scenario: Load
 }
 
 #[test]
+fn a_lookback_only_empties_a_day_on_request_and_reports_fewer_rows() {
+    let fixture = workspace(
+        r#"
+Scenario: Load
+  @source(type=csv, path="in/*.csv", contract=Item) as items
+  @interval(day, lookback=1)
+  @step(name=OfTheDay)
+    @do  keep where day >= $start and day < $end
+  @sink(type=delta, path="out/mid", contract=Item, mode=append)
+"#,
+    );
+    let run = || Command::new(&fixture).with_runner(|runner| runner.run(&mut |_| {}));
+    fixture.write("in/late.csv", "day,v\n2026-01-03,2\n");
+    assert_eq!(run().category(), None);
+
+    fixture.write("in/late.csv", "day,v\n");
+    let notices = run().runs[0].record.notices.concat();
+    assert!(notices.contains("instead of 2"), "{notices}");
+
+    fixture.write("in/2026-01-03.csv", "day,v\n");
+    assert_eq!(run().runs[0].error.as_ref().unwrap().code(), "E0842");
+    assert_eq!(values(&fixture, "out/mid", "v"), ["1", "1"]);
+
+    fixture.replace(FEATURE, "mode=append", "mode=append, allow_empty=true");
+    assert_eq!(run().category(), None);
+    assert_eq!(values(&fixture, "out/mid", "v"), ["1"]);
+}
+
+#[test]
 fn a_lookback_must_be_a_small_number() {
     for lookback in ["1d", "367"] {
         let tag = format!("@interval(day, lookback={lookback})");

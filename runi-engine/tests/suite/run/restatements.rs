@@ -189,3 +189,27 @@ fn a_table_can_lose_a_required_column() {
     fixture.run_all().succeeds();
     assert_eq!(rows(&fixture, &["id", "city"]), ["1,Bern", "2,"]);
 }
+
+#[test]
+fn another_mode_only_replaces_a_history_if_it_is_forced() {
+    let fixture = fixture(DATED, &[SNAPSHOT, HISTORY]);
+    for row in ["1,Bern,2026-01-01", "1,Rome,2026-01-02"] {
+        fixture.write("in/a.csv", format!("id,city,valid_from\n{row}\n"));
+        fixture.run_all().succeeds();
+    }
+
+    let history = "mode=history, key=id";
+    for mode in ["mode=overwrite", "mode=merge, key=id", "mode=append"] {
+        fixture.replace(FEATURE, history, mode);
+        let parts = ["E0842", "`mode=history`", "--full-refresh"];
+        fixture.run_all().fails().errors_contain(&parts);
+        assert_eq!(rows(&fixture, &["city"]), ["Bern", "Rome"]);
+        fixture.replace(FEATURE, mode, history);
+    }
+
+    fixture.replace(FEATURE, history, "mode=overwrite");
+    fixture.request().force().run().succeeds();
+    fixture.write("in/a.csv", "id,city,valid_from\n1,Oslo,2026-01-03\n");
+    fixture.run_all().succeeds();
+    assert_eq!(rows(&fixture, &["city"]), ["Oslo"]);
+}

@@ -79,14 +79,14 @@ fn rows_without_a_value_are_read_once() {
 
 /// The checkpoint of one column says nothing about another one.
 #[test]
-fn another_column_or_name_does_not_add_rows_again() {
+fn another_column_or_source_does_not_add_rows_again() {
     let fixture = fixture("type=csv, path=\"in/orders.csv\", since=at", "mode=append");
     assert_eq!(load(&fixture, FIRST), "1,10\n2,20\n");
     for (from, to) in [
         ("since=at", "since=id"),
         (
-            "contract=Order) as orders\n  @sink(type=delta",
-            "contract=Order) as rows\n  @sink(type=delta",
+            "orders.csv\", since=at, contract=Order) as orders",
+            "*.csv\", since=at, contract=Order) as rows",
         ),
     ] {
         fixture.replace("features/orders.dsl", from, to);
@@ -98,6 +98,22 @@ fn another_column_or_name_does_not_add_rows_again() {
         fixture.replace("features/orders.dsl", to, from);
     }
     assert_eq!(load(&fixture, FIRST), "1,10\n2,20\n");
+}
+
+#[test]
+fn a_renamed_source_keeps_its_checkpoint() {
+    let fixture = fixture("type=csv, path=\"in/orders.csv\", since=at", "mode=append");
+    assert_eq!(load(&fixture, FIRST), "1,10\n2,20\n");
+
+    fixture.replace(
+        "features/orders.dsl",
+        "since=at, contract=Order) as orders",
+        "since=at, contract=Order) as rows",
+    );
+    assert_eq!(load(&fixture, FIRST), "1,10\n2,20\n");
+
+    let more = format!("{FIRST}3,2026-01-03T10:00:00,30\n");
+    assert_eq!(load(&fixture, &more), "1,10\n2,20\n3,30\n");
 }
 
 #[test]

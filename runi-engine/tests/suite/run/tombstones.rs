@@ -278,3 +278,19 @@ fn a_change_before_an_expired_start_must_not_alter_its_version() {
         .fails()
         .errors_contain(&["E0853", "could undo one"]);
 }
+
+#[test]
+fn the_order_of_key_columns_is_not_a_change() {
+    let (fixture, path) = (fixture(), "contracts/changes.contract");
+    let contracts = CONTRACTS.replace("string", "string  @required");
+    fixture.write(path, contracts.replace("@key(id, ", "@key(id, city, "));
+    load(&fixture, "1,Bern,2026-01-03,true\n");
+
+    fixture.write(path, contracts.replace("@key(id, ", "@key(city, id, "));
+    deliver(&fixture, "1,Bern,2026-01-01,false\n");
+    let report = fixture.run_scenario("load").succeeds();
+
+    let notices = report.records[0].notices.concat();
+    assert!(!notices.contains("earlier version"), "{notices}");
+    assert_eq!(tables(&fixture), ["", "1,Bern,2026-01-01,2026-01-03\n"]);
+}

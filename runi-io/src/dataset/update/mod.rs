@@ -236,6 +236,9 @@ impl StateUpdate {
 
         let replaces_all_rows = self.replaces_all_rows(before, changes);
         state.row_count = self.next_row_count(before, changes);
+        if self.written_batch().is_some() {
+            state.is_history = matches!(spec.mode, WriteMode::History { .. });
+        }
         self.update_pending_intervals(before, &mut state);
         self.update_incomplete_columns(before, &mut state, replaces_all_rows);
         self.update_times(before, &mut state, changes);
@@ -302,10 +305,7 @@ impl StateUpdate {
             let (stored, loaded) = (changes.rows.deleted, changes.rows.inserted);
             return Err(StateConflict::WouldShrink { stored, loaded });
         }
-        if self.empties_edited_interval(current, changes) {
-            let rows = changes.rows.deleted;
-            return Err(StateConflict::WouldEmptyInterval { rows });
-        }
+        self.check_emptied_interval(current, changes)?;
         if self.misses_upserted_rows(current, changes) {
             return Err(StateConflict::LoadNotFound);
         }
@@ -568,18 +568,18 @@ impl StateUpdate {
         })
     }
 
-    /// Whether an interval that only runs because of an edit would lose all of its rows. A source
-    /// without versions may have purged them, unless the run has read the same input as before.
-    fn empties_edited_interval(
+    /// Rejects a reload that deletes all rows of an interval without a sign that its input was
+    /// corrected. The source may have purged them, unless the run has read the same input as before.
+    fn check_emptied_interval(
         &self,
         current: Option<&DatasetState>,
         changes: &TargetChanges,
-    ) -> bool {
+    ) -> Result<(), StateConflict> {
         let spec = &self.spec;
         let writer = self.baseline.stored_writer(current, spec);
         let previous = writer.and_then(|writer| writer.load_of(spec.interval));
         let Some((load, previous)) = self.written_batch().zip(previous) else {
-            return false;
+            return Ok(());
         };
 
         let record = &load.record;
@@ -592,12 +592,17 @@ impl StateUpdate {
         let is_corrected =
             versions.is_some_and(|(old, new)| (old.loads, old.edits) != (new.loads, new.edits));
 
-        is_checked
-            && record.rows == 0
-            && changes.rows.deleted > 0
-            && previous.code != spec.code
-            && !is_corrected
-            && !previous.has_same_inputs(record)
+        let rows = changes.rows.deleted;
+        let is_emptied = is_checked && record.rows == 0 && rows > 0;
+        if !is_emptied || is_corrected || previous.has_same_inputs(record) {
+            Ok(())
+        } else if previous.code != spec.code {
+            Err(StateConflict::WouldEmptyInterval { rows })
+        } else if versions.is_some() && !spec.deletes.allows_empty {
+            Err(StateConflict::IntervalPurged { rows })
+        } else {
+            Ok(())
+        }
     }
 
     fn commutes_with(&self, current: Option<&DatasetState>) -> bool {
@@ -627,6 +632,7 @@ impl StateUpdate {
             label_pending: LabelPendingIntervals::default(),
             incomplete_columns: BTreeSet::new(),
             row_count: (!self.baseline.has_rows).then_some(0),
+            is_history: false,
             refresh_pending: BTreeSet::new(),
             reload_pending: BTreeMap::new(),
             writers: BTreeMap::new(),

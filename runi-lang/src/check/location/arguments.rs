@@ -711,6 +711,32 @@ impl EndpointArguments<'_, '_> {
         self.report(span, message.to_owned(), help);
     }
 
+    /// Reports overrides of the arguments that define a scenario, which are the same in all
+    /// environments.
+    pub(super) fn report_fixed_overrides(&mut self) {
+        let environment = self.ctx.lookup.environment();
+        let Some(overrides) = self.kind.rebinding(environment, self.slug, self.name) else {
+            return;
+        };
+
+        let fixed: &[&str] = match self.kind {
+            EndpointKind::Source => &["contract"],
+            EndpointKind::Sink => &["contract", "name", "on"],
+        };
+        for key in fixed {
+            if overrides.args.contains_key(*key) {
+                self.report(
+                    self.tag.clone(),
+                    format!(
+                        "the environment `{}` cannot override `{key}=` of `{}`",
+                        environment.name, self.name
+                    ),
+                    "remove it from `Runi.toml`, and set it in the scenario",
+                );
+            }
+        }
+    }
+
     /// Reports arguments that the connector does not have.
     pub(super) fn report_unknown(&mut self) {
         let ty = self

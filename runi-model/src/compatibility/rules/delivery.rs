@@ -60,4 +60,11 @@ family! {
     /// Settings under the old name no longer apply, so in another environment the sink may write to
     /// its own path.
     R010 "sink-renamed": Review, Compatible, "a sink was renamed and is otherwise the same";
+
+    /// `by=`, `delete=`, `retract=` and the `allow_` options decide which stored rows a run replaces
+    /// or deletes, and which of these changes it rejects. So the same input can leave other rows in
+    /// the target, and undoing the change does not restore deleted rows. A changed `key=` is `K001`.
+    R011 "row-handling-changed": Breaking, Compatible,
+        "a sink replaces, deletes or retracts other rows",
+        level: Warn;
 }

@@ -57,13 +57,13 @@ family! {
         other_tools: "SQLMesh compares the rendered query, and so notices other definitions of \
              macros.";
 
-    /// A table remembers the last batch of each sink that appends, so that a run that is tried
-    /// again adds no row twice. It finds the batch by the names of the workspace, the environment,
-    /// the scenario and the sink, and by the data that the scenario reads. If one of them changes,
-    /// the next run adds its rows even if the table already has them. Keep the old name, or let the
-    /// next run read only new data.
-    P005 "batch-forgotten": Review, Compatible, "a sink that appends no longer recognizes the rows \
-         that it added last",
+    /// A table records its loads, so that a rerun adds no row twice. A sink that appends recognizes
+    /// its input by path, so it can append the same rows again from a new location. Intervals are
+    /// recorded under the names of the workspace, the environment and the scenario, so they count
+    /// as missing after a rename, unless the next run has `--adopt`. If the run would fail instead,
+    /// the change is reported as `P008`.
+    P005 "batch-forgotten": Review, Compatible,
+        "a sink no longer recognizes the rows that it has loaded",
         other_tools: "None compares it.";
 
     /// Consumers of a file without a header find columns by their position, so they now read other
@@ -80,4 +80,13 @@ family! {
     P007 "output-columns-rejected": Breaking, Compatible,
         "a sink writes a new column, or its columns in another order, which the contract of a \
          reader does not allow";
+
+    /// A run compares each sink with the [state of its dataset](datasets.md), and fails before it
+    /// would lose, duplicate or expose stored rows. The finding names the error and the command
+    /// that resolves it. Run that command once in each environment that has loaded the dataset;
+    /// `@accept` only approves the change. `runi diff` does not read the state, so it assumes that
+    /// the old version has loaded rows.
+    P008 "next-run-fails": Compatible, Breaking,
+        "the stored rows of a sink do not fit the new version, so its next run fails",
+        level: Warn;
 }

@@ -10,8 +10,8 @@ family! {
 
     /// Its sinks are no longer written: the existing data stays there and becomes outdated, and its
     /// consumers are not told. Remove the consumers first, or keep the scenario until they have
-    /// moved. Renaming a scenario is a removal and an addition; moving it to another file is not a
-    /// change.
+    /// moved. A new name for a scenario that keeps its sinks is `W018`, and moving it to another
+    /// file is not a change.
     W002 "scenario-removed": Breaking, Compatible, "a scenario was removed",
         level: Warn,
         other_tools: "dbt reports a removed model when it was contracted; SQLMesh's plan lists it.";
@@ -81,7 +81,8 @@ family! {
     /// Rows are grouped differently, late rows are treated differently, and results come earlier or
     /// later. Replaying a recorded stream gives another result, so the goldens have to be generated
     /// again. With another interval, a table keeps the rows of the old intervals, and gets those of
-    /// the new ones too.
+    /// the new ones too. A shorter `lookback=` misses late rows, and a longer one reloads intervals
+    /// that the sources may have purged.
     W014 "window-changed": Review, Compatible,
         "`@window` or `@interval` was added, removed or changed";
 
@@ -101,10 +102,10 @@ family! {
     W017 "evaluation-order-changed": Review, Compatible,
         "conditions were reordered, and one of them can fail";
 
-    /// Run records, the quarantine and alerts contain the names of steps and sources and the titles
-    /// of checks, so counts start again under the new name. No row changes. If the step has also
-    /// changed, that is reported separately.
-    W018 "view-renamed": Compatible, Compatible, "a step, a source or a check was renamed",
+    /// Run records, the quarantine and alerts contain the names of scenarios, steps and sources and
+    /// the titles of checks, so counts start again under the new name. No row changes. If the item
+    /// has also changed, that is reported separately.
+    W018 "view-renamed": Compatible, Compatible, "a scenario, a step, a source or a check was renamed",
         bump: Patch;
 
     /// Selectors such as `tag:nightly` or `layer:silver` now select other scenarios, so a schedule
@@ -117,5 +118,11 @@ family! {
     /// for them. `runi apply` does not run the scenario for this change, and no table gets its rows
     /// again.
     W020 "schedule-changed": Review, Compatible, "`@schedule` was added, removed or changed",
+        bump: Patch;
+
+    /// A successful run writes the same rows. But with a shorter timeout, fewer retries or less
+    /// memory, a run that used to succeed may fail, and a larger request may wait for resources.
+    W021 "run-limits-changed": Review, Compatible,
+        "`@retry`, `@timeout` or `@resources` was added, removed or changed",
         bump: Patch;
 }
