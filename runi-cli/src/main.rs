@@ -45,7 +45,9 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const STACK_SIZE: usize = 64 << 20;
 
 fn main() -> ExitCode {
-    // Enter the slice first, because isolation requires a single-threaded process.
+    resource_limits::raise_open_file_limit();
+
+    // Enter the slice before any thread starts, because isolation requires a single thread.
     let is_slice = std::env::args_os()
         .nth(1)
         .is_some_and(|name| name == "slice");

@@ -44,20 +44,30 @@ fn physical_memory(meminfo: &str) -> Option<u64> {
     kibibytes.checked_mul(1024)
 }
 
-/// Raises the open file limit to the hard limit. Each connection and each spill file needs a
-/// descriptor.
+/// Raises the soft limit on open files as far as the system allows. Connections, inputs, outputs and
+/// spill files need descriptors, and the default is only 1,024 on Linux and 256 on macOS.
 pub(crate) fn raise_open_file_limit() {
     #[cfg(unix)]
     {
         use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+        // Child processes inherit the limit, and some of them iterate over all possible descriptors.
+        const MAX_OPEN_FILES: u64 = 1 << 20;
+
         let limit = getrlimit(Resource::Nofile);
-        let _ = setrlimit(
-            Resource::Nofile,
-            Rlimit {
-                current: limit.maximum,
+        let mut wanted = limit.maximum.unwrap_or(u64::MAX).min(MAX_OPEN_FILES);
+
+        // macOS reports no hard limit, but can reject values above `kern.maxfilesperproc`.
+        while limit.current.is_some_and(|current| current < wanted) {
+            let raised = Rlimit {
+                current: Some(wanted),
                 ..limit
-            },
-        );
+            };
+            if setrlimit(Resource::Nofile, raised).is_ok() {
+                break;
+            }
+            wanted /= 2;
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 
 use crate::mask::DecryptError;
 use crate::run::Redelivery;
+use runi_io::sealed::SpillError;
 use runi_io::{BoxedError, ErrorCategory, StorageError};
 use runi_model::text::quoted;
 use runi_plugin::PluginError;
@@ -275,6 +276,12 @@ impl From<QueryError> for EngineError {
 
 impl From<StateError> for EngineError {
     fn from(error: StateError) -> Self {
+        Self::Storage(error.into())
+    }
+}
+
+impl From<SpillError> for EngineError {
+    fn from(error: SpillError) -> Self {
         Self::Storage(error.into())
     }
 }

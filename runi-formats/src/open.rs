@@ -40,6 +40,15 @@ pub fn open_files(
         files
     };
 
+    open_format(spec, files.clone(), options)
+        .map_err(|error| spec.attribute_to_change(error, &files))
+}
+
+fn open_format(
+    spec: &SourceSpec<'_>,
+    files: Vec<DataFile>,
+    options: &ReadOptions,
+) -> Result<OpenSource, StorageError> {
     match &spec.location.format {
         StorageFormat::FixedWidth(format) => crate::fixed_width::open(spec, format, files, options),
         StorageFormat::Spreadsheet(format) => sheet::open(spec, format, files, options),

@@ -40,19 +40,20 @@ pub fn batch_of(
 pub fn divide(batch: &RecordBatch, max_rows: usize) -> Vec<RecordBatch> {
     let rows = batch.num_rows();
     // Nearly all batches are small enough to need no weights, so only the row count applies.
-    let mut weights = Vec::new();
-    if batch.columns().iter().map(max_weight).sum::<usize>() > MAX_BYTES {
-        weights.resize(rows, 0);
-        batch
-            .columns()
-            .iter()
-            .for_each(|column| weigh(column, &mut weights));
+    if batch.columns().iter().map(max_weight).sum::<usize>() <= MAX_BYTES {
+        let step = max_rows.max(1);
+        let part = |start: usize| batch.slice(start, step.min(rows - start));
+        return (0..rows).step_by(step).map(part).collect();
+    }
+
+    let mut weights = vec![0; rows];
+    for column in batch.columns() {
+        weigh(column, &mut weights);
     }
 
     let mut parts = Vec::new();
     let (mut start, mut bytes) = (0, 0);
-    for row in 0..rows {
-        let weight = weights.get(row).copied().unwrap_or(0);
+    for (row, weight) in weights.into_iter().enumerate() {
         if row > start && (row - start >= max_rows || bytes + weight > MAX_BYTES) {
             parts.push(batch.slice(start, row - start));
             (start, bytes) = (row, 0);

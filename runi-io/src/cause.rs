@@ -2,6 +2,7 @@
 //!
 //! This looks only at types. A message can quote data, so it must not decide the exit code.
 
+use crate::sealed::SpillError;
 use std::error::Error;
 use std::io::{self, ErrorKind};
 
@@ -28,7 +29,7 @@ pub fn system_cause<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a io::Erro
 fn is_system_error(error: &io::Error) -> bool {
     if error
         .get_ref()
-        .is_some_and(|inner| inner.is::<ServiceFailure>())
+        .is_some_and(|inner| inner.is::<ServiceFailure>() || inner.is::<SpillError>())
     {
         return true;
     }

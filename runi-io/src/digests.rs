@@ -10,7 +10,8 @@ pub fn digest(hash: blake3::Hash) -> String {
     format!("blake3:{}", hash.to_hex())
 }
 
-/// Formats the hash of a file's metadata. It changes with the content, but also without it.
+/// Formats the hash of a file's metadata, or of the part of a table that a scenario uses. It
+/// changes with the content, but also without it.
 pub fn version_digest(hash: blake3::Hash) -> String {
     format!("{VERSION_PREFIX}{}", hash.to_hex())
 }

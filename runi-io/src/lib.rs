@@ -10,7 +10,7 @@
 //! | [`dataset`] | The state that is committed with the rows, and the decisions based on it |
 //! | [`commit`], [`temp`], [`path`] | The commit coordinator, its journal, and crash recovery |
 //! | [`run_log`], [`alerts`], [`rewrites`] | What a run, or its recovery, records and reports |
-//! | [`rows`], [`types`], [`batches`], [`json`], [`keys`] | Arrow batches with row provenance |
+//! | [`rows`], [`types`], [`batches`], [`floats`], [`json`], [`keys`] | Arrow batches with row provenance |
 //! | [`secret`], [`sealed`], [`redaction`] | Secrets, encrypted spill files, and sensitive values |
 //!
 //! # Example
@@ -57,6 +57,7 @@ pub mod dataset;
 pub mod digests;
 pub mod display;
 mod error;
+pub mod floats;
 pub mod hive;
 pub mod json;
 pub mod keys;

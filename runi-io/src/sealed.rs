@@ -4,16 +4,131 @@
 //! memory. After a crash, or on a stolen disk, the file is unreadable. It is also unlinked, so the
 //! operating system frees its space when the process exits.
 
+use crate::error::StorageError;
 use crate::source::ReadAt;
+use crate::temp;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use ring::rand::{SecureRandom, SystemRandom};
 use runi_model::lock;
 use std::fmt;
 use std::fs::File;
-use std::io;
-use std::path::Path;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use zeroize::Zeroizing;
+
+/// `ENFILE` and `EMFILE` on Unix, for which there is no [`ErrorKind`].
+const TOO_MANY_OPEN_FILES: [i32; 2] = [23, 24];
+
+/// What a spill file holds, for error messages.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SpillContent {
+    /// The state of a sort, join, aggregate or window function.
+    Query,
+    /// Rows that a later stage reads.
+    Spool,
+    Keys,
+    /// The rows that a stream buffers until their windows are complete.
+    OpenWindows,
+    PluginRows,
+}
+
+impl fmt::Display for SpillContent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Query => "the intermediate results of a query",
+            Self::Spool => "buffered rows",
+            Self::Keys => "the keys of rows",
+            Self::OpenWindows => "the rows of open windows",
+            Self::PluginRows => "the rows of a plugin",
+        })
+    }
+}
+
+/// A spill file cannot be created, written or read.
+#[derive(Debug, thiserror::Error)]
+#[error("{}: {}", self.context(), self.message())]
+pub struct SpillError {
+    action: &'static str,
+    content: SpillContent,
+    directory: PathBuf,
+    source: io::Error,
+}
+
+impl SpillError {
+    fn new(
+        action: &'static str,
+        content: SpillContent,
+        directory: &Path,
+        source: io::Error,
+    ) -> Self {
+        // The directory of a run is gone by the time that the user reads the message.
+        let lasting = directory
+            .ancestors()
+            .find(|ancestor| ancestor.ends_with(temp::DIRECTORY))
+            .and_then(Path::parent);
+
+        Self {
+            action,
+            content,
+            directory: lasting.unwrap_or(directory).to_owned(),
+            source,
+        }
+    }
+
+    fn context(&self) -> String {
+        format!(
+            "cannot {} a spill file for {} in `{}`",
+            self.action,
+            self.content,
+            self.directory.display()
+        )
+    }
+
+    fn message(&self) -> String {
+        format!("{}; {}", self.source, self.next_step())
+    }
+
+    fn next_step(&self) -> &'static str {
+        let code = self.source.raw_os_error();
+        if cfg!(unix) && code.is_some_and(|code| TOO_MANY_OPEN_FILES.contains(&code)) {
+            return "raise the limit on open files, which `ulimit -Hn` shows, or reduce `--jobs`";
+        }
+
+        match self.source.kind() {
+            ErrorKind::StorageFull | ErrorKind::QuotaExceeded => match self.content {
+                SpillContent::Query | SpillContent::OpenWindows => {
+                    "free up space on that disk, or increase `--memory`"
+                }
+                SpillContent::Spool | SpillContent::Keys | SpillContent::PluginRows => {
+                    "free up space on that disk"
+                }
+            },
+            ErrorKind::FileTooLarge => "raise the limit on file sizes, which `ulimit -f` shows",
+            ErrorKind::NotFound => "make sure that the directory exists for the whole run",
+            ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => {
+                "make the directory writable"
+            }
+            _ => "check that disk, and run again",
+        }
+    }
+}
+
+impl From<SpillError> for StorageError {
+    fn from(error: SpillError) -> Self {
+        Self::System {
+            context: error.context(),
+            message: error.message(),
+        }
+    }
+}
+
+/// For the traits of libraries. [`system_cause`](crate::system_cause) recognizes the result.
+impl From<SpillError> for io::Error {
+    fn from(error: SpillError) -> Self {
+        Self::other(error)
+    }
+}
 
 /// An append-only file of blocks encrypted with AES-256-GCM. Several threads can append and read
 /// at the same time.
@@ -22,18 +137,24 @@ pub struct SealedFile {
     file: File,
     /// Where each block ends, in bytes.
     ends: Mutex<Vec<u64>>,
+    content: SpillContent,
+    directory: PathBuf,
 }
 
 impl SealedFile {
-    pub fn create_in(directory: &Path) -> io::Result<Self> {
-        let mut key = Zeroizing::new([0; 32]);
-        let no_key = |_| io::Error::other("cannot get a random key from the system");
-        SystemRandom::new().fill(&mut *key).map_err(no_key)?;
-        let key = LessSafeKey::new(UnboundKey::new(&AES_256_GCM, &*key).map_err(no_key)?);
+    /// Creates a file without a name.
+    ///
+    /// # Errors
+    ///
+    /// If the directory is missing, read-only or full, or if too many files are open.
+    pub fn create_in(directory: &Path, content: SpillContent) -> Result<Self, SpillError> {
+        let failed = |source: io::Error| SpillError::new("create", content, directory, source);
         Ok(Self {
-            key,
-            file: tempfile::tempfile_in(directory)?,
+            key: random_key().map_err(failed)?,
+            file: tempfile::tempfile_in(directory).map_err(failed)?,
             ends: Mutex::default(),
+            content,
+            directory: directory.to_owned(),
         })
     }
 
@@ -43,7 +164,27 @@ impl SealedFile {
     }
 
     /// Adds a block, and returns its index.
-    pub fn append(&self, mut block: Vec<u8>) -> io::Result<usize> {
+    ///
+    /// # Errors
+    ///
+    /// If the disk is full or fails.
+    pub fn append(&self, block: Vec<u8>) -> Result<usize, SpillError> {
+        self.write_block(block)
+            .map_err(|source| SpillError::new("write", self.content, &self.directory, source))
+    }
+
+    /// Reads and decrypts a block whose [`Self::append`] has returned. Returns `None` if `index` is
+    /// out of range.
+    ///
+    /// # Errors
+    ///
+    /// If the disk fails, or the block was changed.
+    pub fn read(&self, index: usize) -> Result<Option<Vec<u8>>, SpillError> {
+        self.read_block(index)
+            .map_err(|source| SpillError::new("read", self.content, &self.directory, source))
+    }
+
+    fn write_block(&self, mut block: Vec<u8>) -> io::Result<usize> {
         // The block counts even if it cannot be written, because its nonce must not be used again.
         let (index, start) = {
             let mut ends = lock(&self.ends);
@@ -59,9 +200,7 @@ impl SealedFile {
         Ok(index)
     }
 
-    /// Reads and decrypts a block whose [`Self::append`] has returned. Returns `None` if `index` is
-    /// out of range.
-    pub fn read(&self, index: usize) -> io::Result<Option<Vec<u8>>> {
+    fn read_block(&self, index: usize) -> io::Result<Option<Vec<u8>>> {
         let (start, end) = {
             let ends = lock(&self.ends);
             let Some(end) = ends.get(index).copied() else {
@@ -74,8 +213,7 @@ impl SealedFile {
         let mut block = vec![0; usize::try_from(end - start).map_err(io::Error::other)?];
         read_exact_at(&self.file, &mut block, start)?;
 
-        let changed =
-            |_| io::Error::new(io::ErrorKind::InvalidData, "a temporary file was changed");
+        let changed = |_| io::Error::new(ErrorKind::InvalidData, "the file was changed");
         let length = self
             .key
             .open_in_place(nonce(index), Aad::empty(), &mut block)
@@ -86,15 +224,23 @@ impl SealedFile {
     }
 }
 
+fn random_key() -> io::Result<LessSafeKey> {
+    let mut key = Zeroizing::new([0; 32]);
+    let no_key = |_| io::Error::other("cannot get a random key from the system");
+    SystemRandom::new().fill(&mut *key).map_err(no_key)?;
+    let key = UnboundKey::new(&AES_256_GCM, &*key).map_err(no_key)?;
+    Ok(LessSafeKey::new(key))
+}
+
 fn read_exact_at(file: &File, mut buffer: &mut [u8], mut offset: u64) -> io::Result<()> {
     while !buffer.is_empty() {
         match ReadAt::read_at(file, buffer, offset) {
-            Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+            Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
             Ok(read) => {
                 buffer = buffer.get_mut(read..).unwrap_or_default();
                 offset += read as u64;
             }
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
             Err(error) => return Err(error),
         }
     }
@@ -111,7 +257,7 @@ fn write_all_at(file: &File, mut bytes: &[u8], mut offset: u64) -> io::Result<()
     while !bytes.is_empty() {
         let written = std::os::windows::fs::FileExt::seek_write(file, bytes, offset)?;
         if written == 0 {
-            return Err(io::ErrorKind::WriteZero.into());
+            return Err(ErrorKind::WriteZero.into());
         }
         bytes = bytes.get(written..).unwrap_or_default();
         offset += written as u64;
@@ -140,7 +286,7 @@ mod tests {
 
     #[test]
     fn blocks_are_read_in_any_order_and_changes_are_found() {
-        let file = SealedFile::create_in(&std::env::temp_dir()).unwrap();
+        let file = SealedFile::create_in(&std::env::temp_dir(), SpillContent::Spool).unwrap();
         let blocks = [b"ada@example.com".to_vec(), Vec::new(), vec![7; 100_000]];
         for (index, block) in blocks.iter().enumerate() {
             assert_eq!(file.append(block.clone()).unwrap(), index);
@@ -157,6 +303,29 @@ mod tests {
                 .any(|part| part == b"ada@" || part == [7; 4])
         );
         write_all_at(&file.file, &[bytes[0] ^ 1], 0).unwrap();
-        assert_eq!(file.read(0).unwrap_err().kind(), io::ErrorKind::InvalidData);
+        let error = file.read(0).unwrap_err();
+        assert_eq!(error.source.kind(), ErrorKind::InvalidData);
+    }
+
+    #[cfg(unix)]
+    #[test]
+    fn errors_name_the_content_the_directory_and_a_next_step() {
+        let directory = Path::new("/shop/.runi/tmp/.runi-tmp/0123");
+        for (code, next_step) in [
+            (2, "directory exists"),
+            (24, "ulimit -Hn"),
+            (28, "free up space"),
+            (30, "writable"),
+        ] {
+            let source = io::Error::from_raw_os_error(code);
+            let error = SpillError::new("write", SpillContent::Spool, directory, source);
+            let error = StorageError::from(error);
+            assert_eq!(error.code(), "E0801");
+
+            let message = error.to_string();
+            let context = "cannot write a spill file for buffered rows in `/shop/.runi/tmp`: ";
+            assert!(message.starts_with(context), "{message}");
+            assert!(message.contains(next_step), "{message}");
+        }
     }
 }

@@ -14,7 +14,7 @@ pub fn slug(name: &str) -> String {
     let mut out = String::with_capacity(name.len());
     for c in name.chars() {
         if c.is_alphanumeric() {
-            out.extend(c.to_lowercase());
+            push_lowercase(&mut out, c);
         } else if !out.is_empty() && !out.ends_with('-') {
             out.push('-');
         }
@@ -36,7 +36,7 @@ pub fn snake_case(name: &str) -> String {
         }
         after_lower = c.is_lowercase() || c.is_ascii_digit();
         if c.is_alphanumeric() {
-            out.extend(c.to_lowercase());
+            push_lowercase(&mut out, c);
         } else if !out.ends_with('_') {
             out.push('_');
         }
@@ -119,6 +119,14 @@ pub fn sink_name(
     let file = target.and_then(|target| target.trim_end_matches('/').rsplit('/').next());
     let stem = file.and_then(|file| file.split('.').find(|part| !part.is_empty()));
     stem.unwrap_or("sink").to_owned()
+}
+
+fn push_lowercase(text: &mut String, c: char) {
+    if c.is_ascii() {
+        text.push(c.to_ascii_lowercase());
+    } else {
+        text.extend(c.to_lowercase());
+    }
 }
 
 #[cfg(test)]

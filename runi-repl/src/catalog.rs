@@ -374,6 +374,7 @@ fn output(pipeline: &Pipeline, sink: &SinkNode, labels: &DeclaredLabels) -> Pipe
         since: None,
         previous: false,
         has_inferred_contract: false,
+        disables_pushdown: false,
         is_confined_to_interval: false,
         time_columns: Vec::new(),
         lookahead: Lookahead::None,

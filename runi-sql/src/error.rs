@@ -12,7 +12,8 @@ pub enum QueryError {
 
     #[error(
         "step `{stage}` needs more memory than this run may use: {details}; increase `--memory`, \
-         or reduce `--jobs`"
+         or reduce `--jobs` or `--workers`{}",
+        aggregate_hint(.details)
     )]
     OutOfMemory {
         stage: String,
@@ -70,6 +71,17 @@ impl QueryError {
                 None => Self::Other { context, message },
             }
         }
+    }
+}
+
+/// What else helps if an aggregate lacks memory. The pool's message starts with the operator's name.
+fn aggregate_hint(details: &str) -> &'static str {
+    if details.to_ascii_lowercase().contains("aggregate") {
+        ". `median`, `percentile_cont`, `array_agg`, `string_agg` and distinct aggregates in windows \
+         keep all values of a group in memory; use smaller groups, `approx_median`, \
+         `approx_percentile_cont` or `approx_distinct`"
+    } else {
+        ""
     }
 }
 

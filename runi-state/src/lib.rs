@@ -233,6 +233,13 @@ impl UserKey {
         }
     }
 
+    /// Returns the key if this user already has one. Use it only to continue what a key from
+    /// [`Self::for_workspace`] has signed.
+    #[must_use]
+    pub fn existing() -> Option<Self> {
+        read_key(&user_state_directory()?.join("key")).ok()
+    }
+
     fn load_or_create(root: &Path) -> io::Result<Self> {
         let directory = user_state_directory()
             .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "there is no home directory"))?;

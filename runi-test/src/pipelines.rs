@@ -39,6 +39,7 @@ pub(crate) fn source(
         since: None,
         previous: false,
         has_inferred_contract: false,
+        disables_pushdown: false,
         is_confined_to_interval: false,
         time_columns: Vec::new(),
         lookahead: Lookahead::None,

@@ -49,6 +49,11 @@ impl Cli {
             arguments.remove(1);
             arguments.push("--help".into());
         }
+
+        if let Some(cli) = Self::read_frequent(&arguments) {
+            return Ok(cli);
+        }
+
         let command = Self::command();
         let header = *command.get_styles().get_header();
         let literal = *command.get_styles().get_literal();
@@ -81,6 +86,18 @@ impl Cli {
             clap::Error::raw(ErrorKind::ArgumentConflict, format!("{error}\n")).with_cmd(&command)
         })?;
         Self::from_arg_matches(&matches)
+    }
+
+    /// Parses a valid frequent command without building the parsers of all others, which would be a
+    /// noticeable part of a short run. Errors and help are left to the complete parser.
+    fn read_frequent(arguments: &[OsString]) -> Option<Self> {
+        let mut command =
+            GlobalArgs::augment_args(clap::Command::new("runi")).subcommands(Command::frequent());
+
+        let matches = command.try_get_matches_from_mut(arguments).ok()?;
+        matches.subcommand()?;
+        applicability::check(&command, &matches, arguments).ok()?;
+        Self::from_arg_matches(&matches).ok()
     }
 }
 

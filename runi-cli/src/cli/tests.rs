@@ -1,8 +1,9 @@
 //! Checks the command tree, and every mention of a command in messages and documentation.
 
 use super::Cli;
-use clap::{Command, CommandFactory};
+use clap::{Command, CommandFactory, Parser};
 use regex::Regex;
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 #[test]
@@ -49,6 +50,32 @@ fn a_subcommand_without_its_group_gets_a_tip() {
         );
     }
     assert!(!error("runi cluster secret add").contains("gitops"));
+}
+
+#[test]
+fn frequent_commands_are_parsed_as_by_the_complete_parser() {
+    let split = |line: &str| line.split(' ').map(OsString::from).collect::<Vec<_>>();
+
+    for line in [
+        "runi check",
+        "runi -C shop check --format json --env prod -vv",
+        "runi run",
+        "runi --quiet run orders check --force --var day=1",
+    ] {
+        let frequent = Cli::read_frequent(&split(line)).unwrap();
+        let complete = Cli::try_parse_from(split(line)).unwrap();
+        assert_eq!(format!("{frequent:?}"), format!("{complete:?}"));
+    }
+
+    for line in [
+        "runi",
+        "runi --version",
+        "runi run --help",
+        "runi run --yes",
+        "runi test run",
+    ] {
+        assert!(Cli::read_frequent(&split(line)).is_none(), "{line}");
+    }
 }
 
 /// Collects source and documentation files. Tests are skipped, since they quote invalid commands

@@ -44,7 +44,7 @@ mod watch;
 use crate::cli::GlobalArgs;
 use crate::error::{CommandError, Exit};
 use crate::shell::Shell;
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 
 /// The headings of `runi --help`, by the first command below them.
 pub(crate) const HEADINGS: &[(&str, &str)] = &[
@@ -147,6 +147,14 @@ pub(crate) enum Command {
 }
 
 impl Command {
+    /// The parsers of the commands whose startup time matters most.
+    pub(crate) fn frequent() -> [clap::Command; 2] {
+        [
+            check::CheckArgs::augment_args(clap::Command::new("check")),
+            run::RunArgs::augment_args(clap::Command::new("run")),
+        ]
+    }
+
     pub(crate) fn exec(&self, global: &GlobalArgs, shell: &Shell) -> Result<Exit, CommandError> {
         match self {
             Self::Init(args) => init::exec(args, global, shell),

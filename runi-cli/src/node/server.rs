@@ -7,7 +7,6 @@ use crate::commands::up::autoscale::AutoscaleArgs;
 use crate::error::{CommandError, Exit};
 use crate::host::runtime;
 use crate::login::SavedCredentials;
-use crate::resource_limits::raise_open_file_limit;
 use crate::shell::{Shell, StatusTone};
 use crate::{telemetry, workspace};
 use runi_agent::{Agent, DataDirectory};
@@ -49,7 +48,6 @@ pub(crate) fn run_server(
     }
 
     protect_memory()?;
-    raise_open_file_limit();
     let _state_lock =
         lock_state_directory(&directory).map_err(CommandError::io("use", &directory))?;
     let exports = Arc::new(Telemetry::new(telemetry::settings(shell)));

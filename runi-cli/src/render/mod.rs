@@ -6,6 +6,7 @@ pub(crate) mod cost;
 pub(crate) mod diagnostic;
 pub(crate) mod diff;
 pub(crate) mod dot;
+mod drift;
 pub(crate) mod erasure;
 pub(crate) mod evidence;
 pub(crate) mod generate;

@@ -1,7 +1,9 @@
 //! The profile of a run: a table of its stages, with a tree of operators under each `select`.
 
 use crate::render::text::{bytes, duration, number, plural};
-use runi_engine::run::{OperatorMetrics, OperatorProfile, RunProfile, StageProfile};
+use runi_engine::run::{
+    OperatorMetrics, OperatorProfile, ParquetProfile, PruningObstacle, RunProfile, StageProfile,
+};
 use runi_model::record::StageKind;
 use std::fmt::Write;
 
@@ -89,8 +91,17 @@ fn stage_row(stage: &StageProfile, previous: Option<&str>) -> Row {
         }
     }
 
+    let mut metrics = stage.metrics;
+    if let Some(parquet) = &stage.parquet {
+        details.extend(parquet_details(parquet));
+        if parquet.is_scanned {
+            // Each scan shows its own bytes.
+            metrics.bytes_read = metrics.bytes_read.filter(|read| *read > 0);
+        }
+    }
+
     if stage.withholds_counts {
-        let note = "the counts of its operators are withheld: they could reveal sensitive values \
+        let note = "the metrics of its operators are withheld: they could reveal sensitive values \
                     or small groups";
         details.push(note.to_owned());
     }
@@ -102,10 +113,39 @@ fn stage_row(stage: &StageProfile, previous: Option<&str>) -> Row {
         branch: String::new(),
         name: format!("{kind} {name}"),
         is_stage: true,
-        cells: cells(&stage.metrics),
+        cells: cells(&metrics),
         detail_branch: if stage.plan.is_some() { "│" } else { "" }.to_owned(),
         details,
     }
+}
+
+fn parquet_details(parquet: &ParquetProfile) -> Vec<String> {
+    let mut details = Vec::new();
+    if let Some(rules) = &parquet.rules {
+        let (proven, checked) = (number(rules.proven), rules.checked.len());
+        let mut line = format!("rules: {proven} proven, {checked} checked");
+        if checked > 0 {
+            let _ = write!(line, " ({})", rules.checked.join(", "));
+        }
+        details.push(line);
+    }
+
+    if let Some(obstacle) = parquet.not_pruned {
+        let reason = match obstacle {
+            PruningObstacle::SensitiveColumns => "the source has sensitive columns",
+            PruningObstacle::WholeSourceCheck => {
+                "@assert, @quality, @freshness, since= or a reference needs all rows"
+            }
+            PruningObstacle::UnprovenRules => "the checked rules need all rows",
+            PruningObstacle::UnfilteredReader => "another step or a sink needs all rows",
+        };
+        details.push(format!("row groups not pruned: {reason}"));
+    }
+
+    if parquet.is_scanned {
+        details.push("scanned directly: see SourceScan".to_owned());
+    }
+    details
 }
 
 /// Adds an operator after `branch`, and its inputs after `trunk`. A single input is not indented,
@@ -211,6 +251,7 @@ fn shorten_start(text: &str, width: usize) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use runi_engine::run::RuleProfile;
 
     fn operator(name: &str, rows: u64, inputs: Vec<OperatorProfile>) -> OperatorProfile {
         OperatorProfile {
@@ -235,7 +276,12 @@ mod tests {
             filtered: 0,
             plan: Some(plan),
             withholds_counts: false,
+            parquet: None,
         };
+        render_stage(stage)
+    }
+
+    fn render_stage(stage: StageProfile) -> Vec<String> {
         let text = profile_table(&RunProfile {
             run_id: String::new(),
             stages: vec![stage],
@@ -266,6 +312,43 @@ mod tests {
                 "   │  SourceScan  1,200  2.5 MB",
                 "   │    row groups: 3 of 4 pruned",
                 "   └─ Feed            9",
+            ]
+        );
+    }
+
+    #[test]
+    fn a_parquet_source_explains_how_it_was_read() {
+        let source = StageProfile {
+            name: "t".to_owned(),
+            kind: StageKind::Source,
+            inputs: Vec::new(),
+            metrics: OperatorMetrics {
+                rows: Some(9),
+                bytes_read: Some(0),
+                ..OperatorMetrics::default()
+            },
+            quarantined: 0,
+            filtered: 0,
+            plan: None,
+            withholds_counts: false,
+            parquet: Some(ParquetProfile {
+                is_scanned: true,
+                rules: Some(RuleProfile {
+                    proven: 3,
+                    checked: vec!["key:id".to_owned()],
+                }),
+                not_pruned: Some(PruningObstacle::UnprovenRules),
+            }),
+        };
+
+        assert_eq!(
+            render_stage(source),
+            [
+                "PLAN      ROWS",
+                "source t     9",
+                "  rules: 3 proven, 1 checked (key:id)",
+                "  row groups not pruned: the checked rules need all rows",
+                "  scanned directly: see SourceScan",
             ]
         );
     }

@@ -1,5 +1,6 @@
 //! The report of a run: row counts, violated rules, checks and outputs.
 
+use crate::render::drift;
 use crate::render::status::run_name;
 use crate::render::text::{bytes, duration, indent, number, plural, table};
 use crate::shell::{StatusTone, status_line};
@@ -193,7 +194,7 @@ fn unchanged_reason(record: &RunRecord) -> &'static str {
     }
 }
 
-/// A line for each notice, each drift record, and each note of a CDC stream.
+/// A line for each notice, each kind of drift, and each note of a CDC stream.
 fn notes(record: &RunRecord) -> String {
     let line = |DriftRecord { source, message }: &DriftRecord| match (
         source.strip_suffix("#stream"),
@@ -210,7 +211,8 @@ fn notes(record: &RunRecord) -> String {
         .notices
         .iter()
         .map(|notice| format!("  note: {notice}\n"));
-    notices.chain(record.drift.iter().map(line)).collect()
+    let drift = drift::summarize(&record.drift);
+    notices.chain(drift.iter().map(line)).collect()
 }
 
 /// One line for a batch of a stream. Empty if it has failed.

@@ -533,6 +533,18 @@ fn a_run_killed_during_an_alert_is_logged() {
     space.runi(&["runs", "--verify"]).exits(0);
 }
 
+#[test]
+fn a_low_soft_limit_on_open_files_is_raised() {
+    let space = Space::rows("id,name\n1,a\n");
+    let done = Command::new("sh")
+        .args(["-c", "ulimit -Sn 8 && exec \"$0\" run"])
+        .arg(env!("CARGO_BIN_EXE_runi"))
+        .current_dir(space.path(""))
+        .output()
+        .unwrap();
+    assert!(done.status.success(), "{done:?}");
+}
+
 /// Libraries panic if they cannot open a file.
 #[test]
 #[cfg(target_os = "linux")]

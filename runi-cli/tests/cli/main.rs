@@ -66,6 +66,7 @@ mod plugins;
 mod privacy;
 mod properties;
 mod publish;
+mod pushdown;
 mod references;
 mod registry;
 mod repl;

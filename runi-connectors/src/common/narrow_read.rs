@@ -148,7 +148,7 @@ impl NarrowRead {
         let predicates: Vec<String> = demand
             .predicates
             .iter()
-            .filter(|comparison| !comparison.or_null && !is_already_pushed(spec, comparison))
+            .filter(|comparison| !comparison.or_null)
             .filter_map(|comparison| {
                 let mut columns = columns.iter();
                 let column = columns.find(|column| column.field.name == comparison.column)?;
@@ -178,15 +178,8 @@ impl NarrowRead {
     pub(crate) fn apply(&self, columns: &mut CopyColumns) {
         columns.omit(&self.omitted_fields);
         columns.has_unique_keys = true;
+        columns.is_narrowed = true;
     }
-}
-
-fn is_already_pushed(spec: &SourceSpec<'_>, comparison: &ColumnComparison) -> bool {
-    spec.needed.iter().any(|needed| {
-        needed.column == comparison.column
-            && needed.operator == comparison.operator
-            && needed.value.as_ref() == comparison.value.as_ref()
-    })
 }
 
 /// Whether the contract only asks for types, values that are not null, and keys that the database
@@ -334,7 +327,6 @@ mod tests {
     struct Case {
         contract: Contract,
         demand: SourceDemand,
-        needed: Vec<ColumnComparison>,
         is_not_null: bool,
         unique: Vec<Vec<String>>,
     }
@@ -357,7 +349,6 @@ mod tests {
                     }],
                     ..SourceDemand::default()
                 },
-                needed: Vec::new(),
                 is_not_null: false,
                 unique: Vec::new(),
             }
@@ -367,7 +358,6 @@ mod tests {
             let location = DataLocation::new("rows", StorageFormat::Arrow);
             let spec = SourceSpec {
                 demand: Some(&self.demand),
-                needed: &self.needed,
                 ..SourceSpec::of("rows", &location, Some(&self.contract), Path::new("."))
             };
             let fields = self.contract.fields.iter();
@@ -437,7 +427,7 @@ mod tests {
             },
             |case| {
                 case.demand.unused_fields.clear();
-                case.needed = case.demand.predicates.clone();
+                case.demand.predicates.clear();
             },
         ];
 

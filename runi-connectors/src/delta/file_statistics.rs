@@ -66,7 +66,7 @@ impl FileStatistics {
     /// table's column.
     pub(crate) fn allow(&self, comparison: &ColumnComparison, name: &str, ty: &DataType) -> bool {
         let nulls = self.null_count.get(name).and_then(Value::as_u64);
-        if comparison.or_null && nulls != Some(0) {
+        if comparison.or_null && nulls != Some(0) || self.is_contradictory(name, ty) {
             return true;
         }
         if nulls.is_some() && nulls == self.num_records {
@@ -82,6 +82,28 @@ impl FileStatistics {
             Comparator::Greater => highest.is_none_or(Ordering::is_gt),
             Comparator::GreaterOrEqual => highest.is_none_or(Ordering::is_ge),
         }
+    }
+
+    /// Whether a column has bounds that are inverted, or bounds although it should have no value.
+    fn is_contradictory(&self, name: &str, ty: &DataType) -> bool {
+        let bounds = [&self.min_values, &self.max_values];
+        let bounds = bounds.map(|bounds| bounds.get(name).filter(|bound| !bound.is_null()));
+        let [Some(lowest), Some(highest)] = bounds else {
+            return false;
+        };
+
+        let is_inverted = if ty.is_string() {
+            lowest.as_str() > highest.as_str()
+        } else {
+            let numbers = stored_number(lowest, ty).zip(stored_number(highest, ty));
+            numbers.is_some_and(|(lowest, highest)| lowest > highest)
+        };
+        let nulls = self.null_count.get(name).and_then(Value::as_u64);
+        let lacks_values = nulls
+            .zip(self.num_records)
+            .is_some_and(|(nulls, rows)| nulls >= rows);
+
+        is_inverted || lacks_values
     }
 
     fn bounds(&self, constant: &ArrayRef, name: &str, ty: &DataType) -> BoundsOrdering {

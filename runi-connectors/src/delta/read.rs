@@ -13,14 +13,15 @@ use object_store::ObjectStoreExt;
 use runi_formats::parquet::{
     DeletedRows, ParquetFile, ParquetReader, VersionedTableName, read_footers,
 };
-use runi_formats::typed::{BatchLayout, SourceFields};
+use runi_formats::typed::{BatchLayout, InputDigest, SourceFields};
 use runi_io::StorageError;
 use runi_io::dataset::LOAD_COLUMN;
 use runi_io::path::is_directory;
 use runi_io::runtime::block_on;
 use runi_io::source::local::{check_inside, display_path, no_input, resolve};
 use runi_io::source::{
-    DataFile, OpenSource, ReadOptions, SourceIdentity, SourceSpec, SourceStatus, drift,
+    DataFile, OpenSource, ReadOptions, SourceIdentity, SourceReader, SourceSpec, SourceStatus,
+    drift,
 };
 use runi_model::ir::scheme;
 use std::collections::HashMap;
@@ -82,17 +83,32 @@ pub(crate) fn open(
     let (fields, drift) = SourceFields::new(spec, &display_name, &log.schema)?;
     let drift = drift::check(spec, drift)?;
 
-    let needed: Vec<ActiveFile> = log
-        .files
-        .into_iter()
-        .filter(|active| active.is_needed(spec, &fields, &log.schema))
-        .collect();
     let open = |path: &str, bytes| data_file(stores, spec, &root, &display_name, path, bytes);
+    let verifies_statistics = spec.demand.is_some_and(|demand| demand.verifies_statistics);
+
+    let mut needed = Vec::new();
+    for active in log.files {
+        if !spec.needs(&active.partition) {
+            continue;
+        }
+
+        let mut is_needed = active.may_be_in_scope(spec, &fields, &log.schema);
+        if !is_needed && verifies_statistics {
+            let file = open(&active.path, active.bytes)?;
+            is_needed = active.has_rows_in_scope(spec, &fields, file, options)?;
+        }
+        if is_needed {
+            needed.push(active);
+        }
+    }
+
     let files = needed
         .iter()
         .map(|active| open(&active.path, active.bytes))
+        .map(|opened| opened.map(|file| InputDigest::prepare(spec, file)))
         .collect::<Result<Vec<_>, _>>()?;
-    let footers = read_footers(spec, &files)?;
+    let footers =
+        read_footers(spec, &files).map_err(|error| spec.attribute_to_change(error, &files))?;
 
     let mut parts = Vec::new();
     for ((active, file), metadata) in needed.into_iter().zip(files).zip(footers) {
@@ -197,7 +213,7 @@ fn table(stores: &ObjectStores, spec: &SourceSpec<'_>) -> Result<DeltaSourceTabl
         .and_then(|before| before.version(spec.name));
     let log = match block_on(
         "cannot access a Delta table",
-        read_log(stores, &root, since, !spec.needed.is_empty()),
+        read_log(stores, &root, since, !spec.scope().is_empty()),
     )? {
         Ok(Some(log)) => log,
         Ok(None) if runi_io::path::remote_address(&root).is_some() => return Err(no_input(spec)),
@@ -317,11 +333,39 @@ impl ActiveFile {
         }
     }
 
-    /// Whether the scenario may need rows of this file. `table` has the columns of the table.
-    fn is_needed(&self, spec: &SourceSpec<'_>, fields: &SourceFields, table: &Schema) -> bool {
-        if !spec.needs(&self.partition) {
-            return false;
+    /// Reads the `file` to find out what its statistics should tell.
+    fn has_rows_in_scope(
+        &self,
+        spec: &SourceSpec<'_>,
+        fields: &SourceFields,
+        file: DataFile,
+        options: &ReadOptions,
+    ) -> Result<bool, StorageError> {
+        let Some(metadata) = read_footers(spec, std::slice::from_ref(&file))?.pop() else {
+            return Ok(true);
+        };
+        let layout = BatchLayout::new(fields, metadata.schema(), &self.partition)?;
+        let parts = vec![ParquetFile::new(spec, file, metadata, layout)];
+        let reader = ParquetReader::new(parts, options.rows_for(&fields.schema), None);
+
+        while let Some(mut piece) = reader.next()? {
+            while let Some(decoded) = piece.next_batch()? {
+                let mut predicates = spec.pruning_predicates();
+                if predicates.all(|predicate| predicate.accepts_any(&decoded.rows.batch)) {
+                    return Ok(true);
+                }
+            }
         }
+        Ok(false)
+    }
+
+    /// Whether the statistics allow a row in the scope. `table` has the columns of the table.
+    fn may_be_in_scope(
+        &self,
+        spec: &SourceSpec<'_>,
+        fields: &SourceFields,
+        table: &Schema,
+    ) -> bool {
         let statistics = FileStatistics::new(self.statistics.as_deref());
         spec.pruning_predicates().all(|comparison| {
             let index = fields.schema.index_of(&comparison.column).ok();

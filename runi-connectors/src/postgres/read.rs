@@ -225,7 +225,7 @@ fn conditions(relation: &PgRelation, spec: &SourceSpec<'_>) -> Vec<String> {
             .find(|column| column.name == comparison.column)?
             .condition(comparison)
     };
-    spec.needed.iter().filter_map(condition).collect()
+    spec.scope().iter().filter_map(condition).collect()
 }
 
 /// Rows, an error, or `None` at the end of a `copy`.

@@ -350,7 +350,7 @@ fn conditions(relation: &SqlRelation, names: &[String], spec: &SourceSpec<'_>) -
         .contract
         .is_some_and(|contract| contract.unique_columns().all(is_unique));
     let needed: Vec<&ColumnComparison> = if has_no_duplicates {
-        spec.needed.iter().collect()
+        spec.scope().iter().collect()
     } else {
         spec.pruning_predicates().collect()
     };

@@ -40,7 +40,7 @@ impl UncommittedRows {
     ) -> Self {
         let name = quote_name(&column.name);
         let range = spec
-            .needed
+            .scope()
             .iter()
             .filter(|comparison| comparison.column == cursor.name)
             .find_map(|comparison| condition(column, comparison))

@@ -190,10 +190,10 @@ impl<'a> PipelinePair<'a> {
         found
     }
 
-    /// The sources that continue from another point.
+    /// The sources that continue from another point, or that have another `pushdown=`.
     fn cursors(&self) -> impl Iterator<Item = PipelineDifference> {
         source_pairs(self.old, self.new).filter_map(|(name, old, new)| {
-            let (before, after) = (cursor_arguments(old), cursor_arguments(new));
+            let (before, after) = (read_arguments(old), read_arguments(new));
             (before != after).then(|| PipelineDifference {
                 rule: &W010,
                 part: name.to_owned(),
@@ -454,6 +454,7 @@ fn without_body(node: &PipelineNode, has_same_contract: bool) -> (PipelineNode, 
             source.contract = only_name(source.contract.as_ref()).filter(|_| !has_same_contract);
             source.has_inferred_contract = false;
             (source.only_new, source.since) = (false, None);
+            source.disables_pushdown = false;
             source.is_confined_to_interval = false;
             source.time_columns.clear();
             source.lookahead = Lookahead::None;
@@ -506,8 +507,8 @@ fn set_arguments<const N: usize>(all: [(&str, Option<String>); N]) -> BTreeMap<S
         .collect()
 }
 
-/// The effective `since=` and `lookback=` of a source.
-fn cursor_arguments(source: &SourceNode) -> BTreeMap<String, String> {
+/// The effective `since=`, `lookback=` and `pushdown=` of a source.
+fn read_arguments(source: &SourceNode) -> BTreeMap<String, String> {
     let cursor = source.since.as_ref();
     let since = cursor
         .map(|cursor| cursor.column.clone())
@@ -519,7 +520,13 @@ fn cursor_arguments(source: &SourceNode) -> BTreeMap<String, String> {
             CursorLookback::Values(count) => count.to_string(),
         });
 
-    set_arguments([("since", since), ("lookback", lookback)])
+    let pushdown = source.disables_pushdown.then(|| "false".to_owned());
+
+    set_arguments([
+        ("since", since),
+        ("lookback", lookback),
+        ("pushdown", pushdown),
+    ])
 }
 
 /// The effective arguments that decide which stored rows a sink changes.

@@ -33,57 +33,71 @@ pub struct QuarantineExample {
 pub struct QuarantineExamples(Mutex<Vec<QuarantineExample>>);
 
 impl QuarantineExamples {
-    /// Offers an example, which is only built if it is kept. When the sample is full, an example
-    /// with new rules evicts one whose rules are duplicated.
+    /// Offers an example, which is only built if there is room for it. When the sample is full, an
+    /// example with new rules evicts one whose rules are duplicated.
     pub(super) fn offer<E>(
         &self,
         stage: &str,
         reasons: &[QuarantineReason],
         example: impl FnOnce() -> Result<QuarantineExample, E>,
     ) -> Result<(), E> {
-        let mut all = lock(&self.0);
-        let is_similar = |other: &&QuarantineExample| {
-            other.stage == stage
-                && other
-                    .titles
-                    .iter()
-                    .eq(reasons.iter().map(|reason| &reason.title))
-        };
-        let similar = all.iter().filter(is_similar).count();
-        let max_similar = if all.len() < MAX_EXAMPLES {
-            MAX_SIMILAR
-        } else {
-            1
-        };
-        if similar >= max_similar {
+        if Slot::find(&lock(&self.0), stage, reasons).is_none() {
             return Ok(());
         }
 
-        if all.len() >= MAX_EXAMPLES {
-            let is_repeated = |one: &QuarantineExample| {
-                all.iter()
-                    .filter(|other| other.stage == one.stage && other.titles == one.titles)
-                    .count()
-                    > 1
-            };
-            let Some(at) = all.iter().rposition(is_repeated) else {
-                return Ok(());
-            };
-            all.remove(at);
-        }
-
+        // Encoding the row takes time, so the sample may have changed afterwards.
         let mut example = example()?;
         example
             .errors
             .iter_mut()
             .chain([&mut example.record])
             .for_each(shorten);
-        all.push(example);
+
+        let mut all = lock(&self.0);
+        match Slot::find(&all, stage, reasons) {
+            None => {}
+            Some(Slot::Free) => all.push(example),
+            Some(Slot::Evicting(index)) => {
+                all.remove(index);
+                all.push(example);
+            }
+        }
         Ok(())
     }
 
     pub(crate) fn take(&self) -> Vec<QuarantineExample> {
         std::mem::take(&mut lock(&self.0))
+    }
+}
+
+/// The room for a new example.
+enum Slot {
+    Free,
+    /// The example with this index has to go.
+    Evicting(usize),
+}
+
+impl Slot {
+    fn find(all: &[QuarantineExample], stage: &str, reasons: &[QuarantineReason]) -> Option<Self> {
+        let is_similar = |other: &&QuarantineExample| {
+            let titles = reasons.iter().map(|reason| &reason.title);
+            other.stage == stage && other.titles.iter().eq(titles)
+        };
+        let similar = all.iter().filter(is_similar).count();
+        if all.len() < MAX_EXAMPLES {
+            return (similar < MAX_SIMILAR).then_some(Self::Free);
+        }
+        if similar > 0 {
+            return None;
+        }
+
+        let is_repeated = |one: &QuarantineExample| {
+            all.iter()
+                .filter(|other| other.stage == one.stage && other.titles == one.titles)
+                .count()
+                > 1
+        };
+        all.iter().rposition(is_repeated).map(Self::Evicting)
     }
 }
 

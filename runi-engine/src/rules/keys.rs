@@ -17,10 +17,9 @@ use arrow::datatypes::SchemaRef;
 use rayon::prelude::*;
 use runi_io::keys::{KeyIdentities, KeyPartitions, PARTITIONS, PartitionEntries, ranks};
 use runi_model::contract::{DuplicatePolicy as Policy, UniqueKey};
-use runi_model::lock;
 use rustc_hash::{FxHashMap, FxHashSet};
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 /// The maximum memory of a collector in bytes. It writes further keys to disk.
 pub(crate) const BUDGET: usize = 48 << 20;
@@ -66,7 +65,7 @@ const CONCURRENT_PARTITIONS: usize = 4;
 /// Collects the keys of a source from several threads.
 pub struct KeyCollector {
     columns: Arc<KeyColumns>,
-    partitions: Mutex<KeyPartitions>,
+    partitions: KeyPartitions,
     policy: Policy,
     /// The column that decides which duplicate is kept.
     order: Option<String>,
@@ -150,7 +149,7 @@ impl KeyCollector {
 
         Ok(Self {
             columns: Arc::new(columns),
-            partitions: Mutex::new(partitions),
+            partitions,
             policy: key.duplicates,
             order,
             is_per_file: false,
@@ -160,7 +159,7 @@ impl KeyCollector {
     /// Only rejects the duplicates within one file. Rows must then be added with
     /// [`KeyCollector::add_from_file`]. `budget` is in bytes.
     pub(crate) fn check_per_file(&mut self, dir: &Path, budget: usize) {
-        self.partitions = Mutex::new(KeyPartitions::new(3, budget, dir));
+        self.partitions = KeyPartitions::new(3, budget, dir);
         self.is_per_file = true;
     }
 
@@ -179,7 +178,7 @@ impl KeyCollector {
         let first_row = at.first_row(batch.num_rows())?;
         let identities = self.columns.identities(batch)?;
 
-        let mut entries = lock(&self.partitions).batch();
+        let mut entries = self.partitions.batch();
         for (row, identity) in identities.into_iter().enumerate() {
             if let Some(identity) = identity {
                 let is_valid = invalid.is_none_or(|invalid| !invalid.value(row));
@@ -187,7 +186,7 @@ impl KeyCollector {
                 entries.push(identity, &[file, position, u64::from(is_valid)]);
             }
         }
-        Ok(lock(&self.partitions).add(&entries)?)
+        Ok(self.partitions.add(&entries)?)
     }
 
     /// Whether invalid rows are ignored, so that `keep_first` keeps the first *valid* duplicate.
@@ -215,7 +214,7 @@ impl KeyCollector {
             .map(|order| ranks(column(batch, order)?, self.policy))
             .transpose()?;
 
-        let mut entries = lock(&self.partitions).batch();
+        let mut entries = self.partitions.batch();
         for (row, identity) in identities.into_iter().enumerate() {
             if let Some(identity) = identity
                 && invalid.is_none_or(|invalid| !invalid.value(row))
@@ -227,7 +226,7 @@ impl KeyCollector {
                 }
             }
         }
-        Ok(lock(&self.partitions).add(&entries)?)
+        Ok(self.partitions.add(&entries)?)
     }
 
     /// Finds the keys that occur more than once, and removes all keys. The memory of the result is
@@ -236,12 +235,11 @@ impl KeyCollector {
     /// # Errors
     /// When a temporary file cannot be read.
     pub fn finish(&self) -> Result<DuplicateKeys, EngineError> {
-        let mut partitions = lock(&self.partitions);
         let mut found = FxHashMap::default();
         let mut per_file = self.is_per_file.then(FileDuplicates::default);
         for first in (0..PARTITIONS).step_by(CONCURRENT_PARTITIONS) {
             let loaded = (first..first + CONCURRENT_PARTITIONS)
-                .map(|partition| partitions.take(partition))
+                .map(|partition| self.partitions.take(partition))
                 .collect::<Result<Vec<_>, _>>()?;
             if let Some(per_file) = &mut per_file {
                 let sorted: Vec<Vec<FileRow>> = loaded.par_iter().map(sorted_rows).collect();
@@ -257,7 +255,7 @@ impl KeyCollector {
                     .flat_map_iter(|entries| duplicate_survivors(&entries, self.policy)),
             );
         }
-        partitions.remove_file();
+        self.partitions.remove_file();
         Ok(DuplicateKeys {
             columns: Arc::clone(&self.columns),
             found,

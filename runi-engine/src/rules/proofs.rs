@@ -7,7 +7,7 @@ use arrow::compute::kernels::cmp::distinct;
 use datafusion::common::tree_node::TreeNode;
 use datafusion::physical_expr::PhysicalExprSimplifier;
 use datafusion::physical_expr::expressions::{CastExpr, NotExpr, TryCastExpr};
-use runi_formats::parquet::ParquetCatalog;
+use runi_formats::parquet::{ParquetCatalog, Reliance};
 use runi_sql::CompiledExpr;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,10 +15,30 @@ use std::sync::Arc;
 impl ContractRules {
     /// Stops evaluating the rules that no row of these files can violate.
     pub(crate) fn skip_proven(&mut self, files: &Arc<ParquetCatalog>) {
-        self.skip_checks(|check| match check {
-            RuleCheck::Column(field, check) => holds_for_field(check, *field, files),
-            RuleCheck::Predicate(condition) => is_never_false(condition, files),
-            RuleCheck::Set => false,
+        self.skip_checks(|check| {
+            let fields = match check {
+                RuleCheck::Column(field, ColumnCheck::Type)
+                    if files.converts_losslessly(*field) =>
+                {
+                    return true;
+                }
+                RuleCheck::Column(field, check) if holds_for_field(check, *field, files) => {
+                    std::slice::from_ref(field)
+                }
+                RuleCheck::Predicate(condition) if is_never_false(condition, files) => {
+                    condition.columns()
+                }
+                _ => return false,
+            };
+
+            let reliance = match check {
+                RuleCheck::Column(_, ColumnCheck::Required) => Reliance::NullCounts,
+                _ => Reliance::Bounds,
+            };
+            for field in fields {
+                files.rely_on(*field, reliance);
+            }
+            true
         });
     }
 
@@ -33,6 +53,10 @@ impl ContractRules {
         self.skipped = self.select(|rule| {
             self.skipped.contains(rule.bit) || self.checks.get(rule.bit).is_some_and(&is_skipped)
         });
+    }
+
+    pub(crate) fn is_skipped(&self, bit: usize) -> bool {
+        self.skipped.contains(bit)
     }
 
     /// Whether [`Self::evaluate`] still has anything to evaluate.
@@ -96,8 +120,5 @@ fn is_never_false(condition: &CompiledExpr, files: &Arc<ParquetCatalog>) -> bool
 
     let violation = Arc::new(NotExpr::new(Arc::clone(condition.physical())));
     let simplified = PhysicalExprSimplifier::new(files.schema()).simplify(violation);
-    simplified.is_ok_and(|violation| {
-        let pruner = ZonePruner::new(files, &[violation]);
-        !pruner.row_groups(0..files.splits().len()).contains(&true)
-    })
+    simplified.is_ok_and(|violation| ZonePruner::new(files, &[violation]).rules_out_all_rows())
 }

@@ -41,13 +41,14 @@ impl ReferenceSet {
     /// # Errors
     /// When the column cannot be cast to the type of the set.
     pub fn add(&mut self, column: &ArrayRef) -> Result<(), EngineError> {
-        self.values.extend(
-            self.identities
-                .compute(std::slice::from_ref(column))?
-                .into_iter()
-                .flatten(),
-        );
+        let identities = self.identities.compute(std::slice::from_ref(column))?;
+        self.add_identities(identities);
         Ok(())
+    }
+
+    /// As [`Self::add`], for identities that were computed for the type of the set.
+    pub(crate) fn add_identities(&mut self, identities: Vec<Option<u128>>) {
+        self.values.extend(identities.into_iter().flatten());
     }
 
     /// The number of distinct values.

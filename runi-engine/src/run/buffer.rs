@@ -9,7 +9,9 @@ use crate::rules::RuleVerdicts;
 use crate::rules::keys::BatchPosition;
 use runi_io::batches::MemoryFootprint;
 use runi_io::rows::RowBatch;
+use runi_model::lock;
 use std::path::Path;
+use std::sync::{Arc, Mutex};
 
 /// The limit for rows in memory, in bytes.
 const IN_MEMORY: usize = 128 << 20;
@@ -22,41 +24,81 @@ pub(crate) struct BufferedBatch {
     pub(crate) verdicts: Option<RuleVerdicts>,
 }
 
-/// All waiting batches of a stage.
-#[derive(Default)]
+/// Collects the waiting batches of a stage from several threads.
+///
+/// Once the memory is full, each thread spools its own batches, without holding the lock.
 pub(crate) struct RowBuffer {
+    max_bytes: usize,
+    rows: Mutex<BufferedRows>,
+}
+
+/// The contents of a [`RowBuffer`].
+#[derive(Default)]
+pub(crate) struct BufferedRows {
     memory: Vec<BufferedBatch>,
     used: MemoryFootprint,
-    spool: Option<SpoolWriter>,
-    spooled: Vec<BatchPosition>,
+    spool: Option<Arc<SpoolWriter>>,
+    /// The position of each spooled batch, with its index in the spool.
+    spooled: Vec<(BatchPosition, usize)>,
+}
+
+impl Default for RowBuffer {
+    fn default() -> Self {
+        Self {
+            max_bytes: IN_MEMORY,
+            rows: Mutex::default(),
+        }
+    }
 }
 
 impl RowBuffer {
     /// Adds a batch. Without `spool_dir`, all rows stay in memory.
     pub(crate) fn push(
-        &mut self,
+        &self,
         buffered: BufferedBatch,
         spool_dir: Option<&Path>,
     ) -> Result<(), EngineError> {
-        self.used.add(&buffered.rows.buffers());
-        self.memory.push(buffered);
-        let Some(dir) = spool_dir.filter(|_| self.used.bytes() > IN_MEMORY) else {
-            return Ok(());
-        };
-        for buffered in std::mem::take(&mut self.memory) {
-            let spool = match &mut self.spool {
-                Some(spool) => spool,
-                none => none.insert(SpoolWriter::create(dir, &buffered.rows.batch.schema())?),
-            };
-            if !buffered.rows.is_empty() {
-                spool.write(&buffered.rows.batch)?;
-                self.spooled.push(buffered.position);
-            }
+        let buffers = buffered.rows.buffers();
+
+        let mut rows = lock(&self.rows);
+        if let Some(dir) = spool_dir.filter(|_| rows.used.bytes() > self.max_bytes) {
+            drop(rows);
+            return self.spool(&buffered, dir);
         }
-        self.used = MemoryFootprint::default();
+
+        rows.used.add(&buffers);
+        rows.memory.push(buffered);
         Ok(())
     }
 
+    fn spool(&self, buffered: &BufferedBatch, dir: &Path) -> Result<(), EngineError> {
+        if buffered.rows.is_empty() {
+            return Ok(());
+        }
+
+        let batch = &buffered.rows.batch;
+        let existing = lock(&self.rows).spool.clone();
+        let spool = match existing {
+            Some(spool) => spool,
+            None => {
+                // If several threads get here, all of them use the first file.
+                let created = Arc::new(SpoolWriter::create(dir, &batch.schema())?);
+                Arc::clone(lock(&self.rows).spool.get_or_insert(created))
+            }
+        };
+
+        let index = spool.append(batch)?;
+        lock(&self.rows).spooled.push((buffered.position, index));
+        Ok(())
+    }
+
+    /// Removes all batches. Call it after the last one was added.
+    pub(crate) fn take(&self) -> BufferedRows {
+        std::mem::take(&mut *lock(&self.rows))
+    }
+}
+
+impl BufferedRows {
     /// The batches in memory, in any order.
     pub(crate) fn in_memory(&mut self) -> &mut [BufferedBatch] {
         &mut self.memory
@@ -67,13 +109,8 @@ impl RowBuffer {
         self,
         take: &mut dyn FnMut(BufferedBatch) -> Result<(), EngineError>,
     ) -> Result<(), EngineError> {
-        let mut order: Vec<(BatchPosition, usize)> = self
-            .spooled
-            .iter()
-            .enumerate()
-            .map(|(index, position)| (*position, index))
-            .collect();
-        order.sort_unstable_by_key(|(position, _)| *position);
+        let mut spooled = self.spooled;
+        spooled.sort_unstable();
 
         let mut memory = self.memory;
         memory.sort_by_key(|buffered| buffered.position);
@@ -81,7 +118,9 @@ impl RowBuffer {
 
         if let Some(spool) = self.spool {
             let spool = spool.finish();
-            for (position, index) in order {
+            // Positions are unique. In a tie, the spooled batch would come first, although it was
+            // added later.
+            for (position, index) in spooled {
                 while let Some(buffered) = memory.next_if(|buffered| buffered.position < position) {
                     take(buffered)?;
                 }
@@ -100,5 +139,57 @@ impl RowBuffer {
         }
 
         memory.try_for_each(take)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use arrow::array::{ArrayRef, AsArray, Int64Array, RecordBatch};
+    use arrow::datatypes::Int64Type;
+
+    /// The ten numbers from `10 * seq`.
+    fn numbers(seq: i64) -> BufferedBatch {
+        let ids: ArrayRef = Arc::new(Int64Array::from_iter_values(10 * seq..10 * seq + 10));
+        BufferedBatch {
+            position: BatchPosition::new(seq as u64, 0),
+            rows: RowBatch {
+                batch: RecordBatch::try_from_iter([("id", ids)]).unwrap(),
+                origin: None,
+            },
+            verdicts: None,
+        }
+    }
+
+    #[test]
+    fn batches_that_threads_spool_concurrently_return_in_order() {
+        let buffer = RowBuffer {
+            max_bytes: 1000,
+            rows: Mutex::default(),
+        };
+        let dir = std::env::temp_dir();
+
+        std::thread::scope(|scope| {
+            for thread in 0..4 {
+                let (buffer, dir) = (&buffer, dir.as_path());
+                scope.spawn(move || {
+                    for round in (0..50).rev() {
+                        buffer.push(numbers(4 * round + thread), Some(dir)).unwrap();
+                    }
+                });
+            }
+        });
+
+        let rows = buffer.take();
+        assert!((1..20).contains(&rows.memory.len()));
+
+        let mut found: Vec<i64> = Vec::new();
+        rows.drain(&mut |buffered| {
+            let ids = buffered.rows.batch.column(0).as_primitive::<Int64Type>();
+            found.extend_from_slice(ids.values());
+            Ok(())
+        })
+        .unwrap();
+        assert_eq!(found, Vec::from_iter(0..2000_i64));
     }
 }

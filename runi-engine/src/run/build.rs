@@ -72,7 +72,7 @@ pub(super) fn build(
         session,
         seen_files: Arc::default(),
         compiled: CompiledStages {
-            layout: PipelineLayout::new(pipeline),
+            layout: PipelineLayout::new(pipeline)?,
             trees: Vec::new(),
             schemas: sources,
             queries: BTreeMap::new(),

@@ -5,12 +5,13 @@
 
 use super::build::{CompiledQuery, CompiledStages, ReferenceSets};
 use super::context::RunContext;
-use super::contract_stage::ContractStage;
 use super::demand::{Demands, ViewDemand};
 use super::executor::{ExecutorSettings, TreeInput};
 use super::feed_writer::FeedWriter;
 use super::layout::PipelineLayout;
 use super::meter::{Counter, StageMeter};
+use super::parquet_plan::{ParquetPlan, SourceFacts, UnprovenRules};
+use super::profile::{ParquetProfile, RuleProfile};
 use super::query::QueryPlan;
 use super::retraction::SinkRetractions;
 use super::scan::{
@@ -49,6 +50,8 @@ pub(crate) struct CompiledPipeline {
     pub(crate) reference_sets: ReferenceSets,
     /// For each data sink: its index in the pipeline, the schema of its output and its span.
     pub(crate) data_sinks: Vec<(usize, SchemaRef, Span)>,
+    /// The tree of each data sink.
+    pub(crate) sink_trees: Vec<usize>,
     /// By the index of the sink in the pipeline.
     pub(crate) retractions: BTreeMap<usize, Arc<SinkRetractions>>,
 }
@@ -60,6 +63,7 @@ pub(crate) struct ParquetSource {
     pub(crate) bytes_read: Arc<AtomicU64>,
     /// `None` if no `select` scans it directly.
     pub(crate) scanned: Option<Arc<ScannedSource>>,
+    pub(crate) profile: ParquetProfile,
 }
 
 /// The views that a `select` reads. One that only an unused CTE names is not among them.
@@ -99,6 +103,12 @@ pub(super) fn connect(
         retractions,
     } = stages;
 
+    let mut sink_trees = Vec::new();
+    for (index, ..) in &data_sinks {
+        let sink = settings.pipeline.sinks.get(*index);
+        sink_trees.push(layout.tree(sink.ok_or_else(|| missing("a sink"))?.input)?);
+    }
+
     let mut connector = Connector {
         settings,
         session,
@@ -115,6 +125,7 @@ pub(super) fn connect(
             query_inputs: BTreeMap::new(),
             reference_sets,
             data_sinks,
+            sink_trees,
             retractions,
         },
     };
@@ -214,69 +225,81 @@ impl<'a> Connector<'a> {
             contract.skip_fields(&omitted.flat_map(|name| schema.index_of(name)).collect());
         }
 
+        // A reader that wraps another one can change its rows, so a scan must not bypass it.
         let mut reader: Box<dyn SourceReader> = opened.reader;
         let any: &mut dyn Any = reader.as_mut();
         if let Some(parquet) = any.downcast_mut::<ParquetReader>()
             && context.pushes_down
+            && !source.disables_pushdown
         {
-            self.parquet(node, parquet, bytes)?;
+            self.connect_parquet(node, parquet, bytes)?;
         }
         Ok(TreeInput::Source(reader))
     }
 
-    /// Proves rules, restricts what the tree of a Parquet source decodes, and prepares its scans.
-    fn parquet(
+    /// Proves the rules of a Parquet source, and then plans how to read it.
+    fn plan_parquet(
+        &mut self,
+        node: &PipelineNode,
+        catalog: &Arc<ParquetCatalog>,
+    ) -> Result<(ParquetPlan, Option<RuleProfile>), EngineError> {
+        let demand = self.demand(node.id)?;
+        // The stored labels of a dataset can be stricter than the contract of its reader.
+        let is_sensitive = self.settings.context.privacy.has_sensitive(&node.name);
+
+        let stage = self.compiled.stage(node.id)?;
+        let mut facts = SourceFacts {
+            is_scannable: stage.new_rows.is_none() && catalog.has_unique_file_names(),
+            is_sensitive,
+            ..SourceFacts::default()
+        };
+
+        let mut rules = None;
+        if let Some(contract) = stage.contract_mut() {
+            rules = Some(contract.skip_proven(catalog));
+            facts.checked_columns = contract.columns_of_row_rules(catalog.schema());
+            facts.checked_columns.extend(contract.checked_fields());
+            facts.unproven = if contract.has_row_checks() {
+                UnprovenRules::RowChecks
+            } else if contract.needs_rows() {
+                UnprovenRules::OnlyKeys
+            } else {
+                UnprovenRules::None
+            };
+        }
+
+        let column_bytes = |column| catalog.decoded_bytes(column);
+        Ok((ParquetPlan::new(demand, &facts, column_bytes), rules))
+    }
+
+    /// Restricts what the tree of a Parquet source decodes, and prepares its scans. `bytes` is the
+    /// stored size of its files.
+    fn connect_parquet(
         &mut self,
         node: &PipelineNode,
         reader: &mut ParquetReader,
         bytes: u64,
     ) -> Result<(), EngineError> {
-        let (schema, demand) = (self.schema(node.id)?, self.demand(node.id)?);
-        let catalog = Arc::new(reader.catalog(Arc::clone(&schema)));
-        let scanned_columns = Demand::union(&demand.scans).columns;
+        let catalog = Arc::new(reader.catalog(self.schema(node.id)?));
+        let (plan, rules) = self.plan_parquet(node, &catalog)?;
 
+        let scanned_columns = Demand::union(&self.demand(node.id)?.scans).columns;
         let statistics = Arc::new(self.source_statistics(node, &catalog, &scanned_columns)?);
         self.statistics.insert(node.id, Arc::clone(&statistics));
 
+        let ranges = matching_ranges(&catalog, &ZonePruner::new(&catalog, &plan.predicates));
+        catalog.check_statistics()?;
+
         let stage = self.compiled.stage(node.id)?;
-        let mut checked = BTreeSet::new();
-        if let Some(contract) = stage.contract_mut() {
-            contract.skip_proven(&catalog);
-            checked.extend(contract.checked_fields());
-            checked.extend(contract.columns_of_row_rules(&schema));
-        }
-        let is_checked = stage.contract_mut().is_some_and(|it| it.needs_rows());
-
-        let mut decoded = Demand::union(&demand.stages).columns;
-        decoded.extend(&checked);
-        let is_scanned = stage.new_rows.is_none()
-            && !demand.scans.is_empty()
-            && catalog.has_unique_file_names()
-            && !is_cheaper_to_stream(&catalog, demand, &decoded, stage);
-
-        let in_tree = if is_scanned {
-            Demand::union(&demand.stages)
-        } else {
-            demand.total()
-        };
-        // The stored labels of a dataset can be stricter than the contract of its reader.
-        let is_sensitive = self.settings.context.privacy.has_sensitive(&node.name);
-        let predicates = if is_checked || is_sensitive {
-            &[][..]
-        } else {
-            &in_tree.predicates
-        };
-        let windows = windows(&catalog, &ZonePruner::new(&catalog, predicates));
-        decoded.extend(in_tree.columns);
-        let pruned = reader.restrict(&catalog, &decoded, &windows);
+        let pruned = reader.restrict(&catalog, &plan.columns, &ranges);
         stage.meter.add_through(Counter::Pruned, pruned);
 
-        let has_pass = is_checked || !demand.stages.is_empty();
-        let scanned = is_scanned.then(|| {
-            let rejected = is_checked.then(Arc::<RejectedRows>::default);
+        let settings = self.settings;
+        let scanned = plan.scans.map(|scans| {
+            let rejected = scans.skips_rejected_rows.then(Arc::<RejectedRows>::default);
             let key = stage.contract_mut().and_then(|contract| {
                 contract.rejected.clone_from(&rejected);
-                contract.enforced_key(&schema)
+                contract.enforced_key(catalog.schema())
             });
 
             Arc::new(ScannedSource {
@@ -288,8 +311,10 @@ impl<'a> Connector<'a> {
                     key.map(Constraint::PrimaryKey),
                 )),
                 bytes,
-                context: Arc::clone(&self.settings.context),
-                progress: (!has_pass).then(|| Arc::clone(&self.settings.progress)),
+                context: Arc::clone(&settings.context),
+                progress: scans
+                    .reports_progress
+                    .then(|| Arc::clone(&settings.progress)),
                 failure: Default::default(),
             })
         });
@@ -297,6 +322,11 @@ impl<'a> Connector<'a> {
         let source = ParquetSource {
             rows: catalog.rows(),
             bytes_read: reader.bytes_read(),
+            profile: ParquetProfile {
+                is_scanned: scanned.is_some(),
+                rules,
+                not_pruned: plan.obstacle,
+            },
             scanned,
         };
         self.compiled.parquet.insert(node.id, source);
@@ -434,12 +464,12 @@ impl<'a> Connector<'a> {
             let reads = if is_remote {
                 usize::from(!read.contains(view))
             } else {
-                plan.reads(name)
+                plan.passes_over(name)
             };
             feed.reads += reads;
             read.extend((reads > 0).then_some(*view));
 
-            if plan.reads(name) > 0 {
+            if plan.passes_over(name) > 0 {
                 feed.read_by(meter);
             }
         }
@@ -449,38 +479,15 @@ impl<'a> Connector<'a> {
 
 impl CompiledPipeline {
     fn stage(&mut self, node: NodeId) -> Result<&mut NodeStage, EngineError> {
-        let tree = self.layout.tree_of.get(node.index());
-        let tree = tree.and_then(|tree| self.trees.get_mut(*tree));
+        let tree = self.trees.get_mut(self.layout.tree(node)?);
         tree.and_then(|tree| tree.stages.get_mut(&node))
             .ok_or_else(|| missing("a stage"))
     }
 }
 
-/// Whether a single scan reads mostly the columns that the tree has `decoded` anyway.
-fn is_cheaper_to_stream(
-    catalog: &ParquetCatalog,
-    demand: &ViewDemand,
-    decoded: &BTreeSet<usize>,
-    stage: &NodeStage,
-) -> bool {
-    let [scan] = demand.scans.as_slice() else {
-        return false;
-    };
-
-    // Keys have a pass of their own, which a scan does not repeat.
-    let contract = stage.contract.as_ref().map(|contract| &contract.stage);
-    if demand.stages.is_empty() && !contract.is_some_and(ContractStage::has_row_checks) {
-        return false;
-    }
-
-    let bytes = |field: &usize| catalog.decoded_bytes(*field);
-    let shared: u64 = scan.columns.intersection(decoded).map(bytes).sum();
-    shared > scan.columns.iter().map(bytes).sum::<u64>() / 2
-}
-
 /// For each split, the stored rows from its first to its last page that may match.
-fn windows(catalog: &ParquetCatalog, pruner: &ZonePruner) -> Vec<Range<usize>> {
-    let window = |(split, may_match): (&ParquetSplit, bool)| {
+fn matching_ranges(catalog: &ParquetCatalog, pruner: &ZonePruner) -> Vec<Range<usize>> {
+    let range = |(split, may_match): (&ParquetSplit, bool)| {
         if !may_match {
             return 0..0;
         }
@@ -495,7 +502,7 @@ fn windows(catalog: &ParquetCatalog, pruner: &ZonePruner) -> Vec<Range<usize>> {
 
     let splits = catalog.splits();
     let may_match = pruner.row_groups(0..splits.len());
-    splits.iter().zip(may_match).map(window).collect()
+    splits.iter().zip(may_match).map(range).collect()
 }
 
 /// The required fields of an inferred contract that the scenario does not use.
@@ -541,21 +548,24 @@ fn choose_feeds(
     let layout = &mut compiled.layout;
     for (query, QueryInputs { scans, .. }) in &compiled.query_inputs {
         let checked = scans.iter().filter(|it| it.table.source.rejected.is_some());
-        let sources: Vec<usize> = checked.map(|scan| layout.tree(scan.view)).collect();
-        let tree = layout.tree(*query);
+        let sources = checked.map(|scan| layout.tree(scan.view));
+        let sources = sources.collect::<Result<Vec<_>, _>>()?;
+        let tree = layout.tree(*query)?;
         if let Some(tree) = layout.trees.get_mut(tree) {
             tree.waits_for.extend(sources);
         }
     }
 
+    let mut reads_by_tree: BTreeMap<usize, usize> = BTreeMap::new();
     for (node, feed) in &compiled.feeds {
-        let tree = layout.tree(*node);
-        let feeds = compiled.feeds.iter();
-        let same_tree = feeds.filter(|(other, _)| layout.tree(**other) == tree);
-        let scans: usize = same_tree.map(|(_, feed)| feed.reads).sum();
+        *reads_by_tree.entry(layout.tree(*node)?).or_default() += feed.reads;
+    }
+
+    for (node, feed) in &compiled.feeds {
+        let tree = layout.tree(*node)?;
         let is_awaited = layout.trees.iter().any(|it| it.waits_for.contains(&tree));
 
-        if scans == 1 && !is_awaited {
+        if reads_by_tree.get(&tree) == Some(&1) && !is_awaited {
             feed.stream(partitions);
         } else {
             feed.spool(&context.spool_dir)?;

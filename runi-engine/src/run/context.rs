@@ -12,7 +12,7 @@ use runi_io::commit::OutputLocks;
 use runi_io::connector::Connectors;
 use runi_io::dataset::{InputFingerprint, Resolution};
 use runi_io::redaction::SourcePrivacy;
-use runi_io::source::{ColumnComparison, ReadBefore};
+use runi_io::source::{ReadBefore, SourceDemand};
 use runi_model::ir::{NodeId, SourceNode};
 use runi_model::sql::SqlBindings;
 use runi_sql::{CompiledExpr, DataFusionEngine, EvaluationContext};
@@ -38,8 +38,8 @@ pub(crate) struct RunContext {
     /// The stream batch that this run executes, if any.
     pub(crate) stream: Option<Arc<StreamBatch>>,
     pub(crate) output_locks: OutputLocks,
-    /// See [`SourceSpec::needed`](runi_io::source::SourceSpec::needed), by source.
-    pub(crate) needed_rows: BTreeMap<NodeId, Vec<ColumnComparison>>,
+    /// For each source, the demand for all rows and columns within its scope.
+    pub(crate) scopes: BTreeMap<NodeId, SourceDemand>,
     /// See [`SourceSpec::hashes_content`](runi_io::source::SourceSpec::hashes_content).
     pub(crate) hashes_inputs: bool,
     /// See [`RunOptions::pushdown`](super::RunOptions::pushdown). Never set for a stream.
@@ -68,10 +68,6 @@ impl RunContext {
             .as_ref()
             .filter(|_| source.only_new)
             .map(|start| &start.read)
-    }
-
-    pub(crate) fn needed_rows(&self, source: NodeId) -> &[ColumnComparison] {
-        self.needed_rows.get(&source).map_or(&[], Vec::as_slice)
     }
 
     /// The remote executor for a step. `None` if the step runs in this process.

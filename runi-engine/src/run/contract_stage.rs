@@ -4,6 +4,7 @@ use super::context::RunContext;
 use super::key_versions::AcrossFiles;
 use super::meter::{Counter, StageMeter};
 use super::output::PieceOutput;
+use super::profile::RuleProfile;
 use super::scan::RejectedRows;
 use super::since::NewRowFilter;
 use super::stream::RepeatedRows;
@@ -14,7 +15,7 @@ use crate::quarantine::QuarantineReason;
 use crate::rules::freshness::{NewestTimestamp, SourceAge};
 use crate::rules::keys::{self, BatchPosition, DuplicateKeys, KeyCollector};
 use crate::rules::references::{ReferenceSet, SelfReference, mark_self_references};
-use crate::rules::{ContractRules, RuleMask, RuleVerdicts};
+use crate::rules::{ContractRules, RuleInfo, RuleMask, RuleVerdicts};
 use arrow::array::{AsArray, RecordBatch};
 use arrow::datatypes::SchemaRef;
 use runi_formats::parquet::ParquetCatalog;
@@ -259,9 +260,26 @@ impl ContractStage {
         self.rules.skip(&names);
     }
 
-    /// Stops evaluating the rules that the types and statistics of the files prove.
-    pub(crate) fn skip_proven(&mut self, files: &Arc<ParquetCatalog>) {
+    /// Stops evaluating the rules that the types and statistics of the files prove. Returns the
+    /// rules that remain, and how many are proven, also by the writer of the files.
+    pub(crate) fn skip_proven(&mut self, files: &Arc<ParquetCatalog>) -> RuleProfile {
+        let open_before = self.open_rules().count();
         self.rules.skip_proven(files);
+
+        let checked: Vec<String> = self.open_rules().map(RuleInfo::name).collect();
+        let by_writer = self.proven.as_ref().map_or(0, |proven| proven.names.len());
+        RuleProfile {
+            proven: (by_writer + open_before - checked.len()) as u64,
+            checked,
+        }
+    }
+
+    /// The rules that are evaluated. A reference is not, unless the scenario reads its target.
+    fn open_rules(&self) -> impl Iterator<Item = &RuleInfo> {
+        self.rules.rules().iter().filter(|rule| {
+            let has_target = self.references.iter().any(|it| it.bit == rule.bit);
+            !self.rules.is_skipped(rule.bit) && (rule.id != "references" || has_target)
+        })
     }
 
     /// Stops evaluating the rules of the fields that the source has checked and left out.

@@ -27,7 +27,7 @@ impl Executor {
         let sinks = self
             .sinks
             .iter()
-            .zip(&self.slot_tree)
+            .zip(&self.sink_trees)
             .filter(|(_, owner)| **owner == tree);
         sinks
             .filter_map(|(sender, _)| lock(sender).clone())

@@ -1,17 +1,24 @@
 //! Projection and predicate pushdown: finds the columns and rows of each view that can affect the
 //! outputs, from the sinks back to the sources.
+//!
+//! A connector gets the result as one [`SourceDemand`]. Its [`scope`] is part of the meaning of a
+//! scenario, so it also applies to streams, and to runs without pushdown.
 
 use super::build::CompiledStages;
-use super::needed_rows::checks_all_rows;
+use super::checkpoint::ResumePoint;
 use super::tree::{NodeStage, StageTree};
 use crate::error::EngineError;
 use crate::steps::{Demand, Predicate};
 use arrow::datatypes::Schema;
 use datafusion::logical_expr::Operator;
 use datafusion::physical_expr::expressions::{BinaryExpr, Column, Literal};
-use runi_io::source::{ColumnComparison, Comparator, SourceDemand};
-use runi_model::ir::{NodeId, NodeKind, Pipeline, PipelineNode};
-use runi_sql::QuerySession;
+use runi_io::redaction::SourcePrivacy;
+use runi_io::source::{ColumnComparison, Comparator, SourceDemand, contract_schema};
+use runi_model::contract::Contract;
+use runi_model::ir::{
+    NodeId, NodeKind, Pipeline, PipelineNode, RowAction, RowRoute, RowsNode, SourceNode,
+};
+use runi_sql::{DataFusionEngine, EvaluationContext, QuerySession};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What the consumers of a view need, one entry for each of them.
@@ -24,6 +31,19 @@ pub(super) struct ViewDemand {
     /// What it takes to recognize the rows that `since=` has delivered before.
     pub(super) cursor: Option<Demand>,
     pub(super) is_read_remotely: bool,
+    pub(super) cleared_filters: ClearedFilters,
+}
+
+/// Which consumers of a source have lost their predicates, because it needs all of its rows.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct ClearedFilters {
+    pub(super) of_stages: bool,
+    pub(super) of_scans: bool,
+}
+
+/// Whether any of the `demands` has a predicate.
+pub(super) fn has_filter(demands: &[Demand]) -> bool {
+    demands.iter().any(|demand| !demand.predicates.is_empty())
 }
 
 impl ViewDemand {
@@ -37,6 +57,11 @@ impl ViewDemand {
     }
 
     fn need_all_rows(&mut self) {
+        self.cleared_filters = ClearedFilters {
+            of_stages: has_filter(&self.stages),
+            of_scans: has_filter(&self.scans),
+        };
+
         let demands = self.stages.iter_mut().chain(&mut self.scans);
         demands.for_each(|demand| demand.predicates.clear());
     }
@@ -114,7 +139,11 @@ pub(super) fn analyze(
                     let scans = scans.iter().filter(|scan| scan.view == *name);
                     demand.scans.extend(scans.map(|scan| Demand {
                         columns: scan.columns.iter().copied().collect(),
-                        predicates: scan.predicates.clone(),
+                        // The number of pruned rows would tell something about small groups.
+                        predicates: match query.min_group {
+                            Some(_) => Vec::new(),
+                            None => scan.predicates.clone(),
+                        },
                     }));
                 }
             }
@@ -177,18 +206,136 @@ fn keeps_records(pipeline: &Pipeline, tree: &StageTree, node: &PipelineNode) -> 
     current.id == tree.root && matches!(current.kind, NodeKind::Source(_))
 }
 
-/// The demands in the form that connectors take.
+/// The demand of each source before the stages are compiled, which is only its [`scope`].
+pub(super) fn scopes(
+    pipeline: &Pipeline,
+    evaluation: &EvaluationContext,
+    start: Option<&ResumePoint>,
+    verifies_statistics: bool,
+) -> BTreeMap<NodeId, SourceDemand> {
+    let demand = |node, source: &SourceNode| SourceDemand {
+        verifies_statistics: verifies_statistics || source.disables_pushdown,
+        ..SourceDemand::within(scope(pipeline, node, evaluation, start))
+    };
+    let sources = pipeline.sources();
+    sources
+        .map(|(node, source)| (node.id, demand(node, source)))
+        .collect()
+}
+
+/// The [scope](SourceDemand::scope) of a source: the low-water mark of `since=COLUMN`, or the
+/// comparisons of a first `keep where`. Empty if all rows matter, for example because they are
+/// counted.
+pub(super) fn scope(
+    pipeline: &Pipeline,
+    node: &PipelineNode,
+    evaluation: &EvaluationContext,
+    start: Option<&ResumePoint>,
+) -> Vec<ColumnComparison> {
+    let NodeKind::Source(source) = &node.kind else {
+        return Vec::new();
+    };
+    let contract = source.contract.as_ref().map(|binding| &binding.contract);
+    let Some(contract) = contract.filter(|_| !checks_all_rows(pipeline, contract)) else {
+        return Vec::new();
+    };
+
+    // A cursor must see the rows that a filter drops, because they may have passed it before.
+    if source.since.is_some() {
+        return Vec::from_iter(start.and_then(|start| start.pushdown(&node.name)));
+    }
+
+    let Some(step) = only_step(pipeline, node.id).filter(|step| step.when.is_empty()) else {
+        return Vec::new();
+    };
+    let Some(RowAction::KeepWhere(condition)) = step.actions.first() else {
+        return Vec::new();
+    };
+
+    let schema = contract_schema(contract);
+    let engine = DataFusionEngine::shared();
+    let conjuncts = engine.conjuncts(condition, &schema, &step.bindings, evaluation);
+    let comparisons = conjuncts.iter().filter_map(|it| comparison(it, &schema));
+    let mut comparisons: Vec<ColumnComparison> = comparisons.collect();
+
+    // A sink retracts the keys of the rows that the filter drops.
+    let retractions = pipeline.sinks.iter().flat_map(|sink| &sink.retractions);
+    for input in retractions.filter(|input| input.node == node.name) {
+        comparisons.retain(|found| input.interval_column.as_ref() == Some(&found.column));
+    }
+    comparisons
+}
+
+/// Whether a threshold, an assertion or a reference needs all rows of the source with `contract`.
+fn checks_all_rows<'p>(pipeline: &'p Pipeline, contract: Option<&Contract>) -> bool {
+    let contracts = |node: &'p PipelineNode| {
+        let of_source = if let NodeKind::Source(source) = &node.kind {
+            source.contract.as_ref()
+        } else {
+            None
+        };
+        node.contract.iter().chain(of_source)
+    };
+
+    let is_measured = contract.is_some_and(|contract| contract.freshness.is_some())
+        || !pipeline.quality.is_empty()
+        || !pipeline.asserts.is_empty();
+    let bindings = pipeline.nodes.iter().flat_map(contracts).chain(
+        pipeline
+            .sinks
+            .iter()
+            .filter_map(|sink| sink.contract.as_ref()),
+    );
+    let is_referenced = bindings
+        .flat_map(|binding| &binding.contract.references)
+        .any(|reference| contract.is_some_and(|contract| reference.contract == contract.name));
+
+    is_measured || is_referenced
+}
+
+/// The step that reads a source, if no other step, check or sink does.
+fn only_step(pipeline: &Pipeline, id: NodeId) -> Option<&RowsNode> {
+    let is_written = pipeline
+        .sinks
+        .iter()
+        .any(|sink| sink.input == id && sink.route != RowRoute::Invalid);
+    let is_checked = pipeline.checks.iter().any(|check| check.input == id);
+    if is_written || is_checked {
+        return None;
+    }
+
+    let mut readers = pipeline.nodes.iter().filter(|node| match &node.kind {
+        NodeKind::Source(_) => false,
+        NodeKind::Rows(rows) => rows.input == id,
+        NodeKind::Query(query) => query.views.iter().any(|(_, view)| *view == id),
+    });
+    match (readers.next().map(|node| &node.kind), readers.next()) {
+        (Some(NodeKind::Rows(step)), None) => Some(step),
+        _ => None,
+    }
+}
+
+/// Narrows the [`scopes`] of the sources to their `demands`.
 pub(super) fn for_connectors(
     pipeline: &Pipeline,
     compiled: &CompiledStages,
     demands: &Demands,
+    scopes: &BTreeMap<NodeId, SourceDemand>,
+    privacy: &SourcePrivacy,
 ) -> BTreeMap<NodeId, SourceDemand> {
     let of_tree = |tree: &StageTree| {
-        let NodeKind::Source(source) = &pipeline.nodes.get(tree.root.index())?.kind else {
+        let node = pipeline.nodes.get(tree.root.index())?;
+        let NodeKind::Source(source) = &node.kind else {
             return None;
         };
+
+        // The digest of a read has no key. If it covered only a few cells, it would confirm a guess.
+        if privacy.has_sensitive(&node.name) {
+            return None;
+        }
+
         let root = tree.stages.get(&tree.root)?;
-        if source.reads_only_new() || !root.collectors.is_empty() {
+        if source.disables_pushdown || source.reads_only_new() || !root.collectors.is_empty() {
             return None;
         }
 
@@ -199,17 +346,23 @@ pub(super) fn for_connectors(
 
         let fields = schema.fields().iter().enumerate();
         let unused = fields.filter(|(index, _)| !demand.columns.contains(index));
+        let scoped = scopes.get(&tree.root)?;
         let predicates = demand.predicates.iter();
+        let predicates = predicates.filter_map(|it| comparison(it, schema));
         Some((
             tree.root,
             SourceDemand {
                 unused_fields: unused.map(|(_, field)| field.name().clone()).collect(),
                 needs_whole_records: tree.can_reject_after_root(),
-                predicates: predicates.filter_map(|it| comparison(it, schema)).collect(),
+                predicates: predicates.filter(|it| !scoped.scope.contains(it)).collect(),
+                ..scoped.clone()
             },
         ))
     };
-    compiled.trees.iter().filter_map(of_tree).collect()
+
+    let mut narrowed = scopes.clone();
+    narrowed.extend(compiled.trees.iter().filter_map(of_tree));
+    narrowed
 }
 
 fn comparison(predicate: &Predicate, schema: &Schema) -> Option<ColumnComparison> {

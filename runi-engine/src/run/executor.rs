@@ -8,6 +8,7 @@ use super::context::RunContext;
 use super::feed_writer::FeedWriter;
 use super::layout::PipelineLayout;
 use super::meter::{Counter, StageMeter};
+use super::profile::ParquetProfile;
 use super::progress::InputProgress;
 use super::quarantine_writer::QuarantinedRows;
 use super::query::{QueryBatches, QueryPlan};
@@ -22,7 +23,7 @@ use datafusion::execution::TaskContext;
 use datafusion::physical_plan::ExecutionPlan;
 use futures::FutureExt;
 use runi_io::source::{InputFile, ReadOptions, SchemaDrift, SourceReader};
-use runi_model::ir::{NodeId, Pipeline};
+use runi_model::ir::{NodeId, NodeKind, Pipeline};
 use runi_model::lock;
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
@@ -58,7 +59,7 @@ pub(crate) struct Executor {
     /// The sender for each sink. Removed when its tree ends.
     pub(super) sinks: Vec<Mutex<Option<mpsc::Sender<ToSink>>>>,
     /// The tree of each sink.
-    pub(super) slot_tree: Vec<usize>,
+    pub(super) sink_trees: Vec<usize>,
     pub(super) quarantine: Mutex<Option<mpsc::Sender<QuarantinedRows>>>,
     inputs: Mutex<Vec<(NodeId, Vec<InputFile>)>>,
     done: Vec<watch::Sender<bool>>,
@@ -108,21 +109,9 @@ impl Executor {
             parquet,
             query_inputs,
             reference_sets,
-            data_sinks,
+            sink_trees,
             ..
         } = compiled;
-
-        let slot_tree = data_sinks
-            .iter()
-            .map(|(index, ..)| {
-                pipeline
-                    .sinks
-                    .get(*index)
-                    .and_then(|sink| layout.tree_of.get(sink.input.index()))
-                    .copied()
-                    .unwrap_or(0)
-            })
-            .collect();
 
         let stages = trees.iter().flat_map(|tree| tree.stages.values());
         let meters = stages.flat_map(NodeStage::meters).cloned().collect();
@@ -152,7 +141,7 @@ impl Executor {
                 .into_iter()
                 .map(|sender| Mutex::new(Some(sender)))
                 .collect(),
-            slot_tree,
+            sink_trees,
             quarantine: Mutex::new(Some(senders.quarantine)),
             inputs: Mutex::new(Vec::new()),
         };
@@ -191,7 +180,11 @@ impl Executor {
     ) -> Result<(), EngineError> {
         let mut sources = self.parquet.values();
         let failure = sources.find_map(|source| source.scanned.as_ref()?.take_failure());
-        let result = failure.map_or(result, Err);
+        let result = failure.map_or(result, Err).and_then(|()| {
+            // Dynamic filters have only now shown which statistics the scans rely on.
+            let mut scanned = self.parquet.values().flat_map(|source| &source.scanned);
+            Ok(scanned.try_for_each(|source| source.catalog.check_statistics())?)
+        });
         if matches!(result, Err(EngineError::Interrupted)) {
             return result;
         }
@@ -218,6 +211,11 @@ impl Executor {
     /// The bytes that the tree of a Parquet source has read, not counting direct scans.
     pub(crate) fn bytes_read(&self, node: NodeId) -> Option<u64> {
         Some(self.parquet.get(&node)?.bytes_read.load(Relaxed))
+    }
+
+    /// How a source is read. `None` unless it is a Parquet source with pushdown.
+    pub(super) fn parquet_profile(&self, node: NodeId) -> Option<ParquetProfile> {
+        Some(self.parquet.get(&node)?.profile.clone())
     }
 
     /// Disconnects all outputs, even if workers are still running.
@@ -249,7 +247,7 @@ impl Executor {
     /// Closes the outputs and feeds of a tree after success or failure, and notifies the trees that
     /// wait for it.
     fn end(&self, tree: usize, mut result: Result<(), EngineError>) -> Result<(), EngineError> {
-        for (slot, owner) in self.slot_tree.iter().enumerate() {
+        for (slot, owner) in self.sink_trees.iter().enumerate() {
             if *owner == tree
                 && let Some(sender) = self.sinks.get(slot)
             {
@@ -293,10 +291,11 @@ impl Executor {
         match input {
             TreeInput::Source(reader) => self.run_source(tree, reader).await,
             TreeInput::Query(plan) => {
-                let left_out = Arc::clone(&plan.left_out);
-                self.run_query(tree, &left_out, |root, _, row_bytes| {
+                let suppressed_groups = Arc::clone(&plan.suppressed_groups);
+                self.run_query(tree, &suppressed_groups, |root, _, row_bytes| {
                     let stage = self.pipeline.node_name(root);
-                    let (plan, context) = plan.sized(stage, row_bytes, self.read.batch_rows)?;
+                    let (plan, context) =
+                        plan.with_batch_size(stage, row_bytes, self.read.batch_rows)?;
                     if let Some(plans) = &self.plans {
                         lock(plans).insert(root, Arc::clone(&plan));
                     }
@@ -305,8 +304,8 @@ impl Executor {
                 .await
             }
             TreeInput::RemoteQuery(query) => {
-                let left_out = query.left_out();
-                self.run_query(tree, &left_out, |root, job, row_bytes| {
+                let suppressed_groups = query.suppressed_groups();
+                self.run_query(tree, &suppressed_groups, |root, job, row_bytes| {
                     let (schema, views) = (query.schema(), self.open_views(root)?);
                     let result =
                         query.execute(views, self.workers, row_bytes, self.read.batch_rows)?;
@@ -447,7 +446,7 @@ impl Executor {
     async fn run_query(
         self: &Arc<Self>,
         tree: usize,
-        left_out: &AtomicU64,
+        suppressed_groups: &AtomicU64,
         start: impl FnOnce(NodeId, &Arc<Job>, usize) -> Result<StartedQuery, EngineError>,
     ) -> Result<(), EngineError> {
         let root = self.root(tree)?;
@@ -483,20 +482,25 @@ impl Executor {
         {
             stage
                 .meter
-                .add(Counter::Filtered(0), left_out.load(Relaxed));
+                .add(Counter::Filtered(0), suppressed_groups.load(Relaxed));
             scans
                 .iter()
-                .for_each(|it| self.count_scan(it, &stage.meter));
+                .for_each(|it| self.count_scan(root, it, &stage.meter));
         }
         self.flush(tree).await
     }
 
-    /// Accounts for the rows of a view that a `select` has scanned.
-    fn count_scan(&self, scan: &DirectScan, meter: &StageMeter) {
+    /// Accounts for the rows of a view that the `select` at `node` has scanned.
+    fn count_scan(&self, node: NodeId, scan: &DirectScan, meter: &StageMeter) {
         let (read, pruned) = scan.table.read_and_pruned();
 
-        // Filters and joins decide what is pruned, so the number would tell about sensitive values.
-        if self.context.privacy.has_any_sensitive() {
+        let kind = self.pipeline.nodes.get(node.index()).map(|node| &node.kind);
+        let hides_groups =
+            matches!(kind, Some(NodeKind::Query(query)) if query.min_group.is_some());
+
+        // Filters and joins decide what is pruned, so the number would tell about sensitive values
+        // and small groups.
+        if hides_groups || self.context.privacy.has_any_sensitive() {
             meter.add_through(Counter::Consumed, read + pruned);
         } else {
             meter.add_through(Counter::Consumed, read);

@@ -33,7 +33,7 @@ pub(crate) struct FeedWriter {
     /// The size of the rows so far. `None` before the first row.
     row_bytes: watch::Sender<Option<usize>>,
     /// Whether the `select` that reads the channels has ended.
-    is_unread: watch::Sender<bool>,
+    has_reader_ended: watch::Sender<bool>,
 }
 
 #[derive(Clone)]
@@ -60,7 +60,7 @@ impl FeedWriter {
             readers: Mutex::new(Vec::new()),
             target: Mutex::new(FeedTarget::Undecided),
             row_bytes: watch::channel(None).0,
-            is_unread: watch::channel(false).0,
+            has_reader_ended: watch::channel(false).0,
         }
     }
 
@@ -170,11 +170,11 @@ impl FeedWriter {
                 FeedTarget::Channels(senders) => {
                     if let Some(sender) = senders.get(partition % senders.len().max(1)) {
                         // A closed channel means that the reader needs no more rows.
-                        let mut is_unread = self.is_unread.subscribe();
+                        let mut has_reader_ended = self.has_reader_ended.subscribe();
                         tokio::select! {
                             biased;
                             _ = sender.send(batch) => {}
-                            _ = is_unread.wait_for(|is_unread| *is_unread) => {}
+                            _ = has_reader_ended.wait_for(|has_reader_ended| *has_reader_ended) => {}
                         }
                     }
                 }
@@ -198,7 +198,7 @@ impl FeedWriter {
     /// Call it when the `select` that reads a stream has ended. Its plan may still hold channels, for
     /// example those that a `limit` has never opened, and the producer would wait forever for them.
     pub(crate) fn stop_reading(&self) {
-        self.is_unread.send_replace(true);
+        self.has_reader_ended.send_replace(true);
     }
 
     /// Call it after the last row.

@@ -4,6 +4,7 @@ use super::RunOptions;
 use super::checkpoint::ResumePoint;
 use super::context::RunContext;
 use super::datasets::Datasets;
+use super::evidence::batch_evidence;
 use crate::error::EngineError;
 use crate::status::has_volatile_rows;
 use runi_io::dataset::{DatasetState, Fingerprint, LoadRecord};
@@ -74,8 +75,14 @@ pub(crate) fn batch(
     let versions = context.input_versions.filter(|_| context.start.is_none());
     let versioned_inputs = versions.map(|versions| hash(&(versions, variables(pipeline))));
 
+    let is_snapshot =
+        identity.is_some() && pipeline.interval.is_none() && !pipeline.has_checkpoints();
+    let states_of = |source: &str| context.datasets.source_states(source);
+    let evidence = is_snapshot.then(|| batch_evidence(pipeline, inputs, states_of));
+
     Ok(BatchIdentity {
         identity,
+        evidence,
         has_unhashed_inputs: has_unhashed_inputs(inputs),
         versioned_inputs: versioned_inputs.map(|digest| Fingerprint::of([digest])),
         has_rebuilt_inputs: has_rebuilt_inputs(pipeline, &context.datasets),
@@ -99,7 +106,7 @@ fn has_rebuilt_inputs(pipeline: &Pipeline, datasets: &Datasets) -> bool {
 
 /// The variables that are part of a batch. A plugin is part of the scenario instead: if it changes,
 /// the same inputs must not add their rows again.
-fn variables(pipeline: &Pipeline) -> impl Serialize {
+pub(super) fn variables(pipeline: &Pipeline) -> impl Serialize {
     let variables = pipeline.variables.iter();
     variables
         .filter(|(_, binding)| binding.function().is_none())
@@ -246,6 +253,7 @@ pub fn scenario_digest(pipeline: &Pipeline) -> String {
         match &mut node.kind {
             NodeKind::Source(source) => {
                 source.has_inferred_contract = false;
+                source.disables_pushdown = false;
                 source.is_confined_to_interval = false;
                 source.time_columns.clear();
                 source.lookahead = Lookahead::None;

@@ -59,22 +59,19 @@ impl Executor {
             return Ok(reader);
         }
 
+        let meter = &contract.meter;
         let (_, total) = reader.progress();
         let is_small = total <= self.buffer_bytes;
         if is_small && let Some(held) = self.hold(tree, &reader).await? {
             for piece in &held {
                 let mut first = 0;
                 for DecodedBatch { rows, failures, .. } in &piece.batches {
-                    collect(
-                        contract,
-                        rows,
-                        failures,
-                        BatchPosition::new(piece.seq, first),
-                    )?;
+                    let position = BatchPosition::new(piece.seq, first);
+                    meter.timed(|| collect(contract, rows, failures, position))?;
                     first += rows.len();
                 }
             }
-            contract.finish_keys()?;
+            meter.timed(|| contract.finish_keys())?;
             return Ok(Arc::new(HeldSource {
                 source: reader,
                 pieces: Mutex::new(held),
@@ -86,15 +83,16 @@ impl Executor {
         } else {
             keys_only(&contract.binding.contract)
         };
-        let keys = self.reopen(root, source, &columns)?;
+        let keys = self.reopen(root, source, &columns, false)?;
         self.run_pass(tree, &keys, SourcePass::Keys).await?;
-        contract.finish_keys()?;
+        meter.timed(|| contract.finish_keys())?;
         if !is_small {
             return Ok(reader);
         }
 
         // The first reader was partly consumed, so open a new one.
-        let reopened = self.reopen(root, source, &contract.binding.contract)?;
+        let hashes_content = self.context.hashes_inputs;
+        let reopened = self.reopen(root, source, &contract.binding.contract, hashes_content)?;
         reader.check_unchanged()?;
         keys.check_unchanged()?;
         Ok(reopened)
@@ -105,9 +103,10 @@ impl Executor {
         root: NodeId,
         source: &SourceNode,
         contract: &Contract,
+        hashes_content: bool,
     ) -> Result<Arc<dyn SourceReader>, EngineError> {
         let name = self.pipeline.node_name(root);
-        let needed = self.context.needed_rows(root);
+        let demand = self.context.scopes.get(&root);
         let read_before = self.context.read_before(source);
         let root = &*self.context.root;
 
@@ -117,9 +116,8 @@ impl Executor {
             contract: Some(contract),
             root,
             read_before,
-            needed,
-            demand: None,
-            hashes_content: self.context.hashes_inputs,
+            demand,
+            hashes_content,
             key: None,
             interrupt: &self.context.interrupt,
         };
@@ -161,10 +159,12 @@ pub(super) fn collect_keys(
         return Ok(());
     };
 
+    // The time includes decoding, because only the keys need this pass.
+    let meter = &contract.stage.meter;
     let mut first = 0;
-    while let Some(DecodedBatch { rows, failures, .. }) = piece.next_batch()? {
+    while let Some(DecodedBatch { rows, failures, .. }) = meter.timed(|| piece.next_batch())? {
         let position = BatchPosition::new(piece.seq(), first);
-        collect(&contract.stage, &rows, &failures, position)?;
+        meter.timed(|| collect(&contract.stage, &rows, &failures, position))?;
         first += rows.len();
     }
     Ok(())

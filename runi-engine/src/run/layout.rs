@@ -4,6 +4,8 @@
 //! `select`. Batches are pushed through all stages of a tree. Feeds send them from one tree to
 //! another, unless a `select` scans the files of a source itself.
 
+use super::connect::missing;
+use crate::error::EngineError;
 use runi_model::ir::{NodeId, NodeKind, Pipeline, RowRoute, SourceNode};
 
 /// The trees of a pipeline, in topological order of their roots.
@@ -26,12 +28,18 @@ pub(crate) struct TreeLayout {
 }
 
 impl PipelineLayout {
-    pub(crate) fn new(pipeline: &Pipeline) -> Self {
+    /// # Errors
+    ///
+    /// If a step comes before its input, which is a bug.
+    pub(crate) fn new(pipeline: &Pipeline) -> Result<Self, EngineError> {
         let mut trees: Vec<TreeLayout> = Vec::new();
-        let mut tree_of = Vec::with_capacity(pipeline.nodes.len());
+        let mut tree_of: Vec<usize> = Vec::with_capacity(pipeline.nodes.len());
         for node in &pipeline.nodes {
             let tree = match &node.kind {
-                NodeKind::Rows(rows) => tree_of.get(rows.input.index()).copied().unwrap_or(0),
+                NodeKind::Rows(rows) => {
+                    let tree = tree_of.get(rows.input.index()).copied();
+                    tree.ok_or_else(|| missing("the input of a step"))?
+                }
                 NodeKind::Source(_) | NodeKind::Query(_) => {
                     trees.push(TreeLayout {
                         root: node.id,
@@ -58,12 +66,13 @@ impl PipelineLayout {
                 tree.waits_for = waits_for;
             }
         }
-        layout
+        Ok(layout)
     }
 
     /// The index of the tree that has `node`.
-    pub(crate) fn tree(&self, node: NodeId) -> usize {
-        self.tree_of.get(node.index()).copied().unwrap_or(0)
+    pub(crate) fn tree(&self, node: NodeId) -> Result<usize, EngineError> {
+        let tree = self.tree_of.get(node.index()).copied();
+        tree.ok_or_else(|| missing("a tree"))
     }
 
     /// The trees of the sources that contracts of `tree` refer to.

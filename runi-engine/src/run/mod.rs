@@ -21,6 +21,7 @@ pub(crate) mod datasets;
 mod delivery;
 mod demand;
 mod dropped_columns;
+mod evidence;
 mod executor;
 mod feed;
 mod feed_writer;
@@ -31,9 +32,9 @@ mod key_versions;
 mod keys_first;
 mod layout;
 mod meter;
-mod needed_rows;
 mod open;
 mod output;
+mod parquet_plan;
 mod profile;
 mod progress;
 mod promote;
@@ -68,7 +69,10 @@ mod verdict;
 pub(crate) use build::written_schema;
 pub use datasets::full_refresh_warning;
 pub use identity::scenario_digest;
-pub use profile::{OperatorMetrics, OperatorProfile, RunProfile, StageProfile};
+pub use profile::{
+    OperatorMetrics, OperatorProfile, ParquetProfile, PruningObstacle, RuleProfile, RunProfile,
+    StageProfile,
+};
 pub use progress::InputProgress;
 pub use promote::Promotion;
 pub use remask::{MaskedDataset, MaskingMode, mask_stored_rows};
@@ -91,7 +95,6 @@ use connect::CompiledPipeline;
 use context::RunContext;
 use datasets::Datasets;
 use executor::{Executor, ExecutorSettings, OutputSenders};
-use needed_rows::needed_rows;
 use quarantine_writer::QuarantineWriter;
 use runi_io::commit::{CommitJournal, OutputLocks};
 use runi_io::connector::Connectors;
@@ -166,7 +169,7 @@ pub struct RunOptions {
     /// or twice as many once decoded, its keys are read in a separate pass instead.
     pub buffer_bytes: u64,
     /// Whether to skip the columns, rows and rules that cannot affect the result. The outputs, the
-    /// quarantine and the verdicts are the same without it.
+    /// quarantine and the verdicts are the same without it, unless a file has wrong statistics.
     pub pushdown: bool,
     /// The steps that run in other processes, by node name.
     pub slices: BTreeMap<String, StepSlice>,
@@ -544,10 +547,12 @@ fn attempt(
     let connectors = options.connectors.for_run(sources);
     let plugins = PluginCalls::new(!privacy.has_any_sensitive());
     let evaluation = EvaluationContext::new(clock, options.memory_limit).with_plugins(plugins);
+    let resumed = start.checkpoint.as_ref();
+    let scopes = demand::scopes(pipeline, &evaluation, resumed, !options.pushdown);
 
     let context = Arc::new(RunContext {
         hashes_inputs: identity::hashes_inputs(pipeline, options, &start.datasets),
-        needed_rows: needed_rows(pipeline, &evaluation, start.checkpoint.as_ref()),
+        scopes,
         connectors: if options.recorded {
             connectors
         } else {
@@ -647,7 +652,7 @@ fn prepare(
     let (schemas, opened) = match declared {
         Some(schemas) if context.pushes_down && !context.hashes_inputs => (schemas, None),
         _ => {
-            let sources = open(BTreeMap::new())?;
+            let sources = open(context.scopes.clone())?;
             let schemas = sources.iter().map(|(id, it)| (*id, Arc::clone(&it.schema)));
             (schemas.collect(), Some(sources))
         }
@@ -658,7 +663,13 @@ fn prepare(
     let demands = demand::analyze(pipeline, &mut stages, &planner, context.pushes_down)?;
     let sources = match opened {
         Some(sources) => sources,
-        None => open(demand::for_connectors(pipeline, &stages, &demands))?,
+        None => open(demand::for_connectors(
+            pipeline,
+            &stages,
+            &demands,
+            &context.scopes,
+            &context.privacy,
+        ))?,
     };
     record.drift = finish::drift_records(pipeline, &sources);
     record.drift.extend(gap_record(pipeline, context));

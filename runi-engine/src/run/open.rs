@@ -67,7 +67,6 @@ fn open_batch_sources(
             contract,
             root: &context.root,
             read_before: context.read_before(source),
-            needed: context.needed_rows(node.id),
             demand: demands.get(&node.id),
             hashes_content: context.hashes_inputs,
             key: None,

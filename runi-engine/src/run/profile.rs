@@ -41,10 +41,66 @@ pub struct StageProfile {
     /// The root operator of a `select`. `None` if it did not start, or ran in another process.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub plan: Option<OperatorProfile>,
-    /// Whether the operators of `plan` only report their time, because their counts could reveal
+    /// Whether the operators of `plan` have no metrics, because these could reveal
     /// sensitive values or small groups.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub withholds_counts: bool,
+    /// Only for a source whose rows are in Parquet files, unless pushdown is off.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub parquet: Option<ParquetProfile>,
+}
+
+/// How a source has read its Parquet files.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct ParquetProfile {
+    /// Whether `select`s scan the files directly. Each scan has its own metrics.
+    pub is_scanned: bool,
+    /// `None` without a contract, or if it is withheld.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rules: Option<RuleProfile>,
+    /// Why a filter could not prune the source. This does not apply to direct scans.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub not_pruned: Option<PruningObstacle>,
+}
+
+/// Which rules of a source had to read its rows.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct RuleProfile {
+    /// The number of rules that types, statistics or the writer of the files have proven.
+    pub proven: u64,
+    /// The names of the rules that were evaluated, such as `key:id`.
+    pub checked: Vec<String>,
+}
+
+/// Why a source decodes the rows that a filter drops.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PruningObstacle {
+    /// The number of pruned rows could reveal sensitive values.
+    SensitiveColumns,
+    /// `@assert`, `@quality`, `@freshness`, `since=` or a reference needs all rows.
+    WholeSourceCheck,
+    /// The checked rules need all rows.
+    UnprovenRules,
+    /// Another step or a sink needs all rows.
+    UnfilteredReader,
+}
+
+impl ParquetProfile {
+    /// Leaves out what depends on statistics. A proof can tell that all values are equal.
+    fn without_proofs(self) -> Self {
+        let is_static = |obstacle: &PruningObstacle| {
+            matches!(
+                obstacle,
+                PruningObstacle::SensitiveColumns | PruningObstacle::WholeSourceCheck
+            )
+        };
+        Self {
+            is_scanned: self.is_scanned,
+            rules: None,
+            not_pruned: self.not_pruned.filter(is_static),
+        }
+    }
 }
 
 /// A physical operator of a `select`.
@@ -95,11 +151,22 @@ impl OperatorProfile {
         let inputs: u64 = self.inputs.iter().map(Self::total_time_us).sum();
         self.metrics.time_us.unwrap_or(0) + inputs
     }
+
+    /// This includes the times, because they tell whether an operator has received rows.
+    fn clear_metrics(&mut self) {
+        self.metrics = OperatorMetrics::default();
+        self.inputs.iter_mut().for_each(Self::clear_metrics);
+    }
 }
 
 /// Reads the metrics of a run that has ended. Call it before [`Executor::take_inputs`].
 pub(super) fn collect(executor: &Executor) -> RunProfile {
     let sensitive = sensitive_views(executor);
+    let has_min_group = executor.pipeline.nodes.iter().any(|node| match &node.kind {
+        NodeKind::Query(query) => query.min_group.is_some(),
+        NodeKind::Source(_) | NodeKind::Rows(_) => false,
+    });
+    let shows_proofs = executor.pipeline.raw_quarantine || (sensitive.is_empty() && !has_min_group);
     let mut stages = Vec::new();
 
     for node in &executor.pipeline.nodes {
@@ -120,6 +187,10 @@ pub(super) fn collect(executor: &Executor) -> RunProfile {
             match (&node.kind, profile.kind) {
                 (NodeKind::Source(_), _) if Arc::ptr_eq(meter, &stage.meter) => {
                     profile.metrics.bytes_read = bytes_read(executor, node.id);
+                    profile.parquet = executor.parquet_profile(node.id);
+                    if !shows_proofs {
+                        profile.parquet = profile.parquet.map(ParquetProfile::without_proofs);
+                    }
                 }
                 (NodeKind::Query(query), StageKind::Query) => {
                     let is_private = query.min_group.is_some() || sensitive.contains(&node.id);
@@ -218,6 +289,7 @@ fn stage_profile(meter: &StageMeter, inputs: Vec<String>) -> StageProfile {
         filtered: record.filtered_rows(),
         plan: None,
         withholds_counts: false,
+        parquet: None,
         name: record.name,
     }
 }
@@ -231,11 +303,13 @@ fn add_operators(
     let profiler = PlanProfiler {
         vocabulary: Vocabulary::new(&query.sql, plan),
         statistics: StatisticsContext::new(),
-        withholds_counts,
     };
-    let root = profiler.operator(plan);
+    let mut root = profiler.operator(plan);
 
     stage.metrics.time_us = Some(root.total_time_us());
+    if withholds_counts {
+        root.clear_metrics();
+    }
     stage.plan = Some(root);
     stage.withholds_counts = withholds_counts;
 }
@@ -244,7 +318,6 @@ fn add_operators(
 struct PlanProfiler {
     vocabulary: Vocabulary,
     statistics: StatisticsContext,
-    withholds_counts: bool,
 }
 
 impl PlanProfiler {
@@ -266,12 +339,6 @@ impl PlanProfiler {
     fn metrics(&self, plan: &dyn ExecutionPlan) -> OperatorMetrics {
         let metrics = plan.metrics().unwrap_or_default();
         let time_us = metrics.elapsed_compute().map(|nanos| nanos as u64 / 1_000);
-        if self.withholds_counts {
-            return OperatorMetrics {
-                time_us,
-                ..OperatorMetrics::default()
-            };
-        }
 
         let counter = |name: &str| Some(metrics.sum_by_name(name)?.as_usize() as u64);
         let unless_zero = |count: Option<usize>| count.filter(|n| *n > 0).map(|n| n as u64);

@@ -5,15 +5,17 @@
 
 use super::build::written_schema;
 use super::datasets::dataset_spec;
+use super::evidence::batch_evidence;
 use super::identity::{has_unhashed_inputs, identity};
 use super::{RunOptions, recover, row_times};
 use crate::error::EngineError;
-use crate::labels::check_sources;
+use crate::labels::{StoredSources, check_sources};
 use crate::quarantine;
 use crate::status::input_versions;
 use chrono::{DateTime, Utc};
 use runi_io::commit::PendingRunRecord;
 use runi_io::connector::{OutputRedirect, contract_of};
+use runi_io::dataset::BatchEvidence;
 use runi_io::digests::directory_digest;
 use runi_io::run_log::{RunLog, rfc3339};
 use runi_io::sink::{BatchIdentity, BoxedStagedOutput, SinkSpec};
@@ -44,6 +46,7 @@ pub struct Promotion<'a> {
 pub(crate) struct StagedPromotion {
     started: DateTime<Utc>,
     run_id: String,
+    evidence: BatchEvidence,
     outputs: Vec<(String, BoxedStagedOutput)>,
 }
 
@@ -79,14 +82,7 @@ impl Promotion<'_> {
             return Ok(Some(why));
         }
 
-        let source_options = RunOptions {
-            connectors: options
-                .connectors
-                .clone()
-                .with_outputs(self.redirect.clone()),
-            ..options.clone()
-        };
-        let upstream = check_sources(&self.pipeline, &source_options)?.loads;
+        let upstream = self.sources(options)?.loads;
         let batch = identity(&self.pipeline, &options.root, &upstream, &self.run.inputs)?;
         if self.run.batch.is_none() || batch != self.run.batch {
             return Ok(Some(format!(
@@ -106,6 +102,18 @@ impl Promotion<'_> {
         Ok(None)
     }
 
+    /// The states of the sources in the environment of the run.
+    fn sources(&self, options: &RunOptions) -> Result<StoredSources, EngineError> {
+        let source_options = RunOptions {
+            connectors: options
+                .connectors
+                .clone()
+                .with_outputs(self.redirect.clone()),
+            ..options.clone()
+        };
+        check_sources(&self.pipeline, &source_options)
+    }
+
     /// Stages the outputs at their destination, where they stay invisible until [`Self::commit`].
     ///
     /// # Errors
@@ -114,6 +122,10 @@ impl Promotion<'_> {
     /// written.
     pub(crate) fn stage(&self, options: &RunOptions) -> Result<StagedPromotion, EngineError> {
         recover(&self.pipeline, options)?;
+
+        let states = self.sources(options)?.states;
+        let states_of = |source: &str| states.get(source).map(Vec::as_slice).unwrap_or_default();
+        let evidence = batch_evidence(&self.pipeline, &self.run.inputs, states_of);
 
         let started = Utc::now();
         let run_id = uuid::Uuid::now_v7().to_string();
@@ -127,6 +139,7 @@ impl Promotion<'_> {
         Ok(StagedPromotion {
             started,
             run_id,
+            evidence,
             outputs,
         })
     }
@@ -144,6 +157,7 @@ impl Promotion<'_> {
         let StagedPromotion {
             started,
             run_id,
+            evidence,
             outputs,
         } = staged;
         let mut record = RunRecord {
@@ -164,6 +178,7 @@ impl Promotion<'_> {
         let batch = BatchIdentity {
             identity: record.batch.clone(),
             has_unhashed_inputs: has_unhashed_inputs(&record.inputs),
+            evidence: Some(evidence),
             // Without versions, a later correction would not make a promoted interval stale. Other
             // outputs are recomputed once, because their inputs may have changed since the run.
             input_versions: self

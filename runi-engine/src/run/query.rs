@@ -22,7 +22,7 @@ use std::sync::atomic::AtomicU64;
 
 /// The number of batches that fit into the memory of one partition. To merge sorted rows, an
 /// operator needs several batches of each spill file.
-const BATCHES: usize = 128;
+const BATCHES_PER_PARTITION: usize = 128;
 
 pub(crate) type QueryBatches = BoxStream<'static, Result<RecordBatch, EngineError>>;
 
@@ -34,7 +34,7 @@ pub(crate) struct LogicalQuery {
     schema: SchemaRef,
     /// The views that the SQL names. Even if the optimizer removes one, its rows are accounted for.
     views: BTreeSet<String>,
-    left_out: Arc<AtomicU64>,
+    suppressed_groups: Arc<AtomicU64>,
 }
 
 impl LogicalQuery {
@@ -54,9 +54,9 @@ impl LogicalQuery {
             .plan(&query.sql, &query.bindings, &tables)?
             .into_parts();
         let schema = Arc::clone(plan.schema().inner());
-        let left_out = Arc::<AtomicU64>::default();
+        let suppressed_groups = Arc::<AtomicU64>::default();
         if let Some(floor) = &query.min_group {
-            plan = suppress_small_groups(plan, floor, &left_out).map_err(failed)?;
+            plan = suppress_small_groups(plan, floor, &suppressed_groups).map_err(failed)?;
         }
 
         let mut views = BTreeSet::new();
@@ -73,7 +73,7 @@ impl LogicalQuery {
             plan,
             schema,
             views,
-            left_out,
+            suppressed_groups,
         })
     }
 
@@ -132,9 +132,12 @@ fn with_only(plan: LogicalPlan, needed: &BTreeSet<usize>) -> Result<LogicalPlan,
 pub(crate) struct QueryPlan {
     plan: Arc<dyn ExecutionPlan>,
     context: Arc<TaskContext>,
-    reads: BTreeMap<String, usize>,
+    /// The views that the SQL names.
+    views: BTreeSet<String>,
+    /// The number of scans of each feed that remain after optimization.
+    scans: BTreeMap<String, usize>,
     /// The number of groups that `@min_group` has suppressed so far.
-    pub(crate) left_out: Arc<AtomicU64>,
+    pub(crate) suppressed_groups: Arc<AtomicU64>,
 }
 
 impl QueryPlan {
@@ -148,16 +151,15 @@ impl QueryPlan {
             .bind(query.plan, tables)
             .map_err(|error| QuerySession::failure(&query.stage, &error))?;
 
-        let mut reads: BTreeMap<_, _> = query.views.into_iter().map(|view| (view, 1)).collect();
         let mut scans = BTreeMap::new();
         count_scans(&plan, &mut scans);
-        reads.extend(scans);
 
         Ok(Self {
             plan,
             context: session.context(),
-            reads,
-            left_out: query.left_out,
+            views: query.views,
+            scans,
+            suppressed_groups: query.suppressed_groups,
         })
     }
 
@@ -177,14 +179,18 @@ impl QueryPlan {
         self.plan.output_partitioning().partition_count().max(1)
     }
 
-    /// How often the query can read a view.
-    pub(crate) fn reads(&self, view: &str) -> usize {
-        self.reads.get(view).copied().unwrap_or(0)
+    /// How often the rows of a view are sent to the query. If the optimizer has removed all of its
+    /// scans, they are still sent once, so that they are accounted for.
+    pub(crate) fn passes_over(&self, view: &str) -> usize {
+        match self.scans.get(view) {
+            Some(scans) => *scans,
+            None => usize::from(self.views.contains(view)),
+        }
     }
 
     /// The plan and the context to execute it with. The operators collect up to `max_rows` rows, and
     /// fewer if these are large. `row_bytes` is their average size.
-    pub(crate) fn sized(
+    pub(crate) fn with_batch_size(
         self,
         stage: &str,
         row_bytes: usize,
@@ -209,7 +215,7 @@ impl QueryPlan {
 pub(super) fn batch_bytes(context: &TaskContext) -> usize {
     let partitions = context.session_config().target_partitions().max(2);
     match context.memory_pool().memory_limit() {
-        MemoryLimit::Finite(memory) => memory / partitions / BATCHES,
+        MemoryLimit::Finite(memory) => memory / partitions / BATCHES_PER_PARTITION,
         MemoryLimit::Infinite | MemoryLimit::Unknown => usize::MAX,
     }
 }

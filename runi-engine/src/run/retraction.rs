@@ -28,14 +28,13 @@ use runi_io::sink::{BoxedStagedOutput, SinkWriter};
 use runi_io::types::to_arrow;
 use runi_model::contract::DuplicatePolicy;
 use runi_model::ir::{RetractionInput, SinkColumn, SinkNode};
-use runi_model::lock;
 use runi_model::sql::SqlBindings;
 use runi_sql::CompiledExpr;
 use std::collections::HashMap;
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 const CONTEXT: &str = "cannot find the rows to retract";
 
@@ -60,14 +59,10 @@ pub(crate) struct SinkRetractions {
     has_null_keys: bool,
     spool_dir: PathBuf,
     interrupt: Arc<AtomicBool>,
-    seen: Mutex<SeenKeys>,
-}
-
-struct SeenKeys {
     entries: KeyPartitions,
     /// The masked values of the delivered keys, in the order of their numbers.
     delivered: RowBuffer,
-    delivered_rows: usize,
+    delivered_rows: AtomicUsize,
 }
 
 /// Reports the keys in the output of a node to a sink.
@@ -173,11 +168,9 @@ impl SinkRetractions {
             has_null_keys,
             spool_dir: context.spool_dir.clone(),
             interrupt: Arc::clone(&context.interrupt),
-            seen: Mutex::new(SeenKeys {
-                entries: KeyPartitions::new(WRITTEN.len(), BUDGET, &context.spool_dir),
-                delivered: RowBuffer::default(),
-                delivered_rows: 0,
-            }),
+            entries: KeyPartitions::new(WRITTEN.len(), BUDGET, &context.spool_dir),
+            delivered: RowBuffer::default(),
+            delivered_rows: AtomicUsize::new(0),
         }))
     }
 
@@ -249,16 +242,14 @@ impl SinkRetractions {
             None => vec![0; rows],
         };
 
-        let mut seen = lock(&self.seen);
-        let first = seen.delivered_rows as u64;
-        let mut entries = seen.entries.batch();
+        let first = self.delivered_rows.fetch_add(rows, Relaxed) as u64;
+        let mut entries = self.entries.batch();
         for (number, (identity, rank)) in (first..).zip(std::iter::zip(identities, order_ranks)) {
             if let Some(identity) = identity {
                 entries.push(identity, &[rank, number]);
             }
         }
-        seen.entries.add(&entries)?;
-        seen.delivered_rows += rows;
+        self.entries.add(&entries)?;
 
         let buffered = BufferedBatch {
             position: BatchPosition::new(first, 0),
@@ -268,18 +259,18 @@ impl SinkRetractions {
             },
             verdicts: None,
         };
-        seen.delivered
+        self.delivered
             .push(buffered, Some(self.spool_dir.as_path()))
     }
 
     fn add_written(&self, rows: &RecordBatch) -> Result<(), EngineError> {
         let identities = self.identities_of(rows)?;
 
-        let mut entries = lock(&self.seen).entries.batch();
+        let mut entries = self.entries.batch();
         for identity in identities.into_iter().flatten() {
             entries.push(identity, &WRITTEN);
         }
-        Ok(lock(&self.seen).entries.add(&entries)?)
+        Ok(self.entries.add(&entries)?)
     }
 
     /// Passes each key that was delivered but not written to `retract`, with its greatest ordering
@@ -288,14 +279,14 @@ impl SinkRetractions {
         &self,
         retract: &mut dyn FnMut(&RecordBatch) -> Result<(), EngineError>,
     ) -> Result<(), EngineError> {
-        let mut seen = lock(&self.seen);
-        let is_retracted = self.retracted_rows(&mut seen)?;
+        let delivered = self.delivered.take();
+        let is_retracted = self.retracted_rows()?;
         if is_retracted.count_set_bits() == 0 {
             return Ok(());
         }
 
         let mut first = 0;
-        std::mem::take(&mut seen.delivered).drain(&mut |buffered| {
+        delivered.drain(&mut |buffered| {
             let keys = buffered.rows.batch;
             let selected = BooleanArray::new(is_retracted.slice(first, keys.num_rows()), None);
             first += keys.num_rows();
@@ -308,29 +299,32 @@ impl SinkRetractions {
     }
 
     /// Selects one delivered row for each key that was not written.
-    fn retracted_rows(&self, seen: &mut SeenKeys) -> Result<BooleanBuffer, EngineError> {
-        let mut is_retracted = BooleanBufferBuilder::new(seen.delivered_rows);
-        is_retracted.append_n(seen.delivered_rows, false);
+    fn retracted_rows(&self) -> Result<BooleanBuffer, EngineError> {
+        // In a failed run, abandoned workers may still deliver rows with higher numbers.
+        let rows = self.delivered_rows.load(Relaxed);
+        let mut is_retracted = BooleanBufferBuilder::new(rows);
+        is_retracted.append_n(rows, false);
 
         for partition in 0..PARTITIONS {
             if self.interrupt.load(Relaxed) {
                 return Err(EngineError::Interrupted);
             }
 
-            let entries = seen.entries.take(partition)?;
+            let entries = self.entries.take(partition)?;
             let mut entries: Vec<(u128, &[u64])> = entries.iter().collect();
             entries.sort_unstable();
             for of_key in entries.chunk_by(|one, other| one.0 == other.0) {
                 let greatest = of_key.last().map(|(_, entry)| *entry);
                 if let Some(&[rank, number]) = greatest
                     && [rank, number] != WRITTEN
+                    && number < rows as u64
                 {
                     is_retracted.set_bit(number as usize, true);
                 }
             }
         }
 
-        seen.entries.remove_file();
+        self.entries.remove_file();
         Ok(is_retracted.finish())
     }
 }

@@ -4,13 +4,13 @@ use super::RunOptions;
 use super::checkpoint::PartialBatch;
 use super::checkpoint::ResumePoint;
 use super::datasets::Datasets;
+use super::demand::scope;
 use super::identity::input_path;
-use super::needed_rows::needed_rows;
 use crate::error::EngineError;
 use runi_io::StorageError;
 use runi_io::connector::drain;
 use runi_io::rewrites::{DownstreamSource, FileDigests, InputRewrites, lock};
-use runi_io::source::{InputFile, ReadBefore, ReadOptions, SourceSpec};
+use runi_io::source::{InputFile, ReadBefore, ReadOptions, SourceDemand, SourceSpec};
 use runi_model::ir::{NodeKind, PipelineNode, SourceNode};
 use runi_model::record::FileRecord;
 use runi_sql::{EvaluationContext, RunClock};
@@ -181,13 +181,8 @@ fn read(
         return Ok(Vec::new());
     };
 
-    let needed = needed_rows(
-        &reader.pipeline,
-        &EvaluationContext::new(RunClock::now(), options.memory_limit),
-        None,
-    )
-    .remove(&node.id)
-    .unwrap_or_default();
+    let evaluation = EvaluationContext::new(RunClock::now(), options.memory_limit);
+    let demand = SourceDemand::within(scope(&reader.pipeline, node, &evaluation, None));
     let spec = SourceSpec::of(
         &node.name,
         &source.location,
@@ -199,7 +194,7 @@ fn read(
         options.connectors.read(
             &SourceSpec {
                 read_before,
-                needed: &needed,
+                demand: Some(&demand),
                 ..spec
             },
             &ReadOptions::default(),

@@ -6,9 +6,10 @@ use arrow::datatypes::SchemaRef;
 use arrow::error::ArrowError;
 use arrow::ipc::reader::StreamReader;
 use arrow::ipc::writer::StreamWriter;
-use runi_io::sealed::SealedFile;
+use runi_io::sealed::{SealedFile, SpillContent};
 use runi_sql::compact;
-use std::path::{Path, PathBuf};
+use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
@@ -23,35 +24,36 @@ pub(crate) struct FinishedSpool {
 pub(crate) struct SpoolWriter {
     file: Arc<SealedFile>,
     schema: SchemaRef,
-    directory: PathBuf,
     batches: AtomicUsize,
 }
 
 impl SpoolWriter {
     /// Creates a spool file in `directory`.
     pub(crate) fn create(directory: &Path, schema: &SchemaRef) -> Result<Self, EngineError> {
-        let file =
-            SealedFile::create_in(directory).map_err(EngineError::io("create", directory))?;
+        let file = SealedFile::create_in(directory, SpillContent::Spool)?;
         Ok(Self {
             file: Arc::new(file),
             schema: Arc::clone(schema),
-            directory: directory.to_owned(),
             batches: AtomicUsize::new(0),
         })
     }
 
-    /// Writes a batch as one block, with its schema, so that the batches can be read in any order.
+    /// Writes a batch, unless it is empty.
     pub(crate) fn write(&self, batch: &RecordBatch) -> Result<(), EngineError> {
-        if batch.num_rows() == 0 {
-            return Ok(());
+        if batch.num_rows() > 0 {
+            self.append(batch)?;
         }
+        Ok(())
+    }
+
+    /// Writes a batch as one block, with its schema, so that the batches can be read in any order.
+    /// Returns its index for [`FinishedSpool::batch`].
+    pub(crate) fn append(&self, batch: &RecordBatch) -> Result<usize, EngineError> {
         let block = encode(batch, &self.schema)
             .map_err(EngineError::context("cannot write a spool file"))?;
-        self.file
-            .append(block)
-            .map_err(EngineError::io("write", &self.directory))?;
+        let index = self.file.append(block)?;
         self.batches.fetch_add(1, Relaxed);
-        Ok(())
+        Ok(index)
     }
 
     /// Call it when all writes have returned.
@@ -66,7 +68,8 @@ impl SpoolWriter {
 impl FinishedSpool {
     /// Reads the batch with this index, in the order in which they were written.
     pub(crate) fn batch(&self, index: usize) -> Result<RecordBatch, ArrowError> {
-        decode(&self.file.read(index)?.ok_or_else(missing)?)
+        let block = self.file.read(index).map_err(io::Error::from)?;
+        decode(&block.ok_or_else(missing)?)
     }
 
     /// Reads part `part` of `parts`: every `parts`-th batch.

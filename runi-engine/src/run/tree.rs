@@ -19,6 +19,7 @@ use crate::error::EngineError;
 use crate::rules::keys::BatchPosition;
 use crate::rules::references::ReferenceSet;
 use arrow::datatypes::SchemaRef;
+use runi_io::keys::KeyIdentities;
 use runi_io::rows::{CellFailures, MalformedRecord, RowBatch};
 use runi_model::ir::NodeId;
 use runi_model::lock;
@@ -61,6 +62,7 @@ pub(crate) struct NodeStage {
 pub(crate) struct ReferenceCollector {
     column: String,
     at: usize,
+    identities: KeyIdentities,
     values: Mutex<ReferenceSet>,
 }
 
@@ -69,10 +71,13 @@ impl ReferenceCollector {
         let at = schema
             .index_of(column)
             .map_err(EngineError::context("cannot find a referenced column"))?;
+        let ty = schema.field(at).data_type();
+
         Ok(Self {
             column: column.to_owned(),
             at,
-            values: Mutex::new(ReferenceSet::new(schema.field(at).data_type())?),
+            identities: KeyIdentities::new(vec![ty.clone()])?,
+            values: Mutex::new(ReferenceSet::new(ty)?),
         })
     }
 
@@ -82,21 +87,24 @@ impl ReferenceCollector {
     }
 
     fn add(&self, rows: &RowBatch) -> Result<(), EngineError> {
-        lock(&self.values).add(rows.batch.column(self.at))
+        let column = std::slice::from_ref(rows.batch.column(self.at));
+        let identities = self.identities.compute(column)?;
+        lock(&self.values).add_identities(identities);
+        Ok(())
     }
 }
 
 /// A contract and the rows that wait for its keys and references.
 pub(crate) struct BufferedContract {
     pub(crate) stage: ContractStage,
-    buffer: Mutex<RowBuffer>,
+    buffer: RowBuffer,
 }
 
 impl BufferedContract {
     pub(crate) fn new(stage: ContractStage) -> Self {
         Self {
             stage,
-            buffer: Mutex::default(),
+            buffer: RowBuffer::default(),
         }
     }
 
@@ -125,7 +133,7 @@ impl BufferedContract {
                     .stage
                     .may_spool()
                     .then_some(context.spool_dir.as_path());
-                lock(&self.buffer).push(batch, dir)?;
+                self.buffer.push(batch, dir)?;
                 return Ok(None);
             }
 
@@ -142,7 +150,7 @@ impl BufferedContract {
         next: &mut dyn FnMut(BatchPosition, RowBatch, PieceOutput) -> Result<(), EngineError>,
     ) -> Result<(), EngineError> {
         self.stage.finish_keys()?;
-        let mut buffer = std::mem::take(&mut *lock(&self.buffer));
+        let mut buffer = self.buffer.take();
         if self.stage.refers_to_itself() {
             self.stage
                 .meter

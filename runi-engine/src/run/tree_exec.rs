@@ -135,8 +135,8 @@ impl Job {
         stages.ok_or_else(|| aborted("a tree is missing"))
     }
 
-    /// Processes the next split of a source. `None` at the end, and after any failure.
-    async fn next_split(
+    /// Processes the next piece of a source. `None` at the end, and after any failure.
+    async fn process_next_piece(
         &self,
         reader: &dyn SourceReader,
         pass: &SourcePass,
@@ -370,7 +370,7 @@ impl ExecutionPlan for TreeExec {
             JobInput::Source(reader, pass) => {
                 let next = move |(job, reader, pass): (Arc<Job>, Arc<dyn SourceReader>, _)| {
                     let work = async move {
-                        let receipt = job.next_split(&*reader, &pass, partition).await?;
+                        let receipt = job.process_next_piece(&*reader, &pass, partition).await?;
                         Some((receipt, (job, reader, pass)))
                     };
                     work.instrument(span.clone())

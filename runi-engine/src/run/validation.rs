@@ -41,6 +41,11 @@ impl ProvenRules {
         opened: &OpenSource,
         context: &RunContext,
     ) -> Option<Self> {
+        // Without pushdown, the user doubts the files. Streams never use it.
+        if !context.pushes_down || source.disables_pushdown {
+            return None;
+        }
+
         let record = context.datasets.validation(name)?;
         let (_, bytes) = opened.reader.progress();
         let reads_recorded_rows = bytes > 0

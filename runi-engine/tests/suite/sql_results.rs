@@ -317,6 +317,33 @@ async fn aggregates_are_exact_or_fail() {
 }
 
 #[tokio::test]
+async fn sums_that_differ_by_a_constant_share_their_work() {
+    let sums = "sum(x + 1) as a, sum(x - 2) as b, count(x) as n, sum(3 - x) as c, \
+         sum(x + 4) filter (where id > 1) as e from (select id, s, cast(g as int32) as x from o) t";
+    for (sql, expected) in [
+        (format!("select {sums}"), "11 -1 4 5 18"),
+        (format!("select {sums} where id = 4"), "- - 0 - -"),
+        (
+            format!("select s, {sums} group by s"),
+            "- 4 1 1 0 7, x 4 -2 2 4 5, y 3 0 1 1 6",
+        ),
+    ] {
+        assert_eq!(rows(&sql).await, expected, "{sql}");
+
+        let session = QuerySession::new(RunClock::now(), &SessionOptions::default()).unwrap();
+        let frame = session.plan(&sql, &SqlBindings::new(), &tables()).unwrap();
+        let plan = frame.into_optimized_plan().unwrap().to_string();
+        assert!(plan.contains("__sum_0"), "{plan}");
+    }
+
+    // The first row overflows, although the sum of the other parts would not.
+    let sql = "select sum(n + 1) as a, sum(n + 2) as b, sum(n + 3) as c \
+         from (select n from o where id = 1 union all select -100) t";
+    let overflow = "step `Step` failed: arithmetic overflow";
+    assert_eq!(run(sql).await.unwrap_err().to_string(), overflow);
+}
+
+#[tokio::test]
 async fn a_rollup_groups_by_computed_columns() {
     let days = "select unnest(range(2)) as n, timestamp '2026-01-01 10:00:00' as at";
     let groups = format!(

@@ -1,5 +1,5 @@
-//! Windows and distinct aggregates that spill. The oracle is a session without a memory limit, which
-//! runs DataFusion's own operators.
+//! Windows, aggregates and sorts with a limit that spill. The oracle is a session without a memory
+//! limit, which runs DataFusion's own operators.
 
 use arrow::array::{ArrayRef, Int64Array, RecordBatch, StringViewArray};
 use arrow::util::display::array_value_to_string;
@@ -7,9 +7,9 @@ use datafusion::catalog::TableProvider;
 use datafusion::common::{Result, resources_err};
 use datafusion::datasource::MemTable;
 use datafusion::execution::TaskContext;
-use datafusion::execution::memory_pool::{MemoryPool, MemoryReservation};
+use datafusion::execution::memory_pool::{MemoryConsumer, MemoryPool, MemoryReservation};
 use datafusion::execution::runtime_env::RuntimeEnvBuilder;
-use datafusion::physical_plan::{ExecutionPlan, collect};
+use datafusion::physical_plan::{ExecutionPlan, collect, displayable};
 use runi_model::sql::SqlBindings;
 use runi_sql::{QueryError, QuerySession, RunClock, SessionOptions};
 use std::fmt;
@@ -18,6 +18,7 @@ use std::sync::Arc;
 const BATCH_SIZE: usize = 32;
 const AMPLE: usize = 1 << 30;
 const WINDOW: &str = "SpillingWindowExec";
+const TOP_K: &str = "SortExec(TopK)";
 
 /// A table with nulls in all columns but `id`. In its first four fifths, `kind` has three values,
 /// and after that many. `day` has long runs of equal values, and `token` is nearly unique.
@@ -59,20 +60,25 @@ enum Memory {
     Bytes(usize),
     /// Windows must spill, but the sorts below them need not.
     NoneForWindows,
+    /// A sort with a limit must fall back to an external sort after its first batch.
+    NoneForTopK,
+    /// A limit of which other operators hold three quarters.
+    Crowded(usize),
 }
 
+/// Refuses the consumers whose name has this prefix.
 #[derive(Debug)]
-struct PoolWithoutWindows;
+struct RefusingPool(&'static str);
 
-impl fmt::Display for PoolWithoutWindows {
+impl fmt::Display for RefusingPool {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())
     }
 }
 
-impl MemoryPool for PoolWithoutWindows {
+impl MemoryPool for RefusingPool {
     fn name(&self) -> &str {
-        "without windows"
+        "refusing"
     }
 
     fn grow(&self, _: &MemoryReservation, _: usize) {}
@@ -80,8 +86,8 @@ impl MemoryPool for PoolWithoutWindows {
     fn shrink(&self, _: &MemoryReservation, _: usize) {}
 
     fn try_grow(&self, reservation: &MemoryReservation, _: usize) -> Result<()> {
-        if reservation.consumer().name().starts_with("WindowPartition") {
-            return resources_err!("no memory for windows");
+        if reservation.consumer().name().starts_with(self.0) {
+            return resources_err!("no memory for {}", self.0);
         }
         Ok(())
     }
@@ -108,8 +114,8 @@ async fn run(
         batch_size: BATCH_SIZE,
         memory_limit: match memory {
             Memory::Unlimited => None,
-            Memory::Bytes(limit) => Some(limit),
-            Memory::NoneForWindows => Some(AMPLE),
+            Memory::Bytes(limit) | Memory::Crowded(limit) => Some(limit),
+            Memory::NoneForWindows | Memory::NoneForTopK => Some(AMPLE),
         },
         ..SessionOptions::default()
     };
@@ -119,9 +125,19 @@ async fn run(
     let plan = frame.create_physical_plan().await?;
 
     let mut context = session.context();
-    if matches!(memory, Memory::NoneForWindows) {
+    let others = MemoryConsumer::new("others").register(context.memory_pool());
+    if let Memory::Crowded(limit) = memory {
+        others.grow(limit / 4 * 3);
+    }
+
+    let refused = match memory {
+        Memory::NoneForWindows => Some("WindowPartition"),
+        Memory::NoneForTopK => Some("TopK"),
+        Memory::Unlimited | Memory::Bytes(_) | Memory::Crowded(_) => None,
+    };
+    if let Some(prefix) = refused {
         let runtime = RuntimeEnvBuilder::from_runtime_env(&context.runtime_env())
-            .with_memory_pool(Arc::new(PoolWithoutWindows))
+            .with_memory_pool(Arc::new(RefusingPool(prefix)))
             .build_arc()?;
         let config = context.session_config().clone();
         let task = TaskContext::default().with_session_config(config);
@@ -289,16 +305,116 @@ async fn windows_that_cannot_spill_end_with_out_of_memory() {
 }
 
 #[tokio::test]
+async fn a_group_that_does_not_fit_in_memory_suggests_alternatives() {
+    let sql = "select array_agg(token) as tokens from t";
+    let outcome = run(sql, &table(4000, 1000), Memory::Bytes(1 << 19), 1).await;
+    let error = QuerySession::failure("Step", &outcome.err().expect(sql));
+
+    assert_eq!(error.code(), "E0820");
+    assert!(error.to_string().contains("smaller groups"), "{error}");
+}
+
+#[tokio::test]
 async fn distinct_aggregates_spill() {
     let table = table(12_000, 2000);
     for sql in [
         "select count(distinct token) as a, count(distinct x) as b from t",
+        "select count(distinct token) as a, count(*) as n, avg(x) as mean from t",
         "select kind is null as k, count(distinct token) filter (where id > 9) as a, count(*) as n, \
          avg(x) as mean from t group by kind is null",
     ] {
         let spills = compare(sql, &table, Memory::Bytes(16 << 20), "AggregateExec").await;
         assert!(spills > 0, "{sql}");
     }
+}
+
+#[tokio::test]
+async fn one_distinct_argument_needs_one_copy_of_each_row() {
+    let table = table(500, 20);
+    let aggregates = "count(distinct x) as a, sum(distinct x) as b, count(*) as n, count(day) as c, \
+         avg(day) as mean, sum(x) filter (where day > 20) as total, min(id) as low, max(x) as high";
+
+    for rest in ["", "group by kind", "group by x", "where id < 0"] {
+        let sql = format!("select {aggregates} from t {rest}");
+        compare(&sql, &table, Memory::Bytes(AMPLE), "AggregateExec").await;
+
+        let outcome = run(&sql, &table, Memory::Bytes(AMPLE), 1).await.unwrap();
+        let plan = displayable(outcome.plan.as_ref()).indent(false).to_string();
+        assert!(plan.contains("ExpandExec: copies=1"), "{plan}");
+    }
+}
+
+#[tokio::test]
+async fn an_aggregate_reads_its_spills_back_while_other_operators_hold_memory() {
+    let sql = "select distinct token, upper(token) as shouted from t";
+    let memory = Memory::Crowded(100 << 20);
+    assert!(compare(sql, &table(6000, 1000), memory, "AggregateExec").await > 0);
+}
+
+#[tokio::test]
+async fn sorts_with_a_limit_spill_only_at_the_memory_limit() {
+    let table = table(12_000, 2000);
+    let sql = "select id, length(token) as n from \
+               (select id, token from t order by x desc, id limit 11000) as best";
+    assert!(compare(sql, &table, Memory::Bytes(16 << 20), TOP_K).await > 0);
+
+    let sql = "select id, token from t order by x, id limit 10";
+    assert_eq!(
+        compare(sql, &table, Memory::Bytes(16 << 20), TOP_K).await,
+        0
+    );
+}
+
+#[tokio::test]
+async fn sorts_with_a_limit_keep_their_rows_when_they_fall_back() {
+    let table = table(500, 20);
+    for sql in [
+        "select id, token from t order by x desc, id limit 5",
+        "select id, token from t order by day nulls first, id desc limit 100 offset 70",
+        "select id from t where x > 10 order by token, id limit 1000",
+        "select x, count(*) as n from t group by x order by n desc, x limit 7",
+        "select id from t where x > 1000 order by id limit 5",
+    ] {
+        compare(sql, &table, Memory::NoneForTopK, TOP_K).await;
+    }
+}
+
+#[tokio::test]
+async fn not_in_within_a_disjunction_does_not_pair_all_rows() {
+    let sql = "select id from t where token not in (select upper(token) from t) or id = 3";
+    let table = table(500, 20);
+    let outcome = run(sql, &table, Memory::Bytes(AMPLE), 1).await.unwrap();
+
+    // The list has a null, so `not in` is never true.
+    assert_eq!(outcome.rows, [["3"]]);
+    let plan = displayable(outcome.plan.as_ref()).indent(false).to_string();
+    assert!(plan.contains("fetch=1"), "{plan}");
+}
+
+#[tokio::test]
+async fn a_spill_error_names_the_step_and_the_directory() {
+    let parent = tempfile::tempdir().unwrap();
+    let directory = parent.path().join("missing");
+    let options = SessionOptions {
+        batch_size: BATCH_SIZE,
+        memory_limit: Some(2 << 20),
+        spill_directory: Some(directory.clone()),
+        ..SessionOptions::default()
+    };
+    let session = QuerySession::new(RunClock::now(), &options).unwrap();
+
+    let views = [("t".to_owned(), table(4000, 1000))];
+    let sql = "select token from t order by id desc";
+    let frame = session.plan(sql, &SqlBindings::new(), &views).unwrap();
+    let error = QuerySession::failure("Sort", &frame.collect().await.unwrap_err());
+
+    let expected = format!(
+        "step `Sort` failed: cannot create a spill file for the intermediate results of a query in \
+         `{}`: ",
+        directory.display()
+    );
+    assert_eq!(error.code(), "E0801");
+    assert!(error.to_string().starts_with(&expected), "{error}");
 }
 
 #[tokio::test]

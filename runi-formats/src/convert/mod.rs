@@ -17,6 +17,7 @@ use arrow::datatypes::{
 use parse::ParsedZone;
 use runi_io::StorageError;
 use runi_io::cell::{CellKind, CellSpan};
+use runi_io::floats::canonical_nans;
 use runi_io::json::JsonText;
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -85,11 +86,18 @@ impl RowBits {
     }
 }
 
-/// Parses the cells as a column of type `ty`.
+/// Parses the cells as a column of type `ty`. All NaNs become the canonical one.
 ///
 /// # Errors
 /// When text cannot be converted to the type. The compiler rejects such contracts.
 pub fn build(ty: &DataType, cells: &ColumnCells<'_>) -> Result<ParsedColumn, StorageError> {
+    let mut column = parse_cells(ty, cells)?;
+    column.array = canonical_nans(&column.array)
+        .map_err(StorageError::context("cannot build a float column"))?;
+    Ok(column)
+}
+
+fn parse_cells(ty: &DataType, cells: &ColumnCells<'_>) -> Result<ParsedColumn, StorageError> {
     let is_plain = |kind: CellKind| kind.is_csv() || kind == CellKind::Number;
     Ok(match ty {
         DataType::Boolean => boolean(cells),

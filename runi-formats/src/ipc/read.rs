@@ -34,6 +34,7 @@ pub(crate) fn open(
     let mut columns = TypedColumns::new(spec, &files);
     let mut opened = Vec::with_capacity(files.len());
     for file in files {
+        let file = InputDigest::prepare(spec, file);
         let failed = |error: ArrowError| match error {
             // These errors mean that a length or an offset in the file is wrong.
             ArrowError::IoError(_, source)

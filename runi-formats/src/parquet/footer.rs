@@ -7,7 +7,7 @@ use arrow::datatypes::{DataType, Field, Schema};
 use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions};
 use parquet::errors::ParquetError;
 use parquet::file::column_crypto_metadata::ColumnCryptoMetaData;
-use parquet::file::metadata::RowGroupMetaData;
+use parquet::file::metadata::{ParquetMetaData, RowGroupMetaData};
 use parquet::file::reader::{ChunkReader, Length};
 use runi_io::StorageError;
 use runi_io::source::{DataFile, OpenFile, SourceSpec};
@@ -23,6 +23,9 @@ const CONCURRENCY: usize = 16;
 /// How many bytes at the end of a remote file are fetched first. A longer footer takes a second
 /// request.
 const TAIL_BYTES: u64 = 64 << 10;
+
+/// The maximum number of rows in a row group. Readers allocate a bit for each row that it claims.
+const MAX_GROUP_ROWS: i64 = (1 << 31) - 1;
 
 /// Reads the footers of `files` concurrently, and returns them in the same order. Text and binary
 /// columns become Arrow views, because the engine uses them everywhere.
@@ -100,6 +103,7 @@ fn read_footer(
             .and_then(int96::in_microseconds)
             .map_err(bad)?;
         check_columns(spec, file, &metadata)?;
+        check_row_counts(spec, file, metadata.metadata())?;
 
         let fields: Vec<Field> = metadata
             .schema()
@@ -160,6 +164,44 @@ fn check_columns(
     Ok(())
 }
 
+/// Rejects row counts that contradict each other, because `count(*)` decodes no page.
+fn check_row_counts(
+    spec: &SourceSpec<'_>,
+    file: &DataFile,
+    metadata: &ParquetMetaData,
+) -> Result<(), StorageError> {
+    let groups = metadata.row_groups();
+    if groups.iter().any(|group| group.num_rows() > MAX_GROUP_ROWS) {
+        let problem = format!(
+            "claims more than {MAX_GROUP_ROWS} rows for one row group; write the file again with \
+             smaller row groups"
+        );
+        return Err(spec.bad_input(&file.name, problem));
+    }
+
+    let counts = groups.iter().map(RowGroupMetaData::num_rows);
+    let sum = counts.fold(0, i64::saturating_add);
+    let total = metadata.file_metadata().num_rows();
+
+    // Some early writers left the total at zero.
+    if (total == sum || total == 0) && groups.iter().all(has_consistent_counts) {
+        return Ok(());
+    }
+    let problem = "is damaged: the row counts in its footer contradict each other";
+    Err(spec.bad_input(&file.name, problem))
+}
+
+/// Whether each column has one value for each row, or at least one if it is repeated. Nulls and
+/// empty lists count as values.
+fn has_consistent_counts(group: &RowGroupMetaData) -> bool {
+    let rows = group.num_rows();
+    rows >= 0
+        && group.columns().iter().all(|chunk| {
+            let is_repeated = chunk.column_descr().max_rep_level() > 0;
+            chunk.num_values() == rows || is_repeated && chunk.num_values() > rows
+        })
+}
+
 fn as_view(field: &Field) -> Field {
     let inner = |field: &Arc<Field>| Arc::new(as_view(field));
     let ty = match field.data_type() {
@@ -185,6 +227,7 @@ mod tests {
     use arrow::array::{ArrayRef, Int64Array, RecordBatch};
     use bytes::Bytes;
     use parquet::arrow::ArrowWriter;
+    use runi_io::source::ReadOptions;
     use runi_model::ir::{DataLocation, StorageFormat};
     use std::path::Path;
 
@@ -211,6 +254,77 @@ mod tests {
             .iter()
             .map(|footer| footer.metadata().file_metadata().num_rows())
             .collect())
+    }
+
+    /// A file with 77 rows, whose footer claims these numbers of values in its column, of rows in
+    /// its row group, and of rows in total.
+    fn claiming(counts: [u64; 3]) -> DataFile {
+        // An `i64` field in the Thrift compact protocol, whose ID follows that of the previous one.
+        let field = |count: u64| {
+            let (mut bytes, mut rest) = (vec![0x16], count << 1);
+            while rest > 0x7f {
+                bytes.push(rest.to_le_bytes()[0] | 0x80);
+                rest >>= 7;
+            }
+            bytes.push(rest.to_le_bytes()[0]);
+            bytes
+        };
+
+        let ids: ArrayRef = Arc::new(Int64Array::from_iter_values(1000..1077));
+        let batch = RecordBatch::try_from_iter([("id", ids)]).unwrap();
+        let mut writer = ArrowWriter::try_new(Vec::new(), batch.schema(), None).unwrap();
+        writer.write(&batch).unwrap();
+        let mut content = writer.into_inner().unwrap();
+
+        let end = content.len() - 8;
+        let length = u32::from_le_bytes(content[end..end + 4].try_into().unwrap());
+        let start = end - length as usize;
+        let mut footer = content[start..end].to_vec();
+
+        let [values, rows, total] = counts;
+        let (stored, mut from) = (field(77), 0_usize);
+        for count in [total, values, rows] {
+            let mut windows = footer[from..].windows(stored.len());
+            let at = from + windows.position(|bytes| bytes == stored).unwrap();
+            footer.splice(at..at + stored.len(), field(count));
+            from = at + field(count).len();
+        }
+
+        content.truncate(start);
+        content.extend(&footer);
+        content.extend(u32::try_from(footer.len()).unwrap().to_le_bytes());
+        content.extend(b"PAR1");
+        file("claims.parquet", content)
+    }
+
+    #[test]
+    fn contradictory_row_counts_are_rejected() {
+        assert_eq!(row_counts(&[claiming([77, 77, 77])]).unwrap(), [77]);
+        assert_eq!(row_counts(&[claiming([77, 77, 0])]).unwrap(), [0]);
+
+        for counts in [[77, 77, 900], [77, 900, 900], [77, 3, 3], [900, 900, 77]] {
+            let message = row_counts(&[claiming(counts)]).unwrap_err().to_string();
+            assert!(message.contains("contradict"), "{counts:?}: {message}");
+        }
+    }
+
+    #[test]
+    fn a_huge_row_group_is_rejected() {
+        let error = row_counts(&[claiming([1 << 38; 3])]).unwrap_err();
+        assert!(error.to_string().contains("smaller row groups"), "{error}");
+    }
+
+    #[test]
+    fn opening_allocates_nothing_for_each_claimed_batch() {
+        let rows = MAX_GROUP_ROWS.cast_unsigned();
+        let location = DataLocation::new("*.parquet", StorageFormat::parquet());
+        let spec = SourceSpec::of("rows", &location, None, Path::new("."));
+        let files = (0..1000).map(|_| claiming([rows; 3])).collect();
+
+        let opened = crate::parquet::read::open(&spec, files, &ReadOptions::default()).unwrap();
+
+        assert_eq!(opened.rows, Some(1000 * rows));
+        assert!(opened.reader.next().unwrap().is_some());
     }
 
     #[test]

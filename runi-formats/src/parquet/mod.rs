@@ -8,6 +8,7 @@ pub(crate) mod read;
 mod row_group;
 mod split;
 mod statistics;
+mod verification;
 mod write;
 mod zone_maps;
 
@@ -16,5 +17,6 @@ pub use footer::read_footers;
 pub use read::{ParquetFile, ParquetReader, VersionedTableName};
 pub use split::{ParquetSplit, SplitBatches};
 pub use statistics::column_statistics;
+pub use verification::Reliance;
 pub use write::ParquetEncoder;
 pub use zone_maps::{ParquetCatalog, ZoneMap};

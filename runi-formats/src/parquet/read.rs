@@ -5,7 +5,7 @@ use super::footer::read_footers;
 use super::row_group::RowGroup;
 use super::split::ParquetSplit;
 use super::zone_maps::ParquetCatalog;
-use crate::typed::{BatchLayout, InputDigest, TypedColumns, TypedFile, input_file};
+use crate::typed::{BatchLayout, InputDigest, TypedColumns, TypedFile, TypedPiece, input_file};
 use arrow::array::{ArrayRef, new_null_array};
 use arrow::datatypes::{DataType, SchemaRef};
 use parquet::arrow::arrow_reader::ArrowReaderMetadata;
@@ -15,10 +15,10 @@ use runi_io::source::{
     DataFile, InputFile, OpenSource, ReadOptions, SourcePiece, SourceReader, SourceSpec,
 };
 use runi_model::lock;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Mutex, OnceLock};
 
 /// Reads the footers and compares the columns with the contract.
@@ -30,6 +30,11 @@ pub(crate) fn open(
     files: Vec<DataFile>,
     options: &ReadOptions,
 ) -> Result<OpenSource, StorageError> {
+    let files: Vec<DataFile> = files
+        .into_iter()
+        .map(|file| InputDigest::prepare(spec, file))
+        .collect();
+
     let mut columns = TypedColumns::new(spec, &files);
     let mut opened = Vec::with_capacity(files.len());
     let footers = read_footers(spec, &files)?;
@@ -107,20 +112,43 @@ impl ParquetFile {
     }
 }
 
-/// A piece that no worker has taken yet.
-struct PendingPiece {
-    /// Taken with the piece, so that a row group frees its readers after its last batch.
-    group: Mutex<Option<Arc<RowGroup>>>,
+/// The pieces that no worker has taken yet. They are created on demand, because their number comes
+/// from footers, which can claim any number of rows.
+#[derive(Default)]
+struct PendingPieces {
+    /// A row group leaves with its last piece, which then frees its readers.
+    groups: VecDeque<PendingGroup>,
+    /// The number of pieces that were taken.
+    taken: u64,
+}
+
+struct PendingGroup {
+    group: Arc<RowGroup>,
+    /// The number of its next batch.
     batch: usize,
-    /// The number of rows of the source before it.
+    /// The number of rows of the source before that batch.
     before: u64,
+}
+
+impl PendingPieces {
+    fn pop(&mut self) -> Option<TypedPiece> {
+        let next = self.groups.front_mut()?;
+        let piece = Arc::clone(&next.group).piece(next.batch, self.taken);
+        self.taken += 1;
+
+        next.before += next.group.rows(next.batch) as u64;
+        next.batch += 1;
+        if next.batch == next.group.batches() {
+            self.groups.pop_front();
+        }
+        Some(piece)
+    }
 }
 
 /// Reads Parquet files as a source, one piece per batch of a row group.
 pub struct ParquetReader {
-    pieces: Vec<PendingPiece>,
+    pieces: Mutex<PendingPieces>,
     files: Vec<Arc<ParquetFile>>,
-    next: AtomicUsize,
     batch_rows: usize,
     bytes_read: Arc<AtomicU64>,
     /// Set for a Delta table, which is logged as one input.
@@ -144,11 +172,10 @@ impl ParquetReader {
         table: Option<VersionedTableName>,
     ) -> Self {
         let files: Vec<Arc<ParquetFile>> = files.into_iter().map(Arc::new).collect();
-        let splits = ParquetSplit::of_files(&files);
+        let splits = ParquetSplit::of_files(&files, &Arc::default());
 
-        let mut reader = Self {
-            pieces: Vec::new(),
-            next: AtomicUsize::new(0),
+        let reader = Self {
+            pieces: Mutex::default(),
             batch_rows,
             bytes_read: Arc::default(),
             table,
@@ -170,7 +197,7 @@ impl ParquetReader {
         ParquetCatalog::new(schema, &self.files)
     }
 
-    /// Decodes only `fields`, by index; the others are null unless a row is quarantined. `windows`
+    /// Decodes only `fields`, by index; the others are null unless a row is quarantined. `ranges`
     /// has the stored rows to read for each split of the `catalog`. Call it before the first piece.
     ///
     /// Returns the number of rows that will not be read.
@@ -178,7 +205,7 @@ impl ParquetReader {
         &mut self,
         catalog: &ParquetCatalog,
         fields: &BTreeSet<usize>,
-        windows: &[Range<usize>],
+        ranges: &[Range<usize>],
     ) -> u64 {
         let mut nulls: HashMap<&DataType, ArrayRef> = HashMap::new();
         let mut placeholders = Vec::new();
@@ -190,12 +217,12 @@ impl ParquetReader {
             }));
         }
 
-        self.pieces.clear();
+        lock(&self.pieces).groups.clear();
         let (mut before, mut read) = (0, 0);
-        for (split, window) in catalog.splits().iter().zip(windows) {
-            if !window.is_empty() {
+        for (split, range) in catalog.splits().iter().zip(ranges) {
+            if !range.is_empty() {
                 let typed = Arc::new(split.file.typed.skipping(&placeholders));
-                read += self.add_pieces(split, typed, window.clone(), before);
+                read += self.add_pieces(split, typed, range.clone(), before);
             }
             before += split.rows() as u64;
         }
@@ -209,23 +236,20 @@ impl ParquetReader {
 
     /// Returns the number of rows in the new pieces. `before` rows of the source precede them.
     fn add_pieces(
-        &mut self,
+        &self,
         split: &ParquetSplit,
         typed: Arc<TypedFile>,
-        window: Range<usize>,
+        range: Range<usize>,
         before: u64,
     ) -> u64 {
-        let group = RowGroup::new(split, typed, window, self.batch_rows, &self.bytes_read);
-        let group = Arc::new(group);
-
-        let mut rows = 0;
-        for batch in 0..group.batches() {
-            self.pieces.push(PendingPiece {
-                group: Mutex::new(Some(Arc::clone(&group))),
-                batch,
-                before: before + rows,
+        let group = RowGroup::new(split, typed, range, self.batch_rows, &self.bytes_read);
+        let rows = group.total_rows() as u64;
+        if rows > 0 {
+            lock(&self.pieces).groups.push_back(PendingGroup {
+                group: Arc::new(group),
+                batch: 0,
+                before,
             });
-            rows += group.rows(batch) as u64;
         }
         rows
     }
@@ -233,13 +257,8 @@ impl ParquetReader {
 
 impl SourceReader for ParquetReader {
     fn next(&self) -> Result<Option<Box<dyn SourcePiece>>, StorageError> {
-        let seq = self.next.fetch_add(1, Ordering::Relaxed);
-        Ok(self.pieces.get(seq).and_then(|pending| {
-            let piece = lock(&pending.group)
-                .take()?
-                .piece(pending.batch, seq as u64);
-            Some(Box::new(piece) as Box<dyn SourcePiece>)
-        }))
+        let piece = lock(&self.pieces).pop();
+        Ok(piece.map(|piece| Box::new(piece) as Box<dyn SourcePiece>))
     }
 
     fn finish(&self) -> Result<Vec<InputFile>, StorageError> {
@@ -283,7 +302,8 @@ impl SourceReader for ParquetReader {
     }
 
     fn progress(&self) -> (u64, u64) {
-        let Some(next) = self.pieces.get(self.next.load(Ordering::Relaxed)) else {
+        let pieces = lock(&self.pieces);
+        let Some(next) = pieces.groups.front() else {
             return (self.bytes, self.bytes);
         };
         // Estimate the bytes from the rows, because the size of a part of a row group is unknown.

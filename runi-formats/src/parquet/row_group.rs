@@ -27,7 +27,7 @@ pub(crate) struct RowGroup {
     /// Has the columns to decode, which may be fewer than the source has.
     typed: Arc<TypedFile>,
     /// The stored rows to read, by their position in the row group.
-    window: Range<usize>,
+    range: Range<usize>,
     /// The number of these rows that are not deleted.
     rows: usize,
     batch_rows: usize,
@@ -59,12 +59,12 @@ impl RowGroup {
     pub(crate) fn new(
         split: &ParquetSplit,
         typed: Arc<TypedFile>,
-        window: Range<usize>,
+        range: Range<usize>,
         max_rows: usize,
         bytes_read: &Arc<AtomicU64>,
     ) -> Self {
-        let in_file = split.stored.start + window.start..split.stored.start + window.end;
-        let rows = window.len() - split.file.deleted.count_in(in_file);
+        let in_file = split.stored.start + range.start..split.stored.start + range.end;
+        let rows = range.len() - split.file.deleted.count_in(in_file);
 
         // Keys are matched by batch, so its size must not depend on the columns that are decoded.
         let all_roots: Vec<usize> = (0..split.file.metadata.schema().fields().len()).collect();
@@ -77,7 +77,7 @@ impl RowGroup {
                 .map(|_| Mutex::default())
                 .collect(),
             typed,
-            window,
+            range,
             rows,
             batch_rows: even_batch_rows(rows, split.batch_rows(&all_roots, max_rows)),
             skipped: Mutex::default(),
@@ -90,6 +90,11 @@ impl RowGroup {
         self.rows.div_ceil(self.batch_rows)
     }
 
+    /// The number of rows in all batches.
+    pub(crate) fn total_rows(&self) -> usize {
+        self.rows
+    }
+
     /// The number of rows in a batch.
     pub(crate) fn rows(&self, batch: usize) -> usize {
         self.batch_rows.min(self.rows - batch * self.batch_rows)
@@ -97,7 +102,7 @@ impl RowGroup {
 
     /// One batch as a piece of its source. Each batch can be read once.
     pub(crate) fn piece(self: Arc<Self>, batch: usize, seq: u64) -> TypedPiece {
-        let start = self.split.stored.start + self.window.start;
+        let start = self.split.stored.start + self.range.start;
         let before = start - self.split.file.deleted.count_in(0..start) + batch * self.batch_rows;
 
         let skips_columns = self.columns.len() < self.split.file.typed.layout.roots.len();
@@ -206,7 +211,7 @@ impl RowGroup {
         ColumnReader::open(&self.split, roots, mask, self.batch_rows, &self.bytes_read)
     }
 
-    /// The rows of the window that are not deleted, except for the first `skip` of them.
+    /// The rows of the range that are not deleted, except for the first `skip` of them.
     fn mask(&self, skip: usize) -> Option<BooleanBuffer> {
         let stored = self.split.stored.len();
         if skip == 0 && self.rows == stored {
@@ -214,13 +219,13 @@ impl RowGroup {
         }
 
         let live = self.split.file.deleted.kept(self.split.stored.clone());
-        let live = live.slice(self.window.start, self.window.len());
+        let live = live.slice(self.range.start, self.range.len());
         let first = live.set_indices().nth(skip).unwrap_or(live.len());
 
         let mut mask = BooleanBufferBuilder::new(stored);
-        mask.append_n(self.window.start + first, false);
+        mask.append_n(self.range.start + first, false);
         mask.append_buffer(&live.slice(first, live.len() - first));
-        mask.append_n(stored - self.window.end, false);
+        mask.append_n(stored - self.range.end, false);
         Some(mask.finish())
     }
 

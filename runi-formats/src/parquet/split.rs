@@ -2,6 +2,7 @@
 
 use super::deleted_rows::DeletedRows;
 use super::read::ParquetFile;
+use super::verification::{ChunkVerifier, ReliedFields};
 use crate::typed::guard::damaged;
 use crate::typed::{BatchLayout, guarded};
 use arrow::array::{BooleanBufferBuilder, RecordBatch};
@@ -38,11 +39,13 @@ pub struct ParquetSplit {
     pub(super) index: usize,
     /// The positions of its rows in the file.
     pub(super) stored: Range<usize>,
+    /// Shared by all splits of a catalog.
+    pub(super) relied: Arc<ReliedFields>,
 }
 
 impl ParquetSplit {
     /// All row groups of `files`, in order.
-    pub(super) fn of_files(files: &[Arc<ParquetFile>]) -> Vec<Self> {
+    pub(super) fn of_files(files: &[Arc<ParquetFile>], relied: &Arc<ReliedFields>) -> Vec<Self> {
         let mut splits = Vec::new();
         for file in files {
             let mut start = 0_usize;
@@ -53,6 +56,7 @@ impl ParquetSplit {
                     file: Arc::clone(file),
                     index,
                     stored,
+                    relied: Arc::clone(relied),
                 });
             }
         }
@@ -158,6 +162,17 @@ impl ParquetSplit {
     pub(super) fn damaged(&self) -> StorageError {
         damaged(&self.file.typed.source, self.file_name())
     }
+
+    pub(super) fn wrong_statistics(&self, column: &str) -> StorageError {
+        StorageError::BadInput {
+            source_name: self.file.typed.source.to_string(),
+            file: self.file_name().to_string(),
+            message: format!(
+                "has wrong statistics for `{column}`; write the file again, or ignore them with \
+                 `pushdown=false` in the source or with `runi run --no-pushdown`"
+            ),
+        }
+    }
 }
 
 /// The batches of [`ParquetSplit::scan`].
@@ -182,6 +197,7 @@ pub(super) struct ColumnReader {
     split: ParquetSplit,
     /// `None` without columns.
     source: Option<(ParquetRecordBatchReader, ColumnChunks)>,
+    verifiers: Vec<ChunkVerifier>,
     batch_rows: usize,
     /// The number of rows that the footer promises, and that were not returned yet.
     remaining: usize,
@@ -199,6 +215,7 @@ impl ColumnReader {
         let mut opened = Self {
             split: split.clone(),
             source: None,
+            verifiers: ChunkVerifier::for_columns(split, roots),
             batch_rows,
             remaining: mask
                 .as_ref()
@@ -249,6 +266,9 @@ impl ColumnReader {
         };
         let batch = batch.filter(|batch| batch.num_rows() == rows);
         let batch = batch.ok_or_else(|| split.damaged())?;
+        for verifier in &self.verifiers {
+            verifier.verify(split, &batch)?;
+        }
 
         self.remaining -= rows;
         if self.remaining == 0 {

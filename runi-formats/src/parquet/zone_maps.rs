@@ -6,15 +6,20 @@
 
 use super::read::ParquetFile;
 use super::split::ParquetSplit;
+use super::verification::{Reliance, ReliedFields};
 use crate::typed::guarded;
 use crate::typed::layout::{ColumnSource, Conversion, cast_exactly};
 use arrow::array::{Array, ArrayRef, UInt64Array, new_null_array};
 use arrow::compute::concat;
+use arrow::compute::kernels::cmp::gt;
 use arrow::datatypes::{DataType, SchemaRef};
 use parquet::arrow::arrow_reader::statistics::StatisticsConverter;
 use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions};
 use parquet::basic::{SortOrder, Type as PhysicalType};
-use parquet::file::metadata::{ColumnChunkMetaData, PageIndexPolicy, ParquetMetaDataReader};
+use parquet::file::metadata::{
+    ColumnChunkMetaData, PageIndexPolicy, ParquetMetaDataReader, RowGroupMetaData,
+};
+use runi_io::StorageError;
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
@@ -56,6 +61,17 @@ impl ZoneMap {
         })
     }
 
+    /// The first zone that has values, and a minimum above its maximum.
+    pub fn first_inverted(&self) -> Option<usize> {
+        let inverted = gt(&self.min, &self.max).ok()?;
+
+        let mut zones = self.nulls.iter().zip(self.rows.values()).zip(&inverted);
+        zones.position(|((nulls, rows), is_inverted)| {
+            let is_empty = *rows == 0 || nulls == Some(*rows);
+            !is_empty && is_inverted == Some(true)
+        })
+    }
+
     /// Converts the bounds of a column to the type of its field.
     fn cast(self, ty: &DataType) -> Option<Self> {
         Some(Self {
@@ -85,15 +101,18 @@ pub struct ParquetCatalog {
     files: Vec<Arc<ParquetFile>>,
     splits: Vec<ParquetSplit>,
     row_groups: Vec<OnceLock<ZoneMap>>,
+    relied: Arc<ReliedFields>,
 }
 
 impl ParquetCatalog {
     pub(super) fn new(schema: SchemaRef, files: &[Arc<ParquetFile>]) -> Self {
+        let relied = Arc::<ReliedFields>::default();
         Self {
             row_groups: schema.fields().iter().map(|_| OnceLock::new()).collect(),
             schema,
             files: files.to_vec(),
-            splits: ParquetSplit::of_files(files),
+            splits: ParquetSplit::of_files(files, &relied),
+            relied,
         }
     }
 
@@ -122,6 +141,36 @@ impl ParquetCatalog {
         let ty = self.schema.field(field).data_type();
         let mut files = self.files.iter();
         files.all(|file| file.converts_exactly(field, ty))
+    }
+
+    /// Whether the types of the columns alone show that every value of a field fits its type.
+    pub fn converts_losslessly(&self, field: usize) -> bool {
+        let ty = self.schema.field(field).data_type();
+        let mut files = self.files.iter();
+        files.all(|file| matches!(file.conversion(field, ty), Conversion::Lossless))
+    }
+
+    /// Records that the result of a run depends on the statistics of a field. From now on, reading
+    /// the field fails if its values contradict them.
+    pub fn rely_on(&self, field: usize, reliance: Reliance) {
+        self.relied.add(field, reliance);
+    }
+
+    /// Checks the statistics of the fields that were passed to [`Self::rely_on`].
+    ///
+    /// # Errors
+    /// When their bounds are [inverted](ZoneMap::first_inverted) in a row group.
+    pub fn check_statistics(&self) -> Result<(), StorageError> {
+        for (field, reliance) in self.relied.select(|_| true) {
+            let zones = self
+                .row_groups(field)
+                .filter(|_| reliance > Reliance::NullCounts);
+            let zone = zones.and_then(ZoneMap::first_inverted);
+            if let Some(split) = zone.and_then(|zone| self.splits.get(zone)) {
+                return Err(split.wrong_statistics(self.schema.field(field).name()));
+            }
+        }
+        Ok(())
     }
 
     /// The zone map of a field, with one zone for each of [`Self::splits`].
@@ -173,12 +222,20 @@ impl ParquetCatalog {
                 max: converter.data_page_maxes(columns, offsets, &group).ok()?,
             })
         };
-        let zones = guarded("", "", || Ok(read())).ok()??;
+        let mut zones = guarded("", "", || Ok(read())).ok()??;
 
         let rows = zones.rows.values().iter().copied();
         let is_consistent = rows.fold(0, u64::saturating_add) == split.stored_rows() as u64
             && [zones.nulls.len(), zones.min.len(), zones.max.len()] == [zones.rows.len(); 3];
-        zones.cast(ty).filter(|_| is_consistent)
+        if !is_consistent {
+            return None;
+        }
+
+        let pages = zones.nulls.iter().zip(zones.rows.values()).enumerate();
+        zones.nulls = pages
+            .map(|(page, (nulls, rows))| plausible_nulls(nulls?, *rows, zones.min.is_valid(page)))
+            .collect();
+        zones.cast(ty)
     }
 
     /// The approximate size of a field after decoding, in bytes.
@@ -212,7 +269,7 @@ impl ParquetCatalog {
 }
 
 impl ParquetSplit {
-    fn chunks_of_field(&self, field: usize) -> Vec<&ColumnChunkMetaData> {
+    pub(super) fn chunks_of_field(&self, field: usize) -> Vec<&ColumnChunkMetaData> {
         let schema = self.file.metadata.parquet_schema();
         let root = self.file.typed.layout.root_of(field);
         let leaves = self
@@ -228,24 +285,33 @@ impl ParquetSplit {
 }
 
 impl ParquetFile {
-    fn converts_exactly(&self, field: usize, ty: &DataType) -> bool {
+    fn conversion(&self, field: usize, ty: &DataType) -> Conversion {
         let layout = &self.typed.layout;
-        let stored = match layout.origin(field) {
-            None | Some(ColumnSource::Text(_) | ColumnSource::Skipped(_)) => return false,
-            Some(ColumnSource::Nothing) => return true,
-            Some(ColumnSource::Constant(constant)) => return constant.value().is_some(),
-            Some(ColumnSource::Column(_)) => layout.root_of(field),
-        };
+        match layout.origin(field) {
+            Some(ColumnSource::Nothing) => Conversion::Lossless,
+            Some(ColumnSource::Constant(constant)) if constant.value().is_some() => {
+                Conversion::Lossless
+            }
+            Some(ColumnSource::Column(_)) => {
+                let root = layout.root_of(field);
+                let stored = root.and_then(|root| self.metadata.schema().fields().get(root));
+                stored.map_or(Conversion::Other, |stored| {
+                    Conversion::between(stored.data_type(), ty)
+                })
+            }
+            _ => Conversion::Other,
+        }
+    }
 
-        let stored = stored.and_then(|root| self.metadata.schema().fields().get(root));
-        match stored.map(|stored| Conversion::between(stored.data_type(), ty)) {
-            Some(Conversion::Lossless) => true,
+    fn converts_exactly(&self, field: usize, ty: &DataType) -> bool {
+        match self.conversion(field, ty) {
+            Conversion::Lossless => true,
             // A bound that does not fit becomes null.
-            Some(Conversion::WithinRange) => {
+            Conversion::WithinRange => {
                 let zones = self.row_group_zones(field, ty);
                 zones.is_some_and(|zones| zones.is_bounded())
             }
-            Some(Conversion::Other) | None => false,
+            Conversion::Other => false,
         }
     }
 
@@ -283,8 +349,15 @@ impl ParquetFile {
 
         if !stored.is_nullable() {
             zones.nulls = no_nulls;
-        } else if leaf.is_some() {
-            zones.nulls = converter.row_group_null_counts(groups).ok()?;
+        } else if let Some(leaf) = leaf {
+            let of_group = |(group, rows): (&RowGroupMetaData, &u64)| {
+                null_count(group.columns().get(leaf)?, *rows)
+            };
+            zones.nulls = groups
+                .iter()
+                .zip(zones.rows.values())
+                .map(of_group)
+                .collect();
         }
 
         let is_ordered = |leaf: usize| {
@@ -303,7 +376,7 @@ impl ParquetFile {
         zones.cast(ty)
     }
 
-    fn converter(&self, field: usize) -> Option<StatisticsConverter<'_>> {
+    pub(super) fn converter(&self, field: usize) -> Option<StatisticsConverter<'_>> {
         let schema = self.metadata.schema();
         let stored = schema.fields().get(self.typed.layout.root_of(field)?)?;
         let converter =
@@ -332,8 +405,21 @@ impl ParquetFile {
     }
 }
 
+/// The null count of a column chunk with this number of `rows`, if it is known and plausible.
+pub(super) fn null_count(chunk: &ColumnChunkMetaData, rows: u64) -> Option<u64> {
+    let statistics = chunk.statistics()?;
+    let has_bounds = statistics.min_bytes_opt().is_some() || statistics.max_bytes_opt().is_some();
+    plausible_nulls(statistics.null_count_opt()?, rows, has_bounds)
+}
+
+/// A zone with bounds has a value. Some writers count each null several times
+/// ([Polars](https://github.com/pola-rs/polars/issues/29321)), and so can claim that it has none.
+fn plausible_nulls(nulls: u64, rows: u64, has_bounds: bool) -> Option<u64> {
+    (nulls < rows || nulls == rows && !has_bounds).then_some(nulls)
+}
+
 /// Whether Parquet orders the values of a type as SQL does.
-fn has_bounds(ty: &DataType) -> bool {
+pub(super) fn has_bounds(ty: &DataType) -> bool {
     use DataType::{Boolean, Date32, Decimal128, Time32, Time64, Timestamp};
     ty.is_integer()
         || ty.is_string()
@@ -345,7 +431,7 @@ fn has_bounds(ty: &DataType) -> bool {
 
 /// Old writers compared all values as signed, and bytes one by one
 /// ([PARQUET-686](https://issues.apache.org/jira/browse/PARQUET-686)). `INT96` has no order.
-fn has_ordered_bounds(chunk: &ColumnChunkMetaData) -> bool {
+pub(super) fn has_ordered_bounds(chunk: &ColumnChunkMetaData) -> bool {
     let is_legacy = chunk
         .statistics()
         .is_some_and(|found| found.is_min_max_deprecated() && found.min_bytes_opt().is_some());

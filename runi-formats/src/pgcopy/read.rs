@@ -33,6 +33,9 @@ pub struct CopyColumns {
     omitted_fields: Vec<String>,
     /// Whether the database enforces all unique keys of the contract.
     pub has_unique_keys: bool,
+    /// Whether the query leaves out rows or columns that the scenario does not use. The digest of
+    /// its result then changes with the scenario, and so does not identify the table's content.
+    pub is_narrowed: bool,
 }
 
 impl CopyColumns {
@@ -52,6 +55,7 @@ impl CopyColumns {
                 names_are_data: false,
                 omitted_fields: Vec::new(),
                 has_unique_keys: false,
+                is_narrowed: false,
             });
         };
         let matched = ColumnMatch::by_name(contract, &names);
@@ -63,6 +67,7 @@ impl CopyColumns {
             names_are_data: matched.names_are_data,
             omitted_fields: Vec::new(),
             has_unique_keys: false,
+            is_narrowed: false,
         })
     }
 
@@ -132,6 +137,7 @@ impl CopyColumns {
         );
         reader.has_unique_keys = self.has_unique_keys;
         reader.omitted_fields = self.omitted_fields;
+        reader.is_narrowed = self.is_narrowed;
         reader.into_source(self.drift)
     }
 }

@@ -6,7 +6,7 @@ use crate::ipc::read::open as open_arrow;
 use arrow::array::RecordBatch;
 use bytes::Bytes;
 use runi_io::StorageError;
-use runi_io::sealed::SealedFile;
+use runi_io::sealed::{SealedFile, SpillContent};
 use runi_io::source::{
     Blob, DataFile, InputFile, OpenSource, ReadAt, ReadOptions, SourcePiece, SourceReader,
     SourceSpec, content_digest,
@@ -25,12 +25,9 @@ pub struct PluginPages {
 
 impl PluginPages {
     pub fn new() -> Result<Self, StorageError> {
-        let directory = std::env::temp_dir();
+        let file = SealedFile::create_in(&std::env::temp_dir(), SpillContent::PluginRows)?;
         Ok(Self {
-            file: Arc::new(
-                SealedFile::create_in(&directory)
-                    .map_err(StorageError::io("create", &directory))?,
-            ),
+            file: Arc::new(file),
             pages: Vec::new(),
         })
     }
@@ -50,10 +47,7 @@ impl PluginPages {
         // Without rows, a plugin may not know its columns.
         if rows.num_rows() > 0 {
             let size = bytes.len() as u64;
-            let block = self
-                .file
-                .append(bytes)
-                .map_err(StorageError::io("write", std::env::temp_dir()))?;
+            let block = self.file.append(bytes)?;
             self.pages.push(DataFile::new(
                 name,
                 size,

@@ -24,6 +24,7 @@ use input::TextInput;
 use lines::LineCounts;
 use runi_io::StorageError;
 use runi_io::cell::CellSpan;
+use runi_io::digests::version_digest;
 use runi_io::rows::RawCell;
 use runi_io::source::{
     DataFile, InputFile, OpenSource, ReadOptions, SchemaDrift, SourcePiece, SourceReader,
@@ -133,6 +134,8 @@ pub(crate) struct TextReader<F> {
     state: Mutex<TextReadState<F>>,
     pub(crate) has_unique_keys: bool,
     pub(crate) omitted_fields: Vec<String>,
+    /// See [`CopyColumns::is_narrowed`](crate::pgcopy::CopyColumns::is_narrowed).
+    pub(crate) is_narrowed: bool,
 }
 
 struct TextReadState<F> {
@@ -205,6 +208,7 @@ impl<F: TextFormat> TextReader<F> {
             }),
             has_unique_keys: false,
             omitted_fields: Vec::new(),
+            is_narrowed: false,
         }
     }
 
@@ -347,7 +351,14 @@ impl<F: TextFormat> SourceReader for TextReader<F> {
 
     fn finish(&self) -> Result<Vec<InputFile>, StorageError> {
         self.check_unchanged()?;
-        Ok(lock(&self.state).finished.clone())
+
+        let mut files = lock(&self.state).finished.clone();
+        if self.is_narrowed {
+            for file in &mut files {
+                file.digest = version_digest(blake3::hash(file.digest.as_bytes()));
+            }
+        }
+        Ok(files)
     }
 
     fn check_unchanged(&self) -> Result<(), StorageError> {

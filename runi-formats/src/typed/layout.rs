@@ -10,6 +10,7 @@ use arrow::compute::{can_cast_types, cast, nullif};
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use runi_io::batches::batch_of;
 use runi_io::cell::{CellKind, CellSpan};
+use runi_io::floats::canonical_nans;
 use runi_io::rows::{CellFailures, RawCell};
 use runi_io::{StorageError, json};
 use std::collections::HashMap;
@@ -287,8 +288,10 @@ fn parse(texts: &ArrayRef, ty: &DataType) -> Result<ParsedColumn, StorageError> 
 }
 
 /// Casts a column. Values that the type cannot represent exactly become null. Their rows are also
-/// returned.
+/// returned. All NaNs become the canonical one.
 pub(crate) fn cast_exactly(column: &ArrayRef, ty: &DataType) -> Result<ParsedColumn, StorageError> {
+    // Other NaNs could change in a cast, and would then count as lost.
+    let column = &canonical_nans(column).map_err(cast_error())?;
     if column.data_type() == ty {
         return Ok(ParsedColumn {
             array: Arc::clone(column),
@@ -315,7 +318,8 @@ pub(crate) fn cast_exactly(column: &ArrayRef, ty: &DataType) -> Result<ParsedCol
     }
 
     let column = &parts::aligned(column, ty).map_err(cast_error())?;
-    let out = cast(column, ty).map_err(cast_error())?;
+    let out = cast(column, ty).and_then(|out| canonical_nans(&out));
+    let out = out.map_err(cast_error())?;
     let (before, after) = (column.logical_nulls(), out.logical_nulls());
     let mut lost = match (before, after) {
         (_, None) => None,

@@ -312,31 +312,43 @@ fn as_text(ty: &DataType) -> DataType {
     }
 }
 
-/// How the run log identifies a file. The readers of typed formats skip parts of it, so they cannot
-/// hash it as they go.
+/// How the run log identifies a file. The readers of typed formats may skip most of it.
 #[derive(Debug)]
 pub enum InputDigest {
-    /// The whole file is read for its hash.
+    /// The hash of the file. The parts that nothing decodes are read only for it.
     Content,
     /// A [`version_digest`], which needs no read.
     Version(String),
 }
 
 impl InputDigest {
+    /// Hashes `file` while it is read, if the run needs its hash. Call this before any read.
+    #[must_use]
+    pub fn prepare(spec: &SourceSpec<'_>, file: DataFile) -> DataFile {
+        if needs_hash(spec, &file) {
+            file.hashed_while_read()
+        } else {
+            file
+        }
+    }
+
     /// Call this before reading the rows of `file`.
     pub(crate) fn new(spec: &SourceSpec<'_>, file: &DataFile) -> Self {
-        // A table never reuses the name of a data file.
-        let is_immutable = spec.location.format.is_versioned();
-        let version = file.version();
-        if spec.hashes_content || (version.is_none() && !is_immutable) {
+        if needs_hash(spec, file) {
             return Self::Content;
         }
 
         // Another write could still leave the version as it is, so no later read may match it.
         let read_at = (!file.racy_for().is_zero()).then(SystemTime::now);
-        let metadata = format!("{:?}", (&file.name, file.bytes, version, read_at));
+        let metadata = format!("{:?}", (&file.name, file.bytes, file.version(), read_at));
         Self::Version(version_digest(blake3::hash(metadata.as_bytes())))
     }
+}
+
+fn needs_hash(spec: &SourceSpec<'_>, file: &DataFile) -> bool {
+    // A table never reuses the name of a data file.
+    let is_immutable = spec.location.format.is_versioned();
+    spec.hashes_content || (file.version().is_none() && !is_immutable)
 }
 
 /// Describes a file for the run log.

@@ -91,6 +91,12 @@ pub enum StateConflict {
     BatchingChanged,
 
     #[error(
+        "it may already have this batch, which cannot be compared with the last one because this \
+         or an upstream scenario has not hashed its inputs"
+    )]
+    BatchUnknown { has_same_count: bool },
+
+    #[error(
         "it has rows of {}, which may be an earlier name of this scenario, so they could be \
          appended again or left behind",
         quoted(writers)
@@ -247,6 +253,7 @@ impl StateConflict {
             | Self::ErasureUndone
             | Self::UnknownRows
             | Self::BatchingChanged
+            | Self::BatchUnknown { .. }
             | Self::ZoneChanged
             | Self::ChangesWithdrawn
             | Self::IntervalSkipped { .. }
@@ -300,6 +307,17 @@ impl StateConflict {
             Self::BatchingChanged | Self::ZoneChanged => format!(
                 "undo the change, or {refresh}; `--adopt` keeps the rows instead, but may \
                  duplicate or miss some"
+            ),
+            Self::BatchUnknown {
+                has_same_count: false,
+            } => format!(
+                "if the original inputs are a new batch, load it with `runi run {scenario} --adopt \
+                 --force`; otherwise, wait for the next batch, or {refresh}"
+            ),
+            Self::BatchUnknown { .. } => format!(
+                "if the original inputs have the same rows as at the last load, keep the stored \
+                 rows with {adopt}; if they are a new batch, add `--force` to that command to \
+                 load it"
             ),
             Self::NewWriter { writers } if writers.len() == 1 => format!(
                 "continue its loads with {adopt}, or add `allow_new_writer=true` to the sink if \

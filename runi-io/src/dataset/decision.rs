@@ -15,6 +15,7 @@
 //! | An append gains `since=`, and has other inputs. | `MissingCheckpoint` |
 //! | The table has committed a batch that the other outputs lack. | replace the previous load |
 //! | The earlier rows of the interval lack its ID. | `IntervalsChanged` |
+//! | Without hashes, an append cannot tell whether it has the batch. | `BatchUnknown` |
 //!
 //! Otherwise, the kind of the load decides:
 //!
@@ -87,6 +88,10 @@ impl LoadComparison<'_> {
         }
         if is_checked && has_untagged_rows(self.writer, spec) {
             return Err(StateConflict::IntervalsChanged);
+        }
+
+        if self.may_repeat_batch() {
+            return self.decide_unknown_batch();
         }
 
         Ok(match (spec.interval, &batch.checkpoint) {
@@ -190,9 +195,30 @@ impl LoadComparison<'_> {
         }
     }
 
+    /// For a batch that may be the previous one. `--force` alone is too common to mean that it is
+    /// new, and `--adopt` may be meant for another conflict, so it must not drop other rows.
+    fn decide_unknown_batch(&self) -> Result<LoadAction, StateConflict> {
+        let has_same_count = self.has_same_row_count();
+
+        match (self.spec.adopts(), self.batch.is_forced) {
+            (true, true) => Ok(LoadAction::Write(ReplacedRows::None)),
+            (true, false) if has_same_count => Ok(LoadAction::RecordOnly),
+            _ => Err(StateConflict::BatchUnknown { has_same_count }),
+        }
+    }
+
+    fn has_same_row_count(&self) -> bool {
+        self.previous.map(|previous| previous.rows) == Some(self.record.rows)
+    }
+
     /// For a batch that has all rows of its sources.
     fn decide_snapshot(&self) -> LoadAction {
-        if self.has_only_rewritten_inputs() || self.is_already_loaded() {
+        let is_rewritten = self.has_only_rewritten_inputs();
+
+        // Without pushdown, the same inputs can have rows that wrong statistics have hidden.
+        if is_rewritten && self.batch.is_forced && !self.has_same_row_count() {
+            LoadAction::Write(self.previous_rows())
+        } else if is_rewritten || self.is_already_loaded() {
             LoadAction::RecordOnly
         } else {
             self.add_or_redo_batch()
@@ -312,6 +338,18 @@ impl LoadComparison<'_> {
             && spec.interval.is_none()
             && batch.checkpoint.is_none()
             && !self.has_same_inputs()
+    }
+
+    /// Whether the load would add rows that only look new because some inputs were not hashed.
+    pub(super) fn may_repeat_batch(&self) -> bool {
+        let adds_rows = self.spec.mode == WriteMode::Append || self.batch.reads_itself;
+        let may_be_same = |previous: &LoadRecord| previous.may_be_same_batch(self.record);
+
+        adds_rows
+            && self.stored.has_rows
+            && self.previous.is_some_and(may_be_same)
+            && !self.has_same_inputs()
+            && !self.has_only_rewritten_inputs()
     }
 
     fn has_same_inputs(&self) -> bool {

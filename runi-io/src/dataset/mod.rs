@@ -20,6 +20,7 @@ mod baseline;
 mod cache;
 mod conflict;
 mod decision;
+mod evidence;
 mod guard;
 mod layout;
 mod load_id;
@@ -39,6 +40,7 @@ mod validation;
 mod write_order;
 
 pub use conflict::{StateConflict, StateNotice};
+pub use evidence::{BatchEvidence, Measurement, OutputMeasure};
 pub use guard::{DeletePolicy, TargetChanges};
 pub use layout::{DatasetLayout, LabelPendingIntervals, StoredColumn};
 pub use load_id::{LOAD_COLUMN, LoadId, LoadSeries};

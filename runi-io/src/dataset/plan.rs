@@ -6,8 +6,8 @@ use super::load_id::KnownSeries;
 use super::reconcile::changes_batching;
 use super::update::{BatchLoad, LoadChange, WrittenRows};
 use super::{
-    DatasetSpec, Fingerprint, LoadId, LoadRecord, Reconciled, Resolution, RowIntegrity,
-    StateConflict, StateUpdate, StoredDataset, WriterState,
+    BatchEvidence, DatasetSpec, Fingerprint, LoadId, LoadRecord, Reconciled, Resolution,
+    RowIntegrity, StateConflict, StateUpdate, StoredDataset, WriterState,
 };
 use crate::sink::{BatchIdentity, OutputSummary};
 use serde::{Deserialize, Serialize};
@@ -208,6 +208,7 @@ impl StoredDataset {
             search,
         };
         let action = comparison.decide(sink)?;
+        let is_recorded = is_recorded && !comparison.may_repeat_batch();
 
         let is_repeated = published.is_some_and(|published| published.has_same_inputs(&record));
         let load = BatchLoad {
@@ -323,6 +324,7 @@ fn load_record(
         input_bytes: batch.input_bytes.filter(|_| spec.interval.is_none()),
         has_unhashed_inputs: batch.has_unhashed_inputs && spec.interval.is_none(),
         versioned_inputs: batch.versioned_inputs.filter(|_| spec.interval.is_none()),
+        evidence: batch.evidence.filter(|_| spec.interval.is_none()),
         scenario,
         input_versions: batch.input_versions,
         output,
@@ -340,8 +342,23 @@ fn load_record(
         is_same_snapshot || is_deterministic && has_same_inputs
     });
 
+    let origin = same_batch.map_or(record.origin, |previous| previous.origin);
+    let evidence = record.evidence.map(|evidence| {
+        let evidence = evidence.with_output(output, summary.rows);
+        match previous.and_then(|previous| previous.evidence) {
+            // To its readers, each new output of a volatile scenario is a new batch.
+            _ if !is_deterministic => BatchEvidence {
+                origin_outline: origin,
+                ..evidence
+            },
+            Some(earlier) => evidence.after(&earlier, same_batch.is_some()),
+            None => evidence,
+        }
+    });
+
     LoadRecord {
-        origin: same_batch.map_or(record.origin, |previous| previous.origin),
+        evidence,
+        origin,
         ..record
     }
 }

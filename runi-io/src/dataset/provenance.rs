@@ -1,6 +1,6 @@
 //! The loads of each writer: which code and which inputs produced the stored rows.
 
-use super::{DatasetSpec, LoadId, PackedKey, PackedMap, PackedValue};
+use super::{BatchEvidence, DatasetSpec, LoadId, PackedKey, PackedMap, PackedValue};
 use crate::sink::BatchIdentity;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -125,6 +125,9 @@ pub struct LoadRecord {
     /// See [`BatchIdentity::versioned_inputs`]. `None` for an interval.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub versioned_inputs: Option<Fingerprint>,
+    /// See [`BatchIdentity::evidence`]. `None` for an interval.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub evidence: Option<BatchEvidence>,
     /// Of [`BatchRecord::scenario`](runi_model::record::BatchRecord::scenario) and the mask keys.
     pub scenario: Option<Fingerprint>,
     /// See [`BatchIdentity::input_versions`].
@@ -475,6 +478,7 @@ impl PackedValue for LoadRecord {
             input_bytes: None,
             has_unhashed_inputs: false,
             versioned_inputs: None,
+            evidence: None,
             scenario: Fingerprint::unpack(scenario),
             input_versions,
             output: Fingerprint(output),

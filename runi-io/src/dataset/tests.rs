@@ -417,6 +417,7 @@ mod encoding {
             input_bytes: None,
             has_unhashed_inputs: false,
             versioned_inputs: None,
+            evidence: None,
             scenario: None,
             input_versions: (rows > 1).then(|| InputFingerprint {
                 loads: Fingerprint::of(["versions"]),

@@ -1,9 +1,10 @@
 //! The validation record: proof that all stored rows satisfy some rules.
 //!
 //! Nobody can create a record, or add a rule to one, without the user's key. It names the data files
-//! by their digests. A reader that does not hash them relies on the witness of the state instead.
+//! by their digests. A reader that does not hash them relies on the witness of the state instead,
+//! which the commit signs together with the record.
 
-use super::{DatasetState, Fingerprint, WriterState};
+use super::{DatasetState, Fingerprint};
 use runi_state::UserKey;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -23,12 +24,9 @@ pub struct ValidationRecord {
     signature: Fingerprint,
     /// The sum of one MAC for each file, so that an append extends it without reading the others.
     seal: [u64; 2],
-    /// The MAC of the keys and the seal, if there are keys.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    key_signature: Option<Fingerprint>,
-    /// The MAC of the [`LoadRecord::output`](super::LoadRecord::output) of the newest file.
-    #[serde(default)]
-    last_load: Fingerprint,
+    /// The MAC of the other fields and of the witness, which ties the record to the stored files.
+    /// Until the commit, there is no witness.
+    binding: Fingerprint,
 }
 
 impl ValidationRecord {
@@ -43,48 +41,65 @@ impl ValidationRecord {
         rows: u64,
     ) -> Self {
         let signature = signature(key, &rules);
-        let seal = seal(key, signature, (bytes > 0).then_some(digest));
-        Self {
-            key_signature: key_signature(key, &keys, seal),
-            last_load: load_signature(key, signature, Fingerprint::of([digest])),
-            seal,
+        let record = Self {
+            seal: seal(key, signature, (bytes > 0).then_some(digest)),
+            binding: Fingerprint::default(),
             rules,
             keys,
             bytes,
             rows,
             signature,
-        }
+        };
+        record.bound_to(key, None)
     }
 
-    /// Whether this version of Runi has recorded the rules and the keys with `key`.
-    fn is_signed_by(&self, key: &UserKey) -> bool {
+    /// Signs the record for the files that `witness` describes.
+    pub(super) fn bound_to(mut self, key: &UserKey, witness: Option<&str>) -> Self {
+        self.binding = self.binding_for(key, witness);
+        self
+    }
+
+    /// Whether this version of Runi has signed the record and `witness` with `key`.
+    pub(super) fn is_bound_to(&self, key: &UserKey, witness: Option<&str>) -> bool {
         self.signature == signature(key, &self.rules)
-            && self.key_signature == key_signature(key, &self.keys, self.seal)
+            && self.binding == self.binding_for(key, witness)
     }
 
-    /// Whether the record is authentic, and was written with one of the latest loads of `state`.
+    fn binding_for(&self, key: &UserKey, witness: Option<&str>) -> Fingerprint {
+        let [first, second] = self.seal;
+        let (signature, bytes, rows) = (self.signature, self.bytes, self.rows);
+
+        let mut subject = format!("{signature} {first} {second} {bytes} {rows} ");
+        subject.extend(self.keys.iter().map(ToString::to_string));
+        if let Some(witness) = witness {
+            subject.push('\0');
+            subject.push_str(witness);
+        }
+
+        Fingerprint::of([key.seal("validated dataset", subject.as_bytes()).as_bytes()])
+    }
+
+    /// Whether the record is authentic, and was committed with the witness of `state`.
     #[must_use]
     pub fn belongs_to(&self, key: &UserKey, state: &DatasetState) -> bool {
-        let mut loads = state.writers.values().flat_map(WriterState::loads);
-        self.is_signed_by(key)
-            && loads.any(|load| self.last_load == load_signature(key, self.signature, load.output))
+        state.witness.is_some() && self.is_bound_to(key, state.witness.as_deref())
     }
 
-    /// Whether the record is authentic, and is about exactly the files with these digests.
+    /// Whether a record that [belongs to](Self::belongs_to) its state is about exactly the files with
+    /// these digests.
     #[must_use]
     pub fn covers<'a>(&self, key: &UserKey, digests: impl IntoIterator<Item = &'a str>) -> bool {
-        self.is_signed_by(key) && self.seal == seal(key, self.signature, digests)
+        self.seal == seal(key, self.signature, digests)
     }
 
     /// The record of the files of both, without unique keys. `None` if their rules or their signers
-    /// differ.
+    /// differ. It has yet to be [bound](Self::bound_to).
     pub(super) fn extended(&self, appended: &Self) -> Option<Self> {
         (self.signature == appended.signature).then(|| Self {
             bytes: self.bytes.saturating_add(appended.bytes),
             rows: self.rows.saturating_add(appended.rows),
             seal: add(self.seal, appended.seal),
             keys: BTreeSet::new(),
-            key_signature: None,
             ..appended.clone()
         })
     }
@@ -96,26 +111,6 @@ fn signature(key: &UserKey, rules: &BTreeSet<Fingerprint>) -> Fingerprint {
     subject.extend(rules.iter().map(ToString::to_string));
 
     Fingerprint::of([key.seal("validated rules", subject.as_bytes()).as_bytes()])
-}
-
-fn key_signature(
-    key: &UserKey,
-    keys: &BTreeSet<Fingerprint>,
-    [first, second]: [u64; 2],
-) -> Option<Fingerprint> {
-    if keys.is_empty() {
-        return None;
-    }
-
-    let mut subject = format!("{first:016x}{second:016x}");
-    subject.extend(keys.iter().map(ToString::to_string));
-    let mac = key.seal("validated keys", subject.as_bytes());
-    Some(Fingerprint::of([mac.as_bytes()]))
-}
-
-fn load_signature(key: &UserKey, signature: Fingerprint, output: Fingerprint) -> Fingerprint {
-    let mac = key.seal("validated load", format!("{signature}{output}").as_bytes());
-    Fingerprint::of([mac.as_bytes()])
 }
 
 fn seal<'a>(

@@ -11,9 +11,10 @@ mod spill;
 pub use spill::{KeyPartitions, PARTITIONS, PartitionEntries};
 
 use crate::error::StorageError;
+use crate::floats::{canonical_nans, positive_zeros};
 use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::compute::cast;
-use arrow::datatypes::{DataType, Float32Type, Float64Type, Int64Type, UInt64Type};
+use arrow::datatypes::{DataType, Float64Type, Int64Type, UInt64Type};
 use arrow::error::ArrowError;
 use arrow::row::{RowConverter, SortField};
 use runi_model::contract::DuplicatePolicy as Policy;
@@ -106,31 +107,7 @@ fn comparable(column: &ArrayRef, ty: &DataType) -> Result<ArrayRef, ArrowError> 
         cast(column, ty)?
     };
 
-    Ok(match ty {
-        DataType::Float32 => Arc::new(
-            column
-                .as_primitive::<Float32Type>()
-                .unary::<_, Float32Type>(|value| {
-                    if value.is_nan() {
-                        f32::NAN
-                    } else {
-                        value + 0.0
-                    }
-                }),
-        ),
-        DataType::Float64 => Arc::new(
-            column
-                .as_primitive::<Float64Type>()
-                .unary::<_, Float64Type>(|value| {
-                    if value.is_nan() {
-                        f64::NAN
-                    } else {
-                        value + 0.0
-                    }
-                }),
-        ),
-        _ => column,
-    })
+    positive_zeros(&canonical_nans(&column)?)
 }
 
 /// Puts the bytes of all values of a row into one number.
@@ -219,7 +196,7 @@ pub fn ranks(column: &ArrayRef, policy: Policy) -> Result<Vec<u64>, StorageError
     }
 
     if column.data_type().is_floating() {
-        let floats = cast(column, &DataType::Float64).map_err(error())?;
+        let floats = comparable(column, &DataType::Float64).map_err(error())?;
         // The bits of positive floats sort in numeric order, and those of negative floats in
         // reverse.
         let rank = |value: f64| {

@@ -1,8 +1,10 @@
 //! Hash-partitioned key entries that spill to disk when they exceed a memory budget.
 
 use crate::error::StorageError;
-use crate::sealed::SealedFile;
+use crate::sealed::{SealedFile, SpillContent};
+use runi_model::lock;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
 
 /// The number of partitions. The first bits of an identity select the partition. With 10⁹ rows,
 /// each one has less than 100 MiB.
@@ -11,20 +13,38 @@ pub const PARTITIONS: usize = 256;
 const IDENTITY: usize = 2;
 
 /// Fixed-width entries: two words for the identity of a key, followed by a payload.
+///
+/// Several threads can add entries at the same time. None of them holds a lock while it spills.
 pub struct KeyPartitions {
     width: usize,
-    /// The entries in memory, by partition.
-    entries: Vec<Vec<u64>>,
+    partitions: Vec<Mutex<Partition>>,
     /// A partition is written to disk when it has this number of words.
     partition_limit: usize,
     dir: PathBuf,
-    spill: Option<KeySpill>,
+    file: Mutex<Option<Arc<SealedFile>>>,
 }
 
-struct KeySpill {
-    file: SealedFile,
-    /// The blocks of each partition.
-    blocks: Vec<Vec<usize>>,
+#[derive(Default)]
+struct Partition {
+    /// The entries in memory.
+    words: Vec<u64>,
+    /// The blocks of the spill file that have the other entries.
+    blocks: Vec<usize>,
+}
+
+impl Partition {
+    /// Adds entries. Removes and returns those in memory once they have `limit` words.
+    fn add(&mut self, new: &[u64], limit: usize) -> Option<Vec<u64>> {
+        let words = &mut self.words;
+        if words.capacity() - words.len() < new.len() {
+            // Doubling the capacity could exceed the memory limit.
+            let growth = words.len().min(limit.saturating_sub(words.len()));
+            words.reserve_exact(growth.max(new.len()));
+        }
+
+        words.extend_from_slice(new);
+        (words.len() >= limit).then(|| std::mem::take(words))
+    }
 }
 
 impl KeyPartitions {
@@ -35,10 +55,10 @@ impl KeyPartitions {
         let partition_limit = (budget / PARTITIONS / size_of::<u64>() / width).max(1) * width;
         Self {
             width,
-            entries: vec![Vec::new(); PARTITIONS],
+            partitions: (0..PARTITIONS).map(|_| Mutex::default()).collect(),
             partition_limit,
             dir: dir.to_owned(),
-            spill: None,
+            file: Mutex::default(),
         }
     }
 
@@ -50,62 +70,37 @@ impl KeyPartitions {
         }
     }
 
-    pub fn add(&mut self, batch: &BatchEntries) -> Result<(), StorageError> {
-        for (partition, new) in batch
-            .entries
-            .iter()
-            .enumerate()
-            .filter(|(_, new)| !new.is_empty())
-        {
-            let Some(entries) = self.entries.get_mut(partition) else {
-                continue;
-            };
-
-            if entries.capacity() - entries.len() < new.len() {
-                // Doubling the capacity could exceed the memory limit.
-                entries.reserve_exact(
-                    entries
-                        .len()
-                        .min(self.partition_limit.saturating_sub(entries.len()))
-                        .max(new.len()),
-                );
-            }
-
-            entries.extend_from_slice(new);
-            if entries.len() >= self.partition_limit {
-                self.spill_partition(partition)?;
+    /// Adds the entries of a batch, and spills the partitions that become full.
+    ///
+    /// # Errors
+    /// When the spill file cannot be created or written.
+    pub fn add(&self, batch: &BatchEntries) -> Result<(), StorageError> {
+        let partitions = self.partitions.iter().zip(&batch.entries);
+        for (partition, new) in partitions.filter(|(_, new)| !new.is_empty()) {
+            let full = lock(partition).add(new, self.partition_limit);
+            if let Some(words) = full {
+                let block = self.spill(words)?;
+                lock(partition).blocks.push(block);
             }
         }
         Ok(())
     }
 
-    /// Removes and returns all entries of one partition.
-    pub fn take(&mut self, partition: usize) -> Result<PartitionEntries, StorageError> {
-        let mut words = self
-            .entries
-            .get_mut(partition)
-            .map(std::mem::take)
-            .unwrap_or_default();
+    /// Removes and returns all entries of one partition. Call it after the last entry was added.
+    ///
+    /// # Errors
+    /// When the spill file cannot be read.
+    pub fn take(&self, partition: usize) -> Result<PartitionEntries, StorageError> {
+        let taken = self.partitions.get(partition);
+        let taken = taken.map(|partition| std::mem::take(&mut *lock(partition)));
+        let Partition { mut words, blocks } = taken.unwrap_or_default();
 
-        if let Some(spill) = &mut self.spill {
-            for block in spill
-                .blocks
-                .get_mut(partition)
-                .map(std::mem::take)
-                .unwrap_or_default()
-            {
-                let bytes = spill
-                    .file
-                    .read(block)
-                    .map_err(StorageError::io("read", &self.dir))?
-                    .unwrap_or_default();
-                words.extend(
-                    bytes
-                        .as_chunks()
-                        .0
-                        .iter()
-                        .map(|word| u64::from_le_bytes(*word)),
-                );
+        let file = lock(&self.file).clone();
+        if let Some(file) = file {
+            for block in blocks {
+                let bytes = file.read(block)?.unwrap_or_default();
+                let spilled = bytes.as_chunks().0.iter();
+                words.extend(spilled.map(|word| u64::from_le_bytes(*word)));
             }
         }
 
@@ -116,39 +111,28 @@ impl KeyPartitions {
     }
 
     /// Removes the spill file. Call this after all partitions have been taken.
-    pub fn remove_file(&mut self) {
-        self.spill = None;
+    pub fn remove_file(&self) {
+        lock(&self.file).take();
     }
 
-    fn spill_partition(&mut self, partition: usize) -> Result<(), StorageError> {
-        let Some(entries) = self.entries.get_mut(partition) else {
-            return Ok(());
-        };
-        let spill = match &mut self.spill {
-            Some(spill) => spill,
-            none => {
-                let file = SealedFile::create_in(&self.dir)
-                    .map_err(StorageError::io("create", &self.dir))?;
-                none.insert(KeySpill {
-                    file,
-                    blocks: vec![Vec::new(); PARTITIONS],
-                })
+    /// Writes `words` to the spill file, and returns their block.
+    fn spill(&self, words: Vec<u64>) -> Result<usize, StorageError> {
+        let existing = lock(&self.file).clone();
+        let file = match existing {
+            Some(file) => file,
+            None => {
+                // If several threads get here, all of them use the first file.
+                let created = SealedFile::create_in(&self.dir, SpillContent::Keys)?;
+                Arc::clone(lock(&self.file).get_or_insert(Arc::new(created)))
             }
         };
 
-        let bytes = entries.drain(..).flat_map(u64::to_le_bytes).collect();
-        let block = spill
-            .file
-            .append(bytes)
-            .map_err(StorageError::io("write", &self.dir))?;
-        if let Some(blocks) = spill.blocks.get_mut(partition) {
-            blocks.push(block);
-        }
-        Ok(())
+        let bytes = words.into_iter().flat_map(u64::to_le_bytes).collect();
+        Ok(file.append(bytes)?)
     }
 }
 
-/// The entries of a batch, by partition. Threads build these before locking the [`KeyPartitions`].
+/// The entries of a batch, by partition. Each thread builds its own.
 pub struct BatchEntries {
     width: usize,
     entries: Vec<Vec<u64>>,
@@ -182,5 +166,42 @@ impl PartitionEntries {
                 }
                 _ => None,
             })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_entry_is_lost_while_threads_spill_concurrently() {
+        let identity = |number: u64| (u128::from(number % 7) << 120) | u128::from(number);
+        let partitions = KeyPartitions::new(1, 64 << 10, &std::env::temp_dir());
+
+        std::thread::scope(|scope| {
+            for thread in 0..4 {
+                let partitions = &partitions;
+                scope.spawn(move || {
+                    for first in (1000 * thread..1000 * (thread + 1)).step_by(20) {
+                        let mut batch = partitions.batch();
+                        for number in first..first + 20 {
+                            batch.push(identity(number), &[number]);
+                        }
+                        partitions.add(&batch).unwrap();
+                    }
+                });
+            }
+        });
+        assert!(lock(&partitions.file).is_some());
+
+        let mut found = Vec::new();
+        for partition in 0..PARTITIONS {
+            let entries = partitions.take(partition).unwrap();
+            found.extend(entries.iter().map(|(key, payload)| (payload[0], key)));
+        }
+        found.sort_unstable();
+
+        let expected = (0..4000).map(|number| (number, identity(number)));
+        assert_eq!(found, expected.collect::<Vec<_>>());
     }
 }

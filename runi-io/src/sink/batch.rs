@@ -1,8 +1,8 @@
 //! The identity of a batch: what a run has read, and how it has processed it.
 
 use crate::dataset::{
-    DatasetSpec, Fingerprint, InputFingerprint, RowTimes, StoredCheckpoint, TombstoneChange,
-    ValidationRecord, ValueRanges,
+    BatchEvidence, DatasetSpec, Fingerprint, InputFingerprint, RowTimes, StoredCheckpoint,
+    TombstoneChange, ValidationRecord, ValueRanges,
 };
 use runi_model::record::BatchRecord;
 use std::collections::BTreeMap;
@@ -37,6 +37,9 @@ pub struct BatchIdentity {
     /// Identifies `input_versions` and the variables, so that a batch can be compared with one whose
     /// inputs were not hashed. `None` if that is not enough to identify it.
     pub versioned_inputs: Option<Fingerprint>,
+    /// Shows whether a batch is new if its inputs, or those of an upstream load, were not hashed.
+    /// `None` for an interval or an increment.
+    pub evidence: Option<BatchEvidence>,
     /// Whether an upstream dataset may have been rebuilt, and so have another origin for the same
     /// snapshot. Never set if an input is an increment, whose rows can repeat.
     pub has_rebuilt_inputs: bool,

@@ -2,6 +2,7 @@
 //! any offset.
 
 use super::SourceSpec;
+use super::read_hasher::ReadHasher;
 use crate::cause::system_cause;
 use crate::error::StorageError;
 use bytes::Bytes;
@@ -114,7 +115,15 @@ pub struct DataFile {
     /// Options for encodings, JSON documents and workbooks. `None` for plain files.
     pub reading: Option<Arc<FileReadOptions>>,
     blob: Arc<dyn Blob>,
+    /// See [`DataFile::hashed_while_read`].
+    hasher: Option<Arc<ReadHasher>>,
 }
+
+/// The size of the reads that complete the hash of a file, in bytes.
+const HASH_BUFFER: u64 = 256 << 10;
+
+/// A remote store sends this many bytes faster than it answers another request.
+const MAX_BRIDGED_BYTES: u64 = 256 << 10;
 
 impl DataFile {
     /// Describes a file. Messages and the run log show `name`. `bytes` is the stored size. The
@@ -136,7 +145,59 @@ impl DataFile {
             compression,
             reading: None,
             blob,
+            hasher: None,
         }
+    }
+
+    /// Hashes all bytes that are read from now on, in any order and through any clone. Then
+    /// [`content_digest`](super::content_digest) only reads the remaining ones.
+    #[must_use]
+    pub fn hashed_while_read(self) -> Self {
+        Self {
+            hasher: Some(Arc::new(ReadHasher::new(self.bytes))),
+            ..self
+        }
+    }
+
+    /// The hash of the content. `None` unless the file is [hashed while read](Self::hashed_while_read).
+    pub(super) fn finish_hash(&self) -> io::Result<Option<blake3::Hash>> {
+        let Some(hasher) = &self.hasher else {
+            return Ok(None);
+        };
+
+        // A concurrent read of the same bytes can leave a gap.
+        loop {
+            if let Some(hash) = hasher.finalize() {
+                return Ok(Some(hash));
+            }
+            self.hash_missing_bytes(hasher)?;
+        }
+    }
+
+    fn hash_missing_bytes(&self, hasher: &ReadHasher) -> io::Result<()> {
+        let open = OpenFile {
+            hasher: None,
+            ..self.try_open()?
+        };
+        let mut reader = open.reader();
+        let mut buffer = vec![0; self.bytes.min(HASH_BUFFER) as usize];
+
+        let missing = hasher.missing();
+        for nearby in missing.chunk_by(|gap, next| next.start - gap.end <= MAX_BRIDGED_BYTES) {
+            if let Some((first, last)) = nearby.first().zip(nearby.last()) {
+                open.bytes.expect(first.start..last.end, self.bytes);
+            }
+
+            for gap in nearby {
+                reader.seek(SeekFrom::Start(gap.start))?;
+                for offset in gap.clone().step_by(HASH_BUFFER as usize) {
+                    let part = &mut buffer[..(gap.end - offset).min(HASH_BUFFER) as usize];
+                    reader.read_exact(part)?;
+                    hasher.add(offset, part);
+                }
+            }
+        }
+        Ok(())
     }
 
     /// An uncompressed, immutable file whose content is already open.
@@ -173,6 +234,7 @@ impl DataFile {
             size: self.bytes,
             failure: Arc::default(),
             read_ahead: Arc::default(),
+            hasher: self.hasher.clone(),
         })
     }
 
@@ -221,6 +283,7 @@ pub struct OpenFile {
     /// Shared by all readers of Parquet pages. The library creates one for each page, so with a
     /// buffer of their own, a file of small pages would be read many times over.
     read_ahead: Arc<Mutex<ReadAhead>>,
+    hasher: Option<Arc<ReadHasher>>,
 }
 
 /// The size of [`ReadAhead`], in bytes.
@@ -242,12 +305,17 @@ impl OpenFile {
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.bytes.read_at(buffer, offset).inspect_err(|error| {
+        let read = self.bytes.read_at(buffer, offset).inspect_err(|error| {
             // Readers retry after an interruption.
             if error.kind() != io::ErrorKind::Interrupted && system_cause(error).is_some() {
                 self.failure.get_or_init(|| copy_error(error));
             }
-        })
+        })?;
+
+        if let Some(hasher) = &self.hasher {
+            hasher.observe(offset, &buffer[..read]);
+        }
+        Ok(read)
     }
 
     fn read_buffered(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
@@ -442,6 +510,22 @@ mod tests {
             self.1.fetch_add(read, Relaxed);
             Ok(read)
         }
+    }
+
+    #[test]
+    fn a_digest_only_reads_the_bytes_that_nothing_else_has_read() {
+        let bytes: Bytes = (0..900_000).map(|at| (at % 251) as u8).collect();
+        let count = Arc::new(AtomicUsize::new(0));
+        let content = CountedReads(bytes.clone(), Arc::clone(&count));
+        let file = DataFile::fixed("a.parquet", bytes.len() as u64, content).hashed_while_read();
+
+        for (start, length) in [(880_000, 20_000), (4, 50_000), (400_001, 9_000)] {
+            file.open().unwrap().get_bytes(start, length).unwrap();
+        }
+        let digest = crate::source::content_digest(&file).unwrap();
+
+        assert_eq!(digest, crate::digests::digest(blake3::hash(&bytes)));
+        assert_eq!(count.load(Relaxed), bytes.len());
     }
 
     #[test]

@@ -22,6 +22,7 @@ pub mod local;
 mod log;
 mod names;
 mod read_before;
+mod read_hasher;
 mod status;
 
 pub use change_feed::{
@@ -127,13 +128,10 @@ pub struct SourceSpec<'a> {
     pub root: &'a Path,
     /// Skips the files that an earlier run has read.
     pub read_before: Option<&'a ReadBefore>,
-    /// Predicates that every needed row satisfies. A connector may push them down, as long as this
-    /// does not change which rows are duplicates.
-    pub needed: &'a [ColumnComparison],
     /// What the scenario uses. `None` means everything.
     pub demand: Option<&'a SourceDemand>,
-    /// Whether [`InputFile::digest`] must be the hash of the content, even if that takes another
-    /// read of the whole file.
+    /// Whether [`InputFile::digest`] must be the hash of the content, even if that means reading
+    /// the parts of a file that nothing decodes.
     pub hashes_content: bool,
     /// The key of encrypted files. [`Connectors::read`](crate::connector::Connectors::read) sets
     /// it.
@@ -158,7 +156,6 @@ impl<'a> SourceSpec<'a> {
             contract,
             root,
             read_before: None,
-            needed: &[],
             demand: None,
             hashes_content: true,
             key: None,
@@ -187,6 +184,20 @@ impl<'a> SourceSpec<'a> {
             file: file.to_owned(),
             message: message.into(),
         }
+    }
+
+    /// Replaces the `error` for an invalid file by [`StorageError::Changed`] if that file, one of
+    /// `files`, has changed since it was found. It may have been read while it was written.
+    pub fn attribute_to_change(&self, error: StorageError, files: &[DataFile]) -> StorageError {
+        let (StorageError::BadInput { file: name, .. } | StorageError::BadShape { file: name, .. }) =
+            &error
+        else {
+            return error;
+        };
+
+        let invalid = files.iter().find(|file| *file.name == **name);
+        let change = invalid.and_then(|file| file.check_unchanged(self.name).err());
+        change.unwrap_or(error)
     }
 
     /// The files below a directory that have the extension of the format.
@@ -230,6 +241,11 @@ impl<'a> SourceSpec<'a> {
         Ok(files)
     }
 
+    /// See [`SourceDemand::scope`].
+    pub fn scope(&self) -> &[ColumnComparison] {
+        self.demand.map_or(&[], |demand| demand.scope.as_slice())
+    }
+
     /// The predicates that are safe for pruning files and partitions, because they hold equally for
     /// all rows with the same key.
     pub fn pruning_predicates(&self) -> impl Iterator<Item = &ColumnComparison> {
@@ -237,7 +253,7 @@ impl<'a> SourceSpec<'a> {
             self.contract
                 .is_none_or(|contract| contract.unique_columns().all(|key| key.contains(column)))
         };
-        self.needed
+        self.scope()
             .iter()
             .filter(move |comparison| is_in_keys(&comparison.column))
     }
@@ -304,7 +320,8 @@ pub struct InputFile {
     pub bytes: u64,
     /// `blake3:` and 64 hexadecimal digits: the hash of the stored bytes. Without
     /// [`SourceSpec::hashes_content`], it may be a
-    /// [`version_digest`](crate::digests::version_digest).
+    /// [`version_digest`](crate::digests::version_digest), as it is for a table that was only read
+    /// in part.
     pub digest: String,
     /// For a table, the digests of its data files. Empty otherwise.
     pub parts: Vec<String>,

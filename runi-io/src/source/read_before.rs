@@ -413,7 +413,11 @@ pub fn still_has(
 
 /// The digest of a file.
 pub fn content_digest(file: &DataFile) -> Result<String, StorageError> {
-    prefix_digest(file, u64::MAX)
+    let hash = file.finish_hash();
+    match hash.map_err(StorageError::io("read", &*file.name))? {
+        Some(hash) => Ok(digest(hash)),
+        None => prefix_digest(file, u64::MAX),
+    }
 }
 
 fn prefix_digest(file: &DataFile, bytes: u64) -> Result<String, StorageError> {

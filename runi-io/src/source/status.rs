@@ -43,7 +43,7 @@ pub struct CursorColumn<'a> {
 }
 
 /// A lower bound for the cursor of each row that a read from now on does not see. It need not hold
-/// for rows that [`SourceSpec::needed`](super::SourceSpec::needed) excludes.
+/// for rows outside of the [scope](super::SourceSpec::scope).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommitHorizon {
     /// An integer, or nanoseconds since 1970 on the source's clock.

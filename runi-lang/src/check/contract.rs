@@ -191,14 +191,14 @@ impl ContractChecker<'_, '_> {
 
         if let Some(range) = &field.rules.range {
             if field.ty.is_ordered() {
-                self.bounds("range", range, &field.ty, tag("range"));
+                self.bounds("range", range, &field.ty, || tag("range"));
             } else {
                 wrong_type("range", "a number, a date or a time");
             }
         }
         if let Some(length) = &field.rules.length {
             if field.ty.is_textual() {
-                self.bounds("length", length, &DataType::UInt64, tag("length"));
+                self.bounds("length", length, &DataType::UInt64, || tag("length"));
             } else {
                 wrong_type("length", "text");
             }
@@ -278,7 +278,13 @@ impl ContractChecker<'_, '_> {
         }
     }
 
-    fn bounds(&self, name: &str, range: &ValueRange, ty: &DataType, span: DiagnosticSpan) {
+    fn bounds(
+        &self,
+        name: &str,
+        range: &ValueRange,
+        ty: &DataType,
+        span: impl Fn() -> DiagnosticSpan,
+    ) {
         let mut is_valid = true;
         for bound in [&range.min, &range.max].into_iter().flatten() {
             // A bound is only compared, so it may have more digits than the field's decimal type.
@@ -292,7 +298,7 @@ impl ContractChecker<'_, '_> {
             };
             if let Err(why) = literal::parse(bound, ty) {
                 self.ctx
-                    .emit(types::bad_value(span.clone(), bound, ty, &why.to_string()));
+                    .emit(types::bad_value(span(), bound, ty, &why.to_string()));
                 is_valid = false;
             }
         }
@@ -301,7 +307,7 @@ impl ContractChecker<'_, '_> {
             let order = literal::compare(min, max, ty);
             if order.is_some_and(|order| order.is_gt() || (order.is_eq() && range.exclusive)) {
                 self.ctx.emit(contracts::empty_range(
-                    span,
+                    span(),
                     name,
                     min,
                     max,

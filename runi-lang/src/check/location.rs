@@ -29,6 +29,9 @@ use runi_model::types::DataType;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+/// The only argument that an environment can override in a reference.
+pub(crate) const PUSHDOWN: &str = "pushdown";
+
 /// The name in a `${name}` that the environment does not define.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct UndefinedVariable(pub(crate) String);
@@ -63,6 +66,7 @@ impl EndpointKind {
             Self::Source if matches!(name, "filename" | "file_modified") => {
                 shapes::names(self, new_type).contains(&name)
             }
+            Self::Source if name == PUSHDOWN => has_statistics(new_type),
             Self::Source => matches!(name, "contract" | "since" | "lookback" | "stream"),
             Self::Sink => match name {
                 "contract" | "on" | "name" | "metadata" => true,
@@ -75,6 +79,11 @@ impl EndpointKind {
             },
         }
     }
+}
+
+/// Whether the files of the type `ty` have statistics, so that its sources take `pushdown=`.
+pub(super) fn has_statistics(ty: &str) -> bool {
+    matches!(ty, "parquet" | "delta")
 }
 
 /// Whether the name of an argument is a misspelled `expected`.
@@ -299,6 +308,8 @@ pub(crate) struct ResolvedEndpoint {
     pub(crate) since: Option<SinceArgument>,
     /// For a source, whether it reads what a sink of the same scenario held before the run.
     pub(crate) previous: bool,
+    /// For a source, whether it has `pushdown=false`.
+    pub(crate) disables_pushdown: bool,
     /// Whether the tag names an unbounded source. An environment may replace it with a file.
     pub(crate) is_unbounded: bool,
     /// Whether a source is read as a stream in this environment, or a sink writes to a log.
@@ -345,24 +356,8 @@ pub(crate) fn resolve_endpoint(
     let all_days_glob =
         glob_for_all_days(&written, ctx.lookup.environment(), ctx.has_interval.get());
 
-    let argument = |(text, range): (Cow<'_, str>, Option<TextRange>)| EndpointArgument {
-        text: text.to_string(),
-        span: range.map_or_else(|| tag.clone(), |range| ctx.span(range)),
-        is_from_environment: range.is_none() || text.starts_with("${"),
-    };
-    let mut values: BTreeMap<String, EndpointArgument> = written
-        .into_iter()
-        .map(|(key, value)| (key.to_owned(), argument(value)))
-        .collect();
+    let (values, is_valid) = interpolate_arguments(ctx, written, &tag);
     let is_unbounded = has_unbounded_type(args);
-
-    let mut is_valid = true;
-    for value in values.values_mut() {
-        match ctx.interpolate(&value.text, &value.span) {
-            Some(text) => value.text = text,
-            None => is_valid = false,
-        }
-    }
 
     let mut arguments = EndpointArguments {
         ctx,
@@ -397,6 +392,7 @@ pub(crate) fn resolve_endpoint(
         .since(location.as_ref())
         .or((is_stream && kind == EndpointKind::Source).then_some(SinceArgument::Last));
 
+    let disables_pushdown = arguments.disables_pushdown();
     let metadata = arguments.sink_flag("metadata");
     let deletion_vectors = arguments.sink_flag("deletion_vectors");
     let allow_empty = arguments.sink_flag("allow_empty");
@@ -441,12 +437,40 @@ pub(crate) fn resolve_endpoint(
         retract: values.contains_key("retract").then_some(retract),
         since,
         previous: false,
+        disables_pushdown,
         is_unbounded,
         is_stream,
         all_days_glob,
         table,
         span,
     }
+}
+
+/// Replaces the variables in the arguments. Also returns whether all of them are defined.
+fn interpolate_arguments(
+    ctx: &CheckContext<'_>,
+    written: EffectiveArguments<'_>,
+    tag: &DiagnosticSpan,
+) -> (BTreeMap<String, EndpointArgument>, bool) {
+    let mut values = BTreeMap::new();
+    let mut is_valid = true;
+
+    for (key, (text, range)) in written {
+        let mut argument = EndpointArgument {
+            span: range.map_or_else(|| tag.clone(), |range| ctx.span(range)),
+            is_from_environment: range.is_none() || text.starts_with("${"),
+            text: text.into_owned(),
+        };
+        if argument.text.contains('$') {
+            match ctx.interpolate(&argument.text, &argument.span) {
+                Some(text) => argument.text = text,
+                None => is_valid = false,
+            }
+        }
+        values.insert(key.to_owned(), argument);
+    }
+
+    (values, is_valid)
 }
 
 /// The `delete=` of the environment, or else that of the tag. The latter also marks the rows that
@@ -531,9 +555,12 @@ pub(crate) fn interpolate(
 /// Normalizes a path, so that different spellings of it are equal. An address stays as it is.
 #[must_use]
 pub fn normalize_path(path: &str) -> String {
-    if scheme(path).is_some() {
+    let mut parts = path.as_bytes().split(|byte| *byte == b'/');
+    let is_normal = parts.all(|part| !part.is_empty() && part != b".");
+    if is_normal || scheme(path).is_some() {
         return path.to_owned();
     }
+
     let parts: Vec<&str> = path
         .split('/')
         .filter(|part| !part.is_empty() && *part != ".")

@@ -133,6 +133,7 @@ pub use flow::StepFlows;
 pub(crate) use inferred::generate_contract;
 pub use labeled::{LinkResolver, SensitiveColumns};
 pub use literal::{LiteralError, parse as parse_literal};
+pub(crate) use location::PUSHDOWN;
 pub use location::normalize_path;
 pub use paths::{ScenarioPaths, paths};
 pub(crate) use release::check_expiry;

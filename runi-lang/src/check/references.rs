@@ -5,8 +5,8 @@ use super::ctx::CheckContext;
 use super::datasets::{DatasetEntry, DatasetKey, DatasetLocation};
 use super::interval::any_interval_glob;
 use super::location::{
-    EndpointKind, ResolvedEndpoint, effective_arguments, effective_path, is_storage_argument,
-    resolve_endpoint,
+    EndpointKind, PUSHDOWN, ResolvedEndpoint, effective_arguments, effective_path, has_statistics,
+    is_storage_argument, resolve_endpoint,
 };
 use super::reader_columns::ReaderColumns;
 use super::scenario::ScenarioChecker;
@@ -178,6 +178,20 @@ fn arguments(
         }
         !is_inherited
     });
+
+    // This override describes the reader, and not the dataset.
+    let environment = ctx.lookup.environment();
+    let overrides = environment.source(&slug(&scenario.name.value), &source.view());
+    if let Some(value) = overrides.and_then(|overrides| overrides.args.get(PUSHDOWN))
+        && has_statistics(ty)
+    {
+        args.items
+            .retain(|arg| arg.name.as_ref().is_none_or(|name| name.value != PUSHDOWN));
+        args.items.push(TagArg {
+            name: Some(Spanned::new(PUSHDOWN.to_owned(), dataset.range)),
+            value: Spanned::new(ArgValue::Text(value.clone()), dataset.range),
+        });
+    }
 
     // With the same interval, it reads the files of its own interval, and otherwise all of them.
     let own_interval = scenario.interval.as_ref().map(|unit| unit.value);

@@ -17,6 +17,7 @@ use runi_model::diagnostics::{contracts, types};
 use runi_model::schema::Column;
 use runi_model::sql::{Influence, LineageCertainty, SqlBinding, SqlBindings};
 use runi_model::types::DataType;
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -167,14 +168,7 @@ pub(crate) fn apply_signature(
         bindings: &bindings,
     };
 
-    let mut all = TracedColumn::new(Column {
-        name: String::new(),
-        ty: DataType::Unknown,
-        nullable: true,
-    });
-    read.iter()
-        .for_each(|read| all.derive_from(read, Influence::Conditional));
-    all.certainty = less_certain(&all.certainty, &LineageCertainty::Approximate);
+    let all = LazyCell::new(|| derived_from_all(&read));
 
     // `body_name` is the name of the column in the body. `None` if the body does not write the
     // column.
@@ -186,7 +180,7 @@ pub(crate) fn apply_signature(
                 .apply(column, &passed),
         ),
         None => {
-            let mut col = all.clone();
+            let mut col = TracedColumn::clone(&all);
             col.column = column;
             Some(col)
         }
@@ -248,6 +242,20 @@ pub(crate) fn apply_signature(
         tables,
         written,
     })
+}
+
+/// An unnamed column that may depend on each of `read` in any way.
+fn derived_from_all(read: &[&TracedColumn]) -> TracedColumn {
+    let mut all = TracedColumn::new(Column {
+        name: String::new(),
+        ty: DataType::Unknown,
+        nullable: true,
+    });
+    for col in read {
+        all.derive_from(col, Influence::Conditional);
+    }
+    all.certainty = less_certain(&all.certainty, &LineageCertainty::Approximate);
+    all
 }
 
 /// The arguments of a step use, matched with the step's signature.

@@ -57,7 +57,9 @@ struct RowsChecker<'c, 'a> {
     guard_labels: PrivacyLabels,
     /// The columns in the rows that `@when` selects.
     cols: Vec<TracedColumn>,
-    /// The nullability of each column in the other rows, if there is a `@when`.
+    input: &'c [TracedColumn],
+    /// The nullability in the other rows, for the columns that an action has added or renamed. The
+    /// rest have that of `input`.
     nullable_in_others: BTreeMap<String, bool>,
     out: TypedRows,
 }
@@ -78,11 +80,8 @@ pub(crate) fn type_rows(
         guard_reads: Vec::new(),
         guard_labels: PrivacyLabels::default(),
         cols: input.to_vec(),
-        nullable_in_others: input
-            .iter()
-            .filter(|_| guard.is_some())
-            .map(|col| (col.column.name.clone(), col.column.nullable))
-            .collect(),
+        input,
+        nullable_in_others: BTreeMap::new(),
         out: TypedRows::default(),
     };
 
@@ -317,14 +316,17 @@ impl RowsChecker<'_, '_> {
             }
         }
 
-        for col in &mut self.cols {
+        let mut cols = std::mem::take(&mut self.cols);
+        let mut renamed = Vec::new();
+        for col in &mut cols {
             if let Some(new) = new_names.get(col.column.name.as_str()) {
-                if let Some(nullable) = self.nullable_in_others.get(&col.column.name).copied() {
-                    self.nullable_in_others.insert((*new).to_owned(), nullable);
-                }
+                let nullable = self.is_nullable_in_others(&col.column.name);
+                renamed.push(((*new).to_owned(), nullable));
                 col.column.name = (*new).to_owned();
             }
         }
+        self.cols = cols;
+        self.nullable_in_others.extend(renamed);
 
         self.out.actions.push(RowAction::Rename(
             pairs
@@ -529,13 +531,7 @@ impl RowsChecker<'_, '_> {
         }
 
         match self.cols.iter_mut().find(|col| col.column.name == name) {
-            Some(existing) => {
-                if self.guard.is_none() {
-                    self.nullable_in_others
-                        .insert(name.to_owned(), col.column.nullable);
-                }
-                *existing = col;
-            }
+            Some(existing) => *existing = col,
             None => {
                 // The new column is null in the rows that `@when` does not select.
                 self.nullable_in_others.insert(name.to_owned(), true);
@@ -578,17 +574,25 @@ impl RowsChecker<'_, '_> {
         }
     }
 
+    /// Whether a column can be null in the rows that `@when` does not select.
+    fn is_nullable_in_others(&self, name: &str) -> bool {
+        match self.nullable_in_others.get(name) {
+            Some(nullable) => *nullable,
+            None => find(self.input, name).is_none_or(|col| col.column.nullable),
+        }
+    }
+
     fn finish(mut self) -> TypedRows {
+        let mut cols = std::mem::take(&mut self.cols);
         if self.guard.is_some() {
-            for col in &mut self.cols {
-                col.column.nullable |= self
-                    .nullable_in_others
-                    .get(&col.column.name)
-                    .copied()
-                    .unwrap_or(true);
+            for col in &mut cols {
+                // An assignment copies a shared column, even if the value is the same.
+                if !col.column.nullable && self.is_nullable_in_others(&col.column.name) {
+                    col.column.nullable = true;
+                }
             }
         }
-        self.out.cols = self.cols;
+        self.out.cols = cols;
         self.out
     }
 }

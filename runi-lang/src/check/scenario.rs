@@ -434,6 +434,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
                 lookback: since.lookback,
             }),
             previous: endpoint.previous,
+            disables_pushdown: endpoint.disables_pushdown,
             is_confined_to_interval: false,
             time_columns: Vec::new(),
             lookahead: Lookahead::None,

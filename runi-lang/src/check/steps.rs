@@ -14,7 +14,7 @@ use super::resolve::{apply_signature, find_definition};
 use super::rows::{TypedRows, type_rows};
 use super::scenario::{ScenarioChecker, ScenarioView, ViewKind};
 use super::sources;
-use crate::ast::{SpannedSql, StepBody, StepUse};
+use crate::ast::{ParamType, SpannedSql, StepBody, StepUse};
 use runi_model::contract::OnFail;
 use runi_model::diagnostic::TextRange;
 use runi_model::diagnostics::names::{unknown_parameter, unknown_view};
@@ -349,10 +349,13 @@ impl ScenarioChecker<'_, '_> {
         }
 
         let input_node = view.node;
+        // Only a `table<…>` parameter can refer to another view than the input.
+        let mut params = entry.params.iter();
+        let takes_table = params.any(|param| matches!(param.ty, ParamType::Table(_)));
         let views: Vec<(String, Vec<TracedColumn>)> = self
             .views
             .iter()
-            .filter(|view| !view.is_broken)
+            .filter(|view| takes_table && !view.is_broken)
             .map(|view| (view.name.clone(), view.cols.clone()))
             .collect();
 

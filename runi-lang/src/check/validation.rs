@@ -40,6 +40,8 @@ pub fn validation(
             since: None,
             previous: false,
             has_inferred_contract: false,
+            // The point is to check the values, and not what the file claims about them.
+            disables_pushdown: true,
             is_confined_to_interval: false,
             time_columns: Vec::new(),
             lookahead: Lookahead::None,

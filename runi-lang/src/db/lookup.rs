@@ -7,7 +7,9 @@ use super::{
 use crate::ast::StepDef;
 use crate::check::{ContractEntry, DatasetEntry, DatasetKey, StepEntry, StepKey, WorkspaceLookup};
 use crate::workspace::{Environment, Herd};
+use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -29,6 +31,8 @@ pub(super) struct DbLookup<'db> {
     db: &'db dyn Db,
     world: WorkspaceInput,
     dependencies: Mutex<BTreeSet<LookupDependency>>,
+    /// A check asks for each contract many times, but only the first query adds a dependency.
+    contracts: RefCell<FxHashMap<String, Option<ContractEntry>>>,
 }
 
 impl<'db> DbLookup<'db> {
@@ -37,6 +41,7 @@ impl<'db> DbLookup<'db> {
             db,
             world: WorkspaceInput::get(db),
             dependencies: Mutex::default(),
+            contracts: RefCell::default(),
         }
     }
 
@@ -55,8 +60,16 @@ impl<'db> DbLookup<'db> {
 
 impl WorkspaceLookup for DbLookup<'_> {
     fn contract(&self, name: &str) -> Option<ContractEntry> {
+        if let Some(known) = self.contracts.borrow().get(name) {
+            return known.clone();
+        }
+
         self.record(LookupDependency::Contract(name.to_owned()));
-        contract(self.db, InternedName::new(self.db, name)).clone()
+        let entry = contract(self.db, InternedName::new(self.db, name)).clone();
+        self.contracts
+            .borrow_mut()
+            .insert(name.to_owned(), entry.clone());
+        entry
     }
 
     fn contract_names(&self) -> Vec<String> {

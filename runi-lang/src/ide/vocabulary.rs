@@ -32,7 +32,7 @@ const TAGS: &[TagHelp] = &[
     ),
     tag_help(
         "source",
-        "type contract since lookback stream",
+        "type contract since lookback stream pushdown",
         "Reads a dataset, and checks it against a contract.",
     ),
     tag_help(
@@ -256,6 +256,7 @@ pub(super) fn values(tag: &str, argument: &str) -> Vec<String> {
         ("source" | "sink", "header" | "stream" | "metadata" | "stop_at_empty")
         | ("sink", "allow_empty" | "allow_overlap" | "allow_late" | "per_batch" | "retract")
         | ("sink", "allow_new_writer")
+        | ("source", "pushdown")
         | ("range", "exclusive") => &["true", "false"],
         _ => &[],
     };

@@ -170,12 +170,18 @@ impl LowerContext<'_> {
 
     /// Reports arguments that are named twice.
     pub(super) fn check_repeated_args(&mut self, args: &TagArgs) {
-        if args.items.len() < 2 {
+        let names = || args.items.iter().filter_map(|arg| arg.name.as_ref());
+
+        // For the usual few arguments, comparing all pairs is faster than a hash table.
+        let is_repeated = |(at, name): (usize, &Spanned<String>)| {
+            names().take(at).any(|other| other.value == name.value)
+        };
+        if args.items.len() <= 8 && !names().enumerate().any(is_repeated) {
             return;
         }
 
         let mut seen: FxHashMap<&str, TextRange> = FxHashMap::default();
-        for name in args.items.iter().filter_map(|arg| arg.name.as_ref()) {
+        for name in names() {
             let first = *seen.entry(name.value.as_str()).or_insert(name.range);
             if first != name.range {
                 self.duplicate(name.range, &format!("the argument `{}`", name.value), first);

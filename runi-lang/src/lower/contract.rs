@@ -64,6 +64,8 @@ pub(super) fn contract(
 
     let fields: Vec<SyntaxNode> = children(item, SyntaxKind::Field).collect();
     contract.fields.reserve_exact(fields.len());
+    // A field has the ranges of its name, its type, and about one tag.
+    spans.0.reserve(3 * fields.len());
     for node in &fields {
         contract
             .fields

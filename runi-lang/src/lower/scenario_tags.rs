@@ -266,6 +266,7 @@ pub(super) fn step_use(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<StepU
             .as_ref()
             .is_some_and(|name| !matches!(name.value.as_str(), "name" | "domain" | "from"))
     });
+    args.items.shrink_to_fit();
 
     Some(StepUse {
         name,

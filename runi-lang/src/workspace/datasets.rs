@@ -257,7 +257,7 @@ impl Workspace {
     #[must_use]
     pub fn dataset_names(&self) -> BTreeSet<String> {
         let mut names = BTreeSet::new();
-        for file in self.files.values() {
+        for file in self.files.values().filter(|file| file.has_scenarios()) {
             for scenario in &file.summary.get().scenarios {
                 names.extend(scenario.sinks.iter().cloned());
             }
@@ -278,7 +278,7 @@ impl Workspace {
         engine: &dyn SqlEngine,
     ) -> Result<Contract, SinkContractError> {
         let mut found = Vec::new();
-        for (path, file) in &self.files {
+        for (path, file) in self.files.iter().filter(|(_, file)| file.has_scenarios()) {
             for (position, scenario) in file.summary.get().scenarios.iter().enumerate() {
                 for (at, sink) in scenario.sinks.iter().enumerate() {
                     let qualified = format!("{}.{sink}", scenario.slug);

@@ -161,7 +161,8 @@ fn normalize(path: &str) -> String {
 /// Whether a path with `/` refers to something outside the workspace.
 pub(crate) fn leaves_workspace(path: &str) -> bool {
     let drive = path.as_bytes().get(1) == Some(&b':');
-    drive || path.starts_with(['/', '\\']) || path.split(['/', '\\']).any(|part| part == "..")
+    let mut parts = path.as_bytes().split(|byte| matches!(byte, b'/' | b'\\'));
+    drive || path.starts_with(['/', '\\']) || parts.any(|part| part == b"..")
 }
 
 pub(super) fn is_below(path: &str, root: &str) -> bool {

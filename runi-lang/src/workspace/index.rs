@@ -4,12 +4,15 @@
 use super::summary::FileSummary;
 use crate::check::{ContractEntry, StepEntry, StepFlows};
 use crate::db::LookupDependency;
+use crate::lower;
+use crate::syntax::{FileKind, parse};
+use runi_model::lock;
 use rustc_hash::FxHashMap;
 use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 
 /// The namespaces of exported names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -83,23 +86,53 @@ pub enum LazySummary {
     Stored(Arc<StoredSummary>),
 }
 
-/// An encoded summary in the cache.
+/// A summary with the form that it has in the cache.
 pub struct StoredSummary {
-    /// JSON, because contracts omit absent fields, which the format of the cache does not allow.
-    json: String,
+    encoded: EncodedSummary,
     decoded: OnceLock<Arc<FileSummary>>,
 }
 
+#[derive(Serialize, Deserialize)]
+enum EncodedSummary {
+    /// JSON, because types omit absent fields, which the format of the cache does not allow.
+    Json(String),
+    /// The text of a contract file. It is much smaller than the JSON of its contracts, and storing
+    /// it takes no work.
+    Contracts(Arc<str>),
+}
+
+impl EncodedSummary {
+    fn decode(&self) -> FileSummary {
+        match self {
+            // The checksum of the whole cache was verified, so decoding succeeds.
+            Self::Json(json) => serde_json::from_str(json).unwrap_or_default(),
+            Self::Contracts(text) => {
+                let (file, _) = lower::contracts("", &parse(text, FileKind::Contract));
+                FileSummary::of_contracts(&file)
+            }
+        }
+    }
+}
+
 impl LazySummary {
+    /// `summary` must be that of the file with this kind and text.
+    pub(super) fn new(summary: Arc<FileSummary>, kind: FileKind, text: &Arc<str>) -> Self {
+        match kind {
+            FileKind::Feature => Self::Ready(summary),
+            FileKind::Contract => Self::Stored(Arc::new(StoredSummary {
+                encoded: EncodedSummary::Contracts(Arc::clone(text)),
+                decoded: OnceLock::from(summary),
+            })),
+        }
+    }
+
     #[must_use]
     pub fn get(&self) -> Arc<FileSummary> {
         match self {
             Self::Ready(summary) => Arc::clone(summary),
-            // The checksum of the whole cache was verified, so decoding succeeds.
             Self::Stored(stored) => {
-                Arc::clone(stored.decoded.get_or_init(|| {
-                    Arc::new(serde_json::from_str(&stored.json).unwrap_or_default())
-                }))
+                let decode = || Arc::new(stored.encoded.decode());
+                Arc::clone(stored.decoded.get_or_init(decode))
             }
         }
     }
@@ -108,10 +141,11 @@ impl LazySummary {
 impl Serialize for LazySummary {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {
-            Self::Ready(summary) => serde_json::to_string(summary)
-                .map_err(S::Error::custom)?
-                .serialize(serializer),
-            Self::Stored(stored) => stored.json.serialize(serializer),
+            Self::Ready(summary) => {
+                let json = serde_json::to_string(summary).map_err(S::Error::custom)?;
+                EncodedSummary::Json(json).serialize(serializer)
+            }
+            Self::Stored(stored) => stored.encoded.serialize(serializer),
         }
     }
 }
@@ -119,7 +153,7 @@ impl Serialize for LazySummary {
 impl<'de> Deserialize<'de> for LazySummary {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         Ok(Self::Stored(Arc::new(StoredSummary {
-            json: String::deserialize(deserializer)?,
+            encoded: EncodedSummary::deserialize(deserializer)?,
             decoded: OnceLock::new(),
         })))
     }
@@ -169,6 +203,8 @@ pub fn indexed_flows(flows: &Arc<StepFlows>) -> IndexedFlows {
 pub struct WorkspaceIndex {
     files: Vec<IndexedFile>,
     by_name: BTreeMap<ExportNamespace, FxHashMap<Arc<str>, Vec<ItemRef>>>,
+    /// The results of [`Self::digest`], because many files look up the same items.
+    digests: Mutex<FxHashMap<LookupDependency, ItemDigest>>,
 }
 
 /// Two items with the same name that must be unique.
@@ -209,7 +245,11 @@ impl WorkspaceIndex {
             }
         }
 
-        Self { files, by_name }
+        Self {
+            files,
+            by_name,
+            digests: Mutex::default(),
+        }
     }
 
     fn find(&self, space: ExportNamespace, name: &str) -> &[ItemRef] {
@@ -332,6 +372,17 @@ impl WorkspaceIndex {
     /// for datasets, which have their own index.
     #[must_use]
     pub fn digest(&self, dependency: &LookupDependency) -> Option<ItemDigest> {
+        let known = lock(&self.digests).get(dependency).copied();
+        if known.is_some() {
+            return known;
+        }
+
+        let digest = self.compute_digest(dependency)?;
+        lock(&self.digests).insert(dependency.clone(), digest);
+        Some(digest)
+    }
+
+    fn compute_digest(&self, dependency: &LookupDependency) -> Option<ItemDigest> {
         let mut hasher = blake3::Hasher::new();
         let (space, name) = match dependency {
             LookupDependency::Contract(name) => (ExportNamespace::Contract, Some(name)),
@@ -373,4 +424,25 @@ impl WorkspaceIndex {
 
 fn narrow(index: usize) -> u32 {
     u32::try_from(index).unwrap_or(u32::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn contracts_are_restored_from_their_text() {
+        let text: Arc<str> =
+            "Contract: Order\n  id int64 @required\n  note string\n  @key(id)\n".into();
+        let (file, _) = lower::contracts("order.contract", &parse(&text, FileKind::Contract));
+        let summary = Arc::new(FileSummary::of_contracts(&file));
+        assert_eq!(summary.contracts.len(), 1);
+
+        let lazy = LazySummary::new(Arc::clone(&summary), FileKind::Contract, &text);
+        let bytes = postcard::to_stdvec(&lazy).unwrap();
+        assert!(bytes.len() < text.len() + 8);
+
+        let restored: LazySummary = postcard::from_bytes(&bytes).unwrap();
+        assert_eq!(restored.get(), summary);
+    }
 }

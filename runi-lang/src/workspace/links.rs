@@ -13,11 +13,19 @@ use std::path::{Component, Path, PathBuf};
 /// The maximum number of links in a path; the usual limit of operating systems.
 const MAX_LINKS: usize = 40;
 
+/// What is at a path.
+#[derive(Clone)]
+enum PathEntry {
+    Link(PathBuf),
+    Missing,
+    Other,
+}
+
 /// The links of a working copy. A tree in memory or in a commit has none.
 pub(super) struct DiskLinks {
     root: Option<PathBuf>,
-    /// Cached targets of links.
-    targets: RefCell<FxHashMap<OsString, Option<PathBuf>>>,
+    /// Cached entries, by path.
+    entries: RefCell<FxHashMap<OsString, PathEntry>>,
     /// Cached links below each directory.
     below: RefCell<FxHashMap<String, Vec<(String, String)>>>,
     locations: Vec<String>,
@@ -38,21 +46,25 @@ impl DiskLinks {
             .map(|root| root.canonicalize().unwrap_or_else(|_| root.to_path_buf()));
         Self {
             root,
-            targets: RefCell::default(),
+            entries: RefCell::default(),
             below: RefCell::default(),
             locations,
         }
     }
 
-    fn target(&self, path: &Path) -> Option<PathBuf> {
-        let mut targets = self.targets.borrow_mut();
-        if let Some(known) = targets.get(path.as_os_str()) {
+    fn entry(&self, path: &Path) -> PathEntry {
+        let mut entries = self.entries.borrow_mut();
+        if let Some(known) = entries.get(path.as_os_str()) {
             return known.clone();
         }
 
-        let target = std::fs::read_link(path).ok();
-        targets.insert(path.as_os_str().to_owned(), target.clone());
-        target
+        let entry = match std::fs::read_link(path) {
+            Ok(target) => PathEntry::Link(target),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => PathEntry::Missing,
+            Err(_) => PathEntry::Other,
+        };
+        entries.insert(path.as_os_str().to_owned(), entry.clone());
+        entry
     }
 
     /// Resolves the links of a path part by part, because the target need not exist yet.
@@ -66,29 +78,41 @@ impl DiskLinks {
 
         let mut open: VecDeque<OsString> = parts(path);
         let mut links = 0;
+        // The number of parts at the end of `real` that do not exist. No link can be below them.
+        let mut missing = 0_usize;
         while let Some(part) = open.pop_front() {
             if part == ".." {
                 real.pop();
+                missing = missing.saturating_sub(1);
                 continue;
             }
 
             real.push(&part);
+            if missing > 0 {
+                missing += 1;
+                continue;
+            }
+
             let is_inside = self
                 .root
                 .as_ref()
                 .is_some_and(|root| real.starts_with(root));
-            let target = if links < MAX_LINKS && is_inside {
-                self.target(&real)
-            } else {
-                None
-            };
-            if let Some(target) = target {
-                links += 1;
-                // An absolute target replaces the whole path, because its first part is the root.
-                real.pop();
-                for part in parts(&target).into_iter().rev() {
-                    open.push_front(part);
+            if links >= MAX_LINKS || !is_inside {
+                continue;
+            }
+
+            match self.entry(&real) {
+                PathEntry::Link(target) => {
+                    links += 1;
+                    // An absolute target replaces the whole path, because its first part is the
+                    // root.
+                    real.pop();
+                    for part in parts(&target).into_iter().rev() {
+                        open.push_front(part);
+                    }
                 }
+                PathEntry::Missing => missing = 1,
+                PathEntry::Other => {}
             }
         }
 
@@ -190,6 +214,7 @@ mod tests {
         symlink("out", root.join("alias")).unwrap();
         symlink("../../alias/new.csv", root.join("out/deep/link.csv")).unwrap();
         symlink(root.join("out"), root.join("absolute")).unwrap();
+        symlink("missing/below/../../alias", root.join("detour")).unwrap();
         symlink("circle", root.join("circle")).unwrap();
         symlink("nowhere", root.join("dangling")).unwrap();
 
@@ -200,6 +225,7 @@ mod tests {
             ("alias/deep/link.csv", "out/new.csv"),
             ("absolute/a.csv", "out/a.csv"),
             ("dangling/a.csv", "nowhere/a.csv"),
+            ("detour/a.csv", "out/a.csv"),
             ("circle", "circle"),
             (".", "."),
             ("missing/a.csv", "missing/a.csv"),

@@ -3,9 +3,9 @@
 //! They are warnings in a check, which may see only a part of a workspace, as in a comparison. They
 //! prevent a run, which would otherwise use the location that the override was meant to replace.
 
-use super::index::ExportNamespace;
 use super::summary::{FileSummary, ScenarioHead};
 use super::{EndpointOverride, Workspace, manifest};
+use crate::check::PUSHDOWN;
 use runi_model::diagnostic::{Diagnostic, DiagnosticSpan};
 use runi_model::diagnostics::nearest;
 use runi_model::diagnostics::workspace::unused_rebind;
@@ -83,11 +83,7 @@ impl Workspace {
         let summaries: Vec<Arc<FileSummary>> = self
             .files
             .values()
-            .filter(|file| {
-                file.exports
-                    .iter()
-                    .any(|export| export.space == ExportNamespace::Scenario)
-            })
+            .filter(|file| file.has_scenarios())
             .map(|file| file.summary.get())
             .collect();
         let scenarios: Vec<&ScenarioHead> = summaries
@@ -95,9 +91,23 @@ impl Workspace {
             .flat_map(|summary| &summary.scenarios)
             .collect();
 
-        let mut unused = self.unused_in(&OverrideTable {
+        let references = OverrideTable {
             kind: "source",
             entries: &environment.sources,
+            endpoints: scenarios
+                .iter()
+                .map(|head| (head.slug.as_str(), head.references.as_slice()))
+                .collect(),
+        };
+        let reference_keys = references.valid_keys();
+        let mut of_sources = environment.sources.clone();
+        of_sources.retain(|key, entry| {
+            !(reference_keys.contains(key) && entry.args.keys().map(String::as_str).eq([PUSHDOWN]))
+        });
+
+        let mut unused = self.unused_in(&OverrideTable {
+            kind: "source",
+            entries: &of_sources,
             endpoints: scenarios
                 .iter()
                 .map(|head| (head.slug.as_str(), head.sources.as_slice()))

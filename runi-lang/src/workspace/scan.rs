@@ -3,7 +3,7 @@
 use super::cache;
 use super::datasets::ScenarioDatasets;
 use super::files::{FileEntry, FileRole, FileStat, FileTree, WorkspaceScope};
-use super::index::{ExportedName, IndexedFlows, ItemDigest, LazySummary, exports};
+use super::index::{ExportNamespace, ExportedName, IndexedFlows, ItemDigest, LazySummary, exports};
 use super::{OpenError, Workspace, WorkspaceSettings, herd, lock, manifest};
 use crate::db;
 use crate::db::{FileCheck, FileInput, LookupDependency};
@@ -54,6 +54,12 @@ impl ScannedFile {
     /// Whether this is a contract or feature with a valid text.
     pub(super) fn is_readable(&self) -> bool {
         self.role.grammar().is_some() && self.unreadable.is_none()
+    }
+
+    /// Whether it has scenarios. This does not decode its summary.
+    pub(super) fn has_scenarios(&self) -> bool {
+        let mut exports = self.exports.iter();
+        exports.any(|export| export.space == ExportNamespace::Scenario)
     }
 
     pub(super) fn herd(&self) -> Option<&herd::Herd> {
@@ -396,18 +402,20 @@ impl Workspace {
             .map_with(self.db.clone(), |db, (path, input)| {
                 let summary = Arc::clone(db::summary(db, input));
                 let exports: Arc<[ExportedName]> = exports(&summary).into();
-                (path, summary, exports)
+                let has_references = summary.has_references;
+                let summary = LazySummary::new(summary, input.kind(&*db), input.text(&*db));
+                (path, summary, exports, has_references)
             })
             .collect();
 
         let mut changed = Vec::with_capacity(summaries.len());
         let mut exports_changed = false;
-        for (path, summary, exports) in summaries {
+        for (path, summary, exports, has_references) in summaries {
             if let Some(file) = self.files.get_mut(&path) {
                 // The digests cover everything in a summary that other files can look up.
                 exports_changed |= file.exports != exports;
-                file.has_references = summary.has_references;
-                (file.exports, file.summary) = (exports, LazySummary::Ready(summary));
+                file.has_references = has_references;
+                (file.exports, file.summary) = (exports, summary);
             }
             changed.push(path);
         }

@@ -29,6 +29,8 @@ pub struct ScenarioHead {
     /// The names of the sources that an environment can override: all except references and
     /// `type=previous`, which follow their sinks.
     pub sources: Vec<String>,
+    /// The names of its references, in which an environment can override only `pushdown=`.
+    pub references: Vec<String>,
     /// The names of its sinks, in order.
     pub sinks: Vec<String>,
 }
@@ -77,6 +79,12 @@ fn head(scenario: &ScenarioDef) -> ScenarioHead {
             .iter()
             .filter(|source| source.dataset.is_none())
             .filter(|source| source.args.text("type") != Some("previous"))
+            .map(SourceTag::view)
+            .collect(),
+        references: scenario
+            .sources
+            .iter()
+            .filter(|source| source.dataset.is_some())
             .map(SourceTag::view)
             .collect(),
         sinks: scenario.sink_names(),

@@ -392,3 +392,44 @@ fn a_dbt_ref_is_answered_with_the_name_of_its_dataset() {
         assert!(format!("{:?}", report.diagnostics).contains("write `from raw`"));
     }
 }
+
+#[test]
+fn a_tag_or_an_environment_can_disable_pushdown() {
+    const OFF: &str = "[env.dev.sources.input_rows]\npushdown = false\n";
+    const ON: &str = "[env.dev.sources.input_rows]\npushdown = true\n";
+
+    for ty in ["parquet", "delta"] {
+        let location = format!("type={ty}, path=\"out/a.{ty}\", contract=Row");
+        let sink = format!("@sink(clean, {location})");
+
+        for target in ["clean", location.as_str()] {
+            for (argument, manifest, is_disabled) in [
+                ("", "", false),
+                (", pushdown=false", "", true),
+                ("", OFF, true),
+                (", pushdown=false", ON, false),
+            ] {
+                let source = format!("@source({target}{argument}) as input_rows");
+                let checked = check_with(
+                    &[("Runi.toml", manifest)],
+                    &[
+                        ("writer", &[ROWS, sink.as_str()]),
+                        ("reader", &[source.as_str(), "@sink"]),
+                    ],
+                );
+
+                assert!(!codes(&checked.1).iter().any(|it| it.ends_with("W0612")));
+                let found = reader(checked).disables_pushdown;
+                assert_eq!(found, is_disabled, "{source}\n{manifest}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_source_without_statistics_has_no_pushdown_argument() {
+    let source = ROWS.replace("contract=Row", "contract=Row, pushdown=false");
+    let (_, report) = scenarios(&[("reader", &[source.as_str(), "@sink"])]);
+
+    assert_errors(&report, &["E0112"], "");
+}

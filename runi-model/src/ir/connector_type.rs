@@ -141,6 +141,7 @@ pub fn is_default_argument(name: &str, value: &str) -> bool {
     matches!(
         (name, value),
         ("mode", "overwrite")
+            | ("pushdown", "true")
             | (
                 "metadata"
                     | "deletion_vectors"

@@ -312,8 +312,9 @@ pub fn is_bucket(address: &str) -> bool {
 /// The scheme of an address such as `s3://bucket/rows.parquet`.
 #[must_use]
 pub fn scheme(text: &str) -> Option<&str> {
-    let (scheme, _) = text.trim_start().split_once("://")?;
-    let is_scheme = scheme.starts_with(|c: char| c.is_ascii_alphabetic())
+    let (scheme, rest) = text.trim_start().split_once(':')?;
+    let is_scheme = rest.starts_with("//")
+        && scheme.starts_with(|c: char| c.is_ascii_alphabetic())
         && scheme
             .chars()
             .all(|c| c.is_ascii_alphanumeric() || matches!(c, '+' | '-' | '.'));

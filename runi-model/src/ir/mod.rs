@@ -377,6 +377,9 @@ pub struct SourceNode {
     /// first run.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub previous: bool,
+    /// Whether it has `pushdown=false`, so that a run does not trust the statistics of its files.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub disables_pushdown: bool,
     /// Whether the compiler has proved that the outputs of an interval depend only on the rows of
     /// this source within `[$start, $end)`. Otherwise a change in any interval can affect them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

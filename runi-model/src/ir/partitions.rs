@@ -35,7 +35,11 @@ impl DataLocation {
     /// for a table.
     #[must_use]
     pub fn partition_files(&self, columns: &[String]) -> Option<String> {
-        let file = self.partition_file().filter(|_| !columns.is_empty())?;
+        if columns.is_empty() {
+            return None;
+        }
+
+        let file = self.partition_file()?;
         let directories: String = columns
             .iter()
             .map(|column| format!("{column}=*/"))

@@ -4,9 +4,13 @@
 //!   inexact (see `moving_frames`).
 //! - Some ignore or reject `distinct` (see `distinct_rows`).
 //! - `percentile_cont` interpolates with only six digits (see `percentiles`).
-//! - Grouped `corr` sums squares, which is numerically unstable for large values.
+//! - Grouped `corr` sums squares, which is numerically unstable for large values, and
+//!   ungrouped `corr` turns NaN into null (see `correlation`).
+//! - Results can be any NaN, and grouped `min` and `max` mishandle NaN and infinity (see `floats`).
 
+use super::correlation::{Correlation, GroupedCorrelation};
 use super::distinct_rows::DistinctRows;
+use super::floats::{CanonicalResult, float_extremes};
 use super::moving_frames::MovingFrame;
 use super::percentiles::Percentile;
 use crate::forward::forward;
@@ -24,7 +28,7 @@ use datafusion::logical_expr::{
 use datafusion::physical_expr::{PhysicalExpr, PhysicalSortExpr};
 use std::sync::Arc;
 
-/// Aggregates that need no correction.
+/// Aggregates that need no correction, except for [`corrected_extreme`].
 const ALREADY_CORRECT: [&str; 4] = ["count", "min", "max", "grouping"];
 
 /// Aggregates whose state consists of sums of their arguments, and which ignore `distinct` or
@@ -78,6 +82,13 @@ pub(crate) fn corrected(function: Arc<AggregateUDF>) -> Arc<AggregateUDF> {
     }
 }
 
+/// Wraps `min` or `max` for a float argument. Other calls stay unwrapped, so that statistics can
+/// answer them.
+pub(crate) fn corrected_extreme(function: Arc<AggregateUDF>) -> Arc<AggregateUDF> {
+    let wrapped = CorrectedAggregate { inner: function };
+    Arc::new(AggregateUDF::new_from_impl(wrapped))
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct CorrectedAggregate {
     inner: Arc<AggregateUDF>,
@@ -118,13 +129,21 @@ impl AggregateUDFImpl for CorrectedAggregate {
                 types,
             )));
         }
-        if self.inner.name() == "percentile_cont" && args.return_type().is_floating() {
+        if !args.return_type().is_floating() {
+            return self.inner.accumulator(args);
+        }
+
+        let accumulator: Box<dyn Accumulator> = if self.inner.name() == "percentile_cont" {
             let call = AccumulatorFactory::new(Arc::clone(&self.inner), args);
             // Checks the arguments.
             call.accumulator()?;
-            return Ok(Box::new(Percentile::new(&call.args())?));
-        }
-        self.inner.accumulator(args)
+            Box::new(Percentile::new(&call.args())?)
+        } else if self.inner.name() == "corr" {
+            Box::new(Correlation::default())
+        } else {
+            self.inner.accumulator(args)?
+        };
+        Ok(Box::new(CanonicalResult(accumulator)))
     }
 
     fn create_sliding_accumulator(
@@ -151,9 +170,28 @@ impl AggregateUDFImpl for CorrectedAggregate {
     }
 
     fn groups_accumulator_supported(&self, args: AccumulatorArgs<'_>) -> bool {
-        !matches!(self.inner.name(), "corr" | "percentile_cont")
+        self.inner.name() != "percentile_cont"
             && !self.needs_distinct_rows(args.is_distinct)
             && self.inner.groups_accumulator_supported(args)
+    }
+
+    fn create_groups_accumulator(
+        &self,
+        args: AccumulatorArgs<'_>,
+    ) -> Result<Box<dyn GroupsAccumulator>> {
+        if !args.return_type().is_floating() {
+            return self.inner.create_groups_accumulator(args);
+        }
+        if let Some(extremes) = float_extremes(self.inner.name(), args.return_type()) {
+            return Ok(extremes);
+        }
+
+        let accumulator: Box<dyn GroupsAccumulator> = if self.inner.name() == "corr" {
+            Box::new(GroupedCorrelation::default())
+        } else {
+            self.inner.create_groups_accumulator(args)?
+        };
+        Ok(Box::new(CanonicalResult(accumulator)))
     }
 
     fn with_beneficial_ordering(
@@ -180,7 +218,6 @@ impl AggregateUDFImpl for CorrectedAggregate {
 
     forward! {
         to self.inner;
-        fn create_groups_accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn GroupsAccumulator>>;
         fn name(&self) -> &str;
         fn aliases(&self) -> &[String];
         fn schema_name(&self, params: &AggregateFunctionParams) -> Result<String>;

@@ -2,7 +2,9 @@
 
 pub(crate) mod collected;
 pub(crate) mod corrected;
+mod correlation;
 mod distinct_rows;
+mod floats;
 mod interval_sum;
 mod moving_frames;
 mod percentiles;

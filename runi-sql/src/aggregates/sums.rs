@@ -78,14 +78,20 @@ fn narrow(values: &ArrayRef, ty: &ArrowType) -> Result<ArrayRef> {
         safe: false,
         ..CastOptions::default()
     };
-    let overflow = |_| ArrowError::ArithmeticOverflow("a sum does not fit its type".to_owned());
+    let overflow = || ArrowError::ArithmeticOverflow("a sum does not fit its type".to_owned());
     match ty {
+        // A cast would divide each value by a power of ten, which is slow for 128 bits.
+        ArrowType::Int64 if *values.data_type() == ArrowType::Decimal128(38, 0) => {
+            let sums = values.as_primitive::<Decimal128Type>();
+            let sums = sums.try_unary::<_, Int64Type, _>(i64::try_from);
+            Ok(Arc::new(sums.map_err(|_| overflow())?))
+        }
         ArrowType::Duration(_) => {
             let numbers =
-                cast_with_options(values, &ArrowType::Int64, &options).map_err(overflow)?;
+                cast_with_options(values, &ArrowType::Int64, &options).map_err(|_| overflow())?;
             Ok(arrow::compute::cast(&numbers, ty)?)
         }
-        _ => Ok(cast_with_options(values, ty, &options).map_err(overflow)?),
+        _ => Ok(cast_with_options(values, ty, &options).map_err(|_| overflow())?),
     }
 }
 

@@ -179,7 +179,7 @@ fn is_narrow(ty: &ArrowType) -> bool {
 }
 
 /// Whether it is a 64-bit integer with a value of 32 bits.
-fn is_small(expr: &Expr, schema: &DFSchema) -> bool {
+pub(crate) fn is_small(expr: &Expr, schema: &DFSchema) -> bool {
     match expr {
         Expr::Literal(ScalarValue::Int64(Some(value)), _) => i32::try_from(*value).is_ok(),
         Expr::Cast(cast) if *cast.field.data_type() == ArrowType::Int64 => {

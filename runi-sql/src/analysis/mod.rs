@@ -2,7 +2,7 @@
 //! normal forms.
 
 pub(crate) mod canonical;
-mod failures;
+pub(crate) mod failures;
 pub(crate) mod lineage;
 pub(crate) mod nulls;
 pub(crate) mod outline;

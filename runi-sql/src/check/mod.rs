@@ -1,7 +1,7 @@
 //! Type checking, with precise error spans.
 
 pub(crate) mod assertion;
-mod comparisons;
+mod conjuncts;
 mod constants;
 mod diagnose;
 pub(crate) mod display;

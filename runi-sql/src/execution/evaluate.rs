@@ -6,6 +6,7 @@ use crate::error::QueryError;
 use crate::functions::bounded::TooLarge;
 use crate::functions::checked::check_arithmetic;
 use crate::functions::durations::cast_to;
+use crate::functions::floats::{canonicalize_nans, equate_zeros};
 use crate::functions::json::JsonError;
 use crate::functions::local_time::LocalTimeError;
 use crate::functions::size_limits::SizeLimits;
@@ -113,6 +114,7 @@ pub(crate) fn planned(
 ) -> Result<Expr> {
     let schema = Arc::new(DFSchema::try_from(Arc::clone(schema))?);
     let expr = check_arithmetic(plan_expr(engine, ast, &schema)?, &schema)?.data;
+    let expr = canonicalize_nans(expr, &schema)?.data;
     GuardedSimplifier::new(&schema, &evaluation.options, evaluation.clock.0).simplify(expr)
 }
 
@@ -146,12 +148,14 @@ pub(crate) fn compile(
     let expr = cast_to(expr, &data_type, &df_schema).map_err(failed)?;
     let expr = saturate_times(expr, &df_schema).map_err(failed)?.data;
     let expr = check_arithmetic(expr, &df_schema).map_err(failed)?.data;
+    let expr = canonicalize_nans(expr, &df_schema).map_err(failed)?.data;
     let expr = GuardedSimplifier::new(&df_schema, options, clock.0)
         .simplify(expr)
         .map_err(failed)?;
     // Simplifying can change the type: `round(x, 1)` of a decimal has another type after its `1` is
     // folded. The result must have the type that was checked.
     let expr = expr.cast_to(&data_type, &df_schema).map_err(failed)?;
+    let expr = equate_zeros(expr, &df_schema).map_err(failed)?.data;
 
     let fallible = can_fail(&expr, &df_schema);
     let calls_plugin = expr

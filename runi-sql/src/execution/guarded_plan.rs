@@ -5,6 +5,7 @@
 //! the last optimization, which is the choice of the join order.
 
 use super::join_order::{OrderedPlan, reorder_joins};
+use crate::functions::floats::{equate_zeros, equate_zeros_in_keys};
 use crate::parser::nesting::with_stack;
 use crate::planner::{recompute_schemas, rewrite_expressions};
 use crate::rewrite::guarded::{can_fail, guard};
@@ -67,8 +68,12 @@ fn state_for(ordered: &OrderedPlan, session: &dyn Session) -> Option<SessionStat
 }
 
 fn guarded(plan: LogicalPlan) -> Result<LogicalPlan> {
+    let plan = rewrite_expressions(equate_zeros_in_keys(plan)?, |expr, schema| {
+        equate_zeros(expr, schema)?.transform_data(|expr| guard_conditions(expr, schema))
+    })?;
+
     // The optimizer and the guards change which columns can be null, also for the plans above.
-    recompute_schemas(rewrite_expressions(plan, guard_conditions)?)
+    recompute_schemas(plan)
 }
 
 /// Evaluates the parts of a condition that can fail only in rows where the others are true.

@@ -1,12 +1,15 @@
 //! The physical optimizer rules.
 
+use super::aggregate_limits::remove_invalid_limit;
 use super::compact_inputs::compact_inputs;
 use super::distinct::expand_distinct;
 use super::dynamic_filters::{add_filter_guard, remove_filter_guard};
 use super::lazy_columns::PushSafeProjections;
 use super::node_rule::node_rule;
 use super::offsets::keep_sorts;
+use super::scan_hints::{push_subquery_filters, push_top_k_order};
 use super::spilling_join::spill_joins;
+use super::top_k::spill_top_k;
 use super::unsorted_input::hide_constants;
 use super::windows::spill_windows;
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
@@ -28,6 +31,11 @@ pub(crate) fn physical_rules(
         *rule = Arc::new(PushSafeProjections::default());
     }
 
+    if let Some(at) = rules.iter().position(|rule| rule.name() == "PushdownSort") {
+        rules[at] = node_rule("top_k_order", push_top_k_order);
+        rules.insert(at, node_rule("subquery_filters", push_subquery_filters));
+    }
+
     let dynamic_filters = rules
         .iter()
         .position(|rule| rule.name() == "FilterPushdown(Post)");
@@ -47,8 +55,10 @@ pub(crate) fn physical_rules(
             .position(|rule| rule.name() == "EnsureRequirements")
             .unwrap_or(0);
         rules.insert(partitioning, node_rule("expand_distinct", expand_distinct));
+        rules.push(node_rule("spill_top_k", spill_top_k));
         rules.push(node_rule("spill_windows", spill_windows));
         rules.push(node_rule("spill_joins", spill_joins));
     }
+    rules.push(node_rule("aggregate_limits", remove_invalid_limit));
     rules
 }

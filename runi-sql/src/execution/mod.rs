@@ -1,20 +1,24 @@
 //! Runs expressions and `select`s: sessions, physical operators, and their memory.
 
+mod aggregate_limits;
 mod compact_inputs;
 mod distinct;
 mod dynamic_filters;
 pub(crate) mod evaluate;
 mod guarded_plan;
+mod handover;
 mod join_order;
 mod joins;
 mod lazy_columns;
 mod node_rule;
 mod offsets;
 mod pool;
+mod scan_hints;
 pub(crate) mod session;
 pub(crate) mod sink_queries;
 mod spilling_join;
 mod spills;
+mod top_k;
 mod unsorted_input;
 pub(crate) mod views;
 mod windows;

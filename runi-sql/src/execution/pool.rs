@@ -9,12 +9,16 @@
 //! | an operator that can spill, within its fair share | 3/4 |
 //! | a join; all joins together get at most half of the pool | 3/4 |
 //! | an operator that cannot spill, or has too little to spill | the limit |
+//! | an aggregate that reads its spill files back | the limit |
 
 use datafusion::common::{Result, resources_datafusion_err};
+use datafusion::execution::TaskContext;
 use datafusion::execution::memory_pool::{
     MemoryConsumer, MemoryLimit, MemoryPool, MemoryReservation,
 };
+use datafusion::execution::runtime_env::RuntimeEnv;
 use runi_model::lock;
+use std::collections::HashMap;
 use std::fmt;
 use std::sync::{Arc, Mutex};
 
@@ -24,6 +28,9 @@ const MIB: usize = 1 << 20;
 const PARTITION_MEMORY: usize = 64 * MIB;
 
 const JOIN_CONSUMER: &str = "JoinBuildSide";
+
+/// A part of the names of all consumers of DataFusion's aggregates.
+const AGGREGATE_CONSUMER: &str = "AggregateStream";
 
 /// How a memory limit is divided among the partitions of a query.
 #[derive(Debug, PartialEq, Eq)]
@@ -59,6 +66,23 @@ fn is_join(reservation: &MemoryReservation) -> bool {
     reservation.consumer().name() == JOIN_CONSUMER
 }
 
+/// A copy of `context` whose operators reserve their memory in `pool`.
+pub(super) fn with_pool(context: &TaskContext, pool: Arc<dyn MemoryPool>) -> Arc<TaskContext> {
+    let mut runtime = RuntimeEnv::clone(&context.runtime_env());
+    runtime.memory_pool = pool;
+
+    Arc::new(TaskContext::new(
+        context.task_id(),
+        context.session_id(),
+        context.session_config().clone(),
+        context.scalar_functions().clone(),
+        context.higher_order_functions().clone(),
+        context.aggregate_functions().clone(),
+        context.window_functions().clone(),
+        Arc::new(runtime),
+    ))
+}
+
 #[derive(Debug)]
 pub(crate) struct RunPool {
     /// In bytes.
@@ -74,6 +98,8 @@ struct MemoryPoolState {
     used: usize,
     /// The part of `used` that belongs to joins.
     used_by_joins: usize,
+    /// The bytes of all reservations of each aggregate, by the ID of its consumer.
+    used_by_aggregates: HashMap<usize, usize>,
 }
 
 impl MemoryPoolState {
@@ -82,6 +108,36 @@ impl MemoryPoolState {
         if is_join(reservation) {
             self.used_by_joins += bytes;
         }
+        if let Some(used) = self
+            .used_by_aggregates
+            .get_mut(&reservation.consumer().id())
+        {
+            *used += bytes;
+        }
+    }
+
+    fn subtract(&mut self, reservation: &MemoryReservation, bytes: usize) {
+        self.used = self.used.saturating_sub(bytes);
+        if is_join(reservation) {
+            self.used_by_joins = self.used_by_joins.saturating_sub(bytes);
+        }
+        if let Some(used) = self
+            .used_by_aggregates
+            .get_mut(&reservation.consumer().id())
+        {
+            *used = used.saturating_sub(bytes);
+        }
+    }
+
+    /// Whether a refusal makes the operator spill, rather than fail.
+    ///
+    /// An aggregate cannot spill again while it reads its spill files back. DataFusion does not
+    /// report this phase, but only then does the aggregate have a second reservation, for the merge.
+    fn can_spill(&self, reservation: &MemoryReservation) -> bool {
+        let consumer = reservation.consumer();
+        let used = self.used_by_aggregates.get(&consumer.id());
+        let is_merging = used.is_some_and(|used| *used > reservation.size());
+        consumer.can_spill() && reservation.size() > 0 && !is_merging
     }
 }
 
@@ -107,7 +163,7 @@ impl RunPool {
             return for_joins.min(shared).max(minimum);
         }
 
-        if !reservation.consumer().can_spill() || reservation.size() == 0 {
+        if !state.can_spill(reservation) {
             return free_below(self.limit);
         }
         let fair_share = room_within(self.limit / 2 / state.spilling.max(1)).min(shared);
@@ -127,11 +183,17 @@ impl MemoryPool for RunPool {
     }
 
     fn register(&self, consumer: &MemoryConsumer) {
-        lock(&self.state).spilling += usize::from(consumer.can_spill());
+        let mut state = lock(&self.state);
+        state.spilling += usize::from(consumer.can_spill());
+        if consumer.name().contains(AGGREGATE_CONSUMER) {
+            state.used_by_aggregates.insert(consumer.id(), 0);
+        }
     }
 
     fn unregister(&self, consumer: &MemoryConsumer) {
-        lock(&self.state).spilling -= usize::from(consumer.can_spill());
+        let mut state = lock(&self.state);
+        state.spilling -= usize::from(consumer.can_spill());
+        state.used_by_aggregates.remove(&consumer.id());
     }
 
     fn grow(&self, reservation: &MemoryReservation, additional: usize) {
@@ -139,11 +201,7 @@ impl MemoryPool for RunPool {
     }
 
     fn shrink(&self, reservation: &MemoryReservation, shrink: usize) {
-        let mut state = lock(&self.state);
-        state.used = state.used.saturating_sub(shrink);
-        if is_join(reservation) {
-            state.used_by_joins = state.used_by_joins.saturating_sub(shrink);
-        }
+        lock(&self.state).subtract(reservation, shrink);
     }
 
     fn try_grow(&self, reservation: &MemoryReservation, additional: usize) -> Result<()> {
@@ -228,6 +286,20 @@ mod tests {
         let last = sort(&pool);
         assert!(last.try_grow(101).is_err());
         last.try_grow(100).unwrap();
+    }
+
+    #[test]
+    fn an_aggregate_may_fill_the_pool_only_while_it_merges() {
+        let pool = pool();
+        let groups = MemoryConsumer::new("FinalHashAggregateStream[0]")
+            .with_can_spill(true)
+            .register(&pool);
+        assert_eq!(fill(&groups), 600);
+
+        groups.free();
+        let merge = groups.new_empty();
+        assert_eq!(fill(&merge), 600);
+        assert_eq!(fill(&groups), 400);
     }
 
     #[test]

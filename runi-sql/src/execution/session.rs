@@ -11,6 +11,7 @@ use crate::engine::DataFusionEngine;
 use crate::error::QueryError;
 use crate::functions::checked::check_plan_arithmetic;
 use crate::functions::durations::cast_to;
+use crate::functions::floats::canonicalize_plan_nans;
 use crate::functions::size_limits::SizeLimits;
 use crate::functions::time_limits::saturate_plan_times;
 use crate::messages::{cannot_plan, clean};
@@ -21,6 +22,7 @@ use crate::rewrite::guarded_joins::logical_rules;
 use crate::rewrite::literals::fold_plan_literals;
 use crate::rewrite::memberships::rewrite_memberships;
 use crate::rewrite::plan_rule::PlanRule;
+use crate::rewrite::shifted_sums::share_shifted_sums;
 use crate::rewrite::truth_tests::rewrite_truth_tests;
 use crate::rewrite::window_filters::inline_window_filters;
 use datafusion::catalog::TableProvider;
@@ -175,7 +177,7 @@ impl QuerySession {
         // This is the only way for functions to read the session options.
         let mut props = ExecutionProps::new().with_query_execution_start_time(evaluation.clock.0);
         props.config_options = Some(Arc::clone(config.options()));
-        let state = SessionStateBuilder::new()
+        let state = with_plan_rules(SessionStateBuilder::new())
             .with_config(config)
             .with_runtime_env(runtime)
             // Some optimizer rules look up aggregates by name: `distinct on` becomes `first_value`.
@@ -189,30 +191,6 @@ impl QuerySession {
             )
             .with_optimizer_rules(logical_rules())
             .with_physical_optimizer_rules(physical_rules(options.memory_limit))
-            .with_analyzer_rule(Arc::new(PlanRule {
-                name: "fold_literals",
-                rewrite: fold_plan_literals,
-            }))
-            .with_analyzer_rule(Arc::new(PlanRule {
-                name: "memberships",
-                rewrite: rewrite_memberships,
-            }))
-            .with_analyzer_rule(Arc::new(PlanRule {
-                name: "truth_tests",
-                rewrite: rewrite_truth_tests,
-            }))
-            .with_analyzer_rule(Arc::new(PlanRule {
-                name: "saturate_times",
-                rewrite: saturate_plan_times,
-            }))
-            .with_analyzer_rule(Arc::new(PlanRule {
-                name: "check_arithmetic",
-                rewrite: check_plan_arithmetic,
-            }))
-            .with_analyzer_rule(Arc::new(PlanRule {
-                name: "window_filters",
-                rewrite: inline_window_filters,
-            }))
             .with_query_planner(Arc::new(GuardingPlanner {
                 reorder_joins: options.reorder_joins,
             }))
@@ -332,6 +310,23 @@ impl QuerySession {
             },
         }
     }
+}
+
+/// Adds the rewrites that run after DataFusion's type coercion, in this order.
+fn with_plan_rules(builder: SessionStateBuilder) -> SessionStateBuilder {
+    let rule = |name, rewrite: fn(LogicalPlan) -> Result<LogicalPlan, DataFusionError>| {
+        Arc::new(PlanRule { name, rewrite })
+    };
+
+    builder
+        .with_analyzer_rule(rule("fold_literals", fold_plan_literals))
+        .with_analyzer_rule(rule("memberships", rewrite_memberships))
+        .with_analyzer_rule(rule("truth_tests", rewrite_truth_tests))
+        .with_analyzer_rule(rule("saturate_times", saturate_plan_times))
+        .with_analyzer_rule(rule("shifted_sums", share_shifted_sums))
+        .with_analyzer_rule(rule("check_arithmetic", check_plan_arithmetic))
+        .with_analyzer_rule(rule("canonicalize_nans", canonicalize_plan_nans))
+        .with_analyzer_rule(rule("window_filters", inline_window_filters))
 }
 
 fn planning<T>(plan: impl FnOnce() -> Result<T, DataFusionError>) -> Result<T, DataFusionError> {

@@ -12,6 +12,8 @@ use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::streaming::PartitionStream;
 use futures::StreamExt;
 use runi_io::StorageError;
+use runi_io::batches::batch_of;
+use runi_io::floats::canonical_nans;
 use runi_io::sink::{QueryPartition, QueryTable, SinkQuery, SinkQueryEngine};
 use std::path::Path;
 use std::sync::Arc;
@@ -77,6 +79,13 @@ async fn run(
     Ok(())
 }
 
+/// Another tool may have written the rows of a table.
+fn with_canonical_nans(batch: &RecordBatch) -> Result<RecordBatch, DataFusionError> {
+    let columns = batch.columns().iter().map(canonical_nans);
+    let columns = columns.collect::<Result<Vec<_>, _>>()?;
+    Ok(batch_of(batch.schema(), columns, batch.num_rows())?)
+}
+
 #[derive(Debug)]
 struct PartitionScan {
     partition: Arc<dyn QueryPartition>,
@@ -92,7 +101,8 @@ impl PartitionStream for PartitionScan {
         let batches = self
             .partition
             .scan(Arc::clone(&self.schema))
-            .map(|batch| batch.map_err(|error| DataFusionError::External(Box::new(error))));
+            .map(|batch| batch.map_err(|error| DataFusionError::External(Box::new(error))))
+            .map(|batch| with_canonical_nans(&batch?));
         Box::pin(RecordBatchStreamAdapter::new(
             Arc::clone(&self.schema),
             futures::stream::iter(batches),

@@ -1,11 +1,17 @@
 //! Encrypted spill files for joins, sorts and aggregates that exceed the memory limit.
+//!
+//! Each file needs a descriptor, but frees its space only when all spills in it are dropped. So a
+//! spill gets its own file while few are open, and otherwise shares one with spills of the same
+//! purpose, which tend to end together. The number of descriptors thus grows with the logarithm of
+//! the spilled bytes, and not with the number of partitions.
 
 use bytes::Bytes;
 use datafusion::common::DataFusionError;
 use datafusion::execution::spill_file::{SpillFile, SpillWriter, TempFileFactory};
 use futures::Stream;
-use runi_io::sealed::SealedFile;
+use runi_io::sealed::{SealedFile, SpillContent};
 use runi_model::lock;
+use std::collections::HashMap;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::pin::Pin;
@@ -17,14 +23,25 @@ const BLOCK: usize = 128 << 10;
 /// The purpose that `RepartitionExec` names. It creates a file for each batch that it spills.
 const BATCH_FILE: &str = "SpillPool";
 
-/// The size in bytes from which no more batches are added to a shared file.
+/// The number of open files from which all spills share files.
+const UNSHARED_FILES: usize = 32;
+
+/// A shared file takes new spills until it has this size in bytes, and 1/[`SHARED_FILE_DIVISOR`] of
+/// all spilled bytes.
 const SHARED_FILE_BYTES: u64 = 128 << 20;
+const SHARED_FILE_DIVISOR: u64 = 16;
 
 /// Creates the files in a directory.
 pub(super) struct SealedSpills {
     directory: PathBuf,
-    /// The file that single batches share, so that they do not need a descriptor each.
-    shared: Mutex<Weak<SealedFile>>,
+    files: Mutex<OpenFiles>,
+}
+
+#[derive(Default)]
+struct OpenFiles {
+    all: Vec<Weak<SealedFile>>,
+    /// The latest shared file of each purpose.
+    shared: HashMap<String, Weak<SealedFile>>,
 }
 
 /// Some blocks of a file.
@@ -44,29 +61,45 @@ impl SealedSpills {
     pub(super) fn new(directory: PathBuf) -> Self {
         Self {
             directory,
-            shared: Mutex::default(),
+            files: Mutex::default(),
         }
     }
 
-    fn shared_file(&self) -> io::Result<Arc<SealedFile>> {
-        let mut shared = lock(&self.shared);
-        if let Some(file) = shared.upgrade().filter(|it| it.size() < SHARED_FILE_BYTES) {
+    fn file_for(&self, purpose: &str) -> io::Result<Arc<SealedFile>> {
+        let mut files = lock(&self.files);
+        files.all.retain(|file| file.strong_count() > 0);
+
+        let is_shared = purpose == BATCH_FILE || files.all.len() >= UNSHARED_FILES;
+        if is_shared && let Some(file) = files.shared_with_room(purpose) {
             return Ok(file);
         }
 
-        let file = Arc::new(SealedFile::create_in(&self.directory)?);
-        *shared = Arc::downgrade(&file);
+        let file = Arc::new(SealedFile::create_in(&self.directory, SpillContent::Query)?);
+        let handle = Arc::downgrade(&file);
+        if is_shared {
+            files
+                .shared
+                .insert(purpose.to_owned(), Weak::clone(&handle));
+        }
+        files.all.push(handle);
         Ok(file)
+    }
+}
+
+impl OpenFiles {
+    fn shared_with_room(&self, purpose: &str) -> Option<Arc<SealedFile>> {
+        let shared = self.shared.get(purpose)?.upgrade()?;
+        let open = self.all.iter().filter_map(Weak::upgrade);
+        let total_bytes: u64 = open.map(|file| file.size()).sum();
+
+        let max_bytes = SHARED_FILE_BYTES.max(total_bytes / SHARED_FILE_DIVISOR);
+        (shared.size() < max_bytes).then_some(shared)
     }
 }
 
 impl TempFileFactory for SealedSpills {
     fn create_temp_file(&self, purpose: &str) -> Result<Arc<dyn SpillFile>, DataFusionError> {
-        let file = if purpose == BATCH_FILE {
-            self.shared_file()?
-        } else {
-            Arc::new(SealedFile::create_in(&self.directory)?)
-        };
+        let file = self.file_for(purpose)?;
         let blocks = Arc::default();
         Ok(Arc::new(SealedSpill { file, blocks }))
     }
@@ -84,7 +117,7 @@ impl SpillFile for SealedSpill {
         let Self { file, blocks } = self.clone();
         let blocks = (0..).map_while(move |position| {
             let (index, _) = lock(&blocks).get(position).copied()?;
-            file.read(index).transpose()
+            file.read(index).map_err(io::Error::from).transpose()
         });
         Ok(Box::pin(futures::stream::iter(
             blocks.map(|block| Ok(Bytes::from(block?))),
@@ -121,5 +154,38 @@ impl Write for SealedSpillWriter {
 impl SpillWriter for SealedSpillWriter {
     fn finish(&mut self) -> Result<(), DataFusionError> {
         Ok(self.flush()?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::executor::block_on_stream;
+
+    #[test]
+    fn many_spills_need_few_descriptors() {
+        let factory = SealedSpills::new(std::env::temp_dir());
+        let create = |_| factory.create_temp_file("join").unwrap();
+        let spills: Vec<Arc<dyn SpillFile>> = (0..2000).map(create).collect();
+        assert_eq!(lock(&factory.files).all.len(), UNSHARED_FILES + 1);
+
+        // The blocks of different spills alternate in the shared file.
+        let mut writers: Vec<_> = spills.iter().map(|it| it.open_writer().unwrap()).collect();
+        for part in ["a", "b"] {
+            for (index, writer) in writers.iter_mut().enumerate() {
+                write!(writer, "{index}{part}").unwrap();
+                writer.flush().unwrap();
+            }
+        }
+
+        for (index, spill) in spills.iter().enumerate() {
+            let blocks = block_on_stream(spill.read_stream().unwrap());
+            let bytes: Vec<u8> = blocks.flat_map(|block| block.unwrap()).collect();
+            assert_eq!(bytes, format!("{index}a{index}b").into_bytes());
+        }
+
+        drop((writers, spills));
+        let files = lock(&factory.files);
+        assert!(files.all.iter().all(|file| file.strong_count() == 0));
     }
 }

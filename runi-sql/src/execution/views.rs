@@ -3,6 +3,7 @@
 //! A plan is optimized before its sources are opened, so that they learn which columns and rows it
 //! needs. The real tables take their place for physical planning.
 
+use crate::functions::floats::equate_zeros;
 use crate::planner::{recompute_schemas, visit_expressions};
 use crate::rewrite::guarded::can_fail;
 use arrow::datatypes::SchemaRef;
@@ -116,8 +117,10 @@ pub fn scan_predicates(
         return Vec::new();
     };
 
-    let compile =
-        |filter: &Expr| session.create_physical_expr(unnormalize_col(filter.clone()), &schema);
+    let compile = |filter: &Expr| {
+        equate_zeros(unnormalize_col(filter.clone()), &schema)
+            .and_then(|filter| session.create_physical_expr(filter.data, &schema))
+    };
     filters.iter().flat_map(compile).collect()
 }
 

@@ -8,7 +8,7 @@ use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_plan::filter_pushdown::{
     ChildFilterDescription, FilterDescription, FilterPushdownPhase,
 };
-use datafusion::physical_plan::statistics::StatisticsArgs;
+use datafusion::physical_plan::statistics::{ChildStats, StatisticsArgs};
 use datafusion::physical_plan::{
     ChildrenPropertiesMode, DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties,
     ReplaceChildrenOptions,
@@ -22,6 +22,8 @@ pub(super) trait ExecOverride: fmt::Debug + Clone + Send + Sync + 'static {
     const NAME: &'static str;
     /// Whether the optimizer may sort the input instead of the result.
     const KEEPS_ORDER: bool = true;
+    /// Whether the result has the statistics of the input. Otherwise they are unknown.
+    const KEEPS_STATISTICS: bool = false;
 
     fn properties(&self, input: &Arc<dyn ExecutionPlan>) -> Arc<PlanProperties> {
         Arc::clone(input.properties())
@@ -139,6 +141,14 @@ impl<C: ExecOverride> ExecutionPlan for WrapperExec<C> {
         context: Arc<TaskContext>,
     ) -> Result<SendableRecordBatchStream> {
         self.change.execute(&self.input, partition, context)
+    }
+
+    fn child_stats_requests(&self, partition: Option<usize>) -> Vec<ChildStats> {
+        if C::KEEPS_STATISTICS {
+            vec![ChildStats::At(partition)]
+        } else {
+            vec![ChildStats::Skip]
+        }
     }
 
     fn statistics_from_inputs(

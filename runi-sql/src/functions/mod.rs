@@ -5,6 +5,7 @@ mod calendar;
 pub(crate) mod checked;
 pub(crate) mod decimal_exponents;
 pub(crate) mod durations;
+pub(crate) mod floats;
 pub(crate) mod interval_length;
 pub(crate) mod json;
 mod list_items;

@@ -7,6 +7,7 @@ use super::bounded::{CONCAT, bounded};
 use super::calendar::with_all_years;
 use super::decimal_exponents::WITHOUT_EXPONENT;
 use super::durations::TO_INTERVAL;
+use super::floats::{CANONICAL_NANS, POSITIVE_ZEROS};
 use super::interval_length::INTERVAL_LENGTH;
 use super::json::{self, JsonOperators};
 use super::list_items::all_items_functions;
@@ -168,8 +169,10 @@ pub(crate) fn never_fails(name: &str) -> bool {
         || NEVER_FAIL.contains(&name)
         || SATURATING.contains(&name)
         || [
+            CANONICAL_NANS,
             CONCAT,
             INTERVAL_LENGTH,
+            POSITIVE_ZEROS,
             ROUNDED,
             TEMPORAL_TO_STRING,
             TO_INTERVAL,

@@ -1,7 +1,7 @@
 //! The sizes of the results of functions, computed from their arguments.
 
 use super::size_limits::SizeLimits;
-use arrow::array::{Array, ArrayRef, AsArray};
+use arrow::array::{Array, ArrayRef, AsArray, Int64Array};
 use arrow::compute::cast;
 use arrow::compute::kernels::length::length;
 use arrow::datatypes::{
@@ -158,7 +158,7 @@ impl<'a> CallArguments<'a> {
 /// The lengths or the numeric values of one argument.
 pub(crate) struct ArgumentSizes {
     /// The length in bytes for text and binary values, in items for lists.
-    pub(crate) lengths: Option<ArrayRef>,
+    pub(crate) lengths: Option<Int64Array>,
     /// Bytes per unit of `lengths`.
     unit_size: u64,
     numbers: Option<ScaledNumbers>,
@@ -192,12 +192,15 @@ impl ArgumentSizes {
             }))
         };
 
+        let lengths = || -> Result<Option<Int64Array>> {
+            let lengths = cast(&length(&values)?, &ArrowType::Int64)?;
+            Ok(lengths.as_primitive_opt::<Int64Type>().cloned())
+        };
+
         match values.data_type() {
-            ty if ty.is_string() || ty.is_binary() => {
-                argument.lengths = Some(cast(&length(&values)?, &ArrowType::Int64)?)
-            }
+            ty if ty.is_string() || ty.is_binary() => argument.lengths = lengths()?,
             ArrowType::List(_) | ArrowType::LargeList(_) => {
-                argument.lengths = Some(cast(&length(&values)?, &ArrowType::Int64)?);
+                argument.lengths = lengths()?;
                 argument.unit_size = 8;
             }
             ty if ty.is_integer() => argument.numbers = integers(1)?,
@@ -231,11 +234,7 @@ impl ArgumentSizes {
 
     /// The size of a text, a binary value or a list in bytes; 0 for null and for other types.
     pub(crate) fn size(&self, row: usize) -> u64 {
-        let Some(lengths) = self
-            .lengths
-            .as_ref()
-            .and_then(|lengths| lengths.as_primitive_opt::<Int64Type>())
-        else {
+        let Some(lengths) = &self.lengths else {
             return 0;
         };
         let row = self.index(row);

@@ -4,7 +4,9 @@
 use arrow::datatypes::{DataType as ArrowType, Field, FieldRef, TimeUnit};
 use datafusion::common::Result;
 use datafusion::logical_expr::planner::TypePlanner;
-use datafusion::sql::sqlparser::ast::{ArrayElemTypeDef, DataType as SqlType, Expr, TimezoneInfo};
+use datafusion::sql::sqlparser::ast::{
+    ArrayElemTypeDef, DataType as SqlType, Expr, ObjectName, TimezoneInfo,
+};
 use datafusion::sql::sqlparser::dialect::{Dialect, GenericDialect, Precedence};
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
@@ -48,9 +50,11 @@ impl Dialect for RuniDialect {
         if depth >= OPERANDS_MAX {
             return Some(Err(ParserError::RecursionLimitExceeded));
         }
-        self.entered.set(Some(start));
         self.depth.set(depth + 1);
-        let parsed = parser.parse_prefix();
+        let parsed = parse_plain_operand(parser).unwrap_or_else(|| {
+            self.entered.set(Some(start));
+            parser.parse_prefix()
+        });
         self.depth.set(depth);
         if let Err(error) = &parsed {
             self.failed.borrow_mut().insert(start, error.clone());
@@ -191,6 +195,29 @@ impl Dialect for RuniDialect {
     }
 }
 
+/// Parses a literal, or a name or a call that is not a keyword. The parser would first try each of
+/// them as a type name, as in `date '2026-01-05'`, and format an error that it then discards.
+fn parse_plain_operand(parser: &mut Parser<'_>) -> Option<Result<Expr, ParserError>> {
+    let first = parser.peek_token_ref();
+    let name = match &first.token {
+        Token::Number(..) | Token::SingleQuotedString(_) => {
+            return Some(parser.parse_value().map(Expr::Value));
+        }
+        // A word such as `_utf8` can introduce a string.
+        Token::Word(word) if word.keyword == Keyword::NoKeyword && !word.value.starts_with('_') => {
+            word.to_ident(first.span)
+        }
+        _ => return None,
+    };
+
+    parser.advance_token();
+    Some(if parser.peek_token_ref().token == Token::LParen {
+        parser.parse_function(ObjectName::from(vec![name]))
+    } else {
+        Ok(Expr::Identifier(name))
+    })
+}
+
 /// Whether the next tokens are `in ((…),` or `not in ((…),`.
 fn begins_with_item_in_parentheses(parser: &Parser<'_>) -> bool {
     let token = |index| &parser.token_at(index).token;
@@ -280,4 +307,31 @@ fn arrow_type(ty: &SqlType) -> Option<ArrowType> {
         ) => ArrowType::List(Arc::new(Field::new_list_field(arrow_type(item)?, true))),
         _ => return None,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn plain_operands_are_parsed_as_in_the_generic_dialect() {
+        let parse = |dialect: &dyn Dialect, sql: &str| {
+            let mut parser = Parser::new(dialect).try_with_sql(sql).unwrap();
+            // Unlike `==`, the debug format includes the spans.
+            format!("{:?}", parser.parse_expr())
+        };
+
+        for sql in [
+            "price * 2.5 > 10 and note <> 'it''s'",
+            "orders.tags[1] = \"Mixed Case\"",
+            "my_function (price, other_function('a'), 1) over (partition by shop)",
+            "shop.my_function(price)",
+            "sold_on > date '2026-01-05'",
+            "_utf8 'text'",
+            "my_function(price",
+        ] {
+            let expected = parse(&GenericDialect {}, sql);
+            assert_eq!(parse(&RuniDialect::default(), sql), expected, "{sql}");
+        }
+    }
 }

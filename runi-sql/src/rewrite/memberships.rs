@@ -306,6 +306,9 @@ impl ConditionRewriter<'_> {
         }
         if self.counts {
             plan = plan.aggregate(Vec::<Expr>::new(), vec![count_all()])?;
+        } else if plan.plan().all_out_ref_exprs().is_empty() {
+            // The join has no condition, so it would pair all rows of both sides.
+            plan = plan.limit(0, Some(1))?;
         }
 
         let plan = Arc::new(plan.build()?);

@@ -13,6 +13,7 @@ pub(crate) mod plan_rule;
 mod range_offsets;
 mod repeated_windows;
 pub(crate) mod set_operations;
+pub(crate) mod shifted_sums;
 pub(crate) mod small_groups;
 pub(crate) mod truth_tests;
 pub(crate) mod window_filters;

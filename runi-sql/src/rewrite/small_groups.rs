@@ -23,7 +23,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 /// The name of the column with the size of each group. Later operators do not see it.
 const SIZE: &str = "runi_group_size";
 
-/// Adds the group size filter to the plan of a `select`. During execution, `left_out` counts the
+/// Adds the group size filter to the plan of a `select`. During execution, `suppressed_groups` counts the
 /// suppressed groups.
 ///
 /// # Errors
@@ -33,10 +33,10 @@ const SIZE: &str = "runi_group_size";
 pub fn suppress_small_groups(
     plan: LogicalPlan,
     floor: &MinGroup,
-    left_out: &Arc<AtomicU64>,
+    suppressed_groups: &Arc<AtomicU64>,
 ) -> Result<LogicalPlan> {
     match plan {
-        LogicalPlan::Aggregate(aggregate) => filter(aggregate, floor, left_out),
+        LogicalPlan::Aggregate(aggregate) => filter(aggregate, floor, suppressed_groups),
         LogicalPlan::Projection(_)
         | LogicalPlan::Filter(_)
         | LogicalPlan::Sort(_)
@@ -47,7 +47,7 @@ pub fn suppress_small_groups(
             let inputs = plan
                 .inputs()
                 .into_iter()
-                .map(|input| suppress_small_groups(input.clone(), floor, left_out))
+                .map(|input| suppress_small_groups(input.clone(), floor, suppressed_groups))
                 .collect::<Result<_>>()?;
             plan.with_new_exprs(plan.expressions(), inputs)
         }
@@ -82,7 +82,7 @@ pub(crate) fn member_columns(plan: &LogicalPlan, floor: &MinGroup) -> Vec<Column
 fn filter(
     aggregate: Aggregate,
     floor: &MinGroup,
-    left_out: &Arc<AtomicU64>,
+    suppressed_groups: &Arc<AtomicU64>,
 ) -> Result<LogicalPlan> {
     let Aggregate {
         input,
@@ -122,7 +122,7 @@ fn filter(
     let counter = KeepsGroup {
         signature: Signature::any(1, Volatility::Volatile),
         size: floor.size,
-        left_out: Arc::clone(left_out),
+        suppressed_groups: Arc::clone(suppressed_groups),
     };
     let size = Expr::Column(Column::new_unqualified(SIZE));
     let keeps = Expr::ScalarFunction(ScalarFunction::new_udf(
@@ -163,12 +163,12 @@ fn column(input: &LogicalPlan, name: &str) -> Result<Column> {
 struct KeepsGroup {
     signature: Signature,
     size: u64,
-    left_out: Arc<AtomicU64>,
+    suppressed_groups: Arc<AtomicU64>,
 }
 
 impl PartialEq for KeepsGroup {
     fn eq(&self, other: &Self) -> bool {
-        self.size == other.size && Arc::ptr_eq(&self.left_out, &other.left_out)
+        self.size == other.size && Arc::ptr_eq(&self.suppressed_groups, &other.suppressed_groups)
     }
 }
 
@@ -208,7 +208,8 @@ impl ScalarUDFImpl for KeepsGroup {
                     }))
                 })
                 .collect();
-        self.left_out.fetch_add(keeps.false_count() as u64, Relaxed);
+        self.suppressed_groups
+            .fetch_add(keeps.false_count() as u64, Relaxed);
         let keeps: ArrayRef = Arc::new(keeps);
         Ok(ColumnarValue::Array(keeps))
     }

@@ -12,7 +12,7 @@ use crate::intervals::{IntervalArgs, suggest_downstream};
 use crate::recovery::{self, RecoveryPolicy};
 use crate::render::run::to_text;
 use crate::render::status::run_name;
-use crate::resource_limits::{default_memory_limit, raise_open_file_limit};
+use crate::resource_limits::default_memory_limit;
 use crate::shell::{Shell, StatusTone, write_stderr};
 use crate::telemetry::TelemetryExporter;
 use crate::{artifact, comparison, keys, workspace};
@@ -135,6 +135,10 @@ pub(crate) struct RunArgs {
     /// operator
     #[arg(long, conflicts_with = "dry_run")]
     pub profile: bool,
+    /// Read all columns and rows instead of trusting the statistics of Parquet files and Delta
+    /// tables; add --force to check scenarios that are fresh
+    #[arg(long)]
+    pub no_pushdown: bool,
     /// Continue after a failure, skipping only downstream scenarios
     #[arg(long)]
     pub keep_going: bool,
@@ -484,6 +488,7 @@ fn configure(options: &mut RunOptions, args: &RunArgs, global: &GlobalArgs) {
     options.memory_limit = args.memory_limit();
     options.waits = args.wait;
     options.profile = args.profile;
+    options.pushdown = !args.no_pushdown;
     options.force = args.force;
     // A signature attests the content of the inputs.
     options.hashes_inputs = args.sign.is_some();
@@ -500,7 +505,6 @@ fn configure(options: &mut RunOptions, args: &RunArgs, global: &GlobalArgs) {
         options.slices = slice.steps.clone();
     }
 
-    raise_open_file_limit();
     options.interrupt = interrupt_flag();
     enforce_shutdown_timeout(Arc::clone(&options.interrupt));
 }

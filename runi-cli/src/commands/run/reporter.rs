@@ -152,9 +152,15 @@ impl<'a> RunReporter<'a> {
         let text = format!("{} in {}", totals(summary), elapsed(self.started));
         self.print(&status_line(tone, "Finished", &text));
 
-        if self.args.profile && !summary.fresh.is_empty() {
-            self.shell
-                .note("fresh scenarios and intervals did not run, so they have no profile");
+        let consequence = match (self.args.profile, self.args.no_pushdown) {
+            (true, true) => Some("they have no profile, and their rows were not checked again"),
+            (true, false) => Some("they have no profile"),
+            (false, true) => Some("their rows were not checked again"),
+            (false, false) => None,
+        };
+        if let Some(consequence) = consequence.filter(|_| !summary.fresh.is_empty()) {
+            let note = format!("fresh scenarios and intervals did not run, so {consequence}");
+            self.shell.note(&note);
             self.shell.help("`--force` runs them anyway");
         }
 

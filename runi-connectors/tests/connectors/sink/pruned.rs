@@ -15,7 +15,9 @@ use proptest::option::weighted;
 use proptest::prelude::*;
 use runi_connectors::file_connectors;
 use runi_io::sink::SinkSpec;
-use runi_io::source::{ColumnComparison, Comparator, ReadOptions, SourceSpec, contract_schema};
+use runi_io::source::{
+    ColumnComparison, Comparator, ReadOptions, SourceDemand, SourceSpec, contract_schema,
+};
 use runi_model::contract::{Contract, Field as ContractField};
 use runi_model::ir::WriteMode;
 use runi_model::types::{DataType as Type, TimeUnit};
@@ -125,10 +127,14 @@ fn row() -> impl Strategy<Value = Row> {
 }
 
 /// The rows of the files that may have needed ones.
-fn read(root: &Path, needed: &[ColumnComparison]) -> RecordBatch {
+fn read(root: &Path, scope: &[ColumnComparison]) -> RecordBatch {
+    read_for(root, &SourceDemand::within(scope.iter().cloned()))
+}
+
+fn read_for(root: &Path, demand: &SourceDemand) -> RecordBatch {
     let (contract, location) = (table(), delta("t"));
     let spec = SourceSpec {
-        needed,
+        demand: Some(demand),
         ..SourceSpec::of("rows", &location, Some(&contract), root)
     };
     let source = file_connectors()
@@ -272,5 +278,67 @@ fn files_are_pruned_for_each_type() {
             _ => [1, 1, 2, 1, 2],
         };
         assert_eq!(read, expected, "{}", column.name());
+    }
+}
+
+#[test]
+fn verified_statistics_lose_no_file_and_add_none() {
+    let root = tempdir().unwrap();
+    let location = delta("t");
+    let with_id = |id: i64| batch(&[(Some(id), None, None, None, None, None)]);
+    for id in 1..=3 {
+        let batch = with_id(id);
+        let sink = SinkSpec {
+            mode: &WriteMode::Append,
+            ..spec(root.path(), &location, batch.schema())
+        };
+        write(&sink, &[batch]);
+    }
+
+    let wanted = with_id(2);
+    let column = wanted.schema().field(0).name().clone();
+    edit(root.path(), &|mut stats| {
+        stats["minValues"][&column] = 7.into();
+        stats["maxValues"][&column] = 7.into();
+        stats
+    });
+
+    let mut demand = SourceDemand::within([ColumnComparison {
+        column,
+        operator: Comparator::Equal,
+        value: Arc::clone(wanted.column(0)),
+        or_null: false,
+    }]);
+    assert_eq!(read_for(root.path(), &demand).num_rows(), 0);
+
+    demand.verifies_statistics = true;
+    assert_eq!(read_for(root.path(), &demand).column(0), wanted.column(0));
+}
+
+#[test]
+fn contradictory_statistics_lose_no_file() {
+    let rows = batch(&[(Some(2), None, None, None, None, None)]);
+    let column = rows.schema().field(0).name().clone();
+    let demand = SourceDemand::within([ColumnComparison {
+        column: column.clone(),
+        operator: Comparator::Equal,
+        value: Arc::clone(rows.column(0)),
+        or_null: false,
+    }]);
+
+    for (lowest, records, nulls) in [(9, 1, 0), (2, 0, 0), (2, 1, 1)] {
+        let root = tempdir().unwrap();
+        let location = delta("t");
+        let sink = spec(root.path(), &location, rows.schema());
+        write(&sink, std::slice::from_ref(&rows));
+
+        edit(root.path(), &|mut stats| {
+            stats["minValues"][&column] = lowest.into();
+            stats["nullCount"][&column] = nulls.into();
+            stats["numRecords"] = records.into();
+            stats
+        });
+
+        assert_eq!(read_for(root.path(), &demand).column(0), rows.column(0));
     }
 }

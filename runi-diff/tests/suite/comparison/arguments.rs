@@ -84,6 +84,9 @@ fn every_argument_of_a_source_is_compared() {
         let feature = |more: &str| load(&format!("{source}{more}"), "", APPEND);
         assert_reported(feature, "sources.rows", argument);
     }
+
+    let parquet = |more: &str| load(more, "", APPEND).replacen("type=csv", "type=parquet", 1);
+    assert_reported(parquet, "sources.rows", ("pushdown", FLAG, "W010"));
 }
 
 #[test]

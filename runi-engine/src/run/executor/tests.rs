@@ -78,6 +78,7 @@ fn executor() -> (Executor, Vec<TreeInput>) {
         query_inputs: BTreeMap::new(),
         reference_sets: BTreeMap::new(),
         data_sinks: Vec::new(),
+        sink_trees: Vec::new(),
         retractions: BTreeMap::new(),
     };
 
@@ -86,7 +87,7 @@ fn executor() -> (Executor, Vec<TreeInput>) {
         start: None,
         stream: None,
         output_locks: Default::default(),
-        needed_rows: std::collections::BTreeMap::new(),
+        scopes: BTreeMap::new(),
         connectors: runi_io::connector::Connectors::default(),
         run_id: String::new(),
         scenario: String::new(),

@@ -7,6 +7,7 @@
 use arrow::datatypes::DataType;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::physical_expr::ScalarFunctionExpr;
+use datafusion::physical_expr::expressions::Literal;
 use datafusion::physical_plan::joins::{NestedLoopJoinExec, SortMergeJoinExec};
 use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::repartition::RepartitionExec;
@@ -20,8 +21,11 @@ const RUNTIME_VALUES: [(&str, &str); 2] = [
     ("scalar_subquery(", "(scalar subquery)"),
 ];
 
+/// How DataFusion prints `count(*)`, as the name of a column and as a call.
+const COUNT_STAR: [&str; 2] = ["count(Int64(1))", "count(1)"];
+
 /// The properties whose values are never expressions.
-const PLAIN_PROPERTIES: [&str; 6] = ["columns", "join_type", "mode", "skip", "source", "view"];
+const PLAIN_PROPERTIES: [&str; 5] = ["columns", "join_type", "mode", "source", "view"];
 
 /// The words that DataFusion prints even if the query does not contain them.
 const KEYWORDS: &str = "= != < <= > >= + - * / % || and or not in is null true false like ilike \
@@ -30,7 +34,11 @@ const KEYWORDS: &str = "= != < <= > >= + - * / % || and or not in is null true f
     decimal128 decimal256 timestamp limit: nullsequal: null_aware scalar subquery dynamic";
 
 /// The words that may be shown for the operators of one query, in lower case.
-pub(super) struct Vocabulary(FxHashSet<String>);
+pub(super) struct Vocabulary {
+    words: FxHashSet<String>,
+    /// Whether a constant has a line break, after which its text could pass for a property.
+    has_line_breaks: bool,
+}
 
 impl Vocabulary {
     /// `sql` is the text of the query, in which parameters are not yet replaced by their values.
@@ -41,7 +49,10 @@ impl Vocabulary {
         let words = constants.chain(numbers).chain(names);
 
         let words = words.chain(KEYWORDS.split_whitespace());
-        let mut vocabulary = Self(words.map(str::to_lowercase).collect());
+        let mut vocabulary = Self {
+            words: words.map(str::to_lowercase).collect(),
+            has_line_breaks: false,
+        };
         vocabulary.add_names(plan);
         vocabulary
     }
@@ -49,8 +60,9 @@ impl Vocabulary {
     /// Adds the columns and functions that `select *` and the optimizer have introduced.
     fn add_names(&mut self, plan: &dyn ExecutionPlan) {
         for field in plan.schema().fields() {
+            self.has_line_breaks |= field.name().contains('\n');
             if field.name().chars().all(is_name_character) {
-                self.0.insert(field.name().to_lowercase());
+                self.words.insert(field.name().to_lowercase());
             }
         }
 
@@ -58,7 +70,9 @@ impl Vocabulary {
         let _ = plan.apply_expressions(&mut |root| {
             root.apply(|expression| {
                 if let Some(function) = expression.downcast_ref::<ScalarFunctionExpr>() {
-                    self.0.insert(function.name().to_lowercase());
+                    self.words.insert(function.name().to_lowercase());
+                } else if let Some(literal) = expression.downcast_ref::<Literal>() {
+                    self.has_line_breaks |= literal.to_string().contains('\n');
                 }
                 Ok(TreeNodeRecursion::Continue)
             })
@@ -71,8 +85,8 @@ impl Vocabulary {
 
     fn contains(&self, word: &str) -> bool {
         let lower = word.to_lowercase();
-        self.0.contains(&lower)
-            || lower.split('.').all(|part| self.0.contains(part))
+        self.words.contains(&lower)
+            || lower.split('.').all(|part| self.words.contains(part))
             || word.chars().all(is_name_character) && word.parse::<DataType>().is_ok()
     }
 
@@ -105,10 +119,10 @@ fn is_name_character(c: char) -> bool {
     c.is_alphanumeric() || c == '_'
 }
 
-/// Turns `id@0` into `id`.
+/// Turns `id@0` into `id`. After a name that ends with a parenthesis, the word is only `@0`.
 fn without_column_index(word: &str) -> &str {
     match word.rsplit_once('@') {
-        Some((name, index)) if !name.is_empty() && index.parse::<usize>().is_ok() => name,
+        Some((name, index)) if index.parse::<usize>().is_ok() => name,
         _ => word,
     }
 }
@@ -138,7 +152,13 @@ fn properties(text: &str, vocabulary: &Vocabulary) -> Vec<String> {
         }
     }
 
-    let is_key = |key: &str| key.chars().all(|c| c.is_ascii_lowercase() || c == '_');
+    for rewritten in COUNT_STAR {
+        text = text.replace(rewritten, "count(*)");
+    }
+
+    let is_key = |key: &str| {
+        !vocabulary.has_line_breaks && key.chars().all(|c| c.is_ascii_lowercase() || c == '_')
+    };
     let property = |line: &str| match line.split_once('=').filter(|(key, _)| is_key(key)) {
         Some((key, value)) if PLAIN_PROPERTIES.contains(&key) => format!("{key}: {value}"),
         Some((key, value)) => format!("{key}: {}", vocabulary.mask(value)),
@@ -171,8 +191,23 @@ impl fmt::Display for OperatorText<'_> {
 mod tests {
     use super::*;
     use arrow::datatypes::Schema;
+    use datafusion::logical_expr::Operator;
+    use datafusion::physical_expr::expressions::{BinaryExpr, lit};
     use datafusion::physical_plan::empty::EmptyExec;
+    use datafusion::physical_plan::filter::FilterExec;
     use std::sync::Arc;
+
+    #[test]
+    fn a_constant_cannot_pass_for_a_property() {
+        let secret = lit("a\nmode=SECRET\nsecret=1");
+        let predicate = Arc::new(BinaryExpr::new(secret, Operator::Eq, lit("b")));
+        let input = Arc::new(EmptyExec::new(Arc::new(Schema::empty())));
+        let plan = FilterExec::try_new(predicate, input).unwrap();
+
+        let details = describe(&plan, &Vocabulary::new("select 1 where $m = 'b'", &plan));
+        let text = details.join("; ").to_lowercase();
+        assert!(text.contains("= b") && !text.contains("secret"), "{text}");
+    }
 
     #[test]
     fn only_the_words_of_the_query_are_shown() {
@@ -189,6 +224,9 @@ mod tests {
                 "aggr=sum(t.n * Int64(31))\nmode=Partial",
                 "aggr: sum(t.n * Int64(?)); mode: Partial",
             ),
+            ("skip=777", "skip: ?"),
+            ("aggr=count(1)", "aggr: count(*)"),
+            ("count(Int64(1))@1 DESC", "count(*) DESC"),
             ("n@1 DESC\nlimit=7\nskip=0", "n DESC; limit: 7"),
             // Row values are left out even if the query happens to contain them.
             (

@@ -5,14 +5,17 @@ use super::{ScannedSource, ZonePruner, scan_statistics};
 use crate::error::EngineError;
 use crate::run::query::batch_bytes;
 use crate::steps::{Predicate, map_columns};
-use arrow::array::RecordBatch;
+use arrow::array::{RecordBatch, make_comparator};
 use arrow::buffer::BooleanBuffer;
-use datafusion::common::tree_node::TreeNodeRecursion;
+use arrow::datatypes::Schema;
+use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{Result, Statistics, internal_err};
 use datafusion::config::ConfigOptions;
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
-use datafusion::physical_expr::EquivalenceProperties;
-use datafusion::physical_expr::expressions::Column;
+use datafusion::logical_expr::ColumnarValue;
+use datafusion::physical_expr::expressions::{Column, Literal};
+use datafusion::physical_expr::scalar_subquery::ScalarSubqueryExpr;
+use datafusion::physical_expr::{EquivalenceProperties, PhysicalSortExpr};
 use datafusion::physical_expr_common::physical_expr::{
     snapshot_generation, snapshot_physical_expr,
 };
@@ -29,7 +32,7 @@ use datafusion::physical_plan::statistics::StatisticsArgs;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{
     ChildrenPropertiesMode, DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning,
-    PlanProperties, ReplaceChildrenOptions,
+    PlanProperties, ReplaceChildrenOptions, SortOrderPushdownResult,
 };
 use runi_formats::parquet::{ParquetSplit, SplitBatches};
 use runi_io::batches::divide;
@@ -47,8 +50,8 @@ pub(super) struct SourceScanExec {
     opened: Arc<OpenedSplits>,
     columns: Vec<usize>,
     filters: Arc<ZonePruner>,
-    /// Filters of joins, sorts and aggregates that narrow while the query runs. They refer to the
-    /// output of the scan.
+    /// Filters of joins and sorts that narrow while the query runs, and conditions with scalar
+    /// subqueries. They refer to the output of the scan.
     dynamic_filters: Vec<Predicate>,
     /// The splits of each partition, without those that `filters` rule out.
     partitions: Arc<[Vec<usize>]>,
@@ -102,6 +105,47 @@ impl SourceScanExec {
             metrics,
         })
     }
+
+    /// The splits of each partition, starting with those whose bounds come first in the order of
+    /// `key`. `None` if `key` is not a column with statistics.
+    fn partitions_sorted_by(&self, key: &PhysicalSortExpr) -> Option<Arc<[Vec<usize>]>> {
+        let column = key.expr.downcast_ref::<Column>()?;
+        let field = *self.columns.get(column.index())?;
+        let zones = self.source.catalog.row_groups(field)?;
+        let bounds = if key.options.descending {
+            zones.max.as_ref()
+        } else {
+            zones.min.as_ref()
+        };
+        let compare = make_comparator(bounds, bounds, key.options).ok()?;
+
+        let mut partitions = self.partitions.to_vec();
+        for splits in &mut partitions {
+            splits.sort_by(|left, right| compare(*left, *right));
+        }
+        Some(partitions.into())
+    }
+}
+
+/// Replaces the scalar subqueries in `filter` by their values. `None` if one is null or unknown.
+fn resolve_subqueries(filter: Predicate) -> Option<Predicate> {
+    let resolved = filter.transform_up(|part| {
+        if !part.is::<ScalarSubqueryExpr>() {
+            return Ok(Transformed::no(part));
+        }
+
+        let no_rows = RecordBatch::new_empty(Arc::new(Schema::empty()));
+        Ok(match part.evaluate(&no_rows)? {
+            ColumnarValue::Scalar(value) if !value.is_null() => {
+                Transformed::yes(Arc::new(Literal::new(value)) as Predicate)
+            }
+            _ => Transformed::no(part),
+        })
+    });
+
+    let resolved = resolved.ok()?.data;
+    let has_subquery = resolved.exists(|part| Ok(part.is::<ScalarSubqueryExpr>()));
+    matches!(has_subquery, Ok(false)).then_some(resolved)
 }
 
 /// Assigns each split, given with its number of rows, to the partition with the fewest rows so far.
@@ -195,6 +239,22 @@ impl ExecutionPlan for SourceScanExec {
         let filters = pushed.parent_filters.into_iter().map(|it| it.filter);
         scan.dynamic_filters.extend(filters);
         Ok(result.with_updated_node(Arc::new(scan) as _))
+    }
+
+    /// Only changes the order in which splits are read, so the rows still have to be sorted.
+    fn try_pushdown_sort(
+        &self,
+        order: &[PhysicalSortExpr],
+    ) -> Result<SortOrderPushdownResult<Arc<dyn ExecutionPlan>>> {
+        let Some(partitions) = order.first().and_then(|key| self.partitions_sorted_by(key)) else {
+            return Ok(SortOrderPushdownResult::Unsupported);
+        };
+
+        let inner: Arc<dyn ExecutionPlan> = Arc::new(Self {
+            partitions,
+            ..self.clone()
+        });
+        Ok(SortOrderPushdownResult::Inexact { inner })
     }
 
     fn execute(
@@ -373,6 +433,7 @@ impl PartitionScan {
         let current: Vec<Predicate> = filters
             .iter()
             .flat_map(|filter| snapshot_physical_expr(Arc::clone(filter)))
+            .filter_map(resolve_subqueries)
             .filter_map(|filter| map_columns(&filter, in_source))
             .collect();
 

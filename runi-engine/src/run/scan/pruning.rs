@@ -9,14 +9,16 @@ use arrow::buffer::BooleanBuffer;
 use arrow::datatypes::{DataType, Schema};
 use datafusion::common::tree_node::TreeNode;
 use datafusion::common::{Column as ColumnName, ScalarValue};
-use datafusion::physical_expr::expressions::{CastExpr, Column, TryCastExpr};
+use datafusion::physical_expr::expressions::{
+    CastExpr, Column, IsNotNullExpr, IsNullExpr, TryCastExpr,
+};
 use datafusion::physical_expr::utils::collect_columns;
 use datafusion::physical_expr::{conjunction, split_conjunction};
 use datafusion::physical_expr_common::physical_expr::is_volatile;
 use datafusion::physical_optimizer::pruning::{
     PruningPredicate, PruningPredicateBuilder, PruningStatistics,
 };
-use runi_formats::parquet::{ParquetCatalog, ParquetSplit, ZoneMap};
+use runi_formats::parquet::{ParquetCatalog, ParquetSplit, Reliance, ZoneMap};
 use std::collections::{BTreeMap, HashSet};
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
@@ -30,6 +32,8 @@ pub(crate) struct ZonePruner {
     conditions: Vec<Predicate>,
     /// For all conditions together. `None` if they cannot rule out anything.
     row_groups: Option<Arc<PruningPredicate>>,
+    /// One for each condition, to find those that have ruled out a row group.
+    single_conditions: OnceLock<Vec<Option<Arc<PruningPredicate>>>>,
     /// Columns have different page boundaries, so each has a predicate of its own.
     pages: OnceLock<Vec<(usize, Arc<PruningPredicate>)>>,
 }
@@ -51,14 +55,53 @@ impl ZonePruner {
 
         Self {
             row_groups: pruning_predicate(catalog, conditions.clone()),
+            single_conditions: OnceLock::new(),
             pages: OnceLock::new(),
             catalog: Arc::clone(catalog),
             conditions,
         }
     }
 
-    /// For each of these `splits` of the catalog, whether it may have a matching row.
+    /// For each of these `splits` of the catalog, whether it may have a matching row. The run then
+    /// relies on the statistics that have ruled out the others.
     pub(crate) fn row_groups(&self, splits: Range<usize>) -> Vec<bool> {
+        let matches = self.evaluate(self.row_groups.as_deref(), splits.clone());
+        if !matches.contains(&false) {
+            return matches;
+        }
+
+        let predicates = self.single_conditions.get_or_init(|| {
+            let build = |it: &Predicate| pruning_predicate(&self.catalog, vec![Arc::clone(it)]);
+            self.conditions.iter().map(build).collect()
+        });
+        for (condition, predicate) in self.conditions.iter().zip(predicates) {
+            let own_matches = self.evaluate(predicate.as_deref(), splits.clone());
+            if own_matches.contains(&false) {
+                self.rely_on(condition);
+            }
+        }
+        matches
+    }
+
+    /// Whether no row can match. A caller that uses the answer must record what it relies on.
+    pub(crate) fn rules_out_all_rows(&self) -> bool {
+        let splits = 0..self.catalog.splits().len();
+        let matches = self.evaluate(self.row_groups.as_deref(), splits);
+        !matches.contains(&true)
+    }
+
+    fn rely_on(&self, condition: &Predicate) {
+        let reliance = if condition.is::<IsNullExpr>() || condition.is::<IsNotNullExpr>() {
+            Reliance::NullCounts
+        } else {
+            Reliance::Pruning
+        };
+        for column in collect_columns(condition) {
+            self.catalog.rely_on(column.index(), reliance);
+        }
+    }
+
+    fn evaluate(&self, predicate: Option<&PruningPredicate>, splits: Range<usize>) -> Vec<bool> {
         let zones = Zones {
             schema: self.catalog.schema(),
             of_field: &|field| self.catalog.row_groups(field),
@@ -73,7 +116,6 @@ impl ZonePruner {
             first: splits.start,
         };
 
-        let predicate = self.row_groups.as_ref();
         let pruned = predicate.and_then(|predicate| predicate.prune(&zones).ok());
         pruned.unwrap_or_else(|| vec![true; splits.len()])
     }
@@ -96,6 +138,7 @@ impl ZonePruner {
             if !matches.contains(&false) {
                 return None;
             }
+            self.catalog.rely_on(*field, Reliance::Pruning);
 
             let mut mask = BooleanBufferBuilder::new(split.stored_rows());
             for (rows, may_match) in zones.rows.iter().zip(matches) {

@@ -48,6 +48,12 @@ pub(crate) fn source_statistics(
         if let Some(distinct) = catalog.few_distinct_values(*field) {
             column.distinct_count = count(distinct);
         }
+
+        // DataFusion fails to plan a filter if a minimum is above the maximum.
+        if zones.first_inverted().is_some() {
+            continue;
+        }
+
         let nulls = zones.nulls.iter();
         if let Some(nulls) = nulls.reduce(|sum, more| sum?.checked_add(more?)).flatten() {
             column.null_count = count(nulls);

@@ -25,8 +25,8 @@ use chrono::{DateTime, Utc};
 use runi_io::StorageError;
 use runi_io::dataset::{Fingerprint, WritePosition};
 use runi_io::source::{
-    ColumnComparison, Comparator, CursorColumn, ReadBefore, ReadOptions, SourceIdentity,
-    SourceSpec, SourceStatus, TableVersion, contract_schema,
+    ColumnComparison, Comparator, CursorColumn, ReadBefore, ReadOptions, SourceDemand,
+    SourceIdentity, SourceSpec, SourceStatus, TableVersion, contract_schema,
 };
 use runi_model::ir::{IncrementalCursor, Pipeline, PipelineNode, SourceNode};
 use runi_model::record::RunRecord;
@@ -132,8 +132,9 @@ impl SourceSettings<'_> {
         }
 
         let contract = source.contract.as_ref().map(|binding| &binding.contract);
+        let demand = SourceDemand::within(range.cloned());
         let spec = SourceSpec {
-            needed: range.map(std::slice::from_ref).unwrap_or_default(),
+            demand: Some(&demand),
             interrupt: &self.options.interrupt,
             ..SourceSpec::of(name, &source.location, contract, &self.options.root)
         };
@@ -675,8 +676,9 @@ impl IncrementalSource {
     ) -> Result<bool, EngineError> {
         let source = &self.source;
         let contract = source.contract.as_ref().map(|binding| &binding.contract);
+        let demand = SourceDemand::within(predicate.cloned());
         let spec = SourceSpec {
-            needed: predicate.map(std::slice::from_ref).unwrap_or_default(),
+            demand: Some(&demand),
             interrupt: &context.interrupt,
             ..SourceSpec::of(&self.name, &source.location, contract, &context.root)
         };

@@ -39,7 +39,7 @@ enum QueryResponse {
     /// The message has a batch of the result.
     Rows,
     Done {
-        left_out: u64,
+        suppressed_groups: u64,
     },
 }
 
@@ -49,7 +49,7 @@ pub(crate) struct RemoteQuery {
     inputs: Vec<(NodeId, Option<usize>)>,
     schema: SchemaRef,
     partitions: usize,
-    left_out: Arc<AtomicU64>,
+    suppressed_groups: Arc<AtomicU64>,
 }
 
 /// Shuts down a shared connection on drop, which unblocks both the local threads and the peer.
@@ -77,19 +77,19 @@ impl RemoteQuery {
             .collect();
         inputs.sort_unstable_by_key(|(view, rows)| (*rows, *view));
         inputs.dedup();
-        let left_out = Arc::clone(&plan.left_out);
+        let suppressed_groups = Arc::clone(&plan.suppressed_groups);
         Self {
             remote,
             query: query.clone(),
             inputs,
             schema: plan.batch_schema(),
             partitions: plan.partitions(),
-            left_out,
+            suppressed_groups,
         }
     }
 
-    pub(crate) fn left_out(&self) -> Arc<AtomicU64> {
-        Arc::clone(&self.left_out)
+    pub(crate) fn suppressed_groups(&self) -> Arc<AtomicU64> {
+        Arc::clone(&self.suppressed_groups)
     }
 
     pub(crate) fn schema(&self) -> SchemaRef {
@@ -110,7 +110,7 @@ impl RemoteQuery {
             inputs,
             schema,
             partitions,
-            left_out,
+            suppressed_groups,
         } = self;
         let in_order = inputs.iter().filter_map(|(view, _)| views.remove(view));
         let (empty, views): (Vec<_>, Vec<_>) = in_order
@@ -147,7 +147,7 @@ impl RemoteQuery {
             match receive_result(&remote, &connection, &schema, |batch| {
                 results.blocking_send(Ok(batch)).is_ok()
             }) {
-                Ok(groups) => left_out.store(groups, Relaxed),
+                Ok(groups) => suppressed_groups.store(groups, Relaxed),
                 Err(error) => drop(results.blocking_send(Err(error))),
             }
         })?;
@@ -216,7 +216,7 @@ fn receive_result(
 
     loop {
         let batches = match remote.receive_response(connection)? {
-            (QueryResponse::Done { left_out }, _) => return Ok(left_out),
+            (QueryResponse::Done { suppressed_groups }, _) => return Ok(suppressed_groups),
             (QueryResponse::Rows, batches) => batches,
         };
         for batch in batches {
@@ -268,7 +268,7 @@ pub(super) fn serve(
             .views
             .iter()
             .filter(|(_, view)| view == input)
-            .map(|(name, _)| plan.reads(name))
+            .map(|(name, _)| plan.passes_over(name))
             .sum();
     }
 
@@ -319,7 +319,7 @@ fn compute(
     }
     streamed.iter().for_each(|feed| feed.stream(partitions));
 
-    let left_out = Arc::clone(&plan.left_out);
+    let suppressed_groups = Arc::clone(&plan.suppressed_groups);
     let is_closed = Notify::new();
     let runtime = start_workers(workers)?;
 
@@ -341,7 +341,7 @@ fn compute(
             .map_err(EngineError::context("cannot start a thread"))?;
 
         let response = async {
-            let (plan, context) = plan.sized(step, row_bytes, batch_rows)?;
+            let (plan, context) = plan.with_batch_size(step, row_bytes, batch_rows)?;
             send_result(connection, step, plan, context).await
         };
         let result = runtime.block_on(async {
@@ -352,7 +352,7 @@ fn compute(
         });
         let response = result
             .map(|()| QueryResponse::Done {
-                left_out: left_out.load(Relaxed),
+                suppressed_groups: suppressed_groups.load(Relaxed),
             })
             .map_err(RemoteStepError::new);
         let _ = wire::send(connection, &response, &[]);

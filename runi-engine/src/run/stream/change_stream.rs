@@ -11,8 +11,8 @@ use super::{HEARTBEAT, OpenStream};
 use crate::error::EngineError;
 use crate::run::RunOptions;
 use crate::run::datasets::writer_id;
+use crate::run::demand::scope;
 use crate::run::identity::scenario_digest;
-use crate::run::needed_rows::needed_rows;
 use runi_io::dataset::Resolution;
 use runi_io::source::{
     ChangeBatch, ChangeFeed, Comparator, FeedCursor, FeedLimits, FeedUpdate, OpenSource,
@@ -259,10 +259,8 @@ fn target_keys(
     options: &RunOptions,
 ) -> Vec<TargetKey> {
     let evaluation = EvaluationContext::new(RunClock::now(), options.memory_limit);
-    let fixed: Vec<String> = needed_rows(pipeline, &evaluation, None)
-        .remove(&source.id)
+    let fixed: Vec<String> = scope(pipeline, source, &evaluation, None)
         .into_iter()
-        .flatten()
         .filter(|comparison| comparison.operator == Comparator::Equal)
         .map(|comparison| comparison.column)
         .collect();

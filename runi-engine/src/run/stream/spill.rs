@@ -13,7 +13,7 @@ use arrow::error::ArrowError;
 use runi_io::rows::{
     CellFailures, RawCell, RawRecords, RowBatch, RowOrigins, SourceChunk, UnpackRecord,
 };
-use runi_io::sealed::SealedFile;
+use runi_io::sealed::{SealedFile, SpillContent};
 use runi_io::source::DecodedBatch;
 use runi_io::temp::TempDirectory;
 use std::fmt;
@@ -108,10 +108,7 @@ impl StreamSpill {
         };
 
         Ok(SpilledBatch {
-            block: file.append(block).map_err(EngineError::io(
-                "write",
-                self.root.join(runi_state::DIRECTORY).join("tmp"),
-            ))?,
+            block: file.append(block)?,
             file,
             schema: rows.batch.schema(),
             failed: failures.iter().map(|failed| failed.column).collect(),
@@ -128,10 +125,8 @@ impl StreamSpill {
     fn create(&mut self) -> Result<Arc<SealedFile>, EngineError> {
         // The file has no name, so it does not need its directory any longer.
         let directory = TempDirectory::create(&self.root)?;
-        let file = Arc::new(
-            SealedFile::create_in(directory.path())
-                .map_err(EngineError::io("create", directory.path()))?,
-        );
+        let file = SealedFile::create_in(directory.path(), SpillContent::OpenWindows)?;
+        let file = Arc::new(file);
         self.files.push(Arc::downgrade(&file));
         Ok(file)
     }
@@ -184,7 +179,8 @@ impl SpilledBatch {
     }
 
     fn read(&self) -> Result<(RowBatch, Vec<CellFailures>), ArrowError> {
-        let block = self.file.read(self.block)?.unwrap_or_default();
+        let block = self.file.read(self.block).map_err(std::io::Error::from)?;
+        let block = block.unwrap_or_default();
         let all = spool::decode(&zstd::decode_all(block.as_slice())?)?;
         let mut columns = all.columns().iter();
         let batch = RecordBatch::try_new(

@@ -5,13 +5,13 @@ use crate::sink::tables::ids;
 use arrow::array::{ArrayRef, Int64Array, RecordBatch};
 use bytes::Bytes;
 use parquet::arrow::ArrowWriter;
-use runi_connectors::file_connectors;
+use runi_connectors::{ConnectorSettings, all_connectors, file_connectors};
 use runi_engine::run::{RunOptions, run};
 use runi_engine::status::{RunHistory, ScenarioState, StaleReason, Status};
 use runi_formats::open_files;
 use runi_io::StorageError;
 use runi_io::connector::{Connector, OutputRedirect};
-use runi_io::digests::is_version_digest;
+use runi_io::digests::{digest, is_version_digest};
 use runi_io::source::{Blob, DataFile, OpenSource, ReadAt, ReadOptions, Source, SourceSpec};
 use runi_model::ir::Compression;
 use runi_model::record::RunRecord;
@@ -140,6 +140,32 @@ impl Source for CountedFile {
     }
 }
 
+/// Runs `first` on a file with this `content`. Returns its record and the number of bytes read.
+fn count_reads(sink: &str, content: &Bytes) -> (RunRecord, usize) {
+    let fixture = workspace(sink);
+    let file = CountedFile {
+        content: content.clone(),
+        read: Arc::default(),
+    };
+    let counted = Connector::new("counted", |location| location.path == "in.parquet");
+    let connectors = file_connectors().with(counted.with_source(Arc::new(file.clone())));
+
+    let options = RunOptions::new(fixture.root(), "test", connectors);
+    let record = run_with(&fixture, "first", &options);
+    (record, file.read.load(Relaxed))
+}
+
+#[test]
+fn an_append_hashes_the_bytes_that_it_decodes_without_reading_them_again() {
+    let columns = ["id", "unused"].map(|name| (name.to_owned(), (0..20_000).collect()));
+    let content = Bytes::from(parquet(columns));
+
+    let (record, read) = count_reads(APPEND, &content);
+
+    assert_eq!(record.inputs[0].digest, digest(blake3::hash(&content)));
+    assert!(read < content.len() + content.len() / 8, "{read}");
+}
+
 #[test]
 fn an_overwrite_reads_only_the_columns_that_it_needs() {
     let names = (1..30).map(|number| format!("c{number}"));
@@ -152,18 +178,8 @@ fn an_overwrite_reads_only_the_columns_that_it_needs() {
         (r#"type=csv, path="all.csv""#, false),
         (APPEND, true),
     ] {
-        let fixture = workspace(sink);
-        let file = CountedFile {
-            content: content.clone(),
-            read: Arc::default(),
-        };
-        let counted = Connector::new("counted", |location| location.path == "in.parquet");
-        let connectors = file_connectors().with(counted.with_source(Arc::new(file.clone())));
+        let (record, read) = count_reads(sink, &content);
 
-        let options = RunOptions::new(fixture.root(), "test", connectors);
-        let record = run_with(&fixture, "first", &options);
-
-        let read = file.read.load(Relaxed);
         assert_eq!(is_hashed(&record), is_read_in_full, "{sink}");
         assert_eq!(read > content.len() / 4, is_read_in_full, "{sink}: {read}");
     }
@@ -289,4 +305,195 @@ fn an_overwrite_that_becomes_an_append_keeps_its_batch_once() {
         fixture.run_all().succeeds();
         assert_eq!(appended(&fixture), [1, 4, 9]);
     }
+}
+
+/// Runs a scenario as if its incremental readers were in another workspace.
+fn run_without_readers(fixture: &Fixture, slug: &str) {
+    let mut pipeline = fixture.selected_pipelines(&[slug]).remove(0);
+    pipeline.has_incremental_readers = false;
+
+    let outcome = run(&pipeline, &options(fixture));
+    assert_eq!(outcome.error.map(|error| error.to_string()), None);
+    assert!(!is_hashed(&outcome.record));
+}
+
+/// A workspace whose append has loaded one batch, and is unknown to `first`.
+fn workspace_with_unknown_append() -> Fixture {
+    let fixture = workspace(BETWEEN);
+    add_reader(&fixture, "last", BETWEEN, APPEND);
+    run_without_readers(&fixture, "first");
+    fixture.run_scenario("last").succeeds();
+    fixture
+}
+
+#[track_caller]
+fn assert_batch_is_unknown(fixture: &Fixture, slug: &str) {
+    let command = format!("`runi run {slug} --adopt`");
+    let request = || fixture.request().select(slug);
+
+    for request in [request(), request().force()] {
+        let parts = ["may already have this batch", command.as_str()];
+        request.run().fails().errors_contain(&parts);
+        assert_eq!(appended(fixture), [1, 4, 9]);
+    }
+}
+
+#[test]
+fn an_unknown_append_adds_the_batches_that_are_certainly_new() {
+    let select = "select id from rows order by id asc";
+
+    // The size of the input stays the same, but the bytes or the number of output rows do not.
+    for (step, expected) in [
+        ("keep where id > 0", vec![1, 1, 4, 5, 9, 9]),
+        ("select id from rows where id <> 5", vec![1, 1, 4, 9, 9]),
+    ] {
+        let fixture = workspace(BETWEEN);
+        fixture.replace("features/first.dsl", select, step);
+        add_reader(&fixture, "last", BETWEEN, APPEND);
+
+        for batch in [[1, 4, 9], [1, 5, 9]] {
+            fixture.write("in.parquet", file_with(&batch));
+            run_without_readers(&fixture, "first");
+            fixture.run_scenario("last").succeeds();
+        }
+        assert_eq!(appended(&fixture), expected, "{step}");
+    }
+
+    let fixture = workspace_with_unknown_append();
+    reverse(&fixture);
+    fixture.write("in.parquet", file_with(&[2, 3]));
+    run_without_readers(&fixture, "first");
+    fixture.run_scenario("last").succeeds();
+    assert_eq!(appended(&fixture), [1, 2, 3, 4, 9]);
+}
+
+#[test]
+fn adopting_does_not_drop_an_unknown_batch_with_another_number_of_rows() {
+    let fixture = workspace_with_unknown_append();
+
+    fixture.replace("features/first.dsl", "order by", "where id > 1 order by");
+    fixture.write("in.parquet", file_with(&[1, 5, 9]));
+    run_without_readers(&fixture, "first");
+
+    let request = || fixture.request().select("last").adopt();
+    let parts = ["E0841", "`runi run last --adopt --force`"];
+    request().run().fails().errors_contain(&parts);
+    assert_eq!(appended(&fixture), [1, 4, 9]);
+
+    request().force().run().succeeds();
+    assert_eq!(appended(&fixture), [1, 4, 5, 9, 9]);
+}
+
+#[test]
+fn an_unknown_append_fails_after_an_edit_and_a_touch_until_it_is_adopted() {
+    let fixture = workspace_with_unknown_append();
+
+    reverse(&fixture);
+    fixture.touch("in.parquet");
+    run_without_readers(&fixture, "first");
+    assert_batch_is_unknown(&fixture, "last");
+
+    fixture.request().select("last").adopt().run().succeeds();
+    fixture.request().select("last").force().run().succeeds();
+    assert_eq!(appended(&fixture), [1, 4, 9]);
+}
+
+#[test]
+fn a_batch_that_cannot_be_compared_is_appended_on_request() {
+    let fixture = workspace_with_unknown_append();
+
+    reverse(&fixture);
+    fixture.write("in.parquet", file_with(&[1, 5, 9]));
+    run_without_readers(&fixture, "first");
+    assert_batch_is_unknown(&fixture, "last");
+
+    let request = fixture.request().select("last");
+    request.adopt().force().run().succeeds();
+    assert_eq!(appended(&fixture), [1, 1, 4, 5, 9, 9]);
+}
+
+#[test]
+fn an_unknown_append_does_not_repeat_a_batch_that_was_rebuilt_two_scenarios_upstream() {
+    let copy = r#"type=parquet, path="out/copy.parquet""#;
+    let fixture = workspace(BETWEEN);
+    add_reader(&fixture, "copy", BETWEEN, copy);
+    add_reader(&fixture, "last", copy, APPEND);
+    let run_upstream = || {
+        run_without_readers(&fixture, "first");
+        run_without_readers(&fixture, "copy");
+    };
+    run_upstream();
+    fixture.run_scenario("last").succeeds();
+
+    std::fs::remove_dir_all(fixture.path("out")).unwrap();
+    reverse(&fixture);
+    run_upstream();
+
+    assert_batch_is_unknown(&fixture, "last");
+}
+
+#[test]
+fn the_first_hashed_run_does_not_repeat_a_batch_after_an_edit_and_a_touch() {
+    let fixture = workspace_with_later_append();
+
+    reverse(&fixture);
+    fixture.touch("in.parquet");
+    fixture.run_scenario("first").succeeds();
+
+    assert_batch_is_unknown(&fixture, "last");
+}
+
+#[test]
+fn an_overwrite_that_becomes_an_append_fails_after_an_edit_and_a_touch() {
+    let fixture = workspace(r#"type=delta, path="all""#);
+    fixture.run_all().succeeds();
+
+    reverse(&fixture);
+    fixture.touch("in.parquet");
+    fixture.replace("features/first.dsl", "\"all\"", "\"all\", mode=append");
+
+    assert_batch_is_unknown(&fixture, "first");
+}
+
+/// A workspace whose scenario reads a SQLite table, and does not use its field `note`.
+fn database_workspace(note: &str) -> (Fixture, RunOptions) {
+    let fixture = workspace(r#"type=delta, path="all""#);
+    fixture.replace(
+        "contracts/row.contract",
+        "@required",
+        &format!("@required\n  {note}"),
+    );
+    fixture.replace(
+        "features/first.dsl",
+        r#"type=parquet, path="in.parquet""#,
+        r#"type=sqlite, path="in.db", table=items"#,
+    );
+    rusqlite::Connection::open(fixture.path("in.db"))
+        .unwrap()
+        .execute_batch(
+            "create table items (id int not null, note text);
+             insert into items values (1, 'a'), (4, 'b'), (9, 'c');",
+        )
+        .unwrap();
+    let connectors = all_connectors(&ConnectorSettings::new(fixture.root().to_owned()));
+    let options = RunOptions::new(fixture.root(), "test", connectors);
+    (fixture, options)
+}
+
+#[test]
+fn the_digest_of_a_sensitive_table_covers_its_unused_columns() {
+    let (fixture, options) = database_workspace("note string @pii(name)");
+    assert!(is_hashed(&run_with(&fixture, "first", &options)));
+}
+
+#[test]
+fn an_overwrite_with_database_pushdown_that_becomes_an_append_keeps_its_batch_once() {
+    let (fixture, options) = database_workspace("note string");
+    assert!(!is_hashed(&run_with(&fixture, "first", &options)));
+
+    // The append reads all columns, and so gets another digest for the same table.
+    fixture.replace("features/first.dsl", "\"all\"", "\"all\", mode=append");
+    assert!(is_hashed(&run_with(&fixture, "first", &options)));
+
+    assert_eq!(appended(&fixture), [1, 4, 9]);
 }

@@ -11,6 +11,7 @@ mod datasets;
 mod deletion_vectors;
 mod digests;
 mod faults;
+mod floats;
 mod freshness;
 #[cfg(unix)]
 mod graphs;
@@ -20,7 +21,6 @@ mod increments;
 mod json_values;
 mod keys;
 mod labels;
-mod needed_rows;
 mod outputs;
 mod partitions;
 mod profiles;
@@ -33,6 +33,7 @@ mod selection;
 mod since;
 #[cfg(unix)]
 mod slices;
+mod source_scope;
 mod spans;
 pub(crate) mod support;
 mod text_formats;

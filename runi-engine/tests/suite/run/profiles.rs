@@ -108,7 +108,12 @@ fn counts_inside_a_private_query_need_the_permission_for_raw_rows() {
             let outcome = profiled(&fixture, &pipeline);
 
             let has_counts = operators(&outcome).iter().any(|operator| {
-                operator.metrics.rows.is_some() || operator.metrics.estimated_rows.is_some()
+                let metrics = operator.metrics;
+                metrics
+                    .rows
+                    .or(metrics.estimated_rows)
+                    .or(metrics.time_us)
+                    .is_some()
             });
             assert_eq!(has_counts, allows_raw_rows);
             assert_eq!(stage(&outcome, "Teams").withholds_counts, !allows_raw_rows);

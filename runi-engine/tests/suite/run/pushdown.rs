@@ -15,7 +15,9 @@ use parquet::file::metadata::{ParquetMetaData, ParquetMetaDataReader, ParquetMet
 use parquet::file::properties::{EnabledStatistics, WriterProperties};
 use parquet::file::statistics::Statistics;
 use runi_connectors::file_connectors;
-use runi_engine::run::{OperatorProfile, RunOptions, RunOutcome, StageProfile, run};
+use runi_engine::run::{
+    OperatorProfile, PruningObstacle, RunOptions, RunOutcome, StageProfile, run,
+};
 use runi_formats::open_files;
 use runi_io::StorageError;
 use runi_io::connector::Connector;
@@ -257,6 +259,69 @@ fn a_sort_with_a_limit_prunes_what_cannot_be_in_its_result() {
 }
 
 #[test]
+fn a_sort_with_a_limit_starts_with_the_best_row_group() {
+    for order in ["id desc", "id desc nulls last", "amount", "note desc, id"] {
+        let select = format!("select id from events order by {order} limit 3");
+        let fixture = workspace(FIELDS, &[select.as_str()]);
+
+        let outcome = profiled(&fixture);
+
+        assert_eq!(rows(&fixture), ["999", "998", "997"], "{order}");
+        assert_eq!(stage(&outcome.record, "Step1").pruned, 900, "{order}");
+    }
+}
+
+#[test]
+fn the_order_of_a_sort_with_a_limit_reaches_a_scan_through_a_filter() {
+    let select = "select amount from events where id <> 29999 order by amount limit 2";
+    let fixture = workspace(FIELDS, &[select]);
+    fixture.write(FILE, events(0..30_000, 10_000));
+
+    let outcome = profiled(&fixture);
+
+    assert_eq!(rows(&fixture), ["-28999", "-28998"]);
+    assert!(stage(&outcome.record, "Step1").pruned >= 10_000);
+}
+
+#[test]
+fn a_scalar_subquery_prunes_once_its_value_is_known() {
+    for (condition, count, pruned) in [
+        ("id = (select max(id) from wanted)", "1", 900),
+        ("id > (select max(id) from wanted) + 600", "139", 800),
+        ("(select min(id) from wanted) > amount", "250", 700),
+        ("id = (select max(id) from wanted) or id = 5", "2", 800),
+        ("id > (select max(id) from wanted where id <> id)", "0", 0),
+    ] {
+        let select = format!("select count(*) as n from events where {condition}");
+        let fixture = with_wanted(&select);
+
+        let outcome = profiled(&fixture);
+
+        let scans = leaves(&outcome, "Step1");
+        let scan = scans.iter().find(|it| it.metrics.row_groups == Some(10));
+        let found = scan.unwrap().metrics.pruned_rows.unwrap_or(0);
+        assert_eq!(rows(&fixture), [count], "{condition}");
+        assert_eq!(found, pruned, "{condition}");
+    }
+}
+
+#[test]
+fn sorts_and_subqueries_do_not_change_the_rows_that_pass_a_limit() {
+    let first = "(select id from events where amount <> 5 limit 150) head";
+
+    for (rest, expected) in [
+        ("order by id desc limit 1", "149"),
+        ("where id > (select max(id) from wanted) - 112", "149"),
+    ] {
+        let fixture = with_wanted(&format!("select id from {first} {rest}"));
+
+        profiled(&fixture);
+
+        assert_eq!(rows(&fixture), [expected], "{rest}");
+    }
+}
+
+#[test]
 fn a_dynamic_filter_does_not_move_to_another_column_with_the_same_name() {
     for select in [
         "select b.id, a.id + c.id as twice from events a join events b on a.amount = b.id \
@@ -395,6 +460,42 @@ fn a_row_keeps_its_number_and_its_record_after_pruned_pages() {
 }
 
 #[test]
+fn the_profile_names_the_rule_that_prevents_pruning() {
+    let fields = format!("{FIELDS}  @key(id)\n");
+    let outcome = profiled(&workspace(&fields, &["keep where id < 100"]));
+
+    let source = profile(&outcome, "events").parquet.as_ref().unwrap();
+    let rules = source.rules.as_ref().unwrap();
+    assert!(rules.proven > 0);
+    assert_eq!(rules.checked, ["key:id"]);
+    assert_eq!(source.not_pruned, Some(PruningObstacle::UnprovenRules));
+}
+
+#[test]
+fn the_time_of_a_source_includes_its_key_pass() {
+    let fields = format!("{FIELDS}  @key(id)\n");
+    let select = "select amount from events where id < 100";
+    let outcome = profiled(&workspace(&fields, &[select]));
+
+    let source = profile(&outcome, "events");
+    assert!(source.metrics.time_us.is_some());
+    assert_eq!(source.parquet.as_ref().unwrap().not_pruned, None);
+}
+
+#[test]
+fn the_profile_of_a_private_scenario_has_no_proofs() {
+    let sensitive = FIELDS.replace("note string", "note string @pii(name)");
+    let select = "select amount, count(*) as n from events group by amount";
+    let suppressed = format!("{select}\n    @min_group(2, of=id)");
+
+    for (fields, action) in [(sensitive.as_str(), select), (FIELDS, suppressed.as_str())] {
+        let outcome = profiled(&workspace(fields, &[action]));
+        let source = profile(&outcome, "events").parquet.as_ref().unwrap();
+        assert_eq!(source.rules, None);
+    }
+}
+
+#[test]
 fn a_source_that_is_named_twice_is_scanned_twice_and_not_spooled() {
     let select = "select count(*) as n from (select id from events where id < 100 \
                   union all select id from events where id >= 900) both_ends";
@@ -409,14 +510,21 @@ fn a_source_that_is_named_twice_is_scanned_twice_and_not_spooled() {
     assert_eq!(pruned_and_bytes(&outcome, "Step1"), (800, 200 * 8));
 }
 
-/// Keeps the bounds of the integer columns in the footer, and removes their null counts.
-fn without_null_counts(mut file: Vec<u8>) -> Vec<u8> {
+/// The minimum, the maximum and the null count of a column chunk.
+type ChunkStatistics = (Option<i64>, Option<i64>, Option<u64>);
+
+/// Changes the statistics of the integer columns in the footer.
+fn with_statistics(
+    mut file: Vec<u8>,
+    change: impl Fn(ChunkStatistics) -> ChunkStatistics,
+) -> Vec<u8> {
     let mut metadata = footer(&file).into_builder();
     let mut groups = metadata.take_row_groups();
     for column in groups.iter_mut().flat_map(|group| group.columns_mut()) {
         if let Some(Statistics::Int64(found)) = column.statistics() {
             let (min, max) = (found.min_opt().copied(), found.max_opt().copied());
-            let bounds = Statistics::int64(min, max, None, None, false);
+            let (min, max, nulls) = change((min, max, found.null_count_opt()));
+            let bounds = Statistics::int64(min, max, None, nulls, false);
             let changed = column.clone().into_builder().set_statistics(bounds);
             *column = changed.build().unwrap();
         }
@@ -435,7 +543,8 @@ fn without_null_counts(mut file: Vec<u8>) -> Vec<u8> {
 #[test]
 fn a_missing_null_count_is_not_zero() {
     let ids: ArrayRef = Arc::new(Int64Array::from(vec![Some(1), None, Some(2)]));
-    let file = without_null_counts(file_of(vec![("id", ids)], 100));
+    let file = file_of(vec![("id", ids)], 100);
+    let file = with_statistics(file, |(min, max, _)| (min, max, None));
     let select = "select count(*) as n from events where id is null";
 
     for (fields, nulls, invalid) in [("  id int64\n", "1", 0), ("  id int64 @required\n", "0", 1)] {
@@ -446,6 +555,108 @@ fn a_missing_null_count_is_not_zero() {
 
         assert_eq!(rows(&fixture), [nulls]);
         assert_eq!(stage(&outcome.record, "events").quarantined, invalid);
+    }
+}
+
+#[test]
+fn wrong_statistics_fail_the_runs_that_rely_on_them() {
+    let all = "select id from events";
+    let positive = "select id from events where id > 0";
+    let large = "select id from events where id > 5";
+    let missing = "select id from events where id is null";
+    let rule = "  id int64\n  @rule \"small\": id < 5\n";
+
+    // The true statistics are 1, 9 and one null.
+    for (fields, action, (min, max, nulls), is_noticed) in [
+        ("  id int64\n", all, (9, 1, 7), false),
+        ("  id int64\n", positive, (9, 1, 1), false),
+        ("  id int64\n", positive, (1, 9, 0), false),
+        ("  id int64\n", large, (9, 1, 1), true),
+        ("  id int64\n", "keep where id > 5", (9, 1, 1), true),
+        ("  id int64\n", missing, (1, 9, 2), false),
+        ("  id int64 @range(min=1)\n", all, (1, 9, 2), false),
+        (rule, all, (1, 9, 0), false),
+        ("  id int64 @required\n", all, (1, 9, 0), true),
+        ("  id int64 @range(max=5)\n", all, (1, 2, 1), true),
+        ("  id int64 @range(min=5)\n", all, (8, 9, 1), true),
+        (rule, all, (1, 2, 1), true),
+        (
+            "  id int64 @range(min=1, max=9)\n",
+            positive,
+            (1, 9, 1),
+            false,
+        ),
+    ] {
+        let ids: ArrayRef = Arc::new(Int64Array::from(vec![Some(1), None, Some(9)]));
+        let file = file_of(vec![("id", ids)], 100);
+        let fixture = workspace(fields, &[action]);
+        fixture.write(
+            FILE,
+            with_statistics(file, |_| (Some(min), Some(max), Some(nulls))),
+        );
+
+        let error = fixture.outcome(1).error;
+
+        let case = format!("{fields}{action}, {min} to {max}, {nulls} nulls: {error:?}");
+        let code = error.as_ref().map(|error| error.code());
+        assert_eq!(code, is_noticed.then_some("E0803"), "{case}");
+        assert_eq!(fixture.exists("out/rows.csv"), !is_noticed, "{case}");
+    }
+}
+
+#[test]
+fn a_null_count_that_is_too_high_loses_no_row() {
+    let ids: ArrayRef = Arc::new(Int64Array::from(vec![Some(1), None, Some(9)]));
+    let file = file_of(vec![("id", ids)], 100);
+
+    for nulls in [2, 3, 4] {
+        for filter in ["id = 9", "id is not null and id > 1"] {
+            let select = format!("select id from events where {filter}");
+            let fixture = workspace("  id int64\n", &[select.as_str()]);
+            let overcounted =
+                with_statistics(file.clone(), |(min, max, _)| (min, max, Some(nulls)));
+            fixture.write(FILE, overcounted);
+
+            profiled(&fixture);
+
+            assert_eq!(rows(&fixture), ["9"], "{filter} with {nulls} nulls");
+        }
+    }
+}
+
+#[test]
+fn inverted_bounds_do_not_fail_a_run_that_relies_only_on_null_counts() {
+    let file = file_of(vec![("id", integers([1, 9]))], 100);
+    let file = with_statistics(file, |(min, max, nulls)| (max, min, nulls));
+
+    for (fields, filter, count) in [
+        ("  id int64 @required\n", "", "2"),
+        ("  id int64\n", " where id is null", "0"),
+    ] {
+        let select = format!("select count(id) as n from events{filter}");
+        let fixture = workspace(fields, &[select.as_str()]);
+        fixture.write(FILE, &file);
+
+        profiled(&fixture);
+
+        assert_eq!(rows(&fixture), [count]);
+    }
+}
+
+#[test]
+fn a_source_without_pushdown_ignores_its_statistics() {
+    let file = file_of(vec![("id", integers([1, 9]))], 100);
+    let file = with_statistics(file, |(min, max, nulls)| (max, min, nulls));
+
+    for action in ["select id from events where id > 5", "keep where id > 5"] {
+        let fixture = workspace("  id int64\n", &[action]);
+        fixture.write(FILE, &file);
+        let argument = "contract=Event, pushdown=false";
+        fixture.replace("features/events.dsl", "contract=Event", argument);
+
+        profiled(&fixture);
+
+        assert_eq!(rows(&fixture), ["9"]);
     }
 }
 
@@ -504,6 +715,8 @@ fn a_join_on_a_rounded_decimal_finds_its_rows() {
 struct ReplacedFile {
     before: Bytes,
     after: Bytes,
+    /// How often it can be opened before it is replaced.
+    lifetime: usize,
     opened: Arc<AtomicUsize>,
 }
 
@@ -519,8 +732,7 @@ impl Blob for ReplacedFile {
     }
 
     fn is_unchanged(&self) -> bool {
-        // The footer, and a column of ten row groups.
-        self.opened.load(Relaxed) <= 11
+        self.opened.load(Relaxed) <= self.lifetime
     }
 }
 
@@ -537,16 +749,23 @@ impl Source for ReplacedFile {
 }
 
 #[test]
-fn nothing_is_published_if_a_file_is_replaced_between_two_scans() {
+fn nothing_is_published_if_a_file_is_replaced_during_a_run() {
     let select = "select id from events union all select amount from events";
     let before = events(0..1000, 100);
 
-    // The pages of the first replacement are where the old footer expects them.
-    for after in [events(1000..2000, 100), vec![0xFF; before.len()]] {
+    // The first scan ends after the footer and ten row groups. The pages of the first replacement
+    // are where the old footer expects them.
+    for (lifetime, after) in [
+        (11, events(1000..2000, 100)),
+        (11, vec![0xFF; before.len()]),
+        (0, before[..100].to_vec()),
+        (0, b"id\n1\n".to_vec()),
+    ] {
         let fixture = workspace(FIELDS, &[select]);
         let file = ReplacedFile {
             before: Bytes::from(before.clone()),
             after: Bytes::from(after),
+            lifetime,
             opened: Arc::default(),
         };
         let replaced = Connector::new("replaced", |location| location.path == "data");
@@ -586,6 +805,21 @@ fn a_damaged_column_fails_the_runs_that_need_it() {
 
         assert_eq!(error.as_ref().map(|it| it.code()), code, "{error:?}");
         assert_eq!(fixture.exists("out/rows.csv"), code.is_none());
+    }
+}
+
+#[test]
+fn a_select_that_suppresses_small_groups_reports_no_pruned_rows() {
+    let select = "select id % 2 as parity, count(*) as n from input where id < 100 group by 1\n    \
+                  @min_group(10, of=amount)";
+
+    for actions in [vec![select], vec!["drop note", select]] {
+        let fixture = workspace(FIELDS, &actions);
+
+        let outcome = profiled(&fixture);
+
+        assert_eq!(rows(&fixture).len(), 2);
+        assert!(outcome.record.stages.iter().all(|stage| stage.pruned == 0));
     }
 }
 

@@ -25,6 +25,7 @@ const ALL_RULES: [&str; 4] = ["required:id", "range:n", "length:code", "rule:ord
 struct Chain {
     fixture: Fixture,
     hashes_inputs: bool,
+    pushdown: bool,
 }
 
 impl Chain {
@@ -41,6 +42,7 @@ impl Chain {
         let chain = Self {
             fixture: Fixture::new(&[("features/f.dsl", &feature)]),
             hashes_inputs: false,
+            pushdown: true,
         };
 
         chain.declare("Raw", "id int64 @required\n  n int64\n  code string");
@@ -63,6 +65,7 @@ impl Chain {
         let options = RunOptions {
             resolution,
             hashes_inputs: self.hashes_inputs,
+            pushdown: self.pushdown,
             secrets: pipeline
                 .secrets()
                 .map(|reference| (reference.clone(), SecretOrigin::Test))
@@ -194,7 +197,7 @@ fn a_forged_record_is_ignored() {
     });
     chain.assert_export(&[], 0);
 
-    // Only the digest of the file shows that this record belongs to another one.
+    // Only the signed witness shows that this record belongs to another one.
     chain.declare("Stored", &FIELDS.replace("min=0", "min=-9"));
     chain.load("1,-1,a", Resolution::Strict);
     let mut copied = authentic.unwrap();
@@ -203,6 +206,42 @@ fn a_forged_record_is_ignored() {
 
     chain.assert_export(&[], 1);
     assert_eq!(chain.fixture.lines("invalid.jsonl").len(), 1);
+}
+
+#[test]
+fn a_record_cannot_be_moved_with_the_witness_of_another_file() {
+    let chain = Chain::new(PARQUET, "");
+    chain.load("1,1,éé", Resolution::Strict);
+    let authentic = DatasetState::decode(&chain.fixture.bytes(STATE)).unwrap();
+
+    chain.declare("Stored", &FIELDS.replace("max=2", "max=9"));
+    chain.load("1,1,long", Resolution::Strict);
+    let bytes = chain.fixture.bytes("stored.parquet").len() as u64;
+    chain.forge(|state| {
+        let witness = state.witness.take();
+        *state = authentic;
+        state.witness = witness;
+        state.validation.as_mut().unwrap().bytes = bytes;
+    });
+
+    chain.assert_export(&[], 1);
+}
+
+#[test]
+fn a_record_is_ignored_without_pushdown() {
+    let mut chain = Chain::new(PARQUET, "");
+    chain.load("1,1,a", Resolution::Strict);
+    chain.assert_export(&ALL_RULES, 0);
+
+    chain.pushdown = false;
+    chain.assert_export(&[], 0);
+
+    chain.pushdown = true;
+    let disabled = "contract=Read, pushdown=false";
+    chain
+        .fixture
+        .replace("features/f.dsl", "contract=Read", disabled);
+    chain.assert_export(&[], 0);
 }
 
 #[test]

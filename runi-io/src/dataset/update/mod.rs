@@ -17,6 +17,7 @@ use super::{
 };
 use runi_model::document::DocumentVersion;
 use runi_model::ir::WriteMode;
+use runi_state::UserKey;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
@@ -491,22 +492,34 @@ impl StateUpdate {
         current: Option<&DatasetState>,
         changes: &TargetChanges,
     ) -> Option<ValidationRecord> {
-        let spec = &self.spec;
-        let stored = current
-            .and_then(|state| state.validation.as_ref())
-            .filter(|_| !self.baseline.is_modified());
-        if matches!(self.change, LoadChange::Confirmation(_)) {
-            return stored.cloned();
-        }
-
+        let stored = current.and_then(|state| state.validation.as_ref());
         let loaded = self.written.validation.as_ref();
-        let loaded = loaded.filter(|_| !spec.is_per_interval)?;
-        if !spec.keeps_rows() || !self.baseline.has_rows && self.is_next(current) {
-            return Some(loaded.clone());
+        if stored.is_none() && loaded.is_none() {
+            return None;
         }
 
-        let only_appends = spec.mode == WriteMode::Append && changes.rows.deleted == 0;
-        stored.filter(|_| only_appends)?.extended(loaded)
+        // Only the commit knows the witness, and its journal must not contain the key.
+        let key = UserKey::existing()?;
+        let witness = changes.witness.as_deref()?;
+
+        // The new signature must not vouch for a record or a witness that somebody has edited.
+        let stored = stored.filter(|record| {
+            !self.baseline.is_modified()
+                && current.is_some_and(|state| record.belongs_to(&key, state))
+        });
+        if matches!(self.change, LoadChange::Confirmation(_)) {
+            return Some(stored?.clone().bound_to(&key, Some(witness)));
+        }
+
+        let spec = &self.spec;
+        let loaded = loaded.filter(|it| !spec.is_per_interval && it.is_bound_to(&key, None))?;
+        let record = if !spec.keeps_rows() || !self.baseline.has_rows && self.is_next(current) {
+            loaded.clone()
+        } else {
+            let only_appends = spec.mode == WriteMode::Append && changes.rows.deleted == 0;
+            stored.filter(|_| only_appends)?.extended(loaded)?
+        };
+        Some(record.bound_to(&key, Some(witness)))
     }
 
     fn next_tombstones(

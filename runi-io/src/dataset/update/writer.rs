@@ -3,7 +3,7 @@
 use super::{BatchKind, BatchLoad, LoadChange, StateUpdate};
 use crate::dataset::baseline::RecordedLoads;
 use crate::dataset::provenance::{CodeEdit, OlderCode};
-use crate::dataset::{DatasetState, Fingerprint, RowIntegrity, WriterState};
+use crate::dataset::{DatasetState, Fingerprint, LoadRecord, RowIntegrity, WriterState};
 use runi_model::interval::Interval;
 
 impl StateUpdate {
@@ -182,6 +182,22 @@ impl StateUpdate {
             None => writer.last.as_mut().map(|(_, record)| record),
         };
         if let Some(previous) = previous {
+            // The user has confirmed that the stored rows are those of this batch.
+            if self.spec.adopts() && previous.may_be_same_batch(record) {
+                *previous = LoadRecord {
+                    output: previous.output,
+                    unordered_rows: previous.unordered_rows,
+                    origin: previous.origin,
+                    rows: previous.rows,
+                    ..*record
+                };
+            }
+
+            // An upstream scenario may have hashed its inputs in the meantime.
+            if load.kind == BatchKind::Complete && previous.inputs == record.inputs {
+                previous.evidence = record.evidence;
+            }
+
             previous.code = record.code;
             previous.input_versions = record.input_versions;
 

@@ -455,6 +455,16 @@ impl EndpointArguments<'_, '_> {
         }
     }
 
+    /// Whether a source has `pushdown=false`. A plugin's option of that name is its own.
+    pub(super) fn disables_pushdown(&mut self) -> bool {
+        self.takes_pushdown() && !self.boolean(super::PUSHDOWN, true)
+    }
+
+    fn takes_pushdown(&self) -> bool {
+        let ty = self.values.get("type");
+        self.kind == EndpointKind::Source && ty.is_some_and(|ty| super::has_statistics(&ty.text))
+    }
+
     /// Reads an option that only sinks have, and that is off by default.
     pub(super) fn sink_flag(&mut self, key: &str) -> bool {
         self.kind == EndpointKind::Sink && self.boolean(key, false)
@@ -767,6 +777,9 @@ impl EndpointArguments<'_, '_> {
         };
         if self.kind == EndpointKind::Sink && ty == "delta" {
             known.extend(["deletion_vectors", "time_travel"]);
+        }
+        if self.takes_pushdown() {
+            known.push(super::PUSHDOWN);
         }
         // A topic has its own `key=`.
         if self.kind == EndpointKind::Sink && ty != runi_model::ir::KAFKA {

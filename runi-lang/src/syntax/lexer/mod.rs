@@ -106,7 +106,8 @@ impl<'a> Lexer<'a> {
         }
         let end = self
             .rest()
-            .find(['\n', '\r'])
+            .bytes()
+            .position(|byte| matches!(byte, b'\n' | b'\r'))
             .map_or(self.text.len(), |at| self.pos + at);
         self.line_range = self.pos..end;
         end

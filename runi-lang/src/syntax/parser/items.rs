@@ -10,7 +10,6 @@ use runi_model::types::NAMES;
 
 impl Parser<'_> {
     pub(super) fn root(&mut self) {
-        self.builder.start_node(SyntaxKind::Root.into());
         while let Some(token) = self.next() {
             self.trivia();
             match token.kind {
@@ -51,7 +50,6 @@ impl Parser<'_> {
         }
 
         self.trivia();
-        self.finish();
     }
 
     fn misplaced_examples(&mut self) {

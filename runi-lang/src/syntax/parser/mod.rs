@@ -1,6 +1,7 @@
 //! Builds a green tree from tokens. An item ends where the next keyword begins, so that a broken
 //! item never hides the next one.
 
+mod builder;
 mod examples;
 mod items;
 mod steps;
@@ -11,7 +12,8 @@ use super::kind::SyntaxKind;
 use super::lexer::{LexedToken, lex};
 use super::problem::SyntaxProblem;
 use super::{FileKind, ParsedTree};
-use rowan::{GreenNodeBuilder, NodeCache, TextRange, TextSize};
+use builder::TreeBuilder;
+use rowan::{TextRange, TextSize};
 use runi_model::diagnostic::{Diagnostic, DiagnosticSpan};
 use runi_model::diagnostics::syntax as codes;
 use std::cell::Cell;
@@ -22,13 +24,9 @@ pub const MAX_PROBLEMS: usize = 50;
 /// The maximum nesting depth of types.
 const MAX_DEPTH: usize = 128;
 
-/// A thread drops its interned tokens and nodes after parsing this many bytes.
-const INTERNED_BYTES: usize = 256 << 10;
-
 thread_local! {
-    /// The tokens and small nodes of recent files, and the size of these files in bytes. Most of
-    /// them appear again in the next file, and then need no allocation.
-    static INTERNED: Cell<(NodeCache, usize)> = Cell::default();
+    /// Most tokens of a file appear again in the next one, and then need no allocation.
+    static BUILDER: Cell<Option<TreeBuilder>> = const { Cell::new(None) };
 }
 
 /// Parses a text. Never fails: unexpected text goes into `Error` nodes and is reported as a
@@ -37,17 +35,13 @@ thread_local! {
 /// Only the first 4 GiB are parsed, because offsets have 32 bits.
 #[must_use]
 pub fn parse(text: &str, kind: FileKind) -> ParsedTree {
-    let (mut cache, bytes) = INTERNED.take();
-    let tree = parse_with(&mut cache, text, kind);
-
-    let bytes = bytes.saturating_add(text.len());
-    if bytes < INTERNED_BYTES {
-        INTERNED.set((cache, bytes));
-    }
+    let mut builder = BUILDER.take().unwrap_or_default();
+    let tree = parse_with(&mut builder, text, kind);
+    BUILDER.set(Some(builder));
     tree
 }
 
-fn parse_with(cache: &mut NodeCache, text: &str, kind: FileKind) -> ParsedTree {
+fn parse_with(builder: &mut TreeBuilder, text: &str, kind: FileKind) -> ParsedTree {
     let text = text
         .get(..text.floor_char_boundary(u32::MAX as usize - 1))
         .unwrap_or_default();
@@ -60,7 +54,7 @@ fn parse_with(cache: &mut NodeCache, text: &str, kind: FileKind) -> ParsedTree {
         kind,
         tokens,
         pos: 0,
-        builder: GreenNodeBuilder::with_cache(cache),
+        builder,
         problems,
         unreported,
         depth: 0,
@@ -84,7 +78,7 @@ fn parse_with(cache: &mut NodeCache, text: &str, kind: FileKind) -> ParsedTree {
     }
 
     ParsedTree {
-        green: builder.finish(),
+        green: builder.finish_root(),
         problems,
     }
 }
@@ -94,7 +88,7 @@ struct Parser<'a> {
     kind: FileKind,
     tokens: Vec<LexedToken>,
     pos: usize,
-    builder: GreenNodeBuilder<'a>,
+    builder: &'a mut TreeBuilder,
     problems: Vec<SyntaxProblem>,
     /// Problems beyond [`MAX_PROBLEMS`].
     unreported: usize,
@@ -110,7 +104,7 @@ impl<'a> Parser<'a> {
     /// Begins a node at the next token that is not trivia.
     fn start(&mut self, kind: SyntaxKind) {
         self.trivia();
-        self.builder.start_node(kind.into());
+        self.builder.start_node(kind);
     }
 
     fn finish(&mut self) {
@@ -127,8 +121,8 @@ impl<'a> Parser<'a> {
     /// Takes the next token, even if it is trivia.
     fn bump(&mut self) {
         if let Some(token) = self.tokens.get(self.pos).copied() {
-            self.builder
-                .token(token.kind.into(), self.token_text(token));
+            let text = self.token_text(token);
+            self.builder.token(token.kind, text);
             self.pos += 1;
         }
     }
@@ -364,17 +358,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_share_equal_tokens_until_the_limit_is_reached() {
+    fn files_share_equal_tokens() {
         let first_token = |text: &str| {
             let tree = parse(text, FileKind::Contract);
             tree.syntax().first_token().unwrap()
         };
 
-        let (first, second) = (first_token("Contract: A\n"), first_token("Contract: B\n"));
+        let (first, second) = (first_token("name"), first_token("name\n"));
         assert!(std::ptr::eq(first.green(), second.green()));
-
-        first_token(&" ".repeat(INTERNED_BYTES));
-        let later = first_token("Contract: A\n");
-        assert!(!std::ptr::eq(first.green(), later.green()));
     }
 }

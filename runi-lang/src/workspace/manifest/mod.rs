@@ -33,6 +33,7 @@ use runi_model::diagnostic::{Diagnostic, DiagnosticSpan, Severity};
 use runi_model::diagnostics::privacy::without_inference;
 use runi_model::scalar::SemanticVersion;
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 pub use runi_model::name::MANIFEST as FILE;
@@ -124,9 +125,9 @@ impl WorkspaceManifest {
     #[must_use]
     pub fn apply_lint(&self, diagnostic: &Diagnostic) -> Option<Diagnostic> {
         let diagnostic = if self.denies_inference {
-            without_inference(diagnostic.clone())
+            Cow::Owned(without_inference(diagnostic.clone()))
         } else {
-            diagnostic.clone()
+            Cow::Borrowed(diagnostic)
         };
         let severity = match self.lints.get(&diagnostic.code) {
             Some(LintLevel::Allow) if diagnostic.severity != Severity::Error => return None,
@@ -136,7 +137,7 @@ impl WorkspaceManifest {
         };
         Some(Diagnostic {
             severity,
-            ..diagnostic
+            ..diagnostic.into_owned()
         })
     }
 
@@ -254,6 +255,10 @@ impl Environment {
     /// The overrides for a source. An entry for the scenario `slug` takes precedence.
     #[must_use]
     pub fn source(&self, slug: &str, name: &str) -> Option<&EndpointOverride> {
+        if self.sources.is_empty() {
+            return None;
+        }
+
         self.sources
             .get(&format!("{slug}.{name}"))
             .or_else(|| self.sources.get(name))
@@ -262,6 +267,10 @@ impl Environment {
     /// The overrides for a sink. An entry for the scenario `slug` takes precedence.
     #[must_use]
     pub fn sink(&self, slug: &str, name: &str) -> Option<&EndpointOverride> {
+        if self.sinks.is_empty() {
+            return None;
+        }
+
         self.sinks
             .get(&format!("{slug}.{name}"))
             .or_else(|| self.sinks.get(name))

@@ -30,12 +30,13 @@ use std::sync::Arc;
 const TAG: &str = "__tag";
 
 /// The copies of a row: one for each combination of a grouping set and a branch. Their columns are
-/// the group keys, the tag, and the arguments of all branches.
+/// the group keys, the tag if there is one, and the arguments of all branches.
 #[derive(Debug)]
 pub(super) struct Expansion {
     input: SchemaRef,
     group_by: PhysicalGroupBy,
     fields: Vec<FieldRef>,
+    is_tagged: bool,
     plain: Branch,
     /// Their tags count from 1.
     distinct: Vec<Branch>,
@@ -52,7 +53,12 @@ impl Expansion {
     /// The tag of the rows for plain aggregates.
     pub(super) const PLAIN: u32 = 0;
 
-    pub(super) fn new(group_by: &PhysicalGroupBy, input: SchemaRef) -> Result<Self> {
+    /// Without a tag, the plain branch must be the only one.
+    pub(super) fn new(
+        group_by: &PhysicalGroupBy,
+        input: SchemaRef,
+        is_tagged: bool,
+    ) -> Result<Self> {
         // DataFusion represents a missing `group by` as no grouping set, instead of an empty one.
         let group_by = if group_by.is_true_no_grouping() {
             PhysicalGroupBy::new_single(Vec::new())
@@ -61,11 +67,15 @@ impl Expansion {
         };
 
         let mut fields = group_by.group_schema(&input)?.fields().to_vec();
-        fields.push(Arc::new(Field::new(TAG, DataType::UInt32, false)));
+        if is_tagged {
+            fields.push(Arc::new(Field::new(TAG, DataType::UInt32, false)));
+        }
+
         Ok(Self {
             input,
             group_by,
             fields,
+            is_tagged,
             plain: Branch::default(),
             distinct: Vec::new(),
         })
@@ -137,7 +147,8 @@ impl Expansion {
     /// The argument columns, with their indices.
     fn arguments(&self) -> impl Iterator<Item = (usize, &FieldRef)> {
         let keys = self.group_by.num_group_exprs();
-        self.fields.iter().enumerate().skip(keys + 1)
+        let first = keys + usize::from(self.is_tagged);
+        self.fields.iter().enumerate().skip(first)
     }
 
     /// The branches that emit rows, with their tags.
@@ -213,7 +224,11 @@ impl Expansion {
         batch: &RecordBatch,
     ) -> Result<Vec<ArrayRef>> {
         let rows = batch.num_rows();
-        let mut columns: Vec<ArrayRef> = vec![Arc::new(UInt32Array::from_value(tag, rows))];
+        let mut columns: Vec<ArrayRef> = Vec::new();
+        if self.is_tagged {
+            columns.push(Arc::new(UInt32Array::from_value(tag, rows)));
+        }
+
         for (index, field) in self.arguments() {
             columns.push(match branch.value(index) {
                 Some(value) => value.evaluate(batch)?.into_array(rows)?,

@@ -10,12 +10,17 @@
 //! 2. An aggregation by keys, tag and distinct arguments removes the duplicates, and computes the
 //!    plain aggregates. Each distinct value is now a group, and groups can spill.
 //! 3. An aggregation by keys computes each distinct aggregate from the rows with its tag.
+//!
+//! If all distinct aggregates have the same arguments and no filter, one copy of each row is usually
+//! enough: step 2 computes partial results of the plain aggregates, and step 3 merges them.
 
 mod expand;
 mod only_value;
+mod staged;
 
 use self::expand::{ExpandExec, Expansion};
 use self::only_value::only_value;
+use self::staged::{Stage, can_stage, staged};
 use super::node_rule::RewrittenNode;
 use crate::aggregates::corrected::has_constant_state;
 use arrow::datatypes::Schema;
@@ -66,21 +71,42 @@ fn needs_distinct_rows(aggregate: &AggregateFunctionExpr, input: &Schema) -> boo
         && aggregate.expressions().iter().all(can_group_by)
 }
 
+/// Whether all aggregates can be computed from the groups of one distinct argument list.
+fn needs_one_copy(partial: &AggregateExec) -> bool {
+    let input = partial.input().schema();
+    let mut shared_args = None;
+
+    let mut aggregates = partial.aggr_expr().iter().zip(partial.filter_expr());
+    aggregates.all(|(aggregate, filter)| {
+        if !needs_distinct_rows(aggregate, &input) {
+            return can_stage(aggregate);
+        }
+        let args = aggregate.expressions();
+        filter.is_none() && *shared_args.get_or_insert_with(|| args.clone()) == args
+    })
+}
+
 /// `mode` is that of the final aggregation.
 fn expanded(partial: &AggregateExec, mode: AggregateMode) -> Result<Arc<dyn ExecutionPlan>> {
     let input = partial.input();
     let input_schema = input.schema();
     let aggregates = || partial.aggr_expr().iter().zip(partial.filter_expr());
-    let mut expansion = Expansion::new(partial.group_expr(), Arc::clone(&input_schema))?;
+    let is_tagged = !needs_one_copy(partial);
+    let mut expansion = Expansion::new(partial.group_expr(), Arc::clone(&input_schema), is_tagged)?;
 
     // The distinct arguments come first, because the columns to group by must be adjacent.
     let mut distinct_calls = Vec::new();
     for (aggregate, filter) in aggregates() {
-        distinct_calls.push(if needs_distinct_rows(aggregate, &input_schema) {
-            let (tag, args) = expansion.add_distinct(&aggregate.expressions(), filter.as_ref())?;
-            Some(Call::new(aggregate, args, expansion.has_tag(tag)))
-        } else {
+        let args = aggregate.expressions();
+        distinct_calls.push(if !needs_distinct_rows(aggregate, &input_schema) {
             None
+        } else if is_tagged {
+            let (tag, args) = expansion.add_distinct(&args, filter.as_ref())?;
+            Some(Call::new(aggregate, args, Some(expansion.has_tag(tag))))
+        } else {
+            // It needs no filter, because it skips the nulls that stand for an empty grouping set.
+            let args = args.iter().map(|arg| expansion.add_plain(arg));
+            Some(Call::new(aggregate, args.collect::<Result<_>>()?, None))
         });
     }
     let group_columns = expansion.width();
@@ -94,11 +120,17 @@ fn expanded(partial: &AggregateExec, mode: AggregateMode) -> Result<Arc<dyn Exec
 
         let index = group_columns + inner_calls.len();
         let result: Expr = Arc::new(Column::new(aggregate.name(), index));
-        inner_calls.push(Call::plain(aggregate, filter.as_ref(), &mut expansion)?);
-        outer_calls.push(Call {
-            function: only_value(aggregate.field()),
-            ..Call::new(aggregate, vec![result], expansion.has_tag(Expansion::PLAIN))
-        });
+        let mut inner = Call::plain(aggregate, filter.as_ref(), &mut expansion)?;
+        let mut outer = Call::new(aggregate, vec![result], None);
+        if is_tagged {
+            outer.function = only_value(aggregate.field());
+            outer.filter = Some(expansion.has_tag(Expansion::PLAIN));
+        } else {
+            inner.function = staged(aggregate, Stage::First)?;
+            outer.function = staged(aggregate, Stage::Second)?;
+        }
+        inner_calls.push(inner);
+        outer_calls.push(outer);
     }
 
     let rows = ExpandExec::wrap(Arc::clone(input), Arc::new(expansion));
@@ -119,12 +151,12 @@ struct Call<'a> {
     args: Vec<Expr>,
     order_by: Vec<PhysicalSortExpr>,
     is_distinct: bool,
-    filter: Expr,
+    filter: Option<Expr>,
 }
 
 impl<'a> Call<'a> {
     /// Calls the function of `original` without `distinct` and `order by`.
-    fn new(original: &'a AggregateFunctionExpr, args: Vec<Expr>, filter: Expr) -> Self {
+    fn new(original: &'a AggregateFunctionExpr, args: Vec<Expr>, filter: Option<Expr>) -> Self {
         Self {
             original,
             function: Arc::new(original.fun().clone()),
@@ -160,7 +192,7 @@ impl<'a> Call<'a> {
         Ok(Self {
             order_by,
             is_distinct: original.is_distinct(),
-            ..Self::new(original, args, filter)
+            ..Self::new(original, args, Some(filter))
         })
     }
 }
@@ -195,7 +227,7 @@ fn aggregation(
             .with_reversed(call.original.is_reversed())
             .build()?;
         aggregates.push(Arc::new(aggregate));
-        filters.push(Some(call.filter));
+        filters.push(call.filter);
     }
 
     let partial = AggregateExec::try_new(

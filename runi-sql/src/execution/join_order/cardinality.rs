@@ -318,8 +318,8 @@ impl JoinGraph {
         estimates: &[Estimate],
         schema: &DFSchema,
     ) -> Estimate {
-        let pinned: f64 = region.pinned.iter().map(join_selectivity).product();
-        let rows = (self.rows(region.written.relations()) * pinned).max(1.0);
+        let residual: f64 = region.residual.iter().map(join_selectivity).product();
+        let rows = (self.rows(region.written.relations()) * residual).max(1.0);
         let unfiltered = estimates.iter().map(|estimate| estimate.unfiltered_rows);
 
         let columns = schema.columns().into_iter().map(|column| {

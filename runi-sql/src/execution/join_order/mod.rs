@@ -134,8 +134,8 @@ impl JoinOrderer {
             .estimate_output(&region, &estimates, joined.schema())
             .project(&region.output, joined.schema());
 
-        if let Some(pinned) = conjunction(region.pinned) {
-            joined = Arc::new(LogicalPlan::Filter(Filter::try_new(pinned, joined)?));
+        if let Some(residual) = conjunction(region.residual) {
+            joined = Arc::new(LogicalPlan::Filter(Filter::try_new(residual, joined)?));
         }
         let output = Projection::try_new_with_schema(region.output, joined, region.schema)?;
         Ok((LogicalPlan::Projection(output), estimate))

@@ -27,7 +27,7 @@ pub(super) struct Region {
     pub(super) conditions: Vec<Condition>,
     pub(super) semi_joins: Vec<SemiJoin>,
     /// The conditions that must be evaluated last, in this order.
-    pub(super) pinned: Vec<Expr>,
+    pub(super) residual: Vec<Expr>,
     pub(super) output: Vec<Expr>,
     pub(super) schema: DFSchemaRef,
     /// The relation of each column, and its index in that relation.
@@ -71,8 +71,8 @@ impl Region {
             }
             _ => return None,
         };
-        let pinned = pinned_conditions(root);
-        if !commutes(root) || (root.join_type != JoinType::Inner && !pinned.is_empty()) {
+        let residual = residual_conditions(root);
+        if !commutes(root) || (root.join_type != JoinType::Inner && !residual.is_empty()) {
             return None;
         }
 
@@ -85,7 +85,7 @@ impl Region {
             classes: Vec::new(),
             conditions: Vec::new(),
             semi_joins: Vec::new(),
-            pinned,
+            residual,
             output,
             schema: Arc::clone(plan.schema()),
         };
@@ -96,7 +96,7 @@ impl Region {
         for (join, relation) in flat.semi_joins {
             region.add_semi_join(join, relation)?;
         }
-        for expr in region.output.iter().chain(&region.pinned) {
+        for expr in region.output.iter().chain(&region.residual) {
             region.relations_of(expr)?;
         }
         Some(region)
@@ -254,7 +254,7 @@ impl Region {
             return Ok(plan);
         }
 
-        let mut later: Vec<&Expr> = self.output.iter().chain(&self.pinned).collect();
+        let mut later: Vec<&Expr> = self.output.iter().chain(&self.residual).collect();
         later.extend(self.conditions.iter().map(|condition| &condition.expr));
         for class in &self.classes {
             if relations_of_class(class) & !joined != 0 {
@@ -326,7 +326,7 @@ impl<'a> FlatJoins<'a> {
 
     fn add_input(&mut self, plan: &'a Arc<LogicalPlan>) -> JoinTree {
         match as_join(plan) {
-            Some(join) if commutes(join) && pinned_conditions(join).is_empty() => {
+            Some(join) if commutes(join) && residual_conditions(join).is_empty() => {
                 self.add_join(join)
             }
             _ => self.add_relation(plan),
@@ -375,7 +375,7 @@ fn commutes(join: &Join) -> bool {
         && join.on.iter().all(has_simple_keys)
 }
 
-fn pinned_conditions(join: &Join) -> Vec<Expr> {
+fn residual_conditions(join: &Join) -> Vec<Expr> {
     let Some(filter) = &join.filter else {
         return Vec::new();
     };

@@ -1,12 +1,11 @@
 //! Buffers the build side of a join, and reserves all the memory that the join will need.
 
-use crate::execution::pool::join_reservation;
+use crate::execution::pool::{join_reservation, with_pool};
 use arrow::array::{Array, RecordBatch};
 use arrow::datatypes::SchemaRef;
 use datafusion::common::Result;
 use datafusion::common::utils::memory::RecordBatchMemoryCounter;
 use datafusion::execution::memory_pool::{MemoryReservation, UnboundedMemoryPool};
-use datafusion::execution::runtime_env::RuntimeEnv;
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -108,19 +107,7 @@ impl JoinMemory {
 /// The context for a join of [`BuildRows`]. Its memory is already reserved, so the join must neither
 /// count it again nor be refused.
 pub(super) fn unlimited_context(context: &TaskContext) -> Arc<TaskContext> {
-    let mut runtime = RuntimeEnv::clone(&context.runtime_env());
-    runtime.memory_pool = Arc::new(UnboundedMemoryPool::default());
-
-    Arc::new(TaskContext::new(
-        context.task_id(),
-        context.session_id(),
-        context.session_config().clone(),
-        context.scalar_functions().clone(),
-        context.higher_order_functions().clone(),
-        context.aggregate_functions().clone(),
-        context.window_functions().clone(),
-        Arc::new(runtime),
-    ))
+    with_pool(context, Arc::new(UnboundedMemoryPool::default()))
 }
 
 /// The bytes that concatenation copies. The buffers of string views are shared instead.

@@ -4,7 +4,7 @@ use super::buckets::{SpilledInput, Spiller};
 use super::build_rows::{BuildRows, JoinMemory, unlimited_context};
 use super::definition::JoinDefinition;
 use super::grace::{grace_join, number_rows};
-use super::handover::Handover;
+use crate::execution::handover::Handover;
 use datafusion::common::{DataFusionError, Result};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_expr::expressions::{DynamicFilterPhysicalExpr, lit};

@@ -8,7 +8,7 @@
 use super::buckets::{Bucket, SpilledInput, Spiller};
 use super::build_rows::{BuildRows, unlimited_context};
 use super::definition::{JoinDefinition, JoinPass};
-use super::handover::stream_plan;
+use crate::execution::handover::stream_plan;
 use arrow::array::{ArrayRef, RecordBatch, UInt64Array, new_null_array};
 use arrow::compute::{filter_record_batch, is_not_null};
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};

@@ -9,7 +9,6 @@ mod build_rows;
 mod definition;
 mod execution;
 mod grace;
-mod handover;
 #[cfg(test)]
 mod tests;
 

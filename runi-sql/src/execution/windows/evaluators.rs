@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 /// Accumulators and results up to this many bytes need no reservation, so that a `sum` does not
 /// fail because other operators have filled the pool.
-const SMALL: usize = 1024;
+const MAX_UNRESERVED_BYTES: usize = 1024;
 
 pub(super) enum Evaluator {
     Ranking(Box<RankingEvaluator>),
@@ -180,7 +180,7 @@ impl AggregateEvaluator {
 
             // Some accumulators visit all their values to compute their size.
             if self.frame.end == self.entering.batch_end() {
-                let bytes = self.accumulator.size().saturating_sub(SMALL);
+                let bytes = self.accumulator.size().saturating_sub(MAX_UNRESERVED_BYTES);
                 self.reservation.try_resize(bytes)?;
             }
         }
@@ -201,7 +201,7 @@ impl AggregateEvaluator {
 
 fn reserve_copies(output: &MemoryReservation, value: &ScalarValue, copies: usize) -> Result<()> {
     let bytes = value.size();
-    if bytes > SMALL {
+    if bytes > MAX_UNRESERVED_BYTES {
         output.try_grow(bytes.saturating_mul(copies))?;
     }
     Ok(())

@@ -96,11 +96,11 @@ impl WindowStream {
 
             let partition = match self.input.pop().await? {
                 None => return Ok(None),
-                Some(Piece::Whole(batch, starts)) => {
+                Some(PartitionSlice::Whole(batch, starts)) => {
                     let _timer = elapsed.timer();
                     return self.evaluate(&batch, &starts).map(Some);
                 }
-                Some(Piece::Beginning(batch) | Piece::Continuation(batch)) => {
+                Some(PartitionSlice::Beginning(batch) | PartitionSlice::Continuation(batch)) => {
                     self.buffer(batch).await?
                 }
             };
@@ -238,7 +238,7 @@ impl Replay {
 }
 
 /// A part of an input batch. It is never empty.
-enum Piece {
+enum PartitionSlice {
     /// More rows of the previous partition.
     Continuation(RecordBatch),
     /// Whole partitions, and the index of the first row of each.
@@ -251,11 +251,11 @@ enum Piece {
 struct Pieces {
     batches: Batches,
     changes: KeyChanges,
-    queue: VecDeque<Piece>,
+    queue: VecDeque<PartitionSlice>,
 }
 
 impl Pieces {
-    async fn pop(&mut self) -> Result<Option<Piece>> {
+    async fn pop(&mut self) -> Result<Option<PartitionSlice>> {
         while self.queue.is_empty() {
             let Some(batch) = self.batches.try_next().await? else {
                 // This releases the memory of the operators below.
@@ -270,7 +270,7 @@ impl Pieces {
     /// The next rows of the current partition, if it has any.
     async fn pop_continuation(&mut self) -> Result<Option<RecordBatch>> {
         match self.pop().await? {
-            Some(Piece::Continuation(batch)) => Ok(Some(batch)),
+            Some(PartitionSlice::Continuation(batch)) => Ok(Some(batch)),
             Some(piece) => {
                 self.queue.push_front(piece);
                 Ok(None)
@@ -287,16 +287,18 @@ impl Pieces {
 
         if first > 0 {
             self.queue
-                .push_back(Piece::Continuation(batch.slice(0, first)));
+                .push_back(PartitionSlice::Continuation(batch.slice(0, first)));
         }
         if last > first {
             let starts = starts.into_iter().map(|start| start - first).collect();
-            self.queue
-                .push_back(Piece::Whole(batch.slice(first, last - first), starts));
+            self.queue.push_back(PartitionSlice::Whole(
+                batch.slice(first, last - first),
+                starts,
+            ));
         }
         if rows > last {
             self.queue
-                .push_back(Piece::Beginning(batch.slice(last, rows - last)));
+                .push_back(PartitionSlice::Beginning(batch.slice(last, rows - last)));
         }
         Ok(())
     }

@@ -58,6 +58,13 @@ const RESULTS: &[&str] = &[
     "@do select min(id) as lowest, max(amount) as highest, max(parent + 1) as most from VIEW",
     "@do select id, amount from VIEW order by id, amount limit 5",
     "@do select amount, id from VIEW order by amount desc nulls first, id limit 5",
+    "@do select id, amount from VIEW order by id desc, amount limit 5",
+    "@do select parent as id, id as parent from VIEW where COND \
+     order by 1 desc nulls last, 2 limit 5",
+    "@do select id from VIEW where amount = (select max(amount) from VIEW where COND)",
+    "@do select id from VIEW where id > (select max(id) from events) - PERCENT",
+    "@do select id from VIEW where amount <= (select avg(amount) from teams where COND) or COND",
+    "@do select id from VIEW where kind is distinct from (select min(kind) from teams where COND)",
     "@do select a.id, t.id as team, t.kind from VIEW a \
      join (select * from teams where COND) t on a.parent = t.id",
     "@do select a.id, t.id as team from (select * from VIEW where COND) a \

@@ -1,6 +1,6 @@
 //! Feeds existing streams to an operator in place of its input.
 
-use crate::execution::wrapped::{ExecOverride, WrapperExec};
+use super::wrapped::{ExecOverride, WrapperExec};
 use datafusion::common::{Result, internal_datafusion_err, internal_err};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_plan::empty::EmptyExec;
@@ -72,11 +72,11 @@ impl ExecOverride for Handover {
     ) -> Result<SendableRecordBatchStream> {
         let channel = self.0.get(partition);
         let Some(receiver) = channel.and_then(|channel| lock(channel).receiver.take()) else {
-            return internal_err!("an input of a join was executed twice");
+            return internal_err!("an input was executed twice");
         };
 
         let batches = stream::once(receiver)
-            .map_err(|_| internal_datafusion_err!("an input of a join was dropped"))
+            .map_err(|_| internal_datafusion_err!("an input was dropped"))
             .try_flatten();
         Ok(Box::pin(RecordBatchStreamAdapter::new(
             input.schema(),

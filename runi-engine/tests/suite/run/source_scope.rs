@@ -62,6 +62,12 @@ fn only_needed_partitions_are_read() {
             1,
             &["1"],
         ),
+        // The rest of the condition can fail.
+        (
+            "@do keep where day = date '2026-01-01' and 10 / amount > 0",
+            1,
+            &["1"],
+        ),
         // These may also keep rows of other days.
         (
             "@do keep where day = date '2026-01-01' or amount = 9",
