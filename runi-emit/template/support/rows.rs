@@ -4,7 +4,7 @@ use crate::source::Records;
 use anyhow::{Context, Result};
 use datafusion::arrow::array::{Array, ArrayRef, AsArray, BooleanArray, RecordBatch, RecordBatchOptions};
 use datafusion::arrow::compute::{CastOptions, cast_with_options, filter_record_batch};
-use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit};
+use datafusion::arrow::datatypes::{DataType, Field, Float32Type, Float64Type, Schema, SchemaRef, TimeUnit};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -101,7 +101,21 @@ pub(crate) fn map_type(ty: &DataType, map: &dyn Fn(&DataType) -> DataType) -> Da
 
 /// Converts a result of DataFusion to the layout of views.
 pub(crate) fn normalize(values: &ArrayRef) -> Result<ArrayRef> {
-    cast(values, &map_type(values.data_type(), &|ty| if ty.is_string() { DataType::Utf8View } else { ty.clone() }))
+    let values = canonical_nans(values);
+    cast(&values, &map_type(values.data_type(), &|ty| if ty.is_string() { DataType::Utf8View } else { ty.clone() }))
+}
+
+/// Arrow compares floats by their bits. If all NaNs are the positive one, they are equal, and greater than all numbers.
+pub(crate) fn canonical_nans(values: &ArrayRef) -> ArrayRef {
+    match values.data_type() {
+        DataType::Float32 => {
+            Arc::new(values.as_primitive::<Float32Type>().unary::<_, Float32Type>(|x| if x.is_nan() { f32::NAN.abs() } else { x }))
+        }
+        DataType::Float64 => {
+            Arc::new(values.as_primitive::<Float64Type>().unary::<_, Float64Type>(|x| if x.is_nan() { f64::NAN.abs() } else { x }))
+        }
+        _ => Arc::clone(values),
+    }
 }
 
 /// Takes the columns of a schema from a batch, and casts them.

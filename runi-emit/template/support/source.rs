@@ -140,7 +140,8 @@ impl Run {
 
         let count = records.originals.len();
         let whole = |column: &Column| concat(&column.parts.iter().map(AsRef::as_ref).collect::<Vec<_>>());
-        let values = records.fields.iter().zip(&columns).map(|(name, column)| Ok(((*name).to_owned(), whole(column)?)));
+        let values =
+            records.fields.iter().zip(&columns).map(|(name, column)| Ok(((*name).to_owned(), rows::canonical_nans(&whole(column)?))));
         let batch = rows::batch(values.collect::<Result<_>>()?, count)?;
         let hidden = self.hidden_in(source.name, &batch);
         records.withholds = hidden.is_some();

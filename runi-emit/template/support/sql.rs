@@ -1,7 +1,7 @@
 //! Runs SQL in DataFusion, with corrections: an overflow or a division by zero is an error, and never a wrong number.
 
 use crate::cells::start_of;
-use crate::rows::{self, normalize};
+use crate::rows::{self, canonical_nans, normalize};
 use anyhow::Result;
 use datafusion::arrow::array::{Array, ArrayRef, AsArray, RecordBatch, UInt64Array, new_null_array};
 use datafusion::arrow::compute::kernels::numeric;
@@ -12,10 +12,14 @@ use datafusion::common::{DFSchema, ScalarValue, TableReference, exec_datafusion_
 use datafusion::config::{ConfigNonZeroUsize, ConfigOptions};
 use datafusion::error::Result as SqlResult;
 use datafusion::execution::SessionStateBuilder;
+use datafusion::logical_expr::expr::{AggregateFunction, Cast, TryCast};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
+use datafusion::logical_expr::function::AccumulatorFactoryFunction;
 use datafusion::logical_expr::simplify::{ExprSimplifyResult, SimplifyContext};
 use datafusion::logical_expr::utils::merge_schema;
-use datafusion::logical_expr::{ColumnarValue, Expr, ExprSchemable, LogicalPlan, Operator, Volatility, create_udf, lit};
+use datafusion::logical_expr::{
+    ColumnarValue, Expr, ExprSchemable, LogicalPlan, Operator, Projection, Volatility, create_udaf, create_udf, lit, when,
+};
 use datafusion::optimizer::simplify_expressions::ExprSimplifier;
 use datafusion::optimizer::{AnalyzerRule, Optimizer};
 use datafusion::physical_expr::PhysicalExpr;
@@ -56,6 +60,10 @@ impl Engine {
         options.sql_parser.parse_float_as_decimal = true;
         options.sql_parser.enable_subquery_sort_elimination = false;
         options.sql_parser.recursion_limit = ConfigNonZeroUsize::try_new(500)?;
+        // Its heap loses groups with NaN.
+        options.optimizer.enable_topk_aggregation = false;
+        // It fails above a window.
+        options.optimizer.enable_distinct_aggregation_soft_limit = false;
         options.execution.time_zone = Some("UTC".to_owned());
         options.execution.skip_physical_aggregate_schema_check = true;
         let corrections =
@@ -143,10 +151,50 @@ impl AnalyzerRule for Corrections {
                 let name = names.save(&expr);
                 Ok(self.apply(expr, &schema)?.update_data(|expr| name.restore(expr)))
             });
-            changed?.map_data(LogicalPlan::recompute_schema)
+            changed?.map_data(LogicalPlan::recompute_schema)?.transform_data(canonical_results)
         });
         Ok(plan?.data)
     }
+}
+
+/// Makes the NaNs of aggregates and window functions canonical, before the rest of the query compares them.
+fn canonical_results(plan: LogicalPlan) -> SqlResult<Transformed<LogicalPlan>> {
+    let has_floats = plan.schema().fields().iter().any(|field| field.data_type().is_floating());
+    if !has_floats || !matches!(plan, LogicalPlan::Aggregate(_) | LogicalPlan::Window(_)) {
+        return Ok(Transformed::no(plan));
+    }
+
+    let columns = plan.schema().iter().map(|(table, field)| {
+        let column = Expr::from((table, field));
+        if field.data_type().is_floating() {
+            canonical(column, field.data_type()).alias_qualified(table.cloned(), field.name())
+        } else {
+            column
+        }
+    });
+    let columns = columns.collect();
+    Ok(Transformed::yes(LogicalPlan::Projection(Projection::try_new(columns, Arc::new(plan))?)))
+}
+
+/// Spells `is not distinct from` with `=`, because DataFusion gives all keys of adjacent joins the same treatment of nulls.
+/// `None` if the type has no value that can stand for null.
+fn with_plain_equality(left: &Expr, right: &Expr, schema: &DFSchema) -> SqlResult<Option<Expr>> {
+    let ty = left.get_type(schema)?;
+    let Some(default) = ScalarValue::new_default(&ty).ok().filter(|default| !ty.is_nested() && !default.is_null()) else {
+        return Ok(None);
+    };
+
+    let filled = |value: &Expr| when(value.clone().is_null(), lit(default.clone())).otherwise(value.clone());
+    Ok(Some(left.clone().is_null().eq(right.clone().is_null()).and(filled(left)?.eq(filled(right)?))))
+}
+
+/// Calls [`canonical_nans`] on a float of the type `ty`.
+fn canonical(value: Expr, ty: &DataType) -> Expr {
+    let function = |args: &[ColumnarValue]| {
+        let values = canonical_nans(&ColumnarValue::values_to_arrays(args)?[0]);
+        Ok(if matches!(args, [ColumnarValue::Scalar(_)]) { ScalarValue::try_from_array(&values, 0)?.into() } else { values.into() })
+    };
+    create_udf("canonical NaNs", vec![ty.clone()], ty.clone(), Volatility::Immutable, Arc::new(function)).call(vec![value])
 }
 
 impl Corrections {
@@ -159,13 +207,25 @@ impl Corrections {
         let call = |name: &str, args: Vec<Expr>, function: Box<dyn Fn(&[ArrayRef]) -> SqlResult<ArrayRef> + Send + Sync>| {
             let types = args.iter().map(|arg| arg.get_type(schema)).collect::<SqlResult<_>>()?;
             let function = move |args: &[ColumnarValue]| {
-                let values = function(&ColumnarValue::values_to_arrays(args)?)?;
+                let values = canonical_nans(&function(&ColumnarValue::values_to_arrays(args)?)?);
                 let is_constant = args.iter().all(|arg| matches!(arg, ColumnarValue::Scalar(_)));
                 Ok(if is_constant { ScalarValue::try_from_array(&values, 0)?.into() } else { values.into() })
             };
             Ok(Some(create_udf(name, types, expr.get_type(schema)?, Volatility::Immutable, Arc::new(function)).call(args)))
         };
+        let is_float = |expr: &Expr| expr.get_type(schema).is_ok_and(|ty| ty.is_floating());
+        // `in` and `case` tell -0.0 from 0.0.
+        let without_sign = |value: &mut Expr| -> SqlResult<()> {
+            *value = value.clone() + lit(ScalarValue::new_zero(&value.get_type(schema)?)?);
+            Ok(())
+        };
         match expr {
+            // Text can be `-nan`.
+            Expr::Cast(Cast { expr: text, .. }) | Expr::TryCast(TryCast { expr: text, .. })
+                if is_float(expr) && text.get_type(schema)?.is_string() =>
+            {
+                Ok(Some(canonical(expr.clone(), &expr.get_type(schema)?)))
+            }
             // Some functions need to see their constants.
             Expr::Cast(cast) => match (&*cast.expr, expr.get_type(schema)?) {
                 (Expr::Literal(value, _), ty) => Ok(value.cast_to(&ty).ok().map(lit)),
@@ -177,6 +237,9 @@ impl Corrections {
                     return Ok(None);
                 }
                 call(&format!("checked {op}"), args, Box::new(move |args| checked(&args[0], op, &args[1])))
+            }
+            Expr::BinaryExpr(binary) if binary.op == Operator::IsNotDistinctFrom => {
+                Ok(Some(with_plain_equality(&binary.left, &binary.right, schema)?.unwrap_or_else(|| expr.clone().is_true())))
             }
             Expr::Negative(value) => call("checked negation", vec![*value.clone()], Box::new(|args| Ok(numeric::neg(&args[0])?))),
             // DataFusion computes it in nanoseconds, which end in the year 2262.
@@ -194,6 +257,27 @@ impl Corrections {
                     ExprSimplifyResult::Simplified(simpler) => Some(simpler),
                     ExprSimplifyResult::Original(_) => None,
                 })
+            }
+            Expr::ScalarFunction(_) if is_float(expr) => Ok(Some(canonical(expr.clone(), &expr.get_type(schema)?))),
+            Expr::InList(list) if is_float(&list.expr) => {
+                let mut list = list.clone();
+                list.list.iter_mut().chain([&mut *list.expr]).try_for_each(without_sign)?;
+                Ok(Some(Expr::InList(list)))
+            }
+            Expr::Case(case) if case.expr.as_deref().is_some_and(is_float) => {
+                let mut case = case.clone();
+                let values = case.when_then_expr.iter_mut().map(|(when, _)| &mut **when);
+                values.chain(case.expr.as_deref_mut()).try_for_each(without_sign)?;
+                Ok(Some(Expr::Case(case)))
+            }
+            // Their accumulators for many groups mishandle NaN and infinity, unlike those for one group.
+            Expr::AggregateFunction(aggregate) if matches!(aggregate.func.name(), "min" | "max") && is_float(expr) => {
+                let (original, ty) = (Arc::clone(&aggregate.func), expr.get_type(schema)?);
+                let name = format!("{} of floats", original.name());
+                let accumulator: AccumulatorFactoryFunction = Arc::new(move |args| original.accumulator(args));
+                let function =
+                    create_udaf(&name, vec![ty.clone()], Arc::new(ty.clone()), Volatility::Immutable, accumulator, Arc::new(vec![ty]));
+                Ok(Some(Expr::AggregateFunction(AggregateFunction { func: Arc::new(function), params: aggregate.params.clone() })))
             }
             _ => Ok(None),
         }
