@@ -8,10 +8,11 @@
 #     "duckdb-extension-tpch==1.5.5",
 # ]
 # ///
-"""Runs queries derived from TPC-H and TPC-DS in Runi, DuckDB and DataFusion, and checks Runi's results against DuckDB's.
+"""Runs queries derived from TPC-H, TPC-DS and ClickBench in Runi, DuckDB and DataFusion, and checks Runi's results against DuckDB's.
 
     uv run tpc.py --runi ../target/dist/runi --suite tpch --scale 1
     uv run tpc.py --runi ../target/dist/runi --suite tpcds --queries 70,86 --engines runi,duckdb
+    uv run tpc.py --runi ../target/dist/runi --suite clickbench --clickbench-queries queries.sql --scale 10
 
 All engines read the same Parquet files and write their result to Parquet. They take turns within a round, each in a new process, and the
 script reports medians. Runi is measured as a whole process, including its startup, the compilation of the workspace and the commit. The
@@ -19,8 +20,8 @@ others are measured from opening a session to closing the output, without the st
 includes these. The bytes are those of all system calls, whether or not the page cache serves them.
 
 Contracts list all columns, and a scenario declares the tables that its query names. All engines get the same text. It is that of DuckDB's
-extensions, except that output columns without a unique name get an alias, and that one alias of TPC-DS query 49 is in lower case. The report
-lists these queries.
+extensions or of ClickBench, except that output columns without a unique name get an alias, and that one alias of TPC-DS query 49 is in lower
+case. The report lists these queries.
 
 A failure or a wrong result does not stop the other queries. The exit code is 1 if Runi had one.
 """
@@ -43,7 +44,7 @@ import tpc_suites
 
 HERE = Path(__file__).resolve().parent
 ENGINES = ["runi", "duckdb", "datafusion"]
-TYPES = {"BIGINT": "int64", "INTEGER": "int32", "VARCHAR": "string"}
+TYPES = {"BIGINT": "int64", "INTEGER": "int32", "SMALLINT": "int16", "VARCHAR": "string"}
 UNITS = {"MB": 10**6, "GB": 10**9, "MiB": 2**20, "GiB": 2**30}
 METRICS = ["cpu", "wall", "rss", "read", "written"]
 
@@ -85,10 +86,12 @@ class Benchmark:
 
     def __init__(self, args, suite):
         self.args, self.suite = args, suite
-        self.name = f"{suite}-{args.scale:g}" + ("-keys" if args.keys else "")
+        hits = args.clickbench_hits if suite == "clickbench" else None
+        data_name = f"{suite}-{hits.stem}" if hits else f"{suite}-{args.scale:g}"
+        self.name = data_name + ("-keys" if args.keys else "")
         self.root = args.work / self.name
-        self.data = (args.data or args.work / "data") / f"{suite}-{args.scale:g}"
-        self.files = tpc_suites.generate(self.data, suite, args.scale)
+        self.data = (args.data or args.work / "data") / data_name
+        self.files = tpc_suites.generate(self.data, suite, args.scale, hits)
         self.connection = tpc_suites.connect(self.files)
 
     def contract(self, table):
@@ -194,7 +197,8 @@ class Benchmark:
                     outcome["error"] = str(failure)
 
         if "runi" in outcomes and not outcomes["runi"]["error"]:
-            difference = tpc_answers.difference(self.connection, query.sql, directory / "out" / "runi.parquet")
+            compare = tpc_answers.ranked_difference if self.suite == "clickbench" else tpc_answers.difference
+            difference = compare(self.connection, query.sql, directory / "out" / "runi.parquet")
             outcomes["runi"]["error"] = difference and f"wrong result: {difference}"
         return outcomes
 
@@ -233,7 +237,8 @@ def run_suite(args, suite):
     benchmark = Benchmark(args, suite)
     if args.keys:
         benchmark.load_datasets()
-    queries = [query for query in tpc_suites.queries(benchmark.connection, suite) if not args.queries or query.name in args.queries]
+    queries = tpc_suites.queries(benchmark.connection, suite, args.clickbench_queries)
+    queries = [query for query in queries if not args.queries or query.name in args.queries]
     if not queries:
         sys.exit(f"{suite} has none of these queries")
 
@@ -259,8 +264,10 @@ def parse_arguments():
     parser.add_argument("--runi", type=absolute, default=HERE.parent / "target" / "release" / "runi")
     parser.add_argument("--work", type=absolute, default=HERE / "work", help="the workspaces are kept in WORK/SUITE-SCALE/QUERY")
     parser.add_argument("--data", type=absolute, help="the tables are generated here once (default: WORK/data)")
-    parser.add_argument("--suite", action="append", choices=list(tpc_suites.KEYS), help="repeatable (default: all)")
-    parser.add_argument("--scale", type=float, default=1)
+    parser.add_argument("--suite", action="append", choices=list(tpc_suites.KEYS), help="repeatable (default: all whose queries are available)")
+    parser.add_argument("--scale", type=float, default=1, help="the scale factor; for ClickBench, millions of generated rows")
+    parser.add_argument("--clickbench-queries", type=absolute, help="datafusion/queries.sql of the ClickBench repository")
+    parser.add_argument("--clickbench-hits", type=absolute, help="the official hits.parquet, instead of generated rows")
     parser.add_argument("--queries", type=names, help="such as 1,18 (default: all)")
     parser.add_argument("--engines", type=names, default=ENGINES, help=f"default: {','.join(ENGINES)}")
     parser.add_argument("--rounds", type=int, default=3)
@@ -273,6 +280,9 @@ def parse_arguments():
     args = parser.parse_args()
     if not set(args.engines) <= set(ENGINES):
         parser.error(f"the engines are {', '.join(ENGINES)}")
+    args.suite = args.suite or [suite for suite in tpc_suites.KEYS if suite != "clickbench" or args.clickbench_queries]
+    if "clickbench" in args.suite and not args.clickbench_queries:
+        parser.error("the suite clickbench needs --clickbench-queries")
     return args
 
 
@@ -280,7 +290,7 @@ def main():
     args = parse_arguments()
     print(f"DuckDB {version('duckdb')}, DataFusion {version('datafusion')}, {os.cpu_count()} cores, rounds: {args.rounds}")
 
-    suites = {suite: run_suite(args, suite) for suite in args.suite or tpc_suites.KEYS}
+    suites = {suite: run_suite(args, suite) for suite in args.suite}
     if args.json:
         settings = {name: getattr(args, name) for name in ("scale", "keys", "memory", "workers")}
         args.json.write_text(json.dumps(settings | {"suites": suites}, indent=2))

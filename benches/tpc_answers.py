@@ -45,6 +45,43 @@ def difference(connection, sql, path):
     return None
 
 
+def ranked_difference(connection, sql, path):
+    """Like `difference`, for a `limit` and an `offset` within millions of tied rows. The query must be a single `select` without ordinals in
+    its `order by`.
+
+    DuckDB computes the first and the last position that each row may have. Only the rows that resemble one of the file are fetched.
+    """
+    outline = top_level(sql)
+    page = re.search(r"(?:\border\s+by\b.*)?\blimit\s+(\d+)(?:\s+offset\s+(\d+))?\s*$", outline, re.IGNORECASE)
+    if not page:
+        return difference(connection, sql, path)
+
+    result, expected = connection.read_parquet(str(path)), connection.sql(sql)
+    if len(result.columns) != len(expected.columns):
+        return f"{len(result.columns)} columns instead of {len(expected.columns)}"
+    rows, (count,) = result.fetchall(), expected.count("*").fetchone()
+    if len(rows) != count:
+        return f"{len(rows)} rows instead of {count}"
+
+    offset = int(page[2] or 0)
+    order = sql[page.start() : outline.lower().rindex("limit")]
+    tables = re.search(r"\bfrom\b", outline, re.IGNORECASE).start()
+    ranked = f"{sql[:tables]}, rank() over ({order}) as first_position, count(*) over ({order}) as last_position {sql[tables : page.start()]}"
+    exact = (name for name, kind in zip(expected.columns, expected.types) if kind != "DOUBLE")
+    resembles = " and ".join(f'ranked."{name}" is not distinct from result."{name}"' for name in exact) or "true"
+    candidates = connection.sql(
+        f"from ({ranked}) ranked semi join read_parquet('{path}') result on {resembles} "
+        f"where last_position > {offset} and first_position <= {offset + count}"
+    ).fetchall()
+
+    for position, row in enumerate(rows, offset + 1):
+        match = next((other for other in candidates if other[-2] <= position <= other[-1] and all(map(same_value, other, row))), None)
+        if match is None:
+            return f"row {position} cannot be {row}"
+        candidates.remove(match)
+    return None
+
+
 def exact_difference(expected, actual):
     def digest(rows):
         return rows.aggregate(f"count(*), sum(hash({', '.join(rows.columns)}))").fetchone()

@@ -6,6 +6,7 @@ import shutil
 from typing import NamedTuple
 
 import duckdb
+import tpc_clickbench
 from tpc_peer import DUCKDB_SETTINGS
 
 GENERATORS = {"tpch": "dbgen", "tpcds": "dsdgen"}
@@ -59,6 +60,7 @@ KEYS = {
         "web_sales": "ws_item_sk, ws_order_number",
         "web_site": "web_site_sk",
     },
+    "clickbench": {"hits": "CounterID, EventDate, UserID, EventTime, WatchID"},
     "wide": {"wide": "id"},
     "memory": {"events": "id", "accounts": "account"},
 }
@@ -98,18 +100,18 @@ def load_extension(connection, suite):
     connection.load_extension(str(package / "extensions" / f"v{duckdb.__version__}" / f"{suite}.duckdb_extension"))
 
 
-def generate(directory, suite, scale):
-    """Returns the Parquet file of each table, and writes the files unless they exist."""
+def generate(directory, suite, scale, hits):
+    """Returns the Parquet file of each table, and writes the files unless they exist. `hits` is the official data of ClickBench, or `None`."""
     if not directory.exists():
         partial = directory.with_name(f"{directory.name}.partial")
         shutil.rmtree(partial, ignore_errors=True)
         partial.mkdir(parents=True)
-        write_tables(partial, suite, scale)
+        write_tables(partial, suite, scale, hits)
         partial.rename(directory)
     return {table: directory / f"{table}.parquet" for table in KEYS[suite]}
 
 
-def write_tables(directory, suite, scale):
+def write_tables(directory, suite, scale, hits):
     # A database on disk, because large scales do not fit in memory.
     database = directory / "generator.duckdb"
     with duckdb.connect(database) as connection:
@@ -117,6 +119,10 @@ def write_tables(directory, suite, scale):
         if suite in GENERATORS:
             load_extension(connection, suite)
             connection.execute(f"call {GENERATORS[suite]}(sf = {scale})")
+        elif hits:
+            tpc_clickbench.create_official_view(connection, hits)
+        elif suite == "clickbench":
+            tpc_clickbench.create_generated_view(connection, round(scale * 1_000_000))
         for table, sql in TABLES.get(suite, {}).items():
             connection.execute(f"create view {table} as {sql.format(million=round(scale * 1_000_000))}")
 
@@ -134,13 +140,18 @@ def connect(files):
     return connection
 
 
-def queries(connection, suite):
+def queries(connection, suite, clickbench_file):
     if suite in QUERIES:
         return QUERIES[suite]
 
-    load_extension(connection, suite)
+    if suite == "clickbench":
+        texts = enumerate(tpc_clickbench.read_queries(clickbench_file))
+    else:
+        load_extension(connection, suite)
+        texts = connection.execute(f"from {suite}_queries()").fetchall()
+
     found = []
-    for number, text in connection.execute(f"from {suite}_queries()").fetchall():
+    for number, text in texts:
         original = text.strip().removesuffix(";")
         sql = name_columns(original, connection.sql(original).columns)
         # Runi's names are case-sensitive, and TPC-DS query 49 spells this alias in two ways.
@@ -173,6 +184,6 @@ def name_columns(sql, names):
     ends = [index for index in range(*select.span()) if outline[index] == ","] + [select.end()] if select else []
 
     for index, (name, end) in reversed(list(enumerate(zip(names, ends)))):
-        if "(" in name or name in names[:index]:
+        if "(" in name or name.isdigit() or name in names[:index]:
             sql = f"{sql[:end]} AS column_{index + 1}{sql[end:]}"
     return sql
