@@ -25,7 +25,8 @@ pub struct ValidationRecord {
     /// The sum of one MAC for each file, so that an append extends it without reading the others.
     seal: [u64; 2],
     /// The MAC of the other fields and of the witness, which ties the record to the stored files.
-    /// Until the commit, there is no witness.
+    /// Until the commit, there is no witness. A record without this field is never authentic.
+    #[serde(default)]
     binding: Fingerprint,
 }
 
