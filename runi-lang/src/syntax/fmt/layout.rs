@@ -324,7 +324,11 @@ fn assemble(entries: &[FormatEntry], lines: &[String]) -> String {
             out.push_str(&" ".repeat(indent));
         }
         out.push_str(text);
-        out.push('\n');
+
+        // Broken text that reaches the end of the file includes its last line break.
+        if !text.ends_with('\n') {
+            out.push('\n');
+        }
     };
 
     for (index, (entry, text)) in entries.iter().zip(lines).enumerate() {

@@ -60,3 +60,14 @@ fn tokens(tree: &SyntaxNode) -> Vec<(SyntaxKind, SyntaxKind, String)> {
     tokens.sort();
     tokens
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_that_ends_in_broken_text_does_not_grow() {
+        let text = "Sttp:( \nM=\n";
+        assert_eq!(format(text, FileKind::Feature), text);
+    }
+}
