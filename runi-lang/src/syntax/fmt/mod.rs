@@ -14,9 +14,25 @@ mod print;
 use super::{FileKind, SyntaxKind, SyntaxNode, parse};
 use rowan::NodeOrToken;
 
+/// A file that still changes after this many passes stays as it was.
+const MAX_PASSES: usize = 4;
+
 /// Formats a file. Formatting is idempotent.
 #[must_use]
 pub fn format(text: &str, kind: FileKind) -> String {
+    // Broken text and lone carriage returns can parse differently after a pass.
+    let mut current = text.to_owned();
+    for _ in 0..MAX_PASSES {
+        let next = format_once(&current, kind);
+        if next == current {
+            return current;
+        }
+        current = next;
+    }
+    text.to_owned()
+}
+
+fn format_once(text: &str, kind: FileKind) -> String {
     let parsed = parse(text, kind);
     let tree = parsed.syntax();
     if tree.text_range().len() < rowan::TextSize::of(text) {
@@ -68,6 +84,13 @@ mod tests {
     #[test]
     fn a_file_that_ends_in_broken_text_does_not_grow() {
         let text = "Sttp:( \nM=\n";
-        assert_eq!(format(text, FileKind::Feature), text);
+        assert_eq!(format_once(text, FileKind::Feature), text);
+    }
+
+    #[test]
+    fn repeated_carriage_returns_are_formatted_at_once() {
+        let text = "Step:R;R\n@a:a\r\r#x\r\r\n#y\reer:\n";
+        let once = format(text, FileKind::Feature);
+        assert_eq!(format(&once, FileKind::Feature), once);
     }
 }
