@@ -22,10 +22,6 @@ pub(crate) struct KnownNames<'a> {
     pub(crate) views: &'a [String],
 }
 
-/// The message for a correlated subquery that may return several rows.
-pub(crate) const SEVERAL_ROWS: &str =
-    "this subquery may return several rows for one row of the outer query";
-
 /// The message for a correlated subquery that DataFusion cannot execute as a join.
 pub(crate) const CORRELATED: &str = "this kind of correlated subquery is not supported";
 
@@ -34,7 +30,7 @@ pub(crate) const USE_JOIN: &str =
     "rewrite it as a join with `=` or `is not distinct from` in its condition";
 
 /// Known fragments of DataFusion's subquery errors, each with Runi's message and help.
-const SUBQUERIES: [(&str, &str, &str); 8] = [
+const SUBQUERIES: [(&str, &str, &str); 5] = [
     ("does not support logical expression", CORRELATED, USE_JOIN),
     (
         "specified more than once",
@@ -47,26 +43,15 @@ const SUBQUERIES: [(&str, &str, &str); 8] = [
         "select the subquery as a column, and order by this column in an outer `select`",
     ),
     (
-        "must be aggregated to return at most one row",
-        SEVERAL_ROWS,
-        "use a join instead, which returns all of them",
-    ),
-    (
-        "cannot contain non-correlated columns",
-        SEVERAL_ROWS,
-        "use a join instead, which returns all of them",
-    ),
-    (
         "should only return one column",
         "this subquery has several columns",
         "select only one of them",
     ),
     (
         "subquery can only be used in",
-        "a subquery that reads the outer row is not allowed here",
+        "a subquery is not allowed here",
         "select it as a column in another subquery, and use this column in the outer `select`",
     ),
-    ("Accessing outer reference columns", CORRELATED, USE_JOIN),
 ];
 
 /// Like [`SUBQUERIES`], for windows.

@@ -368,19 +368,14 @@ fn tables_and_columns_are_parameters() {
 #[test]
 fn queries_that_always_fail_are_rejected() {
     for sql in [
-        "select id, (select count(*) from trades b where b.email < a.email) as x from trades a",
-        "select id, v.x from trades cross join lateral (values (trades.email)) as v(x)",
         "select id, symbol ~ '(' as x from trades",
         "select id from trades limit (select 1)",
         "select id from trades limit -1",
-        "select v.x from trades t cross join lateral (select t.email as x) v",
-        "select id from trades where quantity = (select 1 from instruments i where i.symbol > trades.symbol)",
         "select factorial(100) as x from trades",
         "select quantity + chr(-1) as x from trades",
         "select id, 9223372036854775807 + 1 as x from trades",
         "select encode(symbol, 'x') as x from trades",
         "select date_bin(interval '0 days', cast(symbol as timestamp)) as x from trades",
-        "select id from trades t where exists (select 1 from instruments i where i.symbol = t.symbol group by rollup (i.currency))",
         "select lag(quantity, 1, '') over (order by id) as x from trades",
         "select ntile(0) over (order by id) as x from trades",
         "select try_cast(quantity > 1 as date) as x from trades",
@@ -613,21 +608,11 @@ fn order_by_can_repeat_an_expression_with_an_alias() {
 }
 
 #[test]
-fn an_unnest_of_a_column_in_from_is_rejected() {
+fn an_unnest_in_from_can_read_a_column() {
     let sql = "select id, part from trades, unnest(string_to_array(trades.email, ',')) as u(part)";
-    let found = errors(sql);
     assert_eq!(
-        (
-            found[0].range.clone().map(|range| &sql[range]),
-            &found[0].kind
-        ),
-        (Some("unnest"), &SqlErrorKind::NotAllowed)
-    );
-    assert_eq!(
-        found[0].help.as_deref(),
-        Some(
-            "write `unnest(list)` among the selected columns, where it makes one row for each item"
-        )
+        lineage(sql),
+        ["id string <- i:trades.id", "part string? <- t:trades.email"]
     );
 }
 
@@ -660,42 +645,46 @@ fn errors_for_syntax_of_other_databases_suggest_an_alternative() {
 }
 
 #[test]
-fn a_multi_row_subquery_is_rejected_with_a_working_rewrite() {
-    let select = |subquery: &str| format!("select id, {subquery} as x from trades t");
-    for (subquery, help, rewritten) in [
+fn a_subquery_that_cannot_be_unnested_is_rejected() {
+    let below = "(select count(*) from instruments i where i.lot < t.x) as n";
+    for (sql, message) in [
         (
-            "(select currency from instruments i where i.symbol = t.symbol)",
-            "select one value, such as `max(currency)` instead of `currency`, or use a join",
-            "(select max(currency) from instruments i where i.symbol = t.symbol)",
+            format!("select {below} from (select random() as x from trades) t"),
+            "cannot read `x`",
         ),
         (
-            "(select i.lot + 1 from instruments i where i.symbol = t.symbol)",
-            "select one value, such as `max(i.lot + 1)` instead of `i.lot + 1`, or use a join",
-            "(select max(i.lot + 1) from instruments i where i.symbol = t.symbol)",
+            format!("select {below} from (select lag(quantity) over (order by symbol) as x from trades) t"),
+            "cannot read `x`",
         ),
         (
-            "(select max(lot) from instruments i where i.symbol = t.symbol group by currency)",
-            "remove the `group by` of the subquery, or use a join",
-            "(select max(lot) from instruments i where i.symbol = t.symbol)",
+            "select (select max(t.quantity) from instruments) as n from trades t".to_owned(),
+            "reads only columns of the outer query",
+        ),
+        (
+            "select t.id from trades t left join instruments i on exists (select 1 from trades u where u.symbol = i.symbol)".to_owned(),
+            "is not allowed here",
+        ),
+        (
+            "select id from trades t where exists (select 1 from trades t cross join (select t.id as x) u)".to_owned(),
+            "have the column `t.id`",
         ),
     ] {
-        let sql = select(subquery);
         let found = errors(&sql);
-        assert_eq!(
-            (found.len(), &found[0].kind, found[0].help.as_deref()),
-            (1, &SqlErrorKind::NotAllowed, Some(help)),
-            "{found:?}"
+        assert!(
+            found[0].kind == SqlErrorKind::NotAllowed && found[0].message.contains(message),
+            "{sql}: {found:?}"
         );
-        assert_eq!(
-            found[0].message,
-            "this subquery may return several rows for one row of the outer query"
-        );
-        assert_eq!(
-            found[0].range.clone().map(|range| &sql[range]),
-            Some(&subquery[1..subquery.len() - 1])
-        );
-        typed(&select(rewritten));
     }
+
+    // DataFusion's own join evaluates the outer rows only once.
+    typed(
+        "select x from (select symbol, random() as x from trades) t where exists (select 1 from instruments i where i.lot < t.x)",
+    );
+}
+
+#[test]
+fn a_scalar_subquery_has_one_column() {
+    let select = |subquery: &str| format!("select id, {subquery} as x from trades t");
     let found = errors(&select("(select symbol, lot from instruments)"));
     assert_eq!(
         (found[0].message.as_str(), found[0].help.as_deref()),

@@ -4,10 +4,8 @@
 //! on its own, with the `from` of its `select`. This only happens after the planner has rejected
 //! the whole query.
 
-use super::one_row::scalar_subquery_help;
-use super::query::reject_unplannable;
 use crate::functions::registry::FunctionCatalog;
-use crate::messages::{KnownNames, SEVERAL_ROWS, convert, needs_span};
+use crate::messages::{KnownNames, convert, needs_span};
 use crate::parser::text::SqlText;
 use arrow::datatypes::DataType as ArrowType;
 use datafusion::common::{DataFusionError, Result};
@@ -397,17 +395,8 @@ impl QueryDiagnosis<'_> {
                 continue;
             }
             if found.kind == SqlErrorKind::NotAllowed {
-                let runs = |plan| {
-                    reject_unplannable(plan, self.text, KnownNames::default(), self.functions)
-                        .is_ok()
-                };
-                let works = |expr: &ast::Expr| self.plan_column(scope, expr).is_ok_and(runs);
-                let help = (found.message == SEVERAL_ROWS)
-                    .then(|| scalar_subquery_help(expr, self.text, &works))
-                    .flatten();
                 self.errors.push(SqlError {
                     range: range.clone(),
-                    help: help.or(found.help),
                     ..found
                 });
                 continue;

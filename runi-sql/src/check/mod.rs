@@ -7,6 +7,5 @@ mod diagnose;
 pub(crate) mod display;
 pub(crate) mod expr;
 mod misuse;
-mod one_row;
 pub(crate) mod query;
 pub(crate) mod trial;

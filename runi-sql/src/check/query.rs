@@ -20,19 +20,19 @@ use crate::parser::repeated_names::{remove_repeated_groups, without_number};
 use crate::parser::text::SqlText;
 use crate::planner::{PlannerView, SqlContext, optimize, visit_expressions};
 use crate::rewrite::coercion::coerce_plan;
+use crate::rewrite::correlated::{rewrite_subqueries, with_nullable_subqueries};
 use crate::rewrite::lifted::lift_subqueries;
 use crate::rewrite::literals::{
     find_impossible_comparisons, find_invalid_casts, fold_plan_literals, invalid_interval,
 };
-use crate::rewrite::memberships::{rewrite_memberships, unsupported_membership};
+use crate::rewrite::memberships::unsupported_membership;
 use crate::rewrite::outer_types::with_final_outer_types;
-use crate::rewrite::plan_rule::PlanRule;
 use crate::rewrite::set_operations::number_copies;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::common::{Result, plan_err};
 use datafusion::logical_expr::expr::{InSubquery, SetComparison};
-use datafusion::logical_expr::{Expr, FetchType, LogicalPlan, SkipType};
+use datafusion::logical_expr::{Expr, FetchType, InvariantLevel, LogicalPlan, SkipType};
 use datafusion::optimizer::Analyzer;
 use datafusion::sql::sqlparser::ast::{self, SetExpr, Spanned, TableFactor, Visit, Visitor};
 use datafusion::sql::sqlparser::tokenizer::Span;
@@ -94,13 +94,17 @@ fn type_plan(
     })
 }
 
-pub(crate) fn coerce_types(engine: &DataFusionEngine, plan: LogicalPlan) -> Result<LogicalPlan> {
-    let mut analyzer = Analyzer::new();
-    analyzer.rules.push(Arc::new(PlanRule {
-        name: "fold_literals",
-        rewrite: fold_plan_literals,
-    }));
-    analyzer.execute_and_check(plan, &engine.options, |_, _| {})
+/// Runs DataFusion's analyzer without its final check, which rejects subqueries that
+/// [`rewrite_subqueries`] has yet to rewrite. The optimizer repeats this check.
+pub(crate) fn coerce_types(
+    engine: &DataFusionEngine,
+    mut plan: LogicalPlan,
+) -> Result<LogicalPlan> {
+    plan.check_invariants(InvariantLevel::Always)?;
+    for rule in Analyzer::new().rules {
+        plan = rule.analyze(plan, &engine.options)?;
+    }
+    fold_plan_literals(plan)
 }
 
 /// Finds all type and subquery errors with their spans, since the planner stops at the first.
@@ -154,18 +158,14 @@ fn check_literals(
 /// Rejects queries without type errors that would fail in every run: because of an invalid literal,
 /// such as a pattern or a date, because of a correlated subquery that cannot be rewritten as a
 /// join, or because DataFusion does not support a part of it.
-pub(crate) fn reject_unplannable(
+fn reject_unplannable(
     plan: LogicalPlan,
     text: &SqlText<'_>,
     known: KnownNames<'_>,
     functions: &FunctionCatalog,
 ) -> Result<(), Vec<SqlError>> {
-    let analyzed = rewrite_memberships(plan).map_err(|error| convert(&error, text, known))?;
-    let plan =
-        optimize(analyzed.clone(), functions).map_err(|error| convert(&error, text, known))?;
-
     if let Some(column) =
-        selected_outer_column(&analyzed).map_err(|error| convert(&error, text, known))?
+        selected_outer_column(&plan).map_err(|error| convert(&error, text, known))?
     {
         let message = format!(
             "`{column}` is a column of the outer query, because the tables of the subquery have \
@@ -177,6 +177,12 @@ pub(crate) fn reject_unplannable(
             "select a column of the subquery's own tables",
         )]);
     }
+
+    let analyzed = with_nullable_subqueries(plan)
+        .and_then(rewrite_subqueries)
+        .map_err(|error| convert(&error, text, known))?;
+    let plan =
+        optimize(analyzed.clone(), functions).map_err(|error| convert(&error, text, known))?;
 
     let (mut has_outer_column, mut membership) = (false, None);
     let walked = plan.apply_with_subqueries(|plan| {
@@ -198,19 +204,8 @@ pub(crate) fn reject_unplannable(
     });
     walked.map_err(|error| convert(&error, text, known))?;
 
-    if has_outer_column && membership.is_none() {
-        let unnest = text.find_word(UNNEST);
-        let (message, help) = match unnest {
-            Some(_) => (
-                "`unnest` in `from` accepts only a literal list, not a column",
-                "write `unnest(list)` among the selected columns, where it makes one row for \
-                 each item",
-            ),
-            None => (CORRELATED, USE_JOIN),
-        };
-        return Err(vec![not_allowed(message, unnest, help)]);
-    }
-    if let Some((message, help)) = membership {
+    if let Some((message, help)) = membership.or(has_outer_column.then_some((CORRELATED, USE_JOIN)))
+    {
         return Err(vec![not_allowed(message, None, help)]);
     }
 

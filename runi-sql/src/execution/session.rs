@@ -19,9 +19,9 @@ use crate::messages::{cannot_plan, clean};
 use crate::parser::nesting::with_stack;
 use crate::planner::PlannerView;
 use crate::plugin::PluginCalls;
+use crate::rewrite::correlated::{rewrite_subqueries, with_nullable_subqueries};
 use crate::rewrite::guarded_joins::logical_rules;
 use crate::rewrite::literals::fold_plan_literals;
-use crate::rewrite::memberships::rewrite_memberships;
 use crate::rewrite::plan_rule::PlanRule;
 use crate::rewrite::shifted_sums::share_shifted_sums;
 use crate::rewrite::truth_tests::rewrite_truth_tests;
@@ -286,7 +286,8 @@ impl QuerySession {
         });
         let plan = plan.map_err(|errors| cannot_plan(sql, &errors))?;
         with_stack(|| {
-            let plan = with_canonical_layout(plan)
+            let plan = with_nullable_subqueries(plan)
+                .and_then(with_canonical_layout)
                 .map_err(QueryError::context(format!("cannot plan `{sql}`")))?;
             Ok(DataFrame::new(self.state.clone(), plan))
         })
@@ -329,7 +330,7 @@ fn with_plan_rules(builder: SessionStateBuilder) -> SessionStateBuilder {
 
     builder
         .with_analyzer_rule(rule("fold_literals", fold_plan_literals))
-        .with_analyzer_rule(rule("memberships", rewrite_memberships))
+        .with_analyzer_rule(rule("subqueries", rewrite_subqueries))
         .with_analyzer_rule(rule("truth_tests", rewrite_truth_tests))
         .with_analyzer_rule(rule("saturate_times", saturate_plan_times))
         .with_analyzer_rule(rule("shifted_sums", share_shifted_sums))

@@ -5,6 +5,7 @@
 //! that rows are sorted by a condition, so a window with such a key fails. Both are therefore
 //! computed in a projection below the node that uses them.
 
+use super::correlated::scopes::{has_correlated_subquery, subquery_outer_columns};
 use crate::planner::visible_columns;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{Column, Result, plan_err};
@@ -39,7 +40,7 @@ fn lift(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     let plan = plan.map_expressions(|expr| {
         let name = names.save(&expr);
         let expr = expr.transform_down(|expr| {
-            if !needs_column(&expr) && !keys.contains(&expr) {
+            if !needs_column(&expr)? && !keys.contains(&expr) {
                 return Ok(Transformed::no(expr));
             }
             let at = subqueries
@@ -67,11 +68,13 @@ fn lift(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     else {
         return Ok(plan);
     };
-    if subqueries
-        .iter()
-        .any(|subquery| !reads_only(subquery, &input))
-    {
-        return plan_err!("{NOT_SELECTED}");
+    if matches!(plan.data, LogicalPlan::Sort(_)) {
+        for subquery in &subqueries {
+            let outer = subquery_outer_columns(subquery)?;
+            if !outer.iter().all(|column| input.schema().has_column(column)) {
+                return plan_err!("{NOT_SELECTED}");
+            }
+        }
     }
 
     let kept = visible_columns(&input).into_iter();
@@ -133,25 +136,10 @@ fn conditions_as_keys(plan: &LogicalPlan) -> Result<Vec<Expr>> {
 
 /// Whether an expression must be lifted. DataFusion supports uncorrelated scalar subqueries
 /// anywhere.
-fn needs_column(expr: &Expr) -> bool {
+fn needs_column(expr: &Expr) -> Result<bool> {
     match expr {
-        Expr::ScalarSubquery(subquery) => !subquery.outer_ref_columns.is_empty(),
-        Expr::Exists(_) | Expr::InSubquery(_) | Expr::SetComparison(_) => true,
-        _ => false,
+        Expr::ScalarSubquery(_) => has_correlated_subquery(expr),
+        Expr::Exists(_) | Expr::InSubquery(_) | Expr::SetComparison(_) => Ok(true),
+        _ => Ok(false),
     }
-}
-
-/// Whether the input has all columns that a subquery reads from the outer row.
-fn reads_only(subquery: &Expr, input: &LogicalPlan) -> bool {
-    let outer = match subquery {
-        Expr::ScalarSubquery(subquery) => &subquery.outer_ref_columns,
-        Expr::Exists(exists) => &exists.subquery.outer_ref_columns,
-        Expr::InSubquery(membership) => &membership.subquery.outer_ref_columns,
-        Expr::SetComparison(comparison) => &comparison.subquery.outer_ref_columns,
-        _ => return true,
-    };
-    outer.iter().all(|column| match column {
-        Expr::OuterReferenceColumn(_, column) => input.schema().has_column(column),
-        _ => true,
-    })
 }

@@ -6,6 +6,9 @@
 //!
 //! DataFusion has no such joins for projections, so those count the matching rows instead.
 
+use super::correlated::has_one_row;
+use super::correlated::pull_up::{SubqueryUse, can_pull_up};
+use super::correlated::scopes::{has_correlated_subquery, outer_columns};
 use crate::messages::{CORRELATED, USE_JOIN, rejected};
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{Column, DFSchema, ExprSchema, Result};
@@ -16,14 +19,14 @@ use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::simplify::SimplifyContext;
 use datafusion::logical_expr::utils::{conjunction, disjunction};
 use datafusion::logical_expr::{
-    Aggregate, BinaryExpr, Case, Expr, ExprSchemable, Filter, LogicalPlan, LogicalPlanBuilder,
-    Operator, Projection, Subquery, lit, not,
+    BinaryExpr, Case, Distinct, Expr, ExprSchemable, FetchType, Filter, LogicalPlan,
+    LogicalPlanBuilder, Operator, Projection, Subquery, lit, not,
 };
 use datafusion::optimizer::simplify_expressions::ExprSimplifier;
 use std::sync::Arc;
 
 /// Rewrites the conditions and selected columns that contain a sub-query. Runs after type coercion.
-pub(crate) fn rewrite_memberships(plan: LogicalPlan) -> Result<LogicalPlan> {
+pub(super) fn rewrite_memberships(plan: LogicalPlan) -> Result<LogicalPlan> {
     let plan = plan.transform_up_with_subqueries(|plan| match plan {
         LogicalPlan::Filter(filter) if has_subquery(&filter.predicate) => {
             let schema = Arc::clone(filter.input.schema());
@@ -109,12 +112,12 @@ impl ConditionRewriter<'_> {
                 ))
             }
             Expr::Exists(Exists { subquery, negated })
-                if is_correlated(&subquery) && has_one_row(&subquery.subquery) =>
+                if is_correlated(&subquery)? && has_one_row(&subquery.subquery) =>
             {
                 Ok(lit(negated != value))
             }
             Expr::Exists(Exists { subquery, negated }) => {
-                reject_lost_rows(&subquery)?;
+                let subquery = without_irrelevant_operators(subquery, SubqueryUse::Exists)?;
                 self.exists(&subquery, None, negated != value)
             }
             Expr::InSubquery(InSubquery {
@@ -190,18 +193,22 @@ impl ConditionRewriter<'_> {
         value: bool,
         is_conjunct: bool,
     ) -> Result<Expr> {
+        let x = self.with_null(x)?;
+        let subquery = without_irrelevant_operators(subquery, SubqueryUse::Member)?;
         let subquery = with_named_cast(subquery)?;
-        let correlated = is_correlated(&subquery);
+        let correlated = is_correlated(&subquery)?;
         if correlated && has_one_row(&subquery.subquery) {
             let comparison = binary(x, op, Expr::ScalarSubquery(subquery));
             return Ok(if value { comparison } else { not(comparison) });
         }
 
-        reject_lost_rows(&subquery)?;
         // In these cases, DataFusion has a join that is exact.
         if op == Operator::Eq
             && !self.counts
             && (value || is_conjunct && !correlated && !self.is_constant(&x))
+            && !has_subquery(&x)
+            && !has_correlated_subquery(&x)?
+            && (!correlated || can_pull_up(&subquery.subquery, SubqueryUse::Member, self.schema)?)
         {
             return Ok(Expr::InSubquery(InSubquery {
                 expr: Box::new(x),
@@ -212,9 +219,6 @@ impl ConditionRewriter<'_> {
 
         if self.counts && !correlated && op != Operator::Eq {
             return self.any_extreme(&x, op, &subquery, value);
-        }
-        if x.contains_outer() || correlated && has_limit(&subquery.subquery)? {
-            return rejected(CORRELATED, USE_JOIN);
         }
 
         let subquery = renamed(subquery)?;
@@ -306,7 +310,7 @@ impl ConditionRewriter<'_> {
         }
         if self.counts {
             plan = plan.aggregate(Vec::<Expr>::new(), vec![count_all()])?;
-        } else if plan.plan().all_out_ref_exprs().is_empty() {
+        } else if outer_columns(plan.plan())?.is_empty() {
             // The join has no condition, so it would pair all rows of both sides.
             plan = plan.limit(0, Some(1))?;
         }
@@ -349,19 +353,35 @@ fn binary(left: Expr, op: Operator, right: Expr) -> Expr {
     Expr::BinaryExpr(BinaryExpr::new(Box::new(left), op, Box::new(right)))
 }
 
-fn is_correlated(subquery: &Subquery) -> bool {
-    !subquery.outer_ref_columns.is_empty()
+fn is_correlated(subquery: &Subquery) -> Result<bool> {
+    Ok(!outer_columns(&subquery.subquery)?.is_empty())
 }
 
-/// Whether a plan always returns one row, because it aggregates without groups. As a join, it would
-/// return no row for an empty group.
-fn has_one_row(plan: &LogicalPlan) -> bool {
-    match plan {
-        LogicalPlan::Projection(projection) => has_one_row(&projection.input),
-        LogicalPlan::SubqueryAlias(alias) => has_one_row(&alias.input),
-        LogicalPlan::Aggregate(Aggregate { group_expr, .. }) => group_expr.is_empty(),
-        _ => false,
+/// Removes the outermost operators of a correlated subquery that do not change the answer, so that
+/// it may become a plain semi-join.
+fn without_irrelevant_operators(mut subquery: Subquery, usage: SubqueryUse) -> Result<Subquery> {
+    if !is_correlated(&subquery)? {
+        return Ok(subquery);
     }
+
+    loop {
+        let input = match &*subquery.subquery {
+            LogicalPlan::Distinct(Distinct::All(input)) => input,
+            LogicalPlan::Sort(sort) if sort.fetch.is_none() => &sort.input,
+            LogicalPlan::Limit(limit)
+                if usage == SubqueryUse::Exists
+                    && limit.skip.is_none()
+                    && matches!(limit.get_fetch_type()?, FetchType::Literal(Some(1..))) =>
+            {
+                &limit.input
+            }
+            _ => break,
+        };
+        subquery.subquery = Arc::clone(input);
+    }
+
+    subquery.outer_ref_columns = subquery.subquery.all_out_ref_exprs();
+    Ok(subquery)
 }
 
 /// Gives the column of a subquery another name if it is a cast. DataFusion also selects the columns
@@ -385,40 +405,13 @@ fn renamed(subquery: Subquery) -> Result<Subquery> {
     let column =
         Expr::Column(Column::from(subquery.subquery.schema().qualified_field(0))).alias("member");
     let mut plan = LogicalPlanBuilder::from(Arc::clone(&subquery.subquery)).project([column])?;
-    if !is_correlated(&subquery) {
+    if !is_correlated(&subquery)? {
         plan = plan.alias("members")?;
     }
     Ok(Subquery {
         subquery: Arc::new(plan.build()?),
         ..subquery
     })
-}
-
-/// Rejects correlated subqueries with an `offset`, or with a condition about a total: a join would
-/// ignore the `offset`, and would not aggregate an empty group.
-fn reject_lost_rows(subquery: &Subquery) -> Result<()> {
-    let loses_rows = |plan: &LogicalPlan| {
-        Ok(match plan {
-            LogicalPlan::Limit(limit) => limit.skip.is_some(),
-            LogicalPlan::Aggregate(Aggregate {
-                input, group_expr, ..
-            }) => {
-                let has_total = group_expr
-                    .iter()
-                    .all(|expr| matches!(expr, Expr::GroupingSet(_)));
-                has_total && !input.all_out_ref_exprs().is_empty()
-            }
-            _ => false,
-        })
-    };
-    if is_correlated(subquery) && subquery.subquery.exists(loses_rows)? {
-        return rejected(CORRELATED, USE_JOIN);
-    }
-    Ok(())
-}
-
-fn has_limit(plan: &LogicalPlan) -> Result<bool> {
-    plan.exists(|plan| Ok(matches!(plan, LogicalPlan::Limit(_))))
 }
 
 /// Explains why a subquery condition that survived optimization cannot run, and what to write
@@ -433,27 +426,17 @@ pub(crate) fn unsupported_membership(
     else {
         return None;
     };
-    let has_union = || {
-        subquery
-            .subquery
-            .exists(|plan| Ok(matches!(plan, LogicalPlan::Union(_))))
-            .unwrap_or(false)
-    };
+    let is_allowed_here = matches!(plan, LogicalPlan::Filter(_) | LogicalPlan::Projection(_));
 
-    Some(if is_correlated(subquery) && has_union() {
-        (
-            "a subquery with `union` cannot read the outer row",
-            "write a subquery for each part of the `union`, and combine them with `or`",
-        )
-    } else if is_correlated(subquery)
-        && matches!(plan, LogicalPlan::Filter(_) | LogicalPlan::Projection(_))
-    {
-        (CORRELATED, USE_JOIN)
-    } else {
-        (
-            "`exists` and `in (select …)` are allowed only in `where`, in `having` and among the \
+    Some(
+        if is_allowed_here && !subquery.outer_ref_columns.is_empty() {
+            (CORRELATED, USE_JOIN)
+        } else {
+            (
+                "`exists` and `in (select …)` are allowed only in `where`, in `having` and among the \
              selected columns",
-            "select it as a column in a subquery, and use this column in the outer `select`",
-        )
-    })
+                "select it as a column in a subquery, and use this column in the outer `select`",
+            )
+        },
+    )
 }

@@ -1,6 +1,7 @@
 //! Rewrites logical plans that DataFusion would reject or evaluate incorrectly.
 
 pub(crate) mod coercion;
+pub(crate) mod correlated;
 pub(crate) mod guarded;
 pub(crate) mod guarded_joins;
 pub(crate) mod lifted;

@@ -190,7 +190,7 @@ pub(super) fn with_equal_zeros(keys: &mut [SortExpr], schema: &DFSchema) -> Resu
 
 /// Adds zero to a float, because `nullif`, windows and sorts treat `-0.0` and `0.0` as different
 /// values. Returns whether it changed anything.
-fn without_negative_zero(expr: &mut Expr, schema: &DFSchema) -> Result<bool> {
+pub(super) fn without_negative_zero(expr: &mut Expr, schema: &DFSchema) -> Result<bool> {
     let zero = match expr.get_type(schema)? {
         ArrowType::Float32 => lit(0.0_f32),
         ArrowType::Float64 => lit(0.0_f64),

@@ -154,18 +154,10 @@ fn has_one_row(relation: &Relation) -> bool {
 
 impl DataFusionScope<'_> {
     fn subquery(&self, relation: &Relation, outer: &[String]) -> EmitResult<String> {
-        // DataFusion decorrelates the subquery into a join, which is wrong if it groups or counts
-        // rows.
-        let counts = |input: &&Relation| {
-            matches!(
-                input.kind,
-                RelationKind::Group(..) | RelationKind::Window(..) | RelationKind::Limit(..)
-            )
-        };
-        let outer = if inputs(relation).iter().any(counts) {
-            &[]
-        } else {
+        let outer = if self.may_read_outer_row(relation) {
             outer
+        } else {
+            &[]
         };
         Ok(format!(
             "({})",
@@ -174,6 +166,50 @@ impl DataFusionScope<'_> {
                 .sql(&unique_names(relation))?
                 .replace('\n', "\n    ")
         ))
+    }
+
+    /// DataFusion moves the conditions on the outer row up into a join, and finds their columns by
+    /// name. This is only sound for the sub-query's own `where`, and only if the names are unique.
+    fn may_read_outer_row(&self, relation: &Relation) -> bool {
+        let RelationKind::Project(filter, values) = &relation.kind else {
+            return false;
+        };
+        let RelationKind::Filter(rows, condition) = &filter.kind else {
+            return false;
+        };
+
+        let counts_rows = inputs(relation).iter().any(|input| {
+            matches!(
+                input.kind,
+                RelationKind::Group(..) | RelationKind::Window(..) | RelationKind::Limit(..)
+            )
+        });
+        // DataFusion drops `x = x`, although it is null if `x` is.
+        let has_tautology = parts(condition, "and")
+            .iter()
+            .any(|part| matches!(&part.kind, ScalarKind::Binary(left, _, right) if left == right));
+
+        let names: Vec<&String> = rows.columns.iter().map(|(name, _)| name).collect();
+        let is_shadowed = |(value, own): (&Scalar, &String)| {
+            let index = names.iter().position(|name| *name == own);
+            index.is_some_and(|index| value.kind != ScalarKind::Column { depth: 0, index })
+        };
+        let has_unique_names = names.iter().collect::<BTreeSet<_>>().len() == names.len()
+            && !values.iter().zip(&unique_names(relation)).any(is_shadowed);
+        if counts_rows || has_tautology || !has_unique_names {
+            return false;
+        }
+
+        // Without an outer scope, the other clauses can only be written if they do not read it.
+        let aliases = RefCell::default();
+        let alone = DataFusionScope {
+            columns: &[],
+            outer: &[],
+            views: self.views,
+            aliases: &aliases,
+        };
+        let select = alone.select(rows);
+        select.is_ok_and(|select| alone.values(&select.columns, values).is_ok())
     }
 
     /// A sub-query as a value. It cannot read the outer row.
