@@ -14,7 +14,7 @@ use runi_io::sink::BatchIdentity;
 use runi_model::glob::partitioned_directory;
 use runi_model::ir::{
     ContractBinding, Lookahead, NodeKind, Pipeline, PluginLimits, QueryNode, RowsNode, SinkNode,
-    SourceOrigin, WriteMode, plugins_in,
+    SourceNode, SourceOrigin, WriteMode, plugins_in,
 };
 use runi_model::record::{BatchRecord, FileRecord};
 use serde::Serialize;
@@ -81,8 +81,7 @@ pub(crate) fn batch(
     let evidence =
         is_snapshot.then(|| batch_evidence(pipeline, inputs, states_of, context.is_distributed));
 
-    let keeps_rows = pipeline.sinks.iter().any(|sink| sink.mode.is_incremental());
-    let input_origins = if is_snapshot && keeps_rows {
+    let input_origins = if is_snapshot && pipeline.compares_input_contents() {
         input_origins(pipeline, context, inputs)?
     } else {
         None
@@ -106,47 +105,67 @@ fn input_origins(
     context: &RunContext,
     inputs: &[FileRecord],
 ) -> Result<Option<Fingerprint>, EngineError> {
-    let mut tables = Vec::new();
+    let mut datasets = Vec::new();
     let mut others = Vec::new();
-    for input in inputs {
-        match table_origin(pipeline, context, input) {
-            Some(origin) => tables.push((input_path(pipeline, input), origin)),
-            None => others.push(input.clone()),
+    for (node, source) in pipeline.sources() {
+        let files: Vec<&FileRecord> = inputs.iter().filter(|it| it.name == node.name).collect();
+        match dataset_origin(pipeline, context, &node.name, source, &files) {
+            Some(origin) => datasets.push((&source.location.path, origin)),
+            None => others.extend(files.into_iter().cloned()),
         }
     }
-    if tables.is_empty() {
+    if datasets.is_empty() {
         return Ok(None);
     }
-    tables.sort_unstable();
+    datasets.sort_unstable();
 
     let contents = input_contents(pipeline, &others, &InputRewrites::load(&context.root)?);
     let others = content_origins(&contents, context.datasets.upstream_loads());
-    let digest = hash(&(tables, others, variables(pipeline)));
+    let digest = hash(&(datasets, others, variables(pipeline)));
     Ok(Some(Fingerprint::of([digest])))
 }
 
-/// The [`DatasetState::origin`] of a versioned table, if it certainly describes the rows of `input`.
-fn table_origin(
+/// The [`DatasetState::origin`] of the table or the partitioned directory from which the source
+/// `name` has read its `files`, if that origin certainly describes them.
+fn dataset_origin(
     pipeline: &Pipeline,
     context: &RunContext,
-    input: &FileRecord,
+    name: &str,
+    source: &SourceNode,
+    files: &[&FileRecord],
 ) -> Option<Fingerprint> {
-    let mut sources = pipeline.sources();
-    let (_, source) = sources.find(|(node, _)| node.name == input.name)?;
-    let [state] = context.datasets.source_states(&input.name) else {
-        return None;
-    };
-
-    // The clock may select other files of the same table in each run.
-    let has_fixed_scope = state.row_count == Some(input.rows) || !has_volatile_rows(pipeline);
-    if !source.location.format.is_versioned() || source.previous || !has_fixed_scope {
+    let states = context.datasets.source_states(name);
+    if source.previous || states.is_empty() {
         return None;
     }
 
-    // The state was read before the rows, and does not show the changes of other tools.
-    let stored = find_dataset_in(&source.location, &context.connectors, &context.root).ok()??;
-    let origin = stored.state.as_ref()?.origin();
-    (stored.integrity == RowIntegrity::Intact && origin == state.origin()).then_some(origin)
+    let location = if source.location.format.is_versioned() {
+        source.location.clone()
+    } else {
+        let directory = format!("{}/", common_partitioned_directory(files)?);
+        source.location.with_template(Some(&directory))
+    };
+
+    // The states were read before the rows, and do not show the changes of other tools.
+    let stored = find_dataset_in(&location, &context.connectors, &context.root).ok()??;
+    let state = stored.state?;
+    let is_unchanged = stored.integrity == RowIntegrity::Intact
+        && states
+            .iter()
+            .any(|before| before.id == state.id && before.origin() == state.origin());
+
+    // The clock may select other files of the same dataset in each run.
+    let rows = files.iter().map(|file| file.rows).sum();
+    let has_fixed_scope = state.row_count == Some(rows) || !has_volatile_rows(pipeline);
+
+    (is_unchanged && has_fixed_scope).then(|| state.origin())
+}
+
+/// The directory of which all `files` are partitions.
+fn common_partitioned_directory<'a>(files: &[&'a FileRecord]) -> Option<&'a str> {
+    let mut directories = files.iter().map(|file| partitioned_directory(&file.path));
+    let first = directories.next()?;
+    first.filter(|_| directories.all(|other| other == first))
 }
 
 /// See [`BatchIdentity::has_rebuilt_inputs`]. A rebuilt dataset has had a single commit.

@@ -30,8 +30,8 @@
 //! that repairs its table, are written even for the same inputs and code. With `--adopt`, an append
 //! keeps a batch that it would otherwise replace.
 //!
-//! A snapshot also replaces the previous load if its inputs only differ because the load of an
-//! upstream table was retried. It is not skipped, because nothing shows that the rows are the same.
+//! A snapshot also replaces the previous load if its inputs only differ because an upstream dataset
+//! has rewritten the same batches. It is not skipped, because the rows may have changed.
 
 use super::reconcile::{changes_batching, has_untagged_rows};
 use super::update::BatchKind;
@@ -168,8 +168,7 @@ impl LoadComparison<'_> {
     /// must not count the same inputs twice, not even after an edit.
     fn decide_accumulation(&self) -> LoadAction {
         let Self { spec, batch, .. } = self;
-        let is_included =
-            self.is_repeated() || self.has_same_inputs() && batch.checkpoint.is_none();
+        let is_included = self.is_repeated() || self.is_same_batch() && batch.checkpoint.is_none();
         let is_forced = batch.is_forced && spec.interval.is_some();
 
         if self.has_only_rewritten_inputs() || is_included && !is_forced {
@@ -231,7 +230,7 @@ impl LoadComparison<'_> {
     /// Only the last load is compared, so the inputs A, B and A again are three batches.
     fn add_or_redo_batch(&self) -> LoadAction {
         let spec = self.spec;
-        if !self.has_same_inputs() && !self.has_same_origins() {
+        if !self.is_same_batch() {
             LoadAction::Write(ReplacedRows::None)
         } else if spec.mode == WriteMode::Append && spec.adopts() {
             LoadAction::RecordOnly
@@ -279,6 +278,17 @@ impl LoadComparison<'_> {
             && self.spec.mode.is_incremental()
             && !self.batch.is_never_skipped()
             && !self.has_other_rows()
+            && !self.has_edited_inputs()
+    }
+
+    /// Whether an edit further upstream has changed the inputs of a snapshot. The code of their own
+    /// writers, which is part of the batch, does not show that.
+    fn has_edited_inputs(&self) -> bool {
+        let contents = self.previous.map(|previous| previous.contents);
+
+        self.batch.checkpoint.is_none()
+            && contents != Some(self.record.contents)
+            && self.writer.is_edited_upstream(self.spec)
     }
 
     /// Whether the load continues a full refresh, with an interval that has a table of its own.
@@ -347,7 +357,7 @@ impl LoadComparison<'_> {
         adds_rows
             && self.stored.has_rows
             && self.previous.is_some_and(may_be_same)
-            && !self.has_same_inputs()
+            && !self.is_same_batch()
             && !self.has_only_rewritten_inputs()
     }
 
@@ -359,16 +369,15 @@ impl LoadComparison<'_> {
         })
     }
 
-    /// Whether the previous load has read the same upstream loads, possibly as other bytes.
-    fn has_same_origins(&self) -> bool {
-        let origins = self.record.input_origins;
+    /// Whether the previous load has read the same inputs, or the same upstream batches.
+    fn is_same_batch(&self) -> bool {
+        let has_same_origins = self
+            .previous
+            .is_some_and(|previous| previous.has_same_input_origins(self.record));
         // The clock may select other rows of the same inputs.
         let has_other_rows = self.is_volatile() && !self.has_same_row_count();
 
-        origins.is_some()
-            && self.previous.and_then(|previous| previous.input_origins) == origins
-            && self.record.rows > 0
-            && !has_other_rows
+        self.has_same_inputs() || has_same_origins && self.record.rows > 0 && !has_other_rows
     }
 
     fn is_volatile(&self) -> bool {
@@ -376,8 +385,8 @@ impl LoadComparison<'_> {
         identity.is_some_and(BatchRecord::is_volatile)
     }
 
-    /// Whether `action` only writes the previous load again, with the same code and inputs.
-    pub(super) fn is_retry(&self, action: LoadAction) -> bool {
+    /// Whether `action` only writes the batch of the previous load again, possibly with other code.
+    pub(super) fn is_redo(&self, action: LoadAction) -> bool {
         let Self { spec, batch, .. } = self;
         let state = self.stored.state.as_ref();
         let replaces_only_itself = match action {
@@ -391,14 +400,10 @@ impl LoadComparison<'_> {
                 state.is_some_and(|state| state.writers.len() == 1)
             }
         };
-        let has_same_code = self.previous.map(|previous| previous.code) == Some(self.record.code);
+        let has_same_origin =
+            self.previous.map(|previous| previous.origin) == Some(self.record.origin);
 
-        replaces_only_itself
-            && (self.is_repeated() || has_same_code && self.has_same_origins())
-            && self.has_same_row_count()
-            && !self.is_volatile()
-            && !batch.reads_itself
-            && batch.checkpoint.is_none()
+        replaces_only_itself && has_same_origin && !batch.reads_itself
     }
 
     pub(super) fn batch_kind(&self) -> BatchKind {

@@ -86,7 +86,7 @@ pub struct DatasetState {
     /// Changes whenever the rows may have changed. An overwrite with the same snapshot keeps it.
     pub data_version: Fingerprint,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    retry: Option<Retry>,
+    origin: Option<VersionOrigin>,
     pub layout: DatasetLayout,
     /// The labels that each masked column had before its mask, by its name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -135,12 +135,11 @@ pub struct DatasetState {
     recent_commits: Vec<Uuid>,
 }
 
-/// A commit that has only repeated a load. Any later change of the data version supersedes it.
+/// The [`DatasetState::origin`] of one data version. A connector that detects the changes of another
+/// tool replaces the data version, which invalidates this.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-struct Retry {
-    /// The data version that it has committed.
+struct VersionOrigin {
     data_version: Fingerprint,
-    /// The [`DatasetState::origin`] before it.
     origin: Fingerprint,
 }
 
@@ -215,14 +214,23 @@ impl DatasetState {
         }
     }
 
-    /// Identifies the whole dataset as a batch for its readers. Unlike the data version, it survives
-    /// the retry of a load with the same code and inputs.
+    /// Identifies the set of batches in the dataset, for readers that load all of it as one batch.
+    /// Unlike the data version, it survives a retry, an edit, a mask and an erasure, as well as a
+    /// rebuild from the same batches.
     #[must_use]
     pub fn origin(&self) -> Fingerprint {
-        match self.retry {
-            Some(retry) if retry.data_version == self.data_version => retry.origin,
+        match self.origin {
+            Some(stored) if stored.data_version == self.data_version => stored.origin,
             _ => self.data_version,
         }
+    }
+
+    fn set_version(&mut self, data_version: Fingerprint, origin: Fingerprint) {
+        self.data_version = data_version;
+        self.origin = Some(VersionOrigin {
+            data_version,
+            origin,
+        });
     }
 
     /// Whether the sink that has written this dataset has since loaded other inputs into `other`,

@@ -219,7 +219,7 @@ impl StoredDataset {
             changes_batching: !batch.reads_itself
                 && changes_batching(&writer, spec, batch.checkpoint.is_some()),
             is_forced: batch.is_forced,
-            is_retry: comparison.is_retry(action),
+            is_redo: comparison.is_redo(action),
             reads_itself: batch.reads_itself,
             known_series: self.known_series(spec, &writer, action),
         };
@@ -339,7 +339,9 @@ fn load_record(
     let same_batch = previous.filter(|previous| {
         // Two increments can have the same rows, and still both count.
         let is_same_snapshot = previous.has_same_rows(&record) && batch.checkpoint.is_none();
-        let has_same_inputs = previous.inputs == inputs || previous.matches_unhashed(&record);
+        let has_same_inputs = previous.inputs == inputs
+            || previous.matches_unhashed(&record)
+            || previous.has_same_input_origins(&record);
         is_same_snapshot || is_deterministic && has_same_inputs
     });
 

@@ -225,6 +225,11 @@ impl LoadRecord {
             || self.matches_unhashed(other)
     }
 
+    /// Whether both loads have read the same upstream batches, possibly as other bytes or rows.
+    pub(super) fn has_same_input_origins(&self, other: &Self) -> bool {
+        self.input_origins.is_some() && self.input_origins == other.input_origins
+    }
+
     /// Whether both loads have the same input versions or the same rows, and one of them lacks the
     /// hashes that would show whether they are the same batch.
     pub(super) fn matches_unhashed(&self, other: &Self) -> bool {

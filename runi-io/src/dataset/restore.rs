@@ -40,7 +40,9 @@ impl DatasetState {
             intervals: periods.reduce(Period::hull),
         });
         self.forget_value_ranges();
-        self.data_version = Fingerprint::of([self.data_version.to_string(), "erased".to_owned()]);
+
+        let data_version = Fingerprint::of([self.data_version.to_string(), "erased".to_owned()]);
+        self.set_version(data_version, self.origin());
     }
 
     /// Removes the lowest and highest values of the columns, which may be those of erased rows.

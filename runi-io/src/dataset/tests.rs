@@ -731,27 +731,65 @@ mod batches {
     }
 
     #[test]
-    fn only_a_retry_keeps_the_origin_of_a_table() {
+    fn only_a_new_batch_changes_the_origin_of_a_table() {
         for spec in [append("load"), merge(&["id"])] {
             let mut table = Table::default();
             table.load(&spec, &batch("a"));
-            let original = table.state().origin();
+            let (version, original) = (table.state().data_version, table.state().origin());
 
-            for _ in 0..2 {
-                table.load(&spec, &forced("a"));
-                assert_ne!(table.state().data_version, original);
+            for rows in [2, 3] {
+                table.load_rows(&spec, &forced("a"), rows).unwrap();
+                assert_ne!(table.state().data_version, version);
                 assert_eq!(table.state().origin(), original);
             }
 
             let mut erased = table.state().clone();
             erased.record_erasure();
-            assert_ne!(erased.origin(), original);
+            assert_ne!(erased.data_version, table.state().data_version);
+            assert_eq!(erased.origin(), original);
 
-            for inputs in ["b", "a"] {
-                table.load(&spec, &forced(inputs));
+            for (inputs, rows) in [("b", 4), ("a", 2)] {
+                table.load_rows(&spec, &batch(inputs), rows).unwrap();
                 assert_ne!(table.state().origin(), original);
             }
         }
+    }
+
+    #[test]
+    fn an_append_of_the_same_rows_from_new_inputs_changes_the_origin() {
+        let (mut table, spec) = (Table::default(), append("load"));
+        table.load(&spec, &batch("a"));
+        let original = table.state().origin();
+
+        assert_eq!(table.load(&spec, &batch("b")), ADDS);
+        assert_ne!(table.state().origin(), original);
+    }
+
+    #[test]
+    fn a_rebuild_from_the_same_batches_has_the_same_origin() {
+        let origin_after = |batches: &[(&str, u64)]| {
+            let mut table = Table::default();
+            for (inputs, rows) in batches {
+                let action = table.load_rows(&append("load"), &batch(inputs), *rows);
+                assert_eq!(action, Ok(ADDS));
+            }
+            table.state().origin()
+        };
+
+        let original = origin_after(&[("a", 1), ("b", 2)]);
+        assert_eq!(origin_after(&[("b", 2), ("a", 1)]), original);
+        assert_ne!(origin_after(&[("b", 2)]), original);
+    }
+
+    #[test]
+    fn the_change_of_another_tool_changes_the_origin() {
+        let (mut table, spec) = (Table::default(), merge(&["id"]));
+        table.load(&spec, &batch("a"));
+        let original = table.state().origin();
+
+        table.0.integrity = RowIntegrity::Modified;
+        table.load(&spec, &forced("a"));
+        assert_ne!(table.state().origin(), original);
     }
 
     #[test]

@@ -37,9 +37,9 @@ pub struct BatchIdentity {
     /// Identifies `input_versions` and the variables, so that a batch can be compared with one whose
     /// inputs were not hashed. `None` if that is not enough to identify it.
     pub versioned_inputs: Option<Fingerprint>,
-    /// Identifies the inputs and the variables, but each table by its
-    /// [origin](crate::dataset::DatasetState::origin) instead of its bytes. `None` if no table has
-    /// one, and for an interval or an increment.
+    /// Identifies the inputs and the variables, but each Delta table and partitioned directory by
+    /// its [origin](crate::dataset::DatasetState::origin) instead of its bytes. `None` if none of them
+    /// has one, and for an interval or an increment.
     pub input_origins: Option<Fingerprint>,
     /// Shows whether a batch is new if its inputs, or those of an upstream load, were not hashed.
     /// `None` for an interval or an increment.

@@ -12,11 +12,13 @@ use super::times::TimedLoad;
 use super::write_order::{ValueRanges, WriteOrder};
 use super::{
     DatasetLayout, DatasetSpec, DatasetState, Fingerprint, LabelPendingIntervals, LoadId,
-    LoadRecord, Resolution, Retry, RowTimes, StateConflict, StoredCheckpoint, StoredTombstones,
+    LoadRecord, Resolution, RowTimes, StateConflict, StoredCheckpoint, StoredTombstones,
     TargetChanges, TimeIndex, TombstoneChange, ValidationRecord,
 };
 use runi_model::document::DocumentVersion;
+use runi_model::interval::Interval;
 use runi_model::ir::WriteMode;
+use runi_model::record::RowChanges;
 use runi_state::UserKey;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,8 +50,9 @@ pub(super) struct BatchLoad {
     pub(super) changes_batching: bool,
     /// See [`BatchIdentity::is_forced`](crate::sink::BatchIdentity::is_forced).
     pub(super) is_forced: bool,
-    /// Whether it only repeats the previous load, and so keeps the [`DatasetState::origin`].
-    pub(super) is_retry: bool,
+    /// Whether it only writes the previous batch again, and so keeps the [`DatasetState::origin`].
+    #[serde(alias = "is_retry")]
+    pub(super) is_redo: bool,
     /// See [`BatchIdentity::reads_itself`](crate::sink::BatchIdentity::reads_itself).
     pub(super) reads_itself: bool,
     /// What [`TargetChanges::series`] may contain. `None` if that is not checked.
@@ -258,14 +261,15 @@ impl StateUpdate {
             state.erasure = None;
         }
 
-        state.data_version = match &self.change {
+        let data_version = match &self.change {
             LoadChange::Confirmation(_) if !baseline.is_modified() => state.data_version,
             LoadChange::Batch(BatchLoad { record, .. }) if !spec.keeps_rows() => {
                 record.snapshot_version()
             }
             _ => Fingerprint::of([self.commit]),
         };
-        state.retry = self.next_retry(before, state.data_version);
+        let origin = self.next_origin(before, self.is_next(current), changes);
+        state.set_version(data_version, origin);
         state.tombstones = self.next_tombstones(current)?;
         state.validation = self.next_validation(current, changes);
         self.update_writers(&mut state, current, replaces_all_rows);
@@ -280,16 +284,35 @@ impl StateUpdate {
         }
     }
 
-    fn next_retry(&self, before: &DatasetState, data_version: Fingerprint) -> Option<Retry> {
-        let is_retry =
-            self.written_batch().is_some_and(|load| load.is_retry) && !self.baseline.is_modified();
-        let keeps_origin = is_retry || data_version == before.data_version;
+    /// The sum of the fingerprints of all batches, so that their order does not matter. A change that
+    /// belongs to no batch starts from a unique value instead.
+    fn next_origin(
+        &self,
+        before: &DatasetState,
+        is_next: bool,
+        changes: &TargetChanges,
+    ) -> Fingerprint {
+        let is_first_load = self.starts_over() || !self.baseline.has_rows && is_next;
+        let has_effect =
+            |load: &BatchLoad| load.record.rows > 0 || changes.rows != RowChanges::default();
+        let add_batch = |sum: u64, load: &BatchLoad| {
+            let interval = self.spec.interval.map_or(0, Interval::to_bits);
+            let parts = [interval, load.record.origin.to_bits()];
+            let batch = Fingerprint::of(parts.map(u64::to_be_bytes));
+            Fingerprint::from_bits(sum.wrapping_add(batch.to_bits()))
+        };
 
-        let origin = before.origin();
-        (keeps_origin && origin != data_version).then_some(Retry {
-            data_version,
-            origin,
-        })
+        match &self.change {
+            LoadChange::Batch(load) if is_first_load => add_batch(0, load),
+            LoadChange::AdHoc => Fingerprint::of([self.commit]),
+            _ if self.baseline.is_modified() => Fingerprint::of([self.commit]),
+            LoadChange::Batch(load) if !load.is_redo && has_effect(load) => {
+                add_batch(before.origin().to_bits(), load)
+            }
+            LoadChange::Batch(_) | LoadChange::Confirmation(_) | LoadChange::Rewrite => {
+                before.origin()
+            }
+        }
     }
 
     fn known_series(&self) -> Option<&KnownSeries> {
@@ -653,7 +676,7 @@ impl StateUpdate {
             owner: self.spec.owner.clone(),
             revision: 0,
             data_version: Fingerprint::of([self.commit]),
-            retry: None,
+            origin: None,
             layout: DatasetLayout::default(),
             masked_labels: BTreeMap::new(),
             erasure: None,

@@ -80,6 +80,12 @@ fn the_same_rows_in_a_table_are_appended_once() {
 }
 
 #[test]
+fn the_same_rows_in_a_merged_table_are_appended_once() {
+    let location = r#"type=delta, path="out/items""#;
+    assert_snapshots_are_appended_once(location, ", key=id, mode=merge");
+}
+
+#[test]
 fn a_table_with_other_partition_values_is_a_new_batch() {
     let location = r#"type=delta, path="out/items""#;
     let fixture = chain("note = 'same'", location, ", partition=shelf", APPEND);
@@ -180,8 +186,7 @@ fn assert_retries_are_appended_once(sink: &str, rows: usize) {
 
 #[test]
 fn a_retried_merge_is_appended_once() {
-    let sink = r#"@sink(type=delta, path="out/items", key=id, mode=merge)"#;
-    assert_retries_are_appended_once(sink, ROWS);
+    assert_retries_are_appended_once(MERGE_TABLE, ROWS);
 }
 
 #[test]
@@ -211,4 +216,78 @@ fn a_retried_interval_is_appended_once() {
     backfill().force().on(&executors).run().succeeds();
     fixture.run_scenario("down").succeeds();
     assert_eq!(fixture.table("out/log").len(), 2 * ROWS);
+}
+
+const MERGE_TABLE: &str = r#"@sink(type=delta, path="out/items", key=id, mode=merge)"#;
+const KEEP_ALL: &str = "@step(name=Filter)\n    @do keep where id >= 0";
+
+#[test]
+fn an_edit_of_an_incremental_dataset_replaces_the_last_batch() {
+    let directory = r#"type=parquet, path="out/items/""#;
+    let table = r#"type=delta, path="out/items""#;
+
+    for (location, mode) in [
+        (table, "mode=append"),
+        (directory, "partition=shelf, mode=replace"),
+    ] {
+        let sink = format!("@sink({location}, {mode})");
+        let source = format!("@source({location}, contract=Item) as items");
+        let fixture = scenarios(&[READ_INPUT, KEEP_ALL, &sink], &[&source, WRITE_LOG]);
+
+        // This row stays in the dataset, so that no load has written all of its files.
+        fixture.write(INPUT, "id,shelf,note\n1000,7,a\n");
+        fixture.run_scenario("up").succeeds();
+        fixture.write(INPUT, items(6, "b"));
+        fixture.run_all().succeeds();
+        assert_eq!(fixture.table("out/log").len(), 7, "{mode}");
+
+        fixture.replace("features/items.dsl", "id >= 0", "id >= 1");
+        fixture.run_all().succeeds();
+        assert_eq!(fixture.table("out/log").len(), 6, "{mode}");
+
+        fixture.write(INPUT, items(6, "c"));
+        fixture.run_scenario("up").succeeds();
+        fixture.run_scenario("down").succeeds();
+        let added = if location == table { 11 } else { 6 };
+        assert_eq!(fixture.table("out/log").len(), 6 + added, "{mode}");
+    }
+}
+
+#[test]
+fn a_rebuilt_table_is_appended_once() {
+    let executors = Executors::start(2, SPLIT_BYTES);
+    let fixture = scenarios(&[READ_INPUT, MERGE_TABLE], &[READ_TABLE, WRITE_LOG]);
+    fixture.write(INPUT, items(ROWS, "a"));
+    fixture.run_all().succeeds();
+
+    std::fs::remove_dir_all(fixture.path("out/items")).unwrap();
+    fixture.request().on(&executors).run().succeeds();
+    assert_eq!(fixture.table("out/log").len(), ROWS);
+}
+
+#[test]
+fn an_edit_passes_through_an_overwrite() {
+    let up = [
+        READ_INPUT,
+        KEEP_ALL,
+        r#"@sink(type=delta, path="out/items", mode=append)"#,
+    ];
+    let down = [
+        READ_TABLE,
+        r#"@sink(type=csv, path="out/copy.csv")"#,
+        "\nScenario: Archive",
+        r#"@source(type=csv, path="out/copy.csv", contract=Item) as items"#,
+        WRITE_LOG,
+    ];
+    let fixture = scenarios(&up, &down);
+
+    fixture.write(INPUT, "id,shelf,note\n1000,7,a\n");
+    fixture.run_scenario("up").succeeds();
+    fixture.write(INPUT, items(6, "b"));
+    fixture.run_all().succeeds();
+    assert_eq!(fixture.table("out/log").len(), 7);
+
+    fixture.replace("features/items.dsl", "id >= 0", "id >= 1");
+    fixture.run_all().succeeds();
+    assert_eq!(fixture.table("out/log").len(), 6);
 }
