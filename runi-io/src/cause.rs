@@ -1,8 +1,10 @@
-//! Finds failures of the environment among the causes of a library error.
+//! Finds the message of a library error, and failures of the environment among its causes.
 //!
-//! This looks only at types. A message can quote data, so it must not decide the exit code.
+//! The latter looks only at types. A message can quote data, so it must not decide the exit code.
 
 use crate::sealed::SpillError;
+use arrow::error::ArrowError;
+use parquet::errors::ParquetError;
 use std::error::Error;
 use std::io::{self, ErrorKind};
 
@@ -24,6 +26,60 @@ pub fn system_cause<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a io::Erro
         };
     }
     None
+}
+
+/// The message of `error`, without the labels that Arrow and Parquet put before it, such as
+/// `Invalid argument error:` or `External:`.
+#[must_use]
+pub fn library_message(error: &(dyn Error + 'static)) -> String {
+    if let Some(error) = error.downcast_ref::<ArrowError>() {
+        return arrow_message(error);
+    }
+
+    match error.downcast_ref::<ParquetError>() {
+        Some(ParquetError::External(source)) => library_message(&**source),
+        Some(
+            ParquetError::General(message)
+            | ParquetError::EOF(message)
+            | ParquetError::ArrowError(message),
+        ) => message.clone(),
+        Some(ParquetError::NYI(feature)) => format!("not supported: {feature}"),
+        _ => {
+            // The error of another library may quote one of these.
+            let text = error.to_string();
+            match error.source() {
+                Some(cause) => text.replacen(&cause.to_string(), &library_message(cause), 1),
+                None => text,
+            }
+        }
+    }
+}
+
+fn arrow_message(error: &ArrowError) -> String {
+    match error {
+        ArrowError::ExternalError(source) => library_message(&**source),
+        ArrowError::AvroError(message)
+        | ArrowError::CastError(message)
+        | ArrowError::CDataInterface(message)
+        | ArrowError::ComputeError(message)
+        | ArrowError::CsvError(message)
+        | ArrowError::InvalidArgumentError(message)
+        | ArrowError::IoError(message, _)
+        | ArrowError::IpcError(message)
+        | ArrowError::JsonError(message)
+        | ArrowError::MemoryError(message)
+        | ArrowError::ParseError(message)
+        | ArrowError::SchemaError(message) => message.clone(),
+        // Arrow only keeps the text of a Parquet error.
+        ArrowError::ParquetError(text) => ["Parquet error: ", "External: ", "EOF: ", "Arrow: "]
+            .into_iter()
+            .find_map(|label| text.strip_prefix(label))
+            .unwrap_or(text)
+            .to_owned(),
+        ArrowError::NotYetImplemented(feature) => format!("not supported: {feature}"),
+        // Here, the label says what is wrong.
+        _ => error.to_string(),
+    }
 }
 
 fn is_system_error(error: &io::Error) -> bool {
@@ -51,7 +107,6 @@ fn is_system_error(error: &io::Error) -> bool {
 mod tests {
     use super::*;
     use crate::{ErrorCategory, StorageError};
-    use arrow::error::ArrowError;
 
     fn category(error: impl Into<ArrowError>) -> ErrorCategory {
         let error: ArrowError = error.into();
@@ -67,6 +122,20 @@ mod tests {
             io::Error::other(ServiceFailure("throttled".to_owned())),
         ] {
             assert_eq!(category(error), ErrorCategory::Environment);
+        }
+    }
+
+    #[test]
+    fn messages_have_no_labels_of_libraries() {
+        let invalid = || ArrowError::InvalidArgumentError("why".to_owned());
+        for error in [
+            invalid(),
+            ArrowError::ExternalError(Box::new(ParquetError::from(invalid()))),
+            ParquetError::General("why".to_owned()).into(),
+            io::Error::other("why").into(),
+        ] {
+            let error = StorageError::context("cannot read")(error);
+            assert_eq!(error.to_string(), "cannot read: why");
         }
     }
 

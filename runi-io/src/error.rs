@@ -1,6 +1,6 @@
 //! Storage errors, with stable codes.
 
-use crate::cause::system_cause;
+use crate::cause::{library_message, system_cause};
 use runi_model::error::MissingFeature;
 use runi_model::ir::{DataLocation, DatabaseSystem, POSTGRES, scheme};
 use runi_model::text::quoted;
@@ -375,7 +375,7 @@ impl StorageError {
         let context = context.into();
         move |error| {
             let error: BoxedError = error.into();
-            let message = error.to_string();
+            let message = library_message(&*error);
             match system_cause(&*error) {
                 Some(_) => Self::System { context, message },
                 None => Self::Other { context, message },

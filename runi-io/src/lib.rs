@@ -76,7 +76,7 @@ pub mod staging;
 pub mod temp;
 pub mod types;
 
-pub use cause::{ServiceFailure, system_cause};
+pub use cause::{ServiceFailure, library_message, system_cause};
 pub use error::{
     BoxedError, ErrorCategory, RETRY_HINT, StaleSnapshot, StorageError, UnfinishedCommit, if_found,
 };

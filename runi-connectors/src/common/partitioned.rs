@@ -6,7 +6,7 @@
 use super::assembly::FileParts;
 use super::data_files::{DataFiles, WrittenFile};
 use super::new_keys::without_deleted;
-use super::partition::deleted_directories;
+use super::partition::{PartitionValues, deleted_directories};
 use super::parts::PartArea;
 use super::staging::StagingArea;
 use super::state_file::{FileCommit, FileLoad, FileTarget, NewFile, find_partition};
@@ -241,7 +241,10 @@ impl<P: Debug + 'static> SinkWriter<FileCommit<P>> for OpenPartitions<P> {
         // Without any file, readers would fail instead of finding no rows.
         let (mut files, unused) = if !parts.is_empty() {
             let leading = files.finish(&mut target.staging)?;
-            let (files, area) = parts.finish(leading, &mut target.staging)?;
+            let target_of = |partition: &PartitionValues| {
+                target.path.join(partition.directory() + &target.file_name)
+            };
+            let (files, area) = parts.finish(leading, target_of, &mut target.staging)?;
             target.part_area = Some(area);
             (files, None)
         } else if !files.is_empty() {
@@ -320,6 +323,13 @@ impl<P: Debug + 'static> StagedOutput<FileCommit<P>> for StagedPartitions<P> {
         })?;
         self.changes = changes;
         Ok(commit)
+    }
+
+    fn verify(&self) -> Result<(), StorageError> {
+        self.target
+            .part_area
+            .as_ref()
+            .map_or(Ok(()), PartArea::verify)
     }
 
     fn changes(&self) -> RowChanges {

@@ -119,6 +119,11 @@ impl StagingArea {
         self.output_lock.path.parent().unwrap_or(&self.target_dir)
     }
 
+    /// Unlike a staged file, which may be an executor's, this one belongs to the current user.
+    pub(crate) fn lock_file(&self) -> &Path {
+        &self.output_lock.path
+    }
+
     /// Creates an empty file.
     ///
     /// # Errors

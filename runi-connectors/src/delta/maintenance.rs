@@ -216,7 +216,8 @@ impl ExistingTable {
                 }
                 MaintenanceTask::Vacuum(keep) => {
                     let keep = keep.map(|keep| std::time::Duration::from_millis(keep.ms));
-                    outdated = vacuum::outdated(&table, keep).await?;
+                    let is_remote = remote_address(&self.table.path).is_some();
+                    outdated = vacuum::outdated(&table, keep, is_remote).await?;
                     self.deletion(state, &outdated)
                 }
                 MaintenanceTask::Restore(version) => {

@@ -106,7 +106,7 @@ impl StagedTable {
 
         let (mut replaced, mut found) = (ReplacedFiles::default(), FoundBlocks::default());
         for (receipt, blocks) in results {
-            replaced.extend(receipt.adopt(&shared.area, &mut self.staging)?);
+            replaced.extend(receipt.adopt(&mut shared.area, &mut self.staging)?);
             found.matched.extend(blocks.matched);
             found.newer.extend(blocks.newer);
         }
@@ -116,7 +116,7 @@ impl StagedTable {
 
     fn revise_on_executors(
         &mut self,
-        shared: &SharedLoad,
+        shared: &mut SharedLoad,
         found: &FoundBlocks,
     ) -> Result<Revision, StorageError> {
         let mut revision = Revision::default();
@@ -128,7 +128,7 @@ impl StagedTable {
         for file in &mut self.files {
             if !self.table.is_shared(file) {
                 let uploaded = store.publish(&file.staged)?;
-                file.staged = shared.area.adopt(&uploaded, &mut self.staging)?;
+                file.staged = shared.area.adopt_object(&uploaded);
             }
         }
 
@@ -142,7 +142,8 @@ impl StagedTable {
         let receipts: Vec<Receipt<Revision>> = self.table.run_tasks(&*shared.executors, work)?;
 
         for receipt in receipts {
-            let Revision { updated, rewritten } = receipt.adopt(&shared.area, &mut self.staging)?;
+            let Revision { updated, rewritten } =
+                receipt.adopt(&mut shared.area, &mut self.staging)?;
             revision.updated += updated;
             revision.rewritten.extend(rewritten);
         }
@@ -161,6 +162,9 @@ impl StagedTable {
             };
 
             self.files.extend(rest);
+            if let Some(shared) = &mut self.shared {
+                shared.area.release(&file.staged)?;
+            }
             if remote_address(&file.staged).is_none() {
                 temp::remove(&file.staged)?;
             }

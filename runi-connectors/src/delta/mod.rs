@@ -52,10 +52,10 @@ use deltalake_core::{DeltaResult, DeltaTableError};
 use error::IncompatibleTable;
 use log::{io_error, message};
 use runi_formats::encode::columns::schema_of;
-use runi_io::StorageError;
 use runi_io::dataset::{Resolution, StoredDataset};
 use runi_io::runtime::block_on;
 use runi_io::sink::{SinkExecutors, SinkQueryEngine, SinkSpec};
+use runi_io::{StorageError, library_message};
 use runi_model::ir::WriteMode;
 use runi_model::scalar::Duration;
 use serde::{Deserialize, Serialize};
@@ -117,8 +117,9 @@ impl DeltaSinkTable {
                 .as_ref()
                 .try_into_kernel()
                 .map_err(|error| {
+                    let why = library_message(&error);
                     rejected(format!(
-                        "a Delta table does not support these columns: {error}"
+                        "a Delta table does not support these columns: {why}"
                     ))
                 })?;
         if target.to_str().is_none() {

@@ -195,7 +195,7 @@ impl SinkWriter<DeltaCommit> for TableSink {
         shared.export_keys(self.rows.keys.as_mut())?;
 
         let receipt: Receipt<Part> = part.connector.decode()?;
-        let part = receipt.adopt(&shared.area, &mut self.staging)?;
+        let part = receipt.adopt(&mut shared.area, &mut self.staging)?;
         self.rows.complete.extend(part.files);
         shared.keys.extend(part.keys);
         if let Some(checksum) = &mut self.rows.checksum {
@@ -261,6 +261,13 @@ impl StagedOutput<DeltaCommit> for StagedTable {
 
         // The Parquet reader can panic on a damaged file.
         on_own_thread(ACCESS, || self.plan(&batch))?
+    }
+
+    fn verify(&self) -> Result<(), StorageError> {
+        match &self.shared {
+            Some(shared) => shared.area.verify(),
+            None => Ok(()),
+        }
     }
 
     fn changes(&self) -> RowChanges {

@@ -95,11 +95,11 @@ impl<T: TaskOutput> Receipt<T> {
     /// Makes the files staged files of the load.
     pub(super) fn adopt(
         mut self,
-        area: &PartArea,
+        area: &mut PartArea,
         staging: &mut StagingArea,
     ) -> Result<T, StorageError> {
         for (path, file) in self.output.paths().into_iter().zip(&self.files) {
-            *path = area.adopt(file, staging)?;
+            *path = area.adopt(file, None, staging)?;
         }
         Ok(self.output)
     }

@@ -3,13 +3,15 @@
 use super::log::actions;
 use super::references::ReferencedFiles;
 use super::state::superseded_states;
-use chrono::{DateTime, Utc};
+use crate::object::STAGED_RETENTION;
+use chrono::{DateTime, TimeDelta, Utc};
 use deltalake_core::kernel::Remove;
 use deltalake_core::operations::vacuum::VacuumMode;
 use deltalake_core::table::config::TablePropertiesExt;
 use deltalake_core::{DeltaResult, DeltaTable, DeltaTableError, ObjectStoreError};
 use futures::{StreamExt, stream};
 use object_store::path::Path;
+use std::collections::HashSet;
 use std::time::Duration;
 
 /// The properties that tell how long a table keeps its log, and its removed files.
@@ -37,10 +39,11 @@ pub(super) fn check_retention(table: &DeltaTable) -> DeltaResult<()> {
 }
 
 /// The files that no version within the retention period `keep` needs. `None` uses the table's own
-/// period.
+/// period. `is_remote` is whether the table is in an object store.
 pub(super) async fn outdated(
     table: &DeltaTable,
     keep: Option<Duration>,
+    is_remote: bool,
 ) -> DeltaResult<Vec<String>> {
     if keep.is_none() {
         check_retention(table)?;
@@ -51,24 +54,23 @@ pub(super) async fn outdated(
             .table_config()
             .deleted_file_retention_duration(),
     );
-    let keep = chrono::Duration::from_std(keep).unwrap_or(chrono::Duration::MAX);
+    let keep = TimeDelta::from_std(keep).unwrap_or(TimeDelta::MAX);
     let before = Utc::now().checked_sub_signed(keep).unwrap_or_default();
-    // This mode also finds the files of writers that were killed before their commit.
-    let search = table
-        .clone()
-        .vacuum()
-        .with_mode(VacuumMode::Full)
-        .with_dry_run(true);
-    let (_, found) = search
-        .with_retention_period(keep)
-        .with_enforce_retention_duration(false)
-        .await?;
+    let mut files = unused_for(table, keep).await?;
+
+    // An object store has no lock. A file that no version has removed may belong to a run on
+    // another node, which is about to commit it or has just done so.
+    if is_remote && keep < STAGED_RETENTION {
+        let (removed, _) = removed_since(table, DateTime::UNIX_EPOCH).await?;
+        let abandoned = unused_for(table, STAGED_RETENTION).await?;
+        let abandoned: HashSet<String> = abandoned.into_iter().collect();
+        files.retain(|file| removed.contains(file) || abandoned.contains(file));
+    }
 
     // delta-rs compares paths as strings, so it mistakes a file with an absolute path for an
     // orphan.
     let (mut needed, first_kept) = removed_since(table, before).await?;
     needed.insert_version(table.snapshot()?);
-    let mut files = found.files_deleted;
     files.retain(|file| !needed.contains(file));
     // A file is found once for each vector that it has had.
     files.sort_unstable();
@@ -76,6 +78,20 @@ pub(super) async fn outdated(
     // delta-rs skips directories that start with `_`.
     files.extend(superseded_states(table, first_kept).await?);
     Ok(files)
+}
+
+/// The files that were removed more than `period` ago, and the orphans of that age, such as the
+/// files of writers that were killed before their commit.
+async fn unused_for(table: &DeltaTable, period: TimeDelta) -> DeltaResult<Vec<String>> {
+    let (_, found) = table
+        .clone()
+        .vacuum()
+        .with_mode(VacuumMode::Full)
+        .with_dry_run(true)
+        .with_retention_period(period)
+        .with_enforce_retention_duration(false)
+        .await?;
+    Ok(found.files_deleted)
 }
 
 /// The files that were part of the table after this time, and the oldest version since then. The
@@ -128,4 +144,92 @@ pub(super) async fn delete(table: &DeltaTable, files: Vec<String>) -> DeltaResul
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::delta::{ExistingTable, MaintenanceTask};
+    use crate::object::{ObjectStores, wait};
+    use crate::registration::file_connectors_with;
+    use arrow::array::{ArrayRef, Int64Array, RecordBatch};
+    use futures::TryStreamExt;
+    use object_store::ObjectMeta;
+    use runi_io::commit::commit_outputs;
+    use runi_io::dataset::DatasetSpec;
+    use runi_io::sink::{BatchIdentity, BoxedStagedOutput, SinkSpec};
+    use runi_model::ir::{DataLocation, StorageFormat, WriteMode};
+    use runi_model::scalar::Duration;
+    use std::path::Path;
+    use std::sync::Arc;
+    use tempfile::tempdir;
+
+    const TABLE: &str = "s3://bucket/t";
+
+    /// Stages an overwrite of the table with one row.
+    fn stage(stores: &ObjectStores, root: &Path, id: i64) -> BoxedStagedOutput {
+        let ids: ArrayRef = Arc::new(Int64Array::from(vec![id]));
+        let rows = RecordBatch::try_from_iter([("id", ids)]).unwrap();
+        let location = DataLocation::new(TABLE, StorageFormat::Delta);
+        let mode = WriteMode::OVERWRITE;
+        let spec = SinkSpec {
+            name: "out",
+            location: &location,
+            mode: &mode,
+            key_is_unique: false,
+            partition: &[],
+            deletion_vectors: false,
+            time_travel: None,
+            renamed: Vec::new(),
+            dataset: DatasetSpec::anonymous(WriteMode::OVERWRITE),
+            path_template: None,
+            root,
+            schema: rows.schema(),
+            run_id: "run-1",
+            metadata: Vec::new(),
+            key: None,
+            interrupt: Arc::default(),
+            output_locks: Default::default(),
+            query_engine: None,
+            executors: None,
+        };
+
+        let mut writer = file_connectors_with(stores).write(&spec).unwrap();
+        writer.write(&rows).unwrap();
+        writer.finish().unwrap()
+    }
+
+    /// The data files in the store, oldest first.
+    fn data_files(stores: &ObjectStores) -> Vec<String> {
+        let (store, prefix) = stores.get(TABLE).unwrap();
+        let objects: Vec<ObjectMeta> =
+            wait(async move { store.list(Some(&prefix)).try_collect().await }).unwrap();
+
+        let names = objects.iter().map(|object| object.location.to_string());
+        names.filter(|name| name.starts_with("t/part-")).collect()
+    }
+
+    #[test]
+    fn a_vacuum_keeps_the_objects_that_another_node_is_about_to_commit() {
+        let stores = ObjectStores::in_memory("s3://bucket");
+        let connectors = file_connectors_with(&stores);
+        let (writer, other) = (tempdir().unwrap(), tempdir().unwrap());
+        let batch = BatchIdentity::default();
+
+        for id in [1, 2] {
+            let outputs = vec![("out".to_owned(), stage(&stores, writer.path(), id))];
+            let (_, journal) =
+                commit_outputs(writer.path(), &connectors, outputs, &batch, None).unwrap();
+            journal.remove();
+        }
+        let mut pending = stage(&stores, writer.path(), 3);
+        pending.prepare(&batch).unwrap();
+        let before = data_files(&stores);
+        assert_eq!(before.len(), 3);
+
+        let table = ExistingTable::open(&stores, other.path(), Path::new(TABLE), Arc::default());
+        let vacuum = MaintenanceTask::Vacuum(Some(Duration { ms: 0 }));
+        table.unwrap().execute(vacuum).unwrap();
+
+        assert_eq!(data_files(&stores), before.get(1..).unwrap());
+    }
 }

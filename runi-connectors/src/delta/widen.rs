@@ -39,7 +39,7 @@ impl DeltaSinkTable {
         let wanted: StructType = schema_of(&fields, &[])
             .as_ref()
             .try_into_kernel()
-            .map_err(|error| rejected(error.to_string()))?;
+            .map_err(|error| rejected(runi_io::library_message(&error)))?;
 
         let columns: Vec<String> = wider(&fields, &state.snapshot().arrow_schema())
             .map(|(field, _)| field.name().clone())

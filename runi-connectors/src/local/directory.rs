@@ -13,9 +13,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The resolved path of the directory.
 #[derive(Debug)]
-pub(crate) struct LocalDirectory(pub(crate) PathBuf);
+pub(crate) struct LocalDirectory {
+    /// The resolved path of the directory.
+    pub(crate) path: PathBuf,
+    /// A file that this process has created, whose owner is the current user.
+    pub(crate) own_file: PathBuf,
+}
 
 /// A prepared commit of a partitioned directory.
 #[derive(Debug, Serialize, Deserialize)]
@@ -28,9 +32,9 @@ pub(crate) struct DirectoryStep {
 }
 
 impl LocalDirectory {
-    /// Checks that `staged` can become the file `target`.
-    fn check(&self, staged: &Path, target: &Path) -> Result<(), StorageError> {
-        for path in target.ancestors().take_while(|path| *path != self.0) {
+    /// Checks that a staged file can become the file `target`.
+    fn check(&self, target: &Path) -> Result<(), StorageError> {
+        for path in target.ancestors().take_while(|path| *path != self.path) {
             let Ok(found) = path.symlink_metadata() else {
                 continue;
             };
@@ -48,20 +52,19 @@ impl LocalDirectory {
                 )));
             }
         }
-        self.check_rights(staged, target)
+        self.check_rights(target)
     }
 
-    /// Checks that the nearest existing directory of `target` is writable. `own` is a file that
-    /// this process created.
-    fn check_rights(&self, own: &Path, target: &Path) -> Result<(), StorageError> {
+    /// Checks that the nearest existing directory of `target` is writable.
+    fn check_rights(&self, target: &Path) -> Result<(), StorageError> {
         #[cfg(unix)]
         super::permissions::check_create(
-            own,
+            &self.own_file,
             target
                 .ancestors()
                 .skip(1)
                 .find(|path| path.exists())
-                .unwrap_or(&self.0),
+                .unwrap_or(&self.path),
         )?;
         Ok(())
     }
@@ -74,22 +77,20 @@ impl PartitionStore<LocalStep> for LocalDirectory {
         outdated: &[String],
     ) -> Result<LocalStep, StorageError> {
         let mut step = DirectoryStep {
-            directory: self.0.clone(),
+            directory: self.path.clone(),
             files: Vec::new(),
             outdated: Vec::new(),
         };
         for (name, staged) in files {
-            let target = self.0.join(name);
-            self.check(staged, &target)?;
-            step.files.push(FileStep::new(staged, &target)?);
+            let target = self.path.join(name);
+            self.check(&target)?;
+            step.files
+                .push(FileStep::new(staged, &target, &self.own_file)?);
         }
 
         for name in outdated {
-            let path = self.0.join(name);
-            files
-                .values()
-                .next()
-                .map_or(Ok(()), |own| self.check_rights(own, &path))?;
+            let path = self.path.join(name);
+            self.check_rights(&path)?;
             step.outdated
                 .extend(FileId::of(&path)?.map(|id| (name.clone(), id)));
         }

@@ -8,6 +8,8 @@ use runi_io::path::{FileId, exists, relocate, stat};
 use runi_io::sink::CommitOutcome;
 use runi_model::record::NotWritten;
 use serde::{Deserialize, Serialize};
+use std::fs::Permissions;
+use std::io;
 use std::path::{Path, PathBuf};
 
 /// The rename of a staged file to its target.
@@ -24,11 +26,14 @@ pub(crate) struct FileStep {
 }
 
 impl FileStep {
-    pub(crate) fn new(staged: &Path, target: &Path) -> Result<Self, StorageError> {
-        let gone = || StorageError::io("write", target)(std::io::ErrorKind::NotFound.into());
+    /// Gives the staged file the mode of its target. `own` is a file that this process has created.
+    pub(crate) fn new(staged: &Path, target: &Path, own: &Path) -> Result<Self, StorageError> {
+        let gone = || StorageError::io("write", target)(io::ErrorKind::NotFound.into());
         let new = FileId::of(staged)?.ok_or_else(gone)?;
         #[cfg(unix)]
-        check_replace(staged, target)?;
+        check_replace(own, target)?;
+        inherit_mode(staged, target).map_err(StorageError::io("write", target))?;
+
         Ok(Self {
             staged: staged.to_owned(),
             target: target.to_owned(),
@@ -76,15 +81,28 @@ impl FileStep {
                 "was not written: another writer changed it while the run published",
             ));
         }
-        replace(&self.staged, &self.target).map_err(StorageError::io("rename", &self.target))?;
+
+        // This only has an effect if the mode was changed since phase one. It must not fail a commit
+        // that is already decided.
+        let _ = inherit_mode(&self.staged, &self.target);
+        std::fs::rename(&self.staged, &self.target)
+            .map_err(StorageError::io("rename", &self.target))?;
         Ok(CommitOutcome::Committed)
     }
 }
 
-/// Replaces `target` with `staged`. The new file gets the permissions of the previous one.
-fn replace(staged: &Path, target: &Path) -> std::io::Result<()> {
-    if let Ok(previous) = std::fs::metadata(target) {
-        std::fs::set_permissions(staged, previous.permissions())?;
+/// Gives `staged` the mode of `target`, if that exists.
+pub(super) fn inherit_mode(staged: &Path, target: &Path) -> io::Result<()> {
+    match target.metadata() {
+        Ok(previous) => set_mode(staged, previous.permissions()),
+        Err(_) => Ok(()),
     }
-    std::fs::rename(staged, target)
+}
+
+/// Also succeeds for a file of another user, if it already has this mode.
+pub(crate) fn set_mode(path: &Path, mode: Permissions) -> io::Result<()> {
+    if path.metadata()?.permissions() == mode {
+        return Ok(());
+    }
+    std::fs::set_permissions(path, mode)
 }

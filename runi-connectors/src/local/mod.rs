@@ -5,16 +5,19 @@ mod file;
 #[cfg(unix)]
 pub(crate) mod permissions;
 
+pub(crate) use file::set_mode;
+
 use crate::common::assembly::{self, FileParts, only_file};
 use crate::common::data_files::WrittenFile;
 use crate::common::partition::PartitionValues;
+use crate::common::parts::PartArea;
 use crate::common::staging::StagingArea;
 use crate::common::state_file::{self, FileCommit, FileTarget, RowCommit};
 use crate::common::{new_keys, partitioned};
 use crate::object::ObjectStores;
 use arrow::array::RecordBatch;
-use directory::DirectoryStep;
-use file::FileStep;
+use directory::{DirectoryStep, LocalDirectory};
+use file::{FileStep, inherit_mode};
 use runi_formats::{FormatWriter, open_files};
 use runi_io::connector::{Connector, DeliveryGuarantee, StateStore, StateTarget, StoredState};
 use runi_io::dataset::{Fingerprint, StoredDataset};
@@ -129,11 +132,15 @@ impl TransactionalSink for LocalConnector {
         if !spec.partition.is_empty() {
             let target = path::table_directory(spec.root, path)?;
             let staging = StagingArea::of(&self.stores, spec, &target, &target)?;
+            let directory = LocalDirectory {
+                path: target.clone(),
+                own_file: staging.lock_file().to_owned(),
+            };
             return partitioned::open(
                 &self.stores,
                 spec,
                 &target,
-                Box::new(directory::LocalDirectory(target.clone())),
+                Box::new(directory),
                 FileParts::new(&self.stores, spec, &target),
                 staging,
             );
@@ -150,6 +157,9 @@ impl TransactionalSink for LocalConnector {
         let directory = target.parent().unwrap_or(&target);
         let mut staging = StagingArea::of(&self.stores, spec, &target, directory)?;
         let (staged, file) = staging.create()?;
+        // The rows of a private output are also private while they are staged.
+        inherit_mode(&staged, &target).map_err(StorageError::io("write", &target))?;
+
         let writer = FormatWriter::new(spec, &target, file)?;
         Ok(Box::new(LocalFileWriter {
             writer,
@@ -269,6 +279,8 @@ struct StagedFile {
     summary: OutputSummary,
     changes: RowChanges,
     staged: PathBuf,
+    /// Set if executors have written the file.
+    part_area: Option<PartArea>,
     staging: StagingArea,
     dataset: FileTarget,
 }
@@ -307,6 +319,7 @@ impl SinkWriter<LocalCommit> for LocalFileWriter {
         } = *self;
         let mut summary = writer.finish()?;
 
+        let mut part_area = None;
         if !parts.is_empty() {
             let leading = WrittenFile {
                 partition: PartitionValues::default(),
@@ -315,17 +328,19 @@ impl SinkWriter<LocalCommit> for LocalFileWriter {
                 bytes: summary.bytes,
                 digest: summary.digest,
             };
-            // The result has been moved out of the area of the parts.
-            let (files, _) = parts.finish(vec![leading], &mut staging)?;
+            let target = summary.path;
+            let (files, area) = parts.finish(vec![leading], |_| target.clone(), &mut staging)?;
             let file = only_file(files)?;
-            summary = file.summary(summary.path);
+            summary = file.summary(target);
             staged = file.staged;
+            part_area = Some(area);
         }
 
         Ok(Box::new(StagedFile {
             summary,
             changes: RowChanges::default(),
             staged,
+            part_area,
             staging,
             dataset,
         }))
@@ -340,10 +355,15 @@ impl StagedOutput<LocalCommit> for StagedFile {
     fn prepare(&mut self, batch: &BatchIdentity) -> Result<LocalCommit, StorageError> {
         self.staging.prepare()?;
         let (commit, changes) = self.dataset.prepare_file(batch, &self.summary, || {
-            FileStep::new(&self.staged, &self.summary.path).map(LocalStep::File)
+            FileStep::new(&self.staged, &self.summary.path, self.staging.lock_file())
+                .map(LocalStep::File)
         })?;
         self.changes = changes;
         Ok(commit)
+    }
+
+    fn verify(&self) -> Result<(), StorageError> {
+        self.part_area.as_ref().map_or(Ok(()), PartArea::verify)
     }
 
     fn changes(&self) -> RowChanges {

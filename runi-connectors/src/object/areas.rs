@@ -28,6 +28,18 @@ impl ObjectAreas {
         self.check_lease(area, name)
     }
 
+    /// The size of an object, with its `ETag` or its modification time. `None` if it does not exist.
+    pub(crate) fn version(&self, url: &str) -> Result<Option<String>, StorageError> {
+        let (store, path) = self.0.get(url)?;
+        let found = if_found(wait(async move { store.head(&path).await }))
+            .map_err(StorageError::io("read", url))?;
+
+        Ok(found.map(|found| {
+            let modified = || found.last_modified.to_rfc3339();
+            format!("{} {}", found.size, found.e_tag.unwrap_or_else(modified))
+        }))
+    }
+
     fn write(&self, area: &str, name: &str, bytes: Vec<u8>) -> Result<(), StorageError> {
         let (store, path) = self.0.get(&format!("{area}/{name}"))?;
         wait(async move { store.put(&path, bytes.into()).await })

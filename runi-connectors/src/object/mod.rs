@@ -16,6 +16,7 @@ pub(crate) use areas::ObjectAreas;
 pub(crate) use errors::failed_request;
 pub(crate) use partitions::for_all;
 pub(crate) use read::table_file;
+pub(crate) use staging::STAGED_RETENTION;
 pub use stores::{ObjectStores, StoreSettings};
 pub(crate) use write::{LARGEST_COPY, copy, upload};
 

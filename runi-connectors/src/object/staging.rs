@@ -10,7 +10,7 @@ use runi_io::sink::SinkSpec;
 use uuid::Uuid;
 
 /// The commit journal of another node may need a staged object, so it gets this long to recover.
-const RETENTION: TimeDelta = TimeDelta::days(7);
+pub(crate) const STAGED_RETENTION: TimeDelta = TimeDelta::days(7);
 
 /// The address below which a sink stages its objects. All intervals share it, so that any later run
 /// finds the objects of a killed one.
@@ -54,7 +54,8 @@ fn abandoned(mut objects: Vec<ObjectMeta>) -> Vec<ObjectMeta> {
     objects.retain(|object| object.location.filename().is_some_and(is_staged));
 
     let newest = objects.iter().map(|object| object.last_modified).max();
-    objects.retain(|object| newest.is_some_and(|now| now - object.last_modified > RETENTION));
+    objects
+        .retain(|object| newest.is_some_and(|now| now - object.last_modified > STAGED_RETENTION));
     objects
 }
 

@@ -310,6 +310,10 @@ impl StagedOutput<ObjectCommit> for StagedObject {
         Ok(commit)
     }
 
+    fn verify(&self) -> Result<(), StorageError> {
+        self.part_area.as_ref().map_or(Ok(()), PartArea::verify)
+    }
+
     fn changes(&self) -> RowChanges {
         self.changes
     }

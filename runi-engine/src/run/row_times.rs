@@ -263,6 +263,10 @@ impl StagedOutput for TimesOutput {
         self.output.changes()
     }
 
+    fn verify(&self) -> Result<(), StorageError> {
+        self.output.verify()
+    }
+
     fn keep(&mut self, is_needed: bool) {
         self.output.keep(is_needed);
     }

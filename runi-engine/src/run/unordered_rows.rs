@@ -49,7 +49,7 @@ pub(super) fn wrap(
     if !is_needed || context.stream.is_some() {
         return output;
     }
-    wrap_snapshot(sink, spec, is_order_arbitrary, output)
+    wrap_snapshot(pipeline, sink, spec, is_order_arbitrary, output)
 }
 
 /// As [`wrap`], for the copy that a promotion writes.
@@ -64,18 +64,23 @@ pub(super) fn wrap_copy(
     }
 
     // Without the plan of the run, nothing shows that the order is arbitrary.
-    wrap_snapshot(sink, spec, false, output)
+    wrap_snapshot(pipeline, sink, spec, false, output)
 }
 
 fn wrap_snapshot(
+    pipeline: &Pipeline,
     sink: &SinkNode,
     spec: &SinkSpec<'_>,
     is_order_arbitrary: bool,
     output: Box<dyn SinkWriter>,
 ) -> Box<dyn SinkWriter> {
     let dataset = &spec.dataset;
-    let is_snapshot =
-        !dataset.is_anonymous() && !dataset.mode.is_incremental() && dataset.interval.is_none();
+    let overwrites = !dataset.mode.is_incremental() && dataset.interval.is_none();
+    // Upserting the same rows again changes nothing either.
+    let upserts_snapshot = dataset.upserts_without_interval()
+        && pipeline.has_incremental_readers
+        && !pipeline.has_checkpoints();
+    let is_snapshot = !dataset.is_anonymous() && (overwrites || upserts_snapshot);
     // The hash would confirm a guess of the rows to someone without the key.
     let is_encrypted = sink.location.encryption_key().is_some();
 
@@ -246,6 +251,10 @@ impl StagedOutput for HashedOutput {
 
     fn changes(&self) -> RowChanges {
         self.output.changes()
+    }
+
+    fn verify(&self) -> Result<(), StorageError> {
+        self.output.verify()
     }
 
     fn keep(&mut self, is_needed: bool) {

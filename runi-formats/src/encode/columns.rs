@@ -5,7 +5,7 @@ use super::EncodeError;
 use arrow::array::{Array, ArrayRef, RecordBatch};
 use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::{DataType, Field, FieldRef, Fields, Schema, SchemaRef, TimeUnit};
-use runi_io::json;
+use runi_io::{json, library_message};
 use runi_model::ir::StorageFormat;
 use std::sync::Arc;
 
@@ -230,8 +230,10 @@ fn conform_column(
         true => json::convert(column, wanted).map(|(column, _)| column),
         false => cast_with_options(column, wanted, &options),
     };
-    converted
-        .map_err(|error| EncodeError::Unsupported(format!("column `{}`: {error}", field.name())))
+    converted.map_err(|error| {
+        let why = library_message(&error);
+        EncodeError::Unsupported(format!("column `{}`: {why}", field.name()))
+    })
 }
 
 pub fn schema_of(fields: &[FieldRef], metadata: &[(String, String)]) -> SchemaRef {

@@ -12,8 +12,8 @@ use arrow::array::ArrayRef;
 use arrow::datatypes::FieldRef;
 use arrow::error::ArrowError;
 use parquet::errors::ParquetError;
-use runi_io::StorageError;
 use runi_io::display::{OutOfRange, check_range};
+use runi_io::{StorageError, library_message};
 use std::error::Error;
 use std::io;
 use std::path::Path;
@@ -83,7 +83,7 @@ impl EncodeError {
     fn from_source(source: Box<dyn Error + Send + Sync>) -> Self {
         match source.downcast::<io::Error>() {
             Ok(error) => Self::Io(*error),
-            Err(other) => Self::Unsupported(other.to_string()),
+            Err(other) => Self::Unsupported(library_message(&*other)),
         }
     }
 }
@@ -105,7 +105,7 @@ impl From<ArrowError> for EncodeError {
         match error {
             ArrowError::IoError(_, source) => Self::Io(source),
             ArrowError::ExternalError(source) => Self::from_source(source),
-            other => Self::Unsupported(other.to_string()),
+            other => Self::Unsupported(library_message(&other)),
         }
     }
 }
@@ -114,7 +114,7 @@ impl From<ParquetError> for EncodeError {
     fn from(error: ParquetError) -> Self {
         match error {
             ParquetError::External(source) => Self::from_source(source),
-            other => Self::Unsupported(other.to_string()),
+            other => Self::Unsupported(library_message(&other)),
         }
     }
 }

@@ -12,11 +12,11 @@ use arrow::ipc::convert::fb_to_schema;
 use arrow::ipc::reader::{FileDecoder, StreamDecoder, read_footer_length};
 use arrow::ipc::{Block, root_as_footer};
 use parquet::file::reader::Length;
-use runi_io::StorageError;
 use runi_io::source::{
     BlobReader, DataFile, InputFile, OpenFile, OpenSource, ReadOptions, SourcePiece, SourceReader,
     SourceSpec,
 };
+use runi_io::{StorageError, library_message};
 use runi_model::lock;
 use std::io::ErrorKind::{InvalidData, InvalidInput, UnexpectedEof};
 use std::io::{BufReader, Read, Seek, SeekFrom};
@@ -43,8 +43,9 @@ pub(crate) fn open(
                 StorageError::io("read", &*file.name)(source)
             }
             error => {
-                let problem = explain_file(spec, &file)
-                    .unwrap_or_else(|| format!("cannot be read as Arrow IPC: {error}"));
+                let problem = explain_file(spec, &file).unwrap_or_else(|| {
+                    format!("cannot be read as Arrow IPC: {}", library_message(&error))
+                });
                 spec.bad_input(&file.name, problem)
             }
         };

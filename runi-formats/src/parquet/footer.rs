@@ -9,8 +9,8 @@ use parquet::errors::ParquetError;
 use parquet::file::column_crypto_metadata::ColumnCryptoMetaData;
 use parquet::file::metadata::{ParquetMetaData, RowGroupMetaData};
 use parquet::file::reader::{ChunkReader, Length};
-use runi_io::StorageError;
 use runi_io::source::{DataFile, OpenFile, SourceSpec};
+use runi_io::{StorageError, library_message};
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
@@ -87,8 +87,9 @@ fn read_footer(
                      changed; name its key with `encryption_key=`"
                 )
             }
-            _ => explain_file(spec, file)
-                .unwrap_or_else(|| format!("cannot be read as Parquet: {error}")),
+            _ => explain_file(spec, file).unwrap_or_else(|| {
+                format!("cannot be read as Parquet: {}", library_message(&error))
+            }),
         };
         spec.bad_input(&file.name, problem)
     };

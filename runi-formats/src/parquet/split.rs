@@ -16,9 +16,9 @@ use parquet::arrow::arrow_reader::{
 use parquet::errors::ParquetError;
 use parquet::file::metadata::{ColumnChunkMetaData, RowGroupMetaData};
 use parquet::file::reader::{ChunkReader, Length};
-use runi_io::StorageError;
 use runi_io::batches::batch_of;
 use runi_io::source::{BlobReader, OpenFile};
+use runi_io::{StorageError, library_message};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -320,14 +320,18 @@ impl ColumnChunks {
     }
 
     /// Unless the system or the store has failed, the file is corrupt.
-    fn error(&self, split: &ParquetSplit, error: &dyn std::error::Error) -> StorageError {
+    fn error(
+        &self,
+        split: &ParquetSplit,
+        error: &(dyn std::error::Error + 'static),
+    ) -> StorageError {
         let mut handles = self.columns.iter();
         match handles.find_map(|(_, open)| open.read_failure()) {
             Some(failure) => StorageError::io("read", split.file.file.path())(failure),
             None => StorageError::BadInput {
                 source_name: split.file.typed.source.to_string(),
                 file: split.file_name().to_string(),
-                message: format!("cannot be read as Parquet: {error}"),
+                message: format!("cannot be read as Parquet: {}", library_message(error)),
             },
         }
     }

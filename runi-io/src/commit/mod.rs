@@ -78,7 +78,13 @@ pub fn commit_outputs(
             rows,
         } = output.summary();
         let path = crate::source::local::display_path(root, &path);
-        let prepared = output.prepare(batch)?;
+
+        // A changed part is the cause of any failure to read or copy it.
+        let prepared = output.prepare(batch);
+        if prepared.is_err() {
+            output.verify()?;
+        }
+        let prepared = prepared?;
 
         Ok(JournalStep {
             output: FileRecord {
@@ -96,6 +102,9 @@ pub fn commit_outputs(
         .iter_mut()
         .map(prepare)
         .collect::<Result<Vec<_>, StorageError>>()?;
+
+    // The later outputs may have taken a long time to prepare.
+    outputs.iter().try_for_each(|(_, output)| output.verify())?;
 
     let decision = CommitDecision {
         root: root

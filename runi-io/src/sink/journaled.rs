@@ -164,6 +164,10 @@ impl<P: Serialize> StagedOutput for JournaledOutput<BoxedStagedOutput<P>> {
         self.inner.changes()
     }
 
+    fn verify(&self) -> Result<(), StorageError> {
+        self.inner.verify()
+    }
+
     fn keep(&mut self, is_needed: bool) {
         self.inner.keep(is_needed);
     }

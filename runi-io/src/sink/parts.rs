@@ -8,6 +8,9 @@
 //!
 //! A task may run several times, even concurrently. So each attempt writes under names of its own,
 //! and only the parts that the driver adds are committed. The driver removes all others.
+//!
+//! The description of a part identifies its content, and whoever uses the part checks it. For parts
+//! that are committed unread, [`StagedOutput::verify`](super::StagedOutput::verify) does so.
 
 use crate::error::StorageError;
 use crate::payload::Payload;

@@ -146,6 +146,16 @@ pub trait StagedOutput<P = PreparedCommit>: Debug + Send {
     /// When the output cannot be committed. The run then commits none of its outputs.
     fn prepare(&mut self, batch: &BatchIdentity) -> Result<P, StorageError>;
 
+    /// Checks that the files of other processes are still those that they have reported. It is
+    /// called once all outputs are prepared, right before the commit decision, and to explain a
+    /// failure of [`StagedOutput::prepare`]. A wrapper must forward it.
+    ///
+    /// # Errors
+    /// As [`StagedOutput::prepare`].
+    fn verify(&self) -> Result<(), StorageError> {
+        Ok(())
+    }
+
     /// The effect of the commit on the target. Only valid after [`StagedOutput::prepare`].
     fn changes(&self) -> RowChanges {
         RowChanges {
@@ -156,6 +166,9 @@ pub trait StagedOutput<P = PreparedCommit>: Debug + Send {
 
     /// Sets whether a journal refers to the output. If so, the staged rows must outlive this value,
     /// because another process may commit them.
+    ///
+    /// Call `keep(true)` before [`TransactionalSink::commit`]. Otherwise dropping this value aborts
+    /// the transaction, which may delete files that the commit refers to.
     fn keep(&mut self, is_needed: bool);
 }
 

@@ -74,6 +74,8 @@ codes! {
     DISTRIBUTED_JOB_FAILED = "E0881", "distributed-job-failed", Error;
     /// An executor cannot open a source or the staging area as the driver sees it.
     STORAGE_NOT_SHARED = "E0882", "storage-not-shared", Error;
+    /// A file that a task has written was changed or deleted before the commit.
+    PART_CHANGED = "E0883", "part-changed", Error;
     /// The key of a CDC stream's target is not a key of the source table.
     NOT_A_SOURCE_KEY = "E0849", "not-a-source-key", Error;
 }

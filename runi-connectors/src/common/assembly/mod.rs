@@ -153,19 +153,22 @@ impl FileParts {
 
     /// Assembles the file of each partition. `leading` are the files of the sink's own writer. The
     /// staged path of a result is that of [`PartArea::adopt`], so the area must outlive the commit.
+    /// `target_of` returns the file that the result for a partition will replace.
     pub(crate) fn finish(
         self,
         mut leading: Vec<WrittenFile>,
+        target_of: impl Fn(&PartitionValues) -> PathBuf,
         staging: &mut StagingArea,
     ) -> Result<(Vec<WrittenFile>, PartArea), StorageError> {
         leading.retain(|file| file.rows > 0);
         let leading = publish(&self.area()?.store()?, &leading, false)?;
-        let (assembled, area) = self.assemble(leading)?;
+        let (assembled, mut area) = self.assemble(leading)?;
 
         let mut files = Vec::new();
         for part in assembled {
+            let target = target_of(&part.partition);
             files.push(WrittenFile {
-                staged: area.adopt(&part.file, staging)?,
+                staged: area.adopt(&part.file, Some(&target), staging)?,
                 partition: part.partition,
                 rows: part.rows,
                 bytes: part.file.bytes,
@@ -193,10 +196,10 @@ impl FileParts {
             });
         }
 
-        let (assembled, area) = self.assemble(first)?;
+        let (assembled, mut area) = self.assemble(first)?;
         let part = only_file(assembled)?;
         let file = WrittenFile {
-            staged: area.location().path_of(&part.file),
+            staged: area.adopt_object(&part.file),
             partition: part.partition,
             rows: part.rows,
             bytes: part.file.bytes,

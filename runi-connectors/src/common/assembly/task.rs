@@ -4,9 +4,9 @@ use super::{AssemblyTask, EncodedPart, FileLayout, TaskParts};
 use crate::common::data_files::{DataFiles, WrittenFile};
 use crate::common::new_keys::without_deleted;
 use crate::common::partition::deleted_directories;
-use crate::common::parts::{PartLocation, PartStore};
+use crate::common::parts::{PartLocation, PartStore, check_digest};
 use crate::common::staging::FileFactory;
-use crate::object::ObjectStores;
+use crate::object::{ObjectStores, for_all};
 use arrow::array::RecordBatch;
 use runi_formats::encode::HashingOutput;
 use runi_io::StorageError;
@@ -62,8 +62,7 @@ fn assemble(
     let Some(first) = parts.first() else {
         return Err(StorageError::bug("cannot write a file", "it has no parts"));
     };
-    let inputs = parts.iter().map(|part| store.read(&part.file));
-    let inputs = inputs.collect::<Result<Vec<_>, _>>()?;
+    let inputs = for_all(parts, |part| store.read(&part.file))?;
 
     let mut stored = layout.fields.clone();
     stored.retain(|field| !layout.partitioned_by.contains(field.name()));
@@ -74,6 +73,9 @@ fn assemble(
         .encoding
         .concatenate(&stored, &inputs, first.needs_preamble, output)
         .map_err(|error| error.at(&layout.sink, &layout.path))?;
+
+    let read = Vec::from_iter(inputs.iter().zip(parts));
+    for_all(&read, |(input, part)| check_digest(input, &part.digest))?;
 
     Ok(EncodedPart {
         partition: first.partition.clone(),
@@ -124,7 +126,7 @@ pub(super) fn publish(
     files: &[WrittenFile],
     needs_preamble: bool,
 ) -> Result<Vec<EncodedPart>, StorageError> {
-    crate::object::for_all(files, |file| {
+    for_all(files, |file| {
         Ok(EncodedPart {
             partition: file.partition.clone(),
             file: store.publish(&file.staged)?,

@@ -19,18 +19,19 @@ use runi_io::payload::Payload;
 use runi_io::rows::DELETED;
 use runi_io::sealed::RunKey;
 use runi_io::sink::{
-    BatchIdentity, OutputSummary, PartMessage, PartWriter, SinkExecutors, SinkSpec, SinkWriter,
-    TaskResources,
+    BatchIdentity, BoxedStagedOutput, OutputSummary, PartMessage, PartWriter, SinkExecutors,
+    SinkSpec, SinkWriter, TaskResources,
 };
-use runi_io::staging::{SharedStaging, StagingLease};
+use runi_io::staging::{LEASE_FILE, SharedStaging, StagingLease};
 use runi_model::ir::{Compression, CsvDialect, DataLocation, StorageFormat, UTF_16, WriteMode};
 use std::collections::BTreeMap;
 use std::io::Read;
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 use tempfile::{TempDir, tempdir};
 
 const BUCKET: &str = "s3://bucket";
@@ -207,7 +208,10 @@ impl Cluster {
     }
 
     fn commit(&self, writer: Box<dyn SinkWriter>) -> Result<OutputSummary, StorageError> {
-        let staged = writer.finish()?;
+        self.commit_staged(writer.finish()?)
+    }
+
+    fn commit_staged(&self, staged: BoxedStagedOutput) -> Result<OutputSummary, StorageError> {
         let summary = staged.summary();
 
         let (root, batch) = (self.root.path(), BatchIdentity::default());
@@ -224,6 +228,66 @@ impl Cluster {
         read_directory(self.root.path(), "out", &mut files);
         files.retain(|name, _| !name.split('/').any(|part| part == STATE_DIRECTORY));
         files
+    }
+
+    /// A writer with one part for each batch, and no files of other attempts.
+    fn with_parts(self: &Arc<Self>, batches: &[RecordBatch]) -> Box<dyn SinkWriter> {
+        let mut writer = self.open();
+        let plan = writer.plan_parts().unwrap().unwrap();
+        for batch in batches {
+            let part = PartMessage {
+                connector: self.attempt(&plan, batch).unwrap().finish().unwrap(),
+                wrappers: BTreeMap::new(),
+            };
+            writer.add_part(&part).unwrap();
+        }
+        writer
+    }
+
+    /// The uncommitted files below `out`, oldest first. Their names end with a UUIDv7.
+    fn staged_files(&self) -> Vec<(String, Bytes)> {
+        let is_staged = |(name, _): &(String, Bytes)| {
+            name.contains("/.runi") && !name.contains("/lock-") && !name.ends_with(LEASE_FILE)
+        };
+        let mut files: Vec<_> = self.files().into_iter().filter(is_staged).collect();
+        files.sort_by_cached_key(|(name, _)| {
+            let digits = name.replace('-', "");
+            digits[digits.len() - 32..].to_owned()
+        });
+        files
+    }
+
+    /// The file that was written or adopted last.
+    fn newest_file(&self) -> (String, Bytes) {
+        self.staged_files().pop().unwrap()
+    }
+
+    /// Overwrites a file, or deletes it if there is no `content`. On a disk, its modification time
+    /// moves by `delay`.
+    fn tamper(&self, name: &str, content: Option<Bytes>, delay: Duration) {
+        if self.location.scheme().is_some() {
+            let (store, path) = self.stores.get(&format!("{BUCKET}/{name}")).unwrap();
+            let request = async move {
+                match content {
+                    Some(content) => store.put(&path, content.into()).await.map(drop),
+                    None => store.delete(&path).await,
+                }
+            };
+            return wait(request).unwrap();
+        }
+
+        let path = self.path(name);
+        let Some(content) = content else {
+            return std::fs::remove_file(path).unwrap();
+        };
+        let before = path.metadata().unwrap().modified().unwrap();
+        std::fs::write(&path, content).unwrap();
+        let file = std::fs::File::options().write(true).open(path).unwrap();
+        file.set_modified(before + delay).unwrap();
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.root.path().join(name)
     }
 
     fn contents(&self) -> BTreeMap<String, Content> {
@@ -460,6 +524,183 @@ fn invalid_partition_names_fail_and_leave_nothing() {
             assert!(cluster.files().is_empty());
             let expected = cluster.load_locally(&load).unwrap_err();
             assert_eq!(error.to_string(), expected.to_string());
+        }
+    }
+}
+
+#[test]
+fn an_empty_partition_value_is_reported_without_the_label_of_a_library() {
+    let location = DataLocation::new("out", StorageFormat::parquet());
+    let cluster = Cluster::new(&location, &["group"], WriteMode::OVERWRITE);
+    let load = [Rows::Driver(rows_with(0..1, |_| String::new()))];
+
+    let message = cluster.load_locally(&load).unwrap_err().to_string();
+
+    let expected = "cannot write to sink `out`: column `group` has an empty string";
+    assert!(message.starts_with(expected), "{message}");
+}
+
+/// Other bytes of the same size. A Parquet file keeps its footer.
+fn modified(bytes: &Bytes) -> Bytes {
+    let mut bytes = bytes.to_vec();
+    bytes[5] ^= 1;
+    bytes.into()
+}
+
+#[test]
+fn a_changed_part_fails_the_run_before_the_commit() {
+    let changes: [fn(&Bytes) -> Option<Bytes>; 3] = [
+        |bytes| Some(modified(bytes)),
+        |bytes| Some(bytes.slice(1..)),
+        |_| None,
+    ];
+    let parts = [rows(0..3), rows(3..6)];
+    let sinks = [
+        ("out/rows.csv", csv(Compression::None), None, 2),
+        ("out/rows.jsonl", StorageFormat::json(), None, 2),
+        ("out/rows.parquet", StorageFormat::parquet(), None, 1),
+        ("out", StorageFormat::parquet(), Some("group"), 2),
+        ("out", StorageFormat::Delta, None, 2),
+    ];
+
+    for storage in STORAGES {
+        for (path, format, partition, count) in &sinks {
+            let parts = &parts[..*count];
+            let location = DataLocation::new(format!("{storage}{path}"), format.clone());
+            let cluster = Cluster::new(&location, partition.as_slice(), WriteMode::OVERWRITE);
+            let tamper = |change: fn(&Bytes) -> Option<Bytes>| {
+                for (name, bytes) in cluster.staged_files() {
+                    if !bytes.is_empty() {
+                        cluster.tamper(&name, change(&bytes), Duration::from_secs(2));
+                    }
+                }
+            };
+
+            for change in changes {
+                let writer = cluster.with_parts(parts);
+                tamper(change);
+                let before_assembly = cluster.commit(writer).unwrap_err();
+
+                let staged = cluster.with_parts(parts).finish().unwrap();
+                tamper(change);
+                let after_assembly = cluster.commit_staged(staged).unwrap_err();
+
+                for error in [before_assembly, after_assembly] {
+                    assert_eq!(error.code(), "E0883", "{location:?}: {error}");
+                }
+                assert!(cluster.files().is_empty(), "{location:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn an_assembly_notices_a_change_that_keeps_the_size_and_the_time() {
+    for (path, format) in [
+        ("out/rows.csv", csv(Compression::None)),
+        ("out/rows.parquet", StorageFormat::parquet()),
+    ] {
+        let cluster = Cluster::new(&DataLocation::new(path, format), &[], WriteMode::OVERWRITE);
+        let writer = cluster.with_parts(&[rows(0..3), rows(3..6)]);
+        let (name, bytes) = cluster.newest_file();
+
+        cluster.tamper(&name, Some(modified(&bytes)), Duration::ZERO);
+
+        assert_eq!(cluster.commit(writer).unwrap_err().code(), "E0883");
+    }
+}
+
+#[cfg(unix)]
+mod modes {
+    use super::*;
+    use std::fs::Permissions;
+    use std::os::unix::fs::{MetadataExt, PermissionsExt};
+
+    const FILE: &str = "out/rows.parquet";
+
+    fn mode(path: &Path) -> u32 {
+        path.metadata().unwrap().mode() & 0o777
+    }
+
+    fn set_mode(path: &Path, mode: u32) {
+        std::fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
+    }
+
+    /// A cluster whose output has been written by a local run.
+    fn loaded(path: &str, partition: &[&str]) -> Arc<Cluster> {
+        let location = DataLocation::new(path, StorageFormat::parquet());
+        let cluster = Cluster::new(&location, partition, WriteMode::OVERWRITE);
+        cluster.load_locally(&[Rows::Driver(rows(0..1))]).unwrap();
+        cluster
+    }
+
+    #[test]
+    fn an_output_has_the_mode_of_a_local_run_whatever_the_umask_of_the_executors() {
+        let cluster = loaded("out", &["group"]);
+        let partition = |name: &str| cluster.path(&format!("out/group={name}/part-runi.parquet"));
+        let default = mode(&partition("g0"));
+        set_mode(&partition("g0"), 0o600);
+
+        let writer = cluster.with_parts(&[rows(0..2)]);
+        for (name, _) in cluster.staged_files() {
+            set_mode(&cluster.path(&name), 0o606);
+        }
+        cluster.commit(writer).unwrap();
+
+        assert_eq!(mode(&partition("g0")), 0o600);
+        assert_eq!(mode(&partition("g1")), default);
+    }
+
+    #[test]
+    fn others_cannot_read_the_staged_rows_of_a_private_output() {
+        let cluster = loaded(FILE, &[]);
+        set_mode(&cluster.path("out"), 0o755);
+        set_mode(&cluster.path(FILE), 0o600);
+        let assert_private = || {
+            for (name, _) in cluster.staged_files() {
+                let path = cluster.path(&name);
+                let access = [mode(&path), mode(path.parent().unwrap())];
+                assert!(access.iter().any(|mode| mode & 0o077 == 0), "{name}");
+            }
+        };
+
+        let writer = cluster.with_parts(&[rows(0..3), rows(3..6)]);
+        assert_private();
+        let staged = writer.finish().unwrap();
+        assert_private();
+        cluster.commit_staged(staged).unwrap();
+
+        assert_eq!(mode(&cluster.path(FILE)), 0o600);
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn the_part_of_another_user_is_committed_and_only_copied_to_change_its_mode() {
+        use rustix::thread::{CapabilitySet, capabilities, set_capabilities};
+
+        const EXECUTOR: u32 = 65534;
+
+        // This thread then cannot change the mode of another user's file.
+        let mut sets = capabilities(None).unwrap();
+        sets.effective.remove(CapabilitySet::FOWNER);
+        set_capabilities(None, sets).unwrap();
+
+        for (part_mode, is_copied) in [(0o660, false), (0o664, true)] {
+            let cluster = loaded(FILE, &[]);
+            let output = cluster.path(FILE);
+            set_mode(&output, 0o660);
+
+            let writer = cluster.with_parts(&[rows(0..3)]);
+            let (name, bytes) = cluster.newest_file();
+            set_mode(&cluster.path(&name), part_mode);
+            if std::os::unix::fs::chown(cluster.path(&name), Some(EXECUTOR), None).is_err() {
+                return test_support::skip("only root can give a file to another user");
+            }
+            cluster.commit(writer).unwrap();
+
+            assert_eq!(std::fs::read(&output).unwrap(), bytes.to_vec());
+            assert_eq!(mode(&output), 0o660);
+            assert_eq!(output.metadata().unwrap().uid() != EXECUTOR, is_copied);
         }
     }
 }

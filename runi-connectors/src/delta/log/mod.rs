@@ -245,8 +245,7 @@ pub(crate) fn actions(entry: &[u8], version: u64) -> DeltaResult<Vec<serde_json:
 
 /// The message of an error, without the backtrace that the library can add in further lines.
 pub(crate) fn message(error: &DeltaTableError) -> String {
-    error
-        .to_string()
+    runi_io::library_message(error)
         .lines()
         .next()
         .unwrap_or_default()

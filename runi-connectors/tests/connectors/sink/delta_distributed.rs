@@ -267,11 +267,16 @@ impl Table {
         });
         let prepared = prepared.unwrap();
 
+        // Without a decision to commit, dropping the output deletes its objects.
+        staged.keep(true);
+
         // Recovery repeats the commit.
         let connector = self.connectors.get(&self.sink().location).unwrap();
         let commit = || connector.sink().unwrap().commit(vec![prepared.clone()]);
         let outcome = commit().remove(0).unwrap();
         assert_eq!(commit().remove(0).unwrap(), outcome);
+
+        staged.keep(false);
         (outcome, staged.changes())
     }
 

@@ -88,6 +88,10 @@ impl StagedOutput for FaultyOutput {
         self.1.changes()
     }
 
+    fn verify(&self) -> Result<(), StorageError> {
+        self.1.verify()
+    }
+
     fn keep(&mut self, is_needed: bool) {
         self.1.keep(is_needed);
     }
