@@ -39,6 +39,21 @@ fn piped(space: &Space, args: &[&str], stdin: &str) -> CommandResult {
 }
 
 #[test]
+fn the_empty_file_of_a_redirection_is_no_conflict() {
+    let path = "contracts/order.contract";
+    for out in [&[][..], &["--out", "-"]] {
+        let space = workspace(&[("order.csv", "id\n1\n"), (path, "")]);
+        let args = [&["contract", "gen", "order.csv", "--name=Order"][..], out].concat();
+
+        let stdout = std::fs::File::create(space.path(path)).unwrap();
+        let output = space.command(&args).stdout(stdout).output().unwrap();
+
+        CommandResult::new(output, &args).exits(0);
+        assert!(space.text(path).contains("Contract: Order\n"), "{args:?}");
+    }
+}
+
+#[test]
 fn generated_contracts_pass_check_and_are_stable() {
     let space = workspace(&[
         ("models.go", GO),

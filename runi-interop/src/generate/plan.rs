@@ -175,7 +175,7 @@ impl GenerationPlan {
     }
 
     /// The content of a file, including the changes planned for other contracts in it. `None` if
-    /// the file does not exist.
+    /// the file does not exist or is empty, as after a shell has redirected the output to it.
     fn current_text(
         &self,
         path: &Path,
@@ -188,7 +188,7 @@ impl GenerationPlan {
             return Ok(None);
         }
         std::fs::read_to_string(path)
-            .map(Some)
+            .map(|text| Some(text).filter(|text| !text.trim().is_empty()))
             .map_err(|source| GenerationPlanError::Read {
                 path: display_path.to_owned(),
                 source,
