@@ -1,6 +1,9 @@
 //! Logging for `-v`: library events, and a line for each finished span, such as `source`, `stage`,
 //! `sink` or `run`. Without `-v`, only the events that explain why a run is waiting, and the warnings
 //! about executors, are printed.
+//!
+//! Only Runi's own targets are ever enabled, and `RUST_LOG` is ignored. Dependencies log row values,
+//! such as the statistics and partition values in a Delta log.
 
 use crate::shell;
 use std::fmt::{Debug, Write};
@@ -28,8 +31,7 @@ pub(crate) fn init(verbose: u8, quiet: bool, colors: bool) {
             ));
         }
         1 => "runi=info",
-        2 => "runi=debug",
-        _ => "debug",
+        _ => "runi=debug",
     };
     let events = fmt::layer().with_writer(std::io::stderr).with_ansi(colors);
     // This fails only if there already is a subscriber, and nothing else in this process sets one.

@@ -1,6 +1,6 @@
 //! `runi run` with several scenarios, of which one fails, and the output of `-v`.
 
-use crate::support::{COPY, Space};
+use crate::support::{COPY, CommandResult, Space};
 use serde_json::json;
 
 /// `copy-rows` fails, `reader` reads its output, and each of `others` is independent.
@@ -225,4 +225,24 @@ fn a_profile_is_printed_for_runs_but_not_for_fresh_scenarios() {
     assert_eq!(profile["stages"][0]["rows"], 1);
     assert_eq!(profile["stages"][0]["bytes_read"], 16);
     assert!(!json!(space.records()).to_string().contains("bytes_read"));
+}
+
+#[test]
+fn no_verbosity_shows_row_values_or_the_logs_of_dependencies() {
+    let table = r#"type=delta, path="out/rows""#;
+    let space = Space::rows_with(
+        "id,name\n1,canary\n",
+        &[(r#"type=csv, path="out/rows.csv""#, table)],
+    );
+
+    // The second run reads the statistics that the first has written.
+    for _ in 0..2 {
+        let args = ["run", "--force", "-vvvv"];
+        let output = space.command(&args).env("RUST_LOG", "trace").output();
+        let done = CommandResult::new(output.unwrap(), &args).exits(0);
+
+        for text in ["canary", "deltalake", "kernel", "datafusion"] {
+            assert!(!done.stderr.contains(text), "{text}: {}", done.stderr);
+        }
+    }
 }

@@ -150,7 +150,7 @@ fn no_process_log_or_file_shows_a_secret() {
     assert!(["one.log", "agent.log"].iter().all(|log| {
         fs::read_to_string(cluster.home.path().join(log))
             .unwrap()
-            .contains("DEBUG")
+            .contains("Ready")
     }));
     let found = Command::new("grep")
         .args(["-rlF", &forms().join("\n")])
