@@ -3,7 +3,7 @@
 //! An executor has the mounts, the hosts and the workload identity of its run. It gets the pipeline
 //! and the keys from its driver.
 
-use crate::agent::Agent;
+use crate::agent::{Agent, is_transient};
 use crate::error::LaunchError;
 use crate::outcome::AttemptOutcome;
 use crate::peers::PeerSockets;
@@ -35,8 +35,8 @@ const RESTART_DELAY: Duration = Duration::from_secs(1);
 /// A working executor sends several heartbeats or attempts to join in each second. This is longer
 /// than the driver waits for a heartbeat, and shorter than it waits for a replacement.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(45);
-/// Reports only serve diagnosis and accounting, so they are not retried.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+const REPORT_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The least memory for each concurrent task, in bytes.
 const MIN_TASK_MEMORY: u64 = 64 << 20;
 /// How much of the end of an executor's error output is kept, in bytes.
@@ -136,7 +136,15 @@ impl Executor {
         };
 
         let _ = tokio::fs::remove_file(&archive).await;
-        self.report(failure.unwrap_or_default(), Some(usage)).await;
+
+        // The leader only moves an executor once it knows that this node has given up.
+        let failure = failure.unwrap_or_default();
+        while !self.report(failure.clone(), Some(usage.clone())).await {
+            let pause = tokio::time::timeout(REPORT_RETRY_DELAY, self.until_stopped());
+            if failure.is_empty() || pause.await.is_ok() {
+                return;
+            }
+        }
     }
 
     /// Runs slices until the driver has finished or the executor is stopped. Returns the last
@@ -282,7 +290,8 @@ impl Executor {
         let _ = stopped.wait_for(|is_stopped| *is_stopped).await;
     }
 
-    async fn report(&self, failure: String, usage: Option<SliceUsage>) {
+    /// Returns whether the leader has accepted or rejected the report.
+    async fn report(&self, failure: String, usage: Option<SliceUsage>) -> bool {
         let request = ReportExecutorRequest {
             attempt: Some(run::attempt(&self.run)),
             number: self.number as u32,
@@ -293,8 +302,13 @@ impl Executor {
             .agent
             .call(async |client| client.report_executor(request).await);
 
-        if let Ok(Err(error)) = tokio::time::timeout(REPORT_TIMEOUT, call).await {
-            tracing::debug!(%error, run = self.run.id, "cannot report on an executor");
+        match tokio::time::timeout(REPORT_TIMEOUT, call).await {
+            Ok(Ok(_)) => true,
+            Ok(Err(error)) => {
+                tracing::debug!(%error, run = self.run.id, "cannot report on an executor");
+                !is_transient(&error)
+            }
+            Err(_) => false,
         }
     }
 
@@ -312,6 +326,24 @@ impl Executor {
         let parent = self.agent.options.directory.join(WORK_DIRECTORY);
         parent.join(self.name())
     }
+}
+
+/// Where a run stages its rows below the `staging` URL of its environment. Herds have disjoint
+/// prefixes, so that a policy of the object store can confine each to its own. A staging area in the
+/// data directory needs none, because a slice only has the state of its scenario.
+pub(crate) fn staging_prefix(run: &Run) -> String {
+    // Names can contain any character, and `a/b` must not lie inside `a`.
+    let escape = |byte: u8| {
+        if byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_') {
+            char::from(byte).to_string()
+        } else {
+            format!("={byte:02X}")
+        }
+    };
+
+    [&run.herd, &run.workspace, &run.environment]
+        .map(|name| name.bytes().map(escape).collect::<String>())
+        .join("/")
 }
 
 /// Debug builds let tests override the timeout, in seconds.
@@ -341,4 +373,27 @@ async fn last_error(stderr: Option<ChildStderr>) -> String {
     let text = String::from_utf8_lossy(&tail);
     let error = text.lines().rfind(|line| line.starts_with("error"));
     error.unwrap_or_default().to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_herd_stages_inside_the_prefix_of_another() {
+        for (herd, expected) in [
+            ("risk_eu-1", "risk_eu-1/shop/prod"),
+            ("risk/eu", "risk=2Feu/shop/prod"),
+            ("risk=2Feu", "risk=3D2Feu/shop/prod"),
+            ("..", "=2E=2E/shop/prod"),
+        ] {
+            let run = Run {
+                herd: herd.to_owned(),
+                workspace: "shop".to_owned(),
+                environment: "prod".to_owned(),
+                ..Run::default()
+            };
+            assert_eq!(staging_prefix(&run), expected);
+        }
+    }
 }

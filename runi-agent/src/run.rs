@@ -2,6 +2,7 @@
 
 use crate::agent::{Agent, is_transient};
 use crate::error::LaunchError;
+use crate::executors::staging_prefix;
 use crate::job::{self, JOB_REQUEST};
 use crate::mount_plan::{MountPlan, directories_of};
 use crate::outcome::{AttemptOutcome, MAX_RECORD};
@@ -559,10 +560,11 @@ fn command_line(run: &Run, limits: &Resources) -> Vec<String> {
     if run.accept_gaps {
         command.push("--accept-gaps");
     }
-    let executors = run.executors.len().to_string();
+    let (executors, prefix) = (run.executors.len().to_string(), staging_prefix(run));
+    let prefix = format!("--staging-prefix={prefix}");
     // Only Linux has the slices that executors need.
     if !run.executors.is_empty() && cfg!(target_os = "linux") {
-        command.extend(["--executors", &executors]);
+        command.extend(["--executors", &executors, &prefix]);
     }
 
     let arguments = command

@@ -1,4 +1,4 @@
-//! Tells agents which executors to run, and moves the executors of lost agents.
+//! Tells agents which executors to run, and moves those whose agent is lost or has given up.
 //!
 //! An agent always gets its complete list, whenever that changes and after it reconnects. So no
 //! executor is forgotten when an order is lost, an agent restarts or the leader changes.
@@ -14,9 +14,13 @@ use crate::deploy::deployment::deployment_key;
 use crate::store::runs::{RUNS, agents_of, put_run, reserved};
 use crate::store::{BarnError, Transaction};
 use runi_api::v1::run::State;
-use runi_api::v1::{DistributedRuns, Run, Start};
+use runi_api::v1::{DistributedRuns, Executor, Run, Start};
 use runi_telemetry::WorkSummary;
 use std::collections::BTreeMap;
+
+/// An executor that has failed on this many nodes is not moved again, because the cause is probably
+/// the run itself.
+const MAX_FAILED_NODES: usize = 3;
 
 /// The parts of [`DistributedRuns`] whose change requires a new order.
 #[derive(Default, PartialEq)]
@@ -84,8 +88,8 @@ fn executor_order(controller: &Controller, run: &Run) -> Result<Start, BarnError
     )
 }
 
-/// Moves the executors of lost agents to other nodes. If none has capacity, the run continues
-/// without them, and a later round tries again.
+/// Moves executors whose agent is lost or has given up to other nodes. If none has capacity, the run
+/// continues without them, and a later round tries again.
 pub(crate) async fn replace_lost(
     controller: &Controller,
     queue: &[(Run, u64)],
@@ -100,10 +104,10 @@ pub(crate) async fn replace_lost(
         let mut run = before.clone();
         for (index, executor) in before.executors.iter().enumerate() {
             let needs = ResourceAmount::from_limits(executor.limits);
-            if is_lost(controller, &executor.agent)
+            if let Some(reason) = reason_to_move(executor, is_lost(controller, &executor.agent))
                 && let Some(node) = load.replace_executor(&run, needs, nodes)
             {
-                move_executor(&mut run, index, &node.name);
+                move_executor(&mut run, index, &node.name, reason);
             }
         }
 
@@ -112,6 +116,17 @@ pub(crate) async fn replace_lost(
         }
     }
     Ok(())
+}
+
+/// What has happened to the agent of an executor that needs another node.
+fn reason_to_move(executor: &Executor, is_agent_lost: bool) -> Option<&'static str> {
+    if executor.failed_on.len() >= MAX_FAILED_NODES {
+        None
+    } else if executor.failed_on.contains(&executor.agent) {
+        Some("has given up")
+    } else {
+        is_agent_lost.then_some("was lost")
+    }
 }
 
 /// Stores the new nodes of a run. They will receive its secrets, so the audit log must name them.
@@ -128,15 +143,35 @@ async fn save_moved(controller: &Controller, run: &Run, revision: u64) -> Result
     committed.map(drop)
 }
 
-fn move_executor(run: &mut Run, index: usize, agent: &str) {
+fn move_executor(run: &mut Run, index: usize, agent: &str, reason: &str) {
     let Some(executor) = run.executors.get_mut(index) else {
         return;
     };
-    let lost = std::mem::replace(&mut executor.agent, agent.to_owned());
-    executor.usage = None;
+    let previous = std::mem::replace(&mut executor.agent, agent.to_owned());
+    executor.earlier_usage.extend(executor.usage.take());
 
     let number = index + 1;
-    let event = format!("the agent `{lost}` was lost; moving executor {number} to `{agent}`");
+    let event = format!("the agent `{previous}` {reason}; moving executor {number} to `{agent}`");
     add_event(run, event);
     run.reason = runs_on(&run.agent, run.executors.iter().map(|it| &it.agent));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_executor_that_fails_everywhere_is_moved_twice() {
+        let mut executor = Executor::default();
+        let mut reasons = Vec::new();
+        for agent in ["a", "b", "c"] {
+            agent.clone_into(&mut executor.agent);
+            assert_eq!(reason_to_move(&executor, false), None);
+
+            executor.failed_on.push(agent.to_owned());
+            reasons.push(reason_to_move(&executor, false));
+        }
+
+        assert_eq!(reasons, [Some("has given up"), Some("has given up"), None]);
+    }
 }

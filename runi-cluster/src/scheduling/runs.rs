@@ -121,9 +121,10 @@ pub(crate) fn change(run: &mut Run, state: State, reason: impl Into<String>) {
         }
         State::Waiting | State::Unspecified => {
             run.agent.clear();
-            run.executors
-                .iter_mut()
-                .for_each(|executor| executor.agent.clear());
+            for executor in &mut run.executors {
+                executor.agent.clear();
+                executor.failed_on.clear();
+            }
         }
         State::Succeeded | State::Failed | State::Cancelled | State::Skipped => run.ended = now(),
     }

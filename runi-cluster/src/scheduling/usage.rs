@@ -25,10 +25,10 @@ pub(crate) const TOTALS: Table<UsageId, ScenarioTotals> = Table::new("totals/");
 
 /// Records the usage of the current attempt, including that of its executors. Idempotent.
 pub(crate) fn end_attempt(run: &mut Run, mut usage: Usage) {
-    let executors = run.executors.iter_mut();
-    usage
-        .slices
-        .extend(executors.filter_map(|executor| executor.usage.take()));
+    for executor in &mut run.executors {
+        usage.slices.append(&mut executor.earlier_usage);
+        usage.slices.extend(executor.usage.take());
+    }
 
     if run
         .usage

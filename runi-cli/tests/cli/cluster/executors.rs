@@ -27,22 +27,32 @@ fn totals() -> Space {
 
 /// The server `one` and the agent `two`, which share `root` and can reach each other.
 fn two_nodes(root: &Path) -> Cluster {
-    let node = [
+    server_and_agent(root, "two", &[])
+}
+
+/// Makes nodes unreachable for each other, so that a run which spans them waits for its executors.
+const WRONG_ADDRESS: &[&str] = &["--executor-address", "127.0.0.1:1"];
+
+/// The server `one` and an agent, which share `root`. The driver of a run is placed on the node whose
+/// name sorts first.
+fn server_and_agent(root: &Path, name: &'static str, options: &[&str]) -> Cluster {
+    let mut node = vec![
         "--data",
         root.to_str().unwrap(),
         "--executor-listen",
         "127.0.0.1:0",
     ];
+    node.extend(options);
     let mut cluster = Cluster::new();
 
-    let arguments = [SERVER, &node].concat();
+    let arguments = [SERVER, node.as_slice()].concat();
     let mut command = cluster.command(root, &arguments);
     command.env("RUNI_TEST_AGENT_TIMEOUT", "2");
     cluster.start_node(command, "one", &arguments);
 
     let token = cluster.text(root, &["cluster", "join-token", "--agent"]);
     let agent = ["cluster", "agent", "--join", token.trim()];
-    cluster.add("two", root, &[agent, node].concat());
+    cluster.add(name, root, &[agent.as_slice(), node.as_slice()].concat());
     cluster.wait_for(root, &["cluster", "status"], |status| {
         status.matches("all herds").count() == 2
     });
@@ -117,16 +127,12 @@ fn a_run_on_two_agents_equals_a_local_run() {
 fn a_killed_executor_and_one_on_a_lost_node_are_replaced() {
     let space = totals().committed();
     let root = space.root();
-    let mut cluster = two_nodes(root);
-
-    // The driver waits for both executors, and `two` cannot create the work directory for its own.
-    std::fs::write(cluster.state("two").join("agent/executors"), "").unwrap();
+    let mut cluster = server_and_agent(root, "two", WRONG_ADDRESS);
     cluster.text(root, &["apply"]);
 
     assert!(signal(executor(&cluster, "one"), "KILL"));
     cluster.wait_for(root, &["runs", "why", "copy-rows"], |why| {
         why.contains("on `one` failed: killed by signal SIGKILL; restarting it")
-            && why.contains("on `two` failed: cannot create")
     });
     cluster.kill("two");
 
@@ -140,6 +146,73 @@ fn a_killed_executor_and_one_on_a_lost_node_are_replaced() {
     let audit = cluster.text(root, &["cluster", "audit"]);
     assert!(audit.contains("with moved executors"), "{audit}");
     assert_equals_local_run(&space);
+}
+
+#[test]
+fn an_executor_that_keeps_failing_moves_to_another_node() {
+    let space = totals().committed();
+    let root = space.root();
+    let cluster = two_nodes(root);
+
+    // `two` cannot create the work directory for its executor.
+    std::fs::write(cluster.state("two").join("agent/executors"), "").unwrap();
+    cluster.text(root, &["apply", "--wait"]);
+
+    let why = cluster.text(root, &["runs", "why", "copy-rows"]);
+    assert!(
+        why.contains("on `two` failed: cannot create")
+            && why.contains("`two` has given up; moving executor 1 to `one`"),
+        "{why}"
+    );
+    let run = cluster.ended_run(root).unwrap();
+    let slices = run["usage"][0]["slices"].as_array().unwrap();
+    let moved = slices.iter().filter(|it| it["step"] == "(executor 1)");
+    assert!(run["attempt"] == 1 && moved.count() == 2, "{run}");
+    assert_equals_local_run(&space);
+}
+
+/// The number of rows that the commits of a Delta table have added.
+fn appended_rows(table: &Path) -> u64 {
+    let mut rows = 0;
+    for commit in entries(&table.join("_delta_log")) {
+        if commit.extension().is_none_or(|it| it != "json") {
+            continue;
+        }
+        for line in std::fs::read_to_string(commit).unwrap().lines() {
+            let action: Value = serde_json::from_str(line).unwrap();
+            if let Some(statistics) = action["add"]["stats"].as_str() {
+                let statistics: Value = serde_json::from_str(statistics).unwrap();
+                rows += statistics["numRecords"].as_u64().unwrap();
+            }
+        }
+    }
+    rows
+}
+
+#[test]
+fn a_run_whose_driver_is_lost_starts_again_without_its_old_executors() {
+    let space = totals();
+    let sink = "type=delta, path=\"out/rows\", mode=append";
+    space.replace("features/copy.dsl", "type=csv, path=\"out/rows.csv\"", sink);
+    let space = space.committed();
+    let root = space.root();
+    let mut cluster = server_and_agent(root, "driver", WRONG_ADDRESS);
+    cluster.text(root, &["apply"]);
+
+    // This executor would keep trying to join its lost driver.
+    executor(&cluster, "one");
+    executor(&cluster, "driver");
+    cluster.kill("driver");
+
+    let run = eventually("the end of the run", || cluster.ended_run(root));
+    let usages = run["usage"].as_array().unwrap();
+    let attempts: Vec<_> = usages
+        .iter()
+        .map(|usage| [&usage["agent"], &usage["cause"]].map(|it| it.as_str().unwrap()))
+        .collect();
+    assert_eq!(attempts, [["driver", "lost"], ["one", "success"]], "{run}");
+    assert_eq!(appended_rows(&root.join("out/rows")), 7);
+    wait_until_clean(&cluster, "one");
 }
 
 #[test]

@@ -50,8 +50,9 @@ impl ClusterLoad {
         placed.ok_or_else(|| share.wait_for_executors(request, nodes))
     }
 
-    /// Allocates `needs` for an executor of a running run whose node was lost. The herd's quota
-    /// already covers it. Returns `None` if no node can take it now.
+    /// Allocates `needs` for an executor of a running run that has to move, avoiding the nodes that
+    /// have given up on one of its executors. The herd's quota already covers it. Returns `None` if
+    /// no node can take it now.
     pub(crate) fn replace_executor<'n>(
         &mut self,
         run: &Run,
@@ -62,6 +63,11 @@ impl ClusterLoad {
         let mut group = groups(&request, nodes, &self.used)
             .into_iter()
             .find(|group| group.iter().any(|it| it.node.name == run.agent))?;
+        group.retain(|candidate| {
+            let name = &candidate.node.name;
+            !run.executors.iter().any(|it| it.failed_on.contains(name))
+        });
+
         for candidate in &mut group {
             let name = &candidate.node.name;
             candidate.executors = run.executors.iter().filter(|it| it.agent == *name).count();

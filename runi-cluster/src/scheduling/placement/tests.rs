@@ -140,7 +140,7 @@ fn with_executors(size: u64, agent: &str, executors: &[&str]) -> Run {
     let executor = |agent: &&str| runi_api::v1::Executor {
         agent: (*agent).to_owned(),
         limits: run(size, "").limits,
-        usage: None,
+        ..runi_api::v1::Executor::default()
     };
     Run {
         executors: executors.iter().map(executor).collect(),
@@ -267,6 +267,22 @@ fn a_lost_executor_moves_to_a_node_that_can_work_with_its_driver() {
 
     assert_eq!(replace().as_deref(), Some("d"));
     assert_eq!(replace(), None);
+}
+
+#[test]
+fn an_executor_does_not_move_to_a_node_that_has_given_up() {
+    let nodes = ["a", "b", "c"].map(reachable);
+    let replace = |failed_on: &[&str]| {
+        let mut running = with_executors(500, "a", &["b"]);
+        running.executors[0].failed_on = failed_on.iter().map(|it| (*it).to_owned()).collect();
+        let mut load = ClusterLoad::new(&nodes, [].iter(), [&running].into_iter());
+        let node = load.replace_executor(&running, ResourceAmount(500, 500), &nodes);
+        node.map(|node| node.name.clone())
+    };
+
+    assert_eq!(replace(&["b"]).as_deref(), Some("c"));
+    assert_eq!(replace(&["c", "b"]).as_deref(), Some("a"));
+    assert_eq!(replace(&["a", "c", "b"]), None);
 }
 
 #[test]

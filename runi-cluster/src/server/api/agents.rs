@@ -250,8 +250,9 @@ impl api::agents_server::Agents for AgentsService {
             step: format!("(executor {number})"),
             ..usage
         });
-        let next = if usage.is_some() {
-            "giving up"
+        let has_given_up = usage.is_some() && !failure.is_empty();
+        let next = if has_given_up {
+            "giving up on this node"
         } else {
             "restarting it"
         };
@@ -265,6 +266,9 @@ impl api::agents_server::Agents for AgentsService {
             };
 
             executor.usage.clone_from(&usage);
+            if has_given_up && !executor.failed_on.contains(&name) {
+                executor.failed_on.push(name.clone());
+            }
             if !failure.is_empty() && run.events.len() < MAX_EVENTS {
                 let event = format!("executor {number} on `{name}` failed: {failure}; {next}");
                 add_event(&mut run, event);
