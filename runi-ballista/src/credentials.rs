@@ -10,11 +10,15 @@ use rcgen::{
     KeyUsagePurpose, PKCS_ED25519,
 };
 use runi_io::sealed::RunKey;
-use rustls::pki_types::PrivatePkcs8KeyDer;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
+use rustls::server::WebPkiClientVerifier;
+use rustls::{RootCertStore, ServerConfig};
 use std::collections::BTreeSet;
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
-use tonic::transport::{Certificate, ClientTlsConfig, Identity, ServerTlsConfig};
+use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 use zeroize::Zeroizing;
 
 /// The name in the driver's certificate.
@@ -24,13 +28,14 @@ pub(crate) const DRIVER: &str = "driver.runi";
 pub(crate) const EXECUTOR: &str = "executor.runi";
 
 /// The kernel accepts connections even for a frozen process.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Anyone who can connect sees a certificate, and could test guesses of the token against it.
-const MIN_TOKEN_LENGTH: usize = 32;
+/// Anyone who can connect sees a certificate, and could test guesses of the token against it. So a
+/// token must look like 256 random bits, which no passphrase does.
+const MIN_TOKEN_DIGITS: usize = 64;
 
 /// The least number of different substrings of four characters. A random token of the minimum length
-/// has up to 29, and one that repeats a word has as many as that word has letters.
+/// has up to 61, and one that repeats a word has as many as that word has letters.
 const MIN_DISTINCT_SUBSTRINGS: usize = 20;
 
 /// The start of an Ed25519 private key in PKCS #8 (RFC 8410, section 10.3), before its seed.
@@ -57,14 +62,14 @@ impl JoinToken {
     /// Ignores surrounding whitespace.
     ///
     /// # Errors
-    /// If the token has fewer than 32 characters, or repeats a short pattern.
+    /// Unless the token consists of at least 64 hexadecimal digits, and if it repeats a short pattern.
     pub fn parse(text: &str) -> Result<Self, DistributedError> {
         let text = text.trim();
-        let characters = Zeroizing::new(text.chars().collect::<Vec<char>>());
-        let substrings: BTreeSet<&[char]> = characters.windows(4).collect();
+        let is_hex = text.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let substrings: BTreeSet<&[u8]> = text.as_bytes().windows(4).collect();
 
-        if characters.len() < MIN_TOKEN_LENGTH || substrings.len() < MIN_DISTINCT_SUBSTRINGS {
-            return Err(DistributedError::WeakToken(MIN_TOKEN_LENGTH));
+        if !is_hex || text.len() < MIN_TOKEN_DIGITS || substrings.len() < MIN_DISTINCT_SUBSTRINGS {
+            return Err(DistributedError::WeakToken(MIN_TOKEN_DIGITS));
         }
         Ok(Self(Zeroizing::new(text.to_owned())))
     }
@@ -150,27 +155,35 @@ pub(crate) struct Credentials {
 
 impl Credentials {
     /// Requires a client certificate.
-    pub(crate) fn server(&self) -> ServerTlsConfig {
-        // tonic's server uses the default provider of the process. Any other one works as well.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+    pub(crate) fn server(&self) -> Result<ServerConfig, DistributedError> {
+        let configure = || -> Result<ServerConfig, Box<dyn std::error::Error>> {
+            let provider = Arc::new(rustls::crypto::ring::default_provider());
+            let mut roots = RootCertStore::empty();
+            roots.add(CertificateDer::from_pem_slice(self.authority.as_bytes())?)?;
+            let clients =
+                WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider));
 
-        ServerTlsConfig::new()
-            .identity(self.identity())
-            .client_ca_root(Certificate::from_pem(&self.authority))
-            .timeout(HANDSHAKE_TIMEOUT)
+            let certificate = CertificateDer::from_pem_slice(self.certificate.as_bytes())?;
+            let key = PrivateKeyDer::from_pem_slice(self.private_key.as_bytes())?;
+            let mut config = ServerConfig::builder_with_provider(provider)
+                .with_safe_default_protocol_versions()?
+                .with_client_cert_verifier(clients.build()?)
+                .with_single_cert(vec![certificate], key)?;
+
+            config.alpn_protocols = vec![b"h2".to_vec()];
+            Ok(config)
+        };
+        configure().map_err(DistributedError::internal("configure TLS"))
     }
 
     /// `server` is [`DRIVER`] or [`EXECUTOR`].
     pub(crate) fn client(&self, server: &str) -> ClientTlsConfig {
+        let identity = Identity::from_pem(&self.certificate, self.private_key.as_bytes());
         ClientTlsConfig::new()
-            .identity(self.identity())
+            .identity(identity)
             .ca_certificate(Certificate::from_pem(&self.authority))
             .domain_name(server)
             .timeout(HANDSHAKE_TIMEOUT)
-    }
-
-    fn identity(&self) -> Identity {
-        Identity::from_pem(&self.certificate, self.private_key.as_bytes())
     }
 }
 
@@ -179,14 +192,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn short_and_repetitive_tokens_are_rejected() {
-        let random = "9f86d081884c7d659a2feaa0c55ad015";
+    fn only_long_hexadecimal_tokens_without_a_pattern_are_accepted() {
+        let random = "9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08";
         assert!(JoinToken::parse(random).is_ok());
 
         for weak in [
             random.chars().skip(1).collect::<String>(),
             "a".repeat(64),
-            "changeme".repeat(4),
+            "it was the best of times, it was the worst of times, it was the age of wisdom".into(),
             "0123456789abcdef".repeat(4),
         ] {
             assert!(JoinToken::parse(&weak).is_err(), "{weak}");

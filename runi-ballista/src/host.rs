@@ -34,7 +34,7 @@ pub trait HostedRun: Send + Sync {
     /// The number of source records that this executor has read, for progress reports.
     fn records(&self) -> u64;
 
-    /// Stops all tasks soon. It must not block.
+    /// Called when the run has ended, to stop the work that its jobs share. It must not block.
     fn cancel(&self);
 }
 
@@ -48,6 +48,10 @@ pub trait HostedJob: Send + Sync {
 
     /// Describes an error of the plan's operators for the driver.
     fn failure(&self, error: &DataFusionError) -> TaskFailure;
+
+    /// Called when the job has ended, failed or was dropped. The streams of its remaining tasks are
+    /// dropped, but only the host can stop their blocking functions. It must not block.
+    fn cancel(&self);
 }
 
 /// The whole plan of a job, of which a task executes one partition of one fragment.
@@ -68,6 +72,9 @@ pub struct TaskFailure {
 /// Precedes an encrypted failure in an error message.
 const PREFIX: &str = "runi-task-failure:";
 
+/// Precedes the encoded text of any other failure.
+const REASON_PREFIX: &str = "runi-task-reason:";
+
 const ASSOCIATED_DATA: &[u8] = b"task failure";
 
 impl TaskFailure {
@@ -87,10 +94,31 @@ impl TaskFailure {
 
     /// The details of a sealed failure that the `message` of a job quotes.
     pub(crate) fn find(message: &str, key: &RunKey) -> Option<Vec<u8>> {
-        let (_, rest) = message.split_once(PREFIX)?;
-        let is_base64 = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
-        let encoded = rest.split(|c| !is_base64(c)).next()?;
-        key.open(URL_SAFE_NO_PAD.decode(encoded).ok()?, ASSOCIATED_DATA)
-            .ok()
+        key.open(decode(message, PREFIX)?, ASSOCIATED_DATA).ok()
     }
+}
+
+/// Encodes the message of a failure that is not the host's, for [`find_reason`]. Ballista reports
+/// errors in their `Debug` format, which is not fit for users.
+pub(crate) fn encode_reason(error: DataFusionError) -> DataFusionError {
+    match error {
+        DataFusionError::Execution(reason) if !reason.starts_with(PREFIX) => {
+            let encoded = URL_SAFE_NO_PAD.encode(reason);
+            DataFusionError::Execution(format!("{REASON_PREFIX}{encoded}"))
+        }
+        error => error,
+    }
+}
+
+/// The result of [`encode_reason`] that the `message` of a job quotes.
+pub(crate) fn find_reason(message: &str) -> Option<String> {
+    String::from_utf8(decode(message, REASON_PREFIX)?).ok()
+}
+
+/// The Base64 data that follows `prefix`.
+fn decode(message: &str, prefix: &str) -> Option<Vec<u8>> {
+    let (_, rest) = message.split_once(prefix)?;
+    let is_base64 = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
+    let encoded = rest.split(|c| !is_base64(c)).next()?;
+    URL_SAFE_NO_PAD.decode(encoded).ok()
 }

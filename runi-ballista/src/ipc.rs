@@ -1,4 +1,8 @@
-//! Rows as LZ4-compressed [Arrow IPC streams](https://arrow.apache.org/docs/format/Columnar.html#ipc-streaming-format).
+//! Blocks of rows, as LZ4-compressed [Arrow IPC files](https://arrow.apache.org/docs/format/Columnar.html#ipc-file-format).
+//!
+//! Arrow's stream reader rejects columns that are nested about 60 levels deep, and only its file
+//! reader has an option for that. But the batches of a file must share their dictionaries. So a
+//! block has one file for each batch, preceded by its length as a little-endian `u64`.
 
 use arrow::array::{
     Array, ArrayRef, AsArray, GenericByteViewArray, RecordBatch, RecordBatchOptions, UInt64Array,
@@ -6,24 +10,32 @@ use arrow::array::{
 };
 use arrow::buffer::Buffer;
 use arrow::compute::take;
-use arrow::datatypes::{ByteViewType, DataType, Schema};
+use arrow::datatypes::{ByteViewType, DataType, Schema, SchemaRef};
 use arrow::error::ArrowError;
 use arrow::ipc::CompressionType;
-use arrow::ipc::reader::StreamReader;
-use arrow::ipc::writer::{IpcWriteOptions, StreamWriter};
+use arrow::ipc::reader::{FileReader, FileReaderBuilder};
+use arrow::ipc::writer::{FileWriter, IpcWriteOptions};
+use bytes::{Buf, BufMut, Bytes};
 use std::io::Cursor;
 use std::sync::Arc;
 
 /// Encodes batches with the same schema into one block.
-pub struct BlockEncoder(StreamWriter<Vec<u8>>);
+pub struct BlockEncoder {
+    schema: Schema,
+    options: IpcWriteOptions,
+    block: Vec<u8>,
+}
 
 impl BlockEncoder {
     /// # Errors
-    /// If Arrow cannot encode the schema.
+    /// If Arrow does not support the compression.
     pub fn new(schema: &Schema) -> Result<Self, ArrowError> {
-        let options =
-            IpcWriteOptions::default().try_with_compression(Some(CompressionType::LZ4_FRAME))?;
-        StreamWriter::try_new_with_options(Vec::new(), schema, options).map(Self)
+        let compression = Some(CompressionType::LZ4_FRAME);
+        Ok(Self {
+            schema: schema.clone(),
+            options: IpcWriteOptions::default().try_with_compression(compression)?,
+            block: Vec::new(),
+        })
     }
 
     /// # Errors
@@ -33,19 +45,36 @@ impl BlockEncoder {
         let columns = columns.collect::<Result<Vec<_>, _>>()?;
         let rows = RecordBatchOptions::new().with_row_count(Some(batch.num_rows()));
         let batch = RecordBatch::try_new_with_options(batch.schema(), columns, &rows)?;
-        self.0.write(&batch)
+        self.write_file(Some(&batch))
     }
 
     /// The size of the block so far, in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.0.get_ref().len()
+        self.block.len()
     }
 
     /// # Errors
-    /// If Arrow cannot end the stream.
-    pub fn finish(self) -> Result<Vec<u8>, ArrowError> {
-        self.0.into_inner()
+    /// If Arrow cannot encode the schema.
+    pub fn finish(mut self) -> Result<Vec<u8>, ArrowError> {
+        // A block without batches still has a schema.
+        if self.block.is_empty() {
+            self.write_file(None)?;
+        }
+        Ok(self.block)
+    }
+
+    fn write_file(&mut self, batch: Option<&RecordBatch>) -> Result<(), ArrowError> {
+        let options = self.options.clone();
+        let mut writer = FileWriter::try_new_with_options(Vec::new(), &self.schema, options)?;
+        if let Some(batch) = batch {
+            writer.write(batch)?;
+        }
+        let file = writer.into_inner()?;
+
+        self.block.put_u64_le(file.len() as u64);
+        self.block.extend_from_slice(&file);
+        Ok(())
     }
 }
 
@@ -63,8 +92,58 @@ pub fn encode(schema: &Schema, batches: &[RecordBatch]) -> Result<Vec<u8>, Arrow
 ///
 /// # Errors
 /// If the block does not start with a schema.
-pub fn decode(block: Vec<u8>) -> Result<StreamReader<Cursor<Vec<u8>>>, ArrowError> {
-    StreamReader::try_new(Cursor::new(block), None)
+pub fn decode(block: Vec<u8>) -> Result<BlockDecoder, ArrowError> {
+    let mut rest = Bytes::from(block);
+    let file = next_file(&mut rest)?;
+    Ok(BlockDecoder { file, rest })
+}
+
+/// The batches of a block.
+pub struct BlockDecoder {
+    file: FileReader<Cursor<Bytes>>,
+    rest: Bytes,
+}
+
+impl BlockDecoder {
+    #[must_use]
+    pub fn schema(&self) -> SchemaRef {
+        self.file.schema()
+    }
+}
+
+impl Iterator for BlockDecoder {
+    type Item = Result<RecordBatch, ArrowError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        loop {
+            let batch = self.file.next();
+            if batch.is_some() || self.rest.is_empty() {
+                return batch;
+            }
+
+            match next_file(&mut self.rest) {
+                Ok(file) => self.file = file,
+                Err(error) => {
+                    self.rest.clear();
+                    return Some(Err(error));
+                }
+            }
+        }
+    }
+}
+
+/// Removes the first file from `block`, and opens it.
+fn next_file(block: &mut Bytes) -> Result<FileReader<Cursor<Bytes>>, ArrowError> {
+    let length = block.try_get_u64_le().ok();
+    let length = length
+        .and_then(|length| usize::try_from(length).ok())
+        .filter(|length| *length <= block.len())
+        .ok_or_else(|| ArrowError::IpcError("the block is truncated".to_owned()))?;
+
+    // Blocks are authenticated, so a limit could only reject a schema that the run already uses.
+    FileReaderBuilder::new()
+        .with_max_footer_fb_depth(usize::MAX)
+        .build(Cursor::new(block.split_to(length)))
 }
 
 /// IPC writes all buffers of a view array, even if it only refers to a small part of them.
@@ -112,11 +191,53 @@ fn compact_views<T: ByteViewType>(views: &GenericByteViewArray<T>) -> Option<Arr
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use arrow::array::{ListArray, MapArray, StringViewArray, StructArray};
+    use arrow::array::{
+        DictionaryArray, Int32Array, ListArray, MapArray, StringViewArray, StructArray,
+    };
     use arrow::buffer::{NullBuffer, OffsetBuffer};
-    use arrow::datatypes::Field;
+    use arrow::datatypes::{Field, Int32Type};
 
     const ROWS: usize = 10_000;
+
+    fn assert_round_trip(schema: &SchemaRef, batches: &[RecordBatch]) {
+        let decoder = decode(encode(schema, batches).unwrap()).unwrap();
+        assert_eq!(&decoder.schema(), schema);
+        assert_eq!(decoder.collect::<Result<Vec<_>, _>>().unwrap(), batches);
+    }
+
+    #[test]
+    fn deeply_nested_columns_are_decoded() {
+        let test = || {
+            let mut column: ArrayRef = Arc::new(Int32Array::from(vec![7]));
+            for level in 0..100 {
+                let field = Arc::new(Field::new("item", column.data_type().clone(), true));
+                column = if level % 2 == 0 {
+                    Arc::new(StructArray::from(vec![(field, column)]))
+                } else {
+                    let offsets = OffsetBuffer::from_lengths([1]);
+                    Arc::new(ListArray::new(field, offsets, column, None))
+                };
+            }
+
+            let batch = RecordBatch::try_from_iter([("a", column)]).unwrap();
+            assert_round_trip(&batch.schema(), &[]);
+            assert_round_trip(&batch.schema(), &[batch]);
+        };
+
+        // The stack of a test is much smaller than that of a task.
+        let thread = std::thread::Builder::new().stack_size(64 << 20);
+        thread.spawn(test).unwrap().join().unwrap();
+    }
+
+    #[test]
+    fn each_batch_can_have_its_own_dictionary() {
+        let batches = ["a", "b"].map(|value| {
+            let column: DictionaryArray<Int32Type> = [value].into_iter().collect();
+            RecordBatch::try_from_iter([("a", Arc::new(column) as ArrayRef)]).unwrap()
+        });
+
+        assert_round_trip(&batches[0].schema(), &batches);
+    }
 
     #[test]
     fn a_block_has_no_strings_of_other_rows_at_any_depth() {

@@ -33,9 +33,10 @@ mod control {
 
 pub use credentials::JoinToken;
 pub use driver::{
-    Driver, DriverOptions, DriverRun, ExecutorInfo, RunActivity, StageInfo, TaskAttempt,
+    Driver, DriverOptions, DriverRun, ExecutorInfo, JoinObserver, RunActivity, StageInfo,
+    TaskAttempt,
 };
-pub use error::DistributedError;
+pub use error::{DistributedError, ExecutorFault, JoinError};
 pub use executor::{ExecutorOptions, serve};
 pub use host::{HostedJob, HostedRun, RunHost, TaskFailure, TaskPlan};
 pub use plan::metrics::{OperatorCounters, OperatorPath, operator_counters};

@@ -1,13 +1,19 @@
 //! The settings that drivers and executors share: connections, threads and Ballista's configuration.
 
+mod listener;
+
 use crate::credentials::Credentials;
 use crate::error::DistributedError;
 use ballista_core::extension::SessionConfigExt;
 use datafusion::prelude::SessionConfig;
+use futures::Stream;
+use listener::TlsListener;
+use std::io;
 use std::time::Duration;
+use tokio::net::TcpStream;
 use tokio::runtime::{Handle, Runtime};
-use tonic::transport::server::TcpIncoming;
-use tonic::transport::{ClientTlsConfig, Endpoint, Server};
+use tokio_rustls::server::TlsStream;
+use tonic::transport::{ClientTlsConfig, Endpoint};
 
 /// The largest gRPC message. Documents and receipts grow with the number of splits.
 pub(crate) const MAX_MESSAGE_BYTES: usize = 1 << 30;
@@ -18,7 +24,7 @@ pub(crate) const EXECUTOR_HEADER: &str = "runi-executor";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Plans and nested expressions are processed recursively. Only the used part takes memory.
-const STACK_BYTES: usize = 64 << 20;
+pub(crate) const STACK_BYTES: usize = 64 << 20;
 
 /// A Tokio runtime that does not wait for its threads when it is dropped. They may be blocked, and
 /// the caller may be asynchronous.
@@ -70,20 +76,24 @@ pub(crate) fn secure(
         .keep_alive_timeout(timeout))
 }
 
-/// A server that requires mTLS, and the connections for it. Call it inside a runtime.
+/// The connections whose clients have authenticated with mTLS. The stream never fails or ends. Call
+/// this inside a runtime.
 pub(crate) fn listen(
     listener: std::net::TcpListener,
     credentials: &Credentials,
-) -> Result<(Server, TcpIncoming), DistributedError> {
+) -> Result<impl Stream<Item = io::Result<TlsStream<TcpStream>>> + Send + use<>, DistributedError> {
     let listener = listener
         .set_nonblocking(true)
         .and_then(|()| tokio::net::TcpListener::from_std(listener))
         .map_err(DistributedError::io("listen"))?;
-    let server = Server::builder().tls_config(credentials.server());
+    let listener = TlsListener::new(listener, credentials.server()?);
 
-    Ok((
-        server.map_err(DistributedError::internal("configure TLS"))?,
-        TcpIncoming::from(listener).with_nodelay(Some(true)),
+    Ok(futures::stream::unfold(
+        listener,
+        |mut listener| async move {
+            let connection = listener.accept().await;
+            Some((Ok(connection), listener))
+        },
     ))
 }
 

@@ -2,12 +2,12 @@
 
 pub(crate) mod build;
 mod local;
+mod remote;
 pub(crate) mod token;
 
 use crate::cli::GlobalArgs;
 use crate::cli::values::{self, ArgValueError};
 use crate::error::{CommandError, Exit};
-use crate::render::text::plural;
 use crate::shell::{Shell, StatusTone};
 use crate::slice::SlicePeers;
 use crate::workspace;
@@ -16,8 +16,8 @@ use local::LocalExecutors;
 use runi_connectors::{ConnectorSettings, file_connectors_with};
 use runi_engine::EngineError;
 use runi_engine::run::{
-    DriverOptions, ExecutorOptions, ExecutorPool, ExecutorStorage, JoinToken, PoolOptions,
-    RunOptions, serve_executor,
+    DriverOptions, ExecutorOptions, ExecutorPool, ExecutorStorage, JoinObserver, JoinToken,
+    PoolOptions, RunOptions, serve_executor,
 };
 use runi_io::connector::Connectors;
 use runi_lang::workspace::Workspace;
@@ -25,6 +25,7 @@ use runi_lang::workspace::manifest::is_staging_url;
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use token::TokenFile;
 
@@ -49,6 +50,9 @@ pub(crate) struct DistributionArgs {
     /// the environment's `staging`, or a directory in the workspace)
     #[arg(long, value_name = "DIR|URL")]
     pub staging: Option<String>,
+    /// For an agent: the part of a staging URL that belongs to this run's herd
+    #[arg(long, hide = true, value_name = "PATH")]
+    pub staging_prefix: Option<String>,
     /// Input per task (default: about four tasks per core, of 8MiB to 128MiB each)
     #[arg(long, value_name = "SIZE", value_parser = parse_split_size)]
     pub split_size: Option<u64>,
@@ -100,8 +104,9 @@ impl Executors {
         };
 
         let default_staging = workspace.environment().staging.as_deref();
+        let prefix = args.staging_prefix.as_deref();
         let staging = args.staging.as_deref().or(default_staging);
-        let staging = staging.map(|location| staging_location(location, global));
+        let staging = staging.map(|location| staging_location(location, prefix, global));
         let options = PoolOptions {
             staging: staging.transpose()?,
             split_bytes: args.split_size,
@@ -113,21 +118,23 @@ impl Executors {
             None => listen(args.listen.as_deref().unwrap_or(local::ADDRESS))?,
         };
 
-        let start_pool = |token: JoinToken, build: String| {
-            let driver = DriverOptions {
-                listener,
-                token,
-                build,
-                heartbeat_timeout: args.heartbeat_timeout,
-                join_timeout: args.join_timeout,
+        let start_pool =
+            |token: JoinToken, build: String, observer: Option<Box<dyn JoinObserver>>| {
+                let driver = DriverOptions {
+                    listener,
+                    token,
+                    build,
+                    heartbeat_timeout: args.heartbeat_timeout,
+                    join_timeout: args.join_timeout,
+                    observer,
+                };
+                ExecutorPool::start(driver, options).map(Arc::new)
             };
-            ExecutorPool::start(driver, options).map(Arc::new)
-        };
 
         // In a cluster, agents start the executors.
         if let Some(peers) = peers {
             return Ok(Some(Self {
-                pool: start_pool(peers.token.clone(), peers.build.clone())?,
+                pool: start_pool(peers.token.clone(), peers.build.clone(), None)?,
                 local: None,
                 _token_file: None,
             }));
@@ -135,7 +142,7 @@ impl Executors {
 
         if args.listen.is_none() {
             let token = JoinToken::random().map_err(EngineError::from)?;
-            let pool = start_pool(token.clone(), build::of_file()?)?;
+            let pool = start_pool(token.clone(), build::of_file()?, None)?;
             let local = LocalExecutors::start(&pool, count, address, token, run)?;
             return Ok(Some(Self {
                 pool,
@@ -145,9 +152,9 @@ impl Executors {
         }
 
         let (token, token_file) = token::for_driver(args.token_file.as_deref(), global)?;
-        let pool = start_pool(token, build::of_content()?)?;
-        let text = format!("on {address} for {}", plural(count as u64, "executor"));
-        shell.status(StatusTone::Note, "Listening", &text);
+        let build = build::of_content()?;
+        remote::print_address(address, count, args.token_file.as_deref(), shell);
+        let pool = start_pool(token, build, remote::join_reporter(count, global, shell))?;
 
         Ok(Some(Self {
             pool,
@@ -159,6 +166,21 @@ impl Executors {
     /// The value for [`RunOptions::executors`].
     pub(crate) fn pool(&self) -> Arc<ExecutorPool> {
         Arc::clone(&self.pool)
+    }
+
+    /// If no run has waited for the executors of `--listen`, waits until they have joined, so that
+    /// they can be dismissed. They would otherwise fail for lack of a driver.
+    pub(crate) fn wait_to_dismiss(&self, interrupt: &AtomicBool, shell: &Shell) {
+        if self.pool.was_needed() {
+            return;
+        }
+
+        let text = "for the executors, to tell them that there is no work";
+        shell.status(StatusTone::Note, "Waiting", text);
+        // The command has succeeded without them.
+        if let Err(error) = self.pool.wait_for_executors(interrupt) {
+            shell.warn(&error.to_string());
+        }
     }
 }
 
@@ -191,10 +213,18 @@ pub(crate) fn pool_options(
     }
 }
 
-/// A URL, or a path that does not depend on the working directory of an executor.
-fn staging_location(location: &str, global: &GlobalArgs) -> Result<String, CommandError> {
+/// A URL that ends with `prefix`, or a path that does not depend on the working directory of an
+/// executor.
+fn staging_location(
+    location: &str,
+    prefix: Option<&str>,
+    global: &GlobalArgs,
+) -> Result<String, CommandError> {
     if is_staging_url(location) {
-        return Ok(location.to_owned());
+        return Ok(match prefix {
+            Some(prefix) => format!("{}/{prefix}", location.trim_end_matches('/')),
+            None => location.to_owned(),
+        });
     }
     if location.contains("://") {
         let message = "`--staging` needs a directory, or the address of an object store without \

@@ -2,7 +2,7 @@
 
 use crate::mask::DecryptError;
 use crate::run::Redelivery;
-use runi_ballista::DistributedError;
+use runi_ballista::{DistributedError, JoinError};
 use runi_io::sealed::SpillError;
 use runi_io::{BoxedError, ErrorCategory, StorageError};
 use runi_model::text::quoted;
@@ -305,7 +305,7 @@ impl From<DistributedError> for EngineError {
 
 fn distribution_hint(error: &DistributedError) -> &'static str {
     match error {
-        DistributedError::TooFewExecutors { .. } | DistributedError::ExecutorsLost(_) => {
+        DistributedError::TooFewExecutors { .. } | DistributedError::ExecutorsLost { .. } => {
             "nothing was published; check the logs of the executors, and that they can reach the driver"
         }
         DistributedError::JobFailed { .. } | DistributedError::Task(_) => {
@@ -315,10 +315,16 @@ fn distribution_hint(error: &DistributedError) -> &'static str {
         DistributedError::NoReplacement(_) => {
             "nothing was published; if the executors ran out of memory, lower `--memory`"
         }
-        DistributedError::Join { .. } => {
-            "check the address, the join token and the version of the driver"
-        }
+        DistributedError::Join { reason, .. } => match reason {
+            JoinError::OtherToken => "give the driver and its executors the same token",
+            JoinError::OtherBuild { .. } => "use the same binary for both",
+            JoinError::Rejected(_) => "start it again once that is fixed",
+            _ => "check the address, and that the driver is running",
+        },
         DistributedError::DriverLost(_) => "start the executor again if the run continues",
+        DistributedError::Unfit(_) => {
+            "check its `--work-dir` and the resource limits of this machine, and start it again"
+        }
         DistributedError::WeakToken(_) => "create one with `openssl rand -hex 32`",
         _ => "check the resource limits of this machine",
     }

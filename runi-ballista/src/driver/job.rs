@@ -1,16 +1,17 @@
 //! Submits a job to Ballista, and submits it again if Ballista cannot finish it.
 
 use super::activity::StageInfo;
-use super::roster::Health;
+use super::roster::{Health, Loss};
 use super::{DriverState, Published};
 use crate::control;
 use crate::error::DistributedError;
-use crate::host::TaskFailure;
+use crate::host::{TaskFailure, find_reason};
 use crate::ipc;
 use crate::plan::Plan;
 use crate::plan::fragments::{self, Fragment};
 use crate::plan::stage::ballista_plan;
 use crate::plan::subqueries::{NextPlan, next_plan};
+use crate::shuffle::error::ShuffleError;
 use crate::shuffle::fetch::Fetcher;
 use crate::shuffle::read::ShuffleInput;
 use crate::transport::ballista_config;
@@ -160,6 +161,9 @@ impl Job {
         let rows = Arc::clone(&result).read(0..1).try_collect().await;
         rows.map_err(|error| {
             let failure = result.failure();
+            if let Some(port) = failure.as_ref().and_then(ShuffleError::unreachable) {
+                self.state.roster.record_unreachable(None, port);
+            }
             Failure::Retryable(failure.map_or_else(|| error.to_string(), |it| it.to_string()))
         })
     }
@@ -201,7 +205,9 @@ impl Submitted {
                     return Err(match TaskFailure::find(&job.error, &self.state.key) {
                         Some(details) => Failure::Final(DistributedError::Task(details)),
                         None => {
-                            Failure::Retryable(format!("Ballista reports: {}", job.error.trim()))
+                            Failure::Retryable(find_reason(&job.error).unwrap_or_else(|| {
+                                format!("Ballista reports: {}", job.error.trim())
+                            }))
                         }
                     });
                 }
@@ -219,20 +225,25 @@ impl Submitted {
             .elapsed();
 
         let lost = health.lost - before.lost;
+        let last_loss = health.last_loss.unwrap_or(Loss::Closed);
         if lost > MAX_LOSSES_PER_EXECUTOR * before.members.max(1) {
             return Err(Failure::Final(DistributedError::JobFailed {
                 attempts: lost,
-                reason: "its executors keep exiting, for example when out of memory".to_owned(),
+                reason: format!("its executors keep being lost, the last one because {last_loss}"),
             }));
         }
         if let (0, Some(reason)) = (health.members, self.state.no_replacement.get()) {
-            let error = DistributedError::NoReplacement(reason.clone());
-            return Err(Failure::Final(error));
+            // A local executor is killed once it is lost, so its exit status may hide the cause.
+            let reason = format!("{reason}; the last one was lost because {last_loss}");
+            return Err(Failure::Final(DistributedError::NoReplacement(reason)));
         }
         match health.members {
-            0 if idle > self.state.join_timeout => Err(Failure::Final(
-                DistributedError::ExecutorsLost(self.state.join_timeout),
-            )),
+            0 if idle > self.state.join_timeout => {
+                Err(Failure::Final(DistributedError::ExecutorsLost {
+                    waited: self.state.join_timeout,
+                    reason: last_loss.to_string(),
+                }))
+            }
             // A frozen executor keeps its tasks until it has missed its heartbeats.
             1.. if idle > self.state.heartbeat_timeout + STALL_TIMEOUT => {
                 Err(Failure::Retryable("it has stalled".to_owned()))

@@ -40,6 +40,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 use tonic::service::interceptor::InterceptedService;
+use tonic::transport::Server;
 use tonic::{Request, Status};
 use zeroize::Zeroizing;
 
@@ -64,6 +65,13 @@ pub struct DriverOptions {
     pub heartbeat_timeout: Duration,
     /// How long to wait for the first executors, and for a replacement if all are lost.
     pub join_timeout: Duration,
+    pub observer: Option<Box<dyn JoinObserver>>,
+}
+
+/// Is notified of each executor that a driver admits.
+pub trait JoinObserver: fmt::Debug + Send + Sync {
+    /// `members` is the current number of executors, including this one.
+    fn joined(&self, executor: &ExecutorInfo, members: usize);
 }
 
 /// Accepts executors, and runs jobs on them. Dropping it makes them exit.
@@ -81,6 +89,7 @@ struct DriverState {
     build: String,
     heartbeat_timeout: Duration,
     join_timeout: Duration,
+    observer: Option<Box<dyn JoinObserver>>,
     /// The reason of [`Driver::stop_waiting`].
     no_replacement: OnceLock<String>,
     documents: Mutex<HashMap<u64, Arc<Zeroizing<Vec<u8>>>>>,
@@ -112,7 +121,8 @@ impl Driver {
         self.state.roster.members()
     }
 
-    /// Blocks until at least `expected` executors are members, and returns them.
+    /// Blocks until `expected` executors have joined, and returns the members. Those that were
+    /// rejected because they cannot work count as joined, but there is at least one member.
     ///
     /// # Errors
     /// After [`DriverOptions::join_timeout`], or once `interrupt` is set.
@@ -125,7 +135,8 @@ impl Driver {
         let mut next_report = WAIT_REPORT_INTERVAL;
         loop {
             let members = self.executors();
-            if members.len() >= expected {
+            let needed = expected.saturating_sub(self.state.roster.rejected()).max(1);
+            if members.len() >= needed {
                 return Ok(members);
             }
             if interrupt.load(Relaxed) {
@@ -212,6 +223,7 @@ async fn start(options: DriverOptions) -> Result<Arc<DriverState>, DistributedEr
         build: options.build,
         heartbeat_timeout: options.heartbeat_timeout,
         join_timeout: options.join_timeout,
+        observer: options.observer,
         no_replacement: OnceLock::new(),
         documents: Mutex::default(),
         next_document: AtomicU64::new(0),
@@ -230,8 +242,8 @@ async fn start(options: DriverOptions) -> Result<Arc<DriverState>, DistributedEr
         SchedulerGrpcServer::new(scheduler).max_decoding_message_size(MAX_MESSAGE_BYTES);
 
     let credentials = Authority::of_token(&options.token)?.issue(DRIVER)?;
-    let (mut server, incoming) = listen(options.listener, &credentials)?;
-    let router = server
+    let incoming = listen(options.listener, &credentials)?;
+    let router = Server::builder()
         .add_service(ControlServer::new(ControlService(Arc::clone(&state))))
         .add_service(InterceptedService::new(scheduler, only_members));
     tokio::spawn(router.serve_with_incoming(incoming));

@@ -14,14 +14,53 @@ const MIN_CPU_SHARE: f64 = 0.02;
 
 pub(super) type ToExecutor = mpsc::UnboundedSender<Result<DriverMessage, Status>>;
 
+/// Why an executor is not a member. Each message continues the sentence "… because".
+#[derive(Debug, Clone, thiserror::Error)]
+pub(super) enum Loss {
+    #[error("its connection was closed")]
+    Closed,
+
+    #[error("it has stopped sending heartbeats")]
+    Silent,
+
+    #[error("its tasks are stuck")]
+    Stuck,
+
+    /// The message of an [`ExecutorFault`](crate::ExecutorFault).
+    #[error("{0}")]
+    Unfit(String),
+
+    #[error(
+        "{from} cannot reach its shuffle port at `{}` ({}); open that port, or correct the \
+         address with `--advertise`",
+        port.address,
+        port.cause
+    )]
+    Unreachable {
+        /// "the driver", or the name of an executor.
+        from: String,
+        port: control::Unreachable,
+    },
+}
+
+impl Loss {
+    pub(super) fn unreachable_from_driver(port: control::Unreachable) -> Self {
+        let from = "the driver".to_owned();
+        Self::Unreachable { from, port }
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Roster(Mutex<RosterState>);
 
 #[derive(Default)]
 struct RosterState {
     members: BTreeMap<String, Member>,
-    joined: usize,
+    names: usize,
+    /// The number of executors that have tried to join, but cannot work.
+    rejected: usize,
     lost: usize,
+    last_loss: Option<Loss>,
     /// When an executor last joined, left, or had a task.
     last_activity: Option<Instant>,
     is_finished: bool,
@@ -34,6 +73,9 @@ struct Member {
     messages: ToExecutor,
     /// When it was last idle, ended a task or was found to compute, and its CPU time by then.
     last_progress: (Instant, Duration),
+    /// Takes effect with its next heartbeat. An executor that has exited or frozen cannot be reached
+    /// either, but is lost for that reason instead.
+    unreachable: Option<Loss>,
 }
 
 impl Member {
@@ -52,24 +94,30 @@ pub(super) struct Health {
     pub(super) members: usize,
     /// The number of executors that were lost so far.
     pub(super) lost: usize,
+    pub(super) last_loss: Option<Loss>,
     pub(super) last_activity: Option<Instant>,
 }
 
 impl Roster {
-    /// Adds an executor, sends it `welcome` with its new name, and returns that name.
+    /// The name for an executor that wants to join.
+    pub(super) fn next_name(&self) -> String {
+        let mut state = lock(&self.0);
+        state.names += 1;
+        format!("executor-{}", state.names)
+    }
+
+    /// Adds an executor that has connected from `host`, and tells it so.
     pub(super) fn admit(
         &self,
+        name: &str,
+        host: String,
         hello: &control::Hello,
-        welcome: control::Welcome,
         messages: ToExecutor,
-    ) -> String {
+    ) {
         let mut state = lock(&self.0);
-        state.joined += 1;
-        let name = format!("executor-{}", state.joined);
-
         let info = ExecutorInfo {
-            name: name.clone(),
-            host: welcome.host.clone(),
+            name: name.to_owned(),
+            host,
             process_id: hello.process_id,
             slots: hello.slots as usize,
             task_memory: usize::try_from(hello.task_memory).unwrap_or(usize::MAX),
@@ -83,23 +131,28 @@ impl Roster {
             info,
             messages,
             last_progress: (Instant::now(), Duration::ZERO),
+            unreachable: None,
         };
-        member.send(driver_message::Kind::Welcome(control::Welcome {
-            executor: name.clone(),
-            ..welcome
-        }));
+        member.send(driver_message::Kind::Admitted(control::Empty {}));
         if state.is_finished {
             member.send(driver_message::Kind::Finished(control::Empty {}));
         }
 
-        state.members.insert(name.clone(), member);
+        state.members.insert(name.to_owned(), member);
         state.last_activity = Some(Instant::now());
-        name
+    }
+
+    pub(super) fn record_rejection(&self) {
+        lock(&self.0).rejected += 1;
+    }
+
+    pub(super) fn rejected(&self) -> usize {
+        lock(&self.0).rejected
     }
 
     /// Removes an executor, and tells it why in case it is still alive. Returns whether it was lost,
     /// rather than dismissed.
-    pub(super) fn remove(&self, name: &str, reason: &str) -> bool {
+    pub(super) fn remove(&self, name: &str, reason: &Loss) -> bool {
         let mut state = lock(&self.0);
         let Some(member) = state.members.remove(name).filter(|_| !state.is_finished) else {
             return false;
@@ -108,6 +161,7 @@ impl Roster {
         let _ = member.messages.send(Err(Status::aborted(message)));
 
         state.lost += 1;
+        state.last_loss = Some(reason.clone());
         state.last_activity = Some(Instant::now());
         for run in state.runs.values_mut() {
             run.lost_executors.push(name.to_owned());
@@ -129,8 +183,32 @@ impl Roster {
         Health {
             members: state.members.len(),
             lost: state.lost,
+            last_loss: state.last_loss.clone(),
             last_activity: state.last_activity,
         }
+    }
+
+    /// Records that the executor `reporter`, or the driver, cannot reach a shuffle port.
+    pub(super) fn record_unreachable(&self, reporter: Option<&str>, port: &control::Unreachable) {
+        let mut state = lock(&self.0);
+        let loss = match reporter.map(|name| state.members.get(name)) {
+            None => Loss::unreachable_from_driver(port.clone()),
+            Some(Some(reporter)) if reporter.unreachable.is_none() => Loss::Unreachable {
+                from: format!("`{}`", reporter.info.name),
+                port: port.clone(),
+            },
+            // Of two executors that cannot reach each other, one stays.
+            Some(_) => return,
+        };
+
+        if let Some(member) = state.members.get_mut(&port.executor) {
+            member.unreachable.get_or_insert(loss);
+        }
+    }
+
+    /// What [`Self::record_unreachable`] has recorded about an executor.
+    pub(super) fn unreachable(&self, name: &str) -> Option<Loss> {
+        lock(&self.0).members.get(name)?.unreachable.clone()
     }
 
     /// Whether the tasks of an executor have neither ended nor computed for `limit`, as when they
@@ -248,13 +326,33 @@ mod tests {
     use super::*;
     use std::collections::BTreeSet;
 
+    fn admit(roster: &Roster) -> String {
+        let (name, hello) = (roster.next_name(), control::Hello::default());
+        roster.admit(&name, String::new(), &hello, mpsc::unbounded_channel().0);
+        name
+    }
+
+    #[test]
+    fn of_two_executors_that_cannot_reach_each_other_one_stays() {
+        let roster = Roster::default();
+        let (first, second) = (admit(&roster), admit(&roster));
+
+        for (reporter, peer) in [(&first, &second), (&second, &first)] {
+            let port = control::Unreachable {
+                executor: peer.clone(),
+                ..control::Unreachable::default()
+            };
+            roster.record_unreachable(Some(reporter.as_str()), &port);
+        }
+
+        assert!(roster.unreachable(&first).is_none());
+        assert!(roster.unreachable(&second).is_some());
+    }
+
     #[test]
     fn only_an_executor_whose_tasks_neither_end_nor_compute_is_stuck() {
         let roster = Roster::default();
-        let [waiting, finishing, computing, idle] = [(); 4].map(|()| {
-            let (hello, welcome) = (control::Hello::default(), control::Welcome::default());
-            roster.admit(&hello, welcome, mpsc::unbounded_channel().0)
-        });
+        let [waiting, finishing, computing, idle] = [(); 4].map(|()| admit(&roster));
         let (joined, limit) = (Instant::now(), Duration::from_secs(600));
         std::thread::sleep(Duration::from_millis(1));
 

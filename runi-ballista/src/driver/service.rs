@@ -1,11 +1,13 @@
 //! The driver's side of `proto/control.proto`.
 
 use super::DriverState;
+use super::roster::{Loss, Roster, ToExecutor};
 use crate::control::control_server::Control;
-use crate::control::{self, DriverMessage, ExecutorMessage, executor_message};
+use crate::control::{self, DriverMessage, ExecutorMessage, driver_message, executor_message};
 use crate::credentials::EXECUTOR;
 use ballista_core::serde::protobuf::ExecutorStoppedParams;
 use ballista_core::serde::protobuf::scheduler_grpc_server::SchedulerGrpc;
+use futures::{Stream, StreamExt};
 use runi_model::lock;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -49,17 +51,22 @@ impl Control for ControlService {
                 build = hello.build,
                 "rejected an executor of another build"
             );
-            return Err(Status::failed_precondition(format!(
-                "it runs {}, but this executor runs {}; use the same binary for both",
-                state.build, hello.build
-            )));
+            return Err(Status::failed_precondition(state.build.clone()));
         }
+
+        if let Some(fault) = hello.fault.clone() {
+            return Err(reject(&state.roster, &host, &Loss::Unfit(fault)));
+        }
+
+        let name = state.roster.next_name();
+        let shuffle_host = hello.shuffle_host.clone().unwrap_or_else(|| host.clone());
+        let address = format!("{shuffle_host}:{}", hello.shuffle_port);
 
         let credentials = state.shuffle_authority.issue(EXECUTOR);
         let credentials = credentials.map_err(|error| Status::internal(error.to_string()))?;
         let welcome = control::Welcome {
-            executor: String::new(),
-            host,
+            executor: name.clone(),
+            shuffle_host,
             run_key: state.key.expose().to_vec(),
             authority: credentials.authority,
             certificate: credentials.certificate,
@@ -68,13 +75,18 @@ impl Control for ControlService {
         };
 
         let (sender, receiver) = mpsc::unbounded_channel();
-        let name = state.roster.admit(&hello, welcome, sender);
-        tracing::info!(
-            executor = name,
-            slots = hello.slots,
-            "an executor has joined"
-        );
-        tokio::spawn(supervise(Arc::clone(state), name, messages));
+        let kind = Some(driver_message::Kind::Welcome(welcome));
+        let _ = sender.send(Ok(DriverMessage { kind }));
+
+        let candidate = Candidate {
+            name,
+            host,
+            address,
+            hello,
+            sender,
+            messages,
+        };
+        tokio::spawn(candidate.admit(Arc::clone(state)));
         Ok(Response::new(UnboundedReceiverStream::new(receiver)))
     }
 
@@ -90,44 +102,143 @@ impl Control for ControlService {
     }
 }
 
-/// Records the reports of an executor, and has its tasks repeated once it is gone.
+/// An executor that has its credentials, but is not a member yet.
+struct Candidate {
+    name: String,
+    /// From where it has connected.
+    host: String,
+    /// `HOST:PORT` of its shuffle port.
+    address: String,
+    hello: control::Hello,
+    sender: ToExecutor,
+    messages: Streaming<ExecutorMessage>,
+}
+
+impl Candidate {
+    /// Makes it a member if its shuffle port can be reached, and supervises it.
+    async fn admit(mut self, state: Arc<DriverState>) {
+        let probed = tokio::select! {
+            probed = state.peers.probe(&self.name, &self.address) => probed,
+            // It sends nothing until it is admitted, so it has exited.
+            _ = self.messages.message() => return,
+        };
+        if let Err(port) = probed {
+            let reason = Loss::unreachable_from_driver(port);
+            let status = reject(&state.roster, &self.host, &reason);
+            let _ = self.sender.send(Err(status));
+            return;
+        }
+
+        let (name, hello) = (self.name, self.hello);
+        state.roster.admit(&name, self.host, &hello, self.sender);
+        tracing::info!(
+            executor = name,
+            slots = hello.slots,
+            "an executor has joined"
+        );
+        if let Some(observer) = &state.observer {
+            let members = state.roster.members();
+            if let Some(executor) = members.iter().find(|member| member.name == name) {
+                observer.joined(executor, members.len());
+            }
+        }
+
+        supervise(state, name, self.messages).await;
+    }
+}
+
+/// Warns about an executor that cannot work, and returns the answer for it.
+fn reject(roster: &Roster, host: &str, reason: &Loss) -> Status {
+    roster.record_rejection();
+    tracing::warn!(host, "rejected an executor, because {reason}");
+    Status::aborted(reason.to_string())
+}
+
+/// Records the reports of a member until it counts as lost.
+async fn follow(
+    roster: &Roster,
+    name: &str,
+    messages: &mut (impl Stream<Item = Result<ExecutorMessage, Status>> + Unpin),
+    heartbeat_timeout: Duration,
+) -> Loss {
+    let stuck_timeout = heartbeat_timeout.saturating_mul(STUCK_TIMEOUT_FACTOR);
+    loop {
+        let kind = match tokio::time::timeout(heartbeat_timeout, messages.next()).await {
+            Ok(Some(Ok(message))) => message.kind,
+            Ok(_) => return Loss::Closed,
+            Err(_) => return Loss::Silent,
+        };
+
+        match kind {
+            Some(executor_message::Kind::Heartbeat(heartbeat)) => {
+                roster.record_heartbeat(name, &heartbeat);
+                if let Some(loss) = roster.unreachable(name) {
+                    return loss;
+                }
+                if roster.is_stuck(name, Instant::now(), stuck_timeout) {
+                    return Loss::Stuck;
+                }
+            }
+            Some(executor_message::Kind::TaskEnded(task)) => roster.record_task(name, &task),
+            Some(executor_message::Kind::Unreachable(port)) => {
+                roster.record_unreachable(Some(name), &port);
+            }
+            Some(executor_message::Kind::Leaving(fault)) => return Loss::Unfit(fault),
+            Some(executor_message::Kind::Hello(_)) | None => {}
+        }
+    }
+}
+
+/// Follows a member, and has its tasks repeated once it is gone.
 async fn supervise(
     state: Arc<DriverState>,
     name: String,
     mut messages: Streaming<ExecutorMessage>,
 ) {
-    let stuck_timeout = state.heartbeat_timeout.saturating_mul(STUCK_TIMEOUT_FACTOR);
-    let reason = loop {
-        let message = tokio::time::timeout(state.heartbeat_timeout, messages.message()).await;
-        let kind = match message {
-            Ok(Ok(Some(message))) => message.kind,
-            Ok(_) => break "its connection was closed",
-            Err(_) => break "it has stopped sending heartbeats",
-        };
-
-        match kind {
-            Some(executor_message::Kind::Heartbeat(heartbeat)) => {
-                state.roster.record_heartbeat(&name, &heartbeat);
-                if state.roster.is_stuck(&name, Instant::now(), stuck_timeout) {
-                    break "its tasks are stuck";
-                }
-            }
-            Some(executor_message::Kind::TaskEnded(task)) => state.roster.record_task(&name, &task),
-            Some(executor_message::Kind::Hello(_)) | None => {}
-        }
-    };
-    if !state.roster.remove(&name, reason) {
+    let reason = follow(&state.roster, &name, &mut messages, state.heartbeat_timeout).await;
+    if !state.roster.remove(&name, &reason) {
         return;
     }
 
     tracing::warn!(executor = name, "an executor was lost, because {reason}");
     let stopped = Request::new(ExecutorStoppedParams {
         executor_id: name,
-        reason: reason.to_owned(),
+        reason: reason.to_string(),
     });
     // If this fails, the scheduler still misses the executor's calls after a while.
     let _ = state.scheduler.executor_stopped(stopped).await;
 
     tokio::time::sleep(RESET_DELAY).await;
     state.roster.announce_work();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_executor_with_stuck_tasks_is_lost_despite_its_heartbeats() {
+        let (roster, name) = (Roster::default(), "executor-1");
+        let (sender, mut to_executor) = mpsc::unbounded_channel();
+        roster.admit(name, String::new(), &control::Hello::default(), sender);
+
+        // A message is always ready, so the executor is never silent.
+        let heartbeat = executor_message::Kind::Heartbeat(control::Heartbeat {
+            running_tasks: 1,
+            ..control::Heartbeat::default()
+        });
+        let kind = Some(heartbeat);
+        let mut messages = futures::stream::repeat(Ok(ExecutorMessage { kind }));
+
+        let loss = follow(&roster, name, &mut messages, Duration::from_millis(1)).await;
+        assert!(roster.remove(name, &loss));
+
+        let sent = std::iter::from_fn(|| to_executor.try_recv().ok());
+        let status = sent.filter_map(Result::err).last().unwrap();
+        assert!(
+            status.message().ends_with("its tasks are stuck"),
+            "{status}"
+        );
+        assert!(!roster.is_member(name));
+    }
 }

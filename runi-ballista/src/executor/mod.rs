@@ -2,12 +2,13 @@
 //! files until the driver has finished.
 
 mod documents;
+mod fitness;
 pub(crate) mod task;
 
 use crate::control::control_client::ControlClient;
 use crate::control::{self, DriverMessage, ExecutorMessage, driver_message, executor_message};
 use crate::credentials::{Authority, Credentials, DRIVER, EXECUTOR, JoinToken};
-use crate::error::{DistributedError, root_cause};
+use crate::error::{DistributedError, ExecutorFault, JoinError, root_cause};
 use crate::host::RunHost;
 use crate::plan::stage::StageCodec;
 use crate::shuffle::fetch::Peers;
@@ -29,6 +30,7 @@ use ballista_executor::metrics::LoggingMetricsCollector;
 use datafusion::execution::runtime_env::RuntimeEnv;
 use documents::Documents;
 use runi_io::sealed::RunKey;
+use std::io;
 use std::net::TcpListener;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -41,7 +43,8 @@ use tokio::sync::{Notify, mpsc};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::service::Interceptor;
-use tonic::transport::{Channel, Endpoint};
+use tonic::service::interceptor::InterceptedService;
+use tonic::transport::{Channel, ClientTlsConfig, Endpoint, Server};
 use tonic::{Code, Request, Status, Streaming};
 use zeroize::Zeroizing;
 
@@ -51,6 +54,11 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
 const DRIVER_TIMEOUT: Duration = Duration::from_secs(30);
 
 const JOIN_RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// How long an executor that leaves waits for the driver to receive the reason.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
+
+const PORT_CLOSED: &str = "the shuffle port was closed";
 
 /// How to join a driver.
 #[derive(Debug)]
@@ -82,8 +90,8 @@ pub struct ExecutorOptions {
 /// After an error, the executor's files and results are lost. To replace it, call this again.
 ///
 /// # Errors
-/// If the driver cannot be reached, rejects the executor or is lost, and
-/// [`DistributedError::Interrupted`].
+/// If the driver cannot be reached, rejects the executor or is lost, if this machine cannot run
+/// tasks, and [`DistributedError::Interrupted`].
 pub fn serve(options: ExecutorOptions, host: Arc<dyn RunHost>) -> Result<(), DistributedError> {
     let network = BackgroundRuntime::start("executor-network", options.slots.div_ceil(4))?;
     let tasks = BackgroundRuntime::start("executor-task", options.slots)?;
@@ -112,6 +120,7 @@ pub(crate) struct ExecutorState {
     documents: Documents,
     peers: Arc<Peers>,
     to_driver: mpsc::UnboundedSender<ExecutorMessage>,
+    faults: mpsc::UnboundedSender<ExecutorFault>,
     running_tasks: AtomicU32,
     /// Makes Ballista's loop call the scheduler without waiting for its timer.
     poll_now: Arc<Notify>,
@@ -123,6 +132,11 @@ impl ExecutorState {
     /// A closed channel means that the driver is lost, which the main loop reports.
     fn send(&self, kind: executor_message::Kind) {
         let _ = self.to_driver.send(ExecutorMessage { kind: Some(kind) });
+    }
+
+    /// Ends the main loop, unless it has ended already.
+    fn leave(&self, fault: ExecutorFault) {
+        let _ = self.faults.send(fault);
     }
 }
 
@@ -143,9 +157,8 @@ async fn join_and_work(
         channel,
         welcome,
         to_driver,
-        from_driver,
+        mut from_driver,
     } = join(&options).await?;
-    tracing::info!(executor = welcome.executor, "joined the driver");
 
     let registration = registration(&options, &welcome)?;
     let credentials = Credentials {
@@ -159,6 +172,7 @@ async fn join_and_work(
     let peers = Peers::new(credentials.client(EXECUTOR), timeout, Handle::current());
     let name = NameHeader::new(&welcome.executor)?;
 
+    let (faults, mut found_faults) = mpsc::unbounded_channel();
     let state = Arc::new(ExecutorState {
         name: welcome.executor,
         slots: options.slots.max(1),
@@ -167,6 +181,7 @@ async fn join_and_work(
         key,
         peers: Arc::new(peers),
         to_driver,
+        faults,
         running_tasks: AtomicU32::new(0),
         poll_now: Arc::default(),
         task_runtime,
@@ -175,15 +190,28 @@ async fn join_and_work(
 
     let files = BallistaFlightService::new(state.work_directory.clone());
     let files = FlightServiceServer::new(files).max_encoding_message_size(MAX_MESSAGE_BYTES);
-    let (mut server, incoming) = listen(options.listener, &credentials)?;
-    let serving = server.add_service(files).serve_with_incoming(incoming);
+    let files = InterceptedService::new(files, OwnName(name.0.clone()));
+    let incoming = listen(options.listener, &credentials)?;
+    let router = Server::builder().add_service(files);
+    let mut serving = std::pin::pin!(router.serve_with_incoming(incoming));
+
+    tokio::select! {
+        admitted = wait_for_admission(&mut from_driver, &options.driver) => admitted?,
+        _ = &mut serving => return Err(DistributedError::DriverLost(PORT_CLOSED.to_owned())),
+    }
+    tracing::info!(executor = state.name, "joined the driver");
 
     let mut following = std::pin::pin!(follow_driver(&state, from_driver));
     let failure = tokio::select! {
         result = &mut following => return result,
         () = send_heartbeats(&state) => "the heartbeats have ended".to_owned(),
         reason = poll_for_tasks(&state, registration, channel, name) => reason,
-        _ = serving => "the shuffle port was closed".to_owned(),
+        _ = &mut serving => PORT_CLOSED.to_owned(),
+        Some(fault) = found_faults.recv() => {
+            state.send(executor_message::Kind::Leaving(fault.to_string()));
+            let _ = tokio::time::timeout(LEAVE_TIMEOUT, &mut following).await;
+            return Err(DistributedError::Unfit(fault));
+        }
     };
 
     // Calls also fail when the driver exits normally, and its last message may still be under way.
@@ -201,40 +229,36 @@ impl Drop for CancelRuns<'_> {
 }
 
 async fn join(options: &ExecutorOptions) -> Result<Membership, DistributedError> {
-    let failed = |reason: String| DistributedError::Join {
+    let failed = |reason: JoinError| DistributedError::Join {
         address: options.driver.clone(),
         reason,
     };
     let credentials = Authority::of_token(&options.token)?.issue(EXECUTOR)?;
-    let endpoint = Endpoint::from_shared(format!("https://{}", options.driver))
-        .and_then(|endpoint| secure(endpoint, credentials.client(DRIVER), DRIVER_TIMEOUT))
-        .map_err(|error| failed(root_cause(&error)))?;
-
-    let started = Instant::now();
-    let channel = loop {
-        let reason = match endpoint.connect().await {
-            Ok(channel) => break channel,
-            Err(error) => root_cause(&error),
-        };
-        if reason.contains("certificate") {
-            return Err(failed("it has another join token".to_owned()));
-        }
-        if started.elapsed() >= options.join_timeout {
-            return Err(failed(reason));
-        }
-        tokio::time::sleep(JOIN_RETRY_DELAY).await;
-    };
+    let channel = connect(options, credentials.client(DRIVER)).await;
+    let channel = channel.map_err(failed)?;
 
     let (to_driver, messages) = mpsc::unbounded_channel();
+    let fault = fitness::check(&options.work_directory).err();
     let hello = executor_message::Kind::Hello(control::Hello {
         build: options.build.clone(),
         slots: u32::try_from(options.slots.max(1)).unwrap_or(u32::MAX),
         task_memory: options.task_memory as u64,
         process_id: std::process::id(),
+        shuffle_host: options.advertised.as_ref().map(|(host, _)| host.clone()),
+        shuffle_port: shuffle_port(options)?.into(),
+        fault: fault.map(|fault| fault.to_string()),
     });
     let _ = to_driver.send(ExecutorMessage { kind: Some(hello) });
 
-    let rejected = |status: Status| failed(status.message().to_owned());
+    let rejected = |status: Status| {
+        failed(match status.code() {
+            Code::FailedPrecondition => JoinError::OtherBuild {
+                driver: status.message().to_owned(),
+                executor: options.build.clone(),
+            },
+            _ => join_error(status),
+        })
+    };
     let mut client = ControlClient::new(channel.clone());
     let response = client.join(UnboundedReceiverStream::new(messages)).await;
     let mut from_driver = response.map_err(rejected)?.into_inner();
@@ -247,8 +271,71 @@ async fn join(options: &ExecutorOptions) -> Result<Membership, DistributedError>
             to_driver,
             from_driver,
         }),
-        _ => Err(failed("it has closed the connection".to_owned())),
+        _ => Err(failed(JoinError::Closed)),
     }
+}
+
+/// Retries until the driver listens, or the join timeout has passed.
+async fn connect(options: &ExecutorOptions, tls: ClientTlsConfig) -> Result<Channel, JoinError> {
+    let endpoint = Endpoint::from_shared(format!("https://{}", options.driver))
+        .and_then(|endpoint| secure(endpoint, tls, DRIVER_TIMEOUT))
+        .map_err(JoinError::Unreachable)?;
+
+    let started = Instant::now();
+    loop {
+        match endpoint.connect().await {
+            Ok(channel) => return Ok(channel),
+            Err(error) if is_invalid_certificate(&error) => return Err(JoinError::OtherToken),
+            Err(error) if started.elapsed() >= options.join_timeout => {
+                return Err(JoinError::Unreachable(error));
+            }
+            Err(_) => {}
+        }
+        tokio::time::sleep(JOIN_RETRY_DELAY).await;
+    }
+}
+
+fn is_invalid_certificate(error: &tonic::transport::Error) -> bool {
+    // An `io::Error` does not report the error that it wraps as its source.
+    let cause = root_cause(error).downcast_ref::<io::Error>();
+    let tls = cause.and_then(|cause| cause.get_ref()?.downcast_ref::<rustls::Error>());
+    matches!(tls, Some(rustls::Error::InvalidCertificate(_)))
+}
+
+/// The driver admits an executor once it has reached its shuffle port.
+async fn wait_for_admission(
+    messages: &mut Streaming<DriverMessage>,
+    driver: &str,
+) -> Result<(), DistributedError> {
+    let reason = match messages.message().await {
+        Ok(Some(DriverMessage {
+            kind: Some(driver_message::Kind::Admitted(_)),
+        })) => return Ok(()),
+        Ok(_) => JoinError::Closed,
+        Err(status) => join_error(status),
+    };
+
+    Err(DistributedError::Join {
+        address: driver.to_owned(),
+        reason,
+    })
+}
+
+fn join_error(status: Status) -> JoinError {
+    match status.code() {
+        Code::Aborted => JoinError::Rejected(status.message().to_owned()),
+        _ => JoinError::Failed(Box::new(status)),
+    }
+}
+
+/// The port at which the others reach this executor.
+fn shuffle_port(options: &ExecutorOptions) -> Result<u16, DistributedError> {
+    if let Some((_, port)) = &options.advertised {
+        return Ok(*port);
+    }
+
+    let bound = options.listener.local_addr();
+    Ok(bound.map_err(DistributedError::io("listen"))?.port())
 }
 
 /// Ballista's own function would read `/proc`, which a slice does not have.
@@ -256,18 +343,14 @@ fn registration(
     options: &ExecutorOptions,
     welcome: &control::Welcome,
 ) -> Result<ExecutorRegistration, DistributedError> {
-    let bound = options.listener.local_addr();
-    let bound = bound.map_err(DistributedError::io("listen"))?;
-    let seen = || (welcome.host.clone(), bound.port());
-    let (host, port) = options.advertised.clone().unwrap_or_else(seen);
-
+    let port = shuffle_port(options)?;
     let slots = u32::try_from(options.slots.max(1)).unwrap_or(u32::MAX);
     let slots = ExecutorResource {
         resource: Some(executor_resource::Resource::Vcores(slots)),
     };
     Ok(ExecutorRegistration {
         id: welcome.executor.clone(),
-        host: Some(host),
+        host: Some(welcome.shuffle_host.clone()),
         port: port.into(),
         grpc_port: port.into(),
         specification: Some(ExecutorSpecification {
@@ -294,7 +377,7 @@ async fn follow_driver(
             Some(driver_message::Kind::WorkAvailable(_)) => state.poll_now.notify_one(),
             Some(driver_message::Kind::Released(document)) => state.documents.release(document.id),
             Some(driver_message::Kind::Finished(_)) => return Ok(()),
-            Some(driver_message::Kind::Welcome(_)) | None => {}
+            Some(driver_message::Kind::Welcome(_) | driver_message::Kind::Admitted(_)) | None => {}
         }
     }
     Err(lost(Status::unavailable("")))
@@ -366,6 +449,20 @@ async fn poll_for_tasks(
         _ => Poll::Ready("a call to its scheduler failed".to_owned()),
     })
     .await
+}
+
+/// Refuses calls that are meant for another executor, which advertises the address of this one.
+#[derive(Clone)]
+struct OwnName(AsciiMetadataValue);
+
+impl Interceptor for OwnName {
+    fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
+        let expected = request.metadata().get(EXECUTOR_HEADER);
+        if expected.is_some_and(|name| *name != self.0) {
+            return Err(Status::not_found("another executor listens there"));
+        }
+        Ok(request)
+    }
 }
 
 /// Names the executor in its calls, so that the scheduler can refuse one that was declared lost.

@@ -1,8 +1,10 @@
 //! Runs one partition of one fragment inside of a Ballista task.
 
+use super::documents::JobEntry;
+use super::fitness::CheckedTask;
 use super::{ExecutorState, heartbeat, micros};
 use crate::control::{self, executor_message};
-use crate::host::{HostedJob, TaskPlan};
+use crate::host::{HostedJob, TaskPlan, encode_reason};
 use crate::ipc;
 use crate::plan::Plan;
 use crate::plan::exchange::ExchangeKind;
@@ -92,7 +94,7 @@ impl ExecutionEngine for StageEngine {
 
         // Ballista names the shuffle file after the task ID.
         let task_id = file.0 as usize;
-        self.ballista.create_query_stage_exec(
+        let task = self.ballista.create_query_stage_exec(
             job,
             stage_id,
             task_id,
@@ -100,7 +102,8 @@ impl ExecutionEngine for StageEngine {
             writer,
             directory,
             config,
-        )
+        )?;
+        Ok(Arc::new(CheckedTask::new(task, Arc::clone(&self.state))))
     }
 }
 
@@ -182,9 +185,23 @@ impl Task {
             metrics: Vec::new(),
         };
 
-        // The message of a panic may quote a value.
-        let result = AssertUnwindSafe(self.execute(&mut io)).catch_unwind().await;
-        let result = result.unwrap_or_else(|_| exec_err!("a task has panicked"));
+        // In pull mode, Ballista cannot cancel a task that is running.
+        let job = self.state.documents.job(self.stage.job);
+        let result = tokio::select! {
+            biased;
+            () = job.released() => exec_err!("the job has ended"),
+            result = AssertUnwindSafe(self.execute(&job, &mut io)).catch_unwind() => {
+                // The message of a panic may quote a value.
+                result.unwrap_or_else(|_| exec_err!("a task has panicked"))
+            }
+        };
+
+        for failure in io.inputs.iter().filter_map(|input| input.failure()) {
+            if let Some(peer) = failure.unreachable() {
+                let report = executor_message::Kind::Unreachable(peer.clone());
+                self.state.send(report);
+            }
+        }
 
         self.state.send(heartbeat(&self.state));
         self.state
@@ -202,15 +219,11 @@ impl Task {
         if matches!(result, Err(DataFusionError::IoError(_))) {
             tokio::time::sleep(RETRY_DELAY).await;
         }
-        result
+        result.map_err(encode_reason)
     }
 
-    async fn execute(&self, io: &mut TaskIo) -> Result<()> {
-        let job = self
-            .state
-            .documents
-            .job(self.stage.run, self.stage.job)
-            .await?;
+    async fn execute(&self, job: &JobEntry, io: &mut TaskIo) -> Result<()> {
+        let job = self.state.documents.open_job(self.stage.run, job).await?;
         let (fragment, operators, context) = self.plan(&job, io).await?;
 
         let mut writer = ShuffleWriter::new(

@@ -1,6 +1,7 @@
 //! Building blocks for the parts of a plan that are not SQL.
 
 use super::{Plan, partitions};
+use crate::transport::STACK_BYTES;
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use datafusion::common::tree_node::TreeNodeRecursion;
@@ -16,9 +17,10 @@ use datafusion::physical_plan::{
 };
 use futures::TryStreamExt;
 use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 use tokio::runtime::Handle;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 type Work = dyn Fn(usize, &mut TaskRows) -> Result<()> + Send + Sync;
 
@@ -42,12 +44,20 @@ impl TaskRows {
     /// Waits for the next batch of the input. `None` at its end, or if there is no input.
     ///
     /// # Errors
-    /// The error of the input.
+    /// The error of the input, or if the task was canceled.
     pub fn receive(&mut self) -> Result<Option<RecordBatch>> {
-        match &mut self.input {
-            Some(input) => self.runtime.block_on(input.try_next()),
-            None => Ok(None),
-        }
+        let (Some(input), output) = (&mut self.input, &self.output) else {
+            return Ok(None);
+        };
+
+        // A sort or an aggregate can take long to return its first batch.
+        self.runtime.block_on(async {
+            tokio::select! {
+                biased;
+                () = output.closed() => Err(exec_datafusion_err!("the task was canceled")),
+                batch = input.try_next() => batch,
+            }
+        })
     }
 
     /// Waits until the consumer has room for a batch.
@@ -162,8 +172,24 @@ impl ExecutionPlan for TaskExec {
             runtime: Handle::current(),
         };
 
-        let work = Arc::clone(&self.work);
-        stream.spawn_blocking(move || work(partition, &mut rows));
+        let (work, runtime) = (Arc::clone(&self.work), Handle::current());
+        let (report, outcome) = oneshot::channel();
+        let run = move || {
+            let _runtime = runtime.enter();
+            let result = catch_unwind(AssertUnwindSafe(move || work(partition, &mut rows)));
+            let _ = report.send(result);
+        };
+
+        // If Tokio's blocking pool cannot grow, it queues a function until another one has ended.
+        // This one waits for its input, which uses that pool, so it needs a thread of its own.
+        let thread = std::thread::Builder::new().name(self.name.to_owned());
+        thread.stack_size(STACK_BYTES).spawn(run)?;
+
+        stream.spawn(async move {
+            let result = outcome.await;
+            let result = result.map_err(|_| exec_datafusion_err!("a task has lost its thread"))?;
+            result.unwrap_or_else(|panic| resume_unwind(panic))
+        });
         Ok(stream.build())
     }
 }

@@ -8,7 +8,9 @@ use datafusion::physical_expr::expressions::Column;
 use datafusion::physical_plan::Partitioning;
 use datafusion::physical_plan::metrics::Time;
 use datafusion::physical_plan::repartition::BatchPartitioner;
-use std::sync::{Arc, LazyLock};
+use runi_model::lock;
+use std::collections::BTreeMap;
+use std::sync::{Arc, LazyLock, Mutex};
 
 const ROUTE: &str = "route";
 
@@ -32,6 +34,19 @@ pub(crate) fn by_route(partitions: usize) -> Partitioning {
 
 /// For each of these many partitions, a key that [`by_route`] sends to it.
 pub(crate) fn route_keys(partitions: usize) -> Result<Vec<u32>> {
+    // Every task needs them, and the search creates a batch for each partition.
+    static KNOWN: Mutex<BTreeMap<usize, Vec<u32>>> = Mutex::new(BTreeMap::new());
+
+    if let Some(keys) = lock(&KNOWN).get(&partitions) {
+        return Ok(keys.clone());
+    }
+
+    let keys = search_route_keys(partitions)?;
+    lock(&KNOWN).insert(partitions, keys.clone());
+    Ok(keys)
+}
+
+fn search_route_keys(partitions: usize) -> Result<Vec<u32>> {
     let candidates = UInt32Array::from_iter_values(0..partitions as u32 * CANDIDATES);
     let candidates = RecordBatch::try_from_iter([(ROUTE, Arc::new(candidates) as ArrayRef)])?;
 

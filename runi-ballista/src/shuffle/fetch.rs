@@ -1,7 +1,11 @@
 //! Opens shuffle files, with Ballista's reader on the same executor and its client on any other.
 
 use super::envelope;
-use crate::transport::{MAX_MESSAGE_BYTES, secure};
+use super::error::FileError;
+use crate::control;
+use crate::error::root_cause;
+use crate::transport::{EXECUTOR_HEADER, MAX_MESSAGE_BYTES, secure};
+use arrow_flight::flight_service_client::FlightServiceClient;
 use ballista_core::client::BallistaClient;
 use ballista_core::error::BallistaError;
 use ballista_core::execution_plans::ShuffleReaderExec;
@@ -15,7 +19,10 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::runtime::Handle;
-use tonic::transport::ClientTlsConfig;
+use tonic::metadata::AsciiMetadataValue;
+use tonic::metadata::errors::InvalidMetadataValue;
+use tonic::transport::{ClientTlsConfig, Endpoint};
+use tonic::{Request, Status};
 
 /// How many bytes of a file are fetched ahead of its reader.
 const STREAM_WINDOW: u32 = 2 << 20;
@@ -26,8 +33,29 @@ const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
 const CONNECT_ATTEMPTS: u8 = 2;
 const RETRY_DELAY_MS: u64 = 200;
 
+/// How many new connections must fail in a row before a port counts as unreachable.
+const PROBE_ATTEMPTS: usize = 3;
+
+#[derive(Debug, thiserror::Error)]
+enum ProbeError {
+    #[error("{}", root_cause(.0))]
+    Connect(#[from] tonic::transport::Error),
+
+    #[error("{}", .0.message())]
+    Call(#[from] Status),
+
+    #[error(transparent)]
+    Name(#[from] InvalidMetadataValue),
+
+    #[error("it does not answer")]
+    Silent,
+}
+
 /// The connections to other executors.
 pub(crate) struct Peers {
+    tls: ClientTlsConfig,
+    /// How long a peer may be silent.
+    timeout: Duration,
     endpoints: Arc<BallistaConfigGrpcEndpoint>,
     /// By executor.
     clients: Mutex<HashMap<String, BallistaClient>>,
@@ -37,21 +65,89 @@ pub(crate) struct Peers {
 
 impl Peers {
     pub(crate) fn new(tls: ClientTlsConfig, timeout: Duration, runtime: Handle) -> Self {
+        let client_tls = tls.clone();
         let endpoints = BallistaConfigGrpcEndpoint::new(Arc::new(move |endpoint| {
-            Ok(secure(endpoint, tls.clone(), timeout)?)
+            Ok(secure(endpoint, client_tls.clone(), timeout)?)
         }));
 
         Self {
+            tls,
+            timeout,
             endpoints: Arc::new(endpoints),
             clients: Mutex::default(),
             runtime,
         }
     }
 
-    /// Streams a file. `ShuffleReaderExec` would load all of it into memory first.
+    /// Checks that `executor` answers at `address`, which is `HOST:PORT`.
+    pub(crate) async fn probe(
+        &self,
+        executor: &str,
+        address: &str,
+    ) -> Result<(), control::Unreachable> {
+        let attempts = async {
+            for _ in 1..PROBE_ATTEMPTS {
+                if self.probe_once(executor, address).await.is_ok() {
+                    return Ok(());
+                }
+                tokio::time::sleep(Duration::from_millis(RETRY_DELAY_MS)).await;
+            }
+            self.probe_once(executor, address).await
+        };
+
+        let result = tokio::time::timeout(self.timeout, attempts).await;
+        let result = result.unwrap_or(Err(ProbeError::Silent));
+        result.map_err(|cause| control::Unreachable {
+            executor: executor.to_owned(),
+            address: address.to_owned(),
+            cause: cause.to_string(),
+        })
+    }
+
+    async fn probe_once(&self, executor: &str, address: &str) -> Result<(), ProbeError> {
+        let endpoint = Endpoint::from_shared(format!("https://{address}"))?;
+        let endpoint = secure(endpoint, self.tls.clone(), self.timeout)?;
+        let mut client = FlightServiceClient::new(endpoint.connect().await?);
+
+        // All executors have certificates for the same name, so TLS cannot tell them apart.
+        let name: AsciiMetadataValue = executor.parse()?;
+        let mut request = Request::new(arrow_flight::Empty {});
+        request.metadata_mut().insert(EXECUTOR_HEADER, name);
+        client.list_actions(request).await?;
+        Ok(())
+    }
+
+    /// Opens a file of another executor. If that fails or takes long, its port is probed.
     async fn open(
         self: Arc<Self>,
         file: PartitionLocation,
+    ) -> Result<SendableRecordBatchStream, FileError> {
+        let executor = &file.executor_meta;
+        let address = format!("{}:{}", executor.host, executor.port);
+
+        let mut request = std::pin::pin!(self.request(&file));
+        loop {
+            let has_failed = match tokio::time::timeout(self.timeout, &mut request).await {
+                Ok(Ok(envelopes)) => return Ok(envelopes),
+                Ok(Err(error)) => {
+                    tracing::debug!(address, %error, "cannot fetch a shuffle file");
+                    true
+                }
+                Err(_) => false,
+            };
+
+            let probed = self.probe(&executor.id, &address).await;
+            probed.map_err(FileError::Unreachable)?;
+            if has_failed {
+                return Err(FileError::Unavailable);
+            }
+        }
+    }
+
+    /// Streams a file. `ShuffleReaderExec` would load all of it into memory first.
+    async fn request(
+        &self,
+        file: &PartitionLocation,
     ) -> Result<SendableRecordBatchStream, BallistaError> {
         let executor = &file.executor_meta;
         let mut client = self.client(executor).await?;
@@ -100,35 +196,41 @@ pub(crate) struct Fetcher {
 }
 
 impl Fetcher {
-    /// The envelopes of a file. The error is its reason as text.
+    /// The envelopes of a file.
     pub(super) async fn open(
         &self,
         file: &PartitionLocation,
-    ) -> Result<SendableRecordBatchStream, String> {
+    ) -> Result<SendableRecordBatchStream, FileError> {
         if let Some(own) = &self.own
             && own.executor == file.executor_meta.id
         {
-            return own.open(file).map_err(|error| error.to_string());
+            return own.open(file);
         }
 
         let mut request = JoinSet::new();
         let open = Arc::clone(&self.peers).open(file.clone());
         request.spawn_on(open, &self.peers.runtime);
         match request.join_next().await {
-            Some(Ok(opened)) => opened.map_err(|error| error.to_string()),
-            _ => Err("the request was aborted".to_owned()),
+            Some(Ok(opened)) => opened,
+            _ => Err(FileError::Incomplete),
         }
     }
 }
 
 impl OwnFiles {
-    fn open(
+    fn open(&self, file: &PartitionLocation) -> Result<SendableRecordBatchStream, FileError> {
+        // Ballista would try to fetch a missing file over the network, without credentials.
+        let path = file.path(&self.directory);
+        let found = path.map_err(|_| FileError::Unavailable)?.metadata();
+        found.map_err(|error| FileError::Io(Arc::new(error)))?;
+
+        self.read(file).map_err(|_| FileError::Unavailable)
+    }
+
+    fn read(
         &self,
         file: &PartitionLocation,
     ) -> datafusion::common::Result<SendableRecordBatchStream> {
-        // Ballista would try to fetch a missing file over the network, without credentials.
-        file.path(&self.directory)?.metadata()?;
-
         let reader = ShuffleReaderExec::try_new(
             file.partition_id.stage_id,
             vec![vec![file.clone()]],

@@ -15,6 +15,7 @@
 //!   If not, the job starts again.
 
 pub(crate) mod envelope;
+pub(crate) mod error;
 pub(crate) mod fetch;
 pub(crate) mod read;
 pub(crate) mod write;

@@ -1,10 +1,10 @@
 //! The consumer side of a shuffle.
 
+use super::error::{FileError, ShuffleError};
 use super::fetch::Fetcher;
 use super::{Channel, Digest, FileId, ROWS, TRAILER, Trailer, envelope};
 use crate::ipc;
 use arrow::array::RecordBatch;
-use ballista_core::error::BallistaError;
 use ballista_core::serde::scheduler::PartitionLocation;
 use datafusion::common::{DataFusionError, Result, exec_datafusion_err};
 use datafusion::execution::SendableRecordBatchStream;
@@ -19,36 +19,6 @@ use std::sync::{Arc, Mutex};
 
 /// The number of files that are opened ahead of the one that is being read.
 const PREFETCHED_FILES: usize = 4;
-
-/// Why an input cannot be used. None of the messages has row values.
-#[derive(Debug, Clone, thiserror::Error)]
-pub(crate) enum ShuffleError {
-    #[error("a shuffle file of `{}` cannot be read: {reason}", file.executor_meta.id)]
-    Unreadable {
-        file: Box<PartitionLocation>,
-        reason: String,
-    },
-
-    #[error("the scheduler has lost track of a shuffle file")]
-    Missing,
-
-    #[error("a retried task returned different rows than its first attempt")]
-    Inconsistent,
-}
-
-impl From<ShuffleError> for DataFusionError {
-    /// Ballista repeats the producer of an unreadable file. After other errors, it fails the job.
-    fn from(error: ShuffleError) -> Self {
-        let message = error.to_string();
-        let ShuffleError::Unreadable { file, .. } = error else {
-            return Self::Execution(message);
-        };
-
-        let (executor, id) = (file.executor_meta.id, file.partition_id);
-        BallistaError::FetchFailed(executor, id.stage_id, id.partition_id, message)
-            .into_datafusion()
-    }
-}
 
 /// What a task reads of one earlier stage.
 pub(crate) struct ShuffleInput {
@@ -105,7 +75,7 @@ impl ShuffleInput {
         self.bytes_read.load(Relaxed)
     }
 
-    /// The first error of [`Self::read`].
+    /// The first error of [`Self::read`] or [`Self::verify`].
     pub(crate) fn failure(&self) -> Option<ShuffleError> {
         lock(&self.failure).clone()
     }
@@ -121,11 +91,7 @@ impl ShuffleInput {
             .buffered(PREFETCHED_FILES)
             .map_ok(|reader| stream::try_unfold(reader, ChannelReader::next_rows))
             .try_flatten()
-            .map_err(move |error| {
-                let message = error.to_string();
-                lock(&self.failure).get_or_insert(error);
-                exec_datafusion_err!("{message}")
-            });
+            .map_err(move |error| exec_datafusion_err!("{}", self.record_failure(error)));
 
         let decode =
             |block| Ok::<_, DataFusionError>(stream::iter(ipc::decode(block?)?).err_into());
@@ -139,7 +105,18 @@ impl ShuffleInput {
             return Ok(None);
         }
 
-        // A limit ends a task before it has seen all trailers.
+        let read = self.read_missing_trailers().await;
+        read.map_err(|error| self.record_failure(error))?;
+        agreed_digest(lock(&self.trailers).values()).map(Some)
+    }
+
+    fn record_failure(&self, error: ShuffleError) -> ShuffleError {
+        lock(&self.failure).get_or_insert_with(|| error.clone());
+        error
+    }
+
+    /// A limit ends a task before it has seen all trailers.
+    async fn read_missing_trailers(self: &Arc<Self>) -> Result<(), ShuffleError> {
         for producer in 0..self.producers() {
             if !lock(&self.trailers).contains_key(&producer) {
                 let mut reader = Arc::clone(self).open(producer).await?;
@@ -148,7 +125,7 @@ impl ShuffleInput {
                 }
             }
         }
-        agreed_digest(lock(&self.trailers).values()).map(Some)
+        Ok(())
     }
 
     async fn open(self: Arc<Self>, producer: usize) -> Result<ChannelReader, ShuffleError> {
@@ -171,10 +148,10 @@ impl ShuffleInput {
         })
     }
 
-    fn unreadable(&self, producer: usize, reason: impl ToString) -> ShuffleError {
+    fn unreadable(&self, producer: usize, reason: FileError) -> ShuffleError {
         ShuffleError::Unreadable {
             file: Box::new(self.files[&producer].clone()),
-            reason: reason.to_string(),
+            reason,
         }
     }
 }
@@ -212,22 +189,22 @@ impl ChannelReader {
     /// The next block of rows, decrypted. `None` once the trailer was read.
     async fn next_rows(mut self) -> Result<Option<(Vec<u8>, Self)>, ShuffleError> {
         let block = self.next_block().await;
-        let unreadable = |reason: String| self.input.unreadable(self.producer, reason);
+        let unreadable = |reason: FileError| self.input.unreadable(self.producer, reason);
         let mut block = block.map_err(unreadable)?;
 
         match block.pop() {
             Some(ROWS) => Ok(Some((block, self))),
             Some(TRAILER) => {
                 let trailer = postcard::from_bytes(&block);
-                let trailer = trailer.map_err(|error| unreadable(error.to_string()))?;
+                let trailer = trailer.map_err(|_| unreadable(FileError::Modified))?;
                 lock(&self.input.trailers).insert(self.producer, trailer);
                 Ok(None)
             }
-            _ => Err(unreadable("a block has an unknown kind".to_owned())),
+            _ => Err(unreadable(FileError::Modified)),
         }
     }
 
-    async fn next_block(&mut self) -> Result<Vec<u8>, String> {
+    async fn next_block(&mut self) -> Result<Vec<u8>, FileError> {
         loop {
             if let Some(sealed) = self.received.pop_front() {
                 self.input
@@ -238,11 +215,12 @@ impl ChannelReader {
                     .key
                     .open(sealed, &self.channel.associated_data(self.blocks));
                 self.blocks += 1;
-                return block.map_err(|error| error.to_string());
+                return block.map_err(|_| FileError::Modified);
             }
 
-            let envelopes = self.envelopes.next().await.ok_or("it is incomplete")?;
-            let envelopes = envelopes.map_err(|error| error.to_string())?;
+            let Some(Ok(envelopes)) = self.envelopes.next().await else {
+                return Err(FileError::Incomplete);
+            };
             self.received = envelope::unwrap(&envelopes).into();
         }
     }

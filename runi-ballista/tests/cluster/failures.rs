@@ -38,6 +38,7 @@ fn assert_task_failed(finished: Finished) {
         other => panic!("{other:?}"),
     }
     assert_eq!(finished.activity.restarted_jobs, 0);
+    assert!(finished.activity.lost_executors.is_empty());
 }
 
 #[track_caller]
@@ -103,5 +104,5 @@ fn an_executor_refuses_to_run_another_plan() {
     });
 
     let reason = reason_of_failed_job(cluster.run(""));
-    assert!(reason.contains("a different plan"), "{reason}");
+    assert_eq!(reason, "`executor-1` computed a different plan");
 }

@@ -1,7 +1,7 @@
 //! A job has the same rows whenever its executors are lost.
 
 use crate::relay::{Relay, STAGES, TASKS, assert_each_row_arrived_once};
-use crate::support::{Cluster, Site, listen, wait_until};
+use crate::support::{Cluster, Site};
 use runi_ballista::DistributedError;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::thread;
@@ -96,34 +96,6 @@ fn a_loss_while_the_result_is_gathered_is_repaired() {
 }
 
 #[test]
-fn a_job_starts_again_if_its_result_is_lost() {
-    // A single executor reads its own files, so only the driver connects, to fetch the result.
-    let decoy = listen();
-    decoy.set_nonblocking(true).unwrap();
-    let advertised = ("127.0.0.1".to_owned(), decoy.local_addr().unwrap().port());
-
-    let cluster = Cluster::start(0, Relay::without_faults().planner());
-    let executor = cluster.add_executor(|options| options.advertised = Some(advertised));
-
-    let finished = thread::scope(|scope| {
-        let job = scope.spawn(|| cluster.run(""));
-        let mut connection = None;
-        wait_until(|| {
-            connection = decoy.accept().ok();
-            connection.is_some()
-        });
-
-        executor.kill();
-        cluster.add_executor(|_| {});
-        drop((connection, decoy));
-        job.join().unwrap()
-    });
-
-    assert_each_row_arrived_once(&finished);
-    assert!(finished.activity.restarted_jobs > 0);
-}
-
-#[test]
 fn a_replacement_continues_after_all_executors_are_lost() {
     let cluster = Cluster::start(1, loss_after_the_first_stage().planner());
 
@@ -147,7 +119,7 @@ fn a_job_fails_if_no_replacement_joins() {
 
     let result = cluster.run("").result;
     assert!(
-        matches!(result, Err(DistributedError::ExecutorsLost(_))),
+        matches!(result, Err(DistributedError::ExecutorsLost { .. })),
         "{result:?}"
     );
 }

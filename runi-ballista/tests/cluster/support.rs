@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 /// Only a test that hangs waits this long.
-const PATIENCE: Duration = Duration::from_secs(240);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(240);
 
 const BUILD: &str = "build 1";
 
@@ -61,6 +61,7 @@ impl Cluster {
             build: BUILD.to_owned(),
             heartbeat_timeout: Duration::from_secs(60),
             join_timeout,
+            observer: None,
         });
 
         Self {
@@ -96,12 +97,12 @@ impl Cluster {
             task_memory: 64 << 20,
             work_directory,
             join_timeout: PATIENCE,
-            interrupt: Arc::clone(&interrupt),
+            interrupt,
         };
         configure(&mut options);
 
         let thread = thread::spawn(move || serve(options, Arc::new(host)));
-        Executor { interrupt, thread }
+        Executor { thread }
     }
 
     pub(crate) fn wait_for_members(&self, count: usize) {
@@ -138,7 +139,6 @@ pub(crate) struct Finished {
 
 /// Dropping it leaves the executor running.
 pub(crate) struct Executor {
-    interrupt: Arc<AtomicBool>,
     thread: JoinHandle<Result<(), DistributedError>>,
 }
 
@@ -146,12 +146,6 @@ impl Executor {
     pub(crate) fn wait(self) -> Result<(), DistributedError> {
         wait_until(|| self.thread.is_finished());
         self.thread.join().unwrap()
-    }
-
-    /// Makes it leave without telling the driver.
-    pub(crate) fn kill(self) {
-        self.interrupt.store(true, SeqCst);
-        assert!(matches!(self.wait(), Err(DistributedError::Interrupted)));
     }
 }
 
@@ -189,16 +183,16 @@ struct Host {
 
 impl RunHost for Host {
     fn open_run(&self, _: &[u8], _: &RunKey) -> Result<Arc<dyn HostedRun>, TaskFailure> {
-        let mut run = self.clone();
-        run.site.is_canceled = Arc::default();
-        Ok(Arc::new(run))
+        Ok(Arc::new(self.clone()))
     }
 }
 
 impl HostedRun for Host {
     fn open_job(self: Arc<Self>, document: &[u8]) -> Result<Arc<dyn HostedJob>, TaskFailure> {
+        let mut host = Self::clone(&self);
+        host.site.is_canceled = Arc::default();
         Ok(Arc::new(Job {
-            run: self,
+            host,
             document: String::from_utf8(document.to_vec()).unwrap(),
         }))
     }
@@ -207,20 +201,18 @@ impl HostedRun for Host {
         0
     }
 
-    fn cancel(&self) {
-        self.site.is_canceled.store(true, SeqCst);
-    }
+    fn cancel(&self) {}
 }
 
 struct Job {
-    run: Arc<Host>,
+    host: Host,
     document: String,
 }
 
 impl HostedJob for Job {
     fn plan(self: Arc<Self>) -> Result<TaskPlan, TaskFailure> {
         Ok(TaskPlan {
-            plan: (self.run.planner)(&self.run.site, &self.document),
+            plan: (self.host.planner)(&self.host.site, &self.document),
             context: Arc::default(),
         })
     }
@@ -236,6 +228,10 @@ impl HostedJob for Job {
             details: error.to_string().into_bytes(),
             is_transient: false,
         }
+    }
+
+    fn cancel(&self) {
+        self.host.site.is_canceled.store(true, SeqCst);
     }
 }
 

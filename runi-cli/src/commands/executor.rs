@@ -13,7 +13,7 @@ use clap::Args;
 use runi_engine::run::{ExecutorOptions, JoinToken};
 use runi_io::connector::Connectors;
 use runi_io::temp::{TempDirectory, sweep_below};
-use std::net::{SocketAddr, TcpListener};
+use std::net::{Ipv6Addr, SocketAddr, TcpListener};
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -62,6 +62,11 @@ pub(crate) struct ExecutorArgs {
 }
 
 fn parse_advertised(text: &str) -> Result<(String, Option<u16>), ArgValueError> {
+    // Kubernetes provides the address of a pod without brackets.
+    if let Ok(address) = text.parse::<Ipv6Addr>() {
+        return Ok((format!("[{address}]"), None));
+    }
+
     let (host, port) =
         values::split_address(text).ok_or(ArgValueError::Expected("HOST or HOST:PORT"))?;
     Ok((host.to_owned(), port))
@@ -175,5 +180,21 @@ fn listen(args: &ExecutorArgs) -> Result<(TcpListener, SocketAddr), CommandError
         Some(address) => executors::listen(address),
         // An IPv6 socket also accepts IPv4, but not every system has them.
         None => executors::listen("[::]:0").or_else(|_| executors::listen("0.0.0.0:0")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::parse_advertised;
+
+    #[test]
+    fn an_advertised_ipv6_address_only_needs_brackets_before_a_port() {
+        for (text, host, port) in [
+            ("fd00::7", "[fd00::7]", None),
+            ("[fd00::7]:7078", "[fd00::7]", Some(7078)),
+            ("10.0.0.7:7078", "10.0.0.7", Some(7078)),
+        ] {
+            assert_eq!(parse_advertised(text).ok(), Some((host.to_owned(), port)));
+        }
     }
 }

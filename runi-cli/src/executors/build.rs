@@ -3,10 +3,11 @@
 //! The version is not enough: builds of one version can have other sources or Cargo features.
 
 use crate::error::CommandError;
-use elf::ElfStream;
 use elf::endian::AnyEndian;
+use elf::{ElfStream, ParseError};
 use std::fs::File;
-use std::path::{Path, PathBuf};
+use std::io::{self, Read, Seek};
+use std::path::PathBuf;
 
 /// The path of this program.
 ///
@@ -23,25 +24,32 @@ pub(super) fn program() -> Result<PathBuf, CommandError> {
 /// If the file cannot be read, for example because it was replaced.
 pub(crate) fn of_content() -> Result<String, CommandError> {
     let path = program()?;
-    if let Some(note) = build_id_note(&path) {
-        return Ok(describe(&blake3::hash(&note)));
+    let digest = File::open(&path).and_then(content_digest);
+    Ok(describe(&digest.map_err(CommandError::io("read", &path))?))
+}
+
+fn content_digest(mut file: impl Read + Seek) -> io::Result<blake3::Hash> {
+    match build_id_note(&mut file) {
+        Ok(Some(note)) => Ok(blake3::hash(&note)),
+        // Hashing the file instead would make this copy look like another build.
+        Err(ParseError::IOError(error)) => Err(error),
+        Ok(None) | Err(_) => {
+            file.rewind()?;
+            Ok(blake3::Hasher::new().update_reader(file)?.finalize())
+        }
     }
-
-    let mut hasher = blake3::Hasher::new();
-    File::open(&path)
-        .and_then(|file| hasher.update_reader(file).map(|_| ()))
-        .map_err(CommandError::io("read", &path))?;
-
-    Ok(describe(&hasher.finalize()))
 }
 
 /// The note with the [build ID](https://sourceware.org/binutils/docs/ld/Options.html#index-_002d_002dbuild_002did)
-/// of an ELF file. `None` for other formats, and if the linker has written none.
-fn build_id_note(path: &Path) -> Option<Vec<u8>> {
-    let mut file = ElfStream::<AnyEndian, _>::open_stream(File::open(path).ok()?).ok()?;
-    let section = *file.section_header_by_name(".note.gnu.build-id").ok()??;
-    let (note, _) = file.section_data(&section).ok()?;
-    Some(note.to_vec())
+/// of an ELF file, if the linker has written one. Other formats are an error.
+fn build_id_note(file: impl Read + Seek) -> Result<Option<Vec<u8>>, ParseError> {
+    let mut file = ElfStream::<AnyEndian, _>::open_stream(file)?;
+    let Some(&section) = file.section_header_by_name(".note.gnu.build-id")? else {
+        return Ok(None);
+    };
+
+    let (note, _) = file.section_data(&section)?;
+    Ok(Some(note.to_vec()))
 }
 
 /// An ID that is only shared by processes that were started from this very file. It never reads the
@@ -67,4 +75,45 @@ fn describe(digest: &blake3::Hash) -> String {
     let digest = digest.to_hex();
     let short = digest.get(..16).unwrap_or_default();
     format!("Runi {} (build {short})", env!("CARGO_PKG_VERSION"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::{Cursor, SeekFrom};
+
+    const CONTENT: &[u8] = b"a program in another format than ELF";
+
+    /// A file whose first read fails.
+    struct FlakyFile {
+        content: Cursor<&'static [u8]>,
+        error: Option<io::Error>,
+    }
+
+    impl Read for FlakyFile {
+        fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+            match self.error.take() {
+                Some(error) => Err(error),
+                None => self.content.read(buffer),
+            }
+        }
+    }
+
+    impl Seek for FlakyFile {
+        fn seek(&mut self, position: SeekFrom) -> io::Result<u64> {
+            self.content.seek(position)
+        }
+    }
+
+    #[test]
+    fn a_read_error_is_not_mistaken_for_a_missing_build_id() {
+        let digest = content_digest(Cursor::new(CONTENT));
+        assert_eq!(digest.unwrap(), blake3::hash(CONTENT));
+
+        let digest = content_digest(FlakyFile {
+            content: Cursor::new(CONTENT),
+            error: Some(io::ErrorKind::TimedOut.into()),
+        });
+        assert_eq!(digest.unwrap_err().kind(), io::ErrorKind::TimedOut);
+    }
 }

@@ -36,15 +36,21 @@ pub(crate) fn missing_file(file: Option<&Path>, global: &GlobalArgs) -> Option<P
 /// Reads the first line of `file`, or else [`VARIABLE`].
 ///
 /// # Errors
-/// If there is neither, the file cannot be read, or the token is too weak.
+/// If there is neither, the file cannot be read, a stranger may have created it, or the token is
+/// too weak.
 pub(crate) fn read(file: Option<&Path>, global: &GlobalArgs) -> Result<JoinToken, CommandError> {
     let text = match file {
         Some(file) if file == Path::new(STDIN) => {
             first_line(std::io::stdin()).map_err(CommandError::io("read", "stdin"))?
         }
-        Some(file) => File::open(global.directory().join(file))
-            .and_then(first_line)
-            .map_err(CommandError::io("read", file))?,
+        Some(file) => {
+            let path = global.directory().join(file);
+            #[cfg(unix)]
+            check_owners(&path)?;
+
+            let line = File::open(path).and_then(first_line);
+            line.map_err(CommandError::io("read", file))?
+        }
         None => std::env::var(VARIABLE).map(Zeroizing::new).map_err(|_| {
             CommandError::usage("a driver and its executors need the same join token")
                 .hint(format!("add `--token-file FILE`, or set `{VARIABLE}`"))
@@ -57,16 +63,12 @@ pub(crate) fn read(file: Option<&Path>, global: &GlobalArgs) -> Result<JoinToken
 /// Like [`read`], but creates a missing file with a random token. Only its owner may read it.
 ///
 /// # Errors
-/// As [`read`], and if the file cannot be created, or a stranger may have created it.
+/// As [`read`], and if the file cannot be created.
 pub(super) fn for_driver(
     file: Option<&Path>,
     global: &GlobalArgs,
 ) -> Result<(JoinToken, Option<TokenFile>), CommandError> {
     let Some(path) = missing_file(file, global) else {
-        #[cfg(unix)]
-        if let Some(file) = file.filter(|file| *file != Path::new(STDIN)) {
-            check_owner(&global.directory().join(file))?;
-        }
         return Ok((read(file, global)?, None));
     };
 
@@ -77,35 +79,50 @@ pub(super) fn for_driver(
     Ok((token, Some(TokenFile(path))))
 }
 
-/// In a shared directory, anyone could create the file before the driver does, and then join.
+/// In a shared directory, anyone could create the file first, or a directory or link that leads to
+/// it. They could then join the driver, or pose as the driver of an executor.
 #[cfg(unix)]
-fn check_owner(path: &Path) -> Result<(), CommandError> {
+fn check_owners(file: &Path) -> Result<(), CommandError> {
     use std::os::unix::fs::MetadataExt;
 
-    let parent = path.parent().filter(|it| !it.as_os_str().is_empty());
-    let parent = parent.unwrap_or(Path::new("."));
-    let directory = parent.metadata().map_err(CommandError::io("read", path))?;
-    // A stranger's link could lead to a public file of root.
-    let file = path.symlink_metadata();
-    let file = file.map_err(CommandError::io("read", path))?;
-
+    let failed = CommandError::io("read", file);
+    let path = std::path::absolute(file).map_err(&failed)?;
+    // A pipe, as in `--token-file <(…)`, has no canonical path.
+    let target = path.canonicalize().unwrap_or_else(|_| path.clone());
     let user = rustix::process::geteuid().as_raw();
-    if !is_from_stranger(file.uid(), user, directory.uid(), directory.mode()) {
-        return Ok(());
-    }
 
-    let message = format!(
-        "the token file `{}` belongs to another user, and others can write to its directory",
-        path.display()
-    );
-    Err(CommandError::usage(message).hint("choose another file with `--token-file`"))
+    for entry in path.ancestors().chain(target.ancestors()) {
+        let Some(parent) = entry.parent() else {
+            continue;
+        };
+        let owner = entry.symlink_metadata().map_err(&failed)?.uid();
+        let directory = parent.metadata().map_err(&failed)?;
+
+        if is_from_stranger(owner, user, directory.uid(), directory.mode()) {
+            let message = format!(
+                "cannot trust the token file: `{}` belongs to another user, and others can write \
+                 to `{}`",
+                entry.display(),
+                parent.display()
+            );
+            return Err(
+                CommandError::usage(message).hint("choose another file with `--token-file`")
+            );
+        }
+    }
+    Ok(())
 }
 
 /// Follows the rule of [`fs.protected_regular`](https://docs.kernel.org/admin-guide/sysctl/fs.html)
-/// in Linux, but trusts root.
+/// in Linux, but trusts root, and the group of a setgid directory.
 #[cfg(unix)]
 fn is_from_stranger(owner: u32, user: u32, directory_owner: u32, directory_mode: u32) -> bool {
-    let is_shared = directory_mode & 0o022 != 0;
+    const SETGID: u32 = 0o2000;
+    const GROUP_WRITE: u32 = 0o020;
+    const OTHERS_WRITE: u32 = 0o002;
+
+    let has = |bit: u32| directory_mode & bit != 0;
+    let is_shared = has(OTHERS_WRITE) || (has(GROUP_WRITE) && !has(SETGID));
     is_shared && ![0, user, directory_owner].contains(&owner)
 }
 
@@ -125,8 +142,11 @@ mod tests {
         let (root, user, other) = (0, 1000, 1001);
         assert!(is_from_stranger(other, user, root, 0o1777));
         assert!(is_from_stranger(other, user, user, 0o770));
+        assert!(is_from_stranger(other, user, root, 0o3777));
 
         assert!(!is_from_stranger(user, user, root, 0o1777));
+        // The directory of a team, whose members run the driver and the executors.
+        assert!(!is_from_stranger(other, user, root, 0o2775));
         // A Kubernetes secret.
         assert!(!is_from_stranger(root, user, root, 0o1777));
         // A file or a directory that is mounted into a container.

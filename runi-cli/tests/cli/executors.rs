@@ -21,7 +21,7 @@ const MANY: usize = 60_000;
 const NAMES: usize = 7;
 
 const TOKEN_VARIABLE: &str = "RUNI_EXECUTOR_TOKEN";
-const TOKEN: &str = "a token for tests, which is no secret";
+const TOKEN: &str = "9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08";
 
 /// A scenario that aggregates `rows` valid rows, and quarantines one.
 fn workspace(rows: usize) -> Space {
@@ -282,6 +282,43 @@ fn only_an_executor_with_the_token_can_join() {
     assert_complete(&space, FEW);
     assert!(!token.exists());
     assert_eq!(machine.files("work"), BTreeSet::new());
+}
+
+#[test]
+fn a_driver_without_work_dismisses_the_executors_that_join_later() {
+    let (space, machine) = (workspace(1), Space::empty());
+    space.runi(&["run"]).exits(0);
+
+    let mut listen = space.command(&["run", "--executors=1", "--listen=127.0.0.1:0"]);
+    listen.env(TOKEN_VARIABLE, TOKEN);
+    let mut driver = Job::start(listen);
+    let address = driver.address();
+
+    // Kubernetes mounts a secret as a link.
+    machine.write("data/token", TOKEN);
+    std::os::unix::fs::symlink("data/token", machine.path("token")).unwrap();
+    let join = ["executor", "--join", address.as_str(), "--token-file=token"];
+    let limits = ["--work-dir=work", "--cores=2", "--memory=256MB"];
+    machine.runi(&[join.as_slice(), &limits].concat()).exits(0);
+
+    driver.finish().exits(0).stderr_has(&[
+        &format!("`runi executor --join {address}`"),
+        "executor-1 from 127.0.0.1 with 2 cores and 256",
+        "(1 of 1)",
+    ]);
+}
+
+#[test]
+fn a_passphrase_is_not_a_join_token() {
+    let machine = Space::empty();
+    machine.write(
+        "token",
+        "it was the best of times, it was the worst of times",
+    );
+
+    let join = ["executor", "--join=127.0.0.1:1", "--token-file=token"];
+    let done = machine.runi(&[join.as_slice(), &["--join-timeout=0s"]].concat());
+    done.stderr_has(&["64 random hexadecimal digits", "openssl rand -hex 32"]);
 }
 
 #[test]

@@ -117,6 +117,7 @@ fn hashed(
             &options.root,
         )?)),
         encryption: None,
+        is_partial: false,
     };
     let name = "value".to_owned();
     let mask = Some(keyed.mask.clone());

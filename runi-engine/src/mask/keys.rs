@@ -15,12 +15,37 @@ pub(crate) fn mask_keys(
     origins: &SecretOrigins,
     root: &Path,
 ) -> Result<MaskKeys, EngineError> {
-    let hashes = pipeline
-        .mask_key
-        .as_ref()
+    let (hashes, encryption) = (pipeline.mask_key.as_ref(), pipeline.encryption_key.as_ref());
+    find_mask_keys(hashes, encryption, origins, root)
+}
+
+/// Like [`mask_keys`], but only finds the keys that are in `origins`. An executor gets no others.
+pub(crate) fn available_mask_keys(
+    pipeline: &Pipeline,
+    origins: &SecretOrigins,
+    root: &Path,
+) -> Result<MaskKeys, EngineError> {
+    let is_available = |reference: &&String| origins.contains_key(*reference);
+    let hashes = pipeline.mask_key.as_ref().filter(is_available);
+    let encryption = pipeline.encryption_key.as_ref().filter(is_available);
+
+    Ok(MaskKeys {
+        is_partial: true,
+        ..find_mask_keys(hashes, encryption, origins, root)?
+    })
+}
+
+/// `hashes` and `encryption` are the references of the keys.
+fn find_mask_keys(
+    hashes: Option<&String>,
+    encryption: Option<&String>,
+    origins: &SecretOrigins,
+    root: &Path,
+) -> Result<MaskKeys, EngineError> {
+    let hashes = hashes
         .map(|reference| find_key(reference, origins, root))
         .transpose()?;
-    let encryption = pipeline.encryption_key.as_ref().map(|reference| {
+    let encryption = encryption.map(|reference| {
         if hashes.is_some() && hashes == find_key(reference, origins, root).ok() {
             let message = "it is also the key for hashes, so whoever can compute these could \
                  decrypt; use another one"
@@ -35,6 +60,7 @@ pub(crate) fn mask_keys(
     Ok(MaskKeys {
         encryption: encryption.transpose()?,
         hashes: hashes.map(|key| MaskKey::new(&key)),
+        is_partial: false,
     })
 }
 

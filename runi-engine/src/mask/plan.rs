@@ -26,6 +26,9 @@ pub struct MaskKeys {
     pub hashes: Option<MaskKey>,
     /// For `encrypt`.
     pub encryption: Option<EncryptionKey>,
+    /// Whether keys were withheld, because another process applies their masks. A mask without its
+    /// key then fails when it is applied, instead of when it is compiled.
+    pub is_partial: bool,
 }
 
 /// Converts batches to the columns of a sink.
@@ -49,6 +52,8 @@ enum MaskAction {
     Encrypt(Box<FieldCipher>),
     Partial(usize),
     Generalise(Generalisation),
+    /// See [`MaskKeys::is_partial`].
+    KeyWithheld,
 }
 
 impl MaskPlan {
@@ -129,6 +134,10 @@ impl MaskedColumn {
     fn apply(&self, batch: &RecordBatch) -> Result<ArrayRef, EngineError> {
         let input = column_at(batch, self.index, "cannot mask rows")?;
         match &self.action {
+            MaskAction::KeyWithheld => Err(EngineError::bug(
+                "cannot mask rows",
+                "this process does not have the key",
+            )),
             MaskAction::Keep => cast_to(input, &self.ty),
             MaskAction::Null => Ok(new_null_array(&self.ty, batch.num_rows())),
             MaskAction::Redact => redact(input, &self.ty),
@@ -158,6 +167,14 @@ fn action(
             column.ty
         );
         return Err(cannot_mask(column, message));
+    }
+
+    let lacks_key = match mask {
+        Mask::Encrypt => keys.encryption.is_none(),
+        _ => mask.is_keyed() && keys.hashes.is_none(),
+    };
+    if lacks_key && keys.is_partial {
+        return Ok(MaskAction::KeyWithheld);
     }
 
     let no_key = |setting: &str| {

@@ -50,7 +50,7 @@ pub(crate) struct RunContext {
     pub(crate) hashes_inputs: bool,
     /// See [`RunOptions::pushdown`](super::RunOptions::pushdown). Never set for a stream.
     pub(crate) pushes_down: bool,
-    /// Whether the run uses executors.
+    /// Whether the run was given executors, even if all of its trees stay on the driver.
     pub(crate) is_distributed: bool,
     pub(crate) root: PathBuf,
     pub(crate) spool_dir: PathBuf,

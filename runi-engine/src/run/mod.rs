@@ -70,8 +70,8 @@ mod verdict;
 pub(crate) use build::written_schema;
 pub use datasets::full_refresh_warning;
 pub use distributed::{
-    DriverOptions, ExecutorInfo, ExecutorOptions, ExecutorPool, ExecutorStorage, JoinToken,
-    PoolOptions, SerialStage, serial_stages, serve_executor,
+    DriverOptions, ExecutorInfo, ExecutorOptions, ExecutorPool, ExecutorStorage, JoinObserver,
+    JoinToken, PoolOptions, SerialStage, serial_stages, serve_executor,
 };
 pub use identity::scenario_digest;
 pub use profile::{
@@ -745,9 +745,9 @@ fn prepare(
     record.drift.extend(gap_record(pipeline, context));
 
     let place = |pool| DistributedRun::place(pool, pipeline, options, context, &opened.sources);
-    let placed = pool.map(place).transpose()?;
+    let placed = pool.map(place).transpose()?.flatten();
     let default_workers = workers_for(&opened.sources);
-    let workers = match (options.workers, &placed) {
+    let workers = match (options.workers, pool) {
         (Some(partitions), Some(_)) => partitions.min(default_workers),
         (workers, _) => workers.unwrap_or(default_workers),
     };

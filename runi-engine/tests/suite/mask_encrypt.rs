@@ -32,6 +32,7 @@ fn encrypted(key: EncryptionKey, array: ArrayRef) -> Vec<Option<String>> {
     let keys = MaskKeys {
         hashes: None,
         encryption: Some(key),
+        is_partial: false,
     };
     let plan = MaskPlan::compile(
         "Customer",
@@ -119,6 +120,7 @@ fn encryption_needs_a_key_of_its_own() {
     let keys = MaskKeys {
         hashes: Some(runi_engine::mask::MaskKey::new(SECRET)),
         encryption: None,
+        is_partial: false,
     };
     let error = MaskPlan::compile(
         "Customer",

@@ -91,6 +91,7 @@ fn keys(hashes: &[u8]) -> MaskKeys {
     MaskKeys {
         hashes: Some(MaskKey::new(hashes)),
         encryption: None,
+        is_partial: false,
     }
 }
 

@@ -17,10 +17,12 @@ import sys
 import time
 from pathlib import Path
 
+import boto3
 import duckdb
 import pytest
 from deltalake import DeltaTable
 from namespaces import Network, require_root, with_tmpfs
+from pods import JobSet
 
 from support import servers
 from support.buckets import MinIo
@@ -63,7 +65,7 @@ TOTALS = (
 
 CANARY = "canary-51f7c0de"
 CUSTOMERS = 500
-TOKEN = {"RUNI_EXECUTOR_TOKEN": "a token for tests, which is no secret"}
+TOKEN = {"RUNI_EXECUTOR_TOKEN": "9f86d081884c7d659a2feaa0c55ad015" * 2}
 OPTIONS = ["--split-size=256kB", "--heartbeat-timeout=5s"]
 
 
@@ -107,6 +109,7 @@ class Job(Workspace):
         self.directory, self.query, self.bucket = directory, query, bucket
         self.base = "s3://bucket/" if bucket else ""
         self.executors = []
+        self.is_quarantine_local = True
         files = {
             "Runi.toml": '[workspace]\nname = "tests"\n',
             "contracts/orders.contract": CONTRACTS,
@@ -149,6 +152,15 @@ class Job(Workspace):
         environment = f"[env.dev.stores]\n{stores}[env.dev.secrets]\n{secrets}"
         self.write("Runi.toml", self.read("Runi.toml") + environment)
         self.env["S3_KEY"] = servers.S3_SECRET_KEY
+
+    def replace(self, name, old, new):
+        assert old in self.read(name)
+        self.write(name, self.read(name).replace(old, new))
+
+    def move_quarantine_to_bucket(self):
+        """Afterwards, the scenario uses no local files."""
+        self.replace("features/load.dsl", '"out/invalid', f'"{self.base}out/invalid')
+        self.is_quarantine_local = False
 
     def start_local(self, executors=2):
         return self.start("run", f"--executors={executors}", *OPTIONS)
@@ -193,7 +205,10 @@ class Job(Workspace):
         rows = sorted(tuple(row.values()) for row in table.to_pylist())
         assert rows == sorted(self.oracle.sql(self.query).fetchall())
 
-        lines = self.read("out/invalid.jsonl").splitlines()
+        if self.is_quarantine_local:
+            lines = self.read("out/invalid.jsonl").splitlines()
+        else:
+            lines = self.bucket.get("out/invalid.jsonl").splitlines()
         quarantined = [json.loads(json.loads(line)["record"])["id"] for line in lines]
         invalid = self.oracle.sql("select id from raw except all select id from orders")
         assert sorted(map(int, quarantined)) == sorted(
@@ -235,9 +250,10 @@ def job(runi, tmp_path):
 
 
 @pytest.fixture
-def network(monkeypatch):
+def network(request, monkeypatch):
+    """Has two machines, or as many as an indirect parameter says."""
     require_root()
-    with Network().running(machines=2) as network:
+    with Network().running(machines=getattr(request, "param", 2)) as network:
         for name in ["no_proxy", "NO_PROXY"]:
             monkeypatch.setenv(name, network.host)
         yield network
@@ -278,21 +294,18 @@ def test_a_partitioned_executor_is_given_up(remote_job, network):
     job.finish(job.executors[1])
 
 
-def test_executors_that_cannot_reach_each_other_end_the_run(remote_job, network):
+def test_of_two_executors_that_cannot_reach_each_other_one_stays(remote_job, network):
     job = remote_job
     network.block(0, 1)
     network.block(1, 0)
 
     driver = start_on_machines(job, network)
-    output = job.finish(driver, exit=None)
+    output = job.finish(driver)
 
-    # It succeeds if all tasks of each job happen to run on one executor.
-    if driver.returncode == 0:
-        job.assert_complete()
-    else:
-        assert driver.returncode == 4 and "E0881" in output, output
-        job.assert_nothing_published()
-    job.finish_executors()
+    job.assert_complete()
+    # Both stay if all tasks of each job happen to run on one executor.
+    lost = [it for it in job.executors if "--advertise" in job.finish(it, exit=None)]
+    assert len(lost) == ("--advertise" in output), output
 
 
 def fail_without(job, hidden, *options):
@@ -321,16 +334,29 @@ def test_a_staging_area_that_only_the_driver_sees(job, tmp_path):
     assert not files_below(staging)
 
 
-def test_a_full_shuffle_disk_publishes_nothing(job):
+def test_an_executor_with_a_full_shuffle_disk_leaves(job):
     require_root()
     driver = job.listen()
+    full = job.join(prefix=with_tmpfs(job.work_directory(0), size="16k"))
+    job.join()
+
+    assert "No space left on device" in job.finish(driver)
+    job.assert_complete()
+    assert "E0880" in job.finish(full, exit=4)
+
+
+def test_full_shuffle_disks_publish_nothing(job):
+    require_root()
+    driver = job.listen("--join-timeout=15s")
     for executor in range(2):
         job.join(prefix=with_tmpfs(job.work_directory(executor), size="64k"))
 
     output = job.finish(driver, exit=4)
 
     assert re.search(r"error\[E08\d\d\].*space", output, re.DOTALL), output
-    job.finish_executors()
+    assert "Os {" not in output, output
+    for executor in job.executors:
+        job.finish(executor, exit=None)
     job.assert_nothing_published()
 
 

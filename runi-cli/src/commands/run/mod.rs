@@ -265,6 +265,12 @@ pub(super) fn exec(
     let runner = Runner::new(pipelines, &options, &request)?;
     let mut reporter = RunReporter::new(exports, args, global, shell);
     let summary = runner.run(&mut |event| reporter.report(event));
+    if let Some(executors) = &executors
+        && args.distribution.listen.is_some()
+        && summary.category().is_none()
+    {
+        executors.wait_to_dismiss(&options.interrupt, shell);
+    }
     drop(executors);
     reporter.finish(&summary);
 

@@ -19,10 +19,17 @@ pub(in crate::run) struct FailureReport {
     code: String,
     category: ErrorCategory,
     message: String,
-    /// The number of the task, if its input can be read again.
-    pub(super) failed_task: Option<usize>,
-    /// Otherwise, the counts and the quarantined rows of the task so far.
-    pub(super) receipt: Option<Box<TaskReceipt>>,
+    /// `None` if the error has not come from a pass over the rows of a tree.
+    pub(super) partial_work: Option<PartialWork>,
+}
+
+/// How the driver gets the counts and the quarantined rows of a task that has failed.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) enum PartialWork {
+    /// The input of the task with this number can be read again.
+    Repeatable { task: usize },
+    /// The rows came from a `select`, so the task reports what it has done so far.
+    Reported(Box<TaskReceipt>),
 }
 
 impl FailureReport {
@@ -36,8 +43,7 @@ impl FailureReport {
             code: error.code().to_owned(),
             category: error.category(),
             message: error.to_string(),
-            failed_task: None,
-            receipt: None,
+            partial_work: None,
         }
     }
 

@@ -57,10 +57,15 @@ pub(super) enum Work {
         known: KnownDuplicates,
         partitions: usize,
     },
-    /// Pushes rows through a tree. Without `tasks`, they come straight from its `select`.
+    /// Pushes the result of a `select` through its tree, which has no keys.
+    ProcessQuery {
+        tree: usize,
+        parts: Vec<(SinkSlot, PartMessage)>,
+    },
+    /// Pushes splits or staged rows through a tree.
     ProcessRows {
         tree: usize,
-        tasks: Option<Vec<TaskInput>>,
+        tasks: Vec<TaskInput>,
         known: KnownDuplicates,
         /// How to write the parts of each sink that accepts them.
         parts: Vec<(SinkSlot, PartMessage)>,
@@ -87,10 +92,7 @@ impl Work {
     /// The tree whose `select` the job executes.
     pub(super) fn query(&self) -> Option<usize> {
         match self {
-            Self::StageQuery { tree }
-            | Self::ProcessRows {
-                tree, tasks: None, ..
-            } => Some(*tree),
+            Self::StageQuery { tree } | Self::ProcessQuery { tree, .. } => Some(*tree),
             _ => None,
         }
     }
@@ -98,12 +100,9 @@ impl Work {
     /// The input of a pass over splits or staged rows.
     pub(super) fn pass_input(&self) -> Option<(&[TaskInput], &KnownDuplicates)> {
         match self {
-            Self::FindDuplicates { tasks, known, .. }
-            | Self::ProcessRows {
-                tasks: Some(tasks),
-                known,
-                ..
-            } => Some((tasks.as_slice(), known)),
+            Self::FindDuplicates { tasks, known, .. } | Self::ProcessRows { tasks, known, .. } => {
+                Some((tasks.as_slice(), known))
+            }
             _ => None,
         }
     }
@@ -130,10 +129,8 @@ impl Work {
                 leaf("CollectQuarantine", tasks.len(), task::collect_quarantine)
             }
             Self::StageQuery { .. } => over("StageQuery", query()?, task::stage_query),
-            Self::ProcessRows { tasks, .. } => match tasks {
-                Some(tasks) => leaf("ProcessRows", tasks.len(), task::process_rows),
-                None => over("ProcessRows", query()?, task::process_rows),
-            },
+            Self::ProcessQuery { .. } => over("ProcessRows", query()?, task::process_query),
+            Self::ProcessRows { tasks, .. } => leaf("ProcessRows", tasks.len(), task::process_rows),
             Self::FindDuplicates {
                 tasks, partitions, ..
             } => {

@@ -7,13 +7,15 @@
 //! ```text
 //! placement   which trees must stay on the driver
 //! recipe      what an executor needs to compile the same pipeline
-//! replica     that pipeline on an executor
+//! access      which store settings and secrets it gets
+//! replica     the pipeline on an executor
 //! driver      the jobs of a tree, and what the driver does with their receipts
 //! job         the description and the plan of a job
 //! task        what a task does: reads splits or rows, and pushes them through the tree
 //! keys        the shuffles that find duplicate keys
 //! outputs     where a task puts its rows: parts of sinks, or segments
 //! segments    rows in the shared staging area
+//! broadcast   the staged values that every process loads in full
 //! failure     how the error of a task reaches the driver
 //! summary     what the run record says about stages and executors
 //! ```
@@ -21,6 +23,8 @@
 //! A task changes nothing that outlives it, except for files under new names. Everything else is in
 //! its receipt, of which the driver gets exactly one. So tasks can be retried at any time.
 
+mod access;
+mod broadcast;
 mod driver;
 mod failure;
 mod job;
@@ -40,7 +44,7 @@ pub(super) use placement::Placement;
 pub use placement::{SerialStage, serial_stages};
 pub(super) use recipe::SourceRecipe;
 pub use replica::{ExecutorStorage, serve_executor};
-pub use runi_ballista::{DriverOptions, ExecutorInfo, ExecutorOptions, JoinToken};
+pub use runi_ballista::{DriverOptions, ExecutorInfo, ExecutorOptions, JoinObserver, JoinToken};
 pub(super) use segments::{Segment, SegmentWriter, StagedFeed, read as read_segments};
 
 use crate::error::EngineError;
@@ -62,7 +66,7 @@ pub struct PoolOptions {
     pub split_bytes: Option<u64>,
     /// The object store settings of the environment. Values may be secret references.
     pub stores: BTreeMap<String, String>,
-    /// Where these references are resolved. Executors get their values.
+    /// Where these references are resolved. Executors only get the values that a run needs.
     pub store_secrets: SecretOrigins,
 }
 
@@ -113,8 +117,14 @@ impl ExecutorPool {
         self.driver.dismiss();
     }
 
-    /// Returns at least one executor. Later runs make do with those that are left.
-    fn wait_for_executors(&self, interrupt: &AtomicBool) -> Result<Vec<ExecutorInfo>, EngineError> {
+    /// Returns at least one executor. Only the first run waits for all of them.
+    ///
+    /// # Errors
+    /// After the join timeout, or once `interrupt` is set.
+    pub fn wait_for_executors(
+        &self,
+        interrupt: &AtomicBool,
+    ) -> Result<Vec<ExecutorInfo>, EngineError> {
         self.was_needed.store(true, Relaxed);
         let expected = if self.was_complete.load(Relaxed) {
             1

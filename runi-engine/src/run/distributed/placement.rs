@@ -9,8 +9,8 @@ use runi_io::source::{OpenSource, ReadOptions};
 use runi_io::staging::SharedStaging;
 use runi_model::contract::Contract;
 use runi_model::ir::{
-    ContractBinding, NodeId, NodeKind, Pipeline, PipelineNode, RowRoute, SinkNode, SourceNode,
-    StorageFormat, WriteMode, plugins_in,
+    ContractBinding, DataLocation, NodeId, NodeKind, Pipeline, PipelineNode, RowRoute, SinkNode,
+    SourceNode, StorageFormat, WriteMode, plugins_in,
 };
 use runi_sql::{DataFusionEngine, QuerySession, SessionOptions};
 use serde::{Deserialize, Serialize};
@@ -64,6 +64,27 @@ pub fn serial_stages(pipeline: &Pipeline) -> Result<Vec<SerialStage>, EngineErro
         })
     });
     Ok(nodes.chain(sinks).collect())
+}
+
+/// The roots of the trees that run on executors. Unlike [`serial_stages`], this also considers the
+/// open sources and the slices of the run.
+pub(super) fn executor_roots(
+    pipeline: &Pipeline,
+    context: &RunContext,
+    sources: &BTreeMap<NodeId, OpenSource>,
+) -> Result<BTreeSet<NodeId>, EngineError> {
+    let is_distributed = |tree: &&TreeLayout| {
+        let source = sources.get(&tree.root);
+        let has_slice = |node: &NodeId| context.slices.contains_key(pipeline.node_name(*node));
+
+        source.is_none_or(|source| source.reader.as_splits().is_some())
+            && !tree.nodes.iter().any(has_slice)
+            && driver_reason(pipeline, tree).is_none()
+    };
+
+    let trees = PipelineLayout::new(pipeline)?.trees;
+    let roots = trees.iter().filter(is_distributed).map(|tree| tree.root);
+    Ok(roots.collect())
 }
 
 /// Why a tree must run on the driver.
@@ -149,9 +170,14 @@ fn sink_reason(sink: &SinkNode) -> Option<&'static str> {
         return Some("its changes are compared with the tombstones of the table in order");
     }
 
-    match &sink.location.format {
-        _ if sink.location.encryption_key().is_some() => Some("an encrypted file has one writer"),
-        _ if matches!(sink.location.scheme(), Some("http" | "https")) => {
+    single_writer_reason(&sink.location)
+}
+
+/// Why executors cannot write parts of an output at `location`.
+pub(super) fn single_writer_reason(location: &DataLocation) -> Option<&'static str> {
+    match &location.format {
+        _ if location.encryption_key().is_some() => Some("an encrypted file has one writer"),
+        _ if matches!(location.scheme(), Some("http" | "https")) => {
             Some("a file on a web server has one writer")
         }
         StorageFormat::Csv(_)
@@ -212,7 +238,7 @@ fn has_random_rows(pipeline: &Pipeline, node: &PipelineNode) -> bool {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct TaskLayout {
     /// The roots of the trees that run on executors.
-    roots: BTreeSet<NodeId>,
+    pub(super) roots: BTreeSet<NodeId>,
     /// The number of tasks that could run at the same time when the run started.
     pub(super) slots: usize,
     /// The number of partitions of a shuffle.
@@ -226,40 +252,29 @@ pub(super) struct TaskLayout {
 impl TaskLayout {
     /// `partitions` and `split_bytes` are the choices of the user, if any.
     pub(super) fn new(
-        pipeline: &Pipeline,
-        context: &RunContext,
+        roots: BTreeSet<NodeId>,
         sources: &BTreeMap<NodeId, OpenSource>,
         executors: &[ExecutorInfo],
         partitions: Option<usize>,
         split_bytes: Option<u64>,
-    ) -> Result<Self, EngineError> {
-        let is_distributed = |tree: &&TreeLayout| {
-            let source = sources.get(&tree.root);
-            let has_slice = |node: &NodeId| context.slices.contains_key(pipeline.node_name(*node));
-
-            source.is_none_or(|source| source.reader.as_splits().is_some())
-                && !tree.nodes.iter().any(has_slice)
-                && driver_reason(pipeline, tree).is_none()
-        };
-        let trees = PipelineLayout::new(pipeline)?.trees;
-        let roots = trees.iter().filter(is_distributed).map(|tree| tree.root);
-
-        // The plan decides the order of rows, which must not tell the length of a value.
+    ) -> Self {
+        // The size is rounded, because the order of rows depends on it and must not reveal the
+        // length of a sensitive value.
         let bytes: u64 = sources.values().map(|it| it.reader.progress().1).sum();
         let bytes = bytes.checked_next_power_of_two().unwrap_or(bytes);
         let slots = executors.iter().map(|it| it.slots).sum::<usize>().max(1);
         let needed = usize::try_from(bytes / BYTES_PER_PARTITION).unwrap_or(usize::MAX);
         let default_partitions = needed.clamp(1, MAX_PARTITIONS).next_multiple_of(slots);
 
-        Ok(Self {
-            roots: roots.collect(),
+        Self {
+            roots,
             slots,
             partitions: partitions
                 .unwrap_or(default_partitions)
                 .clamp(1, MAX_PARTITIONS),
             task_memory: executors.iter().map(|it| it.task_memory).min().unwrap_or(0),
             split_bytes,
-        })
+        }
     }
 
     /// The stored bytes that each task reads of an input with `total` bytes.

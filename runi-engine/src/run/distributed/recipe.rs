@@ -1,17 +1,15 @@
 //! Everything on which the compiled pipeline depends, apart from the files of its sources.
 
-use super::PoolOptions;
 use super::placement::TaskLayout;
 use crate::error::EngineError;
 use crate::labels::IncompleteColumn;
-use crate::run::RunOptions;
 use crate::run::context::RunContext;
 use crate::run::since::OldRecords;
 use chrono::{DateTime, Utc};
 use runi_ballista::ipc;
 use runi_io::connector::OutputRedirect;
 use runi_io::redaction::SourcePrivacy;
-use runi_io::secret::{self, GivenSecret, SecretOrigin, SecretOrigins};
+use runi_io::secret::{GivenSecret, SecretOrigin, SecretOrigins};
 use runi_io::source::{OpenSource, SourceSnapshot};
 use runi_io::staging::StagedBlock;
 use runi_model::ir::Pipeline;
@@ -46,7 +44,7 @@ pub(super) struct RunRecipe {
     pub(super) probe: StagedBlock,
     pub(super) stores: BTreeMap<String, String>,
     pub(super) outputs: Option<OutputRedirect>,
-    /// By reference.
+    /// By reference. See [`ExecutorAccess`](super::access::ExecutorAccess).
     pub(super) secrets: BTreeMap<String, SecretValue>,
 }
 
@@ -72,32 +70,6 @@ pub(super) enum SecretValue {
     /// See [`SecretOrigin::Test`].
     Test,
     Bytes(Vec<u8>),
-}
-
-/// The keys of the pipeline's masks and files, and the secrets of the object stores. Database
-/// passwords stay on the driver.
-///
-/// A secret that cannot be resolved is left out. That only matters if it is used, and then the
-/// driver has already failed.
-pub(super) fn resolve_secrets(
-    pipeline: &Pipeline,
-    options: &RunOptions,
-    pool: &PoolOptions,
-) -> BTreeMap<String, SecretValue> {
-    let (origins, root) = (&options.secrets, &options.root);
-    let keys = pipeline.secrets().filter_map(|reference| {
-        let value = match origins.get(reference)? {
-            SecretOrigin::Test => SecretValue::Test,
-            _ => SecretValue::Bytes(secret::find_key(reference, origins, root).ok()?.to_vec()),
-        };
-        Some((reference.clone(), value))
-    });
-
-    let passwords = pool.store_secrets.keys().filter_map(|reference| {
-        let value = secret::password(reference, &pool.store_secrets, root).ok()?;
-        Some((reference.clone(), SecretValue::Bytes(value.to_vec())))
-    });
-    keys.chain(passwords).collect()
 }
 
 /// What the driver has found out about a source.

@@ -5,7 +5,7 @@ use super::job::{JobSpec, SharedInputs, Work};
 use super::recipe::RunRecipe;
 use super::{ExecutorOptions, Placement, SourceRecipe};
 use crate::error::EngineError;
-use crate::mask::keys::mask_keys;
+use crate::mask::keys::available_mask_keys;
 use crate::run::connect::{connect, missing};
 use crate::run::context::RunContext;
 use crate::run::execution::{Execution, ExecutionSettings, OutputSenders, TreeInput};
@@ -40,9 +40,9 @@ const READING: &str = "cannot read the driver's request";
 pub struct ExecutorStorage {
     /// The workspace on the driver.
     pub root: PathBuf,
-    /// See [`PoolOptions::stores`](super::PoolOptions::stores).
+    /// Those of [`PoolOptions::stores`](super::PoolOptions::stores) that the run's tasks need.
     pub stores: BTreeMap<String, String>,
-    /// The secrets of the stores, and the keys of encrypted files.
+    /// The secrets of these settings, and the keys that the tasks need.
     pub secrets: SecretOrigins,
 }
 
@@ -123,7 +123,7 @@ impl Host {
     fn context(&self, recipe: &mut RunRecipe) -> Result<RunContext, EngineError> {
         let secrets = recipe.take_secrets();
         let pipeline = &recipe.pipeline;
-        let mask_keys = mask_keys(pipeline, &secrets, &recipe.root)?;
+        let mask_keys = available_mask_keys(pipeline, &secrets, &recipe.root)?;
 
         let mut connectors = (self.connect)(ExecutorStorage {
             root: recipe.root.clone(),
@@ -266,6 +266,7 @@ pub(super) struct Replica {
 enum ReplicaInput {
     Source(Arc<dyn SourceReader>),
     Query(Box<QueryPlan>),
+    /// A `select` that the driver runs in a slice.
     Slice,
 }
 
@@ -351,6 +352,7 @@ impl HostedRun for Replica {
             replica: self,
             work,
             row_bytes,
+            is_canceled: Arc::default(),
         }))
     }
 
@@ -368,6 +370,8 @@ pub(super) struct ReplicaJob {
     pub(super) replica: Arc<Replica>,
     pub(super) work: Work,
     row_bytes: usize,
+    /// Set once the driver no longer needs its tasks.
+    pub(super) is_canceled: Arc<AtomicBool>,
 }
 
 impl ReplicaJob {
@@ -417,5 +421,9 @@ impl HostedJob for ReplicaJob {
                 .failure(query_failure(self.query_name(), error))
         };
         report.unwrap_or_else(convert).into()
+    }
+
+    fn cancel(&self) {
+        self.is_canceled.store(true, Relaxed);
     }
 }

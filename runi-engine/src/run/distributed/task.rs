@@ -1,6 +1,6 @@
 //! What the tasks of each kind of job do on an executor.
 
-use super::failure::{FailureReport, query_failure};
+use super::failure::{FailureReport, PartialWork, query_failure};
 use super::job::{TaskInput, Work};
 use super::keys::{self, KnownDuplicates};
 use super::outputs::{Channel, TaskOutputs, TaskState, WrittenOutputs, with_sink};
@@ -21,10 +21,12 @@ use runi_ballista::TaskRows;
 use runi_io::batches::divide;
 use runi_io::payload::Payload;
 use runi_io::rows::RowBatch;
-use runi_io::source::{DecodedBatch, SourceReader};
+use runi_io::sink::SinkSpec;
+use runi_io::source::{DecodedBatch, SourceReader, SourceSplit};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// Everything that one attempt of a task has done.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -60,7 +62,7 @@ pub(super) struct Task<'a> {
 impl<'a> Task<'a> {
     pub(super) fn new(job: &'a ReplicaJob, partition: usize, rows: &'a mut TaskRows) -> Self {
         let plans = match &job.work {
-            Work::ProcessRows { parts, .. } => parts.as_slice(),
+            Work::ProcessRows { parts, .. } | Work::ProcessQuery { parts, .. } => parts.as_slice(),
             _ => &[],
         };
 
@@ -80,9 +82,16 @@ impl<'a> Task<'a> {
         }
     }
 
+    fn check_canceled(&self) -> Result<(), EngineError> {
+        if self.job.is_canceled.load(Relaxed) {
+            return Err(EngineError::Interrupted);
+        }
+        Ok(())
+    }
+
     /// The next batch from the operator below.
     pub(super) fn receive(&mut self) -> Result<Option<RecordBatch>, EngineError> {
-        self.replica.execution.context.should_stop()?;
+        self.check_canceled()?;
         let batch = self.rows.receive();
         batch.map_err(|error| query_failure(self.job.query_name(), &error))
     }
@@ -93,6 +102,9 @@ impl<'a> Task<'a> {
 
     /// Completes the outputs, and sends the receipt. It is the last thing that a task does.
     pub(super) fn send_receipt(&mut self) -> Result<(), EngineError> {
+        // The driver may already have removed the files of a canceled job.
+        self.check_canceled()?;
+
         let outputs = self.outputs.finish()?;
         let receipt = self.receipt(outputs);
         self.send(encode_receipt(&receipt)?)
@@ -102,13 +114,15 @@ impl<'a> Task<'a> {
     pub(super) fn failure(&mut self, error: EngineError) -> FailureReport {
         let mut report = self.replica.failure(error);
         if self.is_repeatable {
-            report.failed_task = Some(self.partition);
-        } else if matches!(self.work, Work::ProcessRows { .. }) {
+            let task = self.partition;
+            report.partial_work = Some(PartialWork::Repeatable { task });
+        } else if matches!(self.work, Work::ProcessQuery { .. }) && self.check_canceled().is_ok() {
             let mut written = WrittenOutputs::default();
             let stored = self
                 .outputs
                 .finish_channel(Channel::Quarantine, &mut written);
-            report.receipt = stored.ok().map(|()| Box::new(self.receipt(written)));
+            let receipt = stored.ok().map(|()| Box::new(self.receipt(written)));
+            report.partial_work = receipt.map(PartialWork::Reported);
         }
         report
     }
@@ -142,45 +156,36 @@ impl<'a> Task<'a> {
         BatchPosition::new(self.partition as u64, self.position - rows)
     }
 
-    /// Pushes the rows of `input` through a tree, or those of the operator below if it is `None`.
-    fn push_all(&mut self, pass: &Pass<'_>, input: Option<&TaskInput>) -> Result<(), EngineError> {
-        self.is_repeatable = input.is_some();
+    /// Pushes the rows of `input` through a tree.
+    fn push_input(&mut self, pass: &Pass<'_>, input: &TaskInput) -> Result<(), EngineError> {
+        self.is_repeatable = true;
         match input {
-            None => {
-                while let Some(batch) = self.receive()? {
-                    self.push_query_rows(pass, &batch)?;
-                }
-            }
-            Some(TaskInput::Segments(staged)) => {
+            TaskInput::Segments(staged) => {
                 for batch in segments::read(&self.replica.placement.staging, staged) {
-                    self.replica.execution.context.should_stop()?;
+                    self.check_canceled()?;
                     self.push_query_rows(pass, &batch?)?;
                 }
+                Ok(())
             }
-            Some(TaskInput::Splits(_)) => {
+            TaskInput::Splits(splits) => {
                 let reader = self.replica.reader(pass.tree)?;
-                self.read_splits(&*reader, input, |task, decoded| {
+                self.read_splits(&*reader, splits, |task, decoded| {
                     task.push_source_rows(pass, decoded)
-                })?;
+                })
             }
         }
-        Ok(())
     }
 
     fn read_splits(
         &mut self,
         reader: &dyn SourceReader,
-        input: Option<&TaskInput>,
+        splits: &[SourceSplit],
         mut each: impl FnMut(&mut Self, &DecodedBatch) -> Result<(), EngineError>,
     ) -> Result<(), EngineError> {
-        let Some(TaskInput::Splits(splits)) = input else {
-            return Err(missing("a split"));
-        };
-
         for split in splits {
             let mut rows = splits_of(reader)?.read_split(split)?;
             while let Some(decoded) = rows.next_batch()? {
-                self.replica.execution.context.should_stop()?;
+                self.check_canceled()?;
                 each(self, &decoded)?;
             }
             self.reports.push(rows.finish()?);
@@ -204,7 +209,7 @@ impl<'a> Task<'a> {
             &mut out,
         )?;
 
-        if !pass.drops_rows {
+        if pass.purpose == Purpose::ProcessRows {
             execution.progress.advance(decoded.records, (0, 0));
         }
         self.deliver(pass, out)
@@ -233,7 +238,7 @@ impl<'a> Task<'a> {
         let mut out = self.replica.execution.output(&self.tally);
         out.quarantine = out.quarantine.with_examples(Arc::clone(&self.examples));
         out.task = Some(TaskState {
-            drops_rows: pass.drops_rows,
+            drops_rows: pass.purpose != Purpose::ProcessRows,
             duplicates: Arc::clone(&pass.duplicates),
             ..TaskState::default()
         });
@@ -241,39 +246,53 @@ impl<'a> Task<'a> {
     }
 
     fn deliver(&mut self, pass: &Pass<'_>, mut out: PieceOutput) -> Result<(), EngineError> {
-        if matches!(self.work, Work::CollectQuarantine { .. }) {
-            let quarantined = out.quarantine.finish()?;
-            return self.outputs.stage(Channel::Quarantine, &quarantined);
-        }
-
         let keys = out.task.as_ref().map_or(&[][..], |task| &task.keys);
-        if pass.drops_rows {
-            return self.send(keys::entry_rows(keys)?);
+        match pass.purpose {
+            Purpose::CollectKeys => self.send(keys::entry_rows(keys)?),
+            Purpose::CollectQuarantine => {
+                let quarantined = out.quarantine.finish()?;
+                self.outputs.stage(Channel::Quarantine, &quarantined)
+            }
+            // A contract that returns the entries of a key has not passed its rows on.
+            Purpose::ProcessRows if !keys.is_empty() => {
+                Err(aborted("the duplicates of a key are unknown"))
+            }
+            Purpose::ProcessRows => self.outputs.deliver(out),
         }
-
-        // The rows of such a contract have gone nowhere.
-        if !keys.is_empty() {
-            return Err(aborted("the duplicates of a key are unknown"));
-        }
-        self.outputs.deliver(out)
     }
+}
+
+/// What a pass keeps of the rows that it pushes through a tree.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    /// All outputs.
+    ProcessRows,
+    /// The entries of the keys whose duplicates are not known yet.
+    CollectKeys,
+    /// The quarantined rows.
+    CollectQuarantine,
 }
 
 /// One pass of a task over its rows.
 struct Pass<'a> {
     tree: usize,
     stages: &'a StageTree,
-    drops_rows: bool,
+    purpose: Purpose,
     duplicates: Arc<BTreeMap<KeyId, DuplicateKeys>>,
 }
 
 impl<'a> Pass<'a> {
-    fn new(task: &Task<'a>, tree: usize, known: &KnownDuplicates) -> Result<Self, EngineError> {
+    fn new(
+        task: &Task<'a>,
+        tree: usize,
+        purpose: Purpose,
+        known: &KnownDuplicates,
+    ) -> Result<Self, EngineError> {
         let replica = task.replica;
         Ok(Self {
             tree,
             stages: replica.execution.stages(tree)?,
-            drops_rows: !matches!(task.work, Work::ProcessRows { .. }),
+            purpose,
             duplicates: Arc::new(known.load(task.partition, &replica.placement.staging)?),
         })
     }
@@ -290,7 +309,7 @@ pub(super) fn index_files(task: &mut Task<'_>) -> Result<(), EngineError> {
     };
 
     let reader = task.replica.reader(*tree)?;
-    let interrupt = &task.replica.execution.context.interrupt;
+    let interrupt = &task.job.is_canceled;
     for file in task.own_input(tasks)? {
         let index = splits_of(&*reader)?.index_file(file, *split_bytes, interrupt)?;
         task.reports.push(index);
@@ -312,12 +331,23 @@ pub(super) fn process_rows(task: &mut Task<'_>) -> Result<(), EngineError> {
     else {
         return Err(missing("a tree"));
     };
+    let pass = Pass::new(task, *tree, Purpose::ProcessRows, known)?;
+    let input = task.own_input(tasks)?;
 
-    let input = tasks
-        .as_deref()
-        .map(|tasks| task.own_input(tasks))
-        .transpose()?;
-    task.push_all(&Pass::new(task, *tree, known)?, input)?;
+    task.push_input(&pass, input)?;
+    task.send_receipt()
+}
+
+pub(super) fn process_query(task: &mut Task<'_>) -> Result<(), EngineError> {
+    let Work::ProcessQuery { tree, .. } = task.work else {
+        return Err(missing("a tree"));
+    };
+    let known = KnownDuplicates::default();
+    let pass = Pass::new(task, *tree, Purpose::ProcessRows, &known)?;
+
+    while let Some(batch) = task.receive()? {
+        task.push_query_rows(&pass, &batch)?;
+    }
     task.send_receipt()
 }
 
@@ -325,11 +355,11 @@ pub(super) fn collect_quarantine(task: &mut Task<'_>) -> Result<(), EngineError>
     let Work::CollectQuarantine { tree, tasks, known } = task.work else {
         return Err(missing("a tree"));
     };
-    let (pass, input) = (Pass::new(task, *tree, known)?, task.own_input(tasks)?);
+    let pass = Pass::new(task, *tree, Purpose::CollectQuarantine, known)?;
+    let input = task.own_input(tasks)?;
 
     // The rows before the error count. The driver already has the error itself.
-    let _ = task.push_all(&pass, Some(input));
-    task.replica.execution.context.should_stop()?;
+    let _ = task.push_input(&pass, input);
     task.send_receipt()
 }
 
@@ -341,19 +371,18 @@ pub(super) fn collect_keys(task: &mut Task<'_>) -> Result<(), EngineError> {
     else {
         return Err(missing("a tree"));
     };
-    let (pass, input) = (Pass::new(task, *tree, known)?, task.own_input(tasks)?);
+    let pass = Pass::new(task, *tree, Purpose::CollectKeys, known)?;
+    let input = task.own_input(tasks)?;
 
     // Unless the other rules decide which duplicate is kept, a source only has to decode its keys.
-    let root = pass.stages.root_contract().filter(|contract| {
-        let is_first = known.is_empty() && contract.has_keys();
-        matches!(input, TaskInput::Splits(_)) && is_first && !contract.keeps_first()
-    });
-    let Some(contract) = root else {
-        return task.push_all(&pass, Some(input));
+    let root = pass.stages.root_contract();
+    let root = root.filter(|it| known.is_empty() && it.has_keys() && !it.keeps_first());
+    let (Some(contract), TaskInput::Splits(splits)) = (root, input) else {
+        return task.push_input(&pass, input);
     };
 
     let reader = task.replica.key_reader(*tree)?;
-    task.read_splits(&*reader, Some(input), |task, decoded| {
+    task.read_splits(&*reader, splits, |task, decoded| {
         let position = task.advance(decoded.rows.len());
         let entries = || contract.key_entries(&decoded.rows, None, position);
         task.send(keys::entry_rows(&contract.meter.timed(entries)?)?)
@@ -367,7 +396,11 @@ pub(super) fn run_sink_task(task: &mut Task<'_>) -> Result<(), EngineError> {
 
     let own = task.own_input(tasks)?;
     let result = with_sink(task.replica, *slot, |sink, spec, resources| {
-        sink.run_task(spec, own, resources)
+        let spec = SinkSpec {
+            interrupt: Arc::clone(&task.job.is_canceled),
+            ..spec.clone()
+        };
+        sink.run_task(&spec, own, resources)
     })?;
     task.reports.push(result);
     task.send_receipt()

@@ -1,5 +1,6 @@
 //! A distributed run has the rows, the quarantine, the counts and the verdicts of a local one.
 
+mod access;
 mod alternating;
 mod twins;
 
@@ -438,6 +439,18 @@ const MIN_GROUP: &str = r#"
 fn a_select_on_the_driver_between_two_trees_on_executors() {
     let record = Twins::new("", MIN_GROUP).assert_same();
     assert_eq!(record.distribution.unwrap().driver_stages, ["Groups"]);
+}
+
+#[test]
+fn a_run_whose_trees_all_stay_on_the_driver_needs_no_executors() {
+    let database = r#"type=sqlite, path="in/orders.db", table=orders"#;
+    let twins = Twins::new("", &COPY.replace(CSV_FILES, database));
+    twins.convert_orders(database);
+
+    let outcome = twins.run_on_executors(&Arc::default());
+    twins.assert_same_outcome(&twins.run_locally(), &outcome);
+    assert!(!twins.executors.were_needed());
+    assert!(outcome.record.distribution.is_none());
 }
 
 #[test]

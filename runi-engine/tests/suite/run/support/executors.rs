@@ -5,6 +5,7 @@ use runi_engine::run::{
     DriverOptions, ExecutorOptions, ExecutorPool, ExecutorStorage, JoinToken, PoolOptions,
     RunOptions, serve_executor,
 };
+use std::collections::BTreeSet;
 use std::net::TcpListener;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, LazyLock, Mutex};
@@ -29,10 +30,20 @@ pub(crate) struct Executors {
     count: usize,
     /// Those of the running executors, oldest first.
     interrupts: Mutex<Vec<Arc<AtomicBool>>>,
+    /// The names of the store settings and of the secrets that executors have received.
+    received: Arc<Mutex<BTreeSet<String>>>,
 }
 
 impl Executors {
     pub(crate) fn start(count: usize, split_bytes: u64) -> Self {
+        Self::with_options(PoolOptions {
+            executors: count,
+            split_bytes: Some(split_bytes),
+            ..PoolOptions::default()
+        })
+    }
+
+    pub(crate) fn with_options(options: PoolOptions) -> Self {
         let (listener, token) = (listen(), JoinToken::random().unwrap());
         let address = listener.local_addr().unwrap().to_string();
         let driver = DriverOptions {
@@ -41,19 +52,17 @@ impl Executors {
             build: BUILD.to_owned(),
             heartbeat_timeout: TIMEOUT,
             join_timeout: TIMEOUT,
-        };
-        let options = PoolOptions {
-            executors: count,
-            split_bytes: Some(split_bytes),
-            ..PoolOptions::default()
+            observer: None,
         };
 
+        let count = options.executors;
         let executors = Self {
             pool: Arc::new(ExecutorPool::start(driver, options).unwrap()),
             address,
             token,
             count,
             interrupts: Mutex::default(),
+            received: Arc::default(),
         };
         (0..count).for_each(|_| executors.add());
         executors
@@ -68,6 +77,16 @@ impl Executors {
     pub(crate) fn attach(&self, options: &mut RunOptions) {
         options.executors = Some(Arc::clone(&self.pool));
         options.workers = Some(self.count + 1);
+    }
+
+    /// Whether a run has waited for executors.
+    pub(crate) fn were_needed(&self) -> bool {
+        self.pool.was_needed()
+    }
+
+    /// The names of the store settings and of the secrets that executors have received so far.
+    pub(crate) fn received(&self) -> BTreeSet<String> {
+        self.received.lock().unwrap().clone()
     }
 
     /// Makes the oldest executor leave without telling the driver, and starts a new one.
@@ -95,7 +114,12 @@ impl Executors {
             join_timeout: TIMEOUT,
             interrupt,
         };
-        let connect = |ExecutorStorage { root, secrets, .. }| {
+        let received = Arc::clone(&self.received);
+        let connect = move |storage: ExecutorStorage| {
+            let names = storage.stores.keys().chain(storage.secrets.keys());
+            received.lock().unwrap().extend(names.cloned());
+
+            let ExecutorStorage { root, secrets, .. } = storage;
             file_connectors().with_secrets(&root, move |name| secrets.get(name).cloned())
         };
 
