@@ -400,10 +400,13 @@ impl LoadComparison<'_> {
                 state.is_some_and(|state| state.writers.len() == 1)
             }
         };
-        let has_same_origin =
-            self.previous.map(|previous| previous.origin) == Some(self.record.origin);
+        let has_same_inputs = self.is_same_batch() && !self.is_volatile();
+        // Equal digests are not enough, because they omit the rows that an upsert deletes.
+        let has_same_rows = self
+            .previous
+            .is_some_and(|previous| previous.has_same_row_hash(self.record));
 
-        replaces_only_itself && has_same_origin && !batch.reads_itself
+        replaces_only_itself && (has_same_inputs || has_same_rows) && !batch.reads_itself
     }
 
     pub(super) fn batch_kind(&self) -> BatchKind {

@@ -181,8 +181,12 @@ impl LoadRecord {
 
     /// Whether both loads have written the same rows, even if as other bytes.
     pub(super) fn has_same_rows(&self, other: &Self) -> bool {
-        let unordered = self.unordered_rows.zip(other.unordered_rows);
-        self.output == other.output || unordered.is_some_and(|(own, other)| own.matches(other))
+        self.output == other.output || self.has_same_row_hash(other)
+    }
+
+    pub(super) fn has_same_row_hash(&self, other: &Self) -> bool {
+        let hashes = self.unordered_rows.zip(other.unordered_rows);
+        hashes.is_some_and(|(own, other)| own.matches(other))
     }
 
     /// Changes whenever the readers of a snapshot must run again.
