@@ -313,6 +313,24 @@ fn a_cell_that_depends_on_a_value_is_rejected() {
 }
 
 #[test]
+fn outer_columns_and_subqueries_are_not_constants() {
+    let queries = [
+        "select p.id, (select p.salary) as x from people p",
+        "select p.id, q.x from people p, lateral (values (p.salary)) q(x)",
+        "select p.id, u.x from people p, unnest(range(0, p.salary)) u(x)",
+        "select p.id, q.x from people p, lateral (select coalesce(length(g.text), p.salary - 50000) > 0 as x from guesses g) q",
+        "select coalesce(length(g.text), (select max(salary) - 50000 from people)) > 0 as x from guesses g",
+        "select p.id, q.n from people p, lateral (select n from guesses g where g.n > -1 + p.salary and g.n < 1 + p.salary) q",
+        "select g.n from guesses g, people p where exists (select 1 where g.n >= p.salary and g.n <= p.salary)",
+        "select g.n from guesses g where exists (select 1 from (select g.n as m) z join people p on z.m = p.salary)",
+        "select g.n from guesses g, people p where (select g.n) = p.salary",
+        "select g.n from guesses g, people p where p.salary in (select g.n + 0)",
+        "select g.n from guesses g where exists (select g.n intersect select salary from people)",
+    ];
+    assert_verdicts(&queries.map(|query| (query, Verdict::Leaked)));
+}
+
+#[test]
 fn rows_that_depend_on_a_value_are_reported_or_rejected() {
     use Verdict::Inferred;
     let all = "@step(name=All)\n    @do select p.id, p.salary, g.n as x from people p cross join guesses g\n  ";

@@ -6,7 +6,7 @@ use datafusion::arrow::datatypes::Field;
 use datafusion::common::{Column, DFSchema};
 use datafusion::logical_expr::Expr;
 use runi_model::sql::{ColumnRef, Dependence, Influence, MaskSet};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The source columns of a value, and how it depends on them.
 pub(crate) type SourceColumns = BTreeMap<ColumnRef, Dependence>;
@@ -18,6 +18,8 @@ pub(crate) struct PlanColumn {
     /// Columns that have the same values because of a condition such as `a = b`, although this
     /// column is not computed from them.
     pub(crate) equals: SourceColumns,
+    /// The columns of outer queries that it is computed from.
+    pub(crate) outer: BTreeSet<Column>,
     pub(crate) nullable: bool,
     /// The reason if the lineage is unknown.
     pub(crate) opaque: Option<String>,
@@ -54,6 +56,7 @@ impl PlanColumn {
         let how = how.into();
         merge(&mut self.from, compose(&other.from, how));
         merge(&mut self.equals, compose(&other.equals, how));
+        self.outer.extend(other.outer.iter().cloned());
         self.opaque = self.opaque.take().or_else(|| other.opaque.clone());
     }
 

@@ -4,6 +4,7 @@
 use super::PlanLineage;
 use super::column::{LineageScopes, PlanColumn};
 use super::limits::enclosed;
+use super::operators::reads_columns;
 use crate::functions::bounded::CONCAT;
 use crate::functions::checked::CHECKED;
 use crate::functions::durations::TO_INTERVAL;
@@ -242,6 +243,7 @@ impl PlanLineage {
                     let [left_side, right_side] = [left, right].map(|side| self.side(side, inputs));
                     self.record(left, &right_side, inputs);
                     self.record(right, &left_side, inputs);
+                    self.record_outer(&left_side, &right_side, inputs);
                 }
                 Equality::Subquery(expr, columns) => {
                     let mut other = PlanColumn::default();
@@ -249,6 +251,8 @@ impl PlanLineage {
                         .iter()
                         .for_each(|column| other.add(column, Influence::Transformation));
                     self.record(expr, &other, inputs);
+                    let side = self.side(expr, inputs);
+                    self.record_outer(&side, &other, inputs);
                 }
                 Equality::Correlated(column, other) => {
                     self.record(&Expr::Column(column), &other, inputs)
@@ -263,6 +267,20 @@ impl PlanLineage {
             .map(|(schema, columns)| (*schema, columns.as_slice()))
             .collect();
         self.lineage_of(expr, &scopes, Influence::Transformation)
+    }
+
+    /// Records that the outer columns from which either side is computed equal the other side.
+    fn record_outer(
+        &mut self,
+        left: &PlanColumn,
+        right: &PlanColumn,
+        inputs: &mut [(&DFSchema, &mut Vec<PlanColumn>)],
+    ) {
+        for (side, other) in [(left, right), (right, left)] {
+            for column in &side.outer {
+                self.record(&Expr::Column(column.clone()), other, inputs);
+            }
+        }
     }
 
     /// Records that the columns of `expr`, and their copies, equal `other`. Outer columns are
@@ -318,11 +336,7 @@ fn mixed_column_equalities(value: &Expr, has_two_limits: bool) -> Vec<Equality<'
                 op: op @ (Multiply | Divide | Modulo | BitwiseAnd | BitwiseOr),
                 left,
                 right,
-            }) => {
-                (*op != Divide || has_two_limits)
-                    && left.any_column_refs()
-                    && right.any_column_refs()
-            }
+            }) => (*op != Divide || has_two_limits) && reads_columns(left) && reads_columns(right),
             Expr::ScalarFunction(function) => matches!(function.name(), "greatest" | "least"),
             _ => false,
         };

@@ -2,7 +2,7 @@
 //! them approximately equal.
 
 use super::column::LineageScopes;
-use super::operators::without_wrappers;
+use super::operators::{reads_columns, without_wrappers};
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::common::{ExprSchema, ScalarValue};
@@ -92,7 +92,7 @@ fn limit<'e>(
             op: Operator::Minus,
             left,
             right,
-        }) if !other.any_column_refs() => Some((left.as_ref(), right.as_ref(), other)),
+        }) if !reads_columns(other) => Some((left.as_ref(), right.as_ref(), other)),
         _ => None,
     };
 
@@ -116,6 +116,12 @@ fn limit<'e>(
     };
     let column = match columns {
         (Expr::Column(column), other) | (other, Expr::Column(column)) if is_other(other) => column,
+        (Expr::OuterReferenceColumn(_, column), other)
+        | (other, Expr::OuterReferenceColumn(_, column))
+            if is_other(other) =>
+        {
+            column
+        }
         _ => return None,
     };
 
@@ -139,7 +145,7 @@ fn without_constants<'e>(expr: &'e Expr, added: &mut Vec<&'e Expr>) -> &'e Expr 
             op: Plus | Minus | StringConcat,
             left,
             right,
-        }) if !right.any_column_refs() => {
+        }) if !reads_columns(right) => {
             added.push(right);
             without_constants(left, added)
         }
@@ -147,13 +153,13 @@ fn without_constants<'e>(expr: &'e Expr, added: &mut Vec<&'e Expr>) -> &'e Expr 
             op: Plus | StringConcat,
             left,
             right,
-        }) if !left.any_column_refs() => {
+        }) if !reads_columns(left) => {
             added.push(left);
             without_constants(right, added)
         }
         // A part of a date is coarser.
         other @ Expr::ScalarFunction(function) if !function.name().starts_with("date_") => {
-            let mut read = function.args.iter().filter(|arg| arg.any_column_refs());
+            let mut read = function.args.iter().filter(|arg| reads_columns(arg));
             match (read.next(), read.next()) {
                 (Some(arg), None) => {
                     added.push(other);

@@ -9,6 +9,7 @@ use crate::functions::interval_length::INTERVAL_LENGTH;
 use crate::functions::registry::null_only_from_arguments;
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
+use datafusion::common::tree_node::TreeNode;
 use datafusion::logical_expr::{Expr, Operator as SqlOperator};
 use regex_syntax::hir::{Class, HirKind};
 use runi_model::sql::{MaskSet, OperatorKind};
@@ -119,7 +120,7 @@ pub(super) fn compared_with_blank(expr: &Expr) -> Option<&Expr> {
         return Some(right);
     }
 
-    let (length, op, limit) = if right.any_column_refs() {
+    let (length, op, limit) = if reads_columns(right) {
         (right, op.swap()?, left)
     } else {
         (left, op, right)
@@ -156,12 +157,43 @@ pub(super) fn without_wrappers(expr: &Expr) -> &Expr {
     }
 }
 
+/// Unlike [`Expr::any_column_refs`], this also finds the columns of outer queries.
+pub(super) fn reads_columns(expr: &Expr) -> bool {
+    expr.exists(|part| {
+        Ok(matches!(
+            part,
+            Expr::Column(_) | Expr::OuterReferenceColumn(..)
+        ))
+    })
+    .unwrap_or(true)
+}
+
+/// Whether an expression reads neither a column nor a subquery.
+fn is_constant(expr: &Expr) -> bool {
+    !expr.any_column_refs() && !reads_other_rows(expr)
+}
+
+/// Whether an expression reads other rows than its own: those of a subquery, or of an outer query.
+pub(super) fn reads_other_rows(expr: &Expr) -> bool {
+    let is_other = |part: &Expr| {
+        matches!(
+            part,
+            Expr::ScalarSubquery(_)
+                | Expr::Exists(_)
+                | Expr::InSubquery(_)
+                | Expr::SetComparison(_)
+                | Expr::OuterReferenceColumn(..)
+        )
+    };
+    expr.exists(|part| Ok(is_other(part))).unwrap_or(true)
+}
+
 /// Like [`without_wrappers`], but also strips a constant default, as in `coalesce(x, 0)`.
 fn without_default(expr: &Expr) -> &Expr {
     match without_wrappers(expr) {
         Expr::ScalarFunction(function) if ["coalesce", "nvl"].contains(&function.name()) => {
             match function.args.as_slice() {
-                [value, default] if !default.any_column_refs() => without_wrappers(value),
+                [value, default] if is_constant(default) => without_wrappers(value),
                 _ => expr,
             }
         }
@@ -209,12 +241,12 @@ pub(super) fn masks_after(expr: &Expr) -> MaskSet {
             | SqlOperator::Multiply
             | SqlOperator::Divide
             | SqlOperator::Modulo => {
-                let is_constant = |side: &Expr| match binary.op {
-                    SqlOperator::Plus | SqlOperator::Minus => !side.any_column_refs(),
+                let keeps_value = |side: &Expr| match binary.op {
+                    SqlOperator::Plus | SqlOperator::Minus => !reads_columns(side),
                     SqlOperator::Modulo => false,
                     _ => is_nonzero_literal(side),
                 };
-                let is_readable = is_constant(&binary.left) || is_constant(&binary.right);
+                let is_readable = keeps_value(&binary.left) || keeps_value(&binary.right);
                 if is_readable {
                     MaskSet::ENCRYPT.or(MaskSet::VALUE).or(MaskSet::EVERY)
                 } else {
@@ -281,7 +313,7 @@ fn drops_digits(divisor: &Expr) -> bool {
 
 /// The masks that survive a concatenation. A column joined only with constants counts as alone.
 fn masks_after_concat<'e>(parts: impl Iterator<Item = &'e Expr>) -> MaskSet {
-    let is_alone = parts.filter(|part| part.any_column_refs()).count() < 2;
+    let is_alone = parts.filter(|part| reads_columns(part)).count() < 2;
     let masks = MaskSet::HASH.or(MaskSet::VALUE).or(MaskSet::EVERY);
     if is_alone {
         masks.or(MaskSet::ALONE)

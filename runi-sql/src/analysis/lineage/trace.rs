@@ -4,7 +4,7 @@ use super::PlanLineage;
 use super::column::{LineageScopes, PlanColumn, SourceColumns, compose, find_column, merge};
 use super::operators::{
     aggregate, compared_with_blank, makes_blank_null, masks_after, masks_after_aggregate,
-    null_with, operator, without_wrappers,
+    null_with, operator, reads_other_rows, without_wrappers,
 };
 use crate::analysis::nulls::is_not_null_literal;
 use datafusion::arrow::datatypes::DataType;
@@ -88,6 +88,7 @@ impl PlanLineage {
                     .rev()
                     .find_map(|(schema, columns)| find_column(column, &[(schema, columns)]));
                 add_read(outer, &column.name, how, into);
+                into.outer.insert(column.clone());
             }
             Expr::Case(case) => self.trace_case(expr, case, scopes, how, into),
             Expr::AggregateFunction(function) => self.trace_aggregate(function, scopes, how, into),
@@ -229,8 +230,7 @@ impl PlanLineage {
             let Some(Expr::Column(column)) = decided_by else {
                 return true;
             };
-            part.column_refs().into_iter().any(|read| read != column)
-                || part.exists(|part| Ok(is_subquery(part))).unwrap_or(true)
+            part.column_refs().into_iter().any(|read| read != column) || reads_other_rows(part)
         };
         let conditions = case
             .when_then_expr
@@ -414,17 +414,6 @@ fn is_struct(expr: &Expr, scopes: LineageScopes<'_>) -> bool {
     scopes
         .iter()
         .any(|(schema, _)| matches!(expr.get_type(*schema), Ok(DataType::Struct(_))))
-}
-
-fn is_subquery(expr: &Expr) -> bool {
-    matches!(
-        expr,
-        Expr::ScalarSubquery(_)
-            | Expr::Exists(_)
-            | Expr::InSubquery(_)
-            | Expr::SetComparison(_)
-            | Expr::OuterReferenceColumn(..)
-    )
 }
 
 fn add_read(found: Option<&PlanColumn>, name: &str, how: Dependence, into: &mut PlanColumn) {
